@@ -101,7 +101,7 @@
   hold: 10s
   expect: survives
 - faults: [power-cut]
-  targets: [control-plane]
+  targets: [control-plane, host]
   hold: 10s
   expect: returns
 - faults: [power-cut]

@@ -145,6 +145,7 @@ impl Injector<'_> {
             Target::ControlPlane => {
                 return plan.control_plane().map(|node| node.name.clone()).collect();
             }
+            Target::Host => return plan.nodes.iter().map(|node| node.name.clone()).collect(),
             Target::ControllerManagerLeader => {
                 let held = self.api.leases().await.unwrap_or_default();
                 let holder = held.get("kube-controller-manager");

@@ -173,7 +173,7 @@ pub enum Fault {
     Command(String),
 }
 
-/// Whom a fault hits. Written `etcd-leader`, `etcd-follower`, `etcd-quorum`, `control-plane`, `controller-manager-leader`,
+/// Whom a fault hits. Written `etcd-leader`, `etcd-follower`, `etcd-quorum`, `control-plane`, `host`, `controller-manager-leader`,
 /// `busiest-api-server`, `any-worker`, `virtual-ip-holder`, `virtual-ip-standby`, or a node's name.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
@@ -186,6 +186,8 @@ pub enum Target {
     EtcdQuorum,
     /// Every control-plane node at the same moment.
     ControlPlane,
+    /// Every node of a lab at the same moment, as when the machine is lost that they are on.
+    Host,
     /// The control-plane node whose controller manager acts: it holds the lease.
     ControllerManagerLeader,
     /// The control-plane node to which the load balancer has the most connections open as the fault strikes.
@@ -207,6 +209,7 @@ impl fmt::Display for Target {
             Self::EtcdFollower => "etcd-follower",
             Self::EtcdQuorum => "etcd-quorum",
             Self::ControlPlane => "control-plane",
+            Self::Host => "host",
             Self::ControllerManagerLeader => "controller-manager-leader",
             Self::BusiestApiServer => "busiest-api-server",
             Self::AnyWorker => "any-worker",
@@ -225,6 +228,7 @@ impl FromStr for Target {
             "etcd-follower" => Self::EtcdFollower,
             "etcd-quorum" => Self::EtcdQuorum,
             "control-plane" => Self::ControlPlane,
+            "host" => Self::Host,
             "controller-manager-leader" => Self::ControllerManagerLeader,
             "busiest-api-server" => Self::BusiestApiServer,
             "any-worker" => Self::AnyWorker,

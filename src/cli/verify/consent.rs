@@ -78,6 +78,7 @@ fn hit(plan: &Plan, scenarios: &[Scenario]) -> String {
 fn together(plan: &Plan, target: &Target) -> usize {
     match target {
         Target::ControlPlane => plan.control_plane().count(),
+        Target::Host => plan.nodes.len(),
         Target::EtcdQuorum => plan.etcd_nodes().count().div_ceil(2),
         _ => 1,
     }

@@ -41,6 +41,10 @@ pub(super) fn nobody(plan: &Plan, scenario: &Scenario) -> Option<Failure> {
         Target::EtcdFollower if members == 1 => {
             Failure::usage("etcd has one member, which leads it").hint("take `etcd-leader`")
         }
+        Target::Host if plan.connect == Connect::Machines => {
+            Failure::usage("servers have no host in common that regent knows of")
+                .hint("take `control-plane`, or a node")
+        }
         Target::AnyWorker if plan.workers().next().is_none() => {
             Failure::usage("there is no worker").hint(more(plan, "workers", 1))
         }
@@ -94,12 +98,18 @@ pub(super) async fn missing(site: &Site, scenario: &Scenario) -> Option<&'static
     let Fault::Node { fault, target } = &scenario.fault else {
         return None;
     };
-    fault::missing(site, &one_of(&site.plan, target)?.name, *fault).await
+    for node in like(&site.plan, target) {
+        if let Some(why) = fault::missing(site, &node.name, *fault).await {
+            return Some(why);
+        }
+    }
+    None
 }
 
-/// One of the nodes that a target may be when it comes to it: they have the same kernel and the same components.
-fn one_of<'a>(plan: &'a Plan, target: &Target) -> Option<&'a NodePlan> {
-    match target {
+/// Nodes that stand for whoever a target is when it comes to it: those of a role have the same kernel and the same components.
+fn like<'a>(plan: &'a Plan, target: &Target) -> Vec<&'a NodePlan> {
+    let one = match target {
+        Target::Host => return plan.nodes.iter().collect(),
         Target::Node(name) => plan.node(name),
         Target::EtcdLeader | Target::EtcdFollower | Target::EtcdQuorum => plan.etcd_nodes().next(),
         Target::AnyWorker => plan.workers().next(),
@@ -107,7 +117,8 @@ fn one_of<'a>(plan: &'a Plan, target: &Target) -> Option<&'a NodePlan> {
         Target::ControlPlane | Target::ControllerManagerLeader | Target::BusiestApiServer => {
             plan.control_plane().next()
         }
-    }
+    };
+    one.into_iter().collect()
 }
 
 #[cfg(test)]
@@ -135,7 +146,7 @@ mod tests {
             let scenario = Scenario::power_cut(target.parse().unwrap());
             nobody(&plan, &scenario).map(|failure| failure.summary())
         };
-        for there in ["etcd-follower", "any-worker", "m1", "busiest-api-server"] {
+        for there in ["etcd-follower", "any-worker", "m1", "host", "busiest-api-server"] {
             assert_eq!(said(there), None, "{there}");
         }
         assert_eq!(said("w9").unwrap(), "the cluster has no node `w9`");

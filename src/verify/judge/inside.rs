@@ -191,15 +191,17 @@ pub(super) fn not_as_before(evidence: &Evidence) -> Vec<String> {
     lanes(evidence).into_iter().filter_map(worse).collect()
 }
 
-/// Says what a command leaves in the dark that made every node anew which had a client, as an upgrade does: what they saw went with their
-/// nodes. Clients outside tell of it all the same.
+/// Says what is left in the dark where every node with a client was hit at once, or made anew by a command, as by an upgrade: what they saw went
+/// with their nodes. Clients outside tell of it all the same.
 pub(super) fn unseen(evidence: &Evidence) -> Option<String> {
     let run = &evidence.run;
-    let by_command = run.hit(&evidence.events).len() > run.fault.hit().count();
-    let all = by_command && !run.inside.is_empty() && spared(evidence).is_empty();
-    all.then(|| {
-        "every node that had a client inside the cluster was made anew: nothing is said of what pods went through"
-            .to_owned()
+    let what = match run.fault.hit().count() {
+        hit if run.hit(&evidence.events).len() > hit => "made anew",
+        2.. => "hit",
+        _ => return None,
+    };
+    (!run.inside.is_empty() && spared(evidence).is_empty()).then(|| {
+        format!("every node that had a client inside the cluster was {what}: nothing is said of what pods went through")
     })
 }
 

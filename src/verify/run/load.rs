@@ -101,7 +101,7 @@ impl Run<'_> {
         asked
     }
 
-    /// Whether the fault hits a worker, so that pods must move.
+    /// Whether the fault hits a worker and leaves other nodes, so that pods must move.
     fn loses_worker(&self) -> bool {
         let Fault::Node { fault, target } = &self.scenario.fault else {
             return false;
@@ -117,6 +117,7 @@ impl Run<'_> {
             | Target::EtcdFollower
             | Target::EtcdQuorum
             | Target::ControlPlane
+            | Target::Host
             | Target::ControllerManagerLeader
             | Target::BusiestApiServer
             | Target::VirtualIpHolder

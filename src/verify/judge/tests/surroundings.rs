@@ -211,3 +211,21 @@ fn a_fault_of_no_node_waits_for_none() {
     let mut budgets = verdict.budgets.iter();
     assert!(budgets.all(|check| ![Budget::NodeReady, Budget::NodeServing].contains(&check.budget)));
 }
+
+/// As when the host of a lab is lost. Where one node was to be hit, and has the only client, the run was to show something else.
+#[test]
+fn who_hits_every_node_at_once_is_told_that_pods_were_not_seen() {
+    let mut all = evidence();
+    let hit = all.run.fault.node.clone().unwrap();
+    let others = all.run.inside.iter().filter(|node| **node != hit);
+    all.run.fault.others = others.cloned().collect();
+    let verdict = judge(&all);
+    assert_eq!(verdict.verdict, Ruling::Pass, "{:?}", verdict.reasons);
+    assert!(verdict.inside.is_empty());
+    let weakness = verdict.fault.weakness.unwrap();
+    assert!(weakness.contains("inside the cluster was hit"), "{weakness}");
+
+    let mut one = evidence();
+    one.run.inside = vec![hit];
+    assert_eq!(judge(&one).verdict, Ruling::Void);
+}
