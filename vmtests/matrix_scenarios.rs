@@ -13,7 +13,7 @@ use crate::command_scenarios::Ended;
 use crate::lab::Result;
 use crate::long_suite::commit;
 use crate::operations::file;
-use crate::program::{Program, finish_within, said, wait};
+use crate::program::{FAILED, Program, finish_within, said, wait};
 use crate::runner::in_full;
 use crate::scenarios::expect;
 
@@ -90,6 +90,33 @@ pub fn a_matrix_is_gone_on_with(program: &Program) -> Seen {
     expect(whole, format!("{told:?} in {junit}"))?;
     program.is_healthy()?;
     Ok("one cell done, one impossible".to_owned())
+}
+
+/// The first cell's command leaves what does not mend itself.
+const SCARRING: &str = "\
+- {faults: [component-kill kubelet], targets: [m1], hold: 5s, during: regent kubectl delete node w1, expect: needs-help}
+- {faults: [component-kill kubelet], targets: [w1], hold: 5s, expect: returns}
+";
+
+/// A cluster that a cell has left sick is put back to a snapshot, and the next cell is done to that. A snapshot that there is not is refused before anything
+/// is done.
+pub fn a_matrix_goes_on_from_a_snapshot(program: &Program) -> Seen {
+    program.is_as_planned()?;
+    let file = program.directory()?.join("matrix.yaml");
+    std::fs::write(&file, SCARRING)?;
+    let args = ["verify", "--matrix", file.as_str(), "--restore", "whole"];
+    let refused = program.refuses(&args, FAILED)?;
+    expect(refused.contains("`whole`"), refused)?;
+
+    program.says(&["snapshot", "save", "whole"])?;
+    program.note("since")?;
+    let matrix = filled(program, &args)?;
+    expect(matrix.is_fine(), matrix.text())?;
+    let stored = program.says(&["kubectl", "get", "configmaps", "--output=name"])?;
+    expect(!stored.contains("since"), format!("put back: {stored}"))?;
+    program.says(&["snapshot", "rm", "whole"])?;
+    program.is_as_planned()?;
+    Ok(matrix.headline())
 }
 
 /// All of the matrix that comes with regent, on the cluster of `regent init`; leaves a table in `docs/`, and that of its short part in the README.

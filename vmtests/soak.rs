@@ -101,6 +101,7 @@ pub const ALL: &[Scenario] = suite![
     Commands(command_scenarios::a_change_is_rehearsed),
     Commands(command_scenarios::case_sighup),
     Commands(matrix_scenarios::a_matrix_is_gone_on_with),
+    Commands(matrix_scenarios::a_matrix_goes_on_from_a_snapshot),
     Commands(space_scenarios::etcd_is_out_of_space),
     Commands(snapshot_scenarios::a_snapshot_brings_the_lab_back),
     Shared(recovery_scenarios::case_readd),

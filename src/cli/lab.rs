@@ -171,6 +171,17 @@ impl Context {
     }
 }
 
+/// Does `work` on a thread of its own, which may enter a lab's network: this one stays where it is, and can have the lab made anew.
+pub(super) fn apart<T: Send>(
+    work: impl FnOnce() -> Result<T, Failure> + Send,
+) -> Result<T, Failure> {
+    std::thread::scope(|scope| {
+        let thread = std::thread::Builder::new().stack_size(Lab::STACK);
+        let ended = thread.spawn_scoped(scope, work)?.join();
+        ended.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+    })
+}
+
 /// Which labs there are where there is none of this name: it may be misspelt, or another one than the file had.
 pub(super) fn others(paths: &LabPaths) -> Option<String> {
     let all = paths.root().parent().filter(|_| !paths.root().exists())?;

@@ -90,18 +90,7 @@ const LEFT: &str = "the snapshot is as it was: `regent snapshot restore` again, 
 
 fn restore(context: &Context, name: &SnapshotName) -> Result<Outcome, Failure> {
     let begin = Instant::now();
-    context.need_root()?;
-    let paths = context.paths(&context.name()?);
-    let (lab, plan, image) = {
-        let (store, name, events) = (context.global.store.clone(), name.clone(), context.events());
-        let paths = paths.clone();
-        context.blocking(LEFT, move || ops::put_back(&paths, &store, &name, &events))?
-    };
-    context.show.record(&paths.events());
-    let answered = context.on_lab(Arc::new(lab), plan, image.parts.clone(), async |site| {
-        let resumed = ops::resume(&site, &image);
-        context.or_interrupt(LEFT, resumed).await
-    })?;
+    let answered = bring_back(context, name)?;
     let (api, all) = (answered.duration_since(begin), begin.elapsed());
     let text = format!(
         "the lab is as `{name}` has it: its API answered after {}, and every check held after {}\n",
@@ -111,6 +100,22 @@ fn restore(context: &Context, name: &SnapshotName) -> Result<Outcome, Failure> {
     let value =
         json!({ "restored": name, "apiSeconds": api.as_secs_f64(), "seconds": all.as_secs_f64() });
     context.done(&text, &value)
+}
+
+/// Has the lab be as a snapshot has it, until every check holds; returns when its API first answered. This thread stays in the lab's network.
+pub(super) fn bring_back(context: &Context, name: &SnapshotName) -> Result<Instant, Failure> {
+    context.need_root()?;
+    let paths = context.paths(&context.name()?);
+    let (lab, plan, image) = {
+        let (store, name, events) = (context.global.store.clone(), name.clone(), context.events());
+        let paths = paths.clone();
+        context.blocking(LEFT, move || ops::put_back(&paths, &store, &name, &events))?
+    };
+    context.show.record(&paths.events());
+    context.on_lab(Arc::new(lab), plan, image.parts.clone(), async |site| {
+        let resumed = ops::resume(&site, &image);
+        context.or_interrupt(LEFT, resumed).await
+    })
 }
 
 fn list(context: &Context) -> Result<Outcome, Failure> {

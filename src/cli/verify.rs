@@ -21,7 +21,7 @@ use super::context::Context;
 use super::failure::{Failure, Outcome};
 use crate::fault::{self, Component};
 use crate::lab;
-use crate::name::{ClusterName, NodeName};
+use crate::name::{ClusterName, NodeName, SnapshotName};
 use crate::ops::{Hold, Opened};
 use crate::provider::DomainState;
 use crate::site::Site;
@@ -119,14 +119,17 @@ pub struct Verify {
     timeout: Limit,
     /// Do what this file says to whom it says, one run each, and compare how the cluster gets over it with what the file expects; with `all`, the
     /// matrix that comes with regent (`docs/matrix.yaml`), and without a file the short part of that
-    #[arg(long, value_name = "FILE", num_args = 0..=1, conflicts_with_all = ["fault", "target", "percent", "milliseconds", "seconds", "component", "hold", "no_heal", "times", "save", "against", "during"])]
+    #[arg(long, value_name = "FILE", num_args = 0..=1, group = "cells", conflicts_with_all = ["fault", "target", "percent", "milliseconds", "seconds", "component", "hold", "no_heal", "times", "save", "against", "during"])]
     matrix: Option<Option<Utf8PathBuf>>,
     /// Of `--matrix`: do only this part of it, such as `1/4`
     #[arg(long, value_name = "PART", requires = "matrix")]
     shard: Option<Shard>,
     /// Go on with the matrix in this directory, which was ended early
-    #[arg(long, value_name = "DIR", conflicts_with_all = ["matrix", "fault", "target", "percent", "milliseconds", "seconds", "component", "hold", "no_heal", "times", "save", "against", "during", "out"])]
+    #[arg(long, value_name = "DIR", group = "cells", conflicts_with_all = ["fault", "target", "percent", "milliseconds", "seconds", "component", "hold", "no_heal", "times", "save", "against", "during", "out"])]
     resume: Option<Utf8PathBuf>,
+    /// Of `--matrix` and `--resume`: where a run leaves the cluster sick, go on from this snapshot instead of mending it; what the lab has then is gone
+    #[arg(long, value_name = "SNAPSHOT", requires = "cells")]
+    restore: Option<SnapshotName>,
     /// On servers that exist: the cluster's name, so that nobody does this to the wrong one
     #[arg(long, value_name = "CLUSTER", conflicts_with_all = ["judge", "during"])]
     i_know_this_is: Option<ClusterName>,
@@ -184,10 +187,8 @@ impl Verify {
             ))
             .hint(format!("`{revert}` reverts it")));
         }
-        let has_command = operation.is_some() || during.iter().any(Option::is_some);
-        // What is wrong with the file is the command's to say.
-        if has_command && let Ok(wanted) = context.plan() {
-            opened.reach(&wanted)?;
+        if operation.is_some() || during.iter().any(Option::is_some) {
+            reach_what_comes(context, &mut opened)?;
         }
         context.show.record(&opened.lab.paths().events());
         if let Some(operation) = operation {
@@ -198,6 +199,14 @@ impl Verify {
         }
         self.repeat(context, opened)
     }
+}
+
+/// Has the nodes be reached, too, that a command may add. What is wrong with the file is the command's to say.
+fn reach_what_comes(context: &Context, opened: &mut Opened) -> Result<(), Failure> {
+    if let Ok(wanted) = context.plan() {
+        opened.reach(&wanted)?;
+    }
+    Ok(())
 }
 
 /// Runs a command under load. What it leaves of the cluster, also when it is interrupted, is its own affair.

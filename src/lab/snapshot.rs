@@ -80,7 +80,11 @@ impl Snapshot {
         (all, damaged)
     }
 
-    fn read(lab: &LabPaths, name: SnapshotName) -> Result<Self, LabError> {
+    /// The snapshot of a name.
+    ///
+    /// # Errors
+    /// When there is none, or it is damaged or of a later regent.
+    pub fn read(lab: &LabPaths, name: SnapshotName) -> Result<Self, LabError> {
         let paths = LabPaths::new(&Self::path(lab, &name), lab.cluster());
         let damaged = |source| match source {
             LabError::File(ReadError::Later { .. }) => source,

@@ -146,7 +146,13 @@ mod tests {
             let scenario = Scenario::power_cut(target.parse().unwrap());
             nobody(&plan, &scenario).map(|failure| failure.summary())
         };
-        for there in ["etcd-follower", "any-worker", "m1", "host", "busiest-api-server"] {
+        for there in [
+            "etcd-follower",
+            "any-worker",
+            "m1",
+            "host",
+            "busiest-api-server",
+        ] {
             assert_eq!(said(there), None, "{there}");
         }
         assert_eq!(said("w9").unwrap(), "the cluster has no node `w9`");

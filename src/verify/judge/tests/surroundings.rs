@@ -223,7 +223,10 @@ fn who_hits_every_node_at_once_is_told_that_pods_were_not_seen() {
     assert_eq!(verdict.verdict, Ruling::Pass, "{:?}", verdict.reasons);
     assert!(verdict.inside.is_empty());
     let weakness = verdict.fault.weakness.unwrap();
-    assert!(weakness.contains("inside the cluster was hit"), "{weakness}");
+    assert!(
+        weakness.contains("inside the cluster was hit"),
+        "{weakness}"
+    );
 
     let mut one = evidence();
     one.run.inside = vec![hit];
