@@ -12,7 +12,10 @@ use crate::runner::Scenario;
 /// Where it lands.
 const TABLE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/long-suite.md");
 
-/// What stands above it.
+/// Some of its scenarios leave tables here, too.
+pub const README: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/README.md");
+
+/// What stands above its own.
 const HEAD: &str = "\
 # The long suite
 

@@ -11,7 +11,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use crate::cluster::Seen;
 use crate::command_scenarios::Ended;
 use crate::lab::Result;
-use crate::long_suite::commit;
+use crate::long_suite::{README, commit};
 use crate::operations::file;
 use crate::program::{FAILED, Program, finish_within, said, wait};
 use crate::runner::in_full;
@@ -32,8 +32,7 @@ const BEGUN: Duration = Duration::from_secs(240);
 /// Where the table of the whole one lands.
 const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/matrix.md");
 
-/// Where that of the short one does, between two lines.
-const README: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/README.md");
+/// That of the short one lands in the README, between these lines.
 const MARKS: [&str; 2] = [
     "<!-- from here made by `just soak the_short_matrix` -->\n",
     "<!-- until here -->\n",

@@ -9,6 +9,7 @@ use regent::spec::{KubernetesVersion, Versions};
 use crate::cluster::Seen;
 use crate::lab::Result;
 use crate::life_scenarios::{Cost, during};
+use crate::long_suite::README;
 use crate::operations::{ONE, THREE, file};
 use crate::program::{Program, said};
 use crate::scenarios::expect;
@@ -16,7 +17,7 @@ use crate::scenarios::expect;
 /// Where the scenario of all versions leaves its table.
 const PAGES: [&str; 2] = [
     concat!(env!("CARGO_MANIFEST_DIR"), "/docs/versions.md"),
-    concat!(env!("CARGO_MANIFEST_DIR"), "/README.md"),
+    README,
 ];
 
 /// The nodes of a cluster that goes from one version to the next: its workers go together.
@@ -24,8 +25,8 @@ const FIVE: &str = "controlPlane: { count: 3 }\nworkers: { count: 2, maxUnavaila
 
 /// The table's head.
 const HEAD: &str = "\
-| Kubernetes | etcd | up | without, as the leader is lost | upgrade to it | without, meanwhile |
-|---|---|---|---|---|---|
+| Kubernetes | etcd | up | without, as the leader is lost | upgrade to it | without, meanwhile | requests failed for |
+|---|---|---|---|---|---|---|
 ";
 
 /// Every version is built, a quarter of an hour each the first time, comes up and survives the loss of etcd's leader. Then a cluster goes from
@@ -62,7 +63,8 @@ fn write_rows(path: &str, rows: &BTreeMap<KubernetesVersion, String>) -> Result 
         let begins = format!("| {version} | ");
         let old = before.lines().find(|line| line.starts_with(&begins));
         let row = rows.get(version).map(|cells| {
-            let missing = " | not passed | -".repeat(usize::from(cells.matches('|').count() < 4));
+            let missing =
+                " | not passed | - | -".repeat(usize::from(cells.matches('|').count() < 4));
             format!("{begins}{cells}{missing} |")
         });
         table.extend(row.or_else(|| old.map(str::to_owned)).map(|row| row + "\n"));
@@ -91,15 +93,15 @@ fn from_each_to_the_next(
         rows.entry(version)
             .and_modify(|row| row.push_str(&format!(" | {cells}")));
     };
-    cells(*first, "- | -");
+    cells(*first, "- | - | -");
     let mut longest = 0.0_f64;
     for version in others {
         program.write(&of(*version))?;
-        let (cost, without) = upgraded(&program, *version, "join control plane m2")?;
+        let (cost, failed) = upgraded(&program, *version, "join control plane m2")?;
         let Cost { took, outage, .. } = cost;
-        let told = format!("{took:.0} s | {outage:.2} s, {without:.2} s in all");
+        let told = format!("{took:.0} s | {outage:.2} s | {failed:.2} s");
         cells(*version, &told);
-        longest = longest.max(without);
+        longest = longest.max(failed);
     }
     if !others.is_empty() {
         program.write(&of(*first))?;
@@ -116,17 +118,16 @@ pub fn build(program: &Program) -> Result {
     expect(built.status.success(), said(&built))
 }
 
-/// The longest that a kind of client may be without the cluster during an upgrade, in seconds, all its outages together.
+/// For how long the requests of a kind of client may fail during an upgrade, in seconds, all its outages together.
 const SHORT: f64 = 2.0;
 
-fn is_short(without: f64) -> Result {
-    let told =
-        format!("no client without the cluster for over {SHORT} s in all, not {without:.2} s");
-    expect(without <= SHORT, told)
+fn is_short(failed: f64) -> Result {
+    let told = format!("requests fail for at most {SHORT} s in all, not {failed:.2} s");
+    expect(failed <= SHORT, told)
 }
 
-/// For how long a kind of client was without the cluster in all, in seconds: each bad request stands for the time until the next one.
-fn without(verdict: &serde_json::Value) -> Result<f64> {
+/// For how long the requests of a kind of client failed in all, in seconds: each bad one stands for the time until the next is begun.
+fn failing(verdict: &serde_json::Value) -> Result<f64> {
     let rate = verdict["load"]["rate_hz"].as_f64().ok_or("no rate")?;
     let probes = verdict["probes"].as_object().ok_or("no probes")?;
     let bad = probes.values().map(|probe| {
@@ -136,8 +137,8 @@ fn without(verdict: &serde_json::Value) -> Result<f64> {
     Ok(bad.fold(0.0, f64::max) / rate)
 }
 
-/// Every node, and what kubeadm runs on all of them, is of the version; the cluster is whole. What that cost, and for how long a kind of client was
-/// without the cluster in all.
+/// Every node, and what kubeadm runs on all of them, is of the version; the cluster is whole. What that cost, and for how long requests
+/// failed in all.
 fn upgraded(
     program: &Program,
     version: KubernetesVersion,
@@ -156,7 +157,7 @@ fn upgraded(
     }
     program.is_healthy()?;
     program.is_as_planned()?;
-    Ok((Cost::of(&verdict)?, without(&verdict)?))
+    Ok((Cost::of(&verdict)?, failing(&verdict)?))
 }
 
 /// The last version but one, and the last.
@@ -183,8 +184,8 @@ pub fn nodes_stay_as_kubernetes_changes(_: &NodeImage) -> Seen {
     let members = || program.says(&["ssh", "m1", MEMBERS]);
     let before = members()?;
     program.write(&in_place(FIVE, new))?;
-    let (cost, without) = upgraded(&program, new, "upgrade m2")?;
-    is_short(without)?;
+    let (cost, failed) = upgraded(&program, new, "upgrade m2")?;
+    is_short(failed)?;
     let now = members()?;
     expect(
         now == before,
@@ -192,7 +193,7 @@ pub fn nodes_stay_as_kubernetes_changes(_: &NodeImage) -> Seen {
     )?;
     program.down()?;
     Ok(format!(
-        "{new} in {cost}; without the cluster for {without:.2} s in all"
+        "{new} in {cost}; requests failed for {failed:.2} s in all"
     ))
 }
 
