@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use camino::Utf8Path;
 use regent::image::NodeImage;
-use regent::verify::Baseline;
+use regent::verify::{Baseline, Worse};
 use serde_json::Value;
 
 use crate::cluster::Seen;
@@ -44,30 +44,30 @@ fn told(program: &Program) -> Seen {
     program.says(&["up"])?;
     let directory = program.directory()?;
     let [before, again] = ["before.json", "again.json"].map(|name| directory.join(name));
-    for kept in [&before, &again] {
-        series(program, RUNS, ["--save", kept.as_str()])?;
-    }
+    series(program, RUNS, &["--save", before.as_str()])?;
+    // Only so do its clients ask as often as the baseline's.
+    let against = ["--against", before.as_str()];
+    let both = [&against[..], &["--save", again.as_str()]].concat();
+    series(program, RUNS, &both)?;
     let alarms = alarms(&before, &again)?;
-    expect(
-        alarms <= FALSE_ALARMS,
-        format!("{alarms} false alarms in {COMPARISONS}"),
-    )?;
+    let told = format!("{} false alarms in {COMPARISONS} comparisons", alarms.len());
+    expect(alarms.len() <= FALSE_ALARMS, format!("{told}: {alarms:?}"))?;
 
     program.write(&file(WORSE))?;
     program.says(&["up"])?;
-    let compared = series(program, COMPARED, ["--against", before.as_str()])?;
+    let compared = series(program, COMPARED, &against)?;
     let worse = compared.split_once("worse than the baseline:\n");
     let (_, worse) = worse.ok_or_else(|| format!("worse, not {compared}"))?;
     Ok(format!(
-        "{alarms} false alarms in {COMPARISONS} comparisons; with elections half a second later: {}",
+        "{told}; with elections half a second later: {}",
         worse.lines().next().unwrap_or_default().trim()
     ))
 }
 
 /// So many runs of the fault, whatever they are worth; what was said.
-fn series(program: &Program, runs: usize, kept: [&str; 2]) -> Result<String> {
+fn series(program: &Program, runs: usize, kept: &[&str]) -> Result<String> {
     let runs = runs.to_string();
-    let args = [&FAULT[..], &["--times", &runs], &kept].concat();
+    let args = [&FAULT[..], &["--times", &runs], kept].concat();
     let ended = finish_within(program.command(&args)?, SERIES)?;
     let told = said(&ended);
     match ended.status.code() {
@@ -76,17 +76,17 @@ fn series(program: &Program, runs: usize, kept: [&str; 2]) -> Result<String> {
     }
 }
 
-/// How often some of the later runs are called worse than the baseline.
-fn alarms(before: &Utf8Path, again: &Utf8Path) -> Result<usize> {
+/// Each time that some of the later runs are called worse than the baseline, the figure that is most so.
+fn alarms(before: &Utf8Path, again: &Utf8Path) -> Result<Vec<Worse>> {
     let read = |path: &Utf8Path| -> Result<Value> {
         Ok(serde_json::from_str(&std::fs::read_to_string(path)?)?)
     };
     let before: Baseline = serde_json::from_value(read(before)?)?;
     let again = read(again)?;
-    let mut alarms = 0;
+    let mut alarms = Vec::new();
     for turn in 0..COMPARISONS {
         let some: Baseline = serde_json::from_value(some_of(&again, turn)?)?;
-        alarms += usize::from(!before.worse(&some, 1.0).is_empty());
+        alarms.extend(before.worse(&some, 1.0).into_iter().next());
     }
     Ok(alarms)
 }

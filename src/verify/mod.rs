@@ -75,7 +75,7 @@ pub use regent_load::{
 use regent_load::{clock, history, sample};
 pub use registers::{RegistersReport, registers};
 pub use report::{Beside, Comparison, Difference, compare, compare_matrices, serve};
-pub use run::{during, evaluate, run, run_name};
+pub use run::{during, evaluate, lasting_rate_hz, run, run_name};
 pub use scenario::{Fault, Scenario, Target, checked_hold};
 pub use series::{Figure, Series, goes_on, series};
 pub use summary::{headline, summary, went_through};

@@ -14,6 +14,7 @@ use camino::Utf8Path;
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 
+pub use self::pace::lasting_rate_hz;
 use super::api::{Api, ApiError, namespace};
 use super::budget::{limits, limits_of_operation};
 use super::clock::Clock;

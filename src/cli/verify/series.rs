@@ -35,6 +35,9 @@ impl Verify {
             while verify::goes_on(&verdicts, times, measures) {
                 // What the run before has moved has to be at rest again.
                 at_rest(context, &site).await?;
+                if measures && scenario.rate_hz.is_none() {
+                    scenario.rate_hz = Some(verify::lasting_rate_hz().await);
+                }
                 if measures && here {
                     calibrations.push(verify::calibration_ms());
                 }

@@ -33,6 +33,12 @@ pub(super) async fn fitting(command: bool) -> (Load, f64) {
     (beside(calmest, command), calmest)
 }
 
+/// Returns how often clients ask for a baseline, and so in every run that is ever compared with it: with as much to spare as beside a command. At 20 a
+/// second on two processors that were just calm enough for it, they were over 90 % busy, and 3 of 20 runs missed a budget; at 5 none of 20 did.
+pub async fn lasting_rate_hz() -> u32 {
+    fitting(true).await.0.rate_hz
+}
+
 fn beside(busy: f64, command: bool) -> Load {
     let rates = match command {
         true => RATES_BESIDE_A_COMMAND,
