@@ -91,9 +91,9 @@ pub fn a_matrix_is_gone_on_with(program: &Program) -> Seen {
     Ok("one cell done, one impossible".to_owned())
 }
 
-/// The first cell's command leaves what does not mend itself.
+/// The first cell's command, which is run again and again until the fault strikes, leaves what does not mend itself.
 const SCARRING: &str = "\
-- {faults: [component-kill kubelet], targets: [m1], hold: 5s, during: regent kubectl delete node w1, expect: needs-help}
+- {faults: [component-kill kubelet], targets: [m1], hold: 5s, during: regent kubectl delete node w1 --ignore-not-found, expect: needs-help}
 - {faults: [component-kill kubelet], targets: [w1], hold: 5s, expect: returns}
 ";
 
