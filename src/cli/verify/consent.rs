@@ -1,6 +1,6 @@
 //! On servers that exist somebody may depend on the cluster, and on what else runs there.
 
-use super::Verify;
+use super::{Verify, target};
 use crate::cli::failure::Failure;
 use crate::fault::Fault::{Outside, Within};
 use crate::fault::Impairment::{ClockAhead, ClockBehind, DiskFull};
@@ -21,17 +21,21 @@ impl Verify {
             return Ok(());
         }
         let scenarios = match matrix {
-            Some(matrix) => {
-                let open = matrix.cells.iter().filter(|cell| cell.is_open());
-                let scenarios: Result<Vec<_>, _> = open.map(Cell::scenario).collect();
-                scenarios.map_err(Failure::usage)?
-            }
+            Some(matrix) => to_be_done(plan, matrix).map_err(Failure::usage)?,
             None => vec![self.scenario()],
         };
         let (cluster, hit) = (&plan.cluster, hit(plan, &scenarios));
         let error = Failure::usage(format!("`{cluster}` is on servers that exist: {hit}"));
         Err(error.hint(format!("if you mean it: --i-know-this-is {cluster}")))
     }
+}
+
+/// What is open of a matrix, and has somebody to hit in this cluster.
+fn to_be_done(plan: &Plan, matrix: &Matrix) -> Result<Vec<Scenario>, String> {
+    let open = matrix.cells.iter().filter(|cell| cell.is_open());
+    let mut scenarios = open.map(Cell::scenario).collect::<Result<Vec<_>, _>>()?;
+    scenarios.retain(|scenario| target::nobody(plan, scenario).is_none());
+    Ok(scenarios)
 }
 
 /// What scenarios cost a cluster and its servers, in words.
@@ -127,11 +131,13 @@ mod tests {
         let words = told(Scenario::restart_load_balancer());
         assert!(words.contains("every connection"), "{words}");
         let matrix = Matrix::wanted(DEFAULT_MATRIX, "matrix.yaml".into()).unwrap();
-        let scenarios = matrix.cells.iter().map(|cell| cell.scenario().unwrap());
-        let words = hit(&plan, &scenarios.collect::<Vec<_>>());
+        let mut servers = plan.clone();
+        servers.connect = Connect::Machines;
+        let words = hit(&servers, &to_be_done(&servers, &matrix).unwrap());
+        // They have no host, and these have no second load balancer.
         let many = format!(
             "{} faults, one after the other: it loses up to 3 of",
-            matrix.cells.len()
+            matrix.cells.len() - 2
         );
         assert!(
             words.starts_with(&many) && words.contains("anything else"),
