@@ -91,7 +91,8 @@ pub fn a_matrix_is_gone_on_with(program: &Program) -> Seen {
     Ok("one cell done, one impossible".to_owned())
 }
 
-/// The first cell's command, which is run again and again until the fault strikes, leaves what does not mend itself.
+/// The first cell's command, which is run again and again until the fault strikes, leaves what does not mend itself. That run shows nothing: the client
+/// inside goes with its Node.
 const SCARRING: &str = "\
 - {faults: [component-kill kubelet], targets: [m1], hold: 5s, during: regent kubectl delete node w1 --ignore-not-found, expect: needs-help}
 - {faults: [component-kill kubelet], targets: [w1], hold: 5s, expect: returns}
@@ -109,13 +110,19 @@ pub fn a_matrix_goes_on_from_a_snapshot(program: &Program) -> Seen {
 
     program.says(&["snapshot", "save", "whole"])?;
     program.note("since")?;
-    let matrix = filled(program, &args)?;
-    expect(matrix.is_fine(), matrix.text())?;
+    fill(program, &args)?;
+    let matrix = Matrix::begun(&newest(program)?)?;
+    let next = matrix.cells.last().filter(|cell| cell.is_fine());
+    let next = next.ok_or_else(|| matrix.text())?;
     let stored = program.says(&["kubectl", "get", "configmaps", "--output=name"])?;
     expect(!stored.contains("since"), format!("put back: {stored}"))?;
     program.says(&["snapshot", "rm", "whole"])?;
     program.is_as_planned()?;
-    Ok(matrix.headline())
+    Ok(format!(
+        "put back, and then {}: {}",
+        next.words(),
+        next.word()
+    ))
 }
 
 /// All of the matrix that comes with regent, on the cluster of `regent init`; leaves a table in `docs/`, and that of its short part in the README.

@@ -54,9 +54,9 @@ pub struct Verify {
     #[arg(long, value_enum, default_value_t = FaultArg::PowerCut)]
     fault: FaultArg,
     /// To whom: `etcd-leader`, `etcd-follower`, `etcd-quorum` (at once as many members as etcd cannot do without), `control-plane` (all of it
-    /// at once), `host` (every node of a lab at once), `controller-manager-leader` (whose controller manager acts), `busiest-api-server` (to which the load balancer has the most
-    /// connections), `any-worker`, `virtual-ip-holder` (the load balancer that has the endpoint's address), `virtual-ip-standby` (one that has
-    /// not), or a name
+    /// at once), `host` (every node of a lab at once), `controller-manager-leader` (whose controller manager acts), `busiest-api-server` (to which
+    /// the load balancer has the most connections), `any-worker`, `virtual-ip-holder` (the load balancer that has the endpoint's address),
+    /// `virtual-ip-standby` (one that has not), or a name
     #[arg(long, value_name = "NODE", default_value = "etcd-leader")]
     target: Target,
     /// Of `packet-loss` and `outbound-loss`: how many of a hundred
