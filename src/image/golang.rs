@@ -168,6 +168,10 @@ fn module_cache(caches: &Utf8Path) -> Result<Utf8PathBuf, FileError> {
     Ok(cache)
 }
 
+/// Spares the compiler work that no program is the better for: debug information, which the linker drops, and collecting its garbage while it has less
+/// than 512 MiB. A binary names these flags, so other ones are another builder.
+const COMPILER: &str = "-gcflags=all=-dwarf=false -d=gcstart=512";
+
 /// One binary.
 #[derive(Debug)]
 pub(super) struct GoBinary {
@@ -183,7 +187,7 @@ pub(super) struct GoBinary {
 
 impl Builder for GoBinary {
     fn encode(&self, encoding: &mut Encoding) {
-        encoding.text("go-binary/1").text(&self.package).list(
+        encoding.text("go-binary/2").text(&self.package).list(
             self.variables.iter(),
             |encoding, (name, value)| {
                 encoding.text(name).text(value);
@@ -210,6 +214,7 @@ impl Builder for GoBinary {
                 "build",
                 "-buildvcs=false",
                 "-trimpath",
+                COMPILER,
                 "-ldflags",
                 &linker,
                 "-o",
