@@ -61,6 +61,8 @@ pub fn servers_become_a_cluster(image: &NodeImage) -> Seen {
     expect(refused.contains("its server's disk"), refused)?;
     let meant = refuses(servers.regent("pi", &["verify"])?, USAGE)?;
     expect(meant.contains("--i-know-this-is pi"), meant)?;
+    let never = refuses(servers.regent("pi", &["verify", "--target=host"])?, USAGE)?;
+    expect(never.contains("no host in common"), never)?;
     servers.beside_a_container(|| regent(&["node", "start", "m1"]))?;
     regent(&["up"])?;
     a_fault_ends_by_itself(&servers)?;

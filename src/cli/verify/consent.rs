@@ -22,7 +22,11 @@ impl Verify {
         }
         let scenarios = match matrix {
             Some(matrix) => to_be_done(plan, matrix).map_err(Failure::usage)?,
-            None => vec![self.scenario()],
+            // Nobody is asked whether he means what cannot be done.
+            None => match target::nobody(plan, &self.scenario()) {
+                Some(failure) => return Err(failure),
+                None => vec![self.scenario()],
+            },
         };
         let (cluster, hit) = (&plan.cluster, hit(plan, &scenarios));
         let error = Failure::usage(format!("`{cluster}` is on servers that exist: {hit}"));
