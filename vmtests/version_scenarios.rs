@@ -29,7 +29,7 @@ const HEAD: &str = "\
 |---|---|---|---|---|---|---|
 ";
 
-/// Every version is built, a quarter of an hour each the first time, comes up and survives the loss of etcd's leader. Then a cluster goes from
+/// Every version is built, some ten minutes each the first time, comes up and survives the loss of etcd's leader. Then a cluster goes from
 /// the first to the last, one after the other, while clients ask, store and watch. Leaves a table in `docs/` and the README. With `REGENT_VERSIONS=TEXT` only
 /// the versions that begin with one of its words; the others' rows stay.
 pub fn every_version_of_kubernetes(_: &NodeImage) -> Seen {
