@@ -29,6 +29,8 @@ const LAST_WORDS: Duration = Duration::from_secs(2);
 pub struct Operation {
     command: String,
     limit: Duration,
+    /// What it has to have said before a fault strikes.
+    pub(super) cue: Option<String>,
     go: mpsc::Sender<Order>,
 }
 
@@ -86,8 +88,15 @@ impl Operation {
         Ok(Self {
             command: command.to_owned(),
             limit,
+            cue: None,
             go,
         })
+    }
+
+    /// Has a fault wait until a line of its output has these words, if there are any.
+    #[must_use]
+    pub fn with_cue(self, cue: Option<String>) -> Self {
+        Self { cue, ..self }
     }
 
     /// It as what happens to a cluster: it lasts as long as it may take.

@@ -7,13 +7,13 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::Run;
-use crate::event::{Events, chain};
+use crate::event::{Event, Events, chain};
 use crate::lab::Lent;
 use crate::verify::evidence::Proof;
 use crate::verify::observation::Phase;
 use crate::verify::operation::{Ended, Operation, in_brief};
 
-/// How long a command has before the fault: a regent that was begun is at work on the cluster by then.
+/// How long a command has before the fault, from its cue where it has one: a regent that was begun is at work on the cluster by then.
 const HEAD_START: Duration = Duration::from_secs(1);
 
 /// A command that was begun.
@@ -51,9 +51,10 @@ impl Run<'_> {
         self.phase(Phase::Command);
         self.record.phases.command = Some(self.recorder.clock.now());
         let struck = CancellationToken::new();
+        let (events, cued) = listening(operation.cue.clone(), self.site.events.clone());
         let ended = until_struck(
             operation.clone(),
-            self.site.events.clone(),
+            events,
             self.site.interrupt.clone(),
             struck.clone(),
         );
@@ -63,11 +64,16 @@ impl Run<'_> {
             ended: AbortOnDropHandle::new(tokio::spawn(ended)),
             _lent: lent,
         };
-        let early = tokio::time::timeout(HEAD_START, under_way.end()).await;
-        let why = match early {
-            Err(_) => return Some(under_way),
-            Ok(Ok((ended, _))) => ended.record.failure().unwrap_or_default(),
-            Ok(Err(error)) => not_run(&error),
+        let head_start = async {
+            cued.cancelled().await;
+            tokio::time::sleep(HEAD_START).await;
+        };
+        let why = tokio::select! {
+            () = head_start => return Some(under_way),
+            early = under_way.end() => match early {
+                Ok((ended, _)) => ended.record.failure().unwrap_or_else(|| too_early(operation)),
+                Err(error) => not_run(&error),
+            },
         };
         self.record.trouble.push(format!("before the fault {why}"));
         None
@@ -117,7 +123,30 @@ fn not_run(error: &io::Error) -> String {
     format!("the command could not be run: {error}")
 }
 
-/// Runs a command to its end, over and over until the fault is in force: what takes a second would be over before. A failure ends it at once.
+fn too_early(operation: &Operation) -> String {
+    let cue = operation.cue.as_deref().unwrap_or_default();
+    format!("the command has ended, which was to go on for a second after saying `{cue}`")
+}
+
+/// Passes on what a command says; the token is cancelled as soon as that has the cue in it, and without one at once.
+fn listening(cue: Option<String>, events: Events) -> (Events, CancellationToken) {
+    let cued = CancellationToken::new();
+    let Some(cue) = cue else {
+        cued.cancel();
+        return (events, cued);
+    };
+    let heard = cued.clone();
+    let listening = Events::new(move |event| {
+        if matches!(&event, Event::Note { text } if text.contains(&cue)) {
+            heard.cancel();
+        }
+        events.emit(event);
+    });
+    (listening, cued)
+}
+
+/// Runs a command to its end, over and over until the fault is in force: what takes a second would be over before. A failure ends it at once, and
+/// one with a cue is run once: it might never say it.
 async fn until_struck(
     operation: Operation,
     events: Events,
@@ -126,7 +155,7 @@ async fn until_struck(
 ) -> io::Result<(Ended, Instant)> {
     loop {
         let ended = operation.run(events.clone(), &interrupt).await?;
-        if struck.is_cancelled() || ended.record.failure().is_some() {
+        if struck.is_cancelled() || operation.cue.is_some() || ended.record.failure().is_some() {
             return Ok((ended, Instant::now()));
         }
     }
@@ -159,6 +188,22 @@ mod tests {
         let (ended, ()) = futures::join!(ran(&command, &struck), third);
         let turns = &ended.record.last_line;
         assert!(turns.starts_with("xxx"), "{turns}");
+    }
+
+    /// Whether it says its cue or not, it is not begun anew.
+    #[tokio::test]
+    async fn a_cue_is_heard_in_what_the_command_says() {
+        for (command, is_heard) in [("echo 'm2: join …' >&2", true), ("echo unchanged", false)] {
+            let operation = Operation::prepare(command, &[], Duration::from_secs(60)).unwrap();
+            let operation = operation.with_cue(Some("join".to_owned()));
+            let (events, cued) = listening(operation.cue.clone(), Events::none());
+            assert!(!cued.is_cancelled());
+            let never = CancellationToken::new;
+            let ended = until_struck(operation, events, never(), never()).await;
+            assert_eq!(ended.unwrap().0.record.status, Some(0));
+            assert_eq!(cued.is_cancelled(), is_heard, "{command}");
+        }
+        assert!(listening(None, Events::none()).1.is_cancelled());
     }
 
     #[tokio::test]
