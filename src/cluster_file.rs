@@ -10,7 +10,7 @@ use crate::derive::{self, Beside};
 use crate::lab::LabError;
 use crate::name::ClusterName;
 use crate::plan::Plan;
-use crate::spec::{self, Diagnostics, Driver, DriverChoice, DriverDecision, Machine};
+use crate::spec::{self, Diagnostics, Driver, DriverChoice, DriverDecision, Machine, Overrides};
 use crate::yaml::{self, Value};
 
 /// What to do about a path that leads nowhere.
@@ -64,7 +64,20 @@ impl ClusterFile {
         machine: &Machine,
         auto: impl FnOnce(&ClusterName) -> Result<DriverDecision, LabError>,
     ) -> Result<Self, ClusterFileError> {
-        Self::read_with(path, machine, auto, true)
+        Self::overridden(path, machine, auto, &Overrides::new())
+    }
+
+    /// The same as if the file said some things otherwise.
+    ///
+    /// # Errors
+    /// Also when it would be wrong then.
+    pub fn overridden(
+        path: &Utf8Path,
+        machine: &Machine,
+        auto: impl FnOnce(&ClusterName) -> Result<DriverDecision, LabError>,
+        overrides: &Overrides,
+    ) -> Result<Self, ClusterFileError> {
+        Self::read_with(path, machine, auto, overrides, true)
     }
 
     /// The same without what stands beside the file: neither manifests nor patches nor archives are looked at.
@@ -76,17 +89,19 @@ impl ClusterFile {
         machine: &Machine,
         auto: impl FnOnce(&ClusterName) -> Result<DriverDecision, LabError>,
     ) -> Result<Self, ClusterFileError> {
-        Self::read_with(path, machine, auto, false)
+        Self::read_with(path, machine, auto, &Overrides::new(), false)
     }
 
     fn read_with(
         path: &Utf8Path,
         machine: &Machine,
         auto: impl FnOnce(&ClusterName) -> Result<DriverDecision, LabError>,
+        overrides: &Overrides,
         whole: bool,
     ) -> Result<Self, ClusterFileError> {
         let text = spec::text(bytes(path)?, path.as_str()).map_err(ClusterFileError::Wrong)?;
-        let loaded = spec::load(&text, path.as_str(), machine).map_err(ClusterFileError::Wrong)?;
+        let loaded = spec::load_with(&text, path.as_str(), machine, overrides);
+        let loaded = loaded.map_err(ClusterFileError::Wrong)?;
         let beside = match whole {
             true => beside::read(&loaded.spec, path).map_err(|error| match error {
                 BesideError::Read { key, path, source } => {

@@ -1,5 +1,7 @@
 //! From the text of `cluster.yaml` to a [`ClusterSpec`], or to everything that is wrong with it.
 
+use std::collections::BTreeMap;
+
 use super::diagnostic::{Diagnostics, Mark, ValueError};
 use super::reader::{Positions, Reader};
 use super::section::Section;
@@ -8,6 +10,9 @@ use crate::yaml;
 
 /// The largest file that is read, in bytes. The default one, with comments, has 3 KiB.
 pub const MAX_BYTES: usize = 1 << 20;
+
+/// Values that take the place of a file's own, by the paths of their keys: `workers.count`.
+pub type Overrides = BTreeMap<String, String>;
 
 /// A valid file.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -47,7 +52,17 @@ pub fn text(bytes: Vec<u8>, file_name: &str) -> Result<String, Diagnostics> {
 /// Reads and checks `cluster.yaml`. `file_name` is for messages only; nothing outside `text` is read. Fails with every
 /// error and warning that the file deserves; only text that is not YAML ends at its first mistake.
 pub fn load(text: &str, file_name: &str, machine: &Machine) -> Result<Loaded, Diagnostics> {
-    let (read, marks) = read(text, machine);
+    load_with(text, file_name, machine, &Overrides::new())
+}
+
+/// The same as if the file said these things otherwise. What is wrong with them is marked at its beginning.
+pub fn load_with(
+    text: &str,
+    file_name: &str,
+    machine: &Machine,
+    overrides: &Overrides,
+) -> Result<Loaded, Diagnostics> {
+    let (read, marks) = read(text, machine, overrides);
     let diagnostics = Diagnostics::new(file_name, text, marks);
     match read {
         Some((spec, positions)) if diagnostics.errors() == 0 => Ok(Loaded {
@@ -59,13 +74,17 @@ pub fn load(text: &str, file_name: &str, machine: &Machine) -> Result<Loaded, Di
     }
 }
 
-fn read(text: &str, machine: &Machine) -> (Option<(ClusterSpec, Positions)>, Vec<Mark>) {
+fn read(
+    text: &str,
+    machine: &Machine,
+    overrides: &Overrides,
+) -> (Option<(ClusterSpec, Positions)>, Vec<Mark>) {
     if text.len() > MAX_BYTES {
         let message = format!("the file has more than {MAX_BYTES} bytes");
         let error = ValueError::new(message).hint("is it the right file?");
         return (None, vec![error.at(0..0)]);
     }
-    let node = match yaml::parse(text) {
+    let mut node = match yaml::parse(text) {
         Ok(Some(node)) => node,
         Ok(None) => {
             let error = ValueError::new("the file says nothing")
@@ -79,6 +98,9 @@ fn read(text: &str, machine: &Machine) -> (Option<(ClusterSpec, Positions)>, Vec
             return (None, vec![mark]);
         }
     };
+    for (path, value) in overrides {
+        node.set(path, value);
+    }
     let mut reader = Reader::default();
     let Some(section) = reader.root(&node) else {
         return (None, reader.marks);

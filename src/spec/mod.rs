@@ -39,7 +39,7 @@ pub use external_etcd::EtcdEndpoint;
 pub use flags::ExtraArgs;
 pub(crate) use flags::is_settled;
 pub use lists::Taint;
-pub use load::{Loaded, MAX_BYTES, load, text};
+pub use load::{Loaded, MAX_BYTES, Overrides, load, load_with, text};
 pub use machine::Machine;
 pub use remote::RemoteUri;
 pub use schema::{TEMPLATE, json_schema, reference_markdown};

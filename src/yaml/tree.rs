@@ -19,6 +19,34 @@ pub struct Node {
     pub value: Value,
 }
 
+impl Node {
+    /// Gives the key at a path such as `workers.count` this value, as if it stood there without quotes. What is no mapping on the way becomes one;
+    /// what is new stands at the text's beginning.
+    pub fn set(&mut self, path: &str, text: &str) {
+        let new = |text: &str| Self {
+            span: 0..0,
+            value: Value::Scalar {
+                text: text.to_owned(),
+                plain: true,
+            },
+        };
+        let (key, rest) = path.split_once('.').unwrap_or((path, ""));
+        let mut entries = match std::mem::replace(&mut self.value, Value::Mapping(Vec::new())) {
+            Value::Mapping(entries) => entries,
+            _ => Vec::new(),
+        };
+        let is_key = |node: &Self| matches!(&node.value, Value::Scalar { text, .. } if text == key);
+        let place = entries.iter().position(|(known, _)| is_key(known));
+        let (key, mut value) = place.map_or((new(key), new("")), |place| entries.remove(place));
+        match rest {
+            "" => value = new(text),
+            rest => value.set(rest, text),
+        }
+        entries.push((key, value));
+        self.value = Value::Mapping(entries);
+    }
+}
+
 /// What a node holds.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Value {
