@@ -228,8 +228,4 @@
   hold: 10s
   during: regent replace w1
   expect: returns
-# A backup needs `backup: {recipient: …}` in the cluster's file. Take the `#` away, and this is done too.
-#- faults: [power-cut]
-#  targets: [etcd-leader]
-#  during: regent backup --out backup.age
-#  expect: returns
+# A join, a migration, an upgrade, a backup and another tuning take another cluster than this one: they are in matrix-twins.yaml.

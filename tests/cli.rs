@@ -53,6 +53,28 @@ fn init_then_plan() {
 }
 
 #[test]
+fn a_twin_that_cannot_be_is_refused_before_any_is_made() {
+    let scratch = scratch();
+    let small = "apiVersion: regent/v1\nname: a\nhypervisor: {driver: lxc}\ncontrolPlane: {count: 1}\nworkers:\n";
+    fs::write(scratch.path().join("cluster.yaml"), small).unwrap();
+    for (row, said) in [
+        ("twin: {workers.cuont: 1}", "`count`"),
+        ("twin: {workers.count: many}", "workers.count"),
+        ("twin: {kubernetes.minor: 36}", "kubernetes"),
+        ("twin: {name: other}", "named after its cluster"),
+        ("twin: {workers.count: 1}", "no node `w2`"),
+        ("twin: {}, during: sudo regent up", "`sudo`"),
+    ] {
+        let row = format!("- {{faults: [kill], targets: [w2], expect: returns, {row}}}");
+        fs::write(scratch.path().join("m.yaml"), &row).unwrap();
+        let refused = regent(scratch.path(), &["verify", "--matrix", "m.yaml"]);
+        let told = stderr(&refused);
+        assert!(code(&refused) == 2 && told.contains(said), "{row}: {told}");
+    }
+    assert!(!scratch.path().join("evidence").exists());
+}
+
+#[test]
 fn init_overwrites_only_when_told_to() {
     let scratch = scratch();
     let file = scratch.path().join("cluster.yaml");

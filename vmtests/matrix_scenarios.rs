@@ -21,6 +21,7 @@ use crate::scenarios::expect;
 const MATRIX: &str = "\
 - {faults: [pause], targets: [m2], hold: 5s, during: regent etcd defrag, expect: returns}
 - {faults: [disk-full], targets: [m1], expect: returns}
+- {faults: [component-kill kubelet], targets: [w1], hold: 5s, twin: {controlPlane.count: 1}, expect: returns}
 ";
 
 /// The first of them.
@@ -32,6 +33,9 @@ const BEGUN: Duration = Duration::from_secs(240);
 /// Where the table of the whole one lands.
 const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/matrix.md");
 
+/// And that of the one that is done to twins.
+const TWINS_PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/matrix-twins.md");
+
 /// That of the short one lands in the README, between these lines.
 const MARKS: [&str; 2] = [
     "<!-- from here made by `just soak the_short_matrix` -->\n",
@@ -42,7 +46,7 @@ const MARKS: [&str; 2] = [
 const WHOLE: Duration = Duration::from_secs(3 * 3600);
 
 /// A matrix that is ended in its first run says how it goes on, and does: one cell, whose fault strikes during a command, loses no data and is in full as
-/// expected, the other cannot be done to containers. A node that there is not is refused before anything is done.
+/// expected, the second cannot be done to containers, the third is done to a twin. A node that there is not is refused before anything is done.
 pub fn a_matrix_is_gone_on_with(program: &Program) -> Seen {
     program.is_as_planned()?;
     let directory = program.directory()?;
@@ -84,11 +88,12 @@ pub fn a_matrix_is_gone_on_with(program: &Program) -> Seen {
     };
     expect(well, matrix.text())?;
     let junit = std::fs::read_to_string(directory.join(begun).join("junit.xml"))?;
-    let told = [r#"tests="2""#, r#"skipped="1""#, DURING];
+    let told = [r#"tests="3""#, r#"skipped="1""#, DURING];
     let whole = told.iter().all(|told| junit.contains(told));
     expect(whole, format!("{told:?} in {junit}"))?;
+    has_no_twin(program)?;
     program.is_healthy()?;
-    Ok("one cell done, one impossible".to_owned())
+    Ok("one cell done, one impossible, one in a twin".to_owned())
 }
 
 /// The first cell's command, which is run again and again until the fault strikes, leaves what does not mend itself. That run shows nothing: the client
@@ -143,8 +148,25 @@ pub fn the_short_matrix(_: &NodeImage) -> Seen {
     program.down_after(matrix(&program, &["verify", "--matrix"], write_readme))
 }
 
+/// The one that is done to twins, of a cluster that does not run; leaves a table in `docs/`, and no lab.
+pub fn the_matrix_of_twins(_: &NodeImage) -> Seen {
+    let program = Program::with(&file(""))?;
+    let seen = as_expected(&program, &["verify", "--matrix", "twins"], write_twins)?;
+    has_no_twin(&program)?;
+    Ok(seen)
+}
+
+fn has_no_twin(program: &Program) -> Result {
+    let left = program.refuses(&["--twin", "status"], FAILED)?;
+    expect(left.contains("no lab"), left)
+}
+
 fn matrix(program: &Program, args: &[&str], write: impl Fn(&Matrix) -> Result) -> Seen {
     program.says(&["up"])?;
+    as_expected(program, args, write)
+}
+
+fn as_expected(program: &Program, args: &[&str], write: impl Fn(&Matrix) -> Result) -> Seen {
     let matrix = filled(program, args)?;
     write(&matrix)?;
     let (headline, took) = (matrix.headline(), took(&matrix));
@@ -229,6 +251,23 @@ answer while the fault lasted, which is 30 s where no other time stands in brack
 {table}"
     );
     Ok(std::fs::write(PAGE, page)?)
+}
+
+fn write_twins(matrix: &Matrix) -> Result {
+    let (day, commit, machine) = (jiff::Zoned::now().date(), commit(), machine());
+    let (headline, all, table) = (matrix.headline(), took(matrix), matrix.markdown());
+    let page = format!(
+        "\
+# What happens to twins
+
+Made by `just soak the_matrix_of_twins` on {day}, of commit {commit}: `regent verify --matrix twins` with the file of `regent init`, nodes as containers,
+{machine}. {headline}; the runs took {all}, without making the twins.
+
+The columns are those of [the other matrix](matrix.md). What is expected of each is in [matrix-twins.yaml](matrix-twins.yaml).
+
+{table}"
+    );
+    Ok(std::fs::write(TWINS_PAGE, page)?)
 }
 
 fn write_readme(matrix: &Matrix) -> Result {

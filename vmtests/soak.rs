@@ -51,6 +51,7 @@ pub const ALL: &[Scenario] = suite![
     Alone(leader_lost::the_leader_is_lost_amid_operations),
     Alone(matrix_scenarios::the_whole_matrix),
     Alone(matrix_scenarios::the_short_matrix),
+    Alone(matrix_scenarios::the_matrix_of_twins),
     Alone(baseline_scenarios::a_worse_cluster_is_told_from_another_run),
     Alone(operations::an_upgrade_in_place_is_killed_with_the_leader),
     Alone(operations::a_rotation_is_killed_with_the_leader),

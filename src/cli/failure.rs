@@ -142,6 +142,18 @@ impl Failure {
         self
     }
 
+    /// It with those flags in what it says so far, and in no hint that it gets from now on.
+    #[must_use]
+    pub(super) fn out_of_lab(self) -> Self {
+        Self {
+            error: self.summary().into(),
+            hints: self.led_hints(),
+            diagnostics: self.led_diagnostics().map(Box::new),
+            flags: String::new(),
+            ..self
+        }
+    }
+
     /// A line in which every command has the failure's flags.
     fn led(&self, line: &str) -> String {
         led(line, &self.flags)

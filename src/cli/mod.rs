@@ -39,5 +39,6 @@ mod snapshot;
 mod ssh;
 mod status;
 mod store;
+mod twin;
 mod up;
 mod verify;

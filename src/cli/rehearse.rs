@@ -1,25 +1,20 @@
 //! `regent rehearse`
 
-use std::thread;
-use std::time::{Duration, Instant};
-
 use camino::Utf8PathBuf;
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
 
-use super::args::{TWIN, spelt};
+use super::args::spelt;
 use super::context::Context;
 use super::failure::{Failure, Outcome};
 use super::restore::FromBackup;
-use super::{up, verify};
+use super::twin::{self, Twin};
+use super::verify;
 use crate::derive;
-use crate::event::Events;
-use crate::lab::{Lab, LabPaths, Record};
-use crate::ops::{self, Hold, OpsError};
+use crate::lab::{Lab, Record};
+use crate::ops::{self, OpsError};
 use crate::plan::{Plan, difference};
-use crate::recipe::Accepted;
 use crate::spec::{Limit, Machine};
-use crate::verify::Operation;
 
 /// Do it to the cluster's twin first, and see what it costs
 ///
@@ -55,18 +50,10 @@ pub struct Rehearse {
     from: FromBackup,
 }
 
-/// What an interrupted one leaves.
-const LEFT: &str = "the cluster itself was not touched";
-
-/// How long what was interrupted may go on in the twin before that can be removed.
-const WIND_UP: Duration = Duration::from_secs(20);
-
 impl Rehearse {
     pub(super) fn run(mut self, context: &Context) -> Result<Outcome, Failure> {
         context.need_root()?;
-        if context.global.twin {
-            return Err(Failure::usage("a twin has none itself").hint("without `--twin`"));
-        }
+        twin::check_is_none(context)?;
         // It needs room beside whatever runs here.
         let wanted = context.file(&Machine::observe())?.plan;
         let paths = context.paths(&wanted.cluster);
@@ -84,69 +71,21 @@ impl Rehearse {
             // What it refuses the twin might not.
             ops::check(&paths, &context.global.store, &wanted)?;
         }
-        let twin = derive::twin(&with_archives(now, &wanted))?;
-        let twins = context.paths(&twin.cluster);
-        if twins.root().exists() {
-            return Err(
-                Failure::operation(format!("`{}` has a twin already", wanted.cluster))
-                    .hint("`regent --twin down` removes it"),
-            );
-        }
+        let plan = derive::twin(&with_archives(now, &wanted))?;
         self.from.check()?;
         self.from.must_be_of(paths.kubeconfig());
-        let operation = self.operation(context)?;
+        let command = self.command.as_deref().unwrap_or("regent up");
+        let operation = twin::operation(context, command, self.timeout)?;
         // A command that escapes from the rehearsal finds the cluster held.
         let _held = Lab::hold(&paths)?;
-        // Whoever works in a lab stays in its network.
-        let outcome = thread::scope(|scope| {
-            let rehearsal = thread::Builder::new()
-                .name("rehearsal".into())
-                .stack_size(Lab::STACK)
-                .spawn_scoped(scope, || self.rehearse(context, &twins, twin, &operation))?;
-            let panicked = |_| Err(Failure::operation("the rehearsal panicked"));
-            rehearsal.join().unwrap_or_else(panicked)
-        });
-        if !self.keep {
-            remove(&twins, &context.events())?;
-        }
-        outcome.map_err(|failure| failure.of_lab(" --twin"))
-    }
-
-    fn rehearse(
-        &self,
-        context: &Context,
-        paths: &LabPaths,
-        twin: Plan,
-        operation: &Operation,
-    ) -> Result<Outcome, Failure> {
-        let context = &Context {
-            global: context.global.clone(),
-            interrupt: context.interrupt.clone(),
-            show: context.show.of_lab(" --twin"),
+        let twin = Twin {
+            plan,
+            from: &self.from,
+            keep: self.keep,
         };
-        context
-            .events()
-            .note("making the cluster's twin, as the cluster is now");
-        up::bring(context, paths, twin, &Accepted::default(), &self.from, LEFT)?;
-        let opened = ops::open(paths, Hold::Change)?;
-        verify::judge_operation(context, opened, operation, self.budget, &self.out)
-    }
-
-    /// The command, which is about the twin.
-    fn operation(&self, context: &Context) -> Result<Operation, Failure> {
-        let command = self.command.as_deref().unwrap_or("regent up");
-        if command.split_whitespace().any(|word| word == "sudo") {
-            return Err(Failure::usage(
-                "`sudo` forgets that the command is about the twin, not the cluster",
-            )
-            .hint("leave it out: a rehearsal is root's already"));
-        }
-        let twins = [
-            (TWIN, "true".to_owned()),
-            // The user's may lead to the cluster itself; `regent kubectl` has the twin's.
-            ("KUBECONFIG", "/dev/null".to_owned()),
-        ];
-        context.operation(command, &twins, self.timeout)
+        twin.work(context, |context, opened| {
+            verify::judge_operation(context, opened, &operation, self.budget, &self.out)
+        })
     }
 }
 
@@ -160,17 +99,5 @@ fn with_archives(now: &Plan, file: &Plan) -> Plan {
     Plan {
         images,
         ..now.clone()
-    }
-}
-
-/// Removes the twin, also after an interrupt: what that left behind may hold it for a while yet, or go on writing.
-fn remove(paths: &LabPaths, events: &Events) -> Result<(), Failure> {
-    let end = Instant::now() + WIND_UP;
-    loop {
-        let removed = Lab::down_without(paths, &[], events);
-        if Instant::now() > end || (removed.is_ok() && !paths.root().exists()) {
-            return Ok(removed?);
-        }
-        thread::sleep(Duration::from_millis(200));
     }
 }

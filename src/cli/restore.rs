@@ -73,7 +73,7 @@ impl Lost {
 }
 
 /// A backup, and who can read it.
-#[derive(Debug, Args)]
+#[derive(Debug, Default, Args)]
 pub(super) struct FromBackup {
     /// A backup that etcd begins from where no node has its data
     #[arg(long, value_name = "FILE", requires = "identity")]

@@ -26,7 +26,7 @@ use crate::ops::{Hold, Opened};
 use crate::provider::DomainState;
 use crate::site::Site;
 use crate::spec::Limit;
-use crate::verify::{self, Operation, Ruling, Scenario, Shard, Target, Verdict};
+use crate::verify::{self, Matrix, Operation, Ruling, Scenario, Shard, Target, Verdict};
 
 /// Inject a fault under load, measure the outage, and judge
 ///
@@ -48,6 +48,7 @@ Examples:
   regent verify --during 'regent up'        what does it cost clients to bring the cluster to what the file says now?
   regent verify --matrix                    twenty faults in a row, and what is expected of each
   regent verify --matrix all                over sixty of them
+  regent verify --matrix twins              with another tuning, and during a join, a migration, an upgrade: in twins of the cluster
   regent verify --judge evidence/RUN        judge kept evidence again")]
 pub struct Verify {
     /// What happens
@@ -118,7 +119,8 @@ pub struct Verify {
     )]
     timeout: Limit,
     /// Do what this file says to whom it says, one run each, and compare how the cluster gets over it with what the file expects; with `all`, the
-    /// matrix that comes with regent (`docs/matrix.yaml`), and without a file the short part of that
+    /// matrix that comes with regent (`docs/matrix.yaml`), and without a file the short part of that; with `twins`, the one that is done to twins of
+    /// the cluster, which need not run (`docs/matrix-twins.yaml`)
     #[arg(long, value_name = "FILE", num_args = 0..=1, group = "cells", conflicts_with_all = ["fault", "target", "percent", "milliseconds", "seconds", "component", "hold", "no_heal", "times", "save", "against", "during"])]
     matrix: Option<Option<Utf8PathBuf>>,
     /// Of `--matrix`: do only this part of it, such as `1/4`
@@ -161,20 +163,32 @@ impl Verify {
                 failure.hint("leave out `--times`, `--save` and `--against`, or `--no-heal`")
             );
         }
+        if let Some(matrix) = self.matrix()? {
+            return self.fill(context, matrix);
+        }
         // Its thread must not be in the lab's network.
         let prepared = |command: &String| context.operation(command, &[], self.timeout);
         let operation = self.during.as_ref().map(prepared).transpose()?;
-        let mut matrix = self.matrix()?;
-        let cells = matrix.iter().flat_map(|matrix| &matrix.cells);
-        let during = cells.map(|cell| cell.during.as_ref().map(prepared).transpose());
-        let during = during.collect::<Result<Vec<_>, _>>()?;
-        // From start to end: what else changed the cluster meanwhile would be in the verdict.
-        let mut opened = context.opened(Hold::Change)?;
-        if let Some(begun) = &mut matrix {
-            matrix::is_of(begun, &opened.plan.cluster)?;
+        let mut opened = self.open(context, None)?;
+        let Some(operation) = operation else {
+            return self.repeat(context, opened);
+        };
+        reach_what_comes(context, &mut opened)?;
+        judge_operation(context, opened, &operation, self.budget, &self.out)
+    }
+
+    /// Takes the cluster, from start to end: what else changed it meanwhile would be in the verdict.
+    fn open(&mut self, context: &Context, matrix: Option<&Matrix>) -> Result<Opened, Failure> {
+        let opened = context.opened(Hold::Change)?;
+        self.target = target::named(self.target.clone(), &opened.plan);
+        // Nobody is asked whether he means what cannot be done.
+        if matrix.is_none()
+            && self.during.is_none()
+            && let Some(failure) = target::nobody(&opened.plan, &self.scenario())
+        {
+            return Err(failure);
         }
-        self.target = target::named(self.target, &opened.plan);
-        self.check_consent(&opened.plan, matrix.as_ref())?;
+        self.check_consent(&opened.plan, matrix)?;
         if let Some(active) = opened.record.faults.first() {
             let lab::ActiveFault {
                 node,
@@ -187,17 +201,8 @@ impl Verify {
             ))
             .hint(format!("`{revert}` reverts it")));
         }
-        if operation.is_some() || during.iter().any(Option::is_some) {
-            reach_what_comes(context, &mut opened)?;
-        }
         context.show.record(&opened.lab.paths().events());
-        if let Some(operation) = operation {
-            return judge_operation(context, opened, &operation, self.budget, &self.out);
-        }
-        if let Some(matrix) = matrix {
-            return self.fill(context, opened, matrix, &during);
-        }
-        self.repeat(context, opened)
+        Ok(opened)
     }
 }
 

@@ -1,5 +1,6 @@
 //! A matrix: what happens to whom, and what is expected of the cluster then. Data in, data out; who does the runs fills it in.
 
+mod cell;
 mod figures;
 mod grade;
 mod page;
@@ -7,26 +8,27 @@ mod shard;
 mod table;
 
 use std::fmt::Write as _;
-use std::time::Duration;
 
 use camino::{Utf8Path, Utf8PathBuf};
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize};
 
+pub use self::cell::{Cell, Seen};
 pub use self::figures::Figures;
 pub use self::grade::Grade;
 pub use self::shard::Shard;
-use super::judge::without_excuse;
 use super::report;
-use super::scenario::{Fault, Scenario, Target, checked_hold};
-use super::verdict::Verdict;
+use super::scenario::Target;
 use crate::file::{self, ReadError};
 use crate::name::ClusterName;
-use crate::spec::Limit;
+use crate::spec::{Limit, Overrides};
 use crate::yaml;
 
 /// The matrix that comes with regent.
 pub const DEFAULT: &str = include_str!("../../docs/matrix.yaml");
+
+/// The one of other tunings and of what changes a cluster for good, which is done to twins.
+pub const TWINS: &str = include_str!("../../docs/matrix-twins.yaml");
 
 /// The format of a matrix that was begun; of another one nothing is read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -46,6 +48,8 @@ struct Row {
     hold: Option<Limit>,
     #[serde(default, deserialize_with = "command")]
     during: Option<String>,
+    after: Option<String>,
+    twin: Option<Overrides>,
     #[serde(default)]
     short: bool,
 }
@@ -66,173 +70,6 @@ fn command<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<String>,
             "`during` is a command, such as `regent etcd defrag`",
         )),
         command => Ok(Some(command.to_owned())),
-    }
-}
-
-/// A fault, its victim, what is expected, and what came of it.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase", deny_unknown_fields)]
-pub struct Cell {
-    /// The fault's name, with its amount where that is not the usual one.
-    pub fault: String,
-    /// The victim.
-    pub target: Target,
-    /// The least that the cluster is to do.
-    pub expect: Grade,
-    /// How long the fault lasts, where that is not its usual time.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub hold: Option<Limit>,
-    /// The command that is under way as the fault strikes, if one is to be.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub during: Option<String>,
-    /// Whether it belongs to the short part of the matrix.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub short: bool,
-    /// What came of it; none before.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub seen: Option<Seen>,
-    /// What clients went through; none before, and where the run shows nothing.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub figures: Option<Figures>,
-}
-
-/// What came of a cell.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub enum Seen {
-    /// The cluster got over it like this.
-    Grade {
-        /// How.
-        grade: Grade,
-        /// The run's name, which its evidence has.
-        run: String,
-        /// Why it is not a pass.
-        reasons: Vec<String>,
-    },
-    /// The run shows nothing.
-    Void {
-        /// The run's name.
-        run: String,
-        /// Why.
-        reasons: Vec<String>,
-    },
-    /// It cannot be done to this cluster; why.
-    Missing(String),
-}
-
-impl Seen {
-    /// What a run's verdict says.
-    pub fn of(verdict: &Verdict) -> Self {
-        let (run, reasons) = (verdict.run.clone(), verdict.reasons.clone());
-        match Grade::of(verdict) {
-            Some(grade) => Self::Grade {
-                grade,
-                run,
-                reasons,
-            },
-            None => Self::Void { run, reasons },
-        }
-    }
-}
-
-impl Cell {
-    /// What is to be done.
-    ///
-    /// # Errors
-    /// When there is no such fault, or it would be held for too long.
-    pub fn scenario(&self) -> Result<Scenario, String> {
-        let mut scenario = match &*self.fault {
-            "restart" => Scenario::restart_load_balancer(),
-            text => {
-                let fault = text.parse();
-                let fault = fault.map_err(|why| format!("{why}, or `restart`"))?;
-                let target = self.target.clone();
-                Scenario::new(Fault::Node { fault, target })
-            }
-        };
-        if let Some(hold) = self.hold {
-            scenario.hold = checked_hold(hold.0).map_err(|why| format!("`hold: {hold}`: {why}"))?;
-        }
-        Ok(scenario)
-    }
-
-    /// Notes what a run's verdict says, which was there after so long. A busy host makes nothing better: a run that is as expected in spite of one
-    /// has shown that.
-    pub fn note(&mut self, verdict: &Verdict, took: Duration) {
-        let is_expected = |run: &Verdict| Grade::of(run).is_some_and(|grade| grade <= self.expect);
-        let in_spite = without_excuse(verdict).filter(is_expected);
-        let verdict = in_spite.as_ref().unwrap_or(verdict);
-        self.seen = Some(Seen::of(verdict));
-        self.figures = Figures::of(verdict, took);
-    }
-
-    /// What happens, in which amount, for how long and during what: with the victim it tells one cell from another.
-    pub(super) fn what(&self) -> String {
-        self.named("")
-    }
-
-    /// It in words, such as `power-cut of m1 during regent etcd defrag`.
-    pub fn words(&self) -> String {
-        self.named(&format!(" of {}", self.target))
-    }
-
-    fn named(&self, whom: &str) -> String {
-        let scenario = self.scenario();
-        let what = scenario.map_or_else(|_| self.fault.clone(), |scenario| scenario.what());
-        let Some(command) = &self.during else {
-            return what + whom;
-        };
-        let words: Vec<_> = command.split_whitespace().collect();
-        format!("{what}{whom} during {}", words.join(" "))
-    }
-
-    /// Whether there is something to do: a run that shows nothing is done again.
-    pub fn is_open(&self) -> bool {
-        matches!(self.seen, None | Some(Seen::Void { .. }))
-    }
-
-    /// Whether the cluster did what is expected, or cannot be asked to.
-    pub fn is_fine(&self) -> bool {
-        match &self.seen {
-            Some(Seen::Grade { grade, .. }) => *grade <= self.expect,
-            Some(Seen::Missing(_)) => true,
-            Some(Seen::Void { .. }) | None => false,
-        }
-    }
-
-    /// Why it is not as expected, or cannot be done.
-    pub fn reasons(&self) -> &[String] {
-        match &self.seen {
-            Some(Seen::Missing(why)) => std::slice::from_ref(why),
-            Some(Seen::Grade { reasons, .. } | Seen::Void { reasons, .. }) if !self.is_fine() => {
-                reasons
-            }
-            _ => &[],
-        }
-    }
-
-    /// What came of it, in a word or two.
-    pub fn word(&self) -> String {
-        let expect = self.expect;
-        let said = |grade: &Grade| match grade {
-            Grade::Outage(Limit(time)) => format!("back after {:.1} s", time.as_secs_f64()),
-            grade => grade.to_string(),
-        };
-        match &self.seen {
-            None => "not done".to_owned(),
-            Some(Seen::Missing(_)) => "cannot be done".to_owned(),
-            Some(Seen::Void { .. }) => "shows nothing".to_owned(),
-            Some(Seen::Grade { grade, .. }) if *grade > expect => {
-                format!("{}, WORSE than {expect}", said(grade))
-            }
-            // An outage has another length each time.
-            Some(Seen::Grade { grade, .. })
-                if *grade < expect && !matches!(grade, Grade::Outage(_)) =>
-            {
-                format!("{grade}, better than {expect}")
-            }
-            Some(Seen::Grade { grade, .. }) => said(grade),
-        }
     }
 }
 
@@ -295,6 +132,8 @@ impl Matrix {
                 expect: row.expect,
                 hold: row.hold,
                 during: row.during.clone(),
+                after: row.after.clone(),
+                twin: row.twin.clone(),
                 short: row.short,
                 seen: None,
                 figures: None,
@@ -313,6 +152,10 @@ impl Matrix {
         for (place, cell) in cells.iter().enumerate() {
             cell.scenario().map_err(unknown)?;
             let words = cell.words();
+            if cell.after.is_some() && cell.during.is_none() {
+                let why = "`after` is what the command of `during` says, and there is none";
+                return Err(unknown(format!("{words}: {why}")));
+            }
             let mut before = cells[..place].iter();
             if before.any(|cell| cell.words() == words) {
                 return Err(unknown(format!("{words} stands there twice")));
@@ -366,6 +209,32 @@ impl Matrix {
         let mut place = 0..;
         self.cells
             .retain(|_| place.next().is_some_and(|place| place % of == part - 1));
+    }
+
+    /// Returns the places of the open cells that are done to the cluster itself.
+    pub fn own(&self) -> Vec<usize> {
+        let own = self.open().filter(|(_, cell)| cell.twin.is_none());
+        own.map(|(place, _)| place).collect()
+    }
+
+    /// Returns the twins that are needed, each with the places of its open cells. Neighbours share one, until a command may have changed it.
+    pub fn twins(&self) -> Vec<(Overrides, Vec<usize>)> {
+        let mut twins: Vec<(Overrides, Vec<usize>)> = Vec::new();
+        let mut is_untouched = false;
+        for (place, cell) in self.open() {
+            let Some(twin) = &cell.twin else { continue };
+            match twins.last_mut() {
+                Some((last, places)) if is_untouched && last == twin => places.push(place),
+                _ => twins.push((twin.clone(), vec![place])),
+            }
+            is_untouched = cell.during.is_none();
+        }
+        twins
+    }
+
+    fn open(&self) -> impl Iterator<Item = (usize, &Cell)> {
+        let cells = self.cells.iter().enumerate();
+        cells.filter(|(_, cell)| cell.is_open())
     }
 
     /// Returns it as a table for a terminal, with the reasons of what is not as expected.

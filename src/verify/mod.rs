@@ -57,6 +57,7 @@ pub use ledger::{Ledger, WatchReport, ledger, watch, watch_samples};
 pub use left::{LeftError, reopen};
 pub use matrix::{
     Cell, DEFAULT as DEFAULT_MATRIX, Figures, Grade, Matrix, MatrixError, Seen, Shard,
+    TWINS as TWINS_MATRIX,
 };
 pub use observation::{Observation, Occurrence, Phase, PodState, ServerState};
 pub use operation::{Operation, OperationRecord};

@@ -22,11 +22,7 @@ impl Verify {
         }
         let scenarios = match matrix {
             Some(matrix) => to_be_done(plan, matrix).map_err(Failure::usage)?,
-            // Nobody is asked whether he means what cannot be done.
-            None => match target::nobody(plan, &self.scenario()) {
-                Some(failure) => return Err(failure),
-                None => vec![self.scenario()],
-            },
+            None => vec![self.scenario()],
         };
         let (cluster, hit) = (&plan.cluster, hit(plan, &scenarios));
         let error = Failure::usage(format!("`{cluster}` is on servers that exist: {hit}"));
@@ -36,7 +32,7 @@ impl Verify {
 
 /// What is open of a matrix, and has somebody to hit in this cluster.
 fn to_be_done(plan: &Plan, matrix: &Matrix) -> Result<Vec<Scenario>, String> {
-    let open = matrix.cells.iter().filter(|cell| cell.is_open());
+    let open = matrix.own().into_iter().map(|place| &matrix.cells[place]);
     let mut scenarios = open.map(Cell::scenario).collect::<Result<Vec<_>, _>>()?;
     scenarios.retain(|scenario| target::nobody(plan, scenario).is_none());
     Ok(scenarios)

@@ -1,6 +1,7 @@
 //! `regent verify --matrix`
 
 mod filling;
+mod twins;
 
 use camino::{Utf8Path, Utf8PathBuf};
 use jiff::Timestamp;
@@ -9,14 +10,18 @@ use self::filling::Filling;
 use super::{Verify, target};
 use crate::cli::context::Context;
 use crate::cli::failure::{Failure, Outcome};
+use crate::cli::twin;
 use crate::lab::Snapshot;
 use crate::name::ClusterName;
 use crate::ops::Opened;
 use crate::plan::Plan;
-use crate::verify::{Cell, DEFAULT_MATRIX, Fault, Matrix, Operation, Target};
+use crate::verify::{Cell, DEFAULT_MATRIX, Fault, Matrix, Operation, TWINS_MATRIX, Target};
 
 /// In place of a file: all of the matrix that comes with regent.
 const ALL: &str = "all";
+
+/// And the one that is done to twins.
+const TWINS: &str = "twins";
 
 impl Verify {
     /// The matrix that was asked for, and the directory that it is in.
@@ -34,7 +39,13 @@ impl Verify {
                     text.map_err(|error| Failure::usage(format!("cannot read {path}: {error}")))?;
                 Matrix::wanted(&text, path)?
             }
-            None => Matrix::wanted(DEFAULT_MATRIX, Utf8Path::new("the matrix of regent"))?,
+            None => {
+                let text = match asked {
+                    Some(name) if name == TWINS => TWINS_MATRIX,
+                    _ => DEFAULT_MATRIX,
+                };
+                Matrix::wanted(text, Utf8Path::new("the matrix of regent"))?
+            }
         };
         if asked.is_none() {
             matrix.shorten();
@@ -48,39 +59,46 @@ impl Verify {
     /// The file of a matrix that does not come with regent.
     fn own_matrix(&self) -> Option<&Utf8PathBuf> {
         let asked = self.matrix.as_ref()?.as_ref();
-        asked.filter(|path| *path != ALL)
+        asked.filter(|path| *path != ALL && *path != TWINS)
     }
 
-    /// Does what is left of a matrix, and writes down each cell as soon as it is known. `during` has the command of each cell, where it has one.
+    /// Does what is left of a matrix, and writes down each cell as soon as it is known: first those of the cluster itself, which has to run only
+    /// for them.
     pub(super) fn fill(
-        &self,
+        mut self,
         context: &Context,
-        opened: Opened,
         mut matrix: Matrix,
-        during: &[Option<Operation>],
     ) -> Result<Outcome, Failure> {
-        let directory = match &self.resume {
-            Some(directory) => directory.clone(),
-            None => {
-                let at = Timestamp::now().strftime("%Y%m%dT%H%M%SZ");
-                self.out
-                    .join(format!("{at}-{}-matrix", opened.plan.cluster))
-            }
-        };
-        if self.own_matrix().is_some() {
-            check_names(&matrix, &opened.plan)?;
-        }
-        if let Some(name) = &self.restore {
-            Snapshot::read(opened.lab.paths(), name.clone())?;
-        }
-        let filling = Filling {
-            context,
+        // Their threads must not be in a lab's network.
+        let during = matrix.cells.iter().map(|cell| self.command(context, cell));
+        let during = during.collect::<Result<Vec<_>, _>>()?;
+        let cluster = context.name()?;
+        is_of(&mut matrix, &cluster)?;
+        let twins = twins::planned(context, &mut matrix, self.own_matrix().is_some())?;
+        let own = matrix.own();
+        let opened = (!own.is_empty()).then(|| self.open_for(context, &matrix));
+        let opened = opened.transpose()?;
+        let directory = self.resume.clone().unwrap_or_else(|| {
+            let at = Timestamp::now().strftime("%Y%m%dT%H%M%SZ");
+            self.out.join(format!("{at}-{cluster}-matrix"))
+        });
+        let mut filling = Filling {
             matrix: &mut matrix,
-            during,
+            during: &during,
             directory: &directory,
-            restore: self.restore.as_ref(),
         };
-        filling.all(opened)?;
+        filling.write()?;
+        let all = || {
+            if let Some(opened) = opened {
+                filling.cells(context, opened, &own, self.restore.as_ref())?;
+            }
+            twins::fill(context, &mut filling, twins)
+        };
+        let mut resume = format!("regent verify --resume {directory}");
+        if let Some(snapshot) = &self.restore {
+            resume = format!("{resume} --restore {snapshot}");
+        }
+        all().map_err(|failure| failure.hint(format!("`{resume}` goes on")))?;
         context.print(&matrix.text(), &matrix)?;
         // What this part cannot show another one may.
         let is_part = self.shard.is_some() && matrix.cells.iter().all(Cell::is_fine);
@@ -89,10 +107,34 @@ impl Verify {
             false => Outcome::NotPassed,
         })
     }
+
+    /// The command of a cell, where it has one.
+    fn command(&self, context: &Context, cell: &Cell) -> Result<Option<Operation>, Failure> {
+        let Some(command) = &cell.during else {
+            return Ok(None);
+        };
+        let operation = match cell.twin {
+            Some(_) => twin::operation(context, command, self.timeout)?,
+            None => context.operation(command, &[], self.timeout)?,
+        };
+        Ok(Some(operation.with_cue(cell.after.clone())))
+    }
+
+    /// Takes the cluster, unless the matrix names what that does not have.
+    fn open_for(&mut self, context: &Context, matrix: &Matrix) -> Result<Opened, Failure> {
+        let opened = self.open(context, Some(matrix))?;
+        if self.own_matrix().is_some() {
+            check_names(matrix, &matrix.own(), &opened.plan)?;
+        }
+        if let Some(name) = &self.restore {
+            Snapshot::read(opened.lab.paths(), name.clone())?;
+        }
+        Ok(opened)
+    }
 }
 
 /// Has a matrix be of this cluster, unless it was begun with another one: what came of its cells says nothing of this one.
-pub(super) fn is_of(matrix: &mut Matrix, cluster: &ClusterName) -> Result<(), Failure> {
+fn is_of(matrix: &mut Matrix, cluster: &ClusterName) -> Result<(), Failure> {
     let own = matrix.cluster.get_or_insert_with(|| cluster.clone());
     if own == cluster {
         return Ok(());
@@ -104,9 +146,9 @@ pub(super) fn is_of(matrix: &mut Matrix, cluster: &ClusterName) -> Result<(), Fa
 }
 
 /// Refuses a matrix with a node that there is not: a name is a mistake. Whatever else a cluster of another shape lacks is listed.
-fn check_names(matrix: &Matrix, plan: &Plan) -> Result<(), Failure> {
-    for cell in &matrix.cells {
-        let scenario = cell.scenario().map_err(Failure::usage)?;
+fn check_names(matrix: &Matrix, places: &[usize], plan: &Plan) -> Result<(), Failure> {
+    for &place in places {
+        let scenario = matrix.cells[place].scenario().map_err(Failure::usage)?;
         let named = matches!(
             &scenario.fault,
             Fault::Node {

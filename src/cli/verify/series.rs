@@ -13,9 +13,6 @@ impl Verify {
     /// Does the fault as often as was asked for.
     pub(super) fn repeat(&self, context: &Context, opened: Opened) -> Result<Outcome, Failure> {
         let mut scenario = self.scenario();
-        if let Some(failure) = target::nobody(&opened.plan, &scenario) {
-            return Err(failure);
-        }
         let what = format!("{} {}", scenario.what(), scenario.target());
         let times = usize::try_from(self.times).unwrap_or(usize::MAX);
         let before = self.against.as_ref();

@@ -1,6 +1,7 @@
 use std::time::Duration;
 
 use super::*;
+use crate::spec::{self, Machine};
 use crate::verify::fixture::evidence;
 use crate::verify::judge::judge;
 use crate::verify::report::tests::snapshot;
@@ -42,6 +43,43 @@ fn every_fault_is_done_to_every_victim() {
     for bad in ["0/3", "4/3", "1", "a/b"] {
         assert!(bad.parse::<Shard>().is_err(), "{bad}");
     }
+}
+
+#[test]
+fn a_twin_serves_until_a_command_may_have_changed_it() {
+    let text = "
+- {faults: [kill], targets: [m1, m2], twin: {workers.count: 1}, expect: returns}
+- {faults: [kill], targets: [m1], expect: returns}
+- {faults: [kill], targets: [m1, m2], twin: {workers.count: 1}, during: regent up, after: join, expect: returns}
+- {faults: [kill], targets: [m1], twin: {}, expect: returns}
+- {faults: [kill], targets: [m1], twin: {kubernetes: 1.40}, expect: returns}
+";
+    let mut matrix = matrix(text).unwrap();
+    let places = |matrix: &Matrix| -> Vec<Vec<usize>> {
+        let twins = matrix.twins().into_iter();
+        twins.map(|(_, places)| places).collect()
+    };
+    assert_eq!(matrix.own(), [2]);
+    assert_eq!(places(&matrix), [&[0, 1, 3][..], &[4], &[5], &[6]]);
+    assert_eq!(
+        [3, 6].map(|place| matrix.cells[place].words()),
+        [
+            "kill of m1 during regent up after \"join\" in a twin {workers.count: 1}",
+            "kill of m1 in a twin {kubernetes: 1.40}"
+        ]
+    );
+    // No twin is made for what is done.
+    for place in [0, 2, 4] {
+        matrix.cells[place].seen = Some(Seen::Missing(String::new()));
+    }
+    assert!(matrix.own().is_empty());
+    assert_eq!(places(&matrix), [&[1, 3][..], &[5], &[6]]);
+}
+
+#[test]
+fn a_cue_needs_a_command() {
+    let told = matrix("- {faults: [kill], targets: [m1], after: join, expect: returns}");
+    assert!(told.unwrap_err().contains("`during`"));
 }
 
 /// How much and how long tell cells apart, however they are written.
@@ -141,6 +179,8 @@ fn a_cell_is_as_expected_better_or_worse() {
         expect: expect.parse().unwrap(),
         hold: None,
         during: None,
+        after: None,
+        twin: None,
         short: false,
         figures: None,
         seen: Some(Seen::Grade {
@@ -190,17 +230,20 @@ fn the_matrix_that_comes_with_regent_is_one() {
     assert_eq!((matrix.cells.len(), count(&matrix)), (20, 20));
 }
 
-/// Whoever takes the `#` away has more cells of it.
+/// Each is one that the file of `regent init` can have, and the upgrade is by one version.
 #[test]
-fn what_the_matrix_shows_as_an_example_is_one() {
-    let example = |line: &str| {
-        let rest = line.strip_prefix('#')?;
-        let is_row = rest.starts_with("- ") || rest.starts_with("  ");
-        is_row.then(|| format!("{rest}\n"))
+fn the_twins_that_come_with_regent_can_be_made() {
+    let load = |overrides: &Overrides| {
+        let loaded = spec::load_with(spec::TEMPLATE, "c.yaml", &Machine::default(), overrides);
+        loaded.unwrap_or_else(|wrong| panic!("{wrong}")).spec
     };
-    let rows: String = DEFAULT.lines().filter_map(example).collect();
-    let cells = |text: &str| matrix(text).unwrap().cells.len();
-    assert_eq!(cells(&(DEFAULT.to_owned() + &rows)), cells(DEFAULT) + 1);
+    let (own, twins) = (load(&Overrides::new()), matrix(TWINS).unwrap());
+    assert!(twins.own().is_empty());
+    let twins = twins.twins().into_iter();
+    let twins: Vec<_> = twins.map(|(overrides, _)| load(&overrides)).collect();
+    assert!(!twins.contains(&own));
+    let behind = |twin: &spec::ClusterSpec| own.kubernetes.minor - twin.kubernetes.minor;
+    assert_eq!(twins.iter().map(behind).max(), Some(1));
 }
 
 /// A matrix of which everything has come that can.

@@ -41,112 +41,75 @@ impl Before {
 
 /// A matrix that is being done.
 pub(super) struct Filling<'a> {
-    pub(super) context: &'a Context,
     pub(super) matrix: &'a mut Matrix,
     /// The command of each cell, where it has one.
     pub(super) during: &'a [Option<Operation>],
     pub(super) directory: &'a Utf8Path,
-    /// What takes the place of a cluster that a run has left sick; without it that is mended.
-    pub(super) restore: Option<&'a SnapshotName>,
 }
 
-/// The lab has to be as a snapshot has it, before the cell in this place is done.
-struct Scarred<'a> {
-    snapshot: &'a SnapshotName,
-    next: usize,
-}
-
-impl<'a> Filling<'a> {
-    /// Does every cell that is open, and writes it down as soon as it is known.
-    pub(super) fn all(mut self, opened: Opened) -> Result<(), Failure> {
-        self.write()?;
-        let mut resume = format!("regent verify --resume {}", self.directory);
-        if let Some(snapshot) = self.restore {
-            resume = format!("{resume} --restore {snapshot}");
-        }
-        let done = self.until_the_end(opened);
-        done.map_err(|failure| failure.hint(format!("`{resume}` goes on")))
-    }
-
-    fn until_the_end(&mut self, mut opened: Opened) -> Result<(), Failure> {
-        let (context, mut first) = (self.context, 0);
+impl Filling<'_> {
+    /// Does the cells in these places to a cluster, and writes each down as soon as it is known. Where one leaves it sick it is mended, or put back
+    /// to the snapshot `restore`.
+    pub(super) fn cells(
+        &mut self,
+        context: &Context,
+        mut opened: Opened,
+        mut places: &[usize],
+        restore: Option<&SnapshotName>,
+    ) -> Result<(), Failure> {
         loop {
-            let cells = || context.on_opened(opened, async |site| self.cells(site, first).await);
-            let Some(Scarred { snapshot, next }) = lab::apart(cells)? else {
+            if places.iter().any(|&place| self.during[place].is_some()) {
+                reach_what_comes(context, &mut opened)?;
+            }
+            let cells = async |site| self.until_scarred(context, site, places, restore).await;
+            let done = lab::apart(|| context.on_opened(opened, cells))?;
+            places = &places[done..];
+            let Some(snapshot) = restore.filter(|_| !places.is_empty()) else {
                 return Ok(());
             };
             lab::apart(|| snapshot::bring_back(context, snapshot))?;
-            (opened, first) = (context.opened(Hold::Change)?, next);
-            if self.during.iter().any(Option::is_some) {
-                reach_what_comes(context, &mut opened)?;
-            }
+            opened = context.opened(Hold::Change)?;
         }
     }
 
-    /// Does those from a place on, as far as this lab serves.
-    async fn cells(
+    /// Does them until the lab has to be put back; how many those were.
+    async fn until_scarred(
         &mut self,
+        context: &Context,
         mut site: Site,
-        first: usize,
-    ) -> Result<Option<Scarred<'a>>, Failure> {
+        places: &[usize],
+        restore: Option<&SnapshotName>,
+    ) -> Result<usize, Failure> {
         // With it would go the way to nodes on another host.
         let _entered = Arc::clone(&site.lab);
-        let (events, count) = (self.context.events(), self.matrix.cells.len());
+        let (events, count) = (context.events(), self.matrix.cells.len());
         let mut before = None;
-        for (place, during) in self.during.iter().enumerate().skip(first) {
+        for (done, &place) in places.iter().enumerate() {
             let cell = &self.matrix.cells[place];
-            if !cell.is_open() {
-                continue;
-            }
             let words = cell.words();
             events.note(format!("{} of {count}: {words}", place + 1));
             let scenario = cell.scenario().map_err(Failure::usage)?;
             if let Some(why) = missing(&site, &scenario, cell.during.as_deref()).await {
                 self.matrix.cells[place].seen = Some(Seen::Missing(why));
-            } else if let Some(snapshot) = self.readied(&site, before.as_ref()).await? {
-                let next = place;
-                return Ok(Some(Scarred { snapshot, next }));
+            } else if is_readied(context, &site, before.as_ref(), restore).await? {
+                before = Some(self.run(context, &site, place, scenario, before).await?);
             } else {
-                before = Some(self.run(&site, place, scenario, before).await?);
+                return Ok(done);
             }
             self.write()?;
-            if during.is_some() {
+            events.note(format!("{words}: {}", self.matrix.cells[place].word()));
+            if self.during[place].is_some() && done + 1 < places.len() {
                 // The next cell is about the cluster that the command has left.
                 site = verify::reopen(&site).await.map_err(Failure::operation)?;
             }
-            events.note(format!("{words}: {}", self.matrix.cells[place].word()));
         }
-        Ok(None)
-    }
-
-    /// Has the cluster be fit for a run, or returns the snapshot that will. The run `before` began with a healthy one: what is missing now it has left.
-    async fn readied(
-        &self,
-        site: &Site,
-        before: Option<&Before>,
-    ) -> Result<Option<&'a SnapshotName>, Failure> {
-        let missing = at_rest(self.context, site).await?;
-        // Of a fault that could not be reverted health checks may see nothing.
-        if missing.is_empty() && site.lab.record().faults.is_empty() {
-            return Ok(None);
-        }
-        let Some(Before { words, .. }) = before else {
-            let what = format!("the cluster is sick already: {}", missing.join("; "));
-            return Err(Failure::operation(what).hint("`regent up` mends it"));
-        };
-        if let Some(snapshot) = self.restore {
-            let note = format!("{words} has left the cluster sick: back to `{snapshot}`");
-            self.context.events().note(note);
-        } else {
-            let mended = mend(self.context, site).await;
-            mended.map_err(|failure| failure.hint(format!("{words} has left the cluster so")))?;
-        }
-        Ok(self.restore)
+        Ok(places.len())
     }
 
     /// Does the cell in a place, and notes what came of it.
     async fn run(
         &mut self,
+        context: &Context,
         site: &Site,
         place: usize,
         mut scenario: Scenario,
@@ -161,7 +124,7 @@ impl<'a> Filling<'a> {
             name = format!("{name}-{}", during.scenario().slug());
         }
         let out = self.directory.join(name);
-        let verdict = healed_at_interrupt(self.context, site, &scenario, during, &out).await?;
+        let verdict = healed_at_interrupt(context, site, &scenario, during, &out).await?;
         let cell = &mut self.matrix.cells[place];
         cell.note(&verdict, begun.elapsed());
         Ok(Before {
@@ -171,12 +134,39 @@ impl<'a> Filling<'a> {
         })
     }
 
-    fn write(&self) -> Result<(), Failure> {
+    /// Writes down how far it is.
+    pub(super) fn write(&self) -> Result<(), Failure> {
         let directory = self.directory;
         let made = std::fs::create_dir_all(directory);
         let written = made.and_then(|()| self.matrix.write(directory));
         written.map_err(|error| Failure::operation(format!("cannot write {directory}: {error}")))
     }
+}
+
+/// Has the cluster be fit for a run, unless the snapshot `restore` is to. The run `before` began with a healthy one: what is missing now it has left.
+async fn is_readied(
+    context: &Context,
+    site: &Site,
+    before: Option<&Before>,
+    restore: Option<&SnapshotName>,
+) -> Result<bool, Failure> {
+    let missing = at_rest(context, site).await?;
+    // Of a fault that could not be reverted health checks may see nothing.
+    if missing.is_empty() && site.lab.record().faults.is_empty() {
+        return Ok(true);
+    }
+    let Some(Before { words, .. }) = before else {
+        let what = format!("the cluster is sick already: {}", missing.join("; "));
+        return Err(Failure::operation(what).hint("`regent up` mends it"));
+    };
+    if let Some(snapshot) = restore {
+        let note = format!("{words} has left the cluster sick: back to `{snapshot}`");
+        context.events().note(note);
+    } else {
+        let mended = mend(context, site).await;
+        mended.map_err(|failure| failure.hint(format!("{words} has left the cluster so")))?;
+    }
+    Ok(restore.is_none())
 }
 
 /// Why a cell cannot be done to this cluster, with its command if it has one; none if it can.

@@ -1,0 +1,105 @@
+//! A cluster's twin for as long as some work takes: made, worked in, removed.
+
+use std::thread;
+use std::time::{Duration, Instant};
+
+use super::args::TWIN;
+use super::context::Context;
+use super::failure::Failure;
+use super::restore::FromBackup;
+use super::{lab, up};
+use crate::event::Events;
+use crate::lab::{Lab, LabPaths};
+use crate::ops::{self, Hold, Opened};
+use crate::plan::Plan;
+use crate::recipe::Accepted;
+use crate::spec::Limit;
+use crate::verify::Operation;
+
+/// What an interrupt leaves.
+const LEFT: &str = "the cluster itself was not touched";
+
+/// How long what was interrupted may go on in the twin before that can be removed.
+const WIND_UP: Duration = Duration::from_secs(20);
+
+/// A twin that is to be made.
+pub(super) struct Twin<'a> {
+    /// What it is: see [`twin`](crate::derive::twin).
+    pub(super) plan: Plan,
+    /// The backup that has its data, where one is named.
+    pub(super) from: &'a FromBackup,
+    /// Whether it stays when the work is done.
+    pub(super) keep: bool,
+}
+
+impl Twin<'_> {
+    /// Makes it, and does `work` in it, whose context is about the twin. One that is there already is somebody's, and is refused.
+    pub(super) fn work<T: Send>(
+        self,
+        context: &Context,
+        work: impl FnOnce(&Context, Opened) -> Result<T, Failure> + Send,
+    ) -> Result<T, Failure> {
+        let paths = context.paths(&self.plan.cluster);
+        if paths.root().exists() {
+            let there = format!("`{}` has a twin already", context.name()?);
+            return Err(Failure::operation(there).hint("`regent --twin down` removes it"));
+        }
+        let mut twins = Context {
+            global: context.global.clone(),
+            interrupt: context.interrupt.clone(),
+            show: context.show.of_lab(" --twin"),
+        };
+        twins.global.twin = true;
+        // Whoever works in a lab stays in its network.
+        let outcome = lab::apart(|| {
+            twins.events().note("making the cluster's twin");
+            let accepted = Accepted::default();
+            up::bring(&twins, &paths, self.plan, &accepted, self.from, LEFT)?;
+            work(&twins, ops::open(&paths, Hold::Change)?)
+        });
+        if !self.keep {
+            remove(&paths, &context.events())?;
+        }
+        outcome.map_err(|failure| failure.of_lab(" --twin"))
+    }
+}
+
+/// Refuses what takes a twin where the command is about one already.
+pub(super) fn check_is_none(context: &Context) -> Result<(), Failure> {
+    match context.global.twin {
+        true => Err(Failure::usage("a twin has none itself").hint("without `--twin`")),
+        false => Ok(()),
+    }
+}
+
+/// Prepares a command of the user's, in which `regent` is about the twin.
+pub(super) fn operation(
+    context: &Context,
+    command: &str,
+    limit: Limit,
+) -> Result<Operation, Failure> {
+    if command.split_whitespace().any(|word| word == "sudo") {
+        return Err(Failure::usage(
+            "`sudo` forgets that the command is about the twin, not the cluster",
+        )
+        .hint("leave it out: the command is root's already"));
+    }
+    let twins = [
+        (TWIN, "true".to_owned()),
+        // The user's may lead to the cluster itself; `regent kubectl` has the twin's.
+        ("KUBECONFIG", "/dev/null".to_owned()),
+    ];
+    context.operation(command, &twins, limit)
+}
+
+/// Removes the twin, also after an interrupt: what that left behind may hold it for a while yet, or go on writing.
+fn remove(paths: &LabPaths, events: &Events) -> Result<(), Failure> {
+    let end = Instant::now() + WIND_UP;
+    loop {
+        let removed = Lab::down_without(paths, &[], events);
+        if Instant::now() > end || (removed.is_ok() && !paths.root().exists()) {
+            return Ok(removed?);
+        }
+        thread::sleep(Duration::from_millis(200));
+    }
+}
