@@ -260,10 +260,11 @@ fn write_twins(matrix: &Matrix) -> Result {
         "\
 # What happens to twins
 
-Made by `just soak the_matrix_of_twins` on {day}, of commit {commit}: `regent verify --matrix twins` with the file of `regent init`, nodes as containers,
+Made by `just soak the_matrix_of_twins` on {day}, of commit {commit}: `regent verify --matrix twins` with the default cluster's file, nodes as containers,
 {machine}. {headline}; the runs took {all}, without making the twins.
 
-The columns are those of [the other matrix](matrix.md). What is expected of each is in [matrix-twins.yaml](matrix-twins.yaml).
+The columns are those of [the other matrix](matrix.md). The file names no budgets, so a twin has those of its tuning.
+What is expected of each is in [matrix-twins.yaml](matrix-twins.yaml).
 
 {table}"
     );

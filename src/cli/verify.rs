@@ -48,7 +48,7 @@ Examples:
   regent verify --during 'regent up'        what does it cost clients to bring the cluster to what the file says now?
   regent verify --matrix                    twenty faults in a row, and what is expected of each
   regent verify --matrix all                over sixty of them
-  regent verify --matrix twins              with another tuning, and during a join, a migration, an upgrade: in twins of the cluster
+  regent verify --matrix twins              in twins: other timers, amid a migration or an upgrade
   regent verify --judge evidence/RUN        judge kept evidence again")]
 pub struct Verify {
     /// What happens
