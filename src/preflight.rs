@@ -1,9 +1,11 @@
 //! What machines lack that are to become the nodes of a cluster, whoever sets that up. They are looked at with the `ssh` that is here, so that the
-//! user's own configuration says how each is reached. Nothing on them is changed.
+//! user's own configuration says how each is reached. Nothing on them is changed, but by [`fix()`].
 
+mod fix;
 mod look;
 mod reached;
 
+pub use fix::fix;
 pub(crate) use look::{LOG_IN, run};
 pub use look::{LookError, Machine, Peer, Seen, is_taken, look, look_at_nodes};
 pub use reached::answers;
@@ -222,7 +224,7 @@ fn system(machine: &Machine) -> Vec<State> {
     if !machine.forwards {
         wrong.push(missing(
             "it does not hand on packets, as pods need it",
-            "echo net.ipv4.ip_forward=1 >/etc/sysctl.d/90-kubernetes.conf && sysctl --system",
+            fix::FORWARD,
         ));
     }
     if let Some(since) = machine.outdated {

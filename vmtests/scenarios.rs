@@ -152,13 +152,14 @@ async fn the_commands_see_the_cluster(cluster: &Cluster) -> Seen {
     expect(!examined.contains("doubtful"), examined)?;
 
     let begun = Instant::now();
-    let machines = examined_as_machines(cluster, regent)?;
+    let machines = examined_as_machines(cluster, regent, &[])?;
     let took = begun.elapsed();
     let taken = machines.matches("/etc/kubernetes/kubelet.conf is there");
     expect(
         taken.count() == 5 && !machines.contains("says nothing"),
         machines,
     )?;
+    what_is_harmless_is_mended(cluster, regent).await?;
 
     let journal = cluster.regent(&["logs", "m1", "--unit", "kubelet", "--lines", "5"], 0)?;
     expect(journal.contains("kubelet"), "kubelet's journal is there")?;
@@ -189,8 +190,27 @@ END
     expect(said == "ada", format!("ada's for eight hours: {said}"))
 }
 
+/// A load balancer, which needs to hand on no packets, does so after `--fix`, and not before.
+async fn what_is_harmless_is_mended(cluster: &Cluster, regent: &str) -> Result<(), Box<dyn Error>> {
+    const FINDING: &str = "does not hand on packets";
+    let lb1 = cluster.node("lb1")?;
+    let before = lb1.script("sysctl -n net.ipv4.ip_forward; sysctl -qw net.ipv4.ip_forward=0");
+    let before = before.run().await?;
+    let found = examined_as_machines(cluster, regent, &[])?;
+    let left = examined_as_machines(cluster, regent, &["--fix"])?;
+    let back =
+        format!("rm /etc/sysctl.d/90-ip-forward.conf; sysctl -w net.ipv4.ip_forward={before}");
+    lb1.script(back).run().await?;
+    let is_mended = found.contains(FINDING) && !left.contains(FINDING);
+    expect(is_mended, format!("{found}\nand then\n{left}"))
+}
+
 /// What `regent doctor --ssh` says of all nodes, which are machines that `ssh` reaches, and no longer free.
-fn examined_as_machines(cluster: &Cluster, regent: &str) -> Result<String, Box<dyn Error>> {
+fn examined_as_machines(
+    cluster: &Cluster,
+    regent: &str,
+    more: &[&str],
+) -> Result<String, Box<dyn Error>> {
     let directory = tempfile::tempdir()?;
     let [key, config] = ["key", "config"].map(|name| directory.path().join(name));
     std::fs::write(&key, &cluster.site.lab.secrets().client.private)?;
@@ -213,7 +233,14 @@ fn examined_as_machines(cluster: &Cluster, regent: &str) -> Result<String, Box<d
         "--ssh",
     ];
     let hosts = hosts.iter().map(String::as_str);
-    cluster.regent(&doctor.into_iter().chain(hosts).collect::<Vec<_>>(), 1)
+    cluster.regent(
+        &doctor
+            .into_iter()
+            .chain(hosts)
+            .chain(more.iter().copied())
+            .collect::<Vec<_>>(),
+        1,
+    )
 }
 
 /// While a worker loses some packets, which alone passes, somebody deletes an acknowledged write and takes CoreDNS away: the

@@ -19,7 +19,7 @@ use crate::provider::examine_host;
 /// Looks at another host as well where cluster.yaml has its nodes there.
 ///
 /// With `--cluster` it looks at a cluster instead, whoever made it: what the loss of a node would mean, part by part. With `--ssh` it looks at
-/// machines that are to become nodes of one, at all of them at once, and at the network between them. Neither changes anything; both end with exit
+/// machines that are to become nodes of one, at all of them at once, and at the network between them. Neither changes anything, but for `--fix`; both end with exit
 /// code 1 where something is missing.
 #[derive(Debug, Args)]
 #[command(after_help = "\
@@ -41,6 +41,9 @@ pub struct Doctor {
     /// Of `--ssh`: a file in the place of `~/.ssh/config`
     #[arg(long, value_name = "FILE", requires = "ssh")]
     ssh_config: Option<Utf8PathBuf>,
+    /// Of `--ssh`: mend what is harmless to mend, which is a machine that hands on no packets, and say how to take it back
+    #[arg(long, requires = "ssh")]
+    fix: bool,
 }
 
 impl Doctor {
@@ -90,9 +93,17 @@ impl Doctor {
     }
 
     fn examine_machines(&self, context: &Context) -> Result<Outcome, Failure> {
-        let seen = context.wait("nothing was changed", async {
-            Ok(preflight::look(&self.ssh, self.ssh_config.as_deref()).await?)
-        })?;
+        let config = self.ssh_config.as_deref();
+        let look = async || Ok(preflight::look(&self.ssh, config).await?);
+        let mut seen = context.wait("nothing was changed", look())?;
+        if self.fix {
+            seen = context.wait("what was mended stays so", async {
+                match preflight::fix(&seen, config, &context.events()).await {
+                    true => look().await,
+                    false => Ok(seen),
+                }
+            })?;
+        }
         told(context, &preflight::examine(&seen))
     }
 }
