@@ -49,8 +49,12 @@ pub fn servers_become_a_cluster(image: &NodeImage) -> Seen {
         a_begun_cluster_goes(&servers)?;
     }
     let begun = Instant::now();
-    regent(&["up"])?;
+    let up = finish(servers.regent("pi", &["up"])?)?;
     let took = begun.elapsed();
+    // Of two images and three servers; who is late on a busy machine is sent his own.
+    let (told, sent) = (said(&up), 2..if in_full() { 3 } else { 6 });
+    let is_once = sent.contains(&told.matches(": sending ").count());
+    expect(up.status.success() && is_once, told)?;
     let taken = refuses(servers.regent("rho", &["up"])?, LACKING)?;
     let named = taken.matches("somebody listens on port 6443").count();
     expect(named == 3, taken)?;

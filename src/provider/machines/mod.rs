@@ -3,7 +3,9 @@
 mod fault;
 mod machine;
 mod nodes;
+mod offer;
 mod pack;
+mod parcel;
 
 use super::{
     Answer, Boot, DomainChange, DomainState, Fault, NodeMedia, Provider, ProviderError, Strength,

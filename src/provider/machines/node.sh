@@ -7,6 +7,8 @@ home=/var/lib/regent-node
 node=$home/node
 unit=regent-node.service
 name=regent-node
+# The port at which other machines fetch an image: firewalls let it through, and no node has it yet.
+offered=6443
 # Where kubeadm has what makes a machine a node, if it is one itself.
 kubernetes=/etc/kubernetes
 # What the pods' plugins note of each pod until it is gone: `NETWORK-CONTAINER-INTERFACE`.
@@ -245,6 +247,7 @@ enter() {
 claim() {
 	mkdir -p -m 700 $home
 	echo "$1" >$home/owner
+	withdraw
 	shift
 	for image in $home/images/*; do
 		case " $* " in *" ${image##*/} "*) ;; *) rm -rf "$image" ;; esac
@@ -253,6 +256,7 @@ claim() {
 
 # Makes the place for a node and takes what it is told on standard input: the files that make it that node. $1: the images' databases.
 make() {
+	withdraw
 	[ -f $home/sysctl ] || grep -rs '' /proc/sys/net >$home/sysctl || true
 	rm -rf $node $home/node.partial
 	mkdir -p $home/node.partial/upper $home/node.partial/work $home/node.partial/root $home/node.partial/var
@@ -312,6 +316,43 @@ receive() {
 # to write.
 unpack() {
 	tar -b 128 --checkpoint=400 --checkpoint-action="exec=flock $home/owner true; flock $home/owner sync -f $part >/dev/null 2>&1 &" -xf - -C "$part"
+}
+
+# Keeps a packed image from standard input, if it has $1 bytes and the SHA-256 $2.
+keep() {
+	head -c "$1" >$home/packed.$$
+	sum=$(sha256sum <$home/packed.$$)
+	[ "$sum" = "$2  -" ] || { rm $home/packed.$$; echo 'what has come is not that image' >&2; return 1; }
+	mv $home/packed.$$ $home/packed
+}
+
+# Unpacks what is kept, as the image of this name.
+open() { receive "$1" packed <$home/packed; }
+
+# Whether somebody hands out an image at this address.
+is_offered() { timeout 3 bash -c ": </dev/tcp/$1/$offered" 2>/dev/null; }
+
+# Keeps one, and hands it out at the address $3: it is no secret. Whoever does not find it there is sent his own.
+offer() {
+	keep "$1" "$2"
+	systemd-run --quiet --collect --unit regent-offer --property RuntimeMaxSec=30min --property StandardError=null \
+		systemd-socket-activate --accept --inetd --listen "$3:$offered" cat $home/packed || return 0
+	for _ in 1 2 3 4 5 6 7 8 9 10; do
+		if is_offered "$3"; then break; else sleep 0.1; fi
+	done
+}
+
+# Takes the image $4 from who offers it at $3.
+fetch() {
+	is_offered "$3" || { echo "nobody answers at $3 port $offered" >&2; return 1; }
+	timeout 600 bash -c "exec cat </dev/tcp/$3/$offered" | keep "$1" "$2"
+	# What is open can be read to its end.
+	{ rm $home/packed && receive "$4" packed; } <$home/packed
+}
+
+withdraw() {
+	systemctl stop regent-offer.service 2>/dev/null || true
+	rm -f $home/packed $home/packed.*
 }
 
 # `yes` where an image is there, and else how it may come: not every dpkg reads what zstd has packed.
@@ -405,6 +446,7 @@ remove() {
 		end
 		forget_network
 	fi
+	withdraw
 	systemctl stop regent-revert.timer 2>/dev/null || true
 	systemctl disable --quiet $unit 2>/dev/null || true
 	rm -f /etc/systemd/system/$unit

@@ -1,9 +1,7 @@
 //! The machines' nodes as a provider.
 
 use std::collections::BTreeMap;
-use std::fs::{self, File};
-use std::io;
-use std::process::ChildStdin;
+use std::fs::File;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -15,7 +13,9 @@ use tokio::sync::broadcast;
 
 use super::fault::strength;
 use super::machine::{NOBODY, SCRIPT, owner};
+use super::offer::Offers;
 use super::pack::pack;
+use super::parcel::{Parcel, send_plain};
 use super::{
     Answer, Boot, DomainChange, DomainState, Fault, Machine, NodeMedia, Provider, ProviderError,
     Strength, identity,
@@ -46,6 +46,9 @@ pub(super) struct Inner {
     lab: LabId,
     machines: BTreeMap<NodeName, Machine>,
     changes: broadcast::Sender<DomainChange>,
+    /// Whoever makes a node holds it.
+    making: Arc<()>,
+    offers: Offers,
     events: Events,
 }
 
@@ -61,6 +64,8 @@ impl Machines {
             lab: place.id.clone(),
             machines: machines.collect(),
             changes: broadcast::Sender::new(CHANGES),
+            making: Arc::default(),
+            offers: Offers::default(),
             events: events.clone(),
         }))
     }
@@ -133,13 +138,14 @@ impl Inner {
                 wanted: "container root",
             });
         };
+        let _making = Arc::clone(&self.making);
         let owner = owner(&self.lab, &node.name);
         // A load balancer has the first alone.
         let images = [Some(root), containerd.as_ref()].into_iter().flatten();
         let images: Vec<_> = images.filter_map(|image| image.file_name()).collect();
         let claim = format!("claim {owner} {}", images.join(" "));
         machine.call("claiming it", &claim)?;
-        let send = |image: &Utf8PathBuf| self.send(machine, &node.name, image);
+        let send = |image: &Utf8PathBuf| self.send(machine, node, image);
         let lower = send(root)?;
         let images = containerd.as_ref().map(send).transpose()?;
         let files = identity::files(node, media);
@@ -157,36 +163,33 @@ impl Inner {
     }
 
     /// Makes an image of the store be there; its path there.
-    fn send(&self, machine: &Machine, node: &NodeName, image: &Utf8Path) -> Result<String> {
+    fn send(&self, machine: &Machine, node: &NodePlan, image: &Utf8Path) -> Result<String> {
         let name = image.file_name().unwrap_or_default();
         let there = format!("/var/lib/regent-node/images/{name}");
         let form = machine.call("looking for an image", &format!("has {name}"))?;
-        if form.trim() == "yes" {
-            return Ok(there);
-        }
-        self.events.note(format!("{node}: sending {name}"));
         let packed = match form.trim() {
+            "yes" => return Ok(there),
             // What cannot be packed here goes as it is.
             "packed" => store::packed(image).ok(),
             _ => None,
         };
-        let receive = |form| ["receive", name, form];
-        match packed {
-            Some(packed) => {
-                let copy = |mut stdin: ChildStdin| {
-                    io::copy(&mut File::open(&packed)?, &mut stdin).map(drop)
-                };
-                let sent = machine.send("taking an image", &receive("packed"), copy);
-                // It may be damaged: another try packs it anew.
-                sent.inspect_err(|_| drop(fs::remove_file(&packed)))?;
-            }
-            None => machine.send("taking an image", &receive(""), |stdin| {
-                let sent = store::archive(image).stdout(stdin).status()?;
-                match sent.success() {
-                    true => Ok(()),
-                    false => Err(io::Error::other(format!("tar: {sent}"))),
-                }
-            })?,
+        let opened = packed.and_then(|path| Some((File::open(&path).ok()?, path)));
+        let Some((file, path)) = opened else {
+            self.events.note(format!("{}: sending {name}", node.name));
+            return send_plain(machine, name, image).map(|()| there);
+        };
+        let parcel = Parcel {
+            machine,
+            node,
+            name,
+            path: &path,
+            file,
+            events: &self.events,
+        };
+        // Its own, and that of who asks.
+        match Arc::strong_count(&self.making) {
+            ..=2 => parcel.send()?,
+            _ => self.offers.take(name, &parcel)?,
         }
         Ok(there)
     }
