@@ -19,8 +19,8 @@ use crate::provider::examine_host;
 /// Looks at another host as well where cluster.yaml has its nodes there.
 ///
 /// With `--cluster` it looks at a cluster instead, whoever made it: what the loss of a node would mean, part by part. With `--ssh` it looks at
-/// machines that are to become nodes of one, at all of them at once, and at the network between them. Neither changes anything, but for `--fix`; both end with exit
-/// code 1 where something is missing.
+/// machines that are to become nodes of one, at all of them at once, and at the network between them. Neither changes anything, but for `--fix`;
+/// both end with exit code 1 where something is missing.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:

@@ -1,5 +1,6 @@
 //! A cluster's twin for as long as some work takes: made, worked in, removed.
 
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -50,13 +51,16 @@ impl Twin<'_> {
             show: context.show.of_lab(" --twin"),
         };
         twins.global.twin = true;
-        // Whoever works in a lab stays in its network.
-        let outcome = lab::apart(|| {
+        let made_and_worked = || {
             twins.events().note("making the cluster's twin");
             let accepted = Accepted::default();
             up::bring(&twins, &paths, self.plan, &accepted, self.from, LEFT)?;
             work(&twins, ops::open(&paths, Hold::Change)?)
-        });
+        };
+        // Whoever works in a lab stays in its network; and the twin goes whatever becomes of him.
+        let outcome = catch_unwind(AssertUnwindSafe(|| lab::apart(made_and_worked)));
+        let outcome =
+            outcome.unwrap_or_else(|_| Err(Failure::operation("the work in the twin panicked")));
         if !self.keep {
             remove(&paths, &context.events())?;
         }
