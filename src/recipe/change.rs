@@ -63,12 +63,13 @@ pub fn next(wanted: &Plan, recorded: Option<&Plan>, world: &World) -> Next {
 fn decide(facts: &Facts<'_>) -> Next {
     let mut next = Next::default();
     // Each rule needs what those before it bring about.
-    let rules: [fn(&Facts<'_>, &mut Next); 16] = [
+    let rules: [fn(&Facts<'_>, &mut Next); 17] = [
         endpoint::no_way_back,
         version::left_behind,
         begin,
         configure,
         wait,
+        authority::dispute,
         authority::trust,
         members,
         leave::recorded,

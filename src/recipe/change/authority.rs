@@ -1,8 +1,10 @@
 //! Which cluster this is, and who is of another one: by the certificate of its CA.
 
-use super::{Action, Facts, Next, decide, leave};
+use std::collections::BTreeMap;
+
+use super::{Action, Facts, Next, Refusal, decide, leave};
 use crate::plan::{NodePlan, NodeRole};
-use crate::recipe::world::{Api, World};
+use crate::recipe::world::{Api, Guest, Stage, World};
 
 impl<'a> Facts<'a> {
     /// The CAs that nodes have, or know API servers by, as fingerprints.
@@ -26,19 +28,28 @@ impl<'a> Facts<'a> {
         known.peek().is_some() && known.all(|ca| ca != trusted)
     }
 
-    /// The fingerprint of the cluster's CA: the one that the lab's kubeconfig trusts, where anybody has it. Else, of those on nodes
-    /// that join clusters, the one that most nodes have; of equals one beside etcd's data.
+    /// The fingerprint of the cluster's CA: the one that the lab's kubeconfig trusts, where anybody has it; else the one that nodes leave
+    /// no doubt about.
     pub(super) fn authority(&self) -> Option<&'a str> {
-        let trusted = self.world.trusted.as_deref();
-        if let Some(trusted) = trusted {
-            if self.known().any(|ca| ca == trusted) {
-                return Some(trusted);
-            }
-            // Who does not answer may have it.
-            if self.dark() {
-                return self.prevailing();
-            }
+        if let Some(trusted) = self.witnessed() {
+            return Some(trusted);
         }
+        // Who does not answer may have the one that the lab trusts.
+        let unheard = self.world.trusted.is_some() && self.dark();
+        match unheard || self.is_disputed() {
+            true => self.prevailing(),
+            false => self.commonest(),
+        }
+    }
+
+    /// The CA that the lab's kubeconfig trusts, if a node has it.
+    fn witnessed(&self) -> Option<&'a str> {
+        let trusted = self.world.trusted.as_deref();
+        trusted.filter(|trusted| self.known().any(|ca| ca == *trusted))
+    }
+
+    /// Of the CAs on nodes that join clusters, the one that most nodes have; of equals one beside etcd's data.
+    fn commonest(&self) -> Option<&'a str> {
         // A load balancer may have the CA of a cluster that was never founded.
         let own = self.wanted.nodes.iter().filter(|node| node.joins());
         let own = own.filter_map(|node| {
@@ -53,10 +64,45 @@ impl<'a> Facts<'a> {
         most.map(|(ca, _)| ca)
     }
 
-    /// The CA that more than half of all nodes with a member have: whoever else there is has no quorum without one of them.
+    /// Control-plane nodes that have a cluster's keys or data to lose, by its CA.
+    fn holders(&self) -> BTreeMap<&'a str, Vec<&'a str>> {
+        let mut holders = BTreeMap::<_, Vec<_>>::new();
+        for node in self.wanted.control_plane() {
+            let holds =
+                |guest: &&Guest| !self.at(node, Stage::Blank) || guest.kubeadm.restorable(node);
+            if let Some(ca) = self
+                .guest(node)
+                .filter(holds)
+                .and_then(|guest| guest.ca.as_deref())
+            {
+                holders.entry(ca).or_default().push(node.name.as_str());
+            }
+        }
+        holders
+    }
+
+    /// Whether taking the commonest CA for the cluster's might cost a node what it holds of another one: now, or when it answers again and
+    /// the lab's kubeconfig has been fetched from the wrong one.
+    fn is_disputed(&self) -> bool {
+        let holders = self.holders();
+        let taken = self.commonest().filter(|ca| holders.contains_key(ca));
+        let alone = self.recorded.is_some() && self.known().count() == 1;
+        let doubted = taken.is_some_and(|taken| alone || self.known().any(|ca| ca != taken));
+        !self.is_rotating() && (holders.len() > 1 || (doubted && self.silent().next().is_some()))
+    }
+
+    /// Control-plane nodes that cannot be asked.
+    fn silent(&self) -> impl Iterator<Item = &'a str> {
+        let nodes = self.wanted.control_plane();
+        let silent = nodes.filter(|node| self.guest(node).is_none());
+        silent.map(|node| node.name.as_str())
+    }
+
+    /// The CA that more than half of all control-plane nodes have: where they have etcd's members, whoever else there is has no quorum.
     fn prevailing(&self) -> Option<&'a str> {
-        let nodes: Vec<_> = self.wanted.etcd_nodes().collect();
-        let all = nodes.len() + leave::others(self, NodePlan::has_member).len();
+        let nodes: Vec<_> = self.wanted.control_plane().collect();
+        let others = leave::others(self, |node| node.role == NodeRole::ControlPlane);
+        let all = nodes.len() + others.len();
         let known: Vec<_> = nodes.iter().filter_map(|node| self.ca(node)).collect();
         let alike = |ca: &str| known.iter().filter(|other| **other == ca).count();
         known.iter().copied().find(|ca| alike(ca) * 2 > all)
@@ -110,6 +156,41 @@ pub(super) fn lead_back(facts: &Facts<'_>) -> Next {
     })
 }
 
+/// Where nothing says which of two clusters is the lab's, the user has to: whichever is taken for another's is reset.
+pub(super) fn dispute(facts: &Facts<'_>, next: &mut Next) {
+    if facts.authority().is_some() || !facts.is_disputed() {
+        return;
+    }
+    let mut clusters: Vec<_> = facts
+        .holders()
+        .values()
+        .map(|nodes| nodes.join(", "))
+        .collect();
+    clusters.sort();
+    let silent: Vec<_> = facts.silent().collect();
+    let (seen, mend) = match &*clusters {
+        [one] => (
+            format!(
+                "the one on {one} may be another than on {}",
+                silent.join(", ")
+            ),
+            "see that every control-plane node answers",
+        ),
+        _ => (
+            format!("there is one on {}", clusters.join(", and another on ")),
+            "`kubeadm reset` on the nodes of the other one",
+        ),
+    };
+    next.refusals.push(Refusal {
+        node: None,
+        seen: format!("the lab has no kubeconfig that says which cluster is its own, and {seen}"),
+        mend: format!(
+            "nothing was removed; {mend}, or put /etc/kubernetes/admin.conf of a node of the right one in the place of the lab's \
+             kubeconfig; then `regent up`"
+        ),
+    });
+}
+
 /// What joins shows certificates by the new CA alone: before that everybody has to trust it. The members of an external etcd
 /// start again for it, one after the other: not while one is missing, since nobody joins etcd before that is mended.
 pub(super) fn trust(facts: &Facts<'_>, next: &mut Next) {
@@ -122,121 +203,4 @@ pub(super) fn trust(facts: &Facts<'_>, next: &mut Next) {
 }
 
 #[cfg(test)]
-mod tests {
-    use crate::plan::Plan;
-    use crate::provider::DomainState;
-    use crate::recipe::change::fixture::{
-        actions, apart, blank, change, cluster, forget_member, name, no_quorum, refusals, silence,
-        way,
-    };
-    use crate::recipe::change::{after_up, next};
-    use crate::recipe::world::{Api, Kubeconfig, World};
-
-    /// Somebody has reset a control-plane node and begun a cluster on it, of which etcd's members say nothing.
-    fn begun_by_hand(node: &str) -> (Plan, World) {
-        let (plan, mut world) = cluster(3, 2);
-        change(&mut world, node, |guest| {
-            guest.ca = Some("another".to_owned());
-        });
-        world.etcd.statuses.remove(&name(node));
-        (plan, world)
-    }
-
-    /// It is one node, whichever it is; the cluster is where the lab's kubeconfig has its CA from.
-    #[test]
-    fn a_node_of_another_cluster_joins_this_one() {
-        for node in ["m1", "m2"] {
-            let (plan, mut world) = begun_by_hand(node);
-            let anew = [
-                format!("forget member {node}"),
-                format!("reset {node}"),
-                format!("delete node {node}"),
-                "connectivity".to_owned(),
-                format!("join control plane {node}"),
-                "settle".to_owned(),
-            ];
-            assert_eq!(way(&plan, &world), anew);
-            // Nor is it where that is lost: the others are more.
-            (world.trusted, world.kubeconfig) = (None, Kubeconfig::Missing);
-            assert_eq!(actions(&plan, &world), anew[..1]);
-        }
-    }
-
-    /// Nobody who answers is of the cluster: it may be on those that do not, and is not elsewhere.
-    #[test]
-    fn another_cluster_does_not_take_the_place_of_one_that_is_silent() {
-        let (plan, mut world) = begun_by_hand("m2");
-        for node in ["m1", "m3"] {
-            silence(&mut world, node);
-            world.run.given_up.insert(name(node));
-        }
-        world.etcd = Default::default();
-        world.api = Api::Silent("no answer".to_owned());
-        world.run.waited = true;
-        assert_eq!(next(&plan, None, &world).actions, []);
-        // Their disks are lost: so is the data, whatever m2 has.
-        let (_, mut world) = begun_by_hand("m2");
-        for node in ["m1", "m3"] {
-            blank(&mut world, node);
-        }
-        world.etcd = Default::default();
-        no_quorum(&mut world);
-        let told = refusals(&plan, &world);
-        assert!(told[0].contains("the data is lost"), "{told:?}");
-    }
-
-    /// Two labs' kubeconfigs were swapped, and one of three nodes is dead, which may have been the one that the lab trusts: nobody was asked for the
-    /// right one.
-    #[test]
-    fn more_than_half_of_all_are_the_cluster() {
-        let (plan, mut world) = cluster(3, 0);
-        let another = || "another".to_owned();
-        world.trusted = Some(another());
-        world.kubeconfig = Kubeconfig::Usable { ca: another() };
-        world.api = Api::Silent("no answer".to_owned());
-        silence(&mut world, "m3");
-        world.run.given_up.insert(name("m3"));
-        assert_eq!(actions(&plan, &world), ["kubeconfig m1"]);
-        // With these it may be more.
-        for node in ["m4", "m5"] {
-            world.domains.insert(name(node), DomainState::Running);
-        }
-        assert_eq!(next(&plan, None, &world).actions, []);
-    }
-
-    /// `regent rotate ca` died before the lab had a new kubeconfig, and the nodes have booted since: the data of who had the new CA was called
-    /// lost, or his member was taken out.
-    #[test]
-    fn who_has_the_next_ca_is_of_the_cluster() {
-        let begun = |count| {
-            let (plan, mut world) = cluster(count, 0);
-            change(&mut world, "m1", |guest| {
-                (guest.ca, guest.rotating) = (Some("the next".to_owned()), true);
-            });
-            world.api = Api::Silent("no answer".to_owned());
-            (plan, world)
-        };
-        let (plan, world) = begun(3);
-        assert_eq!(way(&plan, &world), ["await API", "trust", "settle"]);
-        let (plan, mut world) = begun(1);
-        world.etcd = Default::default();
-        let all = ["await etcd", "await API", "trust", "settle"];
-        assert_eq!(way(&plan, &world), all);
-    }
-
-    /// A rotation was cut short, and one of etcd's nodes has lost its disk: it joins when the others trust the new CA.
-    #[test]
-    fn members_start_again_while_none_is_missing() {
-        let plan = apart(3, 1, 0);
-        let mut world = after_up(&plan);
-        world.run = Default::default();
-        change(&mut world, "e1", |guest| guest.rotating = true);
-        assert_eq!(actions(&plan, &world), ["trust"]);
-        blank(&mut world, "e3");
-        assert_eq!(actions(&plan, &world), ["forget member e3"]);
-        forget_member(&mut world, &plan, "e3");
-        assert_eq!(actions(&plan, &world), ["trust"]);
-        (world.run.rotated, world.run.connected) = (true, true);
-        assert_eq!(actions(&plan, &world), ["join etcd e3"]);
-    }
-}
+mod tests;

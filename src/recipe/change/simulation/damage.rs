@@ -194,6 +194,14 @@ impl Model {
         if external && !state.machines.values().any(has_keys) {
             return Some("nobody has the cluster's keys".to_owned());
         }
+        let planes = self.plan.control_plane();
+        let planes: Vec<_> = planes.map(|node| &state.machines[&node.name]).collect();
+        let own = |machine: &&&Machine| !machine.foreign && machine.ca.is_some();
+        let most = planes.iter().filter(own).count() * 2 > planes.len();
+        let another = planes.iter().any(|machine| machine.foreign);
+        if another && !most && state.kubeconfig.flatten().is_none() {
+            return Some("nothing says which cluster is the lab's".to_owned());
+        }
         let voters = state.members.iter().filter(|member| !member.learner);
         let kept = voters.clone().filter(|member| {
             let holds = |name: &NodeName, machine: &Machine| {
