@@ -20,13 +20,13 @@ vmtest *SCENARIOS: (build "--test" "vmtests")
 e2e: (build "--test" "vmtests")
     REGENT_VMTEST=1 cargo test --quiet --locked --test vmtests -- --all
 
-# The long suite, for a machine that does nothing else: the other scenarios, every failpoint from nothing and of every operation, the whole matrix, ten leaders lost in a row, ten minutes of full load; over four hours, or in parts: `just soak one_becomes_three`; leaves a table in docs/long-suite.md (root)
+# The long suite, for a machine that does nothing else: the other scenarios, every failpoint from nothing and of every operation, the whole matrix, ten leaders lost in a row, ten minutes of full load; over five hours, or in parts: `just soak one_becomes_three`; leaves a table in docs/long-suite.md (root)
 soak *SCENARIOS: (build "--test" "vmtests")
     REGENT_VMTEST=1 cargo test --quiet --locked --test vmtests -- --soak {{ SCENARIOS }}
 
 # Every version of Kubernetes built, brought up, without its etcd leader, and upgraded to the next; leaves a table in docs/versions.md and the README (root; some: `just versions 1.36 1.37`)
 versions *VERSIONS: (build "--test" "vmtests")
-    {{ if VERSIONS == "" { "" } else { "REGENT_VERSIONS='" + VERSIONS + "'" } }} REGENT_VMTEST=1 cargo test --quiet --locked --test vmtests -- every_version_of_kubernetes
+    {{ if VERSIONS == "" { "" } else { "REGENT_VERSIONS='" + VERSIONS + "'" } }} REGENT_VMTEST=1 cargo test --quiet --locked --test vmtests -- --soak every_version_of_kubernetes
 
 # The tests that need no cluster; more at once than there are cores, since much of their time is waiting
 test: build

@@ -95,7 +95,6 @@ pub fn main(all: &'static [Scenario], long: &'static [Scenario]) -> ExitCode {
     }
     long_suite::begin();
     let mut count = Count {
-        all,
         long,
         ..Count::default()
     };
@@ -135,8 +134,6 @@ fn bench_runs(args: &[String]) -> Option<usize> {
 /// What became of the scenarios.
 #[derive(Default)]
 struct Count {
-    /// CI's.
-    all: &'static [Scenario],
     /// Those that have a table.
     long: &'static [Scenario],
     passed: usize,
@@ -375,7 +372,8 @@ impl Count {
         show.flush();
         let took = begun.elapsed();
         let result = result.map_err(|error| chain(&*error));
-        if in_full() || !has(self.all, name) {
+        // Otherwise it is not judged by all that its row stands for.
+        if in_full() {
             long_suite::note(self.long, name, took, &result);
         }
         let took = duration(took);
