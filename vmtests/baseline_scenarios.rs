@@ -1,9 +1,8 @@
 //! `regent verify --against`: whether it tells a cluster that has become worse from one that is as it was.
 
-use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::time::Duration;
 
-use camino::Utf8Path;
+use camino::{Utf8Path, Utf8PathBuf};
 use regent::image::NodeImage;
 use regent::verify::{Baseline, Worse};
 use serde_json::Value;
@@ -14,15 +13,21 @@ use crate::operations::file;
 use crate::program::{Program, finish_within, said};
 use crate::scenarios::expect;
 
-/// Runs of a baseline, and as many of the same cluster afterwards.
+/// Runs of a baseline.
 const RUNS: usize = 20;
 
-/// Runs of a comparison.
+/// Runs in which what is worse has to be found.
 const COMPARED: usize = 10;
 
-/// How often the cluster that is as it was is compared, each time by other runs of it, and how often it may be called worse.
-const COMPARISONS: usize = 40;
+/// How often the gate is run on the cluster that is as it was, and how often it may fail to pass.
+const GATES: usize = 40;
 const FALSE_ALARMS: usize = 2;
+
+/// Runs of each of these: the fewest that can show anything against the baseline. With ten each it would take four hours.
+const FEWEST: usize = 3;
+
+/// So many gates in a row are compared once more as one: more runs notice a smaller drift of the machine.
+const TOGETHER: usize = 4;
 
 /// A run takes half a minute, and the bound is for a busy machine.
 const SERIES: Duration = Duration::from_secs(3600);
@@ -43,19 +48,39 @@ pub fn a_worse_cluster_is_told_from_another_run(_: &NodeImage) -> Seen {
 fn told(program: &Program) -> Seen {
     program.says(&["up"])?;
     let directory = program.directory()?;
-    let [before, again] = ["before.json", "again.json"].map(|name| directory.join(name));
+    let before = directory.join("before.json");
     series(program, RUNS, &["--save", before.as_str()])?;
-    // Only so do its clients ask as often as the baseline's.
     let against = ["--against", before.as_str()];
-    let both = [&against[..], &["--save", again.as_str()]].concat();
-    series(program, RUNS, &both)?;
-    let alarms = alarms(&before, &again)?;
-    let told = format!("{} false alarms in {COMPARISONS} comparisons", alarms.len());
-    expect(alarms.len() <= FALSE_ALARMS, format!("{told}: {alarms:?}"))?;
+    let (mut alarms, mut kept) = (Vec::new(), Vec::new());
+    for gate in 1..=GATES {
+        let file = directory.join(format!("gate-{gate}.json"));
+        let both = [&against[..], &["--save", file.as_str()]].concat();
+        // Whatever stops a pipeline counts: a run that is no pass, and a machine that is called another one.
+        match series(program, FEWEST, &both)? {
+            (true, _) => println!("gate {gate} of {GATES} passes"),
+            (false, told) => {
+                println!("gate {gate} of {GATES} does not pass:\n{told}");
+                alarms.push(gate);
+            }
+        }
+        kept.extend(file.exists().then_some(file));
+    }
+    let longer = kept.chunks_exact(TOGETHER);
+    let compared = longer.len();
+    let drifts = longer.filter_map(|files| drift(&before, files).transpose());
+    let drifts = drifts.collect::<Result<Vec<_>>>()?;
+    let told = format!(
+        "{} false alarms in {GATES} gates of {FEWEST} runs, and {} in {compared} comparisons of {}",
+        alarms.len(),
+        drifts.len(),
+        FEWEST * TOGETHER
+    );
+    let rare = alarms.len() <= FALSE_ALARMS && drifts.len() <= 1;
+    expect(rare, format!("{told}: {alarms:?}, {drifts:?}"))?;
 
     program.write(&file(WORSE))?;
     program.says(&["up"])?;
-    let compared = series(program, COMPARED, &against)?;
+    let (_, compared) = series(program, COMPARED, &against)?;
     let worse = compared.split_once("worse than the baseline:\n");
     let (_, worse) = worse.ok_or_else(|| format!("worse, not {compared}"))?;
     Ok(format!(
@@ -64,48 +89,37 @@ fn told(program: &Program) -> Seen {
     ))
 }
 
-/// So many runs of the fault, whatever they are worth; what was said.
-fn series(program: &Program, runs: usize, kept: &[&str]) -> Result<String> {
+/// So many runs of the fault, whatever they are worth: whether the command passed, and what it said.
+fn series(program: &Program, runs: usize, kept: &[&str]) -> Result<(bool, String)> {
     let runs = runs.to_string();
     let args = [&FAULT[..], &["--times", &runs], kept].concat();
     let ended = finish_within(program.command(&args)?, SERIES)?;
     let told = said(&ended);
     match ended.status.code() {
-        Some(0 | 1) => Ok(told),
+        Some(code @ (0 | 1 | 3)) => Ok((code == 0, told)),
         _ => Err(told.into()),
     }
 }
 
-/// Each time that some of the later runs are called worse than the baseline, the figure that is most so.
-fn alarms(before: &Utf8Path, again: &Utf8Path) -> Result<Vec<Worse>> {
+/// The figure that is most clearly worse than the baseline in the runs of all these files, if any is.
+fn drift(before: &Utf8Path, files: &[Utf8PathBuf]) -> Result<Option<Worse>> {
     let read = |path: &Utf8Path| -> Result<Value> {
         Ok(serde_json::from_str(&std::fs::read_to_string(path)?)?)
     };
-    let before: Baseline = serde_json::from_value(read(before)?)?;
-    let again = read(again)?;
-    let mut alarms = Vec::new();
-    for turn in 0..COMPARISONS {
-        let some: Baseline = serde_json::from_value(some_of(&again, turn)?)?;
-        alarms.extend(before.worse(&some, 1.0).into_iter().next());
+    let mut all = read(before)?;
+    let before: Baseline = serde_json::from_value(all.clone())?;
+    let parts = files.iter().map(|file| read(file));
+    let parts = parts.collect::<Result<Vec<_>>>()?;
+    for (figure, measured) in all["figures"].as_object_mut().ok_or("no figures")? {
+        let runs = parts
+            .iter()
+            .filter_map(|part| part["figures"][figure].as_array());
+        *measured = runs.flatten().cloned().collect();
     }
-    Ok(alarms)
-}
-
-/// The same with some of its runs only: others in each turn, and the same ones each time that this runs.
-fn some_of(baseline: &Value, turn: usize) -> Result<Value> {
-    let mut runs: Vec<usize> = (0..RUNS).collect();
-    runs.sort_by_key(|run| {
-        let mut hasher = DefaultHasher::new();
-        (turn, run).hash(&mut hasher);
-        hasher.finish()
-    });
-    runs.truncate(COMPARED);
-    let mut some = baseline.clone();
-    let figures = some["figures"].as_object_mut().ok_or("no figures")?;
-    for measured in figures.values_mut() {
-        let all = measured.as_array().ok_or("no runs")?;
-        let chosen = runs.iter().filter_map(|run| all.get(*run).cloned());
-        *measured = chosen.collect();
-    }
-    Ok(some)
+    let calibrations = parts
+        .iter()
+        .filter_map(|part| part["calibration_ms"].as_f64());
+    let slower = before.slower(&calibrations.collect::<Vec<_>>())?;
+    let worse = before.worse(&serde_json::from_value(all)?, slower);
+    Ok(worse.into_iter().next())
 }
