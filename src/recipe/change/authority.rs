@@ -88,14 +88,18 @@ impl<'a> Facts<'a> {
         let taken = self.commonest().filter(|ca| holders.contains_key(ca));
         let alone = self.recorded.is_some() && self.known().count() == 1;
         let doubted = taken.is_some_and(|taken| alone || self.known().any(|ca| ca != taken));
-        !self.is_rotating() && (holders.len() > 1 || (doubted && self.silent().next().is_some()))
+        !self.is_rotating() && (holders.len() > 1 || (doubted && !self.silent().is_empty()))
     }
 
-    /// Control-plane nodes that cannot be asked.
-    fn silent(&self) -> impl Iterator<Item = &'a str> {
+    /// Control-plane nodes that cannot be asked, and those that are not: the file does not have them.
+    fn silent(&self) -> Vec<&'a str> {
         let nodes = self.wanted.control_plane();
         let silent = nodes.filter(|node| self.guest(node).is_none());
-        silent.map(|node| node.name.as_str())
+        let others = leave::others(self, |node| node.role == NodeRole::ControlPlane);
+        silent
+            .map(|node| node.name.as_str())
+            .chain(others)
+            .collect()
     }
 
     /// The CA that more than half of all control-plane nodes have: where they have etcd's members, whoever else there is has no quorum.
@@ -167,14 +171,14 @@ pub(super) fn dispute(facts: &Facts<'_>, next: &mut Next) {
         .map(|nodes| nodes.join(", "))
         .collect();
     clusters.sort();
-    let silent: Vec<_> = facts.silent().collect();
+    let silent = facts.silent();
     let (seen, mend) = match &*clusters {
         [one] => (
             format!(
                 "the one on {one} may be another than on {}",
                 silent.join(", ")
             ),
-            "see that every control-plane node answers",
+            "see that every control-plane node is in the file and answers",
         ),
         _ => (
             format!("there is one on {}", clusters.join(", and another on ")),

@@ -10,6 +10,7 @@ mod lost;
 mod model;
 mod once;
 mod seen;
+mod two_clusters;
 
 use std::sync::Mutex;
 

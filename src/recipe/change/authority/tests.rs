@@ -122,7 +122,7 @@ fn of_two_clusters_none_is_chosen_by_a_guess() {
         let mut world = after_up(plan);
         world.run = Default::default();
         change(&mut world, node, |guest| {
-            guest.ca = Some("another".to_owned())
+            guest.ca = Some("another".to_owned());
         });
         (world.trusted, world.kubeconfig) = (None, Kubeconfig::Missing);
         world.api = Api::Silent("no kubeconfig".to_owned());
@@ -145,7 +145,7 @@ fn a_kubeconfig_is_not_fetched_from_who_may_be_of_another_cluster() {
     assert_eq!(actions(&plan, &world), ["kubeconfig m1"]);
     for node in ["m1", "w1"] {
         change(&mut world, node, |guest| {
-            guest.ca = Some("another".to_owned())
+            guest.ca = Some("another".to_owned());
         });
     }
     assert_eq!(actions(&plan, &world), [""; 0]);

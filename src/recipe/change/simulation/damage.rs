@@ -39,6 +39,8 @@ pub(super) enum Damage {
     LoseKubeconfig,
     /// The lab's kubeconfig is damaged.
     SpoilKubeconfig,
+    /// The lab's kubeconfig is that of a cluster which no node is of. Only among those that confuse two clusters.
+    SwapKubeconfig,
     /// A node's static pods are removed.
     RemoveManifests,
     /// `admin.conf` is removed.
@@ -137,6 +139,10 @@ impl Model {
             }
             Damage::LoseKubeconfig => state.kubeconfig = None,
             Damage::SpoilKubeconfig => state.kubeconfig = Some(None),
+            Damage::SwapKubeconfig => {
+                state.drawn += 1;
+                state.kubeconfig = Some(Some(state.drawn));
+            }
             Damage::RemoveManifests => machine.files.retain(|file| !file.starts_with("manifests/")),
             Damage::RemoveAdminConf => {
                 machine.files.remove("admin.conf");

@@ -174,8 +174,8 @@ impl Model {
                 machine.ca = known;
             }
             Action::Kubeconfig(node) => {
-                state.kubeconfig = Some(ca);
-                state.lab_server = state.machines.get(node).unwrap().server;
+                let machine = &state.machines[node];
+                (state.kubeconfig, state.lab_server) = (Some(machine.ca), machine.server);
             }
             Action::Save(node) => drop(state.saved.insert(node.clone())),
             Action::Certify(node) => {

@@ -84,6 +84,15 @@ impl Model {
                 });
                 assert!(other.is_none(), "{action} makes a second CA\n{trace}");
             }
+            // The next `up` would take those for another cluster's.
+            Action::Kubeconfig(node) if state.machines[node].foreign => {
+                let external = self.planned(node).external_etcd;
+                let own = match external {
+                    true => self.others_have_keys(state, node),
+                    false => state.machines.keys().any(counted),
+                };
+                assert!(!own, "{action} leads to another cluster\n{trace}");
+            }
             _ => {}
         }
     }
