@@ -13,8 +13,8 @@ use crate::operations::file;
 use crate::program::{Program, finish_within, said};
 use crate::scenarios::expect;
 
-/// Runs of a baseline.
-const RUNS: usize = 20;
+/// Runs of a baseline, as `docs/ci.md` has it.
+const RUNS: usize = 30;
 
 /// Runs in which what is worse has to be found.
 const COMPARED: usize = 10;
@@ -38,18 +38,28 @@ const FAULT: [&str; 5] = ["verify", "--fault", "link-down", "--hold", "4"];
 /// Whoever hears no leader waits for once to twice as long before he wants to be it. etcd's own is 1000 ms: elections begin half a second later.
 const WORSE: &str = "kubeadm: { extraArgs: { etcd: { election-timeout: \"1400\" } } }\n";
 
-/// The cluster of `regent init` is compared with a baseline of its own: hardly ever is it called worse as it is, and at once where every election costs
-/// half a second more.
-pub fn a_worse_cluster_is_told_from_another_run(_: &NodeImage) -> Seen {
+/// The cluster of `regent init` is compared with a baseline of its own: hardly ever is it called worse as it is.
+pub fn forty_gates_pass_what_is_unchanged(_: &NodeImage) -> Seen {
     let program = Program::with(&file(""))?;
-    program.down_after(told(&program))
+    program.down_after(unchanged(&program))
 }
 
-fn told(program: &Program) -> Seen {
+/// It is called worse where every election costs half a second more. In nine of ten tries: `docs/evidence.md`.
+pub fn a_worse_cluster_is_told_from_another_run(_: &NodeImage) -> Seen {
+    let program = Program::with(&file(""))?;
+    program.down_after(worse(&program))
+}
+
+/// Makes the cluster, and its baseline.
+fn baseline(program: &Program) -> Result<Utf8PathBuf> {
     program.says(&["up"])?;
-    let directory = program.directory()?;
-    let before = directory.join("before.json");
+    let before = program.directory()?.join("before.json");
     series(program, RUNS, &["--save", before.as_str()])?;
+    Ok(before)
+}
+
+fn unchanged(program: &Program) -> Seen {
+    let (before, directory) = (baseline(program)?, program.directory()?);
     let against = ["--against", before.as_str()];
     let (mut alarms, mut kept) = (Vec::new(), Vec::new());
     for gate in 1..=GATES {
@@ -77,14 +87,18 @@ fn told(program: &Program) -> Seen {
     );
     let rare = alarms.len() <= FALSE_ALARMS && drifts.len() <= 1;
     expect(rare, format!("{told}: {alarms:?}, {drifts:?}"))?;
+    Ok(told)
+}
 
+fn worse(program: &Program) -> Seen {
+    let before = baseline(program)?;
     program.write(&file(WORSE))?;
     program.says(&["up"])?;
-    let (_, compared) = series(program, COMPARED, &against)?;
+    let (_, compared) = series(program, COMPARED, &["--against", before.as_str()])?;
     let worse = compared.split_once("worse than the baseline:\n");
     let (_, worse) = worse.ok_or_else(|| format!("worse, not {compared}"))?;
     Ok(format!(
-        "{told}; with elections half a second later: {}",
+        "with elections half a second later: {}",
         worse.lines().next().unwrap_or_default().trim()
     ))
 }

@@ -163,8 +163,8 @@ impl Baseline {
         }
         let before = found.figures.values().map(Vec::len).max().unwrap_or(0);
         let shows = |runs: &usize| chance_of_all_worse(before, *runs) <= found.threshold();
-        // Against a single run it takes a hundred for each figure, and there are a dozen.
-        match (1..2000).find(shows) {
+        // Against a single run it takes two hundred for each figure, and there are a dozen.
+        match (1..4000).find(shows) {
             Some(least) if least <= runs => Ok(found),
             Some(least) => Err(BaselineError::TooFew {
                 before,
@@ -178,9 +178,20 @@ impl Baseline {
         }
     }
 
-    /// The chance below which the most striking of all figures is no accident.
+    /// The chance below which any figure is no accident, whatever the others are.
     fn threshold(&self) -> f64 {
-        FALSE_ALARMS / self.figures.len().max(1) as f64
+        let weights = self.figures.keys().map(|figure| self.weight(*figure));
+        FALSE_ALARMS / weights.sum::<f64>().max(1.0)
+    }
+
+    /// A figure's part of the false alarms. The outage of writes has as much as all others together: nearly everything that is worse in a control
+    /// plane shows there, and etcd's random election timeout spreads it by half a second. With equal parts ten real runs missed elections that
+    /// took half a second longer.
+    fn weight(&self, figure: Budget) -> f64 {
+        match figure {
+            Budget::WriteOutage => self.figures.len().saturating_sub(1).max(1) as f64,
+            _ => 1.0,
+        }
     }
 
     /// Returns how many times as long as for the baseline this machine takes for the same work, by `calibrations`; 1 if it is no
@@ -206,7 +217,7 @@ impl Baseline {
     /// outage, take as long on any machine.
     ///
     /// Each figure is compared by its ranks (Wilcoxon, Mann and Whitney): no distribution is assumed, and one run that went astray
-    /// weighs no more than any other. Since many figures are compared, each has to be the more striking (Holm).
+    /// weighs no more than any other. Since many figures are compared, each has to be the more striking (Holm, with weights).
     pub fn worse(&self, now: &Self, slower: f64) -> Vec<Worse> {
         let both = self.figures.iter().filter_map(|(figure, before)| {
             let (before, now) = (lengths(before), lengths(now.figures.get(figure)?));
@@ -219,12 +230,15 @@ impl Baseline {
             })
         });
         let mut all: Vec<Worse> = both.collect();
-        all.sort_by(|a, b| a.chance.total_cmp(&b.chance));
-        let count = all.len();
-        let striking =
-            |(place, worse): &(usize, Worse)| worse.chance <= FALSE_ALARMS / (count - place) as f64;
-        let striking = all.into_iter().enumerate().take_while(striking);
-        striking.map(|(_, worse)| worse).collect()
+        let weighed = |worse: &Worse| worse.chance / self.weight(worse.figure);
+        all.sort_by(|a, b| weighed(a).total_cmp(&weighed(b)));
+        let mut left: f64 = all.iter().map(|worse| self.weight(worse.figure)).sum();
+        let striking = |worse: &Worse| {
+            let is_striking = weighed(worse) <= FALSE_ALARMS / left;
+            left -= self.weight(worse.figure);
+            is_striking
+        };
+        all.into_iter().take_while(striking).collect()
     }
 }
 

@@ -1,3 +1,5 @@
+use std::convert::identity;
+
 use super::*;
 use crate::verify::fixture::evidence;
 
@@ -79,6 +81,65 @@ fn half_a_second_more_is_found_in_ten_runs() {
     assert!(found >= 38, "{found} of 40");
 }
 
+/// These of 140 real runs, which followed each other for 84 minutes on two cores while nothing was changed (2026-12-26).
+fn real(runs: &[usize], writes: impl Fn(f64) -> f64) -> Baseline {
+    let mut real: Baseline = serde_json::from_str(include_str!("unchanged.json")).unwrap();
+    for (figure, all) in &mut real.figures {
+        let changed = |ms| {
+            if *figure == Budget::WriteOutage {
+                writes(ms)
+            } else {
+                ms
+            }
+        };
+        *all = runs.iter().map(|run| all[*run].map(changed)).collect();
+    }
+    real
+}
+
+/// Of every three of them after the first twenty: for ten minutes the machine was a third slower.
+const CALIBRATIONS: [f64; 40] = [
+    12.4, 12.7, 13.0, 13.4, 13.2, 11.7, 12.0, 13.1, 13.7, 13.2, 13.6, 16.7, 14.6, 17.3, 15.5, 17.0,
+    15.5, 11.5, 12.3, 11.6, 12.5, 11.8, 11.9, 12.6, 13.6, 12.6, 12.6, 12.9, 12.9, 12.7, 13.0, 12.9,
+    12.2, 12.7, 14.0, 13.2, 12.6, 13.0, 13.2, 13.7,
+];
+
+/// In their order, so that what drifts shows.
+#[test]
+fn real_runs_of_an_unchanged_cluster_are_seldom_called_worse() {
+    let all: Vec<usize> = (0..140).collect();
+    let (first, later) = all.split_at(20);
+    let before = real(first, identity);
+    let alarms = |at_once: usize, calibrated: bool| {
+        let alarms = |runs: &&[usize]| {
+            let calibrations = runs.iter().map(|run| CALIBRATIONS[(run - 20) / 3]);
+            let calibrations: Vec<_> = calibrations.filter(|_| calibrated).collect();
+            let slower = before.slower(&calibrations).unwrap();
+            !before.worse(&real(runs, identity), slower).is_empty()
+        };
+        later.chunks(at_once).filter(alarms).count()
+    };
+    assert_eq!([alarms(3, true), alarms(10, true)], [0, 0]);
+    assert_eq!(alarms(10, false), 2);
+}
+
+/// Longer elections also spread outages more. With equal weights 70 of 100 were found.
+#[test]
+fn slower_elections_are_found_in_ten_real_runs() {
+    let mut noise = Noise(7);
+    let mut gate = || {
+        let mut all: Vec<usize> = (0..140).collect();
+        all.sort_by_cached_key(|_| noise.even().to_bits());
+        let (before, now) = (
+            real(&all[..30], identity),
+            real(&all[30..40], |ms| ms * 4.0 / 3.0),
+        );
+        !before.worse(&now, 1.0).is_empty()
+    };
+    let found = (0..40).filter(|_| gate()).count();
+    assert!(found >= 33, "{found} of 40");
+}
+
 /// Whichever three of eight runs came after a change that changed nothing, a chance comes as often as it says, and no oftener.
 #[test]
 fn no_chance_is_understated() {
@@ -151,7 +212,7 @@ fn what_cannot_be_compared_is_refused() {
     let kept = runs(&mut Noise(3), 5, 0.0);
     kept.write(&path).unwrap();
     let read = |scenario, runs| Baseline::read(&path, scenario, runs);
-    assert_eq!(read("power-cut etcd-leader", 6).unwrap(), kept);
+    assert_eq!(read("power-cut etcd-leader", 7).unwrap(), kept);
     let other = read("pause m2", 5).unwrap_err().to_string();
     assert_eq!(
         other,
@@ -160,7 +221,7 @@ fn what_cannot_be_compared_is_refused() {
     let few = read("power-cut etcd-leader", 2).unwrap_err().to_string();
     assert_eq!(
         few,
-        "2 runs against 5 cannot show that anything is worse, 6 can"
+        "2 runs against 5 cannot show that anything is worse, 7 can"
     );
     let with = |runs: &[Option<f64>]| Baseline {
         figures: evidence()
@@ -175,7 +236,7 @@ fn what_cannot_be_compared_is_refused() {
     let once = read("power-cut etcd-leader", 10).unwrap_err().to_string();
     assert_eq!(
         once,
-        "10 runs against 1 cannot show that anything is worse, 1199 can"
+        "10 runs against 1 cannot show that anything is worse, 2199 can"
     );
     with(&[]).write(&path).unwrap();
     assert!(read("power-cut etcd-leader", 10).is_err());
@@ -185,10 +246,10 @@ fn what_cannot_be_compared_is_refused() {
     };
     earlier.write(&path).unwrap();
     assert_eq!(
-        read("component-kill kubelet any-worker", 6).unwrap(),
+        read("component-kill kubelet any-worker", 7).unwrap(),
         earlier
     );
-    assert!(read("component-kill etcd any-worker", 6).is_err());
+    assert!(read("component-kill etcd any-worker", 7).is_err());
     std::fs::write(&path, "{}").unwrap();
     assert!(
         read("pause m2", 5)
