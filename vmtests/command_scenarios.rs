@@ -90,8 +90,7 @@ pub fn a_change_is_rehearsed(program: &Program) -> Seen {
     let begun = Instant::now();
     goes_well(|| program.command_with(&more, &["rehearse", "--json"]))?;
     let took = begun.elapsed();
-    let left = program.refuses(&["--twin", "status"], FAILED)?;
-    expect(left.contains("no lab"), left)?;
+    program.has_no_twin()?;
     program.is_as_planned()?;
     Ok(format!("{took:.1?}"))
 }

@@ -91,7 +91,7 @@ pub fn a_matrix_is_gone_on_with(program: &Program) -> Seen {
     let told = [r#"tests="3""#, r#"skipped="1""#, DURING];
     let whole = told.iter().all(|told| junit.contains(told));
     expect(whole, format!("{told:?} in {junit}"))?;
-    has_no_twin(program)?;
+    program.has_no_twin()?;
     program.is_healthy()?;
     Ok("one cell done, one impossible, one in a twin".to_owned())
 }
@@ -152,13 +152,8 @@ pub fn the_short_matrix(_: &NodeImage) -> Seen {
 pub fn the_matrix_of_twins(_: &NodeImage) -> Seen {
     let program = Program::with(&file(""))?;
     let seen = as_expected(&program, &["verify", "--matrix", "twins"], write_twins)?;
-    has_no_twin(&program)?;
+    program.has_no_twin()?;
     Ok(seen)
-}
-
-fn has_no_twin(program: &Program) -> Result {
-    let left = program.refuses(&["--twin", "status"], FAILED)?;
-    expect(left.contains("no lab"), left)
 }
 
 fn matrix(program: &Program, args: &[&str], write: impl Fn(&Matrix) -> Result) -> Seen {

@@ -127,6 +127,12 @@ impl Program {
         Ok(LabPaths::new(self.state.path(), &"omicron".parse()?))
     }
 
+    /// Fails where a twin of the cluster is left.
+    pub fn has_no_twin(&self) -> Result {
+        let left = self.refuses(&["--twin", "status"], FAILED)?;
+        expect(left.contains("no lab"), left)
+    }
+
     /// Another file for the same cluster: this one with something replaced.
     pub fn other_file(&self, from: &str, to: &str) -> Result<Utf8PathBuf> {
         let path = self.directory()?.join("other.yaml");

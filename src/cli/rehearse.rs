@@ -11,7 +11,7 @@ use super::restore::FromBackup;
 use super::twin::{self, Twin};
 use super::verify;
 use crate::derive;
-use crate::lab::{Lab, Record};
+use crate::lab::Record;
 use crate::ops::{self, OpsError};
 use crate::plan::{Plan, difference};
 use crate::spec::{Limit, Machine};
@@ -76,8 +76,6 @@ impl Rehearse {
         self.from.must_be_of(paths.kubeconfig());
         let command = self.command.as_deref().unwrap_or("regent up");
         let operation = twin::operation(context, command, self.timeout)?;
-        // A command that escapes from the rehearsal finds the cluster held.
-        let _held = Lab::hold(&paths)?;
         let twin = Twin {
             plan,
             from: &self.from,

@@ -45,6 +45,8 @@ impl Twin<'_> {
             let there = format!("`{}` has a twin already", context.name()?);
             return Err(Failure::operation(there).hint("`regent --twin down` removes it"));
         }
+        // A command that escapes from the twin finds the cluster held.
+        let _held = Lab::hold(&context.paths(&context.name()?))?;
         let mut twins = Context {
             global: context.global.clone(),
             interrupt: context.interrupt.clone(),
