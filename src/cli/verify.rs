@@ -169,7 +169,15 @@ impl Verify {
         // Its thread must not be in the lab's network.
         let prepared = |command: &String| context.operation(command, &[], self.timeout);
         let operation = self.during.as_ref().map(prepared).transpose()?;
-        let mut opened = self.open(context, None)?;
+        let mut opened = context.opened(Hold::Change)?;
+        self.target = target::named(self.target.clone(), &opened.plan);
+        // Nobody is asked whether he means what cannot be done.
+        if operation.is_none()
+            && let Some(failure) = target::nobody(&opened.plan, &self.scenario())
+        {
+            return Err(failure);
+        }
+        self.begin(context, &opened, None)?;
         let Some(operation) = operation else {
             return self.repeat(context, opened);
         };
@@ -177,17 +185,13 @@ impl Verify {
         judge_operation(context, opened, &operation, self.budget, &self.out)
     }
 
-    /// Takes the cluster, from start to end: what else changed it meanwhile would be in the verdict.
-    fn open(&mut self, context: &Context, matrix: Option<&Matrix>) -> Result<Opened, Failure> {
-        let opened = context.opened(Hold::Change)?;
-        self.target = target::named(self.target.clone(), &opened.plan);
-        // Nobody is asked whether he means what cannot be done.
-        if matrix.is_none()
-            && self.during.is_none()
-            && let Some(failure) = target::nobody(&opened.plan, &self.scenario())
-        {
-            return Err(failure);
-        }
+    /// Begins on a cluster that is held from start to end: what else changed it meanwhile would be in the verdict.
+    fn begin(
+        &self,
+        context: &Context,
+        opened: &Opened,
+        matrix: Option<&Matrix>,
+    ) -> Result<(), Failure> {
         self.check_consent(&opened.plan, matrix)?;
         if let Some(active) = opened.record.faults.first() {
             let lab::ActiveFault {
@@ -202,7 +206,7 @@ impl Verify {
             .hint(format!("`{revert}` reverts it")));
         }
         context.show.record(&opened.lab.paths().events());
-        Ok(opened)
+        Ok(())
     }
 }
 

@@ -13,7 +13,7 @@ use crate::cli::failure::{Failure, Outcome};
 use crate::cli::twin;
 use crate::lab::Snapshot;
 use crate::name::ClusterName;
-use crate::ops::Opened;
+use crate::ops::{Hold, Opened};
 use crate::plan::Plan;
 use crate::verify::{Cell, DEFAULT_MATRIX, Fault, Matrix, Operation, TWINS_MATRIX, Target};
 
@@ -64,11 +64,7 @@ impl Verify {
 
     /// Does what is left of a matrix, and writes down each cell as soon as it is known: first those of the cluster itself, which has to run only
     /// for them.
-    pub(super) fn fill(
-        mut self,
-        context: &Context,
-        mut matrix: Matrix,
-    ) -> Result<Outcome, Failure> {
+    pub(super) fn fill(&self, context: &Context, mut matrix: Matrix) -> Result<Outcome, Failure> {
         // Their threads must not be in a lab's network.
         let during = matrix.cells.iter().map(|cell| self.command(context, cell));
         let during = during.collect::<Result<Vec<_>, _>>()?;
@@ -121,8 +117,9 @@ impl Verify {
     }
 
     /// Takes the cluster, unless the matrix names what that does not have.
-    fn open_for(&mut self, context: &Context, matrix: &Matrix) -> Result<Opened, Failure> {
-        let opened = self.open(context, Some(matrix))?;
+    fn open_for(&self, context: &Context, matrix: &Matrix) -> Result<Opened, Failure> {
+        let opened = context.opened(Hold::Change)?;
+        self.begin(context, &opened, Some(matrix))?;
         if self.own_matrix().is_some() {
             check_names(matrix, &matrix.own(), &opened.plan)?;
         }
