@@ -112,8 +112,26 @@ pub fn servers_have_an_older_debian(image: &NodeImage) -> Seen {
     let release = servers.on(0, "cat /etc/debian_version")?;
     expect(release.starts_with("12."), release)?;
     let took = comes_and_goes(&servers)?;
+    an_image_is_cut_off(&servers)?;
     servers.end()?;
     Ok(format!("up in {took:.1?}"))
+}
+
+/// Every server hears only the first 20 MB of an image; the next `up` sends the rest.
+fn an_image_is_cut_off(servers: &Servers) -> Result {
+    const DD: &str = "/usr/local/bin/dd";
+    let on_all = |script: &str| (0..3).try_for_each(|at| servers.on(at, script).map(drop));
+    on_all(&format!(
+        r#"printf '#!/bin/sh\nhead -c 20000000 | /bin/dd "$@"\n' >{DD}; chmod +x {DD}"#
+    ))?;
+    let cut = refuses(servers.regent("xi", &["up"])?, FAILED)?;
+    expect(cut.contains("the image was cut off"), cut)?;
+    on_all(&format!("rm {DD}"))?;
+    let up = finish(servers.regent("xi", &["up"])?)?;
+    let goes_on = up.status.success() && said(&up).contains("sending the last");
+    expect(goes_on, said(&up))?;
+    says(servers.regent("xi", &["down"])?)?;
+    servers.are_as_before()
 }
 
 /// A cluster on servers goes to the next version of Kubernetes while clients use it: each server's node is made anew, with what it is sent.

@@ -256,7 +256,9 @@ claim() {
 
 # Makes the place for a node and takes what it is told on standard input: the files that make it that node. $1: the images' databases.
 make() {
+	# An `up` that was killed may have begun an offer late, and a parcel of what nobody needs any more.
 	withdraw
+	rm -f $home/begun.*
 	[ -f $home/sysctl ] || grep -rs '' /proc/sys/net >$home/sysctl || true
 	rm -rf $node $home/node.partial
 	mkdir -p $home/node.partial/upper $home/node.partial/work $home/node.partial/root $home/node.partial/var
@@ -318,41 +320,47 @@ unpack() {
 	tar -b 128 --checkpoint=400 --checkpoint-action="exec=flock $home/owner true; flock $home/owner sync -f $part >/dev/null 2>&1 &" -xf - -C "$part"
 }
 
-# Keeps a packed image from standard input, if it has $1 bytes and the SHA-256 $2.
+# How many bytes have come of the packed image with the SHA-256 $1.
+begun() { stat -c %s "$home/begun.$1" 2>/dev/null || echo 0; }
+
+# Keeps a packed image if it has $1 bytes and the SHA-256 $2. It comes on standard input from its byte $3 on; what is cut off stays for the next try.
 keep() {
-	head -c "$1" >$home/packed.$$
-	sum=$(sha256sum <$home/packed.$$)
-	[ "$sum" = "$2  -" ] || { rm $home/packed.$$; echo 'what has come is not that image' >&2; return 1; }
-	mv $home/packed.$$ $home/packed
+	begun=$home/begun.$2
+	# Who had it before may still write, the same to the same places.
+	dd of="$begun" bs=1M iflag=count_bytes,fullblock count=$(($1 - $3)) oflag=seek_bytes seek="$3" conv=notrunc status=none || { rm -f "$begun"; return 1; }
+	[ "$(begun "$2")" = "$1" ] || { echo 'the image was cut off' >&2; return 1; }
+	[ "$(sha256sum <"$begun")" = "$2  -" ] || { rm "$begun"; echo 'what has come is not that image' >&2; return 1; }
+	mv "$begun" $home/packed
 }
 
 # Unpacks what is kept, as the image of this name.
 open() { receive "$1" packed <$home/packed; }
 
+# The same where nobody else needs it: what is open can be read to its end.
+use_up() { { rm $home/packed && receive "$1" packed; } <$home/packed; }
+
 # Whether somebody hands out an image at this address.
 is_offered() { timeout 3 bash -c ": </dev/tcp/$1/$offered" 2>/dev/null; }
 
-# Keeps one, and hands it out at the address $3: it is no secret. Whoever does not find it there is sent his own.
+# Hands out what is kept at the address $1: it is no secret. Whoever does not find it there is sent his own.
 offer() {
-	keep "$1" "$2"
 	systemd-run --quiet --collect --unit regent-offer --property RuntimeMaxSec=30min --property StandardError=null \
-		systemd-socket-activate --accept --inetd --listen "$3:$offered" cat $home/packed || return 0
+		systemd-socket-activate --accept --inetd --listen "$1:$offered" cat $home/packed || return 0
 	for _ in 1 2 3 4 5 6 7 8 9 10; do
-		if is_offered "$3"; then break; else sleep 0.1; fi
+		if is_offered "$1"; then break; else sleep 0.1; fi
 	done
 }
 
 # Takes the image $4 from who offers it at $3.
 fetch() {
 	is_offered "$3" || { echo "nobody answers at $3 port $offered" >&2; return 1; }
-	timeout 600 bash -c "exec cat </dev/tcp/$3/$offered" | keep "$1" "$2"
-	# What is open can be read to its end.
-	{ rm $home/packed && receive "$4" packed; } <$home/packed
+	timeout 600 bash -c "exec cat </dev/tcp/$3/$offered" | keep "$1" "$2" 0
+	use_up "$4"
 }
 
 withdraw() {
 	systemctl stop regent-offer.service 2>/dev/null || true
-	rm -f $home/packed $home/packed.*
+	rm -f $home/packed
 }
 
 # `yes` where an image is there, and else how it may come: not every dpkg reads what zstd has packed.

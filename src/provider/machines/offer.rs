@@ -63,7 +63,7 @@ impl Offers {
             let offer = offer.clone();
             drop(states);
             let fetched = taker.fetch(&offer);
-            if let Some(State::Open(_, fetching)) = self.unless(image, |_| false).get_mut(image) {
+            if let Some(State::Open(_, fetching)) = self.states().get_mut(image) {
                 *fetching -= 1;
             }
             self.changed.notify_all();
@@ -73,7 +73,7 @@ impl Offers {
         drop(states);
         let unpacked = taker.offer().and_then(|offer| {
             let open = State::Open(offer, 0);
-            self.unless(image, |_| false).insert(image.to_owned(), open);
+            self.states().insert(image.to_owned(), open);
             self.changed.notify_all();
             taker.unpack()
         });
@@ -83,16 +83,19 @@ impl Offers {
         unpacked.and(taker.withdraw())
     }
 
+    fn states(&self) -> MutexGuard<'_, BTreeMap<String, State>> {
+        self.states.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     /// All states, as soon as that of an image is not so.
     fn unless(
         &self,
         image: &str,
         is_so: fn(&State) -> bool,
     ) -> MutexGuard<'_, BTreeMap<String, State>> {
-        let states = self.states.lock().unwrap_or_else(PoisonError::into_inner);
         let states = self
             .changed
-            .wait_while(states, |states| states.get(image).is_some_and(is_so));
+            .wait_while(self.states(), |states| states.get(image).is_some_and(is_so));
         states.unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -1,7 +1,7 @@
 //! An image of the store on its way to a machine.
 
 use std::fs::{self, File};
-use std::io::{self, Seek as _};
+use std::io::{self, Seek as _, SeekFrom};
 use std::process::ChildStdin;
 
 use camino::Utf8Path;
@@ -35,25 +35,66 @@ pub(super) struct Parcel<'a> {
     pub(super) name: &'a str,
     /// Where it is packed.
     pub(super) path: &'a Utf8Path,
-    /// That, open: it is removed as soon as any machine fails to take it.
+    /// That, open: it is removed as soon as any machine fails to unpack it.
     pub(super) file: File,
     pub(super) events: &'a Events,
 }
 
 impl Parcel<'_> {
-    /// Sends it; it is unpacked as it comes.
+    /// Sends it, and has it unpacked.
     pub(super) fn send(&self) -> Result<()> {
-        self.send_to(&["receive", self.name, "packed"])
+        self.bring()?;
+        self.or_pack_anew(self.run("unpacking an image", &["use_up", self.name]))
     }
 
-    fn send_to(&self, function: &[&str]) -> Result<()> {
-        self.note(&format!("sending {}", self.name));
-        let copy = |mut stdin: ChildStdin| io::copy(&mut self.rewound()?, &mut stdin).map(drop);
-        self.or_pack_anew(self.machine.send("taking an image", function, copy))
+    /// Has the machine keep it; its length and its hash. What has come of it before is not sent again, unless that turns out to be something else.
+    fn bring(&self) -> Result<(u64, Sha256)> {
+        let unreadable = |source| ReadError::Io {
+            path: self.path.to_owned(),
+            source,
+        };
+        let bytes = self.file.metadata().map_err(unreadable)?.len();
+        let sha256 = self.from(0).and_then(Sha256::of_all).map_err(unreadable)?;
+        let begun = || -> Result<u64> {
+            let function = format!("begun {sha256}");
+            let said = self.machine.call("looking for an image", &function)?;
+            Ok(said.trim().parse().map_or(0, |begun| bytes.min(begun)))
+        };
+        let rest = |from: u64| {
+            self.note(&match from {
+                0 => format!("sending {}", self.name),
+                _ => format!(
+                    "sending the last {} MB of {}",
+                    (bytes - from) / 1_000_000,
+                    self.name
+                ),
+            });
+            let function = [
+                "keep",
+                &bytes.to_string(),
+                &sha256.to_string(),
+                &from.to_string(),
+            ];
+            let copy =
+                |mut stdin: ChildStdin| io::copy(&mut self.from(from)?, &mut stdin).map(drop);
+            self.machine.send("taking an image", &function, copy)
+        };
+        let from = begun()?;
+        match rest(from) {
+            // Its power was cut, say, before its disk had all that.
+            Err(_) if from > 0 && matches!(begun(), Ok(0)) => rest(0)?,
+            kept => kept?,
+        }
+        Ok((bytes, sha256))
     }
 
-    fn rewound(&self) -> io::Result<&File> {
-        (&self.file).rewind().map(|()| &self.file)
+    fn from(&self, byte: u64) -> io::Result<&File> {
+        (&self.file).seek(SeekFrom::Start(byte)).map(|_| &self.file)
+    }
+
+    /// Calls a function of the script that may take long.
+    fn run(&self, doing: &'static str, function: &[&str]) -> Result<()> {
+        self.machine.send(doing, function, |_| Ok(()))
     }
 
     /// It may be damaged: another try packs it anew.
@@ -66,43 +107,24 @@ impl Parcel<'_> {
     }
 }
 
-/// An offer as the script is told it.
-fn words(offer: &Offer) -> [String; 3] {
-    [
-        offer.bytes.to_string(),
-        offer.sha256.to_string(),
-        offer.address.to_string(),
-    ]
-}
-
 impl Taker for Parcel<'_> {
     type Error = ProviderError;
 
     fn offer(&self) -> Result<Offer> {
-        let unreadable = |source| ReadError::Io {
-            path: self.path.to_owned(),
-            source,
-        };
-        let offer = Offer {
+        let (bytes, sha256) = self.bring()?;
+        let address = self.node.address;
+        self.machine
+            .call("offering an image", &format!("offer {address}"))?;
+        Ok(Offer {
             by: self.node.name.clone(),
-            address: self.node.address,
-            bytes: self.file.metadata().map_err(unreadable)?.len(),
-            sha256: self
-                .rewound()
-                .and_then(Sha256::of_all)
-                .map_err(unreadable)?,
-        };
-        let [bytes, sha256, address] = &words(&offer);
-        self.send_to(&["offer", bytes, sha256, address])?;
-        Ok(offer)
+            address,
+            bytes,
+            sha256,
+        })
     }
 
     fn unpack(&self) -> Result<()> {
-        let function = ["open", self.name];
-        self.or_pack_anew(
-            self.machine
-                .send("unpacking an image", &function, |_| Ok(())),
-        )
+        self.or_pack_anew(self.run("unpacking an image", &["open", self.name]))
     }
 
     fn withdraw(&self) -> Result<()> {
@@ -112,12 +134,15 @@ impl Taker for Parcel<'_> {
     /// Where a firewall is in the way, or something else comes, it is sent after all.
     fn fetch(&self, offer: &Offer) -> Result<()> {
         self.note(&format!("fetching {} from {}", self.name, offer.by));
-        let [bytes, sha256, address] = &words(offer);
-        let function = ["fetch", bytes, sha256, address, self.name];
-        let fetched = self
-            .machine
-            .send("fetching an image", &function, |_| Ok(()));
-        fetched.or_else(|error| {
+        let (bytes, sha256) = (offer.bytes.to_string(), offer.sha256.to_string());
+        let function = [
+            "fetch",
+            &bytes,
+            &sha256,
+            &offer.address.to_string(),
+            self.name,
+        ];
+        self.run("fetching an image", &function).or_else(|error| {
             self.note(&chain(&error));
             self.send()
         })
@@ -128,7 +153,7 @@ impl Taker for Parcel<'_> {
 mod tests {
     use std::io::Write as _;
     use std::net::TcpListener;
-    use std::process::Command;
+    use std::process::{Command, Stdio};
 
     use super::*;
     use crate::provider::machines::machine::SCRIPT;
@@ -177,5 +202,36 @@ mod tests {
         assert!(is_fetched("more", [&ours[..], &other].concat()));
         assert!(!is_fetched("other", other));
         assert!(!is_fetched("cut", ours[..ours.len() - 1].to_vec()));
+    }
+
+    #[test]
+    fn what_was_cut_off_is_gone_on_with() {
+        let scratch = tempfile::tempdir().unwrap();
+        let home = Utf8Path::from_path(scratch.path()).unwrap();
+        let packed: Vec<u8> = (0..3_000_000_u32).map(|at| (at % 251) as u8).collect();
+        let (bytes, sha256) = (packed.len(), Sha256::of(&packed));
+        // How much is left to go on with.
+        let keep = |from: usize, sent: &[u8]| {
+            let keep =
+                format!("home={home}; (keep {bytes} {sha256} {from}) || true; begun {sha256}");
+            let mut keeping = Command::new("sh");
+            keeping.args(["-c", SCRIPT, "sh", "eval", &keep]);
+            keeping.stdin(Stdio::piped()).stdout(Stdio::piped());
+            let mut keeping = keeping.stderr(Stdio::null()).spawn().unwrap();
+            keeping.stdin.take().unwrap().write_all(sent).unwrap();
+            let said = keeping.wait_with_output().unwrap().stdout;
+            String::from_utf8(said)
+                .unwrap()
+                .trim()
+                .parse::<usize>()
+                .unwrap()
+        };
+        let cut = 1_234_567;
+        assert_eq!(keep(0, &vec![0; cut]), cut);
+        assert_eq!(keep(cut, &packed[cut..]), 0);
+        assert!(!home.join("packed").exists());
+        assert_eq!(keep(0, &packed[..cut]), cut);
+        assert_eq!(keep(cut, &packed[cut..]), 0);
+        assert!(fs::read(home.join("packed")).unwrap() == packed);
     }
 }
