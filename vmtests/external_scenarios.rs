@@ -131,6 +131,41 @@ fn apart(program: &Program) -> Seen {
     ))
 }
 
+/// Somebody begins another cluster on the first of two control-plane nodes, and the lab's kubeconfig is gone. `up` took that cluster for the lab's, and
+/// reset the node that had the last copy of the keys.
+pub fn the_user_says_which_of_two_clusters(_: &NodeImage) -> Seen {
+    const NODES: &str =
+        "etcd: { external: { count: 1 } }\ncontrolPlane: { count: 2 }\nworkers: { count: 0 }\n";
+    let program = Program::with(&file(NODES))?;
+    program.down_after(two_clusters(&program))
+}
+
+fn two_clusters(program: &Program) -> Seen {
+    const BY_HAND: &str = r#"
+        version=--kubernetes-version=$(kubeadm version --output short)
+        kubeadm reset --force
+        kubeadm init --skip-phases=preflight,wait-control-plane,upload-config,upload-certs,mark-control-plane,bootstrap-token,kubelet-finalize,addon,show-join-command "$version""#;
+    const KEYS: &str = "cd /etc/kubernetes/pki && sha256sum ca.key sa.key";
+    program.says(&["up"])?;
+    program.note("before")?;
+    let keys = program.says(&["ssh", "m2", KEYS])?;
+    program.says(&["ssh", "m1", BY_HAND])?;
+    let kubeconfig = program.paths()?.kubeconfig();
+    std::fs::remove_file(&kubeconfig)?;
+    let refused = program.refuses(&["up"], FAILED)?;
+    expect(refused.contains("one on m1, and another on m2"), refused)?;
+
+    // As it says.
+    let admin = program.says(&["ssh", "m2", "cat /etc/kubernetes/admin.conf"])?;
+    std::fs::write(&kubeconfig, admin)?;
+    program.says(&["up"])?;
+    program.is_healthy()?;
+    program.keeps(&["before".to_owned()])?;
+    let has = program.says(&["ssh", "m1", KEYS])?;
+    expect(has == keys, "m1 has the cluster's keys again")?;
+    Ok("refused; with a node's admin.conf the other one joins again".to_owned())
+}
+
 /// What a member shows its clients ends within the month.
 fn certificates_are_renewed(program: &Program) -> Result {
     const SOON: &str = "
