@@ -17,16 +17,23 @@ use crate::spec::Driver;
 pub(super) const BEFORE: &str = "join --config CONFIG \
     --skip-phases=etcd-join,kubelet-wait-bootstrap,control-plane-join,wait-control-plane";
 
-/// Starts a new member once more that serves no clients, when it has become a voter and the others that answer are a majority without it.
+/// Keeps the other static pods from kubelet, which has just begun to start, until etcd is there for them. An API server that is refused by its
+/// etcd asks again after growing pauses (4.7 s too late, measured), and meanwhile they all take the processors that a new member needs.
+const HOLD: &str = "mv /etc/kubernetes/manifests/kube-*.yaml /run/regent";
+const RELEASE: &str = "mv /run/regent/kube-*.yaml /etc/kubernetes/manifests";
+
+/// Starts a new member once more that serves no clients, when it has become a voter and the others that answer are a majority without it. It ends
+/// too where the member that is asked does not answer.
 ///
 /// A learner begins with a snapshot, which often has its own request to publish its name already. Nobody answers that request then, and etcd
 /// serves no clients until it has waited for 7 s and published again (`publishV3` in its `server/etcdserver/server.go`): started anew, at once.
 const PUBLISH: &str = r#"
-until etcdctl member list | grep -qw "PEER.*false"; do sleep PAUSE; done
-answer=$(etcdctl endpoint health --cluster --command-timeout=PATIENCEs | grep -c "is healthy")
-if [ "$answer" -gt $(($(etcdctl member list | grep -cw false) / 2)) ]; then
-    curl -s --max-time PATIENCE --cacert ca.crt --cert healthcheck-client.crt --key healthcheck-client.key https://127.0.0.1:2379/version || pkill -x etcd
-fi"#;
+while etcdctl member list | grep -qw "PEER.*true"; do sleep PAUSE; done
+healthy=$(etcdctl endpoint health --cluster --command-timeout=PATIENCEs | grep "is healthy")
+case $healthy in
+    "" | *//CLIENT*) ;;
+    *) voters=$(etcdctl member list | grep -cw false) && [ $(echo "$healthy" | wc -l) -gt $((voters / 2)) ] && pkill -x $own etcd ;;
+esac"#;
 
 /// The turn, for which a member at this address is asked, and the rest. kubeadm goes on with a member that is listed already.
 pub(super) fn turn(member: Ipv4Addr, node: &NodePlan, driver: Driver) -> String {
@@ -39,10 +46,12 @@ pub(super) fn turn(member: Ipv4Addr, node: &NodePlan, driver: Driver) -> String 
     };
     let publish = PUBLISH
         .replace("PEER", &peer)
+        .replace("CLIENT", &etcd::client_address(node.address).to_string())
         .replace("PAUSE", &pause(driver).to_string())
         .replace("PATIENCE", late);
     format!(
         r#"(
+{HOLD}
 cd /etc/kubernetes/pki/etcd
 export ETCDCTL_ENDPOINTS=https://{member} ETCDCTL_CACERT=ca.crt ETCDCTL_CERT=healthcheck-client.crt ETCDCTL_KEY=healthcheck-client.key
 etcdctl lock regent-join -- timeout {patience} sh -c "
@@ -51,8 +60,8 @@ etcdctl lock regent-join -- timeout {patience} sh -c "
         *,\ true | *,\ true[!-.a-z0-9]*) false ;;
         *) etcdctl member add {name} --learner --peer-urls={peer} ;;
     esac; do sleep 0.3; done" || {{ echo "another member has not got its vote:"; etcdctl member list; exit 1; }}
-({publish}
-) >/dev/null 2>&1 &
+( ({publish}
+) >/dev/null 2>&1; {RELEASE}) &
 exec kubeadm join --config CONFIG --skip-phases=preflight,control-plane-prepare,check-etcd,kubelet-start)"#
     )
 }
