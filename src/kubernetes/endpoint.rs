@@ -122,18 +122,25 @@ impl Kubernetes {
         let daemons: Api<DaemonSet> = Api::namespaced(self.client(), "kube-system");
         let services: Api<Service> = Api::namespaced(self.client(), "kube-system");
         let (system, public) = (maps("kube-system"), maps("kube-public"));
-        let (config, kubelet, info, dns, dns_config, dns_service, proxy, proxy_config) =
-            futures::try_join!(
-                system.get_opt(configuration::MAP),
-                system.get_opt("kubelet-config"),
-                public.get_opt(DISCOVERY),
-                deployments.get_opt("coredns"),
-                system.get_opt("coredns"),
-                services.get_opt("kube-dns"),
-                daemons.get_opt(PROXY),
-                system.get_opt(PROXY),
-            )
-            .map_err(error)?;
+        // On two connections, not eight.
+        let own = async {
+            Ok::<_, kube::Error>((
+                system.get_opt(configuration::MAP).await?,
+                system.get_opt("kubelet-config").await?,
+                public.get_opt(DISCOVERY).await?,
+                system.get_opt(PROXY).await?,
+            ))
+        };
+        let addons = async {
+            Ok((
+                deployments.get_opt("coredns").await?,
+                system.get_opt("coredns").await?,
+                services.get_opt("kube-dns").await?,
+                daemons.get_opt(PROXY).await?,
+            ))
+        };
+        let ((config, kubelet, info, proxy_config), (dns, dns_config, dns_service, proxy)) =
+            futures::try_join!(own, addons).map_err(error)?;
         let there = [
             ("ConfigMap kube-system/kubeadm-config", config.is_some()),
             ("ConfigMap kube-system/kubelet-config", kubelet.is_some()),

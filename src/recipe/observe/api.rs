@@ -55,6 +55,7 @@ pub(in crate::recipe) async fn is_without_rights(kubernetes: &Kubernetes) -> boo
     true
 }
 
+/// Questions that are asked at the same time have a connection each, which costs both sides more than several answers.
 async fn ask(site: &Site, kubernetes: &Kubernetes) -> Result<ApiSeen, KubernetesError> {
     let applied = async {
         if site.plan.manifests.is_empty() {
@@ -62,34 +63,34 @@ async fn ask(site: &Site, kubernetes: &Kubernetes) -> Result<ApiSeen, Kubernetes
         }
         manifests::applied(kubernetes, &site.plan.manifests).await
     };
-    let ((ready, founded), (nodes, leases, dns, dns_pods, controller_pods, proxy_pods, manifests)) = futures::join!(
-        async { futures::join!(kubernetes.ready(), kubernetes.founded()) },
-        async {
-            futures::join!(
-                kubernetes.nodes(),
-                kubernetes.leases(),
-                kubernetes.dns(),
-                kubernetes.pods("kube-system", "k8s-app=kube-dns"),
-                kubernetes.pods("kube-system", CONTROLLERS),
-                kubernetes.pods("kube-system", "k8s-app=kube-proxy"),
-                applied,
-            )
-        },
-    );
-    let founded = founded?;
+    let of_nodes = async {
+        let ready = kubernetes.ready().await;
+        let (nodes, leases) = (kubernetes.nodes().await?, kubernetes.leases().await?);
+        Ok::<_, KubernetesError>((ready, nodes, leases))
+    };
+    let of_pods = async {
+        let pods = |labels| kubernetes.pods("kube-system", labels);
+        Ok::<_, KubernetesError>(ApiSeen {
+            dns: kubernetes.dns().await?,
+            dns_pods: pods("k8s-app=kube-dns").await?,
+            controller_pods: pods(CONTROLLERS).await?,
+            proxy_pods: pods("k8s-app=kube-proxy").await?,
+            ..ApiSeen::default()
+        })
+    };
+    let (founded, of_nodes, of_pods, manifests) =
+        futures::join!(kubernetes.founded(), of_nodes, of_pods, applied);
+    let (founded, (ready, nodes, leases)) = (founded?, of_nodes?);
     Ok(ApiSeen {
         ready,
-        nodes: nodes?,
+        nodes,
         unfounded: founded.missing,
         endpoint: founded.endpoint,
         told: founded.told,
         addons: founded.addons,
-        leases: leases?,
-        dns: dns?,
-        dns_pods: dns_pods?,
-        controller_pods: controller_pods?,
-        proxy_pods: proxy_pods?,
+        leases,
         manifests: manifests?,
+        ..of_pods?
     })
 }
 

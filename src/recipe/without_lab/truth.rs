@@ -26,9 +26,9 @@ pub(super) struct Member {
 }
 
 /// How many questions each leaves unanswered after the boot of a node that has been in the cluster: a look sees it silent,
-/// and it is waited for. A look asks a member three of them, and the API a dozen, of which the leases are one.
+/// and it is waited for. A look asks a member three of them, and the API five before it gives up; the leases are asked for once.
 const ETCD: usize = 3;
-const API: usize = 14;
+const API: usize = 5;
 const LEASES: usize = 2;
 
 /// See the module.
