@@ -78,7 +78,7 @@ pub use registers::{RegistersReport, registers};
 pub use report::{Beside, Comparison, Difference, compare, compare_matrices, serve};
 pub use run::{during, evaluate, lasting_rate_hz, run, run_name};
 pub use scenario::{Fault, Scenario, Target, checked_hold};
-pub use series::{Figure, Series, goes_on, series};
+pub use series::{Figure, Series, goes_on, is_bearable, series};
 pub use summary::{headline, summary, went_through};
 pub use two_members::TwoMembers;
 pub use verdict::{HealingReport, ProbeReport, Ruling, Verdict};

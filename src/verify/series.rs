@@ -4,7 +4,7 @@ use std::fmt::Write;
 
 use serde::{Deserialize, Serialize};
 
-use super::budget::ENDLESS;
+use super::budget::{BudgetCheck, ENDLESS};
 use super::percentile::{Percentile, percentile};
 use super::summary::seconds;
 use super::verdict::{Ruling, Verdict};
@@ -54,6 +54,29 @@ pub fn goes_on(verdicts: &[Verdict], times: usize, measures: bool) -> bool {
         true => verdicts.len() - void < times && void <= times.div_ceil(4),
         false => verdicts.len() < times && count(Ruling::Pass) == verdicts.len(),
     }
+}
+
+/// Of so many runs that are measured one may be [unlucky](is_unlucky).
+const UNLUCKY: usize = 5;
+
+/// Whether the runs of a series that measures are good enough to go by its figures: all that show something have passed, but for one in five that was
+/// unlucky. Else a gate of ten runs would fail a cluster that has not changed in up to a third of all cases.
+pub fn is_bearable(verdicts: &[Verdict]) -> bool {
+    let shown = || verdicts.iter().filter(|one| one.verdict != Ruling::Void);
+    let failed = || shown().filter(|one| one.verdict == Ruling::Fail);
+    failed().all(is_unlucky) && failed().count() <= shown().count().div_ceil(UNLUCKY)
+}
+
+/// Whether nothing is wrong with a run but that it took longer than budgets allow, and at most twice as long. So it is where two members of etcd stand
+/// for election at the same moment, and there has to be another one: in 3 of 75 runs on one cluster, in none of 140 on another.
+fn is_unlucky(verdict: &Verdict) -> bool {
+    let missed = || verdict.budgets.iter().filter(|one| !one.held);
+    let is_near = |one: &BudgetCheck| {
+        one.measured_ms
+            .is_some_and(|ms| ms <= 2.0 * one.limit_ms as f64)
+    };
+    // Each of them is a reason.
+    missed().count() == verdict.reasons.len() && missed().all(is_near)
 }
 
 /// Sums up the verdicts of several runs.
@@ -229,6 +252,34 @@ mod tests {
             let runs = runs(before);
             let goes = (goes_on(&runs, 4, false), goes_on(&runs, 4, true));
             assert_eq!(goes, (proves, measures), "{before:?}");
+        }
+    }
+
+    /// Three of 25 gates failed on a cluster that had not changed, each for one election that had to be held again.
+    #[test]
+    fn a_few_runs_may_be_a_little_over_their_budgets() {
+        let late = |times: Option<f64>| {
+            let mut late = run(1.0);
+            let check = &mut late.budgets[0];
+            check.measured_ms = times.map(|times| times * check.limit_ms as f64);
+            (check.held, late.verdict) = (false, Ruling::Fail);
+            late.reasons.push("over its budget".to_owned());
+            late
+        };
+        let mut lost = late(Some(1.1));
+        lost.reasons.push("a write is lost".to_owned());
+        for (failed, passed, bearable) in [
+            (vec![late(Some(2.0))], 2, true),
+            (vec![late(Some(1.1)); 2], 8, true),
+            (vec![late(Some(1.1)); 2], 3, false),
+            (vec![late(Some(1.1)); 3], 7, false),
+            (vec![late(Some(2.1))], 9, false),
+            (vec![late(None)], 9, false),
+            (vec![lost], 9, false),
+        ] {
+            let all = [failed.clone(), vec![run(1.0); passed]].concat();
+            let told = format!("{} and {passed}: {:?}", failed.len(), failed[0].budgets[0]);
+            assert_eq!(is_bearable(&all), bearable, "{told}");
         }
     }
 

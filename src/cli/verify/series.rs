@@ -63,7 +63,14 @@ impl Verify {
             }
             let now = Baseline::of(what, &verdicts, &calibrations);
             let as_before = self.as_before(context, before.as_ref(), &now, slower)?;
-            Ok(match series.passed == times && as_before {
+            let borne = measures && series.passed < times && verify::is_bearable(&verdicts);
+            if borne {
+                let (over, events) = (times - series.passed, context.events());
+                events.warn(format!(
+                    "{over} of {times} runs took longer than a budget allows, at most twice as long: so few count by their figures alone"
+                ));
+            }
+            Ok(match (series.passed == times || borne) && as_before {
                 true => Outcome::Done,
                 false => Outcome::NotPassed,
             })
