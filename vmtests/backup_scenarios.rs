@@ -9,7 +9,8 @@ use regent::image::NodeImage;
 use crate::cluster::Seen;
 use crate::lab::Result;
 use crate::operations::{file, lose_disks};
-use crate::program::{APP, FAILED, Program, says};
+use crate::process::says;
+use crate::program::{APP, FAILED, Program};
 use crate::runner::in_full;
 use crate::scenarios::expect;
 

@@ -10,7 +10,8 @@ use serde_json::Value;
 use crate::cluster::Seen;
 use crate::lab::Result;
 use crate::operations::file;
-use crate::program::{Program, finish_within, said};
+use crate::process::{finish_within, said};
+use crate::program::Program;
 use crate::scenarios::expect;
 
 /// Runs of a baseline, as `docs/ci.md` has it.

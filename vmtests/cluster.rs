@@ -308,7 +308,7 @@ impl Cluster {
     pub fn regent(&self, args: &[&str], code: i32) -> Seen {
         let mut command = Command::new(env!("CARGO_BIN_EXE_regent"));
         command.args(["-f", FILE]).args(args).stdin(Stdio::null());
-        let output = crate::program::finish(command)?;
+        let output = crate::process::finish(command)?;
         if output.status.code() == Some(code) {
             return Ok(String::from_utf8(output.stdout)?);
         }

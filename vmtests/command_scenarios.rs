@@ -11,9 +11,8 @@ use rustix::process::{Pid, Signal, kill_process};
 use crate::cluster::Seen;
 use crate::lab::Result;
 use crate::own_cluster::{LATER, WIDGET};
-use crate::program::{
-    FAILED, Program, USAGE, finish, killed, refuses, said, says, under_umask, wait,
-};
+use crate::process::{finish, killed, refuses, said, says, under_umask, wait};
+use crate::program::{FAILED, Program, USAGE};
 use crate::runner::in_full;
 use crate::scenarios::{expect, patiently};
 use crate::verdicts::goes_well;

@@ -20,7 +20,8 @@ use crate::lab::{Result, holder};
 use crate::life_scenarios::during;
 use crate::operations::file;
 use crate::own_cluster::{wishes, with_other_choices};
-use crate::program::{FAILED, Program, USAGE, said};
+use crate::process::said;
+use crate::program::{FAILED, Program, USAGE};
 use crate::scenarios::expect;
 
 /// An API server believes a member that is silent for ten seconds, and sends it a share of what it is asked: see the failure model.

@@ -7,7 +7,8 @@ use regent::image::NodeImage;
 
 use crate::cluster::Seen;
 use crate::lab::Result;
-use crate::program::{Program, killed, said};
+use crate::process::{killed, said};
+use crate::program::Program;
 use crate::scenarios::expect;
 
 /// Far more kills than there are points: an `up` that dies at one of them for ever must end.

@@ -9,7 +9,8 @@ use regent::image::NodeImage;
 use crate::cluster::Seen;
 use crate::lab::Result;
 use crate::operations::file;
-use crate::program::{FAILED, Program, ROLLOUT, USAGE, says};
+use crate::process::says;
+use crate::program::{FAILED, Program, ROLLOUT, USAGE};
 use crate::scenarios::expect;
 
 /// A node answers within seconds of its start, on a busy machine too.

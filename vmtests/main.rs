@@ -50,6 +50,7 @@ mod other_host;
 mod own_cluster;
 mod place;
 mod platform_scenarios;
+mod process;
 mod program;
 mod quorum_scenarios;
 mod recovery_scenarios;

@@ -13,7 +13,8 @@ use crate::command_scenarios::Ended;
 use crate::lab::Result;
 use crate::long_suite::{README, commit};
 use crate::operations::file;
-use crate::program::{FAILED, Program, finish_within, said, wait};
+use crate::process::{finish_within, said, wait};
+use crate::program::{FAILED, Program};
 use crate::runner::in_full;
 use crate::scenarios::expect;
 

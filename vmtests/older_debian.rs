@@ -8,7 +8,7 @@ use regent::image::NodeImage;
 use regent::store::Mirrors;
 
 use crate::lab::Result;
-use crate::program::says;
+use crate::process::says;
 
 const SUITE: &str = "bookworm";
 

@@ -9,7 +9,8 @@ use crate::backup_scenarios::age_key;
 use crate::cluster::Seen;
 use crate::lab::Result;
 use crate::leader_lost::leads;
-use crate::program::{Program, killed, said};
+use crate::process::{killed, said};
+use crate::program::Program;
 use crate::scenarios::expect;
 use crate::version_scenarios::{build, in_place, newest};
 

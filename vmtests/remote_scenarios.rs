@@ -17,7 +17,7 @@ use tokio::net::TcpStream;
 use crate::cluster::Seen;
 use crate::lab::{Result, Running, State, planned_machines};
 use crate::other_host::OtherHost;
-use crate::program::wait;
+use crate::process::wait;
 use crate::scenarios::expect;
 
 /// A machine is reached, loses power and comes back as one here would, and only images stay behind.

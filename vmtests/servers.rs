@@ -16,7 +16,8 @@ use crate::gate::Gate;
 use crate::lab::{Result, Running, State, holder, planned};
 use crate::other_host::write_client;
 use crate::place;
-use crate::program::{at, deploy, evidence_stays, says};
+use crate::process::says;
+use crate::program::{at, deploy, evidence_stays};
 use crate::scenarios::expect;
 use crate::somebody::{
     BALANCES, BEGINS, INVITES, NAMED, SOMEBODYS, begins, somebodys, with_endpoint,

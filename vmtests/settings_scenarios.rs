@@ -5,7 +5,8 @@ use std::time::Instant;
 use crate::cluster::Seen;
 use crate::lab::Result;
 use crate::life_scenarios::during;
-use crate::program::{Program, refuses, says};
+use crate::process::{refuses, says};
+use crate::program::Program;
 use crate::scenarios::expect;
 
 const WORKER: &str = "workers: { count: 1 }\n";

@@ -11,7 +11,8 @@ use crate::lab::Result;
 use crate::life_scenarios::{Cost, during};
 use crate::long_suite::README;
 use crate::operations::{ONE, THREE, file};
-use crate::program::{Program, said};
+use crate::process::said;
+use crate::program::Program;
 use crate::scenarios::expect;
 
 /// Where the scenario of all versions leaves its table.
