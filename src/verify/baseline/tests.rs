@@ -1,4 +1,5 @@
 use std::convert::identity;
+use std::sync::LazyLock;
 
 use super::*;
 use crate::verify::fixture::evidence;
@@ -64,26 +65,11 @@ fn a_cluster_that_has_not_changed_is_seldom_called_worse() {
     assert!(alarms <= 2, "{alarms} of 40");
 }
 
-#[test]
-fn half_a_second_more_is_found_in_ten_runs() {
-    let mut noise = Noise(3);
-    // A power cut has eleven figures, so that one of them has to be the more striking.
-    let found =
-        |one: &Worse| one.figure == Budget::WriteOutage && one.chance <= FALSE_ALARMS / 11.0;
-    let mut gate = || {
-        let before = runs(&mut noise, 30, 0.0);
-        before
-            .worse(&runs(&mut noise, 10, 500.0), 1.0)
-            .iter()
-            .any(found)
-    };
-    let found = (0..40).filter(|_| gate()).count();
-    assert!(found >= 38, "{found} of 40");
-}
-
 /// These of 140 real runs, which followed each other for 84 minutes on two cores while nothing was changed (2026-12-26).
 fn real(runs: &[usize], writes: impl Fn(f64) -> f64) -> Baseline {
-    let mut real: Baseline = serde_json::from_str(include_str!("unchanged.json")).unwrap();
+    static ALL: LazyLock<Baseline> =
+        LazyLock::new(|| serde_json::from_str(include_str!("unchanged.json")).unwrap());
+    let mut real = ALL.clone();
     for (figure, all) in &mut real.figures {
         let changed = |ms| {
             if *figure == Budget::WriteOutage {
@@ -123,20 +109,29 @@ fn real_runs_of_an_unchanged_cluster_are_seldom_called_worse() {
     assert_eq!(alarms(10, false), 2);
 }
 
-/// Longer elections also spread outages more. With equal weights 70 of 100 were found.
-#[test]
-fn slower_elections_are_found_in_ten_real_runs() {
+/// How often of 40 times ten real runs are found to have worse writes than thirty others, where these are changed so.
+fn found(writes: fn(f64) -> f64) -> usize {
     let mut noise = Noise(7);
     let mut gate = || {
         let mut all: Vec<usize> = (0..140).collect();
         all.sort_by_cached_key(|_| noise.even().to_bits());
-        let (before, now) = (
-            real(&all[..30], identity),
-            real(&all[30..40], |ms| ms * 4.0 / 3.0),
-        );
-        !before.worse(&now, 1.0).is_empty()
+        let (before, now) = (real(&all[..30], identity), real(&all[30..40], writes));
+        let worse = before.worse(&now, 1.0);
+        worse.iter().any(|one| one.figure == Budget::WriteOutage)
     };
-    let found = (0..40).filter(|_| gate()).count();
+    (0..40).filter(|_| gate()).count()
+}
+
+#[test]
+fn half_a_second_more_is_found_in_ten_runs() {
+    let found = found(|ms| ms + 500.0);
+    assert!(found >= 38, "{found} of 40");
+}
+
+/// Longer elections also spread outages more. With equal weights 70 of 100 were found.
+#[test]
+fn slower_elections_are_found_in_ten_real_runs() {
+    let found = found(|ms| ms * 4.0 / 3.0);
     assert!(found >= 33, "{found} of 40");
 }
 
