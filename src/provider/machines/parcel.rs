@@ -55,37 +55,38 @@ impl Parcel<'_> {
         };
         let bytes = self.file.metadata().map_err(unreadable)?.len();
         let sha256 = self.from(0).and_then(Sha256::of_all).map_err(unreadable)?;
-        let begun = || -> Result<u64> {
-            let function = format!("begun {sha256}");
-            let said = self.machine.call("looking for an image", &function)?;
-            Ok(said.trim().parse().map_or(0, |begun| bytes.min(begun)))
-        };
-        let rest = |from: u64| {
-            self.note(&match from {
-                0 => format!("sending {}", self.name),
-                _ => format!(
-                    "sending the last {} MB of {}",
-                    (bytes - from) / 1_000_000,
-                    self.name
-                ),
-            });
-            let function = [
-                "keep",
-                &bytes.to_string(),
-                &sha256.to_string(),
-                &from.to_string(),
-            ];
-            let copy =
-                |mut stdin: ChildStdin| io::copy(&mut self.from(from)?, &mut stdin).map(drop);
-            self.machine.send("taking an image", &function, copy)
-        };
-        let from = begun()?;
-        match rest(from) {
+        let from = self.begun(&sha256)?.min(bytes);
+        match self.bring_from(from, bytes, &sha256) {
             // Its power was cut, say, before its disk had all that.
-            Err(_) if from > 0 && matches!(begun(), Ok(0)) => rest(0)?,
+            Err(_) if from > 0 && matches!(self.begun(&sha256), Ok(0)) => {
+                self.bring_from(0, bytes, &sha256)?;
+            }
             kept => kept?,
         }
         Ok((bytes, sha256))
+    }
+
+    /// How many bytes the machine has of it.
+    fn begun(&self, sha256: &Sha256) -> Result<u64> {
+        let function = format!("begun {sha256}");
+        let said = self.machine.call("looking for an image", &function)?;
+        Ok(said.trim().parse().unwrap_or(0))
+    }
+
+    fn bring_from(&self, from: u64, bytes: u64, sha256: &Sha256) -> Result<()> {
+        let (name, megabytes) = (self.name, (bytes - from) / 1_000_000);
+        self.note(&match from {
+            0 => format!("sending {name}"),
+            _ => format!("sending the last {megabytes} MB of {name}"),
+        });
+        let function = [
+            "keep",
+            &bytes.to_string(),
+            &sha256.to_string(),
+            &from.to_string(),
+        ];
+        let copy = |mut stdin: ChildStdin| io::copy(&mut self.from(from)?, &mut stdin).map(drop);
+        self.machine.send("taking an image", &function, copy)
     }
 
     fn from(&self, byte: u64) -> io::Result<&File> {

@@ -95,18 +95,19 @@ impl<'a> Facts<'a> {
     fn silent(&self) -> Vec<&'a str> {
         let nodes = self.wanted.control_plane();
         let silent = nodes.filter(|node| self.guest(node).is_none());
-        let others = leave::others(self, |node| node.role == NodeRole::ControlPlane);
-        silent
-            .map(|node| node.name.as_str())
-            .chain(others)
-            .collect()
+        let silent = silent.map(|node| node.name.as_str());
+        silent.chain(self.unplanned()).collect()
+    }
+
+    /// Control-plane nodes that the file does not have.
+    fn unplanned(&self) -> Vec<&'a str> {
+        leave::others(self, |node| node.role == NodeRole::ControlPlane)
     }
 
     /// The CA that more than half of all control-plane nodes have: where they have etcd's members, whoever else there is has no quorum.
     fn prevailing(&self) -> Option<&'a str> {
         let nodes: Vec<_> = self.wanted.control_plane().collect();
-        let others = leave::others(self, |node| node.role == NodeRole::ControlPlane);
-        let all = nodes.len() + others.len();
+        let all = nodes.len() + self.unplanned().len();
         let known: Vec<_> = nodes.iter().filter_map(|node| self.ca(node)).collect();
         let alike = |ca: &str| known.iter().filter(|other| **other == ca).count();
         known.iter().copied().find(|ca| alike(ca) * 2 > all)
