@@ -60,7 +60,7 @@ pub fn goes_on(verdicts: &[Verdict], times: usize, measures: bool) -> bool {
 const UNLUCKY: usize = 5;
 
 /// Whether the runs of a series that measures are good enough to go by its figures: all that show something have passed, but for one in five that was
-/// unlucky. Else a gate of ten runs would fail a cluster that has not changed in up to a third of all cases.
+/// unlucky. Else a gate of ten runs would fail a cluster that has not changed in up to a quarter of all cases.
 pub fn is_bearable(verdicts: &[Verdict]) -> bool {
     let shown = || verdicts.iter().filter(|one| one.verdict != Ruling::Void);
     let failed = || shown().filter(|one| one.verdict == Ruling::Fail);
@@ -68,7 +68,7 @@ pub fn is_bearable(verdicts: &[Verdict]) -> bool {
 }
 
 /// Whether nothing is wrong with a run but that it took longer than budgets allow, and at most twice as long. So it is where two members of etcd stand
-/// for election at the same moment, and there has to be another one: in 3 of 75 runs on one cluster, in none of 140 on another.
+/// for election at the same moment, and there has to be another one: in 3 of 105 runs on one cluster, in none of 140 on another.
 fn is_unlucky(verdict: &Verdict) -> bool {
     let missed = || verdict.budgets.iter().filter(|one| !one.held);
     let is_near = |one: &BudgetCheck| {
