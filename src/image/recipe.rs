@@ -88,7 +88,8 @@ pub(super) struct NodeRecipe {
     pub links: BTreeMap<String, String>,
     /// systemd units that must not start.
     pub masks: Vec<String>,
-    /// Files and directories to remove.
+    /// Files and directories to remove: what would start unasked, what nobody runs, and what takes time at every `systemctl enable` or
+    /// `daemon-reload` (SysV scripts, generators).
     pub remove: Vec<String>,
 }
 

@@ -37,7 +37,7 @@ fn reload(plan: &Plan, node: &NodePlan) -> String {
         r#"{RUNS_AS_IT_IS}
 ensure() {{
     runs "$1" && return
-    systemctl enable --quiet "$1"
+    systemctl enable --quiet --no-reload "$1"
     systemctl reload-or-restart "$1"
     service=$1
     shift

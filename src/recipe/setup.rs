@@ -92,7 +92,9 @@ sysctl --quiet --system >/dev/null 2>&1 || true
 fn network(node: &NodePlan) -> &'static str {
     match node.machine {
         None => "networkctl reload\n",
-        Some(_) => "systemctl enable --quiet pod-routes\nsystemctl restart pod-routes\n",
+        Some(_) => {
+            "systemctl enable --quiet --no-reload pod-routes\nsystemctl restart pod-routes\n"
+        }
     }
 }
 
@@ -101,7 +103,9 @@ fn backups(node: &NodePlan) -> String {
     let [script, service, timer] = render::backup::FILES;
     let planned = node.files.iter().any(|file| file.path == timer);
     match planned {
-        true => format!("systemctl enable --quiet {TIMER}\nsystemctl restart {TIMER}\n"),
+        true => {
+            format!("systemctl enable --quiet --no-reload {TIMER}\nsystemctl restart {TIMER}\n")
+        }
         false => format!(
             "[ ! -e {timer} ] || systemctl disable --quiet --now {TIMER}\n\
              rm -f {script} {service} {timer}\n"

@@ -287,7 +287,7 @@ make() {
 	mv unit /etc/systemd/system/$unit
 	cd /
 	mv $home/node.partial $node
-	systemctl daemon-reload
+	# This has systemd read its units anew, too.
 	systemctl enable --quiet $unit
 	sync -f /etc/systemd/system
 }
