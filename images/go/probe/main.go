@@ -21,6 +21,7 @@ import (
 	"net"
 	"net/http"
 	"os"
+	"runtime"
 	"strings"
 	"sync"
 	"syscall"
@@ -41,6 +42,8 @@ var (
 
 func main() {
 	flag.Parse()
+	// It has the processors of the cluster that it measures: threads that wake one another cost more than its questions.
+	runtime.GOMAXPROCS(1)
 	tlsConfig, err := trust()
 	if err != nil {
 		fmt.Fprintln(os.Stderr, "probe:", err)
