@@ -48,11 +48,11 @@ pub(crate) struct Fake {
     mood: watch::Sender<Mood>,
     store: Arc<Mutex<Store>>,
     _server: AbortOnDropHandle<()>,
-    _turn: tokio::sync::MutexGuard<'static, ()>,
+    _turn: tokio::sync::SemaphorePermit<'static>,
 }
 
-/// The tests measure time: one at a time, or they slow one another down.
-static TURN: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
+/// The tests measure time: few at a time, or they slow one another down.
+static TURN: tokio::sync::Semaphore = tokio::sync::Semaphore::const_new(3);
 
 #[derive(Default)]
 struct Store {
@@ -64,7 +64,7 @@ struct Store {
 
 impl Fake {
     pub(crate) async fn start() -> Self {
-        let turn = TURN.lock().await;
+        let turn = TURN.acquire().await.unwrap();
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let authority = Authority::new();
