@@ -100,7 +100,10 @@ fn balancer(plan: &Plan) -> String {
 {RUNS_AS_IT_IS}
 [ -n "$(ip -o -4 address show to {endpoint})" ] && echo endpoint=yes
 runs haproxy keepalived && echo "balancing=$(tr '\n' , <{CLUSTER_CA})"
-said=$(echo 'show stat -1 4 -1' | socat -t2 - UNIX-CONNECT:{ADMIN_SOCKET} 2>/dev/null)
+said=$(socat -t2 - UNIX-CONNECT:{ADMIN_SOCKET} 2>/dev/null <<END
+show stat -1 4 -1
+END
+)
 IFS='
 '
 for line in $said; do echo "servers=$line"; done
