@@ -8,7 +8,7 @@ hostname NAME
 echo NAME >/etc/hostname
 printf '127.0.0.1 localhost\\nADDRESS NAME\\n' >/etc/hosts
 echo 'nameserver GATEWAY' >/etc/resolv.conf
-rm -rf /usr/bin/etcdctl /usr/bin/etcdutl /usr/lib/regent
+rm -rf /usr/bin/etcd* /usr/lib/regent
 mkdir -p /var/lib/regent/labs /run/regent/labs /etc/kubernetes
 printf '%s\\n' 'apiVersion: audit.k8s.io/v1' 'kind: Policy' 'rules: [{level: None}]' >/etc/kubernetes/audit.yaml
 # A node answers before its container runtime does.

@@ -18,7 +18,7 @@ use crate::recipe::up::{Outcome, Worked};
 use crate::recipe::world::{RunSoFar, World};
 use crate::recipe::{
     Action, RecipeError, addons, connectivity, control_plane, drain, endpoint, external_etcd,
-    images, in_place, kubeadm, labels, load_balancer, lookup, manifests, membership, recover,
+    images, in_place, init, kubeadm, labels, load_balancer, lookup, manifests, membership, recover,
     renew, revive, rotate, setup, upgrade, wait,
 };
 use crate::render::kubeadm::JoinSecrets;
@@ -39,6 +39,8 @@ pub(super) struct Reconciler<'a> {
     pub(super) survivor: OnceCell<Survivor>,
     /// Whose turn it is to be given the files of another version, of a lab's nodes.
     files: Mutex<()>,
+    /// The look with which settling has just ended, and which the loop need not repeat.
+    settled: Mutex<Option<World>>,
 }
 
 /// How long a cluster may take after its last join until every check holds, and how often that is looked at.
@@ -80,7 +82,11 @@ impl Worked for Reconciler<'_> {
     }
 
     async fn look(&self) -> Result<World, RecipeError> {
-        look(self.site).await
+        let settled = self.settled.lock().await.take();
+        match settled {
+            Some(world) => Ok(world),
+            None => look(self.site).await,
+        }
     }
 
     /// Carries out an action, and says so before and after.
@@ -114,6 +120,7 @@ impl<'a> Reconciler<'a> {
             secrets: OnceCell::new(),
             survivor: OnceCell::new(),
             files: Mutex::new(()),
+            settled: Mutex::new(None),
         }
     }
 
@@ -153,7 +160,10 @@ impl<'a> Reconciler<'a> {
             let without = site.without(std::slice::from_ref(node));
             return Reconciler::new(&without, self.image).remove(node).await;
         }
-        control_plane::join(site, node, self.join_secrets(site).await?).await
+        control_plane::join(site, node, self.join_secrets(site).await?).await?;
+        // What fails here is done as the cluster settles.
+        let _ = addons::give_ranges(&site.plan, &self.kubernetes().await?).await;
+        Ok(())
     }
 
     /// Gives the control plane its time, so that the next node's turn comes when this one serves again. What is missing then the next look sees.
@@ -167,7 +177,13 @@ impl<'a> Reconciler<'a> {
 
     /// What nodes of this run join with. Where there is nothing yet, a member of `site` makes it.
     async fn join_secrets(&self, site: &Site) -> Result<&JoinSecrets, RecipeError> {
-        let mint = || control_plane::mint(site);
+        let mint = async || {
+            // So that a CoreDNS starts on each node as it joins. Somebody else's are changed only where they keep the cluster from being healthy.
+            if let (None, Ok(kubernetes)) = (site.plan.adopted().next(), self.kubernetes().await) {
+                let _ = addons::ensure(&self.site.plan, &kubernetes).await;
+            }
+            control_plane::mint(site).await
+        };
         self.secrets.get_or_try_init(mint).await
     }
 
@@ -244,7 +260,7 @@ impl<'a> Reconciler<'a> {
             Action::Authority(node) => control_plane::make_authority(site, node).await,
             Action::Balance(node) => load_balancer::balance(site, node).await,
             Action::Init(node) => {
-                let secrets = control_plane::init(site, node).await?;
+                let secrets = init::init(site, node).await?;
                 // Already set only if this run has minted before, and then those are as good.
                 let _ = self.secrets.set(secrets);
                 self.begin_addons().await
@@ -303,10 +319,11 @@ impl<'a> Reconciler<'a> {
             let pause = pause.max(looked.elapsed() * 2);
             let missing: Vec<String> = world
                 .checks
-                .into_iter()
-                .filter_map(|check| Some(format!("{}: {}", check.name, check.missing?)))
+                .iter()
+                .filter_map(|check| Some(format!("{}: {}", check.name, check.missing.as_ref()?)))
                 .collect();
             if missing.is_empty() {
+                *self.settled.lock().await = Some(world);
                 return Ok(());
             }
             if started.elapsed() > patience {

@@ -45,7 +45,15 @@ pub(super) async fn ensure(plan: &Plan, kubernetes: &Kubernetes) -> Result<(), K
         let patch = json!({ "data": { "Corefile": text } });
         kubernetes.patch_config(COREDNS, patch).await?;
     }
-    for (node, range) in without_range(plan, &nodes) {
+    give_ranges(plan, kubernetes).await
+}
+
+/// Has the API object of every node say the range of its pods.
+pub(super) async fn give_ranges(
+    plan: &Plan,
+    kubernetes: &Kubernetes,
+) -> Result<(), KubernetesError> {
+    for (node, range) in without_range(plan, &kubernetes.nodes().await?) {
         let patch = json!({ "spec": { "podCIDR": range, "podCIDRs": [range] } });
         kubernetes.patch_node(&node, patch).await?;
     }

@@ -1,4 +1,4 @@
-//! Control-plane nodes: the certificate authority, the first one, the further ones.
+//! Control-plane nodes: the certificate authority, who is a member, and those who join.
 
 use std::fs::File;
 use std::io;
@@ -7,11 +7,11 @@ use std::time::Duration;
 use camino::Utf8PathBuf;
 
 use crate::certificate;
-use crate::kubernetes::{self, Kubernetes};
+use crate::kubernetes;
 use crate::name::NodeName;
 use crate::node::NodeFile;
 use crate::plan::{NodePlan, NodeRole};
-use crate::recipe::kubeadm::{self, Invocation, Server};
+use crate::recipe::kubeadm::{self, Invocation};
 use crate::recipe::lookup::{api_server, holds, kept, keys_and_certificates, planned, session};
 use crate::recipe::membership::served;
 use crate::recipe::world::kubeadm::whole;
@@ -155,70 +155,8 @@ pub(super) async fn make_authority(site: &Site, node: &NodeName) -> Result<(), R
     .await
 }
 
-/// Makes the node the first of the cluster; returns what others need to join.
-pub(super) async fn init(site: &Site, node: &NodeName) -> Result<JoinSecrets, RecipeError> {
-    let (secrets, plan) = (draw()?, planned(site, node)?);
-    alone(site, node).await?;
-    external_etcd::admit(site, plan).await?;
-    let begun = has_begun(site, plan).await?;
-    if !begun {
-        external_etcd::is_vacant(site, node).await?;
-        encryption::begin(site, plan).await?;
-    }
-    // Of a node that has all only the cluster's objects are missing. Static pods that were written anew meanwhile, and a kubelet that starts
-    // again, would have a new etcd begin beside the old one: seen, and then none ran for three minutes.
-    let whole = begun && holds(site, node, is_whole(plan)).await?;
-    // Every phase but the first does what is still to do, and takes what is there. The first wants an empty node.
-    let skipped = match (begun, whole) {
-        (false, _) => String::new(),
-        (true, false) => " --skip-phases=preflight".to_owned(),
-        (true, true) => {
-            let of_node = ["preflight", "etcd", "control-plane", "kubelet-start"];
-            let phases = [&of_node[..], &needless(site).await].concat();
-            format!(" --skip-phases={}", phases.join(","))
-        }
-    };
-    let uploaded = match site.plan.certificates {
-        CertificateMode::Upload => " --upload-certs --skip-certificate-key-print",
-        CertificateMode::Copy => "",
-    };
-    let arguments = &format!("init{skipped} --config CONFIG{uploaded} --skip-token-print");
-    let config = match begun {
-        true => restored_config(site, node, &secrets)?,
-        false => init_config(site, node, &secrets)?,
-    };
-    let server = Server {
-        address: plan.address,
-        founds: plan.has_member() && !begun,
-    };
-    kubeadm::run(
-        site,
-        node,
-        Invocation {
-            what: "kubeadm init",
-            arguments,
-            // Until etcd has been told that its cluster exists.
-            then: server.founds.then_some("wait"),
-            config,
-            api: (!whole).then_some(server),
-        },
-    )
-    .await?;
-    fetch_kubeconfig(site, node).await?;
-    join_secrets(site, secrets.token, Some(secrets.certificate_key)).await
-}
-
-/// See [`Founded::needless`](kubernetes::Founded::needless); nothing is where the API does not say.
-async fn needless(site: &Site) -> Vec<&'static str> {
-    let Ok(kubernetes) = Kubernetes::connect(&site.kubeconfig()).await else {
-        return Vec::new();
-    };
-    let founded = kubernetes.founded().await;
-    founded.map_or_else(|_| Vec::new(), |founded| founded.needless())
-}
-
 /// Whether a cluster has begun on a node: etcd has data there, or an API server is to run whose etcd is elsewhere.
-async fn has_begun(site: &Site, node: &NodePlan) -> Result<bool, RecipeError> {
+pub(super) async fn has_begun(site: &Site, node: &NodePlan) -> Result<bool, RecipeError> {
     if node.has_member() {
         return kubeadm::has_data(site, &node.name).await;
     }
@@ -227,7 +165,7 @@ async fn has_begun(site: &Site, node: &NodePlan) -> Result<bool, RecipeError> {
 }
 
 /// Asks whether a control-plane node has every file that kubeadm leaves there.
-fn is_whole(node: &NodePlan) -> String {
+pub(super) fn is_whole(node: &NodePlan) -> String {
     let files = whole(node).join(" ");
     format!("cd /etc/kubernetes\nfor file in {files}; do test -s $file; done\n")
 }
@@ -328,25 +266,23 @@ pub(super) async fn join(
         first.push_str(data::WITHOUT_LOG);
     }
     let config = render::kubeadm::join(&site.plan, plan, secrets)?;
+    let ahead = plan.has_member() && in_turn::may_go_ahead(site).await;
     let turn = match plan.has_member() {
         true => {
             let member = planned(site, &member(site).await?)?;
-            Some(in_turn::turn(member.address, plan, site.plan.driver))
+            Some(in_turn::turn(&site.plan, plan, member.address, ahead))
         }
         false => None,
     };
     let run = Invocation {
         what: "kubeadm join",
-        arguments: match turn {
-            Some(_) => in_turn::BEFORE,
-            None => "join --config CONFIG",
+        arguments: &match turn {
+            Some(_) => in_turn::before(),
+            None => "join --config CONFIG".to_owned(),
         },
         then: turn.as_deref(),
         config,
-        api: (plan.role == NodeRole::ControlPlane).then_some(Server {
-            address: plan.address,
-            founds: false,
-        }),
+        api: (plan.role == NodeRole::ControlPlane && !ahead).then_some(plan.address),
     };
     kubeadm::run_after(site, node, &first, run).await
 }
@@ -410,7 +346,7 @@ pub(super) fn restored_config(
     Ok(render::kubeadm::restored(&site.plan, plan, secrets)?)
 }
 
-async fn join_secrets(
+pub(super) async fn join_secrets(
     site: &Site,
     token: Token,
     key: Option<CertificateKey>,

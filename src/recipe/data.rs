@@ -2,8 +2,10 @@
 
 use std::time::Duration;
 
+use crate::etcd::peer_url;
 use crate::event::chain;
 use crate::name::NodeName;
+use crate::plan::{NodePlan, Plan};
 use crate::recipe::RecipeError;
 use crate::recipe::lookup::{kept, session};
 use crate::recipe::world::Etcd;
@@ -12,32 +14,35 @@ use crate::site::Site;
 /// What etcd is told whose cluster exists.
 pub(super) const EXISTING: &str = "--initial-cluster-state=existing";
 
-/// Has the first member's static pod say that its cluster exists, once it does. As kubeadm writes it, etcd founds a cluster
-/// wherever it finds no data, and with the identifiers of the lost one, since these are made of its name and address: an empty one
-/// would take that one's place. With this flag etcd starts as before with the data that it has, and ends without any
-/// (`bootstrapCluster` in its `server/etcdserver/bootstrap.go`).
+/// Makes the data of a new cluster whose only member is this node, by an etcd that runs for a moment and that nobody can reach. Its static pod
+/// comes afterwards, and says [`EXISTING`] from the first. As kubeadm would write it, etcd founds a cluster wherever it finds no data, and with the
+/// identifiers of the lost one, since these are made of its name and address: an empty one would take that one's place. With this flag etcd ends
+/// where it finds none (`bootstrapCluster` in its `server/etcdserver/bootstrap.go`).
 ///
-/// etcd's log is whole when it says that it is ready. kubelet takes up to a minute until it has replaced a static pod that runs (48 s
-/// measured: one that has the name of another waits for its end with growing pauses), and starts at once what it does not find:
-/// so it is stopped meanwhile, and the pod ended. Without single quotes, for [`kubeadm`](super::kubeadm).
-pub(super) fn founded(pause: f32) -> String {
+/// etcd's log is whole when it says that it is ready. One command, without single quotes, for [`kubeadm`](super::kubeadm).
+pub(super) fn found(plan: &Plan, node: &NodePlan) -> String {
+    let (name, peer) = (&node.name, peer_url(node.address));
+    // Nothing but the identifiers is made of it, so what a shell would mind is left out.
+    let token = plan.extra_args.etcd.get("initial-cluster-token");
+    let token = token.map_or("etcd-cluster".to_owned(), |token| {
+        token.replace(|letter: char| !letter.is_alphanumeric(), "-")
+    });
     format!(
-        r#"
-pod=/etc/kubernetes/manifests/etcd.yaml turns=600
-until [ -s $pod ] && curl -sf -o /dev/null --max-time 1 http://127.0.0.1:2381/readyz || [ $turns -eq 0 ]; do
+        r#"(
+cd /run/regent
+log=/var/log/regent/etcd.log turns=1200
+: >$log
+install -d -m 700 /var/lib/etcd
+etcd --name {name} --data-dir /var/lib/etcd --initial-cluster-token={token} --heartbeat-interval 10 --election-timeout 100 \
+    --initial-cluster {name}={peer} --initial-advertise-peer-urls {peer} \
+    --listen-peer-urls unix://peers:0 --listen-client-urls unix://clients:0 --advertise-client-urls unix://clients:0 >$log 2>&1 &
+until grep -q "ready to serve client requests" $log; do
+    kill -0 $! && [ $turns -gt 0 ] || {{ echo "etcd has not founded its cluster:"; tail -n 5 $log; exit 1; }}
     turns=$((turns - 1))
-    sleep {pause}
+    sleep 0.1
 done
-if [ $turns -gt 0 ] && ! grep -q -e {EXISTING} $pod; then
-    systemctl stop kubelet
-    (umask 077; sed -e "/--initial-cluster-state=/d" -e "s/^\( *- \)--initial-cluster=.*/&\n\1{EXISTING}/" $pod >/etc/kubernetes/etcd.yaml)
-    mv -f /etc/kubernetes/etcd.yaml $pod
-    for container in $(ctr --namespace k8s.io containers list --quiet "labels.\"io.kubernetes.pod.name\"~=\"^etcd-\""); do
-        ctr --namespace k8s.io tasks kill --signal SIGKILL $container || true
-    done
-    systemctl start kubelet
-fi
-"#
+kill $!
+wait)"#
     )
 }
 

@@ -14,8 +14,8 @@ use crate::plan::NodePlan;
 use crate::recipe::kubeadm::{self, Invocation};
 use crate::recipe::lookup::{kept, planned, session};
 use crate::recipe::observe::{Patience, client, credentials, etcd_below, look_at_etcd};
-use crate::recipe::{RecipeError, control_plane, wait};
-use crate::render::kubeadm::{etcd_member, restored};
+use crate::recipe::{RecipeError, control_plane, data, wait};
+use crate::render::kubeadm::etcd_member;
 use crate::site::Site;
 
 /// kubeadm's phases that make a member's files, of the CA that is there; each takes what it finds. Then its static pod.
@@ -146,23 +146,20 @@ pub(super) async fn make_member(
     origin: Origin<'_>,
 ) -> Result<(), RecipeError> {
     let (plan, planned, secrets) = (&site.plan, planned(site, node)?, control_plane::draw()?);
-    let config = match origin {
-        Origin::Founds => etcd_member(plan, planned, &secrets, None),
-        Origin::Joins(cluster) => etcd_member(plan, planned, &secrets, Some(cluster)),
-        Origin::Kept { .. } => restored(plan, planned, &secrets),
+    let joined = match origin {
+        Origin::Joins(cluster) => Some(cluster),
+        Origin::Founds | Origin::Kept { .. } => None,
     };
-    let pod = (origin != Origin::Kept { pod: true }).then_some(POD);
-    let phases = CERTIFICATES.into_iter().chain(pod);
-    let phases = phases.map(|phase| format!("kubeadm init phase {phase} --config CONFIG && "));
-    let start = "systemctl start containerd && systemctl restart kubelet";
-    let founded =
-        (origin == Origin::Founds).then(|| format!(" && {{ {}}}", kubeadm::founded(plan.driver)));
-    let then = phases.chain([start.to_owned()]).chain(founded);
+    let phase = |phase| format!("kubeadm init phase {phase} --config CONFIG");
+    let mut then = Vec::from(CERTIFICATES.map(phase));
+    then.extend((origin == Origin::Founds).then(|| data::found(plan, planned)));
+    then.extend((origin != Origin::Kept { pod: true }).then(|| phase(POD)));
+    then.push("systemctl start containerd && systemctl restart kubelet".to_owned());
     let run = Invocation {
         what: "kubeadm init phase etcd",
         arguments: "init phase certs etcd-ca --config CONFIG",
-        then: Some(&then.collect::<String>()),
-        config: config?,
+        then: Some(&then.join(" && ")),
+        config: etcd_member(plan, planned, &secrets, joined)?,
         api: None,
     };
     kubeadm::run(site, node, run).await

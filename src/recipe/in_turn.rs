@@ -8,14 +8,22 @@
 use std::net::Ipv4Addr;
 
 use crate::etcd;
-use crate::plan::NodePlan;
+use crate::kubernetes::{Kubernetes, NodeStatus};
+use crate::plan::{NodePlan, Plan};
 use crate::recipe::external_etcd::LET_IN;
-use crate::recipe::kubeadm::pause;
-use crate::spec::Driver;
+use crate::recipe::kubeadm::{is_ready, pause};
+use crate::site::Site;
+use crate::spec::layout::API_PORT;
+use crate::spec::{Driver, KubernetesVersion};
+
+/// The phases of `kubeadm join` before and after that of etcd.
+const FIRST: &str = "preflight,control-plane-prepare,check-etcd,kubelet-start";
+const LAST: &str = "kubelet-wait-bootstrap,control-plane-join,wait-control-plane";
 
 /// What comes before, as arguments of kubeadm.
-pub(super) const BEFORE: &str = "join --config CONFIG \
-    --skip-phases=etcd-join,kubelet-wait-bootstrap,control-plane-join,wait-control-plane";
+pub(super) fn before() -> String {
+    format!("join --config CONFIG --skip-phases=etcd-join,{LAST}")
+}
 
 /// Keeps the other static pods from kubelet, which has just begun to start, until etcd is there for them. An API server that is refused by its
 /// etcd asks again after growing pauses (4.7 s too late, measured), and meanwhile they all take the processors that a new member needs.
@@ -35,8 +43,56 @@ case $healthy in
     *) voters=$(etcdctl member list | grep -cw false) && [ $(echo "$healthy" | wc -l) -gt $((voters / 2)) ] && pkill -x $own etcd ;;
 esac"#;
 
-/// The turn, for which a member at this address is asked, and the rest. kubeadm goes on with a member that is listed already.
-pub(super) fn turn(member: Ipv4Addr, node: &NodePlan, driver: Driver) -> String {
+/// Whether a joining node's kubelet may ask the others' API servers until its own is there; not where the API does not say.
+pub(super) async fn may_go_ahead(site: &Site) -> bool {
+    let Ok(kubernetes) = Kubernetes::connect(&site.kubeconfig()).await else {
+        return false;
+    };
+    let nodes = kubernetes.nodes().await;
+    nodes.is_ok_and(|nodes| is_harmless(site.plan.kubernetes, &nodes))
+}
+
+/// No API server may be older than a kubelet that asks it (Kubernetes' version skew policy), and each is of its node's version. Before 1.35 a kubelet
+/// that starts again, as this one has to afterwards, has all of its pods not ready for a moment (the feature gate `ChangeContainerStatusOnKubeletRestart`).
+fn is_harmless(version: KubernetesVersion, nodes: &[NodeStatus]) -> bool {
+    version.minor >= 35 && nodes.iter().all(|node| node.kubelet == version.tag())
+}
+
+/// Has kubelet ask the API server at a place from now on, by one of its kubeconfigs.
+fn point(kubeconfig: &str, server: &str) -> String {
+    format!(
+        r#"sed -i "s#server: .*#server: https://{server}#" /etc/kubernetes/{kubeconfig} && systemctl restart kubelet"#
+    )
+}
+
+/// What has kubelet go ahead of its node's API server, and what has it ask that one at last, as kubeadm wants it. It registers its node and starts
+/// kube-proxy and CoreDNS while etcd waits: afterwards that took 6 to 11 s, in which little else was done.
+fn go_ahead(plan: &Plan, node: &NodePlan) -> (String, String) {
+    let (own, pause) = (format!("{}:{API_PORT}", node.address), pause(plan.driver));
+    let is_ready = is_ready(node.address);
+    let repoint = point("kubelet.conf", &own);
+    // Somebody may have moved that port; the health checks have the last word.
+    let back = format!(
+        r#"turns=400
+until {is_ready}; do
+    [ $((turns -= 1)) -gt 0 ] || {{ echo "its API server is not ready"; exit 1; }}
+    sleep {pause}
+done
+{repoint} || exit
+turns=30
+until curl -sf -o /dev/null --max-time 1 http://127.0.0.1:10248/healthz || [ $((turns -= 1)) -eq 0 ]; do sleep {pause}; done"#
+    );
+    let ahead = point("bootstrap-kubelet.conf", &plan.called_endpoint());
+    (ahead, back)
+}
+
+/// The turn, for which a member at this address is asked, and the rest. kubeadm goes on with a member that is listed already. kubelet may go `ahead`.
+pub(super) fn turn(plan: &Plan, node: &NodePlan, member: Ipv4Addr, ahead: bool) -> String {
+    let driver = plan.driver;
+    let (ahead, back) = match ahead {
+        true => go_ahead(plan, node),
+        false => Default::default(),
+    };
     let (member, peer) = (etcd::client_address(member), etcd::peer_url(node.address));
     let (name, patience) = (&node.name, LET_IN.as_secs());
     // A machine may be emulated, and take over a second for an answer.
@@ -52,6 +108,7 @@ pub(super) fn turn(member: Ipv4Addr, node: &NodePlan, driver: Driver) -> String 
     format!(
         r#"(
 {HOLD}
+{ahead}
 cd /etc/kubernetes/pki/etcd
 export ETCDCTL_ENDPOINTS=https://{member} ETCDCTL_CACERT=ca.crt ETCDCTL_CERT=healthcheck-client.crt ETCDCTL_KEY=healthcheck-client.key
 etcdctl lock regent-join -- timeout {patience} sh -c "
@@ -62,6 +119,29 @@ etcdctl lock regent-join -- timeout {patience} sh -c "
     esac; do sleep 0.3; done" || {{ echo "another member has not got its vote:"; etcdctl member list; exit 1; }}
 ( ({publish}
 ) >/dev/null 2>&1; {RELEASE}) &
-exec kubeadm join --config CONFIG --skip-phases=preflight,control-plane-prepare,check-etcd,kubelet-start)"#
+kubeadm join --config CONFIG --skip-phases={FIRST},{LAST} && wait &&
+    kubeadm join --config CONFIG --skip-phases={FIRST},etcd-join || exit
+{back}
+)"#
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_kubelet_goes_ahead_amid_an_upgrade() {
+        for (version, others, goes) in [
+            ("1.36.3", ["v1.36.3", "v1.36.3"], true),
+            ("1.36.3", ["v1.36.3", "v1.35.4"], false),
+            ("1.34.4", ["v1.34.4", "v1.34.4"], false),
+        ] {
+            let nodes = others.map(|kubelet| NodeStatus {
+                kubelet: kubelet.to_owned(),
+                ..NodeStatus::default()
+            });
+            assert_eq!(is_harmless(version.parse().unwrap(), &nodes), goes);
+        }
+    }
 }

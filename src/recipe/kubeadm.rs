@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use crate::name::NodeName;
 use crate::node::{Output, quoted};
+use crate::recipe::RecipeError;
 use crate::recipe::data::WITHOUT_LOG;
 use crate::recipe::lookup::{holds, session};
 use crate::recipe::revive::KEEP;
-use crate::recipe::{RecipeError, data};
 use crate::site::Site;
 use crate::spec::Driver;
 
@@ -33,16 +33,8 @@ pub(super) struct Invocation<'a> {
     pub(super) then: Option<&'a str>,
     /// The configuration file's text; holds secrets.
     pub(super) config: String,
-    /// The API server that the node's kubelet is about to start, if it is.
-    pub(super) api: Option<Server>,
-}
-
-/// An API server that is about to start.
-pub(super) struct Server {
-    /// Its address.
-    pub(super) address: Ipv4Addr,
-    /// Whether the etcd beside it founds the cluster.
-    pub(super) founds: bool,
+    /// The address of the API server that the node's kubelet is about to start and waits for, if it does.
+    pub(super) api: Option<Ipv4Addr>,
 }
 
 /// In `/run`: gone with the next boot, as its secrets should be.
@@ -74,7 +66,7 @@ pub(super) async fn run_after(
     let driver = site.plan.driver;
     let nudge = run
         .api
-        .map(|server| nudge_kubelet(&server, driver))
+        .map(|address| nudge_kubelet(address, driver))
         .unwrap_or_default();
     // A container's files are in the host's page cache, which survives it.
     let settle = match driver {
@@ -132,18 +124,17 @@ async fn in_unit(
 /// requests for a certificate, for registration and for its CSINode have failed and wait to be repeated after
 /// growing pauses: measured 9 s, 6 s and 14 s, one after the other. A kubelet that starts now does all three in 2 s.
 /// The unit ends with kubeadm, and this with it.
-///
-/// Before that etcd starts anew where it has founded the cluster: the API server is not there yet, and waits for it.
-fn nudge_kubelet(server: &Server, driver: Driver) -> String {
-    let (address, pause) = (server.address, pause(driver));
-    let founded = match server.founds {
-        true => founded(driver),
-        false => String::new(),
-    };
+fn nudge_kubelet(address: Ipv4Addr, driver: Driver) -> String {
+    let (is_ready, pause) = (is_ready(address), pause(driver));
     format!(
-        "({founded}until curl -sk --max-time 1 https://{address}:6443/readyz | grep -qx ok; do sleep {pause}; done; \
+        "(until [ -e /etc/kubernetes/manifests/kube-apiserver.yaml ] && {is_ready}; do sleep {pause}; done; \
          systemctl restart kubelet) >/dev/null 2>&1 &"
     )
+}
+
+/// Asks whether the API server at an address is ready.
+pub(super) fn is_ready(address: Ipv4Addr) -> String {
+    format!("curl -skf -o /dev/null --max-time 1 https://{address}:6443/readyz")
 }
 
 /// How often a node is asked what becomes of it. Each question starts programs on the processors that kubeadm needs: asked every 0.1 s, they
@@ -153,11 +144,6 @@ pub(super) fn pause(driver: Driver) -> f32 {
         Driver::Lxc => 0.3,
         Driver::Qemu => 2.0,
     }
-}
-
-/// See [`data::founded`].
-pub(super) fn founded(driver: Driver) -> String {
-    data::founded(pause(driver))
 }
 
 async fn check(

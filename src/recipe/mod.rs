@@ -22,6 +22,7 @@ mod health;
 mod images;
 mod in_place;
 mod in_turn;
+mod init;
 mod kubeadm;
 mod labels;
 mod load_balancer;

@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicU8, Ordering};
 use std::sync::{Arc, Mutex};
 
 use camino::{Utf8Path, Utf8PathBuf};
+use futures::future::try_join_all;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
@@ -27,9 +28,10 @@ use crate::provider::memory::Memory;
 use crate::provider::{DomainState, Fault, Provider as _};
 use crate::recipe::act::Reconciler;
 use crate::recipe::up::Worked as _;
+use crate::recipe::world::World;
 use crate::recipe::{
-    Accepted, Action, OpenedBackup, Outcome, RecipeError, Refusal, Restored, RunSoFar, preview,
-    replace, restore, up,
+    Accepted, Action, OpenedBackup, Outcome, RecipeError, Refusal, Restored, RunSoFar, change,
+    preview, replace, restore, up,
 };
 use crate::site::Site;
 use crate::spec::{ClusterSpec, Driver, Endpoint};
@@ -192,6 +194,20 @@ impl Bench {
 
     pub(super) async fn up(&self) -> Result<Outcome, RecipeError> {
         self.bring(self.site()).await
+    }
+
+    /// The same with its cluster, for a test of what comes after. It is made as `regent plan` foresees it, without a look between two rounds.
+    pub(super) async fn founded(self) -> Self {
+        let site = self.site();
+        let image = self.image(&site);
+        site.lab.boots(&image, None).unwrap();
+        let run = Reconciler::new(&site, &image);
+        for round in change::preview(&site.plan, None, &World::default()) {
+            let acts = round.iter().map(|action| run.act(action));
+            try_join_all(acts).await.unwrap();
+        }
+        site.lab.brought_to(&site.plan).unwrap();
+        self
     }
 
     pub(super) async fn replace(&self, node: &str) -> Result<(), RecipeError> {

@@ -28,9 +28,10 @@ use crate::spec::UpgradeStrategy;
 pub(super) const SSH: u16 = 2222;
 
 /// What stands for a node's programs, and what its shells begin with.
-const PROGRAMS: [(&str, &str); 14] = [
+const PROGRAMS: [(&str, &str); 15] = [
     ("curl", include_str!("programs/curl")),
     ("df", include_str!("programs/df")),
+    ("etcd", include_str!("programs/etcd")),
     ("etcdctl", include_str!("programs/etcdctl")),
     ("etcdutl", include_str!("programs/etcdutl")),
     ("given", include_str!("programs/given")),

@@ -52,6 +52,10 @@ fn from_nothing_to_a_cluster() {
         assert_healthy(&bench, "up").await;
         assert_eq!(bench.truth.members().len(), 3);
         assert_eq!(bench.truth.nodes().len(), 4);
+        // It has asked the others' API servers as it joined.
+        let m2 = bench.truth.plan.control_plane().nth(1).unwrap().address;
+        let asked = std::fs::read_to_string(bench.disk("m2").join("etc/kubernetes/kubelet.conf"));
+        assert!(asked.unwrap().contains(&format!("https://{m2}:6443")));
         // What was decided from an earlier look is not done to who has joined since.
         let w1 = || "w1".parse().unwrap();
         for action in [Action::Reset(w1()), Action::DeleteNode(w1())] {

@@ -20,7 +20,7 @@ pub fn init(plan: &Plan, node: &NodePlan, secrets: &InitSecrets) -> Result<Strin
 }
 
 /// Writes the same file for the phases that make a member of an external etcd on a node of its own: as if it were stacked there.
-/// `joined` is etcd's initial cluster, `NAME=PEER-URL` by commas, where the member comes to others.
+/// `joined` is etcd's initial cluster, `NAME=PEER-URL` by commas, where the member comes to others; the first has its data before.
 pub fn etcd_member(
     plan: &Plan,
     node: &NodePlan,
@@ -28,8 +28,7 @@ pub fn etcd_member(
     joined: Option<&str>,
 ) -> Result<String, yaml::Error> {
     let others = joined.map(|members| Arg::new("initial-cluster", members));
-    let existing = joined.map(|_| existing());
-    member(plan, node, secrets, others.into_iter().chain(existing))
+    member(plan, node, secrets, others.into_iter().chain([existing()]))
 }
 
 /// Writes the same file for a node that has its data, whoever made it: if that is lost, etcd does not found another cluster in the place
@@ -211,7 +210,7 @@ fn node_registration(plan: &Plan, node: &NodePlan) -> NodeRegistration {
         image_pull_policy: "IfNotPresent",
         ignore_preflight_errors: ignored_preflight_errors(plan.driver, node),
         kubelet_extra_args: kubelet_args(plan, node),
-        taints: taints(node),
+        taints: (!node.taints.is_empty()).then(|| taints(node)),
     }
 }
 
@@ -229,6 +228,11 @@ fn kubelet_args(plan: &Plan, node: &NodePlan) -> Vec<Arg> {
             .collect();
         flags.push(Arg::new("node-labels", labels.join(",")));
     }
+    if node.role == NodeRole::ControlPlane {
+        // kubeadm taints it when its API server runs, and it may be ready for pods long before.
+        let taints: Vec<_> = taints(node).iter().map(Taint::to_string).collect();
+        flags.push(Arg::new("register-with-taints", taints.join(",")));
+    }
     if node.machine.is_some() && !plan.network.cni.is_bridge() {
         // Somebody else may have made the cluster, whose configuration of kubelets is for servers of theirs. They have no swap; and until 1.36
         // kubeadm wrote there where systemd-resolved keeps the name servers, which Ubuntu has: without that file no pod starts.
@@ -240,7 +244,7 @@ fn kubelet_args(plan: &Plan, node: &NodePlan) -> Vec<Arg> {
 }
 
 /// What was wished for replaces kubeadm's own taint, so that stands beside it.
-fn taints(node: &NodePlan) -> Option<Vec<Taint>> {
+fn taints(node: &NodePlan) -> Vec<Taint> {
     let own = Taint {
         key: CONTROL_PLANE.to_owned(),
         value: String::new(),
@@ -249,8 +253,7 @@ fn taints(node: &NodePlan) -> Option<Vec<Taint>> {
     let named = |taint: &Taint| taint.key == own.key && taint.effect == own.effect;
     let missing = node.role == NodeRole::ControlPlane && !node.taints.iter().any(named);
     let own = missing.then_some(own);
-    let all = own.into_iter().chain(node.taints.iter().cloned());
-    (!node.taints.is_empty()).then(|| all.collect())
+    own.into_iter().chain(node.taints.iter().cloned()).collect()
 }
 
 fn args(flags: &BTreeMap<String, String>) -> impl Iterator<Item = Arg> {

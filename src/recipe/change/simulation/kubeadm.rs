@@ -17,8 +17,6 @@ pub(super) enum Stage {
     Files(&'static [&'static str]),
     Authority,
     Found,
-    /// The first member is told that its cluster exists.
-    Existing,
     Listed,
     Data,
     Promote,
@@ -34,27 +32,21 @@ impl Model {
         let mut stages = Self::of(action);
         let planned = action.node().and_then(|node| self.plan.node(node));
         if planned.is_some_and(|node| node.external_etcd) {
-            let etcd = [
-                Stage::Found,
-                Stage::Existing,
-                Stage::Listed,
-                Stage::Data,
-                Stage::Promote,
-            ];
+            let etcd = [Stage::Found, Stage::Listed, Stage::Data, Stage::Promote];
             stages.retain(|stage| !etcd.contains(stage));
         }
         stages
     }
 
     fn of(action: &Action) -> Vec<Stage> {
+        let (etcd, others) = STATIC_PODS.split_at(1);
         match action {
             Action::FoundEtcd(_) => vec![
                 Stage::Files(&KEYS),
                 Stage::Files(&DERIVED),
-                Stage::Files(&STATIC_PODS),
                 Stage::Found,
+                Stage::Files(&STATIC_PODS),
                 Stage::Kubelet,
-                Stage::Existing,
             ],
             Action::JoinEtcd(_) => vec![
                 Stage::Files(&KEYS),
@@ -71,14 +63,30 @@ impl Model {
                 Stage::Files(&DERIVED),
                 Stage::Files(&KUBECONFIGS),
                 Stage::Files(&["kubelet.conf", KUBELET]),
-                Stage::Files(&STATIC_PODS),
-                Stage::Found,
+                Stage::Files(others),
                 Stage::Kubelet,
-                Stage::Existing,
+                Stage::Found,
+                Stage::Files(etcd),
                 Stage::Known,
                 Stage::Marked,
                 Stage::Addons,
                 Stage::Kubeconfig,
+            ],
+            // Its kubelet goes ahead, as it may where all are of one version.
+            Action::JoinControlPlane(node) if node.as_str() != "m3" => vec![
+                Stage::Authority,
+                Stage::Files(&KEYS),
+                Stage::Files(&DERIVED),
+                Stage::Files(&KUBECONFIGS),
+                Stage::Files(&["kubelet.conf", KUBELET]),
+                Stage::Kubelet,
+                Stage::Known,
+                Stage::Listed,
+                Stage::Files(etcd),
+                Stage::Data,
+                Stage::Promote,
+                Stage::Files(others),
+                Stage::Marked,
             ],
             Action::JoinControlPlane(_) => vec![
                 Stage::Authority,
@@ -185,7 +193,6 @@ impl Model {
                 state.members = vec![member(drawn, node, &peer, false)];
             }
             Stage::Found => {}
-            Stage::Existing => machine.founds = false,
             Stage::Listed => {
                 needs(quorum, "no quorum")?;
                 let stable = state.named.configuration.is_some() || planned.role == NodeRole::Etcd;

@@ -12,21 +12,21 @@ const NODES: [&str; 3] = ["m1", "m2", "w1"];
 
 #[test]
 fn authorities_are_replaced_from_every_point() {
-    on_threads(async || are_replaced(&Bench::new(2, 1), &["m1", "m2"]).await);
+    on_threads(async || are_replaced(Bench::new(2, 1), &["m1", "m2"]).await);
 }
 
 #[test]
 fn that_of_an_external_etcd_is_replaced_too() {
     on_threads(async || {
         let nodes = ["e1", "e2", "e3", "m1", "m2"];
-        are_replaced(&Bench::apart(3, 2, 1), &nodes).await;
+        are_replaced(Bench::apart(3, 2, 1), &nodes).await;
     });
 }
 
 /// Killed anywhere, a rotation goes on, and at every moment everybody knows whoever is asked: by the authority that he trusts. Where some
 /// trust the new one alone `up` goes on too, before anybody joins. `of_etcd` trust etcd's authority.
-async fn are_replaced(bench: &Bench, of_etcd: &[&str]) {
-    bench.up().await.unwrap();
+async fn are_replaced(bench: Bench, of_etcd: &[&str]) {
+    let bench = &bench.founded().await;
     let trusted_by = |nodes: &[&str], ca: &str| {
         let file = |node: &&str| bench.disk(node).join("etc/kubernetes/pki").join(ca);
         let read = nodes.iter().map(|node| fs::read(file(node)).unwrap());
@@ -150,8 +150,7 @@ fn verify(trusted: &[u8], shown: &[u8]) -> Result<(), String> {
 #[test]
 fn an_external_etcd_s_certificates_are_renewed() {
     on_threads(async || {
-        let bench = Bench::apart(1, 1, 0);
-        bench.up().await.unwrap();
+        let bench = Bench::apart(1, 1, 0).founded().await;
         for node in ["e1", "m1"] {
             for kind in ["crt", "key"] {
                 let ending = bench.truth.root.join(format!("cluster/ending.{kind}"));

@@ -239,8 +239,7 @@ const DAMAGES: [&[Damage]; 14] = [
 #[test]
 fn what_is_damaged_is_mended() {
     on_threads(async || {
-        let bench = Bench::new(3, 1);
-        bench.up().await.unwrap();
+        let bench = Bench::new(3, 1).founded().await;
         let mut all = bench.steps();
         let cluster = bench.truth.cluster();
         for damages in DAMAGES {
@@ -277,8 +276,7 @@ fn what_is_damaged_is_mended() {
 #[test]
 fn what_kubeadm_s_objects_say_is_mended() {
     on_threads(async || {
-        let bench = Bench::new(1, 1);
-        bench.up().await.unwrap();
+        let bench = Bench::new(1, 1).founded().await;
         let coredns = "/apis/apps/v1/namespaces/kube-system/deployments/coredns";
         let none = json!({ "spec": { "replicas": 0 } });
         bench.truth.patch(coredns, none);
@@ -308,8 +306,7 @@ fn remove(bench: &Bench, node: &str, paths: &[&str]) {
 #[test]
 fn power_and_disks_are_lost() {
     on_threads(async || {
-        let bench = Bench::new(3, 1);
-        bench.up().await.unwrap();
+        let bench = Bench::new(3, 1).founded().await;
         for node in ["m1", "w1"] {
             bench.cut(node).await;
         }
@@ -350,8 +347,7 @@ fn power_and_disks_are_lost() {
 #[test]
 fn who_may_have_volumes_keeps_its_pods() {
     on_threads(async || {
-        let bench = Bench::new(1, 1);
-        bench.up().await.unwrap();
+        let bench = Bench::new(1, 1).founded().await;
         fs::write(bench.truth.root.join("cluster/forbidden"), "").unwrap();
         let told = bench.act(Action::Drain("w1".parse().unwrap())).await;
         assert!(matches!(told, Err(RecipeError::Kubernetes(_))), "{told:?}");
@@ -363,8 +359,7 @@ fn who_may_have_volumes_keeps_its_pods() {
 #[test]
 fn the_last_copy_stays() {
     on_threads(async || {
-        let bench = Bench::new(1, 1);
-        bench.up().await.unwrap();
+        let bench = Bench::new(1, 1).founded().await;
         let wal = bench.disk("m1").join("var/lib/etcd/member/wal/0.wal");
         let data = fs::read(&wal).unwrap();
         // What regent remembers of a node is no reason for anything.
@@ -387,8 +382,7 @@ fn the_last_copy_stays() {
 #[test]
 fn a_node_with_other_files_than_planned_is_named() {
     on_threads(async || {
-        let bench = Bench::new(1, 1);
-        bench.up().await.unwrap();
+        let bench = Bench::new(1, 1).founded().await;
         let site = bench.site();
         let kubernetes = Kubernetes::connect(&site.kubeconfig()).await.unwrap();
         assert_eq!(health(&site, &kubernetes).await.1, []);

@@ -15,8 +15,7 @@ use crate::site::Site;
 #[test]
 fn a_fault_is_on_record_until_it_is_over() {
     on_threads(async || {
-        let bench = Bench::new(1, 1);
-        bench.up().await.unwrap();
+        let bench = Bench::new(1, 1).founded().await;
         let w1 = "w1".parse().unwrap();
         let site = bench.site();
         for fault in fault::Fault::ALL {

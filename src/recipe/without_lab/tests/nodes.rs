@@ -242,8 +242,7 @@ fn ids(bench: &Bench) -> Vec<String> {
 #[test]
 fn nodes_get_another_size() {
     on_threads(async || {
-        let bench = Bench::new(3, 1);
-        bench.up().await.unwrap();
+        let bench = Bench::new(3, 1).founded().await;
         let ids = || -> Vec<_> {
             let members = bench.truth.members().into_iter();
             members.map(|member| member.id).collect()
@@ -275,8 +274,7 @@ fn nodes_get_another_size() {
 #[test]
 fn a_resize_is_taken_back() {
     on_threads(async || {
-        let bench = Bench::new(1, 2);
-        bench.up().await.unwrap();
+        let bench = Bench::new(1, 2).founded().await;
         let before = bench.record().plan;
         let larger = bench.larger(&["w1", "w2"]);
         let one_is_new = async {
@@ -302,8 +300,7 @@ fn a_resize_is_taken_back() {
 #[test]
 fn who_is_drained_leads_no_more() {
     on_threads(async || {
-        let bench = Bench::new(3, 0);
-        bench.up().await.unwrap();
+        let bench = Bench::new(3, 0).founded().await;
         let lease =
             "/apis/coordination.k8s.io/v1/namespaces/kube-system/leases/kube-controller-manager";
         let leads = json!({ "spec": { "holderIdentity": "m2_1" } });
@@ -319,8 +316,7 @@ fn who_is_drained_leads_no_more() {
 #[test]
 fn a_drain_that_is_forbidden_is_taken_back() {
     on_threads(async || {
-        let bench = Bench::new(1, 2);
-        bench.up().await.unwrap();
+        let bench = Bench::new(1, 2).founded().await;
         bench.truth.forbid_eviction(true);
         let drained = async {
             while bench.truth.object("/api/v1/nodes/w2")["spec"]["unschedulable"] != true {

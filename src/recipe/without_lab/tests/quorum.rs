@@ -13,8 +13,7 @@ use crate::sha256::Sha256;
 #[test]
 fn those_who_are_to_go_may_have_the_last_copy() {
     on_threads(async || {
-        let bench = Bench::new(3, 0);
-        bench.up().await.unwrap();
+        let bench = Bench::new(3, 0).founded().await;
         wipe(&bench.disk("m1"));
         bench.cut("m1").await;
         let one = bench.planned(|spec| spec.control_plane.count = 1);
@@ -35,8 +34,7 @@ fn those_who_are_to_go_may_have_the_last_copy() {
 #[test]
 fn what_is_left_of_a_lost_quorum_is_restored() {
     on_threads(async || {
-        let bench = Bench::new(3, 1);
-        bench.up().await.unwrap();
+        let bench = Bench::new(3, 1).founded().await;
         let lost = ["m2", "m3"];
         let told = bench.restore(&lost).await.unwrap_err().to_string();
         assert!(told.contains("etcd has a quorum"), "{told}");
@@ -88,8 +86,7 @@ fn what_is_left_of_a_lost_quorum_is_restored() {
 #[test]
 fn who_is_left_goes_on_though_it_has_booted() {
     on_threads(async || {
-        let bench = Bench::new(3, 0);
-        bench.up().await.unwrap();
+        let bench = Bench::new(3, 0).founded().await;
         let nodes = ["m1", "m2", "m3"];
         for node in nodes {
             bench.cut(node).await;
@@ -127,8 +124,7 @@ fn who_is_left_goes_on_though_it_has_booted() {
 #[test]
 fn a_backup_brings_back_what_nobody_has() {
     on_threads(async || {
-        let bench = Bench::new(3, 1);
-        bench.up().await.unwrap();
+        let bench = Bench::new(3, 1).founded().await;
         let backup = bench.backup();
         let told = bench
             .restore_from(backup.clone(), &[])
@@ -166,8 +162,7 @@ fn a_backup_brings_back_what_nobody_has() {
 #[test]
 fn who_cannot_make_a_backup_keeps_nobody_from_it() {
     on_threads(async || {
-        let bench = Bench::new(2, 0);
-        bench.up().await.unwrap();
+        let bench = Bench::new(2, 0).founded().await;
         let script = |node: &str, text: &str| {
             let directory = bench.disk(node).join("etc/regent");
             fs::create_dir_all(&directory).unwrap();
@@ -192,8 +187,7 @@ fn who_cannot_make_a_backup_keeps_nobody_from_it() {
 #[test]
 fn no_empty_cluster_takes_the_place_of_one_in_a_backup() {
     on_threads(async || {
-        let bench = Bench::new(1, 0);
-        bench.up().await.unwrap();
+        let bench = Bench::new(1, 0).founded().await;
         let backup = bench.backup();
         drop(bench);
         let bench = Bench::new(1, 0);
@@ -208,8 +202,7 @@ fn no_empty_cluster_takes_the_place_of_one_in_a_backup() {
 #[test]
 fn the_members_that_there_are_make_room() {
     on_threads(async || {
-        let bench = Bench::new(3, 0);
-        bench.up().await.unwrap();
+        let bench = Bench::new(3, 0).founded().await;
         let m2 = bench.truth.members().swap_remove(1);
         bench.truth.remove_member(&m2.id);
         let (done, _) = defragment(&bench.site()).await.unwrap();

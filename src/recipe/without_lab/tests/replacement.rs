@@ -15,8 +15,7 @@ use crate::recipe::without_lab::power::wipe;
 #[test]
 fn nodes_are_replaced() {
     on_threads(async || {
-        let bench = Bench::new(3, 1);
-        bench.up().await.unwrap();
+        let bench = Bench::new(3, 1).founded().await;
         let cluster = bench.truth.cluster();
         let member = |node: &str| {
             let mut members = bench.truth.members().into_iter();
@@ -53,8 +52,7 @@ fn nodes_are_replaced() {
         bench.up().await.unwrap_err();
         assert_eq!(bench.truth.members().len(), 3);
 
-        let only = Bench::new(1, 0);
-        only.up().await.unwrap();
+        let only = Bench::new(1, 0).founded().await;
         let told = only.replace("m1").await.unwrap_err().to_string();
         assert!(told.contains("the only copy"), "{told}");
         let told = only.replace("lb1").await.unwrap_err().to_string();
@@ -67,8 +65,7 @@ fn nodes_are_replaced() {
 #[test]
 fn a_member_whose_api_server_starts_lets_nobody_in() {
     on_threads(async || {
-        let bench = Bench::new(2, 1);
-        bench.up().await.unwrap();
+        let bench = Bench::new(2, 1).founded().await;
         let starting = bench.truth.root.join("cluster/starting-m1");
         fs::write(&starting, "").unwrap();
         bench.replace("w1").await.unwrap();
@@ -81,8 +78,7 @@ fn a_member_whose_api_server_starts_lets_nobody_in() {
 #[test]
 fn a_node_without_images_to_come_back_with_stays() {
     on_threads(async || {
-        let bench = Bench::new(1, 1);
-        bench.up().await.unwrap();
+        let bench = Bench::new(1, 1).founded().await;
         let archive = bench.truth.root.join("app.tar");
         let whole = fs::read(&archive).unwrap();
         bench.steps();
@@ -106,8 +102,7 @@ fn a_node_without_images_to_come_back_with_stays() {
 #[test]
 fn nobody_goes_whose_place_would_stay_empty() {
     on_threads(async || {
-        let bench = Bench::new(1, 1);
-        bench.up().await.unwrap();
+        let bench = Bench::new(1, 1).founded().await;
         let lost = NodeImage {
             root: "/nowhere".into(),
             containerd: "/nowhere".into(),
@@ -128,8 +123,9 @@ fn nobody_goes_whose_place_would_stay_empty() {
 #[test]
 fn a_replacement_is_killed() {
     on_threads(async || {
-        let bench = Bench::of(|spec| (spec.control_plane.count, spec.workers.count) = (3, 0));
-        bench.up().await.unwrap();
+        let bench = Bench::of(|spec| (spec.control_plane.count, spec.workers.count) = (3, 0))
+            .founded()
+            .await;
         let (m2, object) = ("m2".parse().unwrap(), "/api/v1/nodes/m2");
         let by_hand = json!({ "metadata": { "labels": { "disk": "ssd" } } });
         bench.truth.patch(object, by_hand);

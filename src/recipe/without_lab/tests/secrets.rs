@@ -21,8 +21,7 @@ fn encrypting() -> Bench {
 #[test]
 fn secrets_have_one_key() {
     on_threads(async || {
-        let bench = encrypting();
-        bench.up().await.unwrap();
+        let bench = encrypting().founded().await;
         let key = |node: &str| fs::read_to_string(bench.disk(node).join(FILE)).unwrap();
         let drawn = key("m1");
         assert!(drawn.contains("- secretbox:"), "{drawn}");
@@ -43,8 +42,7 @@ fn secrets_have_one_key() {
 #[test]
 fn the_key_is_replaced_from_every_point() {
     on_threads(async || {
-        let bench = encrypting();
-        bench.up().await.unwrap();
+        let bench = encrypting().founded().await;
         for commands in (1..).step_by(4) {
             let site = bench.site();
             let whole = bench.killed_at(commands, rotate_secrets_key(&site)).await;

@@ -15,8 +15,7 @@ use crate::spec::{SecretsCipher, Taint};
 #[test]
 fn flags_and_encryption_come_node_by_node() {
     on_threads(async || {
-        let bench = Bench::new(3, 0);
-        bench.up().await.unwrap();
+        let bench = Bench::new(3, 0).founded().await;
         let before = bench.truth.members();
         let plan = bench.planned(|spec| {
             spec.kubeadm.extra_args.scheduler = [("v".to_owned(), "4".to_owned())].into();
@@ -90,8 +89,7 @@ fn of_manifests_only_the_mistakes_are_told() {
 #[test]
 fn labels_and_taints_come_to_nodes_that_stay() {
     on_threads(async || {
-        let bench = Bench::new(1, 1);
-        bench.up().await.unwrap();
+        let bench = Bench::new(1, 1).founded().await;
         let cluster = bench.truth.cluster();
         let plan = bench.planned(|spec| {
             spec.workers.labels = [("disk".to_owned(), "ssd".to_owned())].into();

@@ -12,8 +12,7 @@ use crate::recipe::{Outcome, rotate_service_account_key};
 #[test]
 fn tokens_get_another_key() {
     on_threads(async || {
-        let bench = Bench::new(2, 0);
-        bench.up().await.unwrap();
+        let bench = Bench::new(2, 0).founded().await;
         let key = |node: &str| bench.disk(node).join("etc/kubernetes/pki/sa.key");
         let age = |path, hours: u64| {
             let then = SystemTime::now() - Duration::from_secs(3600 * hours);

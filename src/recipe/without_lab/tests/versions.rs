@@ -24,7 +24,7 @@ async fn before_the_newest(
         (spec.kubernetes, spec.upgrade.strategy) = (old, strategy);
         (spec.control_plane.count, spec.workers.count) = (control_plane, workers);
     });
-    bench.up().await.unwrap();
+    let bench = bench.founded().await;
     bench.steps();
     let newer = bench.planned(|spec| spec.kubernetes = new);
     (bench, newer)
@@ -276,8 +276,7 @@ fn servers_need_no_images_of_the_version_before() {
 #[test]
 fn another_image_comes_node_by_node() {
     on_threads(async || {
-        let bench = Bench::of(|spec| spec.workers.count = 0);
-        bench.up().await.unwrap();
+        let bench = Bench::of(|spec| spec.workers.count = 0).founded().await;
         let old = |bench: &Bench| -> Vec<String> {
             let boots = bench.truth.boots.lock().unwrap();
             let old = boots.iter().filter(|(_, boot)| match boot {
