@@ -198,7 +198,14 @@ impl Bench {
 
     /// The same with its cluster, for a test of what comes after. It is made as `regent plan` foresees it, without a look between two rounds.
     pub(super) async fn founded(self) -> Self {
-        let site = self.site();
+        self.found(&self.truth.plan).await;
+        self
+    }
+
+    /// Makes the cluster of another plan in that way.
+    pub(super) async fn found(&self, plan: &Plan) {
+        let mut site = self.site();
+        site.plan.clone_from(plan);
         let image = self.image(&site);
         site.lab.boots(&image, None).unwrap();
         let run = Reconciler::new(&site, &image);
@@ -207,7 +214,6 @@ impl Bench {
             try_join_all(acts).await.unwrap();
         }
         site.lab.brought_to(&site.plan).unwrap();
-        self
     }
 
     pub(super) async fn replace(&self, node: &str) -> Result<(), RecipeError> {

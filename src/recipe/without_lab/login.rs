@@ -59,12 +59,17 @@ impl Login {
             (_, Some(words)) => (format!("exec sh -eu /opt/given {words}").into(), input),
             _ => (format!("exec {line}").into(), input),
         };
-        fs::write(&file, script).unwrap();
+        let text = String::from_utf8_lossy(&script);
+        let plain = match text.contains("exec ") || text.contains("trap ") {
+            true => "",
+            false => "plain",
+        };
+        fs::write(&file, &script).unwrap();
         fs::write(&read, input).unwrap();
         let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
         let now = now.unwrap();
         let (seconds, rest) = (now.as_secs(), now.subsec_nanos());
-        let told = format!("{number} {seconds}.{rest:09}\n");
+        let told = format!("{number} {seconds}.{rest:09} {plain}\n");
         let mut numbers = self.numbers.lock().await;
         numbers.write_all(told.as_bytes()).await.unwrap();
         drop(numbers);

@@ -163,6 +163,8 @@ fn listen(address: Ipv4Addr) -> std::net::TcpListener {
 
 /// Starts what starts with a node; returns whether it has been in the cluster.
 fn boot(disk: &Utf8Path, node: &NodeName) -> bool {
+    // Without it every program looks for its libraries in some dozen places.
+    let _ = fs::copy("/etc/ld.so.cache", disk.join("etc/ld.so.cache"));
     let units = disk.join("run/units");
     fs::create_dir_all(&units).unwrap();
     fs::write(units.join("containerd"), "").unwrap();

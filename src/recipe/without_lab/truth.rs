@@ -124,10 +124,10 @@ impl Truth {
 
     pub(super) fn ask_etcd(&self, node: &NodeName) -> Option<Member> {
         self.ask(&format!("etcd on {node}"), ETCD);
-        let member = self.member_on(node)?;
-        let quorum = self.quorum();
+        let members = self.members();
+        let member = self.member_of(&members, node)?;
         let mut unheard = self.unheard.lock().unwrap();
-        if quorum {
+        if unheard.contains(node) && self.quorum_of(&members) {
             unheard.remove(node);
         }
         (!unheard.contains(node)).then_some(member)
@@ -220,12 +220,15 @@ impl Truth {
     }
 
     pub(super) fn quorum(&self) -> bool {
-        let members = self.members();
+        self.quorum_of(&self.members())
+    }
+
+    fn quorum_of(&self, members: &[Member]) -> bool {
         let voters = members.iter().filter(|member| !member.learner).count();
         let up = self
             .plan
             .etcd_nodes()
-            .filter_map(|node| self.member_of(&members, &node.name));
+            .filter_map(|node| self.member_of(members, &node.name));
         voters > 0 && up.filter(|member| !member.learner).count() > voters / 2
     }
 
@@ -265,11 +268,15 @@ impl Truth {
     fn serves(&self, node: &NodeName) -> bool {
         let pod = "etc/kubernetes/manifests/kube-apiserver.yaml";
         let stacked = self.plan.node(node).is_some_and(NodePlan::has_member);
+        let members = self.members();
         let lives = match stacked {
-            true => self.member_on(node).is_some(),
+            true => self.member_of(&members, node).is_some(),
             false => self.runs(node, "kubelet"),
         };
-        self.quorum() && self.disk(node).join(pod).exists() && lives && !self.is_stuck(node)
+        lives
+            && self.disk(node).join(pod).exists()
+            && !self.is_stuck(node)
+            && self.quorum_of(&members)
     }
 
     /// When the API server of a node started: with its pod, or when it was killed since. Unix time.

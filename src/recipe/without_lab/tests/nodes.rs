@@ -97,7 +97,7 @@ fn control_plane_nodes_that_balance_come_and_go() {
         });
         let three = bench.truth.plan.clone();
         let fewer = |count| bench.planned(|spec| spec.control_plane.count = count);
-        bench.up_to(&fewer(1)).await.unwrap();
+        bench.found(&fewer(1)).await;
         killed_until_it_is(&bench, &three).await;
         assert_healthy(&bench, "control-plane nodes came").await;
         assert!(bench.truth.has_endpoint("m1"));
@@ -172,7 +172,7 @@ fn three_behind_one_s_address_get_load_balancers() {
     on_threads(async || {
         let bench = Bench::new(3, 1);
         let plain = bench.planned(|spec| spec.control_plane.endpoint = Endpoint::None);
-        bench.up_to(&plain).await.unwrap();
+        bench.found(&plain).await;
         assert_eq!(bench.up_to(&plain).await.unwrap(), Outcome::Unchanged);
         let (cluster, members) = (bench.truth.cluster(), ids(&bench));
         bench.steps();
@@ -200,7 +200,7 @@ fn a_growth_is_taken_back_after_all_have_joined() {
     on_threads(async || {
         let bench = Bench::new(3, 0);
         let one = bench.planned(|spec| spec.control_plane.count = 1);
-        bench.up_to(&one).await.unwrap();
+        bench.found(&one).await;
         bench.up_to(&mistaken(&bench)).await.unwrap_err();
         assert_eq!(bench.truth.members().len(), 3);
         assert_eq!(bench.up_to(&one).await.unwrap(), Outcome::Changed);
