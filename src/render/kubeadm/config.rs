@@ -28,7 +28,16 @@ pub fn etcd_member(
     joined: Option<&str>,
 ) -> Result<String, yaml::Error> {
     let others = joined.map(|members| Arg::new("initial-cluster", members));
-    member(plan, node, secrets, others.into_iter().chain([existing()]))
+    let existing = Arg::new("initial-cluster-state", "existing");
+    let flags = args(&plan.extra_args.etcd).chain(others).chain([existing]);
+    let local = Component {
+        extra_args: flags.collect(),
+    };
+    let cluster = ClusterConfiguration {
+        etcd: Some(Etcd::Local(local)),
+        ..cluster(plan)
+    };
+    written(plan, node, secrets, cluster)
 }
 
 /// Writes the same file for a node that has its data, whoever made it: if that is lost, etcd does not found another cluster in the place
@@ -39,31 +48,9 @@ pub fn restored(
     secrets: &InitSecrets,
 ) -> Result<String, yaml::Error> {
     match node.has_member() {
-        true => member(plan, node, secrets, [existing()]),
+        true => etcd_member(plan, node, secrets, None),
         false => init(plan, node, secrets),
     }
-}
-
-fn existing() -> Arg {
-    Arg::new("initial-cluster-state", "existing")
-}
-
-/// With etcd on the node itself, and these flags of its beside the user's.
-fn member(
-    plan: &Plan,
-    node: &NodePlan,
-    secrets: &InitSecrets,
-    own: impl IntoIterator<Item = Arg>,
-) -> Result<String, yaml::Error> {
-    let flags = args(&plan.extra_args.etcd).chain(own);
-    let local = Component {
-        extra_args: flags.collect(),
-    };
-    let cluster = ClusterConfiguration {
-        etcd: Some(Etcd::Local(local)),
-        ..cluster(plan)
-    };
-    written(plan, node, secrets, cluster)
 }
 
 fn written(
