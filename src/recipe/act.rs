@@ -162,7 +162,11 @@ impl<'a> Reconciler<'a> {
         }
         control_plane::join(site, node, self.join_secrets(site).await?).await?;
         // What fails here is done as the cluster settles.
-        let _ = addons::give_ranges(&site.plan, &self.kubernetes().await?).await;
+        if let Ok(kubernetes) = self.kubernetes().await
+            && let Ok(nodes) = kubernetes.nodes().await
+        {
+            let _ = addons::give_ranges(&site.plan, &kubernetes, &nodes).await;
+        }
         Ok(())
     }
 

@@ -45,15 +45,16 @@ pub(super) async fn ensure(plan: &Plan, kubernetes: &Kubernetes) -> Result<(), K
         let patch = json!({ "data": { "Corefile": text } });
         kubernetes.patch_config(COREDNS, patch).await?;
     }
-    give_ranges(plan, kubernetes).await
+    give_ranges(plan, kubernetes, &nodes).await
 }
 
-/// Has the API object of every node say the range of its pods.
+/// Has the API object of each of these nodes say the range of its pods.
 pub(super) async fn give_ranges(
     plan: &Plan,
     kubernetes: &Kubernetes,
+    nodes: &[NodeStatus],
 ) -> Result<(), KubernetesError> {
-    for (node, range) in without_range(plan, &kubernetes.nodes().await?) {
+    for (node, range) in without_range(plan, nodes) {
         let patch = json!({ "spec": { "podCIDR": range, "podCIDRs": [range] } });
         kubernetes.patch_node(&node, patch).await?;
     }
