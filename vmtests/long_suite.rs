@@ -48,11 +48,12 @@ pub fn note(suite: &[Scenario], name: &str, took: Duration, seen: &Result<String
     }
 }
 
-/// The line of a failure that says why: a command's error, after all that it was at.
-fn gist(why: &str) -> &str {
-    let mut lines = why.lines();
-    let error = lines.find(|line| line.starts_with("error: "));
-    error.or_else(|| why.lines().next()).unwrap_or_default()
+/// The line of a failure that says why: a command's error, after all that it was at. Where the command ran is no reader's business.
+fn gist(why: &str) -> String {
+    let error = why.lines().find(|line| line.starts_with("error: "));
+    let line = error.or_else(|| why.lines().next()).unwrap_or_default();
+    let ended = line.find("exit status: ").unwrap_or(0);
+    line[ended..].replace(env!("CARGO_MANIFEST_DIR"), ".")
 }
 
 /// The table with a scenario's new row, in the suite's order.
