@@ -4,11 +4,13 @@
 mod fix;
 mod look;
 mod reached;
+mod visit;
 
 pub use fix::fix;
-pub(crate) use look::{LOG_IN, run};
+pub(crate) use look::LOG_IN;
 pub use look::{LookError, Machine, Peer, Seen, is_taken, look, look_at_nodes};
 pub use reached::answers;
+pub(crate) use visit::run;
 
 use std::collections::BTreeMap;
 use std::time::Duration;

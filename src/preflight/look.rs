@@ -2,18 +2,15 @@
 
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
-use std::process::Stdio;
 use std::time::Duration;
 
 use camino::Utf8Path;
 use futures::future::{join, join_all};
 use jiff::Timestamp;
-use tokio::io::AsyncWriteExt as _;
-use tokio::process::Command;
-use tokio::time::timeout;
 
 use super::reached::{are_reached, is_reached};
-use crate::lab::{self, Login, RemoteError, root_shell};
+use super::visit::{Visit, run};
+use crate::lab::{self, Login, RemoteError};
 use crate::spec::MachineAddress;
 
 /// One `key=value` a line.
@@ -21,9 +18,6 @@ const LOOK: &str = include_str!("look.sh");
 
 /// Whom it does not reach.
 const REACH: &str = include_str!("reach.sh");
-
-/// The look takes a second; writes to a slow disk, ten.
-const PATIENCE: Duration = Duration::from_secs(40);
 
 /// Ends what listens on a machine for the look. It would end by itself, but until then Kubernetes would find its ports taken.
 const CLOSE: &str = "systemctl stop regent-preflight.service";
@@ -192,18 +186,23 @@ async fn look_by(
 ) -> Result<Seen, LookError> {
     let looks = looks.iter().map(async |(host, look)| {
         let begun = Timestamp::now();
-        let said = run(host, config, look).await?;
-        Ok::<_, LookError>(read(host, &said, (begun, Timestamp::now())))
+        let mut visit = Visit::begin(host, config)?;
+        let said = visit.run(look).await?;
+        Ok::<_, LookError>((read(host, &said, (begun, Timestamp::now())), visit))
     });
-    let (mut machines, mut closed) = (Vec::new(), Vec::new());
+    let (mut machines, mut visits, mut closed) = (Vec::new(), Vec::new(), Vec::new());
     for looked in join_all(looks).await {
         match looked {
-            Ok(machine) => machines.push(machine),
+            Ok((machine, visit)) => {
+                machines.push(machine);
+                visits.push(visit);
+            }
             Err(error) => closed.push(error.refusal()?),
         }
     }
     let open: BTreeSet<_> = machines.iter().flat_map(|one| one.open.clone()).collect();
-    let lost = join_all(machines.iter().map(async |machine| {
+    let each = machines.iter().zip(&mut visits);
+    let lost = join_all(each.map(async |(machine, visit)| {
         let peers = machines.iter().map(|peer| &*peer.address);
         let peers = peers.filter(|peer| !peer.is_empty() && *peer != machine.address);
         let peers: Vec<_> = peers.collect();
@@ -212,7 +211,7 @@ async fn look_by(
             .replace("MTU", &machine.mtu.to_string());
         match peers.is_empty() {
             true => Ok(String::new()),
-            false => run(&machine.host, config, &script).await,
+            false => visit.run(&script).await,
         }
     }));
     let reached = async {
@@ -222,8 +221,10 @@ async fn look_by(
         }
     };
     let (lost, reached) = join(lost, reached).await;
-    let listening = machines.iter().filter(|machine| !machine.open.is_empty());
-    join_all(listening.map(|machine| run(&machine.host, config, CLOSE))).await;
+    let each = machines.iter().zip(&mut visits);
+    let listening = each.filter(|(machine, _)| !machine.open.is_empty());
+    join_all(listening.map(|(_, visit)| visit.run(CLOSE))).await;
+    join_all(visits.into_iter().map(Visit::end)).await;
     for (machine, (said, reached)) in machines.iter_mut().zip(lost.into_iter().zip(reached?)) {
         machine.reached = reached;
         match said {
@@ -232,46 +233,6 @@ async fn look_by(
         }
     }
     Ok(Seen { machines, closed })
-}
-
-/// Runs a script on a machine, as root; what it printed.
-///
-/// # Errors
-/// When the machine cannot be logged in to, or the script fails.
-pub(crate) async fn run(
-    host: &str,
-    config: Option<&Utf8Path>,
-    script: &str,
-) -> Result<String, LookError> {
-    let mut command = Command::new("ssh");
-    if let Some(config) = config {
-        command.args(["-F", config.as_str()]);
-    }
-    command
-        .args(["-o", "BatchMode=yes", "-o", "ConnectTimeout=10"])
-        .args(["-o", "LogLevel=ERROR", "--", host, &root_shell()])
-        .stdin(Stdio::piped())
-        .stdout(Stdio::piped())
-        .stderr(Stdio::piped())
-        .kill_on_drop(true);
-    let mut child = command.spawn()?;
-    if let Some(mut stdin) = child.stdin.take() {
-        // What refuses to read says why.
-        let _ = stdin.write_all(script.as_bytes()).await;
-    }
-    let refused = |said: String| LookError::Refused {
-        host: host.to_owned(),
-        said,
-    };
-    let ended = timeout(PATIENCE, child.wait_with_output()).await;
-    let late = || refused(format!("no answer within {} s", PATIENCE.as_secs()));
-    let output = ended.map_err(|_| late())??;
-    if !output.status.success() {
-        let said = String::from_utf8_lossy(&output.stderr);
-        let last = said.trim().lines().last().unwrap_or("ssh said nothing");
-        return Err(refused(last.to_owned()));
-    }
-    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
 /// Reads a look that took from one moment to another, by this machine's clock.

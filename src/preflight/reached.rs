@@ -8,7 +8,8 @@ use futures::future::{join, join_all};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use super::look::{LookError, Machine, run};
+use super::look::{LookError, Machine};
+use super::visit::run;
 use crate::lab::{self, Login};
 use crate::spec::MachineAddress;
 
