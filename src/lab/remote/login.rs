@@ -4,6 +4,8 @@ use std::io;
 use std::os::unix::process::CommandExt as _;
 use std::process::{Child, Command, Stdio};
 
+use camino::Utf8Path;
+
 use crate::host::network;
 use crate::spec::{MachineAddress, RemoteUri};
 
@@ -24,6 +26,9 @@ const OPTIONS: [&str; 9] = [
     "StreamLocalBindUnlink=yes",
 ];
 
+/// A socket's path has 107 bytes at most, and `ssh` adds 17 while it makes one.
+const SOCKET: usize = 90;
+
 /// Whom `ssh` logs in to, and with what.
 #[derive(Debug, Clone)]
 pub(crate) struct Login {
@@ -31,6 +36,8 @@ pub(crate) struct Login {
     program: String,
     /// Options that say who and how; none where the user's own configuration does.
     options: Vec<String>,
+    /// Those by which it shares a connection, which count before [`OPTIONS`].
+    sharing: Vec<String>,
     host: String,
     /// Of a jump host, which may let nobody run a command: the attempt that goes through it to a server.
     whole_way: Option<String>,
@@ -53,6 +60,7 @@ impl From<&RemoteUri> for Login {
                 .map_or("ssh", |command| command.as_str())
                 .to_owned(),
             options,
+            sharing: Vec::new(),
             host: uri.host().to_owned(),
             whole_way: None,
         }
@@ -65,6 +73,7 @@ impl From<&MachineAddress> for Login {
         Self {
             program: "ssh".to_owned(),
             options: user.map_or(Vec::new(), |user| vec!["-l".to_owned(), user]),
+            sharing: Vec::new(),
             host: machine.address.to_string(),
             whole_way: None,
         }
@@ -77,12 +86,34 @@ impl Login {
         &self.host
     }
 
+    /// The same twice: who lets others use his connection while it lasts, by a socket in a `directory` that is nobody else's, and those. They log in
+    /// themselves where it is gone, or the host allows no further session.
+    pub(crate) fn shared(&self, directory: &Utf8Path) -> (Self, Self) {
+        let socket = directory.join("socket");
+        // `ssh` makes something else of blanks, quotes, `%` and `$`.
+        let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "/._-".contains(letter);
+        if socket.as_str().len() > SOCKET || !socket.as_str().chars().all(is_plain) {
+            return (self.clone(), self.clone());
+        }
+        let with = |master: &str| Self {
+            sharing: vec![
+                format!("ControlMaster={master}"),
+                format!("ControlPath={socket}"),
+                "ControlPersist=no".to_owned(),
+            ],
+            ..self.clone()
+        };
+        // With `yes` the socket of one that was killed would be in the way.
+        (with("auto"), with("no"))
+    }
+
     /// The words of a command that logs in and runs something there; `more` options stand before the host.
     pub(crate) fn words(&self, more: &[String], there: &str) -> Vec<String> {
         // Killed with us, also where we are killed: `ssh` alone would wait for connections that nobody uses any more.
         let killed = ["setpriv", "--pdeathsig", "KILL", "--"];
         let program = [&*self.program, "-T", "-a", "-x", "-e", "none"];
-        let told = OPTIONS.into_iter().flat_map(|option| ["-o", option]);
+        let told = self.sharing.iter().map(String::as_str).chain(OPTIONS);
+        let told = told.flat_map(|option| ["-o", option]);
         let words = killed.into_iter().chain(program).chain(told);
         let words = words.map(str::to_owned).chain(self.options.clone());
         let there = ["--", &*self.host, there].map(str::to_owned);
@@ -130,6 +161,7 @@ impl Login {
             return Some(Self {
                 program: "ssh".to_owned(),
                 options: before.into_iter().flatten().collect(),
+                sharing: Vec::new(),
                 host: format!("ssh://{last}"),
                 whole_way: None,
             });
@@ -154,6 +186,7 @@ impl Login {
         is_ssh.then_some(Self {
             program,
             options: words,
+            sharing: Vec::new(),
             host,
             whole_way: None,
         })
@@ -232,6 +265,26 @@ mod tests {
             "proxycommand corkscrew -W %h:%p bastion",
         ] {
             assert_eq!(way(line), None, "{line}");
+        }
+    }
+
+    /// Of two values for one option `ssh` takes the first.
+    #[test]
+    fn a_connection_is_shared_where_ssh_can_be_told_so() {
+        let login = Login::from(&"192.0.2.11".parse::<MachineAddress>().unwrap());
+        let first = |login: &Login| {
+            let words = login.words(&[], "true");
+            ["ControlMaster=", "ControlPath="].map(|option| {
+                let mut values = words.iter().filter_map(|word| word.strip_prefix(option));
+                values.next().unwrap().to_owned()
+            })
+        };
+        let (master, others) = login.shared("/tmp/a".into());
+        assert_eq!(first(&master), ["auto", "/tmp/a/socket"]);
+        assert_eq!(first(&others), ["no", "/tmp/a/socket"]);
+        for directory in ["/my files", "/100%d", &"/long".repeat(20)] {
+            let (master, others) = login.shared(directory.into());
+            assert_eq!([first(&master), first(&others)], [["no", "none"]; 2]);
         }
     }
 

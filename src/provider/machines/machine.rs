@@ -1,6 +1,8 @@
 //! One machine, worked on by a script that is its whole interface. Everything here blocks.
 
+use std::fs::Permissions;
 use std::io::{self, BufRead as _, BufReader, Read};
+use std::os::unix::fs::PermissionsExt as _;
 use std::process::{ChildStdin, Stdio};
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
@@ -38,8 +40,10 @@ enum Shell {
     None,
     Open {
         ssh: Ssh,
-        /// Where it complains.
-        _log: tempfile::NamedTempFile,
+        /// Who goes by its connection: a login costs both ends a sixth of a second, and one `up` would need four for each machine.
+        beside: Box<Login>,
+        /// Where it complains, and is found by those.
+        _directory: tempfile::TempDir,
     },
     /// Since when, and why not.
     Unreached(Instant, String),
@@ -103,22 +107,24 @@ impl Machine {
     }
 
     fn log_in(&self) -> Result<Shell> {
-        let log = tempfile::NamedTempFile::new();
-        let log = log.map_err(ProviderError::io(
-            &self.login.host(),
-            "making",
-            "a log".into(),
-        ))?;
-        let path = Utf8Path::from_path(log.path()).unwrap_or("/dev/null".into());
+        let host = self.login.host();
+        let unmade = || ProviderError::io(&host, "making", "a directory for ssh".into());
+        let mut private = tempfile::Builder::new();
+        private.permissions(Permissions::from_mode(0o700));
+        let directory = private.tempdir().map_err(unmade())?;
+        let path = <&Utf8Path>::try_from(directory.path());
+        let path = path.map_err(|error| unmade()(error.into_io_error()))?;
+        let (login, beside) = self.login.shared(path);
         let order = Order {
-            login: self.login.clone(),
+            login,
             shell: Some(root_shell()),
             forwards: Vec::new(),
-            log: path.to_owned(),
+            log: path.join("log"),
         };
         Ok(Shell::Open {
             ssh: Ssh::start(order)?,
-            _log: log,
+            beside: Box::new(beside),
+            _directory: directory,
         })
     }
 
@@ -135,7 +141,10 @@ impl Machine {
             let host = self.login.host().to_owned();
             ProviderError::from(RemoteError::Refused { host, doing, said })
         };
-        let mut command = self.login.command(&[], &there);
+        let mut command = match &*self.shell.lock().unwrap_or_else(PoisonError::into_inner) {
+            Shell::Open { beside, .. } => beside.command(&[], &there),
+            Shell::None | Shell::Unreached(..) => self.login.command(&[], &there),
+        };
         command
             .stdin(Stdio::piped())
             .stdout(Stdio::null())
