@@ -1,7 +1,9 @@
 //! A cluster by plain `kubeadm init` becomes highly available in place, while somebody uses it.
 
+use std::process::Command;
 use std::time::{Duration, Instant};
 
+use camino::Utf8Path;
 use regent::image::NodeImage;
 use serde_json::Value;
 
@@ -9,6 +11,7 @@ use crate::cluster::Seen;
 use crate::lab::Result;
 use crate::leader_lost::leader;
 use crate::operations::{ONE, THREE, file, lose_disks};
+use crate::process::says;
 use crate::program::{APP, PODS, Program};
 use crate::scenarios::expect;
 
@@ -99,7 +102,7 @@ fn a_dead_node_is_replaced(program: &Program) -> Seen {
     };
     lose_disks(program, &[dead])?;
     is_missed_by_nobody(program, dead)?;
-    let (clients, took) = amid_clients(program, &["up"])?;
+    let (clients, took) = up_amid_clients(program.directory()?, |args| program.command(args))?;
     let told = replaced(program, &clients, took, 0)?;
     program.is_as_planned()?;
     Ok(told)
@@ -139,10 +142,11 @@ fn replaced(program: &Program, clients: &Value, took: Duration, crossed: u64) ->
     Ok(format!("{took:.1?}, no request failed of {asked}{but}"))
 }
 
-/// Has the program do something while clients use the cluster, which need not be healthy for them as for a verification; what they went through,
-/// and how long it took.
-fn amid_clients(program: &Program, args: &[&str]) -> Result<(Value, Duration)> {
-    let directory = program.directory()?;
+/// `up` while clients use the cluster, which need not be healthy for them as for a verification; what they went through, and how long it took.
+pub fn up_amid_clients(
+    directory: &Utf8Path,
+    regent: impl Fn(&[&str]) -> Result<Command>,
+) -> Result<(Value, Duration)> {
     let (begun, done) = (directory.join("clients-ask"), directory.join("done"));
     let until = format!(": >{begun}; until [ -e {done} ]; do sleep 0.1; done");
     let words = [
@@ -157,13 +161,14 @@ fn amid_clients(program: &Program, args: &[&str]) -> Result<(Value, Duration)> {
         "--during",
         &until,
     ];
+    let (clients, up) = (regent(&words)?, regent(&["up"])?);
     std::thread::scope(|scope| {
-        let clients = scope.spawn(|| program.says(&words).map_err(|error| error.to_string()));
+        let clients = scope.spawn(|| says(clients).map_err(|error| error.to_string()));
         while !begun.exists() && !clients.is_finished() {
             std::thread::sleep(Duration::from_millis(50));
         }
         let began = Instant::now();
-        let did = program.says(args);
+        let did = says(up);
         let took = began.elapsed();
         std::fs::write(&done, "")?;
         let seen = clients.join().map_err(|_| "the clients panicked")??;

@@ -399,7 +399,8 @@ impl Servers {
         named.collect::<Vec<_>>().join(", ")
     }
 
-    fn directory(&self) -> Result<&Utf8Path> {
+    /// Where their owner works.
+    pub fn directory(&self) -> Result<&Utf8Path> {
         Ok(self.directory.path().try_into()?)
     }
 

@@ -10,7 +10,7 @@ use super::{SETTLED, faults_within_end_by_themselves};
 use crate::cluster::Seen;
 use crate::lab::Result;
 use crate::life_scenarios::Cost;
-use crate::migration_scenarios::{MOVED, none_failed};
+use crate::migration_scenarios::{MOVED, none_failed, up_amid_clients};
 use crate::process::{refuses, says};
 use crate::program::{APP, FAILED, PODS, passes};
 use crate::runner::in_full;
@@ -34,7 +34,7 @@ pub fn somebody_s_cluster_becomes_highly_available(image: &NodeImage) -> Seen {
 /// The first node of such a cluster leaves, and its server becomes one of regent's own.
 pub fn somebody_s_first_node_is_replaced(image: &NodeImage) -> Seen {
     let servers = Servers::with_a_cluster(image)?;
-    becomes_highly_available(&servers, alone)?;
+    let moved = becomes_highly_available(&servers, amid_clients)?;
     let regent = |args: &[&str]| says(servers.command(args)?);
     let (addresses, _) = servers.addresses();
     let (first, third) = (&addresses[0], &addresses[2]);
@@ -50,7 +50,9 @@ pub fn somebody_s_first_node_is_replaced(image: &NodeImage) -> Seen {
     expect(nodes == "node/m1\nnode/m2\nnode/m3\n", nodes)?;
     regent(&["down"])?;
     servers.end()?;
-    Ok(format!("its server is another node in {took:.1?}"))
+    Ok(format!(
+        "{moved}; its first server is another node in {took:.1?}"
+    ))
 }
 
 /// What that would cost is found out in a twin, of a cluster whose only control-plane node has the endpoint's name; it itself stays as it is.
@@ -109,7 +111,18 @@ fn alone(servers: &Servers) -> Seen {
     Ok(format!("{took:.1?}"))
 }
 
-/// The same while clients do, of whose requests in full none fails. They and three servers that unpack images have the same processors, so it may
+/// The same aim while clients ask five times a second, none of them in vain.
+fn amid_clients(servers: &Servers) -> Seen {
+    let (clients, took) = up_amid_clients(servers.directory()?, |args| servers.command(args))?;
+    let requests = none_failed(&clients, 0)?;
+    expect(
+        took < MOVED || !in_full(),
+        format!("within {MOVED:?}, not {took:.1?}"),
+    )?;
+    Ok(format!("{took:.1?}, no request failed of {requests}"))
+}
+
+/// The same under all the load of a verification, of whose requests in full none fails. Its clients and three servers that unpack images have the same processors, so it may
 /// take three times as long.
 fn under_load(servers: &Servers) -> Seen {
     let verdict = goes_well(|| servers.under_load("up"))?;
