@@ -169,7 +169,7 @@ fn module_cache(caches: &Utf8Path) -> Result<Utf8PathBuf, FileError> {
 }
 
 /// Spares the compiler work that no program is the better for: debug information, which the linker drops, and collecting its garbage while it has less
-/// than 512 MiB. A binary names these flags, so other ones are another builder.
+/// than 512 MiB.
 const COMPILER: &str = "-gcflags=all=-dwarf=false -d=gcstart=512";
 
 /// One binary.
@@ -181,18 +181,19 @@ pub(super) struct GoBinary {
     pub modules: Arc<Derivation>,
     /// The package of its `main` function.
     pub package: String,
+    /// Its build tags.
+    pub tags: Vec<String>,
     /// Go variables that the linker sets.
     pub variables: BTreeMap<String, String>,
 }
 
 impl Builder for GoBinary {
     fn encode(&self, encoding: &mut Encoding) {
-        encoding.text("go-binary/2").text(&self.package).list(
-            self.variables.iter(),
-            |encoding, (name, value)| {
-                encoding.text(name).text(value);
-            },
-        );
+        encoding.text("go-binary/3").text(&self.package);
+        encoding.text(COMPILER).text(&self.tags.join(","));
+        encoding.list(self.variables.iter(), |encoding, (name, value)| {
+            encoding.text(name).text(value);
+        });
     }
 
     fn inputs(&self) -> Vec<Arc<Derivation>> {
@@ -215,6 +216,7 @@ impl Builder for GoBinary {
                 "-buildvcs=false",
                 "-trimpath",
                 COMPILER,
+                &format!("-tags={}", self.tags.join(",")),
                 "-ldflags",
                 &linker,
                 "-o",

@@ -181,10 +181,12 @@ fn binaries(
         };
         let modules = Derivation::build(&format!("go-modules-{directory}"), modules)?;
         for (name, package) in &recipe.binaries {
+            let more = recipe.more_tags.get(name).into_iter().flatten();
             let binary = GoBinary {
                 toolchain: Arc::clone(&toolchain),
                 modules: Arc::clone(&modules),
                 package: package.clone(),
+                tags: recipe.tags.iter().chain(more).cloned().collect(),
                 variables: recipe.variables.clone(),
             };
             binaries.insert(

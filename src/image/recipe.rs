@@ -54,6 +54,13 @@ pub(super) struct ModuleRecipe {
     pub version: String,
     /// The package of each binary.
     pub binaries: BTreeMap<String, String>,
+    /// The build tags of its makers' releases, from their Makefile (Kubernetes: `hack/lib/golang.sh`). Without them the linker cannot tell which
+    /// methods nobody calls, and kubelet is half as large again.
+    #[serde(default)]
+    pub tags: Vec<String>,
+    /// Those that a binary has besides.
+    #[serde(default)]
+    pub more_tags: BTreeMap<String, Vec<String>>,
     /// Go variables that the linker sets (`-X`).
     #[serde(default)]
     pub variables: BTreeMap<String, String>,
