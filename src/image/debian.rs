@@ -126,22 +126,26 @@ pub(super) fn program<'a>(build: &'a Build<'_>, tree: &Derivation, path: &str) -
         .arg(tree.join(path))
 }
 
-/// Removes what the patterns name: paths below `root`, of which the last part may end with `*`.
+/// Removes what the patterns name: paths below `root`, of which any part may end with `*`.
 fn strip(root: &Utf8Path, patterns: &[String]) -> Result<(), FileError> {
-    for pattern in patterns {
-        let path = root.join(pattern);
-        let (Some(prefix), Some(directory)) = (pattern.strip_suffix('*'), path.parent()) else {
-            remove(&path)?;
+    patterns.iter().try_for_each(|one| strip_below(root, one))
+}
+
+fn strip_below(directory: &Utf8Path, pattern: &str) -> Result<(), FileError> {
+    let (first, rest) = pattern.split_once('/').unwrap_or((pattern, ""));
+    let is_named = |name: &str| match first.strip_suffix('*') {
+        Some(prefix) => name.starts_with(prefix),
+        None => name == first,
+    };
+    for entry in entries(directory)? {
+        if !entry.file_name().is_some_and(is_named) {
             continue;
-        };
-        let prefix = prefix.rsplit('/').next().unwrap_or_default();
-        for entry in entries(directory)? {
-            if entry
-                .file_name()
-                .is_some_and(|name| name.starts_with(prefix))
-            {
-                remove(&entry)?;
-            }
+        }
+        if rest.is_empty() {
+            remove(&entry)?;
+        // A link may lead to the machine's own files.
+        } else if !entry.is_symlink() && entry.is_dir() {
+            strip_below(&entry, rest)?;
         }
     }
     Ok(())
@@ -174,15 +178,21 @@ mod tests {
             "etc/apt/sources.list",
             "etc/ssh/ssh_host_rsa_key",
             "etc/ssh/sshd_config",
+            "usr/doc/a/changelog.gz",
+            "usr/doc/a/copyright",
+            "usr/doc/file",
+            "usr/else/changelog",
             "var/log/a/b",
             "var/log/c",
         ] {
             fs::create_dir_all(root.join(file).parent().unwrap()).unwrap();
             fs::write(root.join(file), "").unwrap();
         }
+        std::os::unix::fs::symlink(root.join("usr/else"), root.join("usr/doc/link")).unwrap();
         let patterns = [
             "etc/apt",
             "etc/ssh/ssh_host_*",
+            "usr/doc/*/changelog*",
             "var/log/*",
             "no/such/*",
             "none",
@@ -198,6 +208,8 @@ mod tests {
         };
         assert_eq!(left("etc"), ["ssh"]);
         assert_eq!(left("etc/ssh"), ["sshd_config"]);
+        assert_eq!(left("usr/doc/a"), ["copyright"]);
+        assert_eq!(left("usr/else"), ["changelog"]);
         assert_eq!(left("var"), ["log"]);
         assert_eq!(left("var/log"), Vec::<String>::new());
     }

@@ -29,7 +29,7 @@ pub(super) struct DebianRecipe {
     pub boot: Vec<String>,
     /// The programs that shape a virtual machine's files and disk.
     pub tools: Vec<String>,
-    /// What is removed again: paths, of which the last part may end with `*`.
+    /// What is removed again: paths, of which any part may end with `*`.
     pub strip: Vec<String>,
 }
 
