@@ -120,9 +120,14 @@ silence() {
 	end
 }
 
-hear() {
-	for family in inet arp; do nft delete table $family regent-silence 2>/dev/null || true; done
+# Those of the machine's tables that match the pattern $1: a line each, of family and name.
+tables() { nft list tables 2>/dev/null | sed -nE "s/^table ($1)$/\\1/p"; }
+
+drop_tables() {
+	tables "$1" | while read -r family table; do nft delete table "$family" "$table" 2>/dev/null || true; done
 }
+
+hear() { drop_tables '(inet|arp) regent-silence'; }
 
 # The names that the pods' plugins give chains of iptables for each of the node's pods (`FormatChainName` of theirs).
 chains_of_pods() {
@@ -164,18 +169,12 @@ on_bridge() { ip -o link show master cni0 2>/dev/null | sed 's/^[0-9]*: \([^:@]*
 # What the node has made of the machine's network, and what a machine that lost its power would not have any more.
 forget_network() {
 	hear
-	for table in 'ip kube-proxy' 'ip6 kube-proxy' 'inet regent-loss' 'inet regent-outbound-loss' 'inet regent-delay' \
-		'inet regent-partition' 'inet regent-outbound-partition'; do
-		# shellcheck disable=SC2086 # family and name
-		nft delete table $table 2>/dev/null || true
-	done
+	drop_tables 'ip6? kube-proxy|inet (regent-loss|regent-outbound-loss|regent-delay|regent-partition|regent-outbound-partition)'
 	for link in /sys/class/net/*; do
 		tc qdisc delete dev "${link##*/}" root handle 7e9e: 2>/dev/null || true
 	done
 	others=" $(chains_of_others | tr '\n' ' ') "
-	for family in ip ip6; do
-		for table in filter mangle nat; do forget_rules "$family $table" "$others"; done
-	done
+	tables 'ip6? (filter|mangle|nat)' | while read -r table; do forget_rules "$table" "$others"; done
 	# A pod's network lives on for a while where a connection had not ended. Who else is on that bridge is none of the node's.
 	for link in $(on_bridge); do
 		! grep -qs "\"$link\"" $pods/* || ip link delete "$link" 2>/dev/null || true
@@ -324,12 +323,15 @@ unpack() {
 begun() { stat -c %s "$home/begun.$1" 2>/dev/null || echo 0; }
 
 # Keeps a packed image if it has $1 bytes and the SHA-256 $2. It comes on standard input from its byte $3 on; what is cut off stays for the next try.
+# What follows is a command that runs the reader, with another input.
 keep() {
-	begun=$home/begun.$2
+	bytes=$1 sum=$2 from=$3 begun=$home/begun.$2
+	shift 3
 	# Who had it before may still write, the same to the same places.
-	dd of="$begun" bs=1M iflag=count_bytes,fullblock count=$(($1 - $3)) oflag=seek_bytes seek="$3" conv=notrunc status=none || { rm -f "$begun"; return 1; }
-	[ "$(begun "$2")" = "$1" ] || { echo 'the image was cut off' >&2; return 1; }
-	[ "$(sha256sum <"$begun")" = "$2  -" ] || { rm "$begun"; echo 'what has come is not that image' >&2; return 1; }
+	"$@" dd of="$begun" bs=1M iflag=count_bytes,fullblock count=$((bytes - from)) oflag=seek_bytes seek="$from" conv=notrunc status=none ||
+		{ rm -f "$begun"; return 1; }
+	[ "$(begun "$sum")" = "$bytes" ] || { echo 'the image was cut off' >&2; return 1; }
+	[ "$(sha256sum <"$begun")" = "$sum  -" ] || { rm "$begun"; echo 'what has come is not that image' >&2; return 1; }
 	mv "$begun" $home/packed
 }
 
@@ -354,7 +356,7 @@ offer() {
 # Takes the image $4 from who offers it at $3.
 fetch() {
 	is_offered "$3" || { echo "nobody answers at $3 port $offered" >&2; return 1; }
-	timeout 600 bash -c "exec cat </dev/tcp/$3/$offered" | keep "$1" "$2" 0
+	keep "$1" "$2" 0 timeout 600 bash -c "exec \"\$@\" </dev/tcp/$3/$offered" bash
 	use_up "$4"
 }
 
