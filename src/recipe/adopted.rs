@@ -145,17 +145,6 @@ fn pulls(site: &Site, node: &NodeName) -> Result<bool, RecipeError> {
 const PACK_REGISTRIES: &str =
     "[ ! -d /etc/containerd/certs.d ] || tar -C /etc/containerd -chf - certs.d";
 
-/// Unpacks that where containerd's configuration is, which then says so: by itself containerd takes the two places where it may be for the
-/// name of one, and finds neither (read in 2.4.2).
-const TAKE_REGISTRIES: &str = r#"
-tar -xf -
-grep -q '^config_path = ' config.toml || cat >>config.toml <<'END'
-
-[plugins."io.containerd.cri.v1.images".registry]
-config_path = "/etc/containerd/certs.d"
-END
-"#;
-
 /// Has a node's containerd know the mirrors and private registries that a member's does.
 pub(super) async fn bring_registries(site: &Site, node: &NodeName) -> Result<(), RecipeError> {
     if !pulls(site, node)? {
@@ -167,8 +156,8 @@ pub(super) async fn bring_registries(site: &Site, node: &NodeName) -> Result<(),
     if packed.is_empty() {
         return Ok(());
     }
-    let take = format!("cd /etc/containerd{TAKE_REGISTRIES}systemctl restart containerd");
-    let take = session(site, node)?.command(["sh", "-eu", "-c", &take]);
+    // It reads them each time that it pulls.
+    let take = session(site, node)?.command(["tar", "-C", "/etc/containerd", "-xf", "-"]);
     take.stdin(packed).run().await?;
     Ok(())
 }
@@ -204,9 +193,6 @@ fn own_proxy(mut references: Vec<String>, named: &[ImageArchive]) -> Vec<String>
 
 #[cfg(test)]
 mod tests {
-    use std::fs;
-    use std::process::Command;
-
     use super::*;
     use crate::derive::tests::planned;
     use crate::spec::{ClusterSpec, Endpoint, Versions};
@@ -284,31 +270,5 @@ mod tests {
             versioned: false,
         };
         assert!(own(&[named]).is_empty());
-    }
-
-    /// Who joined a cluster that pulls by a mirror got no images.
-    #[test]
-    fn containerd_looks_where_the_registries_are() {
-        let scratch = tempfile::tempdir().unwrap();
-        let (other, own) = (scratch.path().join("other"), scratch.path().join("own"));
-        fs::create_dir_all(other.join("certs.d/docker.io")).unwrap();
-        fs::write(other.join("certs.d/docker.io/hosts.toml"), "server").unwrap();
-        fs::create_dir(&own).unwrap();
-        let config = include_str!("../../images/node/etc/containerd/config.toml");
-        fs::write(own.join("config.toml"), config).unwrap();
-        // It may join once more.
-        for _ in 0..2 {
-            let pack = "tar -C \"$1\" -cf - certs.d | sh -eu -c \"$2\"";
-            let mut shell = Command::new("sh");
-            let taken = shell
-                .args(["-euc", pack, "sh"])
-                .arg(&other)
-                .arg(TAKE_REGISTRIES)
-                .current_dir(&own);
-            assert!(taken.status().unwrap().success());
-        }
-        let told = fs::read_to_string(own.join("config.toml")).unwrap();
-        assert_eq!(told.matches("/etc/containerd/certs.d").count(), 1, "{told}");
-        assert!(own.join("certs.d/docker.io/hosts.toml").exists());
     }
 }

@@ -1,12 +1,6 @@
 # Has the server pull kube-proxy by a mirror, which it is itself. That image has iptables, as Kubernetes' own has; regent's has nft alone.
 mkdir -p /etc/containerd/certs.d/registry.k8s.io
 echo 'server = "http://ADDRESS:5000"' >/etc/containerd/certs.d/registry.k8s.io/hosts.toml
-cat >>/etc/containerd/config.toml <<'end'
-
-[plugins."io.containerd.cri.v1.images".registry]
-config_path = "/etc/containerd/certs.d"
-end
-systemctl restart containerd
 
 mkdir /root/registry
 cd /root/registry
