@@ -20,7 +20,7 @@ use crate::plan::{NodePlan, Plan};
 use crate::preflight::{self, LookError, Seen};
 use crate::provider::examine_host;
 use crate::recipe::{self, Accepted, Preview, RecipeError, RunSoFar};
-use crate::spec::{Connect, Driver, DriverChoice, KubernetesVersion, Machine, MachineAddress};
+use crate::spec::{Connect, Driver, DriverChoice, KubernetesVersion, Machine};
 
 /// Make the cluster exist and be healthy
 ///
@@ -251,19 +251,15 @@ fn look_at_machines(context: &Context, paths: &LabPaths, plan: &Plan) -> Result<
         let record = record.as_ref();
         record.is_some_and(|record| record.node(&node.name).is_some())
     };
-    let new = plan
-        .nodes
-        .iter()
-        .filter(|node| !node.adopted && !known(node));
-    let machines = new.filter_map(|node| node.machine.as_ref());
-    let machines: Vec<_> = machines.collect();
-    if machines.is_empty() {
+    let is_new = |node: &&NodePlan| node.machine.is_some() && !node.adopted && !known(node);
+    let new: Vec<_> = plan.nodes.iter().filter(is_new).collect();
+    if new.is_empty() {
         return Ok(());
     }
     let begins = plan.load_balancers().next().is_some() && !plan.load_balancers().any(known);
     let address = plan.network.endpoint;
     let (seen, taken) = context.wait("nothing was done yet", async {
-        Ok(look(&machines, begins.then_some(address)).await?)
+        Ok(look(&new, begins.then_some(address)).await?)
     })?;
     let (mut what, mut mend) = (Vec::new(), Vec::new());
     if taken {
@@ -297,16 +293,14 @@ fn look_at_machines(context: &Context, paths: &LabPaths, plan: &Plan) -> Result<
 }
 
 /// Looks at machines, and meanwhile whether somebody in their network has an address: that nobody has it takes as long to find out.
-async fn look(
-    machines: &[&MachineAddress],
-    address: Option<Ipv4Addr>,
-) -> Result<(Seen, bool), LookError> {
-    let (Some(address), Some(first)) = (address, machines.first()) else {
-        return Ok((preflight::look_at_nodes(machines).await?, false));
+async fn look(nodes: &[&NodePlan], address: Option<Ipv4Addr>) -> Result<(Seen, bool), LookError> {
+    let first = nodes.iter().find_map(|node| node.machine.as_ref());
+    let (Some(address), Some(first)) = (address, first) else {
+        return Ok((preflight::look_at_nodes(nodes).await?, false));
     };
     let first = first.to_string();
     let asked = preflight::is_taken(&first, address);
-    let (seen, taken) = join(preflight::look_at_nodes(machines), asked).await;
+    let (seen, taken) = join(preflight::look_at_nodes(nodes), asked).await;
     let seen = seen?;
     let taken = match (taken, seen.machines.first()) {
         (Ok(taken), _) => taken,

@@ -11,7 +11,7 @@ use jiff::Timestamp;
 use super::reached::{are_reached, is_reached};
 use super::visit::{Visit, run};
 use crate::lab::{self, Login, RemoteError};
-use crate::spec::MachineAddress;
+use crate::plan::{NodePlan, NodeRole};
 
 /// One `key=value` a line.
 const LOOK: &str = include_str!("look.sh");
@@ -151,15 +151,16 @@ pub async fn look(hosts: &[String], config: Option<&Utf8Path>) -> Result<Seen, L
     look_by(machines.collect(), config, None).await
 }
 
-/// The same at the addresses by which the nodes of a cluster will know them.
+/// The same at those that these nodes are to be on, and at the addresses by which a cluster will know them. No disk is timed on which etcd will not write.
 ///
 /// # Errors
 /// As for [`look`], or when the jump host before them hands on no connections.
-pub async fn look_at_nodes(machines: &[&MachineAddress]) -> Result<Seen, LookError> {
-    let jump = lab::jump_host(machines.iter().copied());
-    let machines = machines.iter().map(|machine| {
-        let look = format!("own={}\n{LOOK}", machine.address);
-        (machine.to_string(), look)
+pub async fn look_at_nodes(nodes: &[&NodePlan]) -> Result<Seen, LookError> {
+    let jump = lab::jump_host(nodes.iter().filter_map(|node| node.machine.as_ref()));
+    let machines = nodes.iter().filter_map(|node| {
+        let (machine, etcd) = (node.machine.as_ref()?, node.role == NodeRole::ControlPlane);
+        let look = format!("own={} etcd={etcd}\n{LOOK}", machine.address);
+        Some((machine.to_string(), look))
     });
     look_by(machines.collect(), None, jump).await
 }

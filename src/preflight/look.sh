@@ -59,7 +59,7 @@ done
     systemd-socket-activate --accept --inetd "$@" echo 2>/dev/null
 df --portability --block-size=1M /var/lib | awk 'NR == 2 { print "free=" $4 }'
 # As much as etcd writes for a small object, a hundred times or for ten seconds, each time until the disk has it.
-if file=$(mktemp /var/lib/.regent-preflight.XXXXXX); then
+if [ "${etcd:-true}" = true ] && file=$(mktemp /var/lib/.regent-preflight.XXXXXX); then
     enough=$(($(date +%s) + 10))
     for _ in $(seq 100); do
         dd if=/dev/zero of="$file" bs=2300 count=1 conv=notrunc,fdatasync 2>&1

@@ -1,6 +1,7 @@
 # Whether this machine reaches the others: one line for what does not work. `PEERS` are their addresses, `MTU` the size of a packet.
 export LC_ALL=C
-asks() { ping -c 2 -i 0.3 -W 1 "$@" >/dev/null 2>&1; }
+# Until the first answer.
+asks() { ping -c 1 -i 0.3 -w 2 "$@" >/dev/null 2>&1; }
 for peer in PEERS; do
     # Where small ones get no answer nobody is to be asked that way.
     (if asks "$peer" && ! asks -M do -s $((MTU - 28)) "$peer"; then echo "packet=$peer"; fi) &

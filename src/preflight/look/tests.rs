@@ -67,7 +67,7 @@ fn a_slow_disk_is_judged_by_the_writes_that_it_takes_in_a_while() {
         date() { echo >>clock; wc -l <clock; }
         dd() { echo "2300 bytes copied, 0.$(wc -l <clock) s, 1 kB/s"; }
     "#;
-    let (_, writes) = LOOK.split_once("\nif file=").unwrap();
+    let (_, writes) = LOOK.split_once(" && file=").unwrap();
     let (writes, _) = writes.split_once("\nfi\n").unwrap();
     let directory = tempfile::tempdir().unwrap();
     let looked = std::process::Command::new("sh")
