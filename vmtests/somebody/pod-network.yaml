@@ -51,7 +51,8 @@ spec:
         - -c
         - |
           set -u
-          until own=$(kubectl get node "$NODE" --output 'jsonpath={.spec.podCIDR}') && [ -n "$own" ]; do sleep 1; done
+          # Who asks before kube-proxy has made its rules gets no answer for 30 s. Flannel has two containers before its own, and comes later.
+          until own=$(timeout 5 kubectl get node "$NODE" --output 'jsonpath={.spec.podCIDR}') && [ -n "$own" ]; do sleep 1; done
           cat >/etc/cni/net.d/10-pods.conflist <<end
           {"cniVersion": "1.0.0", "name": "pods", "plugins": [
             {"type": "bridge", "bridge": "cni0", "isGateway": true, "hairpinMode": true,
