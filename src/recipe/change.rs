@@ -288,8 +288,8 @@ fn join(facts: &Facts<'_>, next: &mut Next) {
             (NodeRole::ControlPlane, Some(Stage::Blank)) => {
                 let joins = |action: &Action| matches!(action, Action::JoinControlPlane(_));
                 let somebody = next.actions.iter().any(joins);
-                // Two API servers that start take the processors from those who serve.
-                if facts.recorded.is_none() || !somebody {
+                // In a lab two API servers that start take the processors from those who serve. A server has its own.
+                if facts.recorded.is_none() || node.machine.is_some() || !somebody {
                     next.actions.push(Action::JoinControlPlane(name));
                 }
             }

@@ -191,6 +191,25 @@ mod tests {
         assert_eq!(grown, expected);
     }
 
+    /// Two members, of which each is needed, are two for no longer than they must.
+    #[test]
+    fn servers_join_at_once_and_a_lab_s_nodes_in_turn() {
+        let (mut plan, mut world) = adopted("m1");
+        for node in ["m2", "m3"] {
+            blank(&mut world, node);
+            forget_member(&mut world, &plan, node);
+            delete_node(&mut world, node);
+        }
+        world.run.connected = true;
+        let joins = |plan: &Plan| next(plan, Some(plan), &world).actions;
+        let both = ["m2", "m3"].map(|node| Action::JoinControlPlane(name(node)));
+        assert_eq!(joins(&plan), both[..1]);
+        for node in &mut plan.nodes {
+            node.machine = Some(node.address.to_string().parse().unwrap());
+        }
+        assert_eq!(joins(&plan), both);
+    }
+
     /// Its etcd has another address than its Node, or its data on a disk that is away, its CA's key is kept elsewhere, or its kubelet's certificate has
     /// ended.
     #[test]
