@@ -121,6 +121,7 @@ fn left_behind(facts: &Facts<'_>, name: NodeName, member: &Member) -> Refusal {
 mod tests {
     use super::*;
     use crate::kubernetes::Told;
+    use crate::plan::ExistingEtcd;
     use crate::recipe::change::fixture::{
         blank, change, cluster, delete_node, forget_member, name, no_quorum, wished,
     };
@@ -208,6 +209,22 @@ mod tests {
             node.machine = Some(node.address.to_string().parse().unwrap());
         }
         assert_eq!(joins(&plan), both);
+    }
+
+    #[test]
+    fn nor_is_it_cleared_away_where_etcd_is_external() {
+        let (mut plan, mut world) = adopted("m2");
+        for node in &mut plan.nodes {
+            node.external_etcd = node.has_member();
+        }
+        plan.existing_etcd = Some(ExistingEtcd {
+            endpoints: Vec::new(),
+            client: None,
+        });
+        change(&mut world, "m2", |guest| {
+            guest.kubeadm.files.remove("pki/ca.key");
+        });
+        assert!(refused(&plan, &world).contains("nothing was removed"));
     }
 
     /// Its etcd has another address than its Node, or its data on a disk that is away, its CA's key is kept elsewhere, or its kubelet's certificate has

@@ -15,7 +15,9 @@ pub(super) fn await_existing(facts: &Facts<'_>, next: &mut Next) {
         next.actions.push(Action::AwaitEtcd(Vec::new()));
         return;
     }
+    let unnamed = facts.wanted.etcd_client().is_none();
     let seen = match &etcd.members {
+        None if unnamed => "none of the endpoints of `etcd.external` answers, or no control-plane node has a certificate that it takes (`caFile`, `certFile` and `keyFile` there name one)".to_owned(),
         None => "none of the endpoints of `etcd.external` answers, or none takes the client's certificate".to_owned(),
         Some(_) => format!("etcd has no quorum: {} does not answer", etcd.silent().join(", ")),
     };
@@ -53,11 +55,11 @@ pub(super) fn settle_servers(facts: &Facts<'_>, next: &mut Next) {
             Some(Stage::Whole | Stage::Partial)
                 if facts.foreign(node) && facts.sound().is_some() =>
             {
-                next.actions.push(Action::Reset(name));
+                next.reset(node, "it has the keys of another cluster");
             }
             Some(Stage::Partial) if has_keys(node) => next.actions.push(Action::Restore(name)),
             Some(Stage::Partial) if facts.sound().is_some() || lost => {
-                next.actions.push(Action::Reset(name));
+                next.reset(node, "it lacks keys of the cluster's");
             }
             Some(Stage::Blank) if api.is_some_and(|api| api.node(&name).is_some()) => {
                 next.actions.push(Action::DeleteNode(name));
