@@ -2,6 +2,7 @@
 //! is changed.
 
 mod describe;
+mod external_etcd;
 mod static_pods;
 
 use std::collections::BTreeSet;

@@ -25,7 +25,7 @@ pub use defects::a_bad_state_is_named_and_mended;
 pub use somebody::{
     somebody_s_cluster_becomes_highly_available, somebody_s_cluster_behind_a_jump_host,
     somebody_s_cluster_is_rehearsed_on, somebody_s_endpoint_is_no_single_node,
-    somebody_s_first_node_is_replaced, somebody_s_load_balancer_stays,
+    somebody_s_etcd_is_external, somebody_s_first_node_is_replaced, somebody_s_load_balancer_stays,
 };
 
 /// A node that joins is whole within 20 s on a quiet machine.

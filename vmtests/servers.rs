@@ -20,7 +20,8 @@ use crate::process::says;
 use crate::program::{at, deploy, evidence_stays};
 use crate::scenarios::expect;
 use crate::somebody::{
-    BALANCES, BEGINS, INVITES, NAMED, SOMEBODYS, begins, somebodys, with_endpoint,
+    BEGINS, EXTERNAL_ETCD, INVITES, KEEPS_DATA, NAMED, SOMEBODYS, balances, begins, somebodys,
+    with_endpoint,
 };
 
 /// What makes a node of a lab any server: Kubernetes is not there, and `/var/lib` is on a disk, on which containers can be. regent may run on
@@ -160,13 +161,7 @@ impl Servers {
             &[NodeRole::LoadBalancer, NodeRole::ControlPlane],
             |plan, node, said| {
                 let script = match (node.role, node.number) {
-                    (NodeRole::LoadBalancer, _) => {
-                        let servers = plan.control_plane();
-                        let servers = servers.map(|server| {
-                            format!("  server {} {}:6443\n", server.name, server.address)
-                        });
-                        return BALANCES.replace("SERVERS\n", &servers.collect::<String>());
-                    }
+                    (NodeRole::LoadBalancer, _) => return balances(plan),
                     (_, 1) => {
                         let script = format!("{SOMEBODYS}{known}{BEGINS}{INVITES}");
                         let endpoint = format!("controlPlaneEndpoint: {NAMED}:8443\n");
@@ -179,6 +174,29 @@ impl Servers {
             },
         )?;
         Ok((servers, balancer.address.to_string()))
+    }
+
+    /// The same with somebody's cluster on the first of them, whose load balancer and whose etcd are on another machine.
+    pub fn with_an_external_etcd(image: &NodeImage) -> Result<Self> {
+        let other = planned("rack")?.load_balancers().next().cloned();
+        let other = other.ok_or("no load balancer")?;
+        let roles = [NodeRole::LoadBalancer, NodeRole::ControlPlane];
+        Self::prepared(image, &roles, |plan, node, said| {
+            match (node.role, node.number) {
+                (NodeRole::LoadBalancer, _) => balances(plan) + &somebodys(KEEPS_DATA, plan, node),
+                (_, 1) => {
+                    let told = format!("controlPlaneEndpoint: ADDRESS:8443\n{EXTERNAL_ETCD}");
+                    let [before, begins] =
+                        [SOMEBODYS, BEGINS].map(|part| somebodys(part, plan, node));
+                    let begins = with_endpoint(&begins, &somebodys(&told, plan, &other));
+                    format!(
+                        "{before}echo {} | base64 --decode | tar -C /etc/kubernetes -xzf -{begins}",
+                        said.trim()
+                    )
+                }
+                _ => BARE.to_owned(),
+            }
+        })
     }
 
     /// Starts nodes of these roles, of which all but load balancers become the servers, and runs a script of its own on each, made of what the

@@ -94,6 +94,7 @@ pub const ALL: &[Scenario] = suite![
     Alone(server_scenarios::somebody_s_load_balancer_stays),
     Alone(server_scenarios::a_bad_state_is_named_and_mended),
     Alone(server_scenarios::somebody_s_endpoint_is_no_single_node),
+    Alone(server_scenarios::somebody_s_etcd_is_external),
     Alone(server_scenarios::servers_become_a_cluster),
     Alone(server_scenarios::five_servers_become_a_cluster),
     Alone(server_scenarios::servers_have_an_older_debian),

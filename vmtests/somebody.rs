@@ -43,7 +43,7 @@ kubeadm token create --print-join-command --certificate-key $key
 ";
 
 /// A load balancer as kubeadm's guide has it, with health checks.
-pub const BALANCES: &str = "
+const BALANCES: &str = "
 cat >/etc/haproxy/haproxy.cfg <<'end'
 defaults
   mode tcp
@@ -58,6 +58,36 @@ listen api
 SERVERS
 end
 systemctl restart haproxy
+";
+
+/// The same before all control-plane nodes of a plan.
+pub fn balances(plan: &Plan) -> String {
+    let servers = plan.control_plane();
+    let servers =
+        servers.map(|server| format!("  server {} {}:6443\n", server.name, server.address));
+    BALANCES.replace("SERVERS\n", &servers.collect::<String>())
+}
+
+/// An etcd of one member on a server of its own, by kubeadm's certificates. What API servers show it is packed in the last line.
+pub const KEEPS_DATA: &str = "
+mkdir -p /etc/kubernetes
+cd /etc/kubernetes
+printf '%s\\n' 'apiVersion: kubeadm.k8s.io/v1beta4' 'kind: ClusterConfiguration' 'kubernetesVersion: VERSION' >etcd.yaml
+for one in etcd-ca etcd-server apiserver-etcd-client; do kubeadm init phase certs $one --config etcd.yaml >/dev/null; done
+mount -t tmpfs tmpfs /mnt
+systemd-run --quiet --unit etcd --working-directory /etc/kubernetes/pki/etcd etcd --data-dir /mnt/etcd --client-cert-auth \\
+    --listen-client-urls https://ADDRESS:2379 --advertise-client-urls https://ADDRESS:2379 \\
+    --trusted-ca-file ca.crt --cert-file server.crt --key-file server.key
+tar -czf - pki/etcd/ca.crt pki/apiserver-etcd-client.* | base64 --wrap 0
+";
+
+/// What kubeadm is told of it.
+pub const EXTERNAL_ETCD: &str = "etcd:
+  external:
+    endpoints: [https://ADDRESS:2379]
+    caFile: /etc/kubernetes/pki/etcd/ca.crt
+    certFile: /etc/kubernetes/pki/apiserver-etcd-client.crt
+    keyFile: /etc/kubernetes/pki/apiserver-etcd-client.key
 ";
 
 /// What the cluster calls its endpoint.

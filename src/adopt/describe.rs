@@ -6,7 +6,7 @@ use std::net::{Ipv4Addr, SocketAddrV4};
 use ipnet::Ipv4Net;
 use serde_json::{Map, Value, json};
 
-use super::{AdoptError, Cluster, static_pods};
+use super::{AdoptError, Cluster, external_etcd, static_pods};
 use crate::name::{ClusterName, NodeName};
 use crate::plan::CONTROL_PLANE;
 use crate::spec::layout::API_PORT;
@@ -110,6 +110,7 @@ impl Cluster {
         let place = self.place(&members, &mut beyond);
         let network = self.network(through, &members, &mut beyond);
         let flags = self.flags(&mut beyond);
+        let etcd = self.etcd(&members, place.as_ref(), &mut beyond);
         let own = self.text("/clusterName").unwrap_or("kubernetes");
         let name = name.map_or(own, ClusterName::as_str);
         if name.parse::<ClusterName>().is_err() {
@@ -173,6 +174,7 @@ impl Cluster {
             ("network", network),
             ("loadBalancer", load_balancer),
         ];
+        sections.extend(etcd.map(|etcd| ("etcd", etcd)));
         if !flags.is_empty() {
             sections.push(("kubeadm", json!({ "extraArgs": flags })));
         }
@@ -199,9 +201,25 @@ impl Cluster {
         for (node, place) in static_pods::data_elsewhere(&self.pods) {
             beyond.push(format!("the directory of etcd's data on {node} is {place}"));
         }
-        if self.configuration.pointer("/etcd/external").is_some() {
-            beyond.push("its etcd is external".to_owned());
+    }
+
+    /// The section of an external etcd. It names no files: what API servers show that etcd stays on their nodes.
+    fn etcd(
+        &self,
+        members: &[Member],
+        place: Option<&Place>,
+        beyond: &mut Vec<String>,
+    ) -> Option<Value> {
+        let external = self.configuration.pointer("/etcd/external")?;
+        if place.is_none_or(|place| place.own) {
+            beyond.push("its etcd is external, and it has no load balancer".to_owned());
         }
+        let nodes: Vec<_> = members
+            .iter()
+            .map(|one| (&*one.name, one.address))
+            .collect();
+        let endpoints = external_etcd::endpoints(external, &nodes, beyond);
+        Some(json!({ "external": { "endpoints": endpoints } }))
     }
 
     /// Where the control plane endpoint is; none where nobody has named one.

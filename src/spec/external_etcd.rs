@@ -11,7 +11,7 @@ use super::diagnostic::{Mark, ValueError};
 use super::lists::words;
 use super::reader::Positions;
 use super::rule::{Rule, Spelling, serde_as_spelt};
-use super::{ClusterSpec, Endpoint, ExternalEtcdSpec};
+use super::{ClusterSpec, Endpoint};
 
 /// Where a member of an etcd that exists answers clients; written `https://ADDRESS:PORT`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -98,7 +98,7 @@ const SECTION: &str = "etcd.external";
 
 /// Etcd is on nodes of its own or exists, not both; either way some other wishes have no meaning.
 pub(super) fn check(spec: &ClusterSpec, at: &Positions) -> Vec<Mark> {
-    let found = one_way(&spec.etcd.external, at);
+    let found = one_way(spec, at);
     if !found.is_empty() || spec.etcd.is_stacked() {
         return found;
     }
@@ -135,7 +135,8 @@ pub(super) fn check(spec: &ClusterSpec, at: &Positions) -> Vec<Mark> {
 }
 
 /// Whether the section says one thing, and all of it.
-fn one_way(external: &ExternalEtcdSpec, at: &Positions) -> Vec<Mark> {
+fn one_way(spec: &ClusterSpec, at: &Positions) -> Vec<Mark> {
+    let external = &spec.etcd.external;
     let given = |key: &str| at.of(&format!("{SECTION}.{key}"));
     let wrong = ["count", "endpoints", "caFile", "certFile", "keyFile"]
         .iter()
@@ -158,7 +159,13 @@ fn one_way(external: &ExternalEtcdSpec, at: &Positions) -> Vec<Mark> {
         }
         (Some(_), None) if external.count.is_some() => return Vec::new(),
         (None, Some(_)) => {
-            let missing = ["endpoints"].into_iter().chain(files);
+            // Servers of a cluster that somebody has made have them, and hand them on.
+            let (servers, named) = (&spec.control_plane, files.into_iter().find_map(given));
+            let needed =
+                named.is_some() || (servers.adopted.is_empty() && servers.machines.is_empty());
+            let missing = ["endpoints"]
+                .into_iter()
+                .chain(files.into_iter().filter(|_| needed));
             let missing: Vec<_> = missing.filter(|key| given(key).is_none()).collect();
             match missing.as_slice() {
                 [] if external.endpoints.is_empty() => {

@@ -142,7 +142,7 @@ section! {
         cpus "cpus": u8 = 2, whole(1..=64);
         /// Where the members of an etcd that exists answer clients. Nodes must reach these addresses.
         endpoints "endpoints": Vec<EtcdEndpoint> = Vec::new(), endpoints(), omit "Vec::is_empty";
-        /// The certificate of its CA, relative to the file.
+        /// The certificate of its CA, relative to the file. A cluster that runs on servers needs none of these three: its control-plane nodes have them.
         ca_file "caFile": Option<Utf8PathBuf> = None, credential("etcd/ca.crt"), omit "Option::is_none";
         /// The certificate of a client of it, relative to the file.
         cert_file "certFile": Option<Utf8PathBuf> = None, credential("etcd/client.crt"), omit "Option::is_none";

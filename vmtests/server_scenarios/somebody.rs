@@ -225,6 +225,41 @@ pub fn somebody_s_load_balancer_stays(image: &NodeImage) -> Seen {
     Ok(format!("one for another in {took:.1?}"))
 }
 
+/// A cluster whose etcd is elsewhere gets two more control-plane nodes amid clients, and the first one leaves. The file names no certificate.
+pub fn somebody_s_etcd_is_external(image: &NodeImage) -> Seen {
+    let servers = Servers::with_an_external_etcd(image)?;
+    let regent = |args: &[&str]| says(servers.command(args)?);
+    let (addresses, _) = servers.addresses();
+    let [first, second, third] = &*addresses else {
+        return Err(format!("three servers, not {addresses:?}").into());
+    };
+    let found = regent(&["adopt", "--ssh", first])?;
+    expect(found.contains("nothing is to be done"), found)?;
+    let unchanged = || {
+        let up = regent(&["up", "--json"])?;
+        expect(up.contains(r#""up":"unchanged""#), up)
+    };
+    unchanged()?;
+    let told = examined(&servers)?;
+    expect(told.contains("etcd"), told)?;
+    regent(&["kubectl", "create", "configmap", "kept"])?;
+
+    let more = format!("controlPlane:\n  machines: [{second}, {third}]\n");
+    servers.edit("controlPlane:\n", &more)?;
+    let (clients, took) = up_amid_clients(servers.directory()?, |args| servers.command(args))?;
+    let requests = none_failed(&clients, 0)?;
+    servers.edit(&format!("  adopted:\n    server1: \"{first}\"\n"), "")?;
+    regent(&["up"])?;
+    unchanged()?;
+    has_nodes(&servers, "node/m1\nnode/m2\n")?;
+    regent(&["kubectl", "get", "configmap", "kept"])?;
+    regent(&["down"])?;
+    servers.end()?;
+    Ok(format!(
+        "two more in {took:.1?}, no request failed of {requests}"
+    ))
+}
+
 /// Two control-plane nodes, and everybody knows the first by its address: without it nobody would find the other. They get a third, and an address that
 /// is none of theirs.
 pub fn somebody_s_endpoint_is_no_single_node(image: &NodeImage) -> Seen {

@@ -145,6 +145,52 @@ fn a_load_balancer_that_the_cluster_has_stays_its_endpoint() {
     }
 }
 
+#[test]
+fn an_external_etcd_is_described_by_where_it_answers() {
+    let described = |endpoint: &str, member: &str, authority: &str| {
+        let mut cluster = cluster();
+        let [_, certificate, key] = crate::etcd::Identity::FILES;
+        cluster.configuration["controlPlaneEndpoint"] = json!(endpoint);
+        cluster.configuration["etcd"] = json!({ "external": {
+            "endpoints": ["https://192.0.2.6:2379", member],
+            "caFile": authority, "certFile": certificate, "keyFile": key,
+        } });
+        cluster.describe(&"192.0.2.11".parse().unwrap(), None)
+    };
+    let (balancer, member) = ("192.0.2.9", "https://192.0.2.7:2379");
+    let authority = "/etc/kubernetes/pki/etcd/ca.crt";
+    let etcd = read(&described(balancer, member, authority).unwrap())
+        .etcd
+        .external;
+    let endpoints: Vec<_> = etcd.endpoints.iter().map(ToString::to_string).collect();
+    assert_eq!(endpoints, ["https://192.0.2.6:2379", member]);
+    assert_eq!(etcd.key_file, None);
+
+    for (endpoint, member, authority, said) in [
+        ("", member, authority, "has no load balancer"),
+        ("192.0.2.11", member, authority, "has no load balancer"),
+        (balancer, "https://e1:2379", authority, "https://e1:2379"),
+        (
+            balancer,
+            "https://192.0.2.11:2379",
+            authority,
+            "on its node server1",
+        ),
+        (
+            balancer,
+            "https://127.0.0.1:2379",
+            authority,
+            "on its node server1",
+        ),
+        (balancer, member, "/etc/ssl/ca.pem", "/etc/ssl/ca.pem"),
+    ] {
+        let refused = described(endpoint, member, authority)
+            .unwrap_err()
+            .to_string();
+        assert!(refused.contains(said), "{said} in {refused}");
+    }
+}
+
 /// Somebody has named the address of the first, and others have joined.
 #[test]
 fn several_nodes_may_be_behind_one_s_own_address() {

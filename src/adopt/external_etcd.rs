@@ -1,0 +1,48 @@
+//! An etcd that is not kubeadm's, as kubeadm's configuration names it.
+
+use std::net::Ipv4Addr;
+
+use serde_json::Value;
+
+use crate::etcd::Identity;
+use crate::spec::EtcdEndpoint;
+
+/// Where the members answer, given the section `etcd.external` of that configuration and the nodes with their addresses. What the file could not
+/// say, or regent not look after, is added to `beyond`.
+pub(super) fn endpoints(
+    external: &Value,
+    nodes: &[(&str, Ipv4Addr)],
+    beyond: &mut Vec<String>,
+) -> Vec<EtcdEndpoint> {
+    // There regent reads them, and puts them on a node that joins.
+    for (key, usual) in ["caFile", "certFile", "keyFile"]
+        .into_iter()
+        .zip(Identity::FILES)
+    {
+        if external[key] != usual {
+            beyond.push(format!(
+                "the {key} of its external etcd is {}, and not {usual}",
+                external[key]
+            ));
+        }
+    }
+    let mut endpoints = Vec::new();
+    for named in external["endpoints"].as_array().into_iter().flatten() {
+        let Some(Ok(endpoint)) = named.as_str().map(str::parse::<EtcdEndpoint>) else {
+            beyond.push(format!(
+                "its external etcd is at {named}, and not at `https://ADDRESS:PORT`"
+            ));
+            continue;
+        };
+        // A node that leaves is reset, and such a member may have its certificates and its static pod among kubeadm's.
+        let address = *endpoint.0.ip();
+        let mut nodes = nodes.iter();
+        if let Some((node, _)) = nodes.find(|(_, own)| *own == address || address.is_loopback()) {
+            beyond.push(format!(
+                "its external etcd has a member on its node {node}, at {endpoint}"
+            ));
+        }
+        endpoints.push(endpoint);
+    }
+    endpoints
+}
