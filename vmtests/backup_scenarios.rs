@@ -10,9 +10,10 @@ use crate::cluster::Seen;
 use crate::lab::Result;
 use crate::operations::{file, lose_disks};
 use crate::process::says;
-use crate::program::{APP, FAILED, Program};
+use crate::program::{APP, FAILED, Program, at};
 use crate::runner::in_full;
 use crate::scenarios::expect;
+use crate::verdicts::goes_well;
 
 /// A timer of a minute, its first run a minute after the node has it, and a busy machine.
 const SCHEDULED: Duration = Duration::from_secs(300);
@@ -71,6 +72,8 @@ fn brought_back(program: &Program, key: &Utf8Path, other: &Utf8Path) -> Seen {
 
     let mut told = format!("a backup every minute, the first after {waited:.0?}");
     if in_full() {
+        rehearsed(program, &backup, key)?;
+        told += "; a twin has its data, without Secrets";
         let took = restored(program, &backup, key, revision)?;
         told += &format!("; from no disk at all to healthy in {took:.1?}");
     }
@@ -98,6 +101,18 @@ fn made(program: &Program, backup: &Utf8Path) -> Result<u64> {
 fn by<'a>(command: &'a str, backup: &'a Utf8Path, key: &'a Utf8Path) -> [&'a str; 5] {
     let (backup, key) = (backup.as_str(), key.as_str());
     [command, "--from", backup, "--identity", key]
+}
+
+/// A twin has what was stored before the backup, but for Secrets, which the cluster keeps.
+fn rehearsed(program: &Program, backup: &Utf8Path, key: &Utf8Path) -> Result {
+    let get = at(&program.file()?, "@regent kubectl get");
+    let looks = format!(
+        r#"{get} configmap before && left=$({get} secrets --output name) && [ -z "$left" ]"#
+    );
+    let more = ["--json", "--budget", "30s", "--without-secrets", &looks];
+    goes_well(|| program.command(&[&by("rehearse", backup, key)[..], &more].concat()))?;
+    program.says(&["kubectl", "get", "secret", "sealed"])?;
+    program.has_no_twin()
 }
 
 /// Every control-plane node's disk is gone, and the backup takes their place; how long that took.

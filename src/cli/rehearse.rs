@@ -11,9 +11,12 @@ use super::restore::FromBackup;
 use super::twin::{self, Twin};
 use super::verify;
 use crate::derive;
+use crate::kubernetes::Kubernetes;
 use crate::lab::Record;
 use crate::ops::{self, OpsError};
 use crate::plan::{Plan, difference};
+use crate::recipe::{self, RecipeError};
+use crate::site::Site;
 use crate::spec::{Limit, Machine};
 
 /// Do it to the cluster's twin first, and see what it costs
@@ -45,6 +48,9 @@ pub struct Rehearse {
     /// Leave the twin as it is then; `regent --twin down` removes it
     #[arg(long)]
     keep: bool,
+    /// Delete the backup's Secrets in the twin, before the command runs; pods that need one do not start then
+    #[arg(long, requires = "from")]
+    without_secrets: bool,
 
     #[command(flatten)]
     from: FromBackup,
@@ -82,9 +88,25 @@ impl Rehearse {
             keep: self.keep,
         };
         twin.work(context, |context, opened| {
-            verify::judge_operation(context, opened, &operation, self.budget, &self.out)
+            context.on_opened(opened, async |site| {
+                if self.without_secrets {
+                    context
+                        .or_interrupt(twin::LEFT, drop_secrets(&site))
+                        .await?;
+                }
+                verify::judge_operation(context, &site, &operation, self.budget, &self.out).await
+            })
         })
     }
+}
+
+/// Deletes them, and has etcd forget what they were.
+async fn drop_secrets(site: &Site) -> Result<(), RecipeError> {
+    let kubernetes = Kubernetes::connect(&site.kubeconfig()).await?;
+    let deleted = kubernetes.delete_secrets().await?;
+    site.events
+        .note(format!("Secrets deleted in the twin: {deleted}"));
+    recipe::defragment(site).await.map(drop)
 }
 
 /// A recorded plan with those archives of images that the file still names: the others may be gone.

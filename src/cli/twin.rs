@@ -18,7 +18,7 @@ use crate::spec::Limit;
 use crate::verify::Operation;
 
 /// What an interrupt leaves.
-const LEFT: &str = "the cluster itself was not touched";
+pub(super) const LEFT: &str = "the cluster itself was not touched";
 
 /// How long what was interrupted may go on in the twin before that can be removed.
 const WIND_UP: Duration = Duration::from_secs(20);

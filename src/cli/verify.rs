@@ -182,7 +182,9 @@ impl Verify {
             return self.repeat(context, opened);
         };
         reach_what_comes(context, &mut opened)?;
-        judge_operation(context, opened, &operation, self.budget, &self.out)
+        context.on_opened(opened, async |site| {
+            judge_operation(context, &site, &operation, self.budget, &self.out).await
+        })
     }
 
     /// Begins on a cluster that is held from start to end: what else changed it meanwhile would be in the verdict.
@@ -219,24 +221,22 @@ fn reach_what_comes(context: &Context, opened: &mut Opened) -> Result<(), Failur
 }
 
 /// Runs a command under load. What it leaves of the cluster, also when it is interrupted, is its own affair.
-pub(super) fn judge_operation(
+pub(super) async fn judge_operation(
     context: &Context,
-    opened: Opened,
+    site: &Site,
     operation: &Operation,
     budget: Limit,
     out: &Utf8Path,
 ) -> Result<Outcome, Failure> {
+    at_rest(context, site).await?;
     let scenario = operation.scenario();
-    context.on_opened(opened, async |site| {
-        at_rest(context, &site).await?;
-        let out = out.join(verify::run_name(Timestamp::now(), &site.plan, &scenario));
-        let verdict = verify::during(&site, operation, budget.0, &out).await?;
-        if context.interrupt.is_cancelled() {
-            let left = format!("the command was ended; what was seen until then is in {out}");
-            return Err(Failure::interrupted(left));
-        }
-        conclude(context, &verdict, Some(&out))
-    })
+    let out = out.join(verify::run_name(Timestamp::now(), &site.plan, &scenario));
+    let verdict = verify::during(site, operation, budget.0, &out).await?;
+    if context.interrupt.is_cancelled() {
+        let left = format!("the command was ended; what was seen until then is in {out}");
+        return Err(Failure::interrupted(left));
+    }
+    conclude(context, &verdict, Some(&out))
 }
 
 /// Before a run everything that a run needs must hold within this: after the loss of a worker its pods are on their way

@@ -1,7 +1,8 @@
 //! Secrets, as far as it matters how etcd has them.
 
 use k8s_openapi::api::core::v1::Secret;
-use kube::api::{Api, ListParams, PostParams};
+use kube::api::{Api, DeleteParams, ListParams, Patch, PatchParams, PostParams};
+use serde_json::json;
 
 use super::{Kubernetes, KubernetesError, failed};
 
@@ -54,6 +55,32 @@ impl Kubernetes {
                 None => return Ok(written),
             }
         }
+    }
+
+    /// Deletes every Secret, also one that a finalizer holds, without reading what is in it; returns how many.
+    pub async fn delete_secrets(&self) -> Result<usize, KubernetesError> {
+        let all: Api<Secret> = Api::all(self.client());
+        let list = all.list_metadata(&ListParams::default()).await;
+        let list = list.map_err(failed("list Secrets"))?.items;
+        let freed = Patch::Merge(json!({ "metadata": { "finalizers": null } }));
+        for secret in &list {
+            let [name, namespace] = [&secret.metadata.name, &secret.metadata.namespace]
+                .map(|name| name.as_deref().unwrap_or_default());
+            let api: Api<Secret> = Api::namespaced(self.client(), namespace);
+            let deleted = async {
+                if secret.metadata.finalizers.is_some() {
+                    api.patch_metadata(name, &PatchParams::default(), &freed)
+                        .await?;
+                }
+                api.delete(name, &DeleteParams::default()).await
+            };
+            match deleted.await {
+                Ok(_) => {}
+                Err(kube::Error::Api(status)) if status.code == 404 => {}
+                Err(error) => return Err(failed("delete a Secret")(error)),
+            }
+        }
+        Ok(list.len())
     }
 }
 
