@@ -150,17 +150,13 @@ fn becomes_highly_available(servers: &Servers, up: impl FnOnce(&Servers) -> Seen
     let found = regent(&["adopt", "--ssh", first])?;
     let adopted = begun.elapsed();
     expect(found.contains("nothing is to be done"), found)?;
-    let unchanged = || {
-        let up = regent(&["up", "--json"])?;
-        expect(up.contains(r#""up":"unchanged""#), up)
-    };
-    unchanged()?;
+    is_unchanged(servers)?;
     servers.deploys(APP)?;
     let before = regent(&PODS)?;
 
     has_two_more(servers)?;
     let took = up(servers)?;
-    unchanged()?;
+    is_unchanged(servers)?;
     for node in ["m1", "m2"] {
         let said = regent(&["ssh", node, SERVED])?;
         expect(said == "ok", format!("{node} reaches Services: {said}"))?;
@@ -199,8 +195,7 @@ pub fn somebody_s_load_balancer_stays(image: &NodeImage) -> Seen {
         }
         expect(begun.elapsed() < SETTLED, found)?;
     }
-    let up = regent(&["up", "--json"])?;
-    expect(up.contains(r#""up":"unchanged""#), up)?;
+    is_unchanged(&servers)?;
     regent(&["kubectl", "create", "configmap", "kept"])?;
 
     servers.edit(&format!("    server2: \"{second}\"\n"), "")?;
@@ -235,11 +230,7 @@ pub fn somebody_s_etcd_is_external(image: &NodeImage) -> Seen {
     };
     let found = regent(&["adopt", "--ssh", first])?;
     expect(found.contains("nothing is to be done"), found)?;
-    let unchanged = || {
-        let up = regent(&["up", "--json"])?;
-        expect(up.contains(r#""up":"unchanged""#), up)
-    };
-    unchanged()?;
+    is_unchanged(&servers)?;
     let told = examined(&servers)?;
     expect(told.contains("etcd"), told)?;
     regent(&["kubectl", "create", "configmap", "kept"])?;
@@ -250,7 +241,7 @@ pub fn somebody_s_etcd_is_external(image: &NodeImage) -> Seen {
     let requests = none_failed(&clients, 0)?;
     servers.edit(&format!("  adopted:\n    server1: \"{first}\"\n"), "")?;
     regent(&["up"])?;
-    unchanged()?;
+    is_unchanged(&servers)?;
     has_nodes(&servers, "node/m1\nnode/m2\n")?;
     regent(&["kubectl", "get", "configmap", "kept"])?;
     regent(&["down"])?;
@@ -268,8 +259,7 @@ pub fn somebody_s_endpoint_is_no_single_node(image: &NodeImage) -> Seen {
     let (addresses, free) = servers.addresses();
     let (first, third) = (&addresses[0], &addresses[2]);
     regent(&["adopt", "--ssh", first])?;
-    let up = regent(&["up", "--json"])?;
-    expect(up.contains(r#""up":"unchanged""#), up)?;
+    is_unchanged(&servers)?;
     let its_own = format!("{first}:6443 is server1's own address");
     let told = examined(&servers)?;
     expect(told.contains(&its_own), told)?;
@@ -289,6 +279,12 @@ pub fn somebody_s_endpoint_is_no_single_node(image: &NodeImage) -> Seen {
     }
     servers.end()?;
     Ok(took)
+}
+
+/// `up` has nothing to do.
+fn is_unchanged(servers: &Servers) -> Result {
+    let up = says(servers.command(&["up", "--json"])?)?;
+    expect(up.contains(r#""up":"unchanged""#), up)
 }
 
 fn has_nodes(servers: &Servers, wanted: &str) -> Result {
