@@ -1,6 +1,7 @@
 //! Clusters on servers that exist.
 
 mod defects;
+mod life;
 mod somebody;
 
 use std::io::Read as _;
@@ -8,6 +9,7 @@ use std::net::{SocketAddr, TcpStream};
 use std::time::{Duration, Instant};
 
 use regent::image::NodeImage;
+use regent::spec::KubernetesVersion;
 
 use crate::cluster::Seen;
 use crate::lab::Result;
@@ -22,6 +24,7 @@ use crate::verdicts::goes_well;
 use crate::version_scenarios::newest;
 
 pub use defects::a_bad_state_is_named_and_mended;
+pub use life::somebody_s_cluster_outlives_its_first_node;
 pub use somebody::{
     somebody_s_cluster_becomes_highly_available, somebody_s_cluster_behind_a_jump_host,
     somebody_s_cluster_is_rehearsed_on, somebody_s_endpoint_is_no_single_node,
@@ -59,8 +62,8 @@ pub fn servers_become_a_cluster(image: &NodeImage) -> Seen {
     let taken = refuses(servers.regent("rho", &["up"])?, LACKING)?;
     let named = taken.matches("somebody listens on port 6443").count();
     expect(named == 3, taken)?;
-    let again = regent(&["up", "--json"])?;
-    expect(again.contains(r#""up":"unchanged""#), again)?;
+    servers.regent("pi", &[])?;
+    is_unchanged(&servers)?;
     m1_is_cut(&servers)?;
     let refused = refuses(servers.regent("pi", &["node", "fill-disk", "m2"])?, FAILED)?;
     expect(refused.contains("its server's disk"), refused)?;
@@ -144,15 +147,32 @@ pub fn servers_go_on_to_the_next_kubernetes(image: &NodeImage) -> Seen {
     let regent = |args: &[&str]| says(servers.command(args)?);
     regent(&["store", "build"])?;
     regent(&["up"])?;
-    servers.edit(&old.to_string(), &new.to_string())?;
-    let cost = Cost::of(&goes_well(|| servers.under_load("up"))?)?;
-    let version = "--output=jsonpath={.items[*].status.nodeInfo.kubeletVersion}";
-    let nodes = regent(&["kubectl", "get", "nodes", version])?;
-    expect(nodes.split(' ').all(|node| node == new.tag()), nodes)?;
+    let cost = is_upgraded(&servers, old, new)?;
     regent(&["down"])?;
     servers.are_as_before()?;
     servers.end()?;
     Ok(format!("{new} in {cost}"))
+}
+
+/// The file names another version, and every node comes to it while clients use the cluster.
+fn is_upgraded(servers: &Servers, old: KubernetesVersion, new: KubernetesVersion) -> Result<Cost> {
+    servers.edit(&old.to_string(), &new.to_string())?;
+    let cost = Cost::of(&goes_well(|| servers.under_load("up"))?)?;
+    let version = "--output=jsonpath={.items[*].status.nodeInfo.kubeletVersion}";
+    let nodes = says(servers.command(&["kubectl", "get", "nodes", version])?)?;
+    expect(nodes.split(' ').all(|node| node == new.tag()), nodes)?;
+    Ok(cost)
+}
+
+/// `up` has nothing to do.
+fn is_unchanged(servers: &Servers) -> Result {
+    let up = says(servers.command(&["up", "--json"])?)?;
+    expect(up.contains(r#""up":"unchanged""#), up)
+}
+
+fn has_nodes(servers: &Servers, wanted: &str) -> Result {
+    let there = says(servers.command(&["kubectl", "get", "nodes", "--output=name"])?)?;
+    expect(there == wanted, there)
 }
 
 /// The servers become a cluster, and are what they were when it is gone; how long the first took.
@@ -161,8 +181,7 @@ fn comes_and_goes(servers: &Servers) -> Result<Duration> {
     let begun = Instant::now();
     regent(&["up"])?;
     let took = begun.elapsed();
-    let again = regent(&["up", "--json"])?;
-    expect(again.contains(r#""up":"unchanged""#), again)?;
+    is_unchanged(servers)?;
     regent(&["down"])?;
     servers.are_as_before()?;
     Ok(took)
@@ -232,8 +251,7 @@ pub fn servers_behind_a_jump_host(image: &NodeImage) -> Seen {
     let begun = Instant::now();
     regent(&["up"])?;
     let took = begun.elapsed();
-    let again = regent(&["up", "--json"])?;
-    expect(again.contains(r#""up":"unchanged""#), again)?;
+    is_unchanged(&servers)?;
     m1_is_cut(&servers)?;
     let status = regent(&["status"])?;
     let off = status
@@ -372,7 +390,7 @@ pub fn a_server_is_gone_for_good(image: &NodeImage) -> Seen {
     let early = refuses(servers.command(&["up", "--lost", "m2"])?, USAGE)?;
     expect(early.contains("the file still names"), early)?;
     regent(&["kubectl", "create", "configmap", "before"])?;
-    servers.lose_second()?;
+    servers.lose(1)?;
     servers.edit(&named(second), &named(third))?;
     let told = refuses(servers.command(&["up"])?, USAGE)?;
     expect(told.contains("--lost"), told)?;

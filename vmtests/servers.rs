@@ -1,6 +1,8 @@
 //! Servers that somebody has: Debian in containers, each with an SSH server, in a network of their own. regent's own labs are only how they
 //! come to be.
 
+mod with_a_cluster;
+
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 use std::process::Command;
@@ -19,10 +21,6 @@ use crate::place;
 use crate::process::says;
 use crate::program::{at, deploy, evidence_stays};
 use crate::scenarios::expect;
-use crate::somebody::{
-    BEGINS, EXTERNAL_ETCD, INVITES, KEEPS_DATA, NAMED, SOMEBODYS, balances, begins, somebodys,
-    with_endpoint,
-};
 
 /// What makes a node of a lab any server: Kubernetes is not there, and `/var/lib` is on a disk, on which containers can be. regent may run on
 /// it as well, with its labs. Before its own address stands Docker's, where that place is free, which is the same on every server.
@@ -70,12 +68,6 @@ ip link delete owners
 [ -d /var/lib/regent-node ] || ip link delete cni0
 ";
 
-/// Has a server join, as the one before it has said.
-fn joins(said: &str) -> String {
-    let joins = said.lines().last().unwrap_or_default();
-    format!("{joins} --ignore-preflight-errors all >/dev/null\n")
-}
-
 /// The servers.
 pub struct Servers {
     // Dropped before the state, which then takes the lab down.
@@ -112,91 +104,6 @@ impl Servers {
             address: second.address,
         });
         Ok(self)
-    }
-
-    /// The same with somebody's cluster on the first of them.
-    pub fn with_a_cluster(image: &NodeImage) -> Result<Self> {
-        Self::with_a_cluster_called(image, "")
-    }
-
-    /// The same, whose nodes know the first of them, the only control-plane node, by a name besides.
-    pub fn with_a_named_cluster(image: &NodeImage) -> Result<Self> {
-        let endpoint = format!("controlPlaneEndpoint: {NAMED}\n");
-        Self::with_a_cluster_called(image, &endpoint)
-    }
-
-    fn with_a_cluster_called(image: &NodeImage, endpoint: &str) -> Result<Self> {
-        Self::prepared(
-            image,
-            &[NodeRole::ControlPlane],
-            |plan, node, _| match node.number {
-                1 => begins(plan, node, endpoint),
-                _ => BARE.to_owned(),
-            },
-        )
-    }
-
-    /// The same with somebody's cluster on the first two of them, which everybody knows by the address of the first.
-    pub fn behind_the_first(image: &NodeImage) -> Result<Self> {
-        Self::prepared(image, &[NodeRole::ControlPlane], |plan, node, said| {
-            let begins = format!("{SOMEBODYS}{BEGINS}{INVITES}");
-            match node.number {
-                1 => {
-                    let endpoint = format!("controlPlaneEndpoint: {}:6443\n", node.address);
-                    with_endpoint(&somebodys(&begins, plan, node), &endpoint)
-                }
-                2 => somebodys(&format!("{SOMEBODYS}{}", joins(said)), plan, node),
-                _ => BARE.to_owned(),
-            }
-        })
-    }
-
-    /// The same with somebody's cluster on the first two of them, behind a load balancer that leads to all; that one's address.
-    pub fn with_a_load_balancer(image: &NodeImage) -> Result<(Self, String)> {
-        let balancer = planned("rack")?.load_balancers().next().cloned();
-        let balancer = balancer.ok_or("no load balancer")?;
-        let known = format!("echo '{} {NAMED}' >>/etc/hosts\n", balancer.address);
-        let servers = Self::prepared(
-            image,
-            &[NodeRole::LoadBalancer, NodeRole::ControlPlane],
-            |plan, node, said| {
-                let script = match (node.role, node.number) {
-                    (NodeRole::LoadBalancer, _) => return balances(plan),
-                    (_, 1) => {
-                        let script = format!("{SOMEBODYS}{known}{BEGINS}{INVITES}");
-                        let endpoint = format!("controlPlaneEndpoint: {NAMED}:8443\n");
-                        return with_endpoint(&somebodys(&script, plan, node), &endpoint);
-                    }
-                    (_, 2) => format!("{SOMEBODYS}{known}{}", joins(said)),
-                    _ => return BARE.to_owned(),
-                };
-                somebodys(&script, plan, node)
-            },
-        )?;
-        Ok((servers, balancer.address.to_string()))
-    }
-
-    /// The same with somebody's cluster on the first of them, whose load balancer and whose etcd are on another machine.
-    pub fn with_an_external_etcd(image: &NodeImage) -> Result<Self> {
-        let other = planned("rack")?.load_balancers().next().cloned();
-        let other = other.ok_or("no load balancer")?;
-        let roles = [NodeRole::LoadBalancer, NodeRole::ControlPlane];
-        Self::prepared(image, &roles, |plan, node, said| {
-            match (node.role, node.number) {
-                (NodeRole::LoadBalancer, _) => balances(plan) + &somebodys(KEEPS_DATA, plan, node),
-                (_, 1) => {
-                    let told = format!("controlPlaneEndpoint: ADDRESS:8443\n{EXTERNAL_ETCD}");
-                    let [before, begins] =
-                        [SOMEBODYS, BEGINS].map(|part| somebodys(part, plan, node));
-                    let begins = with_endpoint(&begins, &somebodys(&told, plan, &other));
-                    format!(
-                        "{before}echo {} | base64 --decode | tar -C /etc/kubernetes -xzf -{begins}",
-                        said.trim()
-                    )
-                }
-                _ => BARE.to_owned(),
-            }
-        })
     }
 
     /// Starts nodes of these roles, of which all but load balancers become the servers, and runs a script of its own on each, made of what the
@@ -318,10 +225,10 @@ impl Servers {
         self.running.run(server, script)
     }
 
-    /// The second of them is gone for good.
-    pub fn lose_second(&self) -> Result {
-        let second = self.plan.nodes.get(1).ok_or("no server")?;
-        self.running.inject(second, Fault::PowerCut)?;
+    /// One of them loses its power for good, the first being 0.
+    pub fn lose(&self, server: usize) -> Result {
+        let server = self.plan.nodes.get(server).ok_or("no such server")?;
+        self.running.inject(server, Fault::PowerCut)?;
         Ok(())
     }
 

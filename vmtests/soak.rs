@@ -90,6 +90,7 @@ pub const ALL: &[Scenario] = suite![
     Alone(server_scenarios::somebody_s_cluster_becomes_highly_available),
     Alone(server_scenarios::somebody_s_cluster_behind_a_jump_host),
     Alone(server_scenarios::somebody_s_first_node_is_replaced),
+    Alone(server_scenarios::somebody_s_cluster_outlives_its_first_node),
     Alone(server_scenarios::somebody_s_cluster_is_rehearsed_on),
     Alone(server_scenarios::somebody_s_load_balancer_stays),
     Alone(server_scenarios::a_bad_state_is_named_and_mended),

@@ -33,8 +33,14 @@ kubectl --namespace kube-system rollout status deployment/coredns --timeout 60s 
 iptables -t nat -A POSTROUTING --source 10.244.0.0/16 ! --destination 10.244.0.0/16 --jump MASQUERADE
 ";
 
-/// Has kube-proxy's image come from a registry.
-const REGISTRY: &str = include_str!("somebody/registry.sh");
+/// Has a server pull Kubernetes' images from the registry at an address.
+pub const PULLS: &str = "
+mkdir -p /etc/containerd/certs.d/registry.k8s.io
+echo 'server = \"http://ADDRESS:5000\"' >/etc/containerd/certs.d/registry.k8s.io/hosts.toml
+";
+
+/// Has a server be that registry.
+pub const REGISTRY: &str = include_str!("somebody/registry.sh");
 
 /// Has a further node be told how to join the control plane, in the last line.
 pub const INVITES: &str = "
@@ -109,7 +115,7 @@ pub fn somebodys(script: &str, plan: &Plan, node: &NodePlan) -> String {
 pub fn begins(plan: &Plan, node: &NodePlan, endpoint: &str) -> String {
     let known = format!("echo 'ADDRESS {NAMED}' >>/etc/hosts\n");
     if endpoint.is_empty() {
-        let script = format!("{SOMEBODYS}{known}{REGISTRY}{BEGINS}");
+        let script = format!("{SOMEBODYS}{known}{PULLS}{REGISTRY}{BEGINS}");
         return somebodys(&script, plan, node).replace("mode: nftables\n", "");
     }
     let script = format!("{SOMEBODYS}{known}{BEGINS}");

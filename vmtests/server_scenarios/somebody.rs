@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use regent::image::NodeImage;
 
 use super::defects::examined;
-use super::{SETTLED, faults_within_end_by_themselves};
+use super::{SETTLED, faults_within_end_by_themselves, has_nodes, is_unchanged};
 use crate::cluster::Seen;
 use crate::lab::Result;
 use crate::life_scenarios::Cost;
@@ -46,8 +46,7 @@ pub fn somebody_s_first_node_is_replaced(image: &NodeImage) -> Seen {
     let begun = Instant::now();
     regent(&["up"])?;
     let took = begun.elapsed();
-    let nodes = regent(&["kubectl", "get", "nodes", "--output=name"])?;
-    expect(nodes == "node/m1\nnode/m2\nnode/m3\n", nodes)?;
+    has_nodes(&servers, "node/m1\nnode/m2\nnode/m3\n")?;
     regent(&["down"])?;
     servers.end()?;
     Ok(format!(
@@ -81,9 +80,9 @@ pub fn somebody_s_cluster_is_rehearsed_on(image: &NodeImage) -> Seen {
 }
 
 /// Has the file say that the second and the third server are control-plane nodes too, and load balancers.
-fn has_two_more(servers: &Servers) -> Result {
+pub(super) fn has_two_more(servers: &Servers) -> Result {
     let (addresses, free) = servers.addresses();
-    let [_, second, third] = &*addresses else {
+    let [_, second, third, ..] = &*addresses else {
         return Err(format!("three servers, not {addresses:?}").into());
     };
     servers.edit(
@@ -101,9 +100,8 @@ fn timed(servers: &Servers) -> Result<Duration> {
     Ok(begun.elapsed())
 }
 
-/// The same, which has an aim. Two cores have that only to themselves.
-fn alone(servers: &Servers) -> Seen {
-    let took = timed(servers)?;
+/// That has an aim, which two cores keep only when they have nothing else to do.
+fn in_time(took: Duration) -> Seen {
     expect(
         took < MOVED || !in_full(),
         format!("within {MOVED:?}, not {took:.1?}"),
@@ -111,15 +109,14 @@ fn alone(servers: &Servers) -> Seen {
     Ok(format!("{took:.1?}"))
 }
 
-/// The same aim while clients ask five times a second, none of them in vain.
+/// `up` within that aim while clients ask five times a second, none of them in vain.
 fn amid_clients(servers: &Servers) -> Seen {
     let (clients, took) = up_amid_clients(servers.directory()?, |args| servers.command(args))?;
     let requests = none_failed(&clients, 0)?;
-    expect(
-        took < MOVED || !in_full(),
-        format!("within {MOVED:?}, not {took:.1?}"),
-    )?;
-    Ok(format!("{took:.1?}, no request failed of {requests}"))
+    Ok(format!(
+        "{}, no request failed of {requests}",
+        in_time(took)?
+    ))
 }
 
 /// The same under all the load of a verification, of whose requests in full none fails. Its clients and three servers that unpack images have the same processors, so it may
@@ -142,6 +139,13 @@ fn under_load(servers: &Servers) -> Seen {
 /// Services answer a node that has joined, by rules that only a kube-proxy with iptables makes.
 const SERVED: &str = "iptables-save -t nat | grep -q KUBE-SVC && curl -ks https://10.96.0.1/readyz";
 
+pub(super) fn reach_services(servers: &Servers, nodes: &[&str]) -> Result {
+    nodes.iter().try_for_each(|node| {
+        let said = says(servers.command(&["ssh", node, SERVED])?)?;
+        expect(said == "ok", format!("{node} reaches Services: {said}"))
+    })
+}
+
 fn becomes_highly_available(servers: &Servers, up: impl FnOnce(&Servers) -> Seen) -> Seen {
     let regent = |args: &[&str]| says(servers.command(args)?);
     let (addresses, _) = servers.addresses();
@@ -157,10 +161,7 @@ fn becomes_highly_available(servers: &Servers, up: impl FnOnce(&Servers) -> Seen
     has_two_more(servers)?;
     let took = up(servers)?;
     is_unchanged(servers)?;
-    for node in ["m1", "m2"] {
-        let said = regent(&["ssh", node, SERVED])?;
-        expect(said == "ok", format!("{node} reaches Services: {said}"))?;
-    }
+    reach_services(servers, &["m1", "m2"])?;
     let now = regent(&PODS)?;
     expect(
         now == before,
@@ -267,7 +268,7 @@ pub fn somebody_s_endpoint_is_no_single_node(image: &NodeImage) -> Seen {
     servers.edit("  endpoint: none\n", &format!("  machines: [{third}]\n"))?;
     let balanced = format!("  on: controlPlane\n  address: {free}\n");
     servers.edit(&format!("  address: \"{first}\"\n"), &balanced)?;
-    let took = alone(&servers)?;
+    let took = in_time(timed(&servers)?)?;
     let told = examined(&servers)?;
     expect(!told.contains(&its_own), told)?;
     // Nobody looks there any more.
@@ -279,17 +280,6 @@ pub fn somebody_s_endpoint_is_no_single_node(image: &NodeImage) -> Seen {
     }
     servers.end()?;
     Ok(took)
-}
-
-/// `up` has nothing to do.
-fn is_unchanged(servers: &Servers) -> Result {
-    let up = says(servers.command(&["up", "--json"])?)?;
-    expect(up.contains(r#""up":"unchanged""#), up)
-}
-
-fn has_nodes(servers: &Servers, wanted: &str) -> Result {
-    let there = says(servers.command(&["kubectl", "get", "nodes", "--output=name"])?)?;
-    expect(there == wanted, there)
 }
 
 /// The first node leaves, which somebody has made, and then the cluster goes; the next one is regent's from the beginning.

@@ -1,9 +1,8 @@
-# Has the server pull kube-proxy by a mirror, which it is itself. That image has iptables, as Kubernetes' own has; regent's has nft alone.
-mkdir -p /etc/containerd/certs.d/registry.k8s.io
-echo 'server = "http://ADDRESS:5000"' >/etc/containerd/certs.d/registry.k8s.io/hosts.toml
-
-mkdir /root/registry
+# Has the server be a registry with kube-proxy of one more version. That image has iptables, as Kubernetes' own has; regent's has nft alone.
+systemctl start containerd
+mkdir -p /root/registry
 cd /root/registry
+rm -f layer config
 image=registry.k8s.io/kube-proxy:VERSION
 ctr --namespace k8s.io images mount $image /mnt >/dev/null
 tar -cf layer -C /mnt . /etc/alternatives /usr/sbin/*tables* /usr/lib/x86_64-linux-gnu/xtables
@@ -32,4 +31,5 @@ path=${path%%\?*}
 printf 'HTTP/1.0 200 OK\r\nContent-Type: application/vnd.oci.image.manifest.v1+json\r\n\r\n'
 cat "/root/registry/${path##*/}"
 end
-systemd-run --quiet --unit registry systemd-socket-activate --accept --inetd --listen 5000 sh /root/registry/answer
+systemctl is-active --quiet registry ||
+	systemd-run --quiet --unit registry systemd-socket-activate --accept --inetd --listen 5000 sh /root/registry/answer

@@ -1,0 +1,66 @@
+//! The whole life of a cluster that somebody has made as a tutorial has it.
+
+use std::time::{Duration, Instant};
+
+use regent::image::NodeImage;
+
+use super::somebody::{has_two_more, reach_services};
+use super::{has_nodes, is_unchanged, is_upgraded};
+use crate::cluster::Seen;
+use crate::lab::Result;
+use crate::migration_scenarios::{none_failed, up_amid_clients};
+use crate::process::says;
+use crate::program::{APP, ROLLOUT, note};
+use crate::scenarios::expect;
+use crate::servers::Servers;
+use crate::version_scenarios::newest;
+
+/// It is adopted, and gets two more control-plane nodes amid clients. The server on which it began loses its power for good, and another takes its place.
+/// Then it goes to the next version of Kubernetes under load. What was stored at each step is there in the end, and its pods run.
+pub fn somebody_s_cluster_outlives_its_first_node(image: &NodeImage) -> Seen {
+    let [old, new] = newest()?;
+    let servers = Servers::with_an_older_cluster(image, old)?;
+    let regent = |args: &[&str]| says(servers.command(args)?);
+    let (addresses, _) = servers.addresses();
+    regent(&["adopt", "--ssh", &addresses[0]])?;
+    servers.deploys(APP)?;
+    note("adopted", regent)?;
+
+    has_two_more(&servers)?;
+    let (clients, moved) = up_amid_clients(servers.directory()?, |args| servers.command(args))?;
+    let requests = none_failed(&clients, 0)?;
+    note("moved", regent)?;
+
+    servers.lose(0)?;
+    note("cut", regent)?;
+    let replaced = first_is_replaced(&servers)?;
+
+    let cost = is_upgraded(&servers, old, new)?;
+    is_unchanged(&servers)?;
+    regent(&["kubectl", "get", "configmap", "adopted", "moved", "cut"])?;
+    regent(&ROLLOUT)?;
+    reach_services(&servers, &["m1", "m2", "m3"])?;
+    let proxy = "kubectl exec --namespace=kube-system daemonset/kube-proxy -- kube-proxy --version";
+    let proxy = regent(&proxy.split(' ').collect::<Vec<_>>())?;
+    expect(proxy.contains(&new.tag()), proxy)?;
+    regent(&["down"])?;
+    servers.end()?;
+    Ok(format!(
+        "highly available in {moved:.1?}, no request failed of {requests}; its first node replaced in {replaced:.1?}; {new} in {cost}"
+    ))
+}
+
+/// The file names the fourth server in the place of the first, which is gone; how long that took.
+fn first_is_replaced(servers: &Servers) -> Result<Duration> {
+    let (addresses, _) = servers.addresses();
+    let [first, _, third, fourth, _] = &*addresses else {
+        return Err(format!("five servers, not {addresses:?}").into());
+    };
+    servers.edit(&format!("  adopted:\n    server1: \"{first}\"\n"), "")?;
+    servers.edit(&format!("{third}]"), &format!("{third}, {fourth}]"))?;
+    let begun = Instant::now();
+    says(servers.command(&["up", "--lost", "server1"])?)?;
+    let took = begun.elapsed();
+    has_nodes(servers, "node/m1\nnode/m2\nnode/m3\n")?;
+    Ok(took)
+}
