@@ -13,6 +13,9 @@ kubernetes: 1.37.2
 upgrade:
   strategy: replace
 
+# `regent adopt` writes this where nodes that join would lack something that the others have.
+# joining: refused
+
 # etcd keeps working while more than half of the control-plane nodes do: 3 survive the loss of one, 5 of two.
 controlPlane:
   count: 3

@@ -1,8 +1,11 @@
 //! A cluster that somebody else has made with kubeadm: looked at by `ssh`, and described as the `cluster.yaml` that it would have. Nothing there
 //! is changed.
 
+mod comment;
 mod describe;
+mod endpoint;
 mod external_etcd;
+mod members;
 mod static_pods;
 
 use std::collections::BTreeSet;
@@ -14,6 +17,8 @@ use crate::kubernetes::{Kubernetes, KubernetesError};
 use crate::preflight::{self, LookError};
 use crate::spec::MachineAddress;
 use crate::yaml;
+
+pub use describe::Description;
 
 /// What a control-plane node shows.
 const LOOK: &str = include_str!("adopt/look.sh");
@@ -61,7 +66,7 @@ pub enum AdoptError {
         /// Which part.
         what: &'static str,
     },
-    /// It has what `cluster.yaml` has no words for; all of it.
+    /// It is otherwise than regent takes for granted, so that a file would lead it astray; all that the file could not say.
     #[error("the cluster has what cluster.yaml cannot say yet: {}", .0.join("; "))]
     Beyond(Vec<String>),
     /// Its description could not be written.

@@ -200,6 +200,7 @@ fn every_key_has_a_place_of_its_own() {
     let of_machines = [
         ".machines",
         ".adopted",
+        "joining",
         "loadBalancer.address",
         "loadBalancer.external",
         "loadBalancer.name",

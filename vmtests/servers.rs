@@ -242,7 +242,7 @@ impl Servers {
     }
 
     /// Where the cluster's file is.
-    fn cluster_file(&self) -> Result<Utf8PathBuf> {
+    pub fn cluster_file(&self) -> Result<Utf8PathBuf> {
         Ok(self.directory()?.join("cluster.yaml"))
     }
 

@@ -1,57 +1,19 @@
 //! The `cluster.yaml` of a cluster that somebody else has made.
 
 use std::collections::BTreeMap;
-use std::net::{Ipv4Addr, SocketAddrV4};
+use std::net::SocketAddrV4;
 
 use ipnet::Ipv4Net;
 use serde_json::{Map, Value, json};
 
-use super::{AdoptError, Cluster, external_etcd, static_pods};
-use crate::name::{ClusterName, NodeName};
-use crate::plan::CONTROL_PLANE;
+use super::comment::{BEHIND_ONE, Comment, FURTHER_NODES, HIGHLY_AVAILABLE};
+use super::endpoint::Place;
+use super::members::Member;
+use super::{AdoptError, Cluster, static_pods};
+use crate::name::ClusterName;
 use crate::spec::layout::API_PORT;
-use crate::spec::{EndpointName, MachineAddress, is_settled};
+use crate::spec::{Joining, MachineAddress, is_settled};
 use crate::yaml;
-
-/// What the file says of a cluster of one control-plane node.
-const HIGHLY_AVAILABLE: &str = "\
-# To make it highly available, name servers for two further control-plane nodes and a free address of the network, take `endpoint: none`
-# out, and call `regent up`:
-#
-#   controlPlane:
-#     machines: [root@ADDRESS, root@ADDRESS]
-#   loadBalancer: {on: controlPlane, address: FREE-ADDRESS, tuning: kubeadm-docs}
-#
-# A name by which clients know the cluster can lead to that address when API servers have it: `extraSans: [NAME]` below `network`.
-";
-
-/// What the file says of a cluster of several, of which everybody knows one.
-const BEHIND_ONE: &str = "\
-# Everybody knows one node's own address, and without that node nobody finds the other API servers. To give them a load balancer that is there already,
-# take `endpoint: none` out, write this in the place of what stands below `loadBalancer`, and call `regent up`:
-#
-#   loadBalancer: {external: ADDRESS, tuning: kubeadm-docs}
-#
-# Or have two servers become load balancers, which take a free address of the network:
-#
-#   loadBalancer: {machines: [root@ADDRESS, root@ADDRESS], address: FREE-ADDRESS, tuning: kubeadm-docs}
-#
-# Where `machines: [root@ADDRESS]` below `controlPlane` names servers for further control-plane nodes, `on: controlPlane` in the place of `machines` has these
-# be the load balancers.
-";
-
-/// What the file says of a cluster that has a load balancer.
-const FURTHER_NODES: &str = "\
-# Further control-plane nodes join with `regent up` when the file names servers for them, `machines: [root@ADDRESS]` below `controlPlane`;
-# the load balancer has to lead to them too. Who is taken out of `adopted` leaves.
-";
-
-/// A Node as the file has it.
-struct Member {
-    name: String,
-    address: Ipv4Addr,
-    control_plane: bool,
-}
 
 /// kubeadm's defaults, which the file cannot change: place in its configuration, value, what it is.
 const SETTLED: [(&str, &str, &str); 4] = [
@@ -85,108 +47,104 @@ const COMPONENTS: [(&str, &str, &str); 4] = [
     ("etcd", "/etcd/local/extraArgs", "etcd"),
 ];
 
-/// The control plane endpoint.
-struct Place {
-    address: Ipv4Addr,
-    /// Whether that is a control-plane node's own.
-    own: bool,
-    /// What the cluster calls it.
-    name: EndpointName,
+/// The file of a cluster.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Description {
+    /// Its text.
+    pub text: String,
+    /// What the cluster's nodes have, and those that join would lack. The text names it too, and has nobody join while there is any.
+    pub lacking: Vec<String>,
 }
 
 impl Cluster {
-    /// Writes the file that describes it; `through` is the machine that was looked at, whose user all others have.
+    /// Writes the file that describes it; `through` is the machine that was looked at, whose user all others have. What the file has no words for
+    /// stands in a comment.
     ///
     /// # Errors
-    /// When the file has no words for something.
+    /// When something is otherwise than regent takes for granted wherever it looks at a cluster, or mends one.
     pub fn describe(
         &self,
         through: &MachineAddress,
         name: Option<&ClusterName>,
-    ) -> Result<String, AdoptError> {
-        let mut beyond = Vec::new();
+    ) -> Result<Description, AdoptError> {
+        let (mut beyond, mut lacking) = (Vec::new(), self.lacking());
         let members = self.members(&mut beyond);
         self.settled(&mut beyond);
         let place = self.place(&members, &mut beyond);
         let network = self.network(through, &members, &mut beyond);
-        let flags = self.flags(&mut beyond);
+        let flags = self.flags(&mut beyond, &mut lacking);
         let etcd = self.etcd(&members, place.as_ref(), &mut beyond);
+        let name = self.name(name, &mut beyond);
+        if !beyond.is_empty() {
+            return Err(AdoptError::Beyond([beyond, lacking].concat()));
+        }
+        let (control_plane, load_balancer, then) = control_plane(through, &members, place.as_ref());
+        let workers = match adopted(through, &members, false) {
+            none if none.is_empty() => json!({ "count": 0 }),
+            some => json!({ "adopted": some }),
+        };
+        let version = self.text("/kubernetesVersion").unwrap_or_default();
+        let sections = [
+            ("apiVersion", Some(json!("regent/v1"))),
+            ("name", Some(json!(name))),
+            ("kubernetes", Some(json!(version.trim_start_matches('v')))),
+            (
+                "joining",
+                (!lacking.is_empty()).then(|| json!(Joining::Refused)),
+            ),
+            ("controlPlane", Some(control_plane)),
+            ("workers", Some(workers)),
+            ("network", Some(network)),
+            ("loadBalancer", Some(load_balancer)),
+            ("etcd", etcd),
+            (
+                "kubeadm",
+                (!flags.is_empty()).then(|| json!({ "extraArgs": flags })),
+            ),
+        ];
+        let comment = Comment {
+            through: through.address,
+            network: self.network_of_pods(),
+            configuration: &self.configuration,
+            lacking: &lacking,
+            then,
+        };
+        let mut text = comment.text();
+        for (key, value) in sections.iter().filter(|(_, value)| value.is_some()) {
+            text += &yaml::to_string(&BTreeMap::from([(key, value)]))?;
+        }
+        Ok(Description { text, lacking })
+    }
+
+    /// What it is called here: as the user says, or as kubeadm does.
+    fn name<'a>(&'a self, given: Option<&'a ClusterName>, beyond: &mut Vec<String>) -> &'a str {
         let own = self.text("/clusterName").unwrap_or("kubernetes");
-        let name = name.map_or(own, ClusterName::as_str);
+        let name = given.map_or(own, ClusterName::as_str);
         if name.parse::<ClusterName>().is_err() {
             beyond.push(format!(
                 "it is called {name}, and `--name` gives it a shorter name here, of letters, digits and `-`"
             ));
         }
-        if !beyond.is_empty() {
-            return Err(AdoptError::Beyond(beyond));
+        name
+    }
+
+    /// What nodes that join would lack of its network.
+    fn lacking(&self) -> Vec<String> {
+        let mut lacking = Vec::new();
+        if self.network_of_pods().is_none() {
+            lacking.push("a network for pods, which no DaemonSet brings".to_owned());
         }
-        let adopted = |control_plane: bool| -> Map<String, Value> {
-            let members = members.iter();
-            let members = members.filter(|member| member.control_plane == control_plane);
-            let user = || through.user.clone();
-            let machines = members.map(|member| {
-                let (user, address) = (user(), member.address);
-                (member.name.clone(), json!(MachineAddress { user, address }))
-            });
-            machines.collect()
-        };
-        let workers = match adopted(false) {
-            none if none.is_empty() => json!({ "count": 0 }),
-            some => json!({ "adopted": some }),
-        };
-        let mut control_plane = json!({ "adopted": adopted(true) });
-        // Its components have the stock timers.
-        let mut load_balancer = json!({ "tuning": "kubeadm-docs" });
-        let then = match &place {
-            Some(Place {
-                address,
-                own: false,
-                ..
-            }) => {
-                load_balancer["external"] = json!(address);
-                FURTHER_NODES
-            }
-            own => {
-                control_plane["endpoint"] = json!("none");
-                let several = members.iter().filter(|member| member.control_plane).count() > 1;
-                match own.as_ref().filter(|_| several) {
-                    Some(Place { address, .. }) => {
-                        load_balancer["address"] = json!(address);
-                        BEHIND_ONE
-                    }
-                    None => HIGHLY_AVAILABLE,
-                }
-            }
-        };
-        if let Some(Place { address, name, .. }) = &place
-            && name.to_string() != SocketAddrV4::new(*address, API_PORT).to_string()
-        {
-            load_balancer["name"] = json!(name);
+        if self.proxy["mode"] == "ipvs" {
+            lacking.push(
+                "the modules for ipvs, by which its kube-proxy works (`mode: nftables` in the ConfigMap kube-proxy, then other pods)"
+                    .to_owned(),
+            );
         }
-        let version = self.text("/kubernetesVersion").unwrap_or_default();
-        let mut sections = vec![
-            ("apiVersion", json!("regent/v1")),
-            ("name", json!(name)),
-            ("kubernetes", json!(version.trim_start_matches('v'))),
-            ("controlPlane", control_plane),
-            ("workers", workers),
-            ("network", network),
-            ("loadBalancer", load_balancer),
-        ];
-        sections.extend(etcd.map(|etcd| ("etcd", etcd)));
-        if !flags.is_empty() {
-            sections.push(("kubeadm", json!({ "extraArgs": flags })));
-        }
-        let mut file = self.about(through, then);
-        for (key, value) in sections {
-            file += &yaml::to_string(&BTreeMap::from([(key, value)]))?;
-        }
-        Ok(file)
+        lacking
     }
 
     /// What kubeadm's configuration says at a place, if it says something.
-    fn text(&self, place: &str) -> Option<&str> {
+    pub(super) fn text(&self, place: &str) -> Option<&str> {
         let text = self.configuration.pointer(place)?.as_str()?;
         (!text.is_empty()).then_some(text)
     }
@@ -203,77 +161,6 @@ impl Cluster {
         }
     }
 
-    /// The section of an external etcd. It names no files: what API servers show that etcd stays on their nodes.
-    fn etcd(
-        &self,
-        members: &[Member],
-        place: Option<&Place>,
-        beyond: &mut Vec<String>,
-    ) -> Option<Value> {
-        let external = self.configuration.pointer("/etcd/external")?;
-        if place.is_none_or(|place| place.own) {
-            beyond.push("its etcd is external, and it has no load balancer".to_owned());
-        }
-        let nodes: Vec<_> = members
-            .iter()
-            .map(|one| (&*one.name, one.address))
-            .collect();
-        let endpoints = external_etcd::endpoints(external, &nodes, beyond);
-        Some(json!({ "external": { "endpoints": endpoints } }))
-    }
-
-    /// Where the control plane endpoint is; none where nobody has named one.
-    fn place(&self, members: &[Member], beyond: &mut Vec<String>) -> Option<Place> {
-        let control_plane = members.iter().filter(|member| member.control_plane);
-        let control_plane: Vec<_> = control_plane.collect();
-        let Some(endpoint) = self.text("/controlPlaneEndpoint") else {
-            if control_plane.len() > 1 {
-                beyond.push(
-                    "it has several control-plane nodes, and its ConfigMap kubeadm-config no `controlPlaneEndpoint`: write there what kubeconfigs name"
-                        .to_owned(),
-                );
-            }
-            return None;
-        };
-        let name: Option<EndpointName> = endpoint.parse().ok();
-        let address = name
-            .as_ref()
-            .and_then(|name| name.host.parse().ok().or(self.endpoint));
-        let (Some(name), Some(address)) = (name, address) else {
-            beyond.push(format!(
-                "its control plane endpoint is {endpoint}, which has no IPv4 address"
-            ));
-            return None;
-        };
-        // A machine may know its own name by another address than others do, and each may be led to itself, past a load balancer.
-        let own = |one: &String| one.split('/').next() == Some(&*address.to_string());
-        let named = name.host.parse::<Ipv4Addr>().is_err();
-        let alone = control_plane.len() == 1;
-        let itself = address.is_loopback() || (named && !alone && self.addresses.iter().any(own));
-        let first = |name: &str| name.split('.').next().map(str::to_owned);
-        let mut members = control_plane.iter();
-        let owner = members.find(|member| !itself && member.address == address);
-        // Of several networks the name may lead to another one than its API server's.
-        let owner = owner.or_else(|| {
-            control_plane.iter().find(|member| {
-                let named = alone || first(&member.name) == first(&name.host);
-                member.name == name.host || (itself && named)
-            })
-        });
-        if owner.is_none() && itself {
-            beyond.push(format!(
-                "its control plane endpoint is {endpoint}, by which the machine that was looked at finds itself: `--ssh` of another control-plane node \
-                 may tell whose address it is"
-            ));
-            return None;
-        }
-        Some(Place {
-            address: owner.map_or(address, |owner| owner.address),
-            own: owner.is_some(),
-            name,
-        })
-    }
-
     fn network(
         &self,
         through: &MachineAddress,
@@ -284,22 +171,10 @@ impl Cluster {
         if range.is_none() {
             beyond.push(format!("no address of {through} is a control-plane node's"));
         }
-        if self.network_of_pods().is_none() {
-            beyond.push(
-                "no DaemonSet gives pods their network, so nodes that join would have none"
-                    .to_owned(),
-            );
-        }
         let named = |daemons: &Value| daemons["metadata"]["name"] == "kube-proxy";
         if !self.daemons.iter().any(named) {
             beyond.push(
                 "it has no kube-proxy, and what is there instead knows an API server's address that regent does not change"
-                    .to_owned(),
-            );
-        }
-        if self.proxy["mode"] == "ipvs" {
-            beyond.push(
-                "its kube-proxy works by ipvs, for which nodes that join have no modules (`mode: nftables` in the ConfigMap kube-proxy, then other pods)"
                     .to_owned(),
             );
         }
@@ -316,59 +191,6 @@ impl Cluster {
             network["extraSans"] = sans.clone();
         }
         network
-    }
-
-    fn members(&self, beyond: &mut Vec<String>) -> Vec<Member> {
-        let version = &self.configuration["kubernetesVersion"];
-        let mut members = Vec::new();
-        for node in &self.nodes {
-            let name = node["metadata"]["name"].as_str().unwrap_or_default();
-            let status = &node["status"];
-            let info = &status["nodeInfo"];
-            if info["kubeletVersion"] != *version {
-                beyond.push(format!(
-                    "{name} is of Kubernetes {}, the cluster of {version}",
-                    info["kubeletVersion"]
-                ));
-            }
-            let runtime = info["containerRuntimeVersion"].as_str().unwrap_or_default();
-            if !runtime.starts_with("containerd://") {
-                beyond.push(format!("{name} runs containers by {runtime}"));
-            }
-            if name.parse::<NodeName>().is_ok_and(|name| name.is_regents()) {
-                beyond.push(format!(
-                    "{name} is a name that regent gives nodes of its own (it has to join anew under another host name)"
-                ));
-            }
-            let server = static_pods::server(&self.pods, name);
-            let port = server.map_or(API_PORT, |server| server.port());
-            if port != API_PORT {
-                beyond.push(format!(
-                    "the API server of {name} has port {port}, and not {API_PORT}"
-                ));
-            }
-            // Of several interfaces kubelet may have taken another one.
-            let address = server.map(|server| *server.ip()).or(internal(node));
-            let Some(address) = address else {
-                beyond.push(format!("{name} has no IPv4 address"));
-                continue;
-            };
-            let alike = self
-                .nodes
-                .iter()
-                .filter(|other| internal(other) == Some(address));
-            if server.is_none() && alike.count() > 1 {
-                beyond.push(format!(
-                    "{name} is at {address}, as another node is: its kubelet needs `--node-ip`"
-                ));
-            }
-            members.push(Member {
-                name: name.to_owned(),
-                address,
-                control_plane: node["metadata"]["labels"].get(CONTROL_PLANE).is_some(),
-            });
-        }
-        members
     }
 
     /// The network that the machine and all members are in. Clouds give a machine an address that has no other beside it.
@@ -401,11 +223,10 @@ impl Cluster {
         })?;
         let names =
             ["namespace", "name"].map(|key| found["metadata"][key].as_str().unwrap_or_default());
-        // It stands in a comment, which a second line would leave.
-        Some(names.join("/")).filter(|names| !names.contains(char::is_control))
+        Some(names.join("/"))
     }
 
-    fn flags(&self, beyond: &mut Vec<String>) -> Map<String, Value> {
+    fn flags(&self, beyond: &mut Vec<String>, lacking: &mut Vec<String>) -> Map<String, Value> {
         let mut all = Map::new();
         for (component, place, program) in COMPONENTS {
             let flags = self.configuration.pointer(place).and_then(Value::as_array);
@@ -413,9 +234,7 @@ impl Cluster {
             for flag in flags.into_iter().flatten() {
                 let name = flag["name"].as_str().unwrap_or_default();
                 if is_settled(component, name) {
-                    beyond.push(format!(
-                        "{component} has the flag --{name}, which regent sets itself, or could not work with"
-                    ));
+                    beyond.push(settled_flag(component, name));
                 }
                 if named
                     .insert(name.to_owned(), flag["value"].clone())
@@ -424,12 +243,13 @@ impl Cluster {
                     beyond.push(format!("{component} has the flag --{name} twice"));
                 }
             }
-            let others = static_pods::by_hand(&self.pods, program, &named);
-            if !others.is_empty() {
-                beyond.push(format!(
-                    "{program} has {}, which nodes that join would lack: the ConfigMap kubeadm-config does not have it",
-                    others.join(", ")
-                ));
+            for flag in static_pods::by_hand(&self.pods, program, &named) {
+                match is_settled(component, flag) {
+                    true => beyond.push(settled_flag(program, flag)),
+                    false => lacking.push(format!(
+                        "--{flag} of {program}, which is in its static pod, and not in the ConfigMap kubeadm-config"
+                    )),
+                }
             }
             if !named.is_empty() {
                 all.insert(component.to_owned(), named.into());
@@ -437,22 +257,58 @@ impl Cluster {
         }
         all
     }
-
-    /// What stands above it all.
-    fn about(&self, through: &MachineAddress, then: &str) -> String {
-        format!(
-            "# The cluster of {}, as `regent adopt` found it. Its pods have their network from {}.\n#\n{then}",
-            through.address,
-            self.network_of_pods().unwrap_or_default()
-        )
-    }
 }
 
-/// The address by which kubelet has made a node known.
-fn internal(node: &Value) -> Option<Ipv4Addr> {
-    let addresses = node["status"]["addresses"].as_array()?.iter();
-    let mut internal = addresses.filter(|address| address["type"] == "InternalIP");
-    internal.find_map(|address| address["address"].as_str()?.parse().ok())
+fn settled_flag(of: &str, flag: &str) -> String {
+    format!("{of} has the flag --{flag}, which regent sets itself, or could not work with")
+}
+
+/// The control-plane nodes, or the others, each with its machine.
+fn adopted(
+    through: &MachineAddress,
+    members: &[Member],
+    control_plane: bool,
+) -> Map<String, Value> {
+    let members = members.iter();
+    let members = members.filter(|member| member.control_plane == control_plane);
+    let machines = members.map(|member| {
+        let (user, address) = (through.user.clone(), member.address);
+        (member.name.clone(), json!(MachineAddress { user, address }))
+    });
+    machines.collect()
+}
+
+/// The sections of the control plane and of its load balancer, and the next step for such a cluster.
+fn control_plane(
+    through: &MachineAddress,
+    members: &[Member],
+    place: Option<&Place>,
+) -> (Value, Value, &'static str) {
+    let nodes = adopted(through, members, true);
+    let several = nodes.len() > 1;
+    let mut control_plane = json!({ "adopted": nodes });
+    // Its components have the stock timers.
+    let mut load_balancer = json!({ "tuning": "kubeadm-docs" });
+    if place.is_none_or(|place| place.own) {
+        control_plane["endpoint"] = json!("none");
+    }
+    let then = match place {
+        Some(place) if !place.own => {
+            load_balancer["external"] = json!(place.address);
+            FURTHER_NODES
+        }
+        Some(place) if several => {
+            load_balancer["address"] = json!(place.address);
+            BEHIND_ONE
+        }
+        _ => HIGHLY_AVAILABLE,
+    };
+    if let Some(Place { address, name, .. }) = place
+        && name.to_string() != SocketAddrV4::new(*address, API_PORT).to_string()
+    {
+        load_balancer["name"] = json!(name);
+    }
+    (control_plane, load_balancer, then)
 }
 
 #[cfg(test)]

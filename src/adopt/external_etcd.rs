@@ -2,14 +2,38 @@
 
 use std::net::Ipv4Addr;
 
-use serde_json::Value;
+use serde_json::{Value, json};
 
+use super::Cluster;
+use super::endpoint::Place;
+use super::members::Member;
 use crate::etcd::Identity;
 use crate::spec::EtcdEndpoint;
 
+impl Cluster {
+    /// The section of an external etcd. It names no files: what API servers show that etcd stays on their nodes.
+    pub(super) fn etcd(
+        &self,
+        members: &[Member],
+        place: Option<&Place>,
+        beyond: &mut Vec<String>,
+    ) -> Option<Value> {
+        let external = self.configuration.pointer("/etcd/external")?;
+        if place.is_none_or(|place| place.own) {
+            beyond.push("its etcd is external, and it has no load balancer".to_owned());
+        }
+        let nodes: Vec<_> = members
+            .iter()
+            .map(|one| (&*one.name, one.address))
+            .collect();
+        let endpoints = endpoints(external, &nodes, beyond);
+        Some(json!({ "external": { "endpoints": endpoints } }))
+    }
+}
+
 /// Where the members answer, given the section `etcd.external` of that configuration and the nodes with their addresses. What the file could not
 /// say, or regent not look after, is added to `beyond`.
-pub(super) fn endpoints(
+fn endpoints(
     external: &Value,
     nodes: &[(&str, Ipv4Addr)],
     beyond: &mut Vec<String>,

@@ -42,7 +42,11 @@ pub(super) fn data_elsewhere(pods: &[Value]) -> impl Iterator<Item = (&str, &str
 }
 
 /// The flags of a program that neither kubeadm gives it by itself nor its configuration has, of which these are `told`.
-pub(super) fn by_hand(pods: &[Value], program: &str, told: &Map<String, Value>) -> Vec<String> {
+pub(super) fn by_hand<'a>(
+    pods: &'a [Value],
+    program: &str,
+    told: &Map<String, Value>,
+) -> BTreeSet<&'a str> {
     let pods = pods
         .iter()
         .filter(|pod| pod["metadata"]["labels"]["component"] == program);
@@ -52,10 +56,9 @@ pub(super) fn by_hand(pods: &[Value], program: &str, told: &Map<String, Value>) 
         flag.split('=').next()
     });
     let known = kubeadms(program);
-    let others: BTreeSet<_> = flags
+    flags
         .filter(|flag| !known.contains(flag) && !told.contains_key(*flag))
-        .collect();
-    others.iter().map(|flag| format!("--{flag}")).collect()
+        .collect()
 }
 
 /// The flags that kubeadm 1.34 to 1.37 gives a program by itself (`app/phases/controlplane/manifests.go` and `app/phases/etcd/local.go`).
@@ -163,8 +166,12 @@ mod tests {
             "spec": { "containers": [{ "command": command }] },
         });
         let told = Map::from_iter([("audit-log-path".to_owned(), json!("-"))]);
-        let found = |program| by_hand(&[pod.clone(), pod.clone()], program, &told);
-        assert_eq!(found("kube-apiserver"), ["--encryption-provider-config"]);
+        let pods = [pod.clone(), pod];
+        let found = |program| by_hand(&pods, program, &told);
+        assert_eq!(
+            found("kube-apiserver"),
+            ["encryption-provider-config"].into()
+        );
         assert!(found("etcd").is_empty());
     }
 }

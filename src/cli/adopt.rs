@@ -20,7 +20,7 @@ use crate::spec::{Machine, MachineAddress};
 /// Take a cluster that somebody else has made into regent's care
 ///
 /// Looks at a kubeadm cluster by `ssh` and writes the cluster.yaml that describes it. Nothing there is changed: `up` has nothing to do until
-/// the file says something else, such as further control-plane nodes.
+/// the file says something else, such as further control-plane nodes. What the file has no words for stands in a comment at its top.
 ///
 /// With a kubeconfig the cluster's API says where its control-plane nodes are, and the first that lets regent in is looked at. Who logs in there, and
 /// by which port, key and jump host, stands in root's `~/.ssh/config`: there is no other inventory.
@@ -60,11 +60,9 @@ impl Adopt {
                 None => adopt::find(&self.which.access().connect().await?).await?,
             })
         })?;
-        let is_new = write(
-            &context.global.file,
-            &cluster.describe(&through, self.name.as_ref())?,
-        )?;
+        let description = cluster.describe(&through, self.name.as_ref())?;
         let file = &context.global.file;
+        let is_new = write(file, &description.text)?;
         // It would be of no use, or the file of another cluster, and in the way of the next one.
         let forget = |_: &Failure| {
             if is_new {
@@ -78,6 +76,10 @@ impl Adopt {
         context
             .events()
             .note(format!("{file} describes the cluster"));
+        for lacking in &description.lacking {
+            let refused = format!("the file lets no node join, which would lack {lacking}");
+            context.events().warn(refused);
+        }
         let lab = {
             let (plan, events) = (plan.clone(), context.events());
             context.blocking(LEFT, move || Lab::enter(&paths, &plan, &events))?

@@ -118,6 +118,25 @@ impl PodNetwork {
     }
 }
 
+/// Whether nodes of regent's own may join a cluster that somebody else has made.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub enum Joining {
+    /// `allowed`
+    #[default]
+    Allowed,
+    /// `refused`: they would lack something that the others have.
+    Refused,
+}
+
+words!(Joining, "a word for whether nodes join", "allowed" => Self::Allowed, "refused" => Self::Refused);
+
+impl Joining {
+    /// Whether they may.
+    pub fn is_allowed(&self) -> bool {
+        *self == Self::Allowed
+    }
+}
+
 /// How further control-plane nodes get the cluster's certificates.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum CertificateMode {

@@ -31,7 +31,7 @@ pub use backup::{Period, Recipient};
 pub use budgets::Budgets;
 pub use choice::{
     ApiVersion, BalancerNodes, CertificateMode, Connect, Driver, DriverChoice, DriverDecision,
-    Endpoint, PodNetwork, SecretsCipher, Tuning, UpgradeStrategy,
+    Endpoint, Joining, PodNetwork, SecretsCipher, Tuning, UpgradeStrategy,
 };
 pub use diagnostic::{Diagnostic, Diagnostics, Severity, ValueError};
 pub use existing_machines::{EndpointName, MachineAddress};

@@ -14,6 +14,7 @@ const COUNT: &str = "controlPlane.count";
 pub(super) fn check(spec: &ClusterSpec, at: &Positions, machine: &Machine) -> Vec<Mark> {
     let mut marks = Vec::new();
     marks.extend(quorum(spec, at));
+    marks.extend(joining(spec, at));
     marks.extend(endpoint(spec, at));
     marks.extend(endpoint_name(spec, at));
     marks.extend(balancers(spec, at));
@@ -30,6 +31,19 @@ pub(super) fn check(spec: &ClusterSpec, at: &Positions, machine: &Machine) -> Ve
         marks.extend(capacity::check(spec, at, Memory(available)));
     }
     marks
+}
+
+/// Nobody joins where `regent adopt` has found that he would not be as the others, until the user says that he may.
+fn joining(spec: &ClusterSpec, at: &Positions) -> Option<Mark> {
+    let nodes = usize::from(spec.control_plane.count) + usize::from(spec.workers.count);
+    let adopted = spec.control_plane.adopted.len() + spec.workers.adopted.len();
+    if spec.joining.is_allowed() || nodes <= adopted {
+        return None;
+    }
+    let error =
+        ValueError::new("no node may join, and the file has others than those below `adopted`");
+    let hint = "they would lack what `regent adopt` has named at the top of the file; take this line out if they may";
+    Some(error.hint(hint).at(at.of("joining")?))
 }
 
 fn quorum(spec: &ClusterSpec, at: &Positions) -> Option<Mark> {

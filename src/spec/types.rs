@@ -9,8 +9,8 @@ use ipnet::Ipv4Net;
 use super::backup::{Period, Recipient, on_nodes, recipient};
 use super::budgets::Budgets;
 use super::choice::{
-    ApiVersion, BalancerNodes, CertificateMode, Connect, DriverChoice, Endpoint, PodNetwork,
-    SecretsCipher, Tuning, UpgradeStrategy,
+    ApiVersion, BalancerNodes, CertificateMode, Connect, DriverChoice, Endpoint, Joining,
+    PodNetwork, SecretsCipher, Tuning, UpgradeStrategy,
 };
 use super::existing_machines::{
     EndpointName, MachineAddress, address, adopted, counted, endpoint_name, machines,
@@ -43,6 +43,9 @@ section! {
         kubernetes "kubernetes": KubernetesVersion = KubernetesVersion::default(), word();
         /// How a cluster that runs comes to another version.
         upgrade "upgrade": UpgradeSpec = UpgradeSpec::defaults(), nested();
+        /// `refused`: the file may have no node but those below `adopted`. `regent adopt` writes it where nodes that join would lack something
+        /// that the others have, and a comment that says what.
+        joining "joining": Joining = Joining::default(), word(), omit "Joining::is_allowed";
         /// Control-plane nodes: API server, controller manager, scheduler and, where etcd is stacked, a member of it each.
         control_plane "controlPlane": ControlPlaneSpec = ControlPlaneSpec::defaults(), nested();
         /// Where etcd is. By default it is stacked: a member on every control-plane node.

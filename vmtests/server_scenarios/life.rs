@@ -9,11 +9,19 @@ use super::{has_nodes, is_unchanged, is_upgraded};
 use crate::cluster::Seen;
 use crate::lab::Result;
 use crate::migration_scenarios::{none_failed, up_amid_clients};
-use crate::process::says;
-use crate::program::{APP, ROLLOUT, note};
+use crate::process::{refuses, says};
+use crate::program::{APP, ROLLOUT, USAGE, note};
 use crate::scenarios::expect;
 use crate::servers::Servers;
 use crate::version_scenarios::newest;
+
+/// Its owner has given the scheduler a flag, in its static pod.
+const BY_HAND: &str = "
+sed -i '/- kube-scheduler$/a\\    - --v=1' /etc/kubernetes/manifests/kube-scheduler.yaml
+export KUBECONFIG=/etc/kubernetes/admin.conf
+until kubectl --namespace kube-system get pod kube-scheduler-server1 --output yaml | grep -q -e --v=1; do sleep 0.2; done
+kubectl --namespace kube-system wait --for condition=Ready --timeout 90s pod/kube-scheduler-server1
+";
 
 /// It is adopted, and gets two more control-plane nodes amid clients. The server on which it began loses its power for good, and another takes its place.
 /// Then it goes to the next version of Kubernetes under load. What was stored at each step is there in the end, and its pods run.
@@ -22,11 +30,15 @@ pub fn somebody_s_cluster_outlives_its_first_node(image: &NodeImage) -> Seen {
     let servers = Servers::with_an_older_cluster(image, old)?;
     let regent = |args: &[&str]| says(servers.command(args)?);
     let (addresses, _) = servers.addresses();
-    regent(&["adopt", "--ssh", &addresses[0]])?;
+    servers.on(0, BY_HAND)?;
+    let found = regent(&["adopt", "--ssh", &addresses[0]])?;
+    expect(found.contains("nothing is to be done"), found)?;
+    is_unchanged(&servers)?;
     servers.deploys(APP)?;
     note("adopted", regent)?;
 
     has_two_more(&servers)?;
+    may_do_without(&servers)?;
     let (clients, moved) = up_amid_clients(servers.directory()?, |args| servers.command(args))?;
     let requests = none_failed(&clients, 0)?;
     note("moved", regent)?;
@@ -48,6 +60,19 @@ pub fn somebody_s_cluster_outlives_its_first_node(image: &NodeImage) -> Seen {
     Ok(format!(
         "highly available in {moved:.1?}, no request failed of {requests}; its first node replaced in {replaced:.1?}; {new} in {cost}"
     ))
+}
+
+/// The file's comment names that flag, and nobody joins until its owner says that they may do without.
+fn may_do_without(servers: &Servers) -> Result {
+    let file = std::fs::read_to_string(servers.cluster_file()?)?;
+    let named = [
+        "#   - --v of kube-scheduler",
+        "#   - apiServer.extraVolumes\n#\n",
+    ];
+    expect(named.iter().all(|named| file.contains(named)), file)?;
+    let refused = refuses(servers.command(&["up"])?, USAGE)?;
+    expect(refused.contains("no node may join"), refused)?;
+    servers.edit("\njoining: refused\n", "\n")
 }
 
 /// The file names the fourth server in the place of the first, which is gone; how long that took.

@@ -1,3 +1,5 @@
+use std::net::Ipv4Addr;
+
 use super::*;
 use crate::adopt::static_pods::ADVERTISED;
 use crate::spec::{ClusterSpec, Endpoint, Machine, load};
@@ -61,6 +63,13 @@ fn cluster() -> Cluster {
     Cluster::read(&said.replace("VERSION", &newest)).unwrap()
 }
 
+impl Cluster {
+    /// The text of its file.
+    fn file(&self, through: &MachineAddress) -> Result<String, AdoptError> {
+        Ok(self.describe(through, None)?.text)
+    }
+}
+
 /// What regent reads in a file that it has written.
 fn read(text: &str) -> ClusterSpec {
     let loaded = load(text, "cluster.yaml", &Machine::default());
@@ -70,7 +79,7 @@ fn read(text: &str) -> ClusterSpec {
 #[test]
 fn a_cluster_is_described_by_a_file_that_regent_takes() {
     let through: MachineAddress = "admin@192.0.2.11".parse().unwrap();
-    let text = cluster().describe(&through, None).unwrap();
+    let text = cluster().file(&through).unwrap();
     let spec = read(&text);
     assert_eq!(spec.name.as_str(), "kubernetes");
     let adopted = |all: &BTreeMap<crate::name::NodeName, MachineAddress>| -> Vec<String> {
@@ -99,11 +108,13 @@ fn a_cluster_is_described_by_a_file_that_regent_takes() {
 
 /// What a node says is not what the file says.
 #[test]
-fn a_name_of_several_lines_is_none() {
+fn a_name_of_several_lines_stays_in_its_comment() {
     let mut cluster = cluster();
     cluster.daemons[1]["metadata"]["name"] = json!("flannel\nmanifests: /home/ada/secrets");
-    let refused = cluster.describe(&"192.0.2.11".parse().unwrap(), None);
-    assert!(matches!(refused, Err(AdoptError::Beyond(_))), "{refused:?}");
+    cluster.configuration["dns\u{2028}manifests: /home/ada/secrets\r#"] = json!(1);
+    let text = cluster.file(&"192.0.2.11".parse().unwrap()).unwrap();
+    assert_eq!(text.matches("?manifests: ").count(), 2, "{text}");
+    assert_eq!(read(&text).manifests, None);
 }
 
 /// The same with another control-plane node.
@@ -124,7 +135,7 @@ fn a_load_balancer_that_the_cluster_has_stays_its_endpoint() {
     let mut cluster = with_a_second();
     let mut described = |endpoint: &str| {
         cluster.configuration["controlPlaneEndpoint"] = json!(endpoint);
-        cluster.describe(&"192.0.2.11".parse().unwrap(), None)
+        cluster.file(&"192.0.2.11".parse().unwrap())
     };
     for endpoint in ["192.0.2.9:6443", "192.0.2.9"] {
         let text = described(endpoint).unwrap();
@@ -155,7 +166,7 @@ fn an_external_etcd_is_described_by_where_it_answers() {
             "endpoints": ["https://192.0.2.6:2379", member],
             "caFile": authority, "certFile": certificate, "keyFile": key,
         } });
-        cluster.describe(&"192.0.2.11".parse().unwrap(), None)
+        cluster.file(&"192.0.2.11".parse().unwrap())
     };
     let (balancer, member) = ("192.0.2.9", "https://192.0.2.7:2379");
     let authority = "/etc/kubernetes/pki/etcd/ca.crt";
@@ -198,7 +209,7 @@ fn several_nodes_may_be_behind_one_s_own_address() {
     let mut described = |endpoint: &str, known: &str| {
         cluster.configuration["controlPlaneEndpoint"] = json!(endpoint);
         cluster.endpoint = known.parse().ok();
-        cluster.describe(&"192.0.2.11".parse().unwrap(), None)
+        cluster.file(&"192.0.2.11".parse().unwrap())
     };
     for (endpoint, known, address) in [
         ("192.0.2.11:6443", "", "192.0.2.11:6443"),
@@ -234,9 +245,7 @@ fn the_only_node_may_have_the_endpoint_s_name() {
         let mut cluster = cluster();
         cluster.configuration["controlPlaneEndpoint"] = json!("cluster-endpoint");
         cluster.endpoint = address.parse().ok();
-        let text = cluster
-            .describe(&"192.0.2.11".parse().unwrap(), None)
-            .unwrap();
+        let text = cluster.file(&"192.0.2.11".parse().unwrap()).unwrap();
         let spec = read(&text);
         assert_eq!(spec.control_plane.endpoint, Endpoint::None);
         let plan = crate::derive::plan(&spec, crate::spec::Driver::Lxc, Default::default());
@@ -253,7 +262,7 @@ fn a_control_plane_node_is_where_its_etcd_is() {
     cluster.nodes[0]["status"]["addresses"][0]["address"] = json!("10.0.2.15");
     let through: MachineAddress = "192.0.2.11".parse().unwrap();
     let described = |cluster: &Cluster| {
-        let text = cluster.describe(&through, None).unwrap();
+        let text = cluster.file(&through).unwrap();
         let spec = read(&text);
         let server = spec.control_plane.adopted.values().next().unwrap().address;
         (server.to_string(), spec.network.cidr.to_string())
@@ -276,7 +285,7 @@ fn all_that_the_file_has_no_words_for_is_named() {
     cluster.daemons.clear();
     let flag = json!({ "name": "encryption-provider-config", "value": "/etc/kubernetes/enc.yaml" });
     cluster.configuration["apiServer"]["extraArgs"] = json!([flag]);
-    let said = cluster.describe(&"192.0.2.11".parse().unwrap(), None);
+    let said = cluster.file(&"192.0.2.11".parse().unwrap());
     let said = said.unwrap_err().to_string();
     for word in [
         "api.example.org:6443",
@@ -290,13 +299,50 @@ fn all_that_the_file_has_no_words_for_is_named() {
     }
 }
 
+/// Somebody has written a flag into a static pod.
+fn by_hand(cluster: &mut Cluster, program: &str, flag: &str) {
+    let pod = &mut cluster.pods[0];
+    pod["metadata"]["labels"] = json!({ "component": program });
+    pod["spec"]["containers"] = json!([{ "command": [program, flag] }]);
+}
+
+#[test]
+fn what_the_file_has_no_words_for_is_a_comment() {
+    let through = "192.0.2.11".parse().unwrap();
+    let mut cluster = cluster();
+    let configuration = &mut cluster.configuration;
+    (configuration["dns"], configuration["imageRepository"]) =
+        (json!({}), json!("registry.k8s.io"));
+    let plain = cluster.file(&through).unwrap();
+    assert!(!plain.contains("no words"), "{plain}");
+
+    let configuration = &mut cluster.configuration;
+    configuration["imageRepository"] = json!("images.example.org");
+    configuration["apiServer"]["extraEnvs"] = json!([{ "name": "TOKEN", "value": "secret" }]);
+    assert_eq!(read(&cluster.file(&through).unwrap()), read(&plain));
+
+    by_hand(&mut cluster, "etcd", "--quota-backend-bytes=8589934592");
+    cluster.proxy = json!({ "mode": "ipvs" });
+    cluster.daemons.pop();
+    let Description { text, lacking } = cluster.describe(&through, None).unwrap();
+    assert_eq!((lacking.len(), read(&text).joining), (3, Joining::Refused));
+    let newest = crate::spec::KubernetesVersion::default().to_string();
+    insta::with_settings!({
+        snapshot_path => concat!(env!("CARGO_MANIFEST_DIR"), "/snapshots"),
+        prepend_module_to_snapshot => false,
+        omit_expression => true,
+    }, {
+        insta::assert_snapshot!("adopted", text.replace(&newest, "VERSION"));
+    });
+}
+
 /// Each was written into the file, or left out of it: `up` then led everybody to a port where nobody listens, or took flags away.
 #[test]
 fn what_only_shows_beside_the_configuration_is_named_too() {
     let named = |change: fn(&mut Cluster), word: &str| {
         let mut cluster = cluster();
         change(&mut cluster);
-        let said = cluster.describe(&"192.0.2.11".parse().unwrap(), None);
+        let said = cluster.file(&"192.0.2.11".parse().unwrap());
         let said = said.unwrap_err().to_string();
         assert!(said.contains(word), "{word} in {said}");
     };
@@ -304,13 +350,14 @@ fn what_only_shows_beside_the_configuration_is_named_too() {
         cluster.pods[0]["metadata"]["annotations"][ADVERTISED] = json!("192.0.2.11:8443");
     };
     named(port, "server1 has port 8443");
-    let flag = |cluster: &mut Cluster| {
-        let pod = &mut cluster.pods[0];
-        pod["metadata"]["labels"] = json!({ "component": "etcd" });
-        pod["spec"]["containers"] =
-            json!([{ "command": ["etcd", "--quota-backend-bytes=8589934592"] }]);
+    // Its backups would lack the key to its Secrets.
+    let key = |cluster: &mut Cluster| {
+        by_hand(cluster, "kube-apiserver", "--encryption-provider-config=/k")
     };
-    named(flag, "etcd has --quota-backend-bytes,");
+    named(
+        key,
+        "kube-apiserver has the flag --encryption-provider-config",
+    );
     // Whoever looks for it where kubeadm has it takes the member for one that has lost it.
     let data = |cluster: &mut Cluster| {
         let pod = &mut cluster.pods[0];
@@ -324,7 +371,6 @@ fn what_only_shows_beside_the_configuration_is_named_too() {
         cluster.configuration["etcd"]["local"]["extraArgs"] = json!([flag]);
     };
     named(log, "etcd has the flag --wal-dir");
-    named(|cluster| cluster.proxy = json!({ "mode": "ipvs" }), "ipvs");
     let old = |cluster: &mut Cluster| {
         cluster.configuration["apiVersion"] = json!("kubeadm.k8s.io/v1beta3");
     };

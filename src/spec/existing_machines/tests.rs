@@ -43,6 +43,23 @@ fn who_is_adopted_is_a_node_beside_regent_s_own() {
 }
 
 #[test]
+fn nobody_joins_where_the_file_refuses_it() {
+    let found = "apiVersion: regent/v1\nname: demo\njoining: refused\nnetwork: {cidr: 192.0.2.0/24}\n\
+         controlPlane: {adopted: {server1: 192.0.2.11}}\nworkers: {count: 0}\nloadBalancer: {external: 192.0.2.9}\n";
+    let read = |text: &str| load(text, "cluster.yaml", &Machine::default()).map(drop);
+    read(found).unwrap();
+    for (from, to) in [
+        ("{count: 0}", "{machines: [192.0.2.21]}"),
+        ("{adopted", "{machines: [192.0.2.12, 192.0.2.13], adopted"),
+    ] {
+        let more = found.replace(from, to);
+        let refused = read(&more).unwrap_err().to_string();
+        assert!(refused.contains("no node may join"), "{refused}");
+        read(&more.replace("joining: refused\n", "")).unwrap();
+    }
+}
+
+#[test]
 fn there_are_as_many_nodes_as_machines() {
     let loaded = load(WHOLE, "cluster.yaml", &Machine::default()).unwrap();
     assert_eq!(loaded.spec.control_plane.count, 3);

@@ -1,0 +1,70 @@
+//! Where a cluster's nodes and clients find its API servers.
+
+use std::net::Ipv4Addr;
+
+use super::Cluster;
+use super::members::Member;
+use crate::spec::EndpointName;
+
+/// The control plane endpoint.
+pub(super) struct Place {
+    pub(super) address: Ipv4Addr,
+    /// Whether that is a control-plane node's own.
+    pub(super) own: bool,
+    /// What the cluster calls it.
+    pub(super) name: EndpointName,
+}
+
+impl Cluster {
+    /// Where the control plane endpoint is; none where nobody has named one.
+    pub(super) fn place(&self, members: &[Member], beyond: &mut Vec<String>) -> Option<Place> {
+        let control_plane = members.iter().filter(|member| member.control_plane);
+        let control_plane: Vec<_> = control_plane.collect();
+        let Some(endpoint) = self.text("/controlPlaneEndpoint") else {
+            if control_plane.len() > 1 {
+                beyond.push(
+                    "it has several control-plane nodes, and its ConfigMap kubeadm-config no `controlPlaneEndpoint`: write there what kubeconfigs name"
+                        .to_owned(),
+                );
+            }
+            return None;
+        };
+        let name: Option<EndpointName> = endpoint.parse().ok();
+        let address = name
+            .as_ref()
+            .and_then(|name| name.host.parse().ok().or(self.endpoint));
+        let (Some(name), Some(address)) = (name, address) else {
+            beyond.push(format!(
+                "its control plane endpoint is {endpoint}, which has no IPv4 address"
+            ));
+            return None;
+        };
+        // A machine may know its own name by another address than others do, and each may be led to itself, past a load balancer.
+        let own = |one: &String| one.split('/').next() == Some(&*address.to_string());
+        let named = name.host.parse::<Ipv4Addr>().is_err();
+        let alone = control_plane.len() == 1;
+        let itself = address.is_loopback() || (named && !alone && self.addresses.iter().any(own));
+        let first = |name: &str| name.split('.').next().map(str::to_owned);
+        let mut members = control_plane.iter();
+        let owner = members.find(|member| !itself && member.address == address);
+        // Of several networks the name may lead to another one than its API server's.
+        let owner = owner.or_else(|| {
+            control_plane.iter().find(|member| {
+                let named = alone || first(&member.name) == first(&name.host);
+                member.name == name.host || (itself && named)
+            })
+        });
+        if owner.is_none() && itself {
+            beyond.push(format!(
+                "its control plane endpoint is {endpoint}, by which the machine that was looked at finds itself: `--ssh` of another control-plane node \
+                 may tell whose address it is"
+            ));
+            return None;
+        }
+        Some(Place {
+            address: owner.map_or(address, |owner| owner.address),
+            own: owner.is_some(),
+            name,
+        })
+    }
+}

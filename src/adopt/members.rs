@@ -1,0 +1,80 @@
+//! A cluster's nodes, and where each is reached.
+
+use std::net::Ipv4Addr;
+
+use serde_json::Value;
+
+use super::{Cluster, static_pods};
+use crate::name::NodeName;
+use crate::plan::CONTROL_PLANE;
+use crate::spec::layout::API_PORT;
+
+/// A Node as the file has it.
+pub(super) struct Member {
+    pub(super) name: String,
+    pub(super) address: Ipv4Addr,
+    pub(super) control_plane: bool,
+}
+
+impl Cluster {
+    /// Its nodes. What keeps the file from naming one is added to `beyond`.
+    pub(super) fn members(&self, beyond: &mut Vec<String>) -> Vec<Member> {
+        let version = &self.configuration["kubernetesVersion"];
+        let mut members = Vec::new();
+        for node in &self.nodes {
+            let name = node["metadata"]["name"].as_str().unwrap_or_default();
+            let status = &node["status"];
+            let info = &status["nodeInfo"];
+            if info["kubeletVersion"] != *version {
+                beyond.push(format!(
+                    "{name} is of Kubernetes {}, the cluster of {version}",
+                    info["kubeletVersion"]
+                ));
+            }
+            let runtime = info["containerRuntimeVersion"].as_str().unwrap_or_default();
+            if !runtime.starts_with("containerd://") {
+                beyond.push(format!("{name} runs containers by {runtime}"));
+            }
+            if name.parse::<NodeName>().is_ok_and(|name| name.is_regents()) {
+                beyond.push(format!(
+                    "{name} is a name that regent gives nodes of its own (it has to join anew under another host name)"
+                ));
+            }
+            let server = static_pods::server(&self.pods, name);
+            let port = server.map_or(API_PORT, |server| server.port());
+            if port != API_PORT {
+                beyond.push(format!(
+                    "the API server of {name} has port {port}, and not {API_PORT}"
+                ));
+            }
+            // Of several interfaces kubelet may have taken another one.
+            let address = server.map(|server| *server.ip()).or(internal(node));
+            let Some(address) = address else {
+                beyond.push(format!("{name} has no IPv4 address"));
+                continue;
+            };
+            let alike = self
+                .nodes
+                .iter()
+                .filter(|other| internal(other) == Some(address));
+            if server.is_none() && alike.count() > 1 {
+                beyond.push(format!(
+                    "{name} is at {address}, as another node is: its kubelet needs `--node-ip`"
+                ));
+            }
+            members.push(Member {
+                name: name.to_owned(),
+                address,
+                control_plane: node["metadata"]["labels"].get(CONTROL_PLANE).is_some(),
+            });
+        }
+        members
+    }
+}
+
+/// The address by which kubelet has made a node known.
+fn internal(node: &Value) -> Option<Ipv4Addr> {
+    let addresses = node["status"]["addresses"].as_array()?.iter();
+    let mut internal = addresses.filter(|address| address["type"] == "InternalIP");
+    internal.find_map(|address| address["address"].as_str()?.parse().ok())
+}
