@@ -24,7 +24,7 @@ use crate::verdicts::goes_well;
 use crate::version_scenarios::newest;
 
 pub use defects::a_bad_state_is_named_and_mended;
-pub use life::somebody_s_cluster_outlives_its_first_node;
+pub use life::{somebody_s_cluster_outlives_its_first_node, somebody_s_upgrade_is_rehearsed};
 pub use somebody::{
     somebody_s_cluster_becomes_highly_available, somebody_s_cluster_behind_a_jump_host,
     somebody_s_cluster_is_rehearsed_on, somebody_s_endpoint_is_no_single_node,

@@ -92,6 +92,7 @@ pub const ALL: &[Scenario] = suite![
     Alone(server_scenarios::somebody_s_first_node_is_replaced),
     Alone(server_scenarios::somebody_s_cluster_outlives_its_first_node),
     Alone(server_scenarios::somebody_s_cluster_is_rehearsed_on),
+    Alone(server_scenarios::somebody_s_upgrade_is_rehearsed),
     Alone(server_scenarios::somebody_s_load_balancer_stays),
     Alone(server_scenarios::a_bad_state_is_named_and_mended),
     Alone(server_scenarios::somebody_s_endpoint_is_no_single_node),

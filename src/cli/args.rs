@@ -13,7 +13,7 @@ use super::{
 };
 use crate::file;
 use crate::node::quoted;
-use crate::spec::ValueError;
+use crate::spec::{KubernetesVersion, ValueError};
 
 /// Reads a value that is written as in `cluster.yaml`, and says what would be right.
 pub(super) fn spelt<T: FromStr<Err = ValueError>>(text: &str) -> Result<T, String> {
@@ -68,6 +68,9 @@ const STATE_VARIABLE: &str = "REGENT_STATE";
 /// The variable that stands for `--twin`.
 pub(super) const TWIN: &str = "REGENT_TWIN";
 
+/// The variable by which `regent rehearse upgrade` has the twin's file say another version of Kubernetes.
+pub(super) const TWIN_KUBERNETES: &str = "REGENT_TWIN_KUBERNETES";
+
 /// What every command takes.
 #[derive(Debug, Clone, Args)]
 pub struct Global {
@@ -92,6 +95,9 @@ pub struct Global {
         help_heading = "Global options"
     )]
     pub twin: bool,
+    /// The version of Kubernetes that the twin's file has, whatever it says
+    #[arg(long, global = true, env = TWIN_KUBERNETES, hide = true, value_parser = spelt::<KubernetesVersion>)]
+    pub twin_kubernetes: Option<KubernetesVersion>,
     /// Write JSON: the result, or one event a line, on standard output; an error as one object on standard error
     #[arg(long, global = true, help_heading = "Global options")]
     pub json: bool,

@@ -13,8 +13,8 @@ use crate::cluster_file::{self, ClusterFile, ClusterFileError};
 use crate::derive;
 use crate::event::{Events, plain};
 use crate::name::ClusterName;
-use crate::plan::Plan;
-use crate::spec::{Diagnostics, Limit, Machine};
+use crate::plan::{KUBERNETES, Plan};
+use crate::spec::{Diagnostics, KubernetesVersion, Limit, Machine};
 use crate::verify::Operation;
 
 /// What every command shares.
@@ -34,7 +34,24 @@ impl Context {
     /// # Errors
     /// When it cannot be read or is wrong.
     pub fn file(&self, machine: &Machine) -> Result<ClusterFile, Failure> {
-        let read = ClusterFile::read(&self.global.file, machine, |cluster| self.auto(cluster));
+        let version = self.global.twin_kubernetes.filter(|_| self.global.twin);
+        self.file_with(machine, version)
+    }
+
+    /// The same as if it had this version of Kubernetes, where one is given.
+    pub(super) fn file_with(
+        &self,
+        machine: &Machine,
+        version: Option<KubernetesVersion>,
+    ) -> Result<ClusterFile, Failure> {
+        let version = version.map(|version| (KUBERNETES.to_owned(), version.to_string()));
+        let auto = |cluster: &_| self.auto(cluster);
+        let read = ClusterFile::overridden(
+            &self.global.file,
+            machine,
+            auto,
+            &version.into_iter().collect(),
+        );
         self.meant(read.map_err(Self::no_file)?)
     }
 

@@ -11,13 +11,14 @@ use super::restore::FromBackup;
 use super::twin::{self, Twin};
 use super::verify;
 use crate::derive;
-use crate::kubernetes::Kubernetes;
-use crate::lab::Record;
+use crate::lab::{LabPaths, Record};
 use crate::ops::{self, OpsError};
 use crate::plan::{Plan, difference};
-use crate::recipe::{self, RecipeError};
-use crate::site::Site;
-use crate::spec::{Limit, Machine};
+use crate::recipe;
+use crate::spec::{KubernetesVersion, Limit, Machine};
+
+/// The word in the place of a command that stands for `regent up` with another version of Kubernetes in the file.
+const UPGRADE: &str = "upgrade";
 
 /// Do it to the cluster's twin first, and see what it costs
 ///
@@ -28,14 +29,18 @@ use crate::spec::{Limit, Machine};
 #[command(after_help = "\
 Examples:
   regent rehearse                          what does it cost clients to bring the cluster to what the file says now?
+  regent rehearse upgrade --to 1.37.2      or to another Kubernetes, before the file says so
   regent rehearse 'regent replace m2'      or anything else
   regent rehearse --keep                   then look around: `regent --twin kubectl get pods -A`, `regent --twin verify`
   regent rehearse --from demo-3f2a9c1b-20261127T120000Z.age --identity key.txt
                                            with the cluster's own data, of a backup")]
 pub struct Rehearse {
-    /// The command, run by `sh` in this directory; without one `regent up`
+    /// The command, run by `sh` in this directory, or the word `upgrade`; without one `regent up`
     #[arg(value_parser = NonEmptyStringValueParser::new())]
     command: Option<String>,
+    /// The version of Kubernetes that `upgrade` leads to; the file stays as it is
+    #[arg(long, value_name = "VERSION", required_if_eq("command", UPGRADE), value_parser = spelt::<KubernetesVersion>)]
+    to: Option<KubernetesVersion>,
     /// How long any client may be without the cluster; with `0s` no request may fail
     #[arg(long, value_name = "DURATION", default_value = "2s", value_parser = spelt::<Limit>)]
     budget: Limit,
@@ -60,28 +65,28 @@ impl Rehearse {
     pub(super) fn run(mut self, context: &Context) -> Result<Outcome, Failure> {
         context.need_root()?;
         twin::check_is_none(context)?;
+        let command = self.command()?.to_owned();
         // It needs room beside whatever runs here.
-        let wanted = context.file(&Machine::observe())?.plan;
+        let wanted = context.file_with(&Machine::observe(), self.to)?.plan;
         let paths = context.paths(&wanted.cluster);
         let record = Record::read(&paths)?;
         let Some(now) = record.as_ref().and_then(Record::running) else {
             return Err(Failure::from(OpsError::NotRunning(wanted.cluster))
                 .hint("there is nothing to rehearse on yet: `regent up` makes the cluster"));
         };
-        if self.command.is_none() {
-            if difference(now, &wanted).is_empty() {
-                return Err(Failure::usage("the cluster is what the file says").hint(
-                    "change the file, or name a command: `regent rehearse 'regent replace m2'`",
-                ));
-            }
-            // What it refuses the twin might not.
-            ops::check(&paths, &context.global.store, &wanted)?;
+        if self.to.is_some() {
+            check_upgrade(context, &paths, now, &wanted)?;
+        } else if self.command.is_none() {
+            check_up(context, &paths, now, &wanted)?;
         }
         let plan = derive::twin(&with_archives(now, &wanted))?;
         self.from.check()?;
         self.from.must_be_of(paths.kubeconfig());
-        let command = self.command.as_deref().unwrap_or("regent up");
-        let operation = twin::operation(context, command, self.timeout)?;
+        let operation = twin::operation(context, &command, self.to, self.timeout)?;
+        if now.kubernetes != wanted.kubernetes {
+            // Under load its build would be part of what is measured.
+            context.image(&derive::twin(&wanted)?)?;
+        }
         let twin = Twin {
             plan,
             from: &self.from,
@@ -91,22 +96,56 @@ impl Rehearse {
             context.on_opened(opened, async |site| {
                 if self.without_secrets {
                     context
-                        .or_interrupt(twin::LEFT, drop_secrets(&site))
+                        .or_interrupt(twin::LEFT, recipe::delete_secrets(&site))
                         .await?;
                 }
                 verify::judge_operation(context, &site, &operation, self.budget, &self.out).await
             })
         })
     }
+
+    /// What is run in the twin.
+    fn command(&self) -> Result<&str, Failure> {
+        match (self.command.as_deref(), self.to) {
+            (None, None) | (Some(UPGRADE), Some(_)) => Ok("regent up"),
+            (Some(command), None) => Ok(command),
+            (_, Some(version)) => Err(Failure::usage("`--to` is for an upgrade")
+                .hint(format!("`regent rehearse {UPGRADE} --to {version}`"))),
+        }
+    }
 }
 
-/// Deletes them, and has etcd forget what they were.
-async fn drop_secrets(site: &Site) -> Result<(), RecipeError> {
-    let kubernetes = Kubernetes::connect(&site.kubeconfig()).await?;
-    let deleted = kubernetes.delete_secrets().await?;
-    site.events
-        .note(format!("Secrets deleted in the twin: {deleted}"));
-    recipe::defragment(site).await.map(drop)
+/// Refuses to rehearse an `up` that has nothing to do, or that the cluster refuses: its twin might not.
+fn check_up(context: &Context, paths: &LabPaths, now: &Plan, wanted: &Plan) -> Result<(), Failure> {
+    if difference(now, wanted).is_empty() {
+        return Err(Failure::usage("the cluster is what the file says")
+            .hint("change the file, or name a command: `regent rehearse 'regent replace m2'`"));
+    }
+    Ok(ops::check(paths, &context.global.store, wanted)?)
+}
+
+/// Refuses to rehearse an upgrade that is none, or that the twin refuses. That adopted nodes have to make room first is only said: what the
+/// upgrade costs then is worth knowing before.
+fn check_upgrade(
+    context: &Context,
+    paths: &LabPaths,
+    now: &Plan,
+    wanted: &Plan,
+) -> Result<(), Failure> {
+    if now.kubernetes == wanted.kubernetes {
+        let same = format!("the cluster has Kubernetes {} already", now.kubernetes);
+        return Err(Failure::usage(same).hint("`--to` names the version that it is to have"));
+    }
+    let adopted: Vec<_> = wanted.adopted().map(|node| node.name.as_str()).collect();
+    if adopted.is_empty() {
+        return check_up(context, paths, now, wanted);
+    }
+    recipe::check_upgradable(now, wanted)?;
+    context.events().warn(format!(
+        "the twin's nodes are all regent's own; the cluster itself is upgraded only when such nodes have taken the place of {}",
+        adopted.join(", ")
+    ));
+    Ok(())
 }
 
 /// A recorded plan with those archives of images that the file still names: the others may be gone.
@@ -119,5 +158,37 @@ fn with_archives(now: &Plan, file: &Plan) -> Plan {
     Plan {
         images,
         ..now.clone()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser as _;
+
+    use super::super::args::{Cli, Command};
+
+    /// What is run in the twin, where the words are taken.
+    fn command(words: &[&str]) -> Option<String> {
+        let read = Cli::try_parse_from([&["regent", "rehearse"], words].concat()).ok()?;
+        let Command::Rehearse(rehearse) = read.command else {
+            return None;
+        };
+        rehearse.command().ok().map(str::to_owned)
+    }
+
+    #[test]
+    fn an_upgrade_and_its_version_go_together() {
+        let up = Some("regent up".to_owned());
+        assert_eq!(command(&[]), up);
+        assert_eq!(command(&["upgrade", "--to", "1.36"]), up);
+        assert_eq!(command(&["true"]).as_deref(), Some("true"));
+        for wrong in [
+            &["upgrade"][..],
+            &["upgrade", "--to", "1.2.3"],
+            &["--to", "1.36"],
+            &["true", "--to", "1.36"],
+        ] {
+            assert_eq!(command(wrong), None, "{wrong:?}");
+        }
     }
 }

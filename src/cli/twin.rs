@@ -4,7 +4,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use super::args::TWIN;
+use super::args::{TWIN, TWIN_KUBERNETES};
 use super::context::Context;
 use super::failure::Failure;
 use super::restore::FromBackup;
@@ -14,7 +14,7 @@ use crate::lab::{Lab, LabPaths};
 use crate::ops::{self, Hold, Opened};
 use crate::plan::Plan;
 use crate::recipe::Accepted;
-use crate::spec::Limit;
+use crate::spec::{KubernetesVersion, Limit};
 use crate::verify::Operation;
 
 /// What an interrupt leaves.
@@ -78,10 +78,11 @@ pub(super) fn check_is_none(context: &Context) -> Result<(), Failure> {
     }
 }
 
-/// Prepares a command of the user's, in which `regent` is about the twin.
+/// Prepares a command of the user's, in which `regent` is about the twin, and reads its file with this version of Kubernetes, if one is given.
 pub(super) fn operation(
     context: &Context,
     command: &str,
+    version: Option<KubernetesVersion>,
     limit: Limit,
 ) -> Result<Operation, Failure> {
     if command.split_whitespace().any(|word| word == "sudo") {
@@ -90,11 +91,12 @@ pub(super) fn operation(
         )
         .hint("leave it out: the command is root's already"));
     }
-    let twins = [
+    let mut twins = vec![
         (TWIN, "true".to_owned()),
         // The user's may lead to the cluster itself; `regent kubectl` has the twin's.
         ("KUBECONFIG", "/dev/null".to_owned()),
     ];
+    twins.extend(version.map(|version| (TWIN_KUBERNETES, version.to_string())));
     context.operation(command, &twins, limit)
 }
 

@@ -38,6 +38,7 @@ mod replace;
 mod revive;
 mod rolling;
 mod rotate;
+mod secrets;
 mod setup;
 mod status;
 mod up;
@@ -68,7 +69,8 @@ pub use rotate::{
     Authorities, Rotated, Signed, check_whole, rotate_authorities, rotate_secrets_key,
     rotate_service_account_key,
 };
+pub use secrets::delete_secrets;
 pub use status::{Backups, Endpoint, Expiry, NodeStatus, Status, status};
-pub use up::{Outcome, check_reachable, unreachable};
+pub use up::{Outcome, check_reachable, check_upgradable, unreachable};
 pub use user::{ADMINISTRATORS, kubeconfig};
 pub use world::{Api, ApiSeen, Etcd, Guest, Inside, Kubeadm, Kubeconfig, RunSoFar, Stage, World};

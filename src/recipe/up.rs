@@ -61,6 +61,16 @@ pub fn check_reachable(paths: &LabPaths, wanted: &Plan) -> Result<(), RecipeErro
     refusal.map_or(Ok(()), |refusal| Err(RecipeError::Refused(vec![refusal])))
 }
 
+/// Refuses a version of Kubernetes that a cluster could not come to even if all its nodes were regent's own.
+pub fn check_upgradable(now: &Plan, wanted: &Plan) -> Result<(), RecipeError> {
+    let unreachable = beyond(Some(now), None, wanted);
+    if !unreachable.is_empty() {
+        return Err(RecipeError::Changed(unreachable));
+    }
+    let refusal = upgrade::refusal(now, wanted);
+    refusal.map_or(Ok(()), |refusal| Err(RecipeError::Refused(vec![refusal])))
+}
+
 /// Returns what of `wanted` a lab's cluster cannot become. What an `up` that did not end well had changed may be taken back.
 pub fn unreachable(record: &Record, wanted: &Plan) -> Vec<Change> {
     let mut found = beyond(record.plan.as_ref(), record.target(), wanted);

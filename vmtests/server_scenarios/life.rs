@@ -8,9 +8,10 @@ use super::somebody::{has_two_more, reach_services};
 use super::{has_nodes, is_unchanged, is_upgraded};
 use crate::cluster::Seen;
 use crate::lab::Result;
+use crate::life_scenarios::Cost;
 use crate::migration_scenarios::{none_failed, up_amid_clients};
 use crate::process::{refuses, says};
-use crate::program::{APP, ROLLOUT, USAGE, note};
+use crate::program::{APP, FAILED, ROLLOUT, USAGE, note, passes};
 use crate::scenarios::expect;
 use crate::servers::Servers;
 use crate::version_scenarios::newest;
@@ -88,4 +89,32 @@ fn first_is_replaced(servers: &Servers) -> Result<Duration> {
     let took = begun.elapsed();
     has_nodes(servers, "node/m1\nnode/m2\nnode/m3\n")?;
     Ok(took)
+}
+
+/// What the next version of Kubernetes would cost such a cluster is found out in its twin. The cluster and its file stay as they are.
+pub fn somebody_s_upgrade_is_rehearsed(image: &NodeImage) -> Seen {
+    let [old, new] = newest()?;
+    let servers = Servers::with_an_older_cluster(image, old)?;
+    let regent = |args: &[&str]| says(servers.command(args)?);
+    let (addresses, _) = servers.addresses();
+    regent(&["adopt", "--ssh", &addresses[0]])?;
+    let rehearse = |to: &str, more: &[&str]| {
+        servers.command(&[&["rehearse", "upgrade", "--to", to], more].concat())
+    };
+    let same = refuses(rehearse(&old.to_string(), &[])?, USAGE)?;
+    expect(same.contains("already"), same)?;
+    let to = new.to_string();
+    let single = refuses(rehearse(&to, &[])?, FAILED)?;
+    expect(single.contains("in-place"), single)?;
+    servers.edit("\nworkers:", "\nupgrade: {strategy: in-place}\nworkers:")?;
+
+    // Its only API server is gone meanwhile.
+    let verdict = passes(|| rehearse(&to, &["--json", "--keep", "--budget", "3m"]))?;
+    let version = "--output=jsonpath={.items[*].status.nodeInfo.kubeletVersion}";
+    let twin = regent(&["--twin", "kubectl", "get", "nodes", version]);
+    regent(&["--twin", "down"])?;
+    let versions = [regent(&["kubectl", "get", "nodes", version])?, twin?];
+    expect(versions == [old.tag(), new.tag()], format!("{versions:?}"))?;
+    servers.end()?;
+    Ok(format!("{new} in {}", Cost::of(&verdict)?))
 }

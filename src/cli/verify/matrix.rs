@@ -110,7 +110,7 @@ impl Verify {
             return Ok(None);
         };
         let operation = match cell.twin {
-            Some(_) => twin::operation(context, command, self.timeout)?,
+            Some(_) => twin::operation(context, command, None, self.timeout)?,
             None => context.operation(command, &[], self.timeout)?,
         };
         Ok(Some(operation.with_cue(cell.after.clone())))
