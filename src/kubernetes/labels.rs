@@ -42,6 +42,23 @@ pub struct Borne {
     pub taints: Vec<String>,
 }
 
+impl Borne {
+    /// What a control-plane node takes over that comes to these Nodes: where somebody has let pods onto every one of the control plane, they may
+    /// have no other, and would have nowhere to go when one is lost. None where it stays as kubeadm makes it.
+    pub fn of_newcomer(others: &[NodeStatus]) -> Option<Self> {
+        let others = others.iter().filter(|node| node.control_plane);
+        let mut others = others.peekable();
+        others.peek()?;
+        let mut taints = others.flat_map(|node| &node.taints);
+        let closed =
+            taints.any(|taint| taint_of(taint).is_some_and(|one| one.key == CONTROL_PLANE));
+        (!closed).then(|| Self {
+            labels: [(CONTROL_PLANE.to_owned(), String::new())].into(),
+            taints: Vec::new(),
+        })
+    }
+}
+
 impl NodeStatus {
     /// Whether a Node has what is planned, and nothing that was planned `before` and is no more.
     pub fn bears(&self, node: &NodePlan, before: Option<&NodePlan>) -> bool {
@@ -190,6 +207,31 @@ fn taint_of(words: &str) -> Option<api::Taint> {
 mod tests {
     use super::*;
     use crate::derive::tests::planned;
+
+    /// A tutorial's only node ran the application, the two that joined took none of it, and when the first was lost it ran nowhere.
+    #[test]
+    fn who_joins_a_control_plane_that_takes_pods_takes_them_too() {
+        let node = |control_plane, taints: &[&str]| NodeStatus {
+            control_plane,
+            taints: taints.iter().map(ToString::to_string).collect(),
+            ..NodeStatus::default()
+        };
+        let own = format!("{CONTROL_PLANE}=:NoSchedule");
+        let (open, worker) = (node(true, &["gpu=yes:NoSchedule"]), node(false, &[]));
+        assert_eq!(Borne::of_newcomer(std::slice::from_ref(&worker)), None);
+        assert_eq!(
+            Borne::of_newcomer(&[open.clone(), node(true, &[&own])]),
+            None
+        );
+
+        let taken = Borne::of_newcomer(&[open, worker]).unwrap();
+        let joined = json!({
+            "metadata": { "labels": { CONTROL_PLANE: "" } },
+            "spec": { "taints": [taint_of(&own)] },
+        });
+        let patch = missing(&taken, &serde_json::from_value(joined).unwrap(), &[]).unwrap();
+        assert_eq!(patch["spec"]["taints"], json!([]));
+    }
 
     #[test]
     fn what_people_gave_a_node_its_successor_gets() {

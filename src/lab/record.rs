@@ -46,7 +46,8 @@ pub struct Record {
     pub operation: Option<Operation>,
     /// The faults that were injected and not reverted.
     pub faults: Vec<ActiveFault>,
-    /// What Nodes bore that were deleted, until those that come in their places have of it what people had given them.
+    /// What Nodes bore that were deleted, until those that come in their places have of it what people had given them; and what a
+    /// control-plane node that joins takes over from the others.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub deleted: BTreeMap<NodeName, Borne>,
 }

@@ -14,7 +14,7 @@ use crate::recipe::failpoint::{self, Moment};
 use crate::recipe::load_balancer::NOTICED;
 use crate::recipe::observe::{Patience, observe};
 use crate::recipe::revive::Survivor;
-use crate::recipe::up::{Outcome, Worked};
+use crate::recipe::up::{Outcome, Worked, recorded};
 use crate::recipe::world::{RunSoFar, World};
 use crate::recipe::{
     Action, RecipeError, addons, connectivity, control_plane, drain, endpoint, external_etcd,
@@ -160,8 +160,11 @@ impl<'a> Reconciler<'a> {
             let without = site.without(std::slice::from_ref(node));
             return Reconciler::new(&without, self.image).remove(node).await;
         }
-        control_plane::join(site, node, self.join_secrets(site).await?).await?;
+        let secrets = self.join_secrets(site).await?;
+        labels::take_over(site, node).await?;
+        control_plane::join(site, node, secrets).await?;
         // What fails here is done as the cluster settles.
+        let _ = labels::give(site, recorded(site)?.as_ref(), node).await;
         if let Ok(kubernetes) = self.kubernetes().await
             && let Ok(nodes) = kubernetes.nodes().await
         {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use crate::event::chain;
 use crate::kubernetes::{Borne, Kubernetes, patiently};
 use crate::name::NodeName;
-use crate::plan::Plan;
+use crate::plan::{NodeRole, Plan};
 use crate::recipe::load_balancer::NOTICED;
 use crate::recipe::lookup::planned;
 use crate::recipe::up::recorded;
@@ -68,26 +68,56 @@ pub(super) async fn remember(
     let old = nodes.into_iter().find(|known| known.name == node.as_str());
     if let Some(old) = old {
         let (labels, taints) = (old.labels, old.taints);
-        site.lab.node_deleted(node, Borne { labels, taints })?;
+        site.lab.will_bear(node, Borne { labels, taints })?;
     }
     Ok(())
 }
 
-/// Gives Nodes that have come in the place of deleted ones what people had given those by hand. Who has yet to come gets it later.
+/// Notes, before a control-plane node joins, whether it is to take pods as the others do. Who is still to get something himself says nothing of that.
+pub(super) async fn take_over(site: &Site, node: &NodeName) -> Result<(), RecipeError> {
+    if planned(site, node)?.role != NodeRole::ControlPlane {
+        return Ok(());
+    }
+    let kubernetes = Kubernetes::connect(&site.kubeconfig()).await?;
+    let mut others = patiently(NOTICED, || kubernetes.nodes()).await?;
+    let coming = site.lab.record().deleted;
+    others.retain(|other| {
+        !coming
+            .keys()
+            .chain([node])
+            .any(|name| name.as_str() == other.name)
+    });
+    if let Some(borne) = Borne::of_newcomer(&others) {
+        site.lab.will_bear(node, borne)?;
+    }
+    Ok(())
+}
+
+/// Gives Nodes that have come what is noted for them. Who has yet to come gets it later.
 pub(super) async fn give_back(site: &Site, recorded: Option<&Plan>) -> Result<(), RecipeError> {
+    for node in site.lab.record().deleted.keys() {
+        match site.plan.node(node) {
+            Some(_) => give(site, recorded, node).await?,
+            None => site.lab.given_back(node)?,
+        }
+    }
+    Ok(())
+}
+
+/// The same for one of them.
+pub(super) async fn give(
+    site: &Site,
+    recorded: Option<&Plan>,
+    node: &NodeName,
+) -> Result<(), RecipeError> {
+    let Some(borne) = site.lab.record().deleted.remove(node) else {
+        return Ok(());
+    };
     let plans = [Some(&site.plan), recorded].into_iter().flatten();
     let planned: Vec<_> = plans.flat_map(|plan| &plan.nodes).collect();
-    for (node, old) in site.lab.record().deleted {
-        let done = match site.plan.node(&node) {
-            Some(_) => {
-                let kubernetes = Kubernetes::connect(&site.kubeconfig()).await?;
-                patiently(NOTICED, || kubernetes.give_back(&node, &old, &planned)).await?
-            }
-            None => true,
-        };
-        if done {
-            site.lab.given_back(&node)?;
-        }
+    let kubernetes = Kubernetes::connect(&site.kubeconfig()).await?;
+    if patiently(NOTICED, || kubernetes.give_back(node, &borne, &planned)).await? {
+        site.lab.given_back(node)?;
     }
     Ok(())
 }

@@ -47,6 +47,8 @@ pub fn somebody_s_cluster_outlives_its_first_node(image: &NodeImage) -> Seen {
     servers.lose(0)?;
     note("cut", regent)?;
     let replaced = first_is_replaced(&servers)?;
+    // They all ran there.
+    regent(&ROLLOUT)?;
 
     let cost = is_upgraded(&servers, old, new)?;
     is_unchanged(&servers)?;

@@ -161,11 +161,11 @@ impl Lab {
         Ok(true)
     }
 
-    /// Records what a Node bears that is about to be deleted. What one before it bore, and has not been given back yet, counts.
+    /// Records what the next Node of a name is to bear, such as all of one that is about to be deleted. What is on record for it already counts.
     ///
     /// # Errors
     /// As for [`boots`](Self::boots).
-    pub fn node_deleted(&self, node: &NodeName, borne: Borne) -> Result<(), LabError> {
+    pub fn will_bear(&self, node: &NodeName, borne: Borne) -> Result<(), LabError> {
         self.change(|record| {
             record.deleted.entry(node.clone()).or_insert(borne);
         })
