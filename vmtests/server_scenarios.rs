@@ -1,5 +1,6 @@
 //! Clusters on servers that exist.
 
+mod balancer;
 mod defects;
 mod life;
 mod somebody;
@@ -23,6 +24,7 @@ use crate::servers::Servers;
 use crate::verdicts::goes_well;
 use crate::version_scenarios::newest;
 
+pub use balancer::somebody_s_load_balancer_is_examined;
 pub use defects::a_bad_state_is_named_and_mended;
 pub use life::{somebody_s_cluster_outlives_its_first_node, somebody_s_upgrade_is_rehearsed};
 pub use somebody::{
@@ -162,6 +164,18 @@ fn is_upgraded(servers: &Servers, old: KubernetesVersion, new: KubernetesVersion
     let nodes = says(servers.command(&["kubectl", "get", "nodes", version])?)?;
     expect(nodes.split(' ').all(|node| node == new.tag()), nodes)?;
     Ok(cost)
+}
+
+/// Somebody's cluster is described, with nothing left to do. A node that has just joined is not heard of as all that it is at once.
+fn is_adopted(servers: &Servers, through: &str) -> Result {
+    let begun = Instant::now();
+    loop {
+        let found = says(servers.command(&["adopt", "--ssh", through])?)?;
+        if found.contains("nothing is to be done") {
+            return Ok(());
+        }
+        expect(begun.elapsed() < SETTLED, found)?;
+    }
 }
 
 /// `up` has nothing to do.

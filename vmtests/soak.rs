@@ -94,6 +94,7 @@ pub const ALL: &[Scenario] = suite![
     Alone(server_scenarios::somebody_s_cluster_is_rehearsed_on),
     Alone(server_scenarios::somebody_s_upgrade_is_rehearsed),
     Alone(server_scenarios::somebody_s_load_balancer_stays),
+    Alone(server_scenarios::somebody_s_load_balancer_is_examined),
     Alone(server_scenarios::a_bad_state_is_named_and_mended),
     Alone(server_scenarios::somebody_s_endpoint_is_no_single_node),
     Alone(server_scenarios::somebody_s_etcd_is_external),

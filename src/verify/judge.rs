@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use super::balancing::balancing;
 use super::budget::{self, Budget, BudgetCheck};
 use super::clock::Moment;
 use super::evidence::{Evidence, Phases};
@@ -113,6 +114,7 @@ pub fn judge(evidence: &Evidence) -> Verdict {
         watch,
         registers,
         recovery,
+        balancing: balancing(run, lane(Probe::NewConnection)),
         two_members: two_members(&evidence.events, lane(Probe::Write), run.phases),
         budgets,
         events: evidence.events.clone(),

@@ -5,6 +5,7 @@
 //! time. What is measured and how it is defined stands in `docs/failure-model.md`, the files in `docs/evidence.md`.
 
 mod api;
+mod balancing;
 mod baseline;
 mod budget;
 mod bundle;
@@ -43,6 +44,7 @@ mod verdict;
 mod workload;
 
 pub use api::ApiError;
+pub use balancing::Balancing;
 pub use baseline::{Baseline, BaselineError, Worse, calibration_ms, compared};
 pub use budget::{Budget, BudgetCheck};
 pub use error::VerifyError;

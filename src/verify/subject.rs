@@ -14,6 +14,9 @@ pub(super) const ACCELERATOR: &str = "accelerator";
 /// Among the versions, how clients came to the cluster, where that was not by themselves.
 pub(super) const CLIENTS: &str = "clients";
 
+/// Among the versions, that the load balancer is not regent's, where that is so.
+pub(super) const LOAD_BALANCER: &str = "loadBalancer";
+
 /// Asks the running cluster for its versions, and hashes everything that regent generated for it. What does not
 /// answer is left out: an incomplete list is better than no run.
 pub(super) async fn subject(site: &Site, api: &Api, etcd: &Etcd) -> Subject {
@@ -25,6 +28,9 @@ pub(super) async fn subject(site: &Site, api: &Api, etcd: &Etcd) -> Subject {
     ]);
     if site.lab.is_remote() {
         versions.insert(CLIENTS.to_owned(), "through ssh".to_owned());
+    }
+    if site.plan.external_balancer() {
+        versions.insert(LOAD_BALANCER.to_owned(), "external".to_owned());
     }
     if let Some(node) = site.plan.nodes.first()
         && let Ok(Some(accelerator)) = site.provider.accelerator(&node.name).await

@@ -241,6 +241,11 @@ pub(super) fn facts(verdict: &Verdict) -> Vec<String> {
             milliseconds(two.writes.max_ms),
         )
     }));
+    lines.extend(
+        verdict
+            .balancing
+            .map(|led| led.in_words(&verdict.fault.kind)),
+    );
     let seen = recovery.seen();
     let seen: Vec<_> = seen
         .map(|(what, ms)| format!("{what} {}", seconds(ms)))

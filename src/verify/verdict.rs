@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
+use super::balancing::Balancing;
 use super::budget::{Budget, BudgetCheck};
 use super::evidence::{FaultRecord, Phases, Proof, Subject, Tester};
 use super::inside::Dependency;
@@ -79,6 +80,9 @@ pub struct Verdict {
     pub registers: RegistersReport,
     /// How long the cluster took to notice and to mend.
     pub recovery: Recovery,
+    /// What a load balancer that is not regent's did about it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub balancing: Option<Balancing>,
     /// The time in which every write needed both of two etcd members, if there was one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub two_members: Option<TwoMembers>,

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use regent::image::NodeImage;
 
 use super::defects::examined;
-use super::{SETTLED, faults_within_end_by_themselves, has_nodes, is_unchanged};
+use super::{faults_within_end_by_themselves, has_nodes, is_adopted, is_unchanged};
 use crate::cluster::Seen;
 use crate::lab::Result;
 use crate::life_scenarios::Cost;
@@ -187,15 +187,7 @@ pub fn somebody_s_load_balancer_stays(image: &NodeImage) -> Seen {
         return Err(format!("three servers, not {addresses:?}").into());
     };
     adopting_is_killed(&servers, second)?;
-    // Its second node has just joined, and is not heard of as all that it is at once.
-    let begun = Instant::now();
-    loop {
-        let found = regent(&["adopt", "--ssh", second])?;
-        if found.contains("nothing is to be done") {
-            break;
-        }
-        expect(begun.elapsed() < SETTLED, found)?;
-    }
+    is_adopted(&servers, second)?;
     is_unchanged(&servers)?;
     regent(&["kubectl", "create", "configmap", "kept"])?;
 

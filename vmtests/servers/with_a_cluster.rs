@@ -88,7 +88,12 @@ impl Servers {
         Ok((servers, balancer.address.to_string()))
     }
 
-    /// The same with somebody's cluster on the first of them, whose load balancer and whose etcd are on another machine.
+    /// Runs a script on that load balancer.
+    pub fn on_the_balancer(&self, script: &str) -> Result {
+        self.running.run(&balancer()?, script).map(drop)
+    }
+
+    /// Three servers with somebody's cluster on the first of them, whose load balancer and whose etcd are on another machine.
     pub fn with_an_external_etcd(image: &NodeImage) -> Result<Self> {
         let other = balancer()?;
         let roles = [NodeRole::LoadBalancer, NodeRole::ControlPlane];

@@ -1,0 +1,52 @@
+//! A load balancer that somebody has.
+
+use regent::image::NodeImage;
+
+use super::defects::examined;
+use crate::cluster::Seen;
+use crate::lab::Result;
+use crate::process::says;
+use crate::program::judged;
+use crate::scenarios::expect;
+use crate::servers::Servers;
+
+/// From now on it only asks whether ports are open.
+const BY_PORT: &str = "
+sed -i -e '/httpchk/d' -e 's/ check-ssl verify none//' /etc/haproxy/haproxy.cfg
+systemctl restart haproxy
+";
+
+/// regent tells in figures that it balances, how soon it notices an API server that stands still, and that it does not when it no longer checks by TLS.
+pub fn somebody_s_load_balancer_is_examined(image: &NodeImage) -> Seen {
+    let (servers, _) = Servers::with_a_load_balancer(image)?;
+    let (addresses, _) = servers.addresses();
+    super::is_adopted(&servers, &addresses[0])?;
+    let told = examined(&servers)?;
+    expect(told.contains("20 new ones, by API server: 10, 10"), told)?;
+
+    let by_tls = while_one_stands_still(&servers)?;
+    let noticed = by_tls["noticed_ms"].as_f64();
+    let noticed = noticed.ok_or_else(|| format!("it notices, not {by_tls}"))?;
+    servers.on_the_balancer(BY_PORT)?;
+    says(servers.command(&["up"])?)?;
+    let by_port = while_one_stands_still(&servers)?;
+    let goes_on =
+        by_port["noticed_ms"].is_null() && by_port["astray"].as_u64() > by_tls["astray"].as_u64();
+    expect(goes_on, format!("it does not notice, not {by_port}"))?;
+    servers.end()?;
+    Ok(format!(
+        "by TLS it notices after {:.1} s; by port never, and leads {} of {} connections astray",
+        noticed / 1e3,
+        by_port["astray"],
+        by_port["connections"]
+    ))
+}
+
+/// What a verification says of it as the second API server is paused.
+fn while_one_stands_still(servers: &Servers) -> Result<serde_json::Value> {
+    let verify = "verify --json --i-know-this-is kubernetes --fault component-pause --component kube-apiserver --target server2 --hold 25";
+    let verdict = judged(|| servers.command(&verify.split(' ').collect::<Vec<_>>()))?;
+    let balancing = &verdict["balancing"];
+    expect(balancing.is_object(), verdict["reasons"].to_string())?;
+    Ok(balancing.clone())
+}
