@@ -194,11 +194,8 @@ fn system(machine: &Machine) -> Vec<State> {
     const KNOWN: [&str; 4] = ["debian 12", "debian 13", "ubuntu 24.04", "ubuntu 26.04"];
     let mut wrong = Vec::new();
     if !KNOWN.contains(&&*machine.system) {
-        wrong.push(doubtful(
-            format!(
-                "it has {}, which regent has not been tried on",
-                machine.system
-            ),
+        wrong.push(missing(
+            format!("it has {}, which regent is not made for", machine.system),
             format!("take one of {}", KNOWN.join(", ")),
         ));
     }

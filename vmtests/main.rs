@@ -44,7 +44,6 @@ mod long_suite;
 mod machine_scenarios;
 mod matrix_scenarios;
 mod migration_scenarios;
-mod older_debian;
 mod operations;
 mod other_host;
 mod own_cluster;
@@ -64,6 +63,7 @@ mod snapshot_scenarios;
 mod soak;
 mod somebody;
 mod space_scenarios;
+mod systems;
 mod verdicts;
 mod version_scenarios;
 

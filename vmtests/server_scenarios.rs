@@ -3,6 +3,7 @@
 mod balancer;
 mod defects;
 mod life;
+mod other_systems;
 mod somebody;
 
 use std::io::Read as _;
@@ -15,7 +16,6 @@ use regent::spec::KubernetesVersion;
 use crate::cluster::Seen;
 use crate::lab::Result;
 use crate::life_scenarios::Cost;
-use crate::older_debian;
 use crate::process::{finish, killed, refuses, said, says};
 use crate::program::{FAILED, LACKING, USAGE, judged, note};
 use crate::runner::in_full;
@@ -27,6 +27,7 @@ use crate::version_scenarios::newest;
 pub use balancer::somebody_s_load_balancer_is_examined;
 pub use defects::a_bad_state_is_named_and_mended;
 pub use life::{somebody_s_cluster_outlives_its_first_node, somebody_s_upgrade_is_rehearsed};
+pub use other_systems::{servers_have_an_older_debian, servers_have_ubuntu_s_programs};
 pub use somebody::{
     somebody_s_cluster_becomes_highly_available, somebody_s_cluster_behind_a_jump_host,
     somebody_s_cluster_is_rehearsed_on, somebody_s_endpoint_is_no_single_node,
@@ -108,36 +109,6 @@ pub fn five_servers_become_a_cluster(image: &NodeImage) -> Seen {
         format!("up within {READY:?}, not {warm:.1?} (the first time {first:.1?})"),
     )?;
     Ok(format!("up in {first:.1?}, then in {warm:.1?}"))
-}
-
-/// The same on servers that have Debian 12, and only what its installer puts there: a node brings what it runs.
-pub fn servers_have_an_older_debian(image: &NodeImage) -> Seen {
-    let directory = tempfile::tempdir()?;
-    let image = older_debian::installed(directory.path().try_into()?, image)?;
-    let servers = Servers::start(&image)?;
-    let release = servers.on(0, "cat /etc/debian_version")?;
-    expect(release.starts_with("12."), release)?;
-    let took = comes_and_goes(&servers)?;
-    an_image_is_cut_off(&servers)?;
-    servers.end()?;
-    Ok(format!("up in {took:.1?}"))
-}
-
-/// Every server hears only the first 20 MB of an image; the next `up` sends the rest.
-fn an_image_is_cut_off(servers: &Servers) -> Result {
-    const DD: &str = "/usr/local/bin/dd";
-    let on_all = |script: &str| (0..3).try_for_each(|at| servers.on(at, script).map(drop));
-    on_all(&format!(
-        r#"printf '#!/bin/sh\nhead -c 20000000 | /bin/dd "$@"\n' >{DD}; chmod +x {DD}"#
-    ))?;
-    let cut = refuses(servers.regent("xi", &["up"])?, FAILED)?;
-    expect(cut.contains("the image was cut off"), cut)?;
-    on_all(&format!("rm {DD}"))?;
-    let up = finish(servers.regent("xi", &["up"])?)?;
-    let goes_on = up.status.success() && said(&up).contains("sending the last");
-    expect(goes_on, said(&up))?;
-    says(servers.regent("xi", &["down"])?)?;
-    servers.are_as_before()
 }
 
 /// A cluster on servers goes to the next version of Kubernetes while clients use it: each server's node is made anew, with what it is sent.

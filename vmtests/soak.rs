@@ -101,6 +101,7 @@ pub const ALL: &[Scenario] = suite![
     Alone(server_scenarios::servers_become_a_cluster),
     Alone(server_scenarios::five_servers_become_a_cluster),
     Alone(server_scenarios::servers_have_an_older_debian),
+    Alone(server_scenarios::servers_have_ubuntu_s_programs),
     Alone(server_scenarios::servers_go_on_to_the_next_kubernetes),
     Alone(backup_scenarios::a_backup_brings_everything_back),
     Alone(lab_scenarios::killed_at_any_moment),
