@@ -11,7 +11,7 @@ use crate::lab::Result;
 use crate::life_scenarios::Cost;
 use crate::migration_scenarios::{none_failed, up_amid_clients};
 use crate::process::{refuses, says};
-use crate::program::{APP, FAILED, ROLLOUT, USAGE, note, passes};
+use crate::program::{APP, FAILED, ROLLOUT, USAGE, judged, note};
 use crate::scenarios::expect;
 use crate::servers::Servers;
 use crate::version_scenarios::newest;
@@ -110,13 +110,17 @@ pub fn somebody_s_upgrade_is_rehearsed(image: &NodeImage) -> Seen {
     expect(single.contains("in-place"), single)?;
     servers.edit("\nworkers:", "\nupgrade: {strategy: in-place}\nworkers:")?;
 
-    // Its only API server is gone meanwhile.
-    let verdict = passes(|| rehearse(&to, &["--json", "--keep", "--budget", "3m"]))?;
+    let verdict = judged(|| rehearse(&to, &["--json", "--keep"]))?;
     let version = "--output=jsonpath={.items[*].status.nodeInfo.kubeletVersion}";
     let twin = regent(&["--twin", "kubectl", "get", "nodes", version]);
     regent(&["--twin", "down"])?;
     let versions = [regent(&["kubectl", "get", "nodes", version])?, twin?];
     expect(versions == [old.tag(), new.tag()], format!("{versions:?}"))?;
+    // Its only node is drained, and its only API server starts anew: that is what its owner is to learn.
+    let told =
+        verdict["verdict"] == "fail" && verdict["reasons"].to_string().contains("cluster DNS");
+    let done = verdict["operation"]["status"] == 0 && verdict["ledger"]["lost"] == 0;
+    expect(told && done, verdict["reasons"].to_string())?;
     servers.end()?;
     Ok(format!("{new} in {}", Cost::of(&verdict)?))
 }
