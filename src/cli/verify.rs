@@ -22,7 +22,7 @@ use super::failure::{Failure, Outcome};
 use crate::fault::{self, Component};
 use crate::lab;
 use crate::name::{ClusterName, NodeName, SnapshotName};
-use crate::ops::{Hold, Opened};
+use crate::ops::Opened;
 use crate::provider::DomainState;
 use crate::site::Site;
 use crate::spec::Limit;
@@ -169,7 +169,7 @@ impl Verify {
         // Its thread must not be in the lab's network.
         let prepared = |command: &String| context.operation(command, &[], self.timeout);
         let operation = self.during.as_ref().map(prepared).transpose()?;
-        let mut opened = context.opened(Hold::Change)?;
+        let mut opened = context.opened_for_load()?;
         self.target = target::named(self.target.clone(), &opened.plan);
         // Nobody is asked whether he means what cannot be done.
         if operation.is_none()

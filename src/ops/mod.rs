@@ -14,4 +14,4 @@ pub use error::OpsError;
 pub use open::{Hold, Opened, open};
 pub use snapshot::{put_back, resume, save};
 pub use status::{Report, report};
-pub use up::{check, enter, kept_image};
+pub use up::{check, enter, kept_image, retain};

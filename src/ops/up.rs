@@ -118,16 +118,29 @@ pub fn enter(
     if let Some((version, image)) = before.filter(|(version, _)| *version < plan.kubernetes) {
         check_flags(&image, plan, version)?;
     }
-    let lock_file = LockFile::current().map_err(ImageError::from)?;
     let lab = Lab::enter(paths, plan, events)?;
     // Who held it until now may have changed what was looked at before.
     check(paths, store, plan)?;
-    // Those that there are boot what they do until the recipe says that their time has come.
+    retain(&lab, store, image)?;
+    Ok(lab)
+}
+
+/// Keeps an image in the store until a lab is down, and records it as the lab's where that has none: nodes that there are boot what they do until the
+/// recipe says that their time has come.
+///
+/// # Errors
+/// When this process does not hold the lab, or the store cannot be written.
+pub fn retain(lab: &Lab, store: &Utf8Path, image: &NodeImage) -> Result<(), OpsError> {
     if lab.record().image.is_none() {
+        let lock_file = LockFile::current().map_err(ImageError::from)?;
         lab.boots(image, Some(&lock_file))?;
     }
-    image::retain(store, lab.record().images().chain([image]), paths.root())?;
-    Ok(lab)
+    let record = lab.record();
+    Ok(image::retain(
+        store,
+        record.images().chain([image]),
+        lab.paths().root(),
+    )?)
 }
 
 /// Refuses flags of a plan that a component of an image, which is of this version, does not take.
