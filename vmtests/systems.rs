@@ -37,7 +37,7 @@ cd \"$1\"
 for program in usr/lib/cargo/bin/coreutils/*; do ln -s \"/$program\" usr/local/bin; done
 ln -s /usr/bin/sudo-rs usr/local/bin/sudo
 ln -s /usr/lib/systemd/system/systemd-resolved.service etc/systemd/system/multi-user.target.wants
-ln -s /run/systemd/resolve/stub-resolv.conf etc/resolv.conf
+echo 'L+ /etc/resolv.conf - - - - /run/systemd/resolve/stub-resolv.conf' >etc/tmpfiles.d/a-stub.conf
 echo DNS=198.18.0.1 >>etc/systemd/resolved.conf
 ",
 };

@@ -110,10 +110,11 @@ pub fn somebody_s_upgrade_is_rehearsed(image: &NodeImage) -> Seen {
     expect(single.contains("in-place"), single)?;
     servers.edit("\nworkers:", "\nupgrade: {strategy: in-place}\nworkers:")?;
 
-    let verdict = judged(|| rehearse(&to, &["--json", "--keep"]))?;
+    let verdict = judged(|| rehearse(&to, &["--json", "--keep"]));
     let version = "--output=jsonpath={.items[*].status.nodeInfo.kubeletVersion}";
     let twin = regent(&["--twin", "kubectl", "get", "nodes", version]);
     regent(&["--twin", "down"])?;
+    let verdict = verdict?;
     let versions = [regent(&["kubectl", "get", "nodes", version])?, twin?];
     expect(versions == [old.tag(), new.tag()], format!("{versions:?}"))?;
     // Its only node is drained, and its only API server starts anew: that is what its owner is to learn.
