@@ -95,8 +95,8 @@ reset_host() {
 # What the node's first processes have said last.
 console() { journalctl --quiet --output cat --lines 20 --unit $unit; }
 
-# The image's own: the machine need not have one.
-nft() { chroot "$(cat $node/lower)" /usr/sbin/nft "$@"; }
+# The image's own: the machine need not have one. Not by `chroot`: that of uutils 0.0.30 looks for the directory once more when it is in it.
+nft() { unshare --root "$(cat $node/lower)" /usr/sbin/nft "$@"; }
 
 # The address that the node's load balancer may have, if it is one.
 endpoint() {
@@ -279,8 +279,8 @@ make() {
 	# It would be for the server's other services, too.
 	mkdir -p upper/etc/sysctl.d
 	ln -sf /dev/null upper/etc/sysctl.d/61-silence.conf
-	[ -f $home/tables ] || chroot "$(cat lower)" /usr/sbin/nft list tables >$home/tables
-	[ -f $home/chains ] || chroot "$(cat lower)" /usr/sbin/nft list chains | awk '$1 == "chain" { print $2 }' >$home/chains
+	[ -f $home/tables ] || unshare --root "$(cat lower)" /usr/sbin/nft list tables >$home/tables
+	[ -f $home/chains ] || unshare --root "$(cat lower)" /usr/sbin/nft list chains | awk '$1 == "chain" { print $2 }' >$home/chains
 	# A machine that loses its power now would have names without content.
 	sync -f .
 	mv unit /etc/systemd/system/$unit
