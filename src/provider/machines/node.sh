@@ -213,7 +213,8 @@ boot() {
 	mount -t sysfs -o ro sysfs sys
 	mount --rbind /sys/fs/cgroup sys/fs/cgroup
 	mount -t tmpfs -o mode=755,nosuid tmpfs dev
-	cp -a /dev/null /dev/zero /dev/full /dev/random /dev/urandom /dev/tty /dev/kmsg dev
+	# Not by `cp -a`: that of uutils 0.0.30 reads them, until the machine has no memory left.
+	tar -C /dev -cf - null zero full random urandom tty kmsg | tar -C dev -xf -
 	mkdir dev/pts dev/shm dev/mqueue
 	mount -t devpts -o newinstance,ptmxmode=0666,mode=0620,gid=5 devpts dev/pts
 	mount -t tmpfs -o mode=1777 tmpfs dev/shm
