@@ -352,7 +352,7 @@ fn what_only_shows_beside_the_configuration_is_named_too() {
     named(port, "server1 has port 8443");
     // Its backups would lack the key to its Secrets.
     let key = |cluster: &mut Cluster| {
-        by_hand(cluster, "kube-apiserver", "--encryption-provider-config=/k")
+        by_hand(cluster, "kube-apiserver", "--encryption-provider-config=/k");
     };
     named(
         key,
