@@ -20,6 +20,9 @@ fn written(taint: &Taint) -> String {
 /// A label that kubeadm gives control-plane nodes, and the file may name too: by it a cloud's load balancers leave them out.
 const UNBALANCED: &str = "node.kubernetes.io/exclude-from-external-load-balancers";
 
+/// How the keys of Kubernetes' own taints begin, which say how a node is.
+const CONDITIONS: &str = "node.kubernetes.io/";
+
 /// A node as the file alone has it. What kubeadm gives control-plane nodes is not the file's to take away: without their taint they
 /// would take all pods.
 fn by_file(node: &NodePlan) -> NodePlan {
@@ -43,15 +46,15 @@ pub struct Borne {
 }
 
 impl Borne {
-    /// What a control-plane node takes over that comes to these Nodes: where somebody has let pods onto every one of the control plane, they may
-    /// have no other, and would have nowhere to go when one is lost. None where it stays as kubeadm makes it.
-    pub fn of_newcomer(others: &[NodeStatus]) -> Option<Self> {
-        let others = others.iter().filter(|node| node.control_plane);
+    /// What a control-plane node takes over that comes to Nodes which bear this: where somebody has let pods onto every one of the control plane, they
+    /// may have no other, and would have nowhere to go when one is lost. None where it stays as kubeadm makes it.
+    pub fn of_newcomer<'a>(others: impl IntoIterator<Item = &'a Self>) -> Option<Self> {
+        let others = others.into_iter();
+        let others = others.filter(|node| node.labels.contains_key(CONTROL_PLANE));
         let mut others = others.peekable();
         others.peek()?;
         let mut taints = others.flat_map(|node| &node.taints);
-        let closed =
-            taints.any(|taint| taint_of(taint).is_some_and(|one| one.key == CONTROL_PLANE));
+        let closed = taints.any(|taint| !taint.starts_with(CONDITIONS));
         (!closed).then(|| Self {
             labels: [(CONTROL_PLANE.to_owned(), String::new())].into(),
             taints: Vec::new(),
@@ -172,8 +175,7 @@ fn missing(old: &Borne, known: &Node, planned: &[&NodePlan]) -> Option<Value> {
         let Some(taint) = taint_of(words) else {
             continue;
         };
-        // Kubernetes' own say how a node is.
-        let own = taint.key.starts_with("node.kubernetes.io/") || taint.key == CONTROL_PLANE;
+        let own = taint.key.starts_with(CONDITIONS) || taint.key == CONTROL_PLANE;
         let there = taints
             .iter()
             .any(|one| one.key == taint.key && one.effect == taint.effect);
@@ -211,20 +213,23 @@ mod tests {
     /// A tutorial's only node ran the application, the two that joined took none of it, and when the first was lost it ran nowhere.
     #[test]
     fn who_joins_a_control_plane_that_takes_pods_takes_them_too() {
-        let node = |control_plane, taints: &[&str]| NodeStatus {
-            control_plane,
-            taints: taints.iter().map(ToString::to_string).collect(),
-            ..NodeStatus::default()
+        let node = |label: &str, taint: &str| Borne {
+            labels: [(label.to_owned(), String::new())].into(),
+            taints: vec![taint.to_owned()],
         };
         let own = format!("{CONTROL_PLANE}=:NoSchedule");
-        let (open, worker) = (node(true, &["gpu=yes:NoSchedule"]), node(false, &[]));
-        assert_eq!(Borne::of_newcomer(std::slice::from_ref(&worker)), None);
-        assert_eq!(
-            Borne::of_newcomer(&[open.clone(), node(true, &[&own])]),
-            None
-        );
+        let open = node(CONTROL_PLANE, "node.kubernetes.io/unreachable=:NoExecute");
+        let worker = node("disk", "gpu=yes:NoSchedule");
+        assert_eq!(Borne::of_newcomer([&worker]), None);
+        // Else it would be the only one that takes any pod.
+        for closed in [&own, "CriticalAddonsOnly=true:NoSchedule"] {
+            assert_eq!(
+                Borne::of_newcomer([&open, &node(CONTROL_PLANE, closed)]),
+                None
+            );
+        }
 
-        let taken = Borne::of_newcomer(&[open, worker]).unwrap();
+        let taken = Borne::of_newcomer([&open, &worker]).unwrap();
         let joined = json!({
             "metadata": { "labels": { CONTROL_PLANE: "" } },
             "spec": { "taints": [taint_of(&own)] },

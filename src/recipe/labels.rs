@@ -1,9 +1,10 @@
 //! Labels and taints of nodes that are in the cluster already, or come back.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::event::chain;
-use crate::kubernetes::{Borne, Kubernetes, patiently};
+use crate::kubernetes::{Borne, Kubernetes, NodeStatus, patiently};
 use crate::name::NodeName;
 use crate::plan::{NodeRole, Plan};
 use crate::recipe::load_balancer::NOTICED;
@@ -73,24 +74,39 @@ pub(super) async fn remember(
     Ok(())
 }
 
-/// Notes, before a control-plane node joins, whether it is to take pods as the others do. Who is still to get something himself says nothing of that.
+/// Notes, before a control-plane node joins, whether it is to take pods as the others do. Where the API does not say it joins all the same, and takes none.
 pub(super) async fn take_over(site: &Site, node: &NodeName) -> Result<(), RecipeError> {
     if planned(site, node)?.role != NodeRole::ControlPlane {
         return Ok(());
     }
     let kubernetes = Kubernetes::connect(&site.kubeconfig()).await?;
-    let mut others = patiently(NOTICED, || kubernetes.nodes()).await?;
-    let coming = site.lab.record().deleted;
-    others.retain(|other| {
-        !coming
-            .keys()
-            .chain([node])
-            .any(|name| name.as_str() == other.name)
-    });
-    if let Some(borne) = Borne::of_newcomer(&others) {
-        site.lab.will_bear(node, borne)?;
+    let nodes = match patiently(NOTICED, || kubernetes.nodes()).await {
+        Ok(nodes) => nodes.into_iter(),
+        Err(error) => {
+            let why = chain(&error);
+            site.events.warn(format!(
+                "{node} gets kubeadm's taint, whether the others have it or not: {why}"
+            ));
+            return Ok(());
+        }
+    };
+    let borne = nodes.map(
+        |NodeStatus {
+             name,
+             labels,
+             taints,
+             ..
+         }| (name, Borne { labels, taints }),
+    );
+    let mut others: BTreeMap<_, _> = borne.collect();
+    // Of those that are coming themselves counts what they are to bear.
+    let coming = site.lab.record().deleted.into_iter();
+    others.extend(coming.map(|(name, borne)| (name.to_string(), borne)));
+    others.remove(node.as_str());
+    match Borne::of_newcomer(others.values()) {
+        Some(borne) => Ok(site.lab.will_bear(node, borne)?),
+        None => Ok(()),
     }
-    Ok(())
 }
 
 /// Gives Nodes that have come what is noted for them. Who has yet to come gets it later.
