@@ -5,7 +5,8 @@ use crate::etcd::Member;
 use crate::name::NodeName;
 use crate::plan::{NodePlan, NodeRole, Plan};
 use crate::provider::DomainState;
-use crate::recipe::world::World;
+use crate::recipe::world::kubeadm::{STATIC_PODS, made_on};
+use crate::recipe::world::{Kubeadm, World};
 use crate::spec::Endpoint;
 
 /// The world before the first `up`: empty, or the cluster that somebody else has made. Where regent brings the load balancers, that one has its
@@ -50,6 +51,19 @@ impl Next {
             node: Some(name),
         });
     }
+}
+
+/// Why static pods that somebody's node lacks are not written anew: they may have had flags and volumes that the file has no words for, and without
+/// its `--etcd-prefix` an API server shows an empty cluster.
+pub(super) fn without_static_pods(node: &NodePlan, found: &Kubeadm) -> Option<Refusal> {
+    let mut missing = made_on(node, &STATIC_PODS);
+    missing.retain(|file| !found.files.contains(*file));
+    let name = &node.name;
+    (node.adopted && !missing.is_empty()).then(|| Refusal {
+        node: Some(name.clone()),
+        seen: format!("it lacks {} in /etc/kubernetes, and regent does not know what its owner had there", missing.join(", ")),
+        mend: format!("put that back, or have `kubeadm init phase` write it there; or take `{name}` out of `adopted`, and it leaves the cluster"),
+    })
 }
 
 /// Makes what is missing of `kubeadm init`'s work in the API, on a node that is whole.
@@ -244,6 +258,12 @@ mod tests {
             guest.kubeadm.files.remove("pki/ca.key");
         });
         assert!(refused(&plan, &world).contains("put the keys back"));
+
+        let (plan, mut world) = adopted("m2");
+        change(&mut world, "m2", |guest| {
+            guest.kubeadm.files.remove("manifests/kube-apiserver.yaml");
+        });
+        assert!(refused(&plan, &world).contains("it lacks manifests/kube-apiserver.yaml in"));
 
         let (plan, mut world) = adopted("w1");
         change(&mut world, "w1", |guest| {

@@ -106,12 +106,12 @@ pub(super) fn await_etcd(facts: &Facts<'_>) -> Action {
 
 /// Makes anew what is missing around data that counts.
 pub(super) fn restore(facts: &Facts<'_>, next: &mut Next, node: &NodePlan) {
-    if facts
-        .guest(node)
-        .is_some_and(|guest| guest.kubeadm.restorable(node))
-    {
-        next.actions.push(Action::Restore(node.name.clone()));
-        return;
+    let found = facts.guest(node).map(|guest| &guest.kubeadm);
+    if let Some(found) = found.filter(|found| found.restorable(node)) {
+        return match adopted::without_static_pods(node, found) {
+            Some(refusal) => next.refusals.push(refusal),
+            None => next.actions.push(Action::Restore(node.name.clone())),
+        };
     }
     next.refusals.push(Refusal {
         node: Some(node.name.clone()),
