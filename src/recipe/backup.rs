@@ -4,18 +4,19 @@ mod opened;
 
 use std::time::Duration;
 
-use camino::Utf8PathBuf;
+use camino::{Utf8Path, Utf8PathBuf};
 use serde::{Deserialize, Serialize};
 
 pub use opened::{BackupError, OpenedBackup};
 
 use crate::event::chain;
 use crate::name::{ClusterName, NodeName};
+use crate::node::{Command, NodeFile};
 use crate::plan::{NodePlan, Plan};
 use crate::recipe::control_plane;
-use crate::recipe::lookup::session;
+use crate::recipe::lookup::{planned, session};
 use crate::recipe::{RecipeError, Refusal};
-use crate::render::backup::FILES;
+use crate::render::backup::{FILES, script};
 use crate::sha256::Sha256;
 use crate::site::Site;
 
@@ -24,6 +25,9 @@ const MADE: Duration = Duration::from_secs(600);
 
 /// Has the timer begin anew, and so make a backup within a minute or two: none from before is of use any more. Somebody else's nodes have none.
 pub(super) const BACK_UP_SOON: &str = "systemctl try-restart regent-backup.timer || true\n";
+
+/// Where somebody else's node has what makes a backup, meanwhile. What is in `/run` may not be run.
+const LENT: &str = "/var/lib/regent/lent";
 
 /// How every file that age wrote begins (age-encryption.org/v1).
 const AGE: &[u8] = b"age-encryption.org/v1\n";
@@ -76,13 +80,42 @@ async fn make(site: &Site, but: Option<&NodeName>) -> Result<(NodeName, Backup),
 }
 
 async fn make_on(site: &Site, node: &NodeName, record: &[u8]) -> Result<Backup, RecipeError> {
-    let made = session(site, node)?.command([FILES[0], "now"]);
+    let made = match planned(site, node)?.adopted {
+        true => lent(site, node).await?,
+        false => session(site, node)?.command([FILES[0], "now"]),
+    };
     let said = made.stdin(record).deadline(MADE).run().await?;
     described(&said, &site.plan.cluster).map_err(|why| {
         RecipeError::Mismatch(format!(
             "the backup that {node} made is not described: {why}"
         ))
     })
+}
+
+/// Gives a node that somebody else has set up the script and its programs, which are linked statically; the command that makes a backup with them, and
+/// takes them away.
+async fn lent(site: &Site, node: &NodeName) -> Result<Command, RecipeError> {
+    let (Some(image), Some(plan)) = (site.lab.record().image, &site.plan.backup) else {
+        return Err(RecipeError::Mismatch("no backup is planned".to_owned()));
+    };
+    let program = |name: &str, content| NodeFile {
+        path: Utf8Path::new(LENT).join(name),
+        mode: 0o700,
+        content,
+    };
+    let mut files = vec![program(
+        "backup",
+        script(&site.plan.cluster, &[], plan).into(),
+    )];
+    for name in ["age", "etcdctl", "etcdutl"] {
+        let path = image.root.join("usr/bin").join(name);
+        let content = std::fs::read(&path).map_err(|source| RecipeError::File { path, source })?;
+        files.push(program(name, content));
+    }
+    let session = session(site, node)?;
+    session.push(&files).await?;
+    let run = format!("trap 'rm -rf {LENT}' EXIT; PATH={LENT}:$PATH {LENT}/backup now");
+    Ok(session.command(["sh", "-c", &run]))
 }
 
 /// Reads the last line of the script. The backup has its name on this machine too, so it must be one that the script gives: whoever has taken the
@@ -103,18 +136,19 @@ fn described(said: &str, cluster: &ClusterName) -> Result<Backup, String> {
     }
 }
 
-/// The nodes that can make one: somebody else's have no such script.
+/// The nodes that can make one: first those that have the script, then somebody else's.
 fn makers<'a>(plan: &'a Plan, but: Option<&NodeName>) -> Result<Vec<&'a NodePlan>, RecipeError> {
-    let own = plan.control_plane().filter(|node| !node.adopted);
-    let makers: Vec<_> = own.filter(|node| Some(&node.name) != but).collect();
+    let others = plan.control_plane().filter(|node| Some(&node.name) != but);
+    let mut makers: Vec<_> = others
+        .filter(|node| !node.adopted || node.has_member())
+        .collect();
+    makers.sort_by_key(|node| node.adopted);
     match makers.is_empty() {
         false => Ok(makers),
         true => Err(RecipeError::Refused(vec![Refusal {
             node: None,
-            seen: "a control-plane node that regent has set up makes backups, and there is none to do it".to_owned(),
-            mend: "name a server for one in the file, then `regent up`; until then `etcdctl snapshot save` on a node and a copy of its \
-                   /etc/kubernetes/pki are a backup"
-                .to_owned(),
+            seen: "a control-plane node makes backups, and there is none to do it".to_owned(),
+            mend: "name a server for one in the file, then `regent up`".to_owned(),
         }])),
     }
 }

@@ -1,5 +1,6 @@
 //! The whole life of a cluster that somebody has made as a tutorial has it.
 
+use std::process::Command;
 use std::time::{Duration, Instant};
 
 use regent::image::NodeImage;
@@ -93,13 +94,14 @@ fn first_is_replaced(servers: &Servers) -> Result<Duration> {
     Ok(took)
 }
 
-/// What the next version of Kubernetes would cost such a cluster is found out in its twin. The cluster and its file stay as they are.
+/// Such a cluster is backed up as it is, and what the next version of Kubernetes would cost it is found out in its twin. The cluster and its file stay as they are.
 pub fn somebody_s_upgrade_is_rehearsed(image: &NodeImage) -> Seen {
     let [old, new] = newest()?;
     let servers = Servers::with_an_older_cluster(image, old)?;
     let regent = |args: &[&str]| says(servers.command(args)?);
     let (addresses, _) = servers.addresses();
     regent(&["adopt", "--ssh", &addresses[0]])?;
+    is_backed_up(&servers, image)?;
     let rehearse = |to: &str, more: &[&str]| {
         servers.command(&[&["rehearse", "upgrade", "--to", to], more].concat())
     };
@@ -124,4 +126,29 @@ pub fn somebody_s_upgrade_is_rehearsed(image: &NodeImage) -> Seen {
     expect(told && done, verdict["reasons"].to_string())?;
     servers.end()?;
     Ok(format!("{new} in {}", Cost::of(&verdict)?))
+}
+
+/// Its only node makes a backup that has etcd's data and its keys, and keeps no program of regent's.
+fn is_backed_up(servers: &Servers, image: &NodeImage) -> Result {
+    let here = |script: &str| {
+        let mut shell = Command::new("sh");
+        shell
+            .args(["-euc", script])
+            .current_dir(servers.directory()?);
+        shell.env("BIN", image.root.join("usr/bin"));
+        says(shell)
+    };
+    let recipient = here("$BIN/age-keygen -o key.txt; $BIN/age-keygen -y key.txt")?;
+    let backup = format!("\nbackup: {{recipient: {}}}\nworkers:", recipient.trim());
+    servers.edit("\nworkers:", &backup)?;
+    says(servers.command(&["up"])?)?;
+    says(servers.command(&["backup", "--out", "before.age"])?)?;
+    let has = here(
+        "$BIN/age -d -i key.txt before.age | tar -xf -; sha256sum -c SHA256SUMS; tar -tf kubernetes.tar",
+    )?;
+    expect(
+        has.contains("etcd.db: OK") && has.contains("pki/ca.key"),
+        has,
+    )?;
+    servers.on(0, "test ! -e /var/lib/regent/lent").map(drop)
 }

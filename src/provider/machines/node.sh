@@ -79,7 +79,7 @@ forget() {
 	# A fault within it may still be in force.
 	[ ! -f /run/regent-fault/revert ] || sh /run/regent-fault/revert
 	rm -rf /run/regent-fault /run/regent/ssh-* /run/regent/authority /run/regent/*.yaml /run/regent/*.conf \
-		/var/lib/regent/images /var/lib/regent/pki /var/log/regent
+		/run/regent/backup.lock /var/lib/regent/images /var/lib/regent/lent /var/lib/regent/pki /var/log/regent
 	rmdir /run/regent /var/lib/regent 2>/dev/null || true
 }
 

@@ -22,9 +22,8 @@ fn a_backup_is_called_as_the_script_calls_it() {
     }
 }
 
-/// Who asks for a backup of such a cluster is not told that its nodes are sick.
 #[test]
-fn where_all_nodes_are_somebody_elses_nobody_makes_a_backup() {
+fn somebody_else_s_node_is_the_last_that_is_asked_for_a_backup() {
     let mut plan = planned(|_| {});
     let m1 = "m1".parse().unwrap();
     let names = |plan: &Plan, but| -> Vec<String> {
@@ -33,9 +32,10 @@ fn where_all_nodes_are_somebody_elses_nobody_makes_a_backup() {
     };
     assert_eq!(names(&plan, Some(&m1)), ["m2", "m3"]);
     for node in &mut plan.nodes {
-        node.adopted = node.name != m1;
+        node.adopted = node.name == m1;
     }
-    assert_eq!(names(&plan, None), ["m1"]);
+    assert_eq!(names(&plan, None), ["m2", "m3", "m1"]);
+    plan.nodes.retain(|node| node.adopted);
     let refused = makers(&plan, Some(&m1)).unwrap_err().to_string();
-    assert!(refused.contains("that regent has set up"), "{refused}");
+    assert!(refused.contains("there is none to do it"), "{refused}");
 }
