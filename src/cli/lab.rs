@@ -44,17 +44,7 @@ impl Context {
         Ok(opened)
     }
 
-    /// The same to put it under load. That has clients on every node, whose image is among what nodes boot: a cluster that was only adopted has none yet.
-    pub(super) fn opened_for_load(&self) -> Result<Opened, Failure> {
-        let mut opened = self.opened(Hold::Change)?;
-        if opened.record.image.is_none() {
-            ops::retain(&opened.lab, &self.global.store, &self.image(&opened.plan)?)?;
-            opened.record = opened.lab.record();
-        }
-        Ok(opened)
-    }
-
-    /// Opens it for a command that says by itself where the file differs.
+    /// The same for a command that says by itself where the file differs.
     pub(super) fn opened_quietly(&self, hold: Hold) -> Result<(Opened, Option<String>), Failure> {
         let path = &self.global.file;
         let paths = self.paths(&self.name()?);
@@ -75,6 +65,15 @@ impl Context {
             )),
         };
         Ok((opened, differs))
+    }
+
+    /// Has a lab that is held have an image. A load has clients on every node, which come from that, and a cluster that was only adopted has none yet.
+    pub(super) fn with_image(&self, opened: &mut Opened) -> Result<(), Failure> {
+        if opened.record.image.is_none() {
+            ops::retain(&opened.lab, &self.global.store, &self.image(&opened.plan)?)?;
+            opened.record = opened.lab.record();
+        }
+        Ok(())
     }
 
     /// What `driver: auto` means for a cluster: the kind of nodes that its lab has, else the best for this machine.

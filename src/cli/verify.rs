@@ -22,7 +22,7 @@ use super::failure::{Failure, Outcome};
 use crate::fault::{self, Component};
 use crate::lab;
 use crate::name::{ClusterName, NodeName, SnapshotName};
-use crate::ops::Opened;
+use crate::ops::{Hold, Opened};
 use crate::provider::DomainState;
 use crate::site::Site;
 use crate::spec::Limit;
@@ -169,7 +169,7 @@ impl Verify {
         // Its thread must not be in the lab's network.
         let prepared = |command: &String| context.operation(command, &[], self.timeout);
         let operation = self.during.as_ref().map(prepared).transpose()?;
-        let mut opened = context.opened_for_load()?;
+        let mut opened = context.opened(Hold::Change)?;
         self.target = target::named(self.target.clone(), &opened.plan);
         // Nobody is asked whether he means what cannot be done.
         if operation.is_none()
@@ -177,7 +177,7 @@ impl Verify {
         {
             return Err(failure);
         }
-        self.begin(context, &opened, None)?;
+        self.begin(context, &mut opened, None)?;
         let Some(operation) = operation else {
             return self.repeat(context, opened);
         };
@@ -191,7 +191,7 @@ impl Verify {
     fn begin(
         &self,
         context: &Context,
-        opened: &Opened,
+        opened: &mut Opened,
         matrix: Option<&Matrix>,
     ) -> Result<(), Failure> {
         self.check_consent(&opened.plan, matrix)?;
@@ -207,6 +207,7 @@ impl Verify {
             ))
             .hint(format!("`{revert}` reverts it")));
         }
+        context.with_image(opened)?;
         context.show.record(&opened.lab.paths().events());
         Ok(())
     }

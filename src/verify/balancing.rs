@@ -1,6 +1,7 @@
 //! What a load balancer that is not regent's does about an API server that fails. regent reads no log of it, so new connections tell: pure, from
 //! their samples.
 
+use std::fmt;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -8,67 +9,72 @@ use serde::{Deserialize, Serialize};
 use super::clock::millis;
 use super::evidence::RunRecord;
 use super::outage::Window;
-use super::sample::Sample;
+use super::sample::{SLOW, Sample};
 use super::subject::LOAD_BALANCER;
 
-/// So long without a bad connection it has noticed. Those of the last second may be answered in time as the fault ends; in the others at least 15 are
-/// made, which all miss one of three servers by chance once in 400 times.
-const QUIET: Duration = Duration::from_secs(4);
+/// The end of a fault, in which it shows whether it has noticed. At least 25 connections are made then, of which one of three servers gets 8.
+const LATE: Duration = Duration::from_secs(5);
 
-/// Where somebody else's load balancer led new connections while a fault lasted.
+/// Fewer bad ones than this say nothing of it: a busy machine has some.
+const MANY: usize = 3;
+
+/// A load balancer that checks has noticed by then: haproxy's three checks, two seconds apart, may each wait for five.
+const PATIENCE: Duration = Duration::from_secs(20);
+
+/// What became of new connections through somebody else's load balancer while a fault lasted.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub struct Balancing {
     /// How many were begun.
     pub connections: usize,
     /// How many of them had no good answer within a second.
-    pub astray: usize,
-    /// From the fault until the last of those was begun; none if there was none, or if they went on to the end.
+    pub bad: usize,
+    /// From the fault until the last of those was begun; none if there were hardly any, or if they went on to the end.
     pub noticed_ms: Option<f64>,
+    /// Whether it checks API servers by TLS. Only one that stands still for long enough tells: its port goes on taking connections.
+    pub by_tls: Option<bool>,
 }
 
-/// Reads it off the new connections of a fault to one node. None where the load balancer is regent's own, or where nobody served in the end, to whom
+/// Reads it off the new connections of a fault to a node. None where the load balancer is regent's own, or where nobody served in the end, to whom
 /// it could have led them.
 pub(super) fn balancing(run: &RunRecord, new: &[Sample]) -> Option<Balancing> {
     run.subject.versions.get(LOAD_BALANCER)?;
     run.fault.node.as_ref()?;
     let (from, to) = (run.phases.fault?, run.phases.heal.unwrap_or(run.phases.end));
-    let begun = |sample: &&Sample| Window { from, to }.contains(sample.start);
-    let (astray, good): (Vec<&Sample>, Vec<_>) =
-        new.iter().filter(begun).partition(|one| one.bad());
-    let is_late = |sample: &Sample| to.since(sample.start) < QUIET;
-    good.iter().find(|sample| is_late(sample))?;
-    let last = astray.iter().max_by_key(|sample| sample.start);
+    // The last ones may be answered in time by whoever comes back.
+    let begun =
+        |one: &&Sample| Window { from, to }.contains(one.start) && to.since(one.start) > SLOW;
+    let (bad, good): (Vec<&Sample>, Vec<_>) = new.iter().filter(begun).partition(|one| one.bad());
+    let is_late = |one: &&Sample| to.since(one.start) < LATE + SLOW;
+    good.iter().copied().find(is_late)?;
+    let (late, early): (Vec<&Sample>, Vec<&Sample>) = bad.iter().copied().partition(is_late);
+    let goes_on = late.len() >= MANY;
+    let last = early.iter().map(|one| one.start).max();
+    let noticed = last.filter(|_| !goes_on && early.len() >= MANY);
+    let tells = noticed.is_some() || (goes_on && to.since(from) >= PATIENCE);
     Some(Balancing {
-        connections: astray.len() + good.len(),
-        astray: astray.len(),
-        noticed_ms: last
-            .filter(|last| !is_late(last))
-            .map(|last| millis(last.start.since(from))),
+        connections: bad.len() + good.len(),
+        bad: bad.len(),
+        noticed_ms: noticed.map(|last| millis(last.since(from))),
+        by_tls: (tells && run.fault.stills_api_server).then_some(!goes_on),
     })
 }
 
-impl Balancing {
-    /// In words, for a fault of this kind. The port of a process that stands still takes connections: only who asks it something knows.
-    pub(super) fn in_words(&self, kind: &str) -> String {
-        let Self {
-            connections,
-            astray,
-            noticed_ms,
-        } = self;
-        let led = format!("load balancer: led {astray} of {connections} new connections astray");
-        let (until, checks) = match noticed_ms {
-            None if *astray == 0 => return led,
-            Some(ms) => (
-                format!("the last {:.2} s after the fault", ms / 1e3),
-                "asks",
-            ),
-            None => ("until the fault ended".to_owned(), "does not seem to ask"),
-        };
-        match kind {
-            "component-pause" => format!("{led}, {until}: it {checks} API servers by TLS"),
-            _ => format!("{led}, {until}"),
+impl fmt::Display for Balancing {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(
+            f,
+            "load balancer: {} of {} new connections through it had no good answer",
+            self.bad, self.connections
+        )?;
+        if let Some(ms) = self.noticed_ms {
+            write!(f, ", until {:.2} s after the fault", ms / 1e3)?;
         }
+        f.write_str(match self.by_tls {
+            Some(true) => ": it checks API servers by TLS",
+            Some(false) => ", to the end: it does not seem to check API servers by TLS",
+            None => "",
+        })
     }
 }
 
@@ -80,15 +86,18 @@ mod tests {
     use crate::verify::sample::{Outcome, Probe};
 
     /// What is said of the good run, whose fault lasts for 30 s, if one of so many new connections fails for so many seconds.
-    fn said(one_of: usize, seconds: u64) -> Option<String> {
+    fn said(one_of: usize, seconds: u64, stills_api_server: bool) -> Option<String> {
         let mut evidence = evidence();
+        evidence.run.fault.stills_api_server = stills_api_server;
         let versions = &mut evidence.run.subject.versions;
         versions.insert(LOAD_BALANCER.to_owned(), "external".to_owned());
         let new = evidence.samples.iter_mut();
         let new =
             new.filter(|sample| sample.probe == Probe::NewConnection && sample.start >= FAULT);
         for (turn, sample) in new.enumerate() {
-            let fails = turn % one_of == 0 && sample.start.since(FAULT).as_secs() < seconds;
+            let after = sample.start.since(FAULT);
+            let stray = after == Duration::from_secs(27);
+            let fails = stray || (turn % one_of == 0 && after.as_secs() < seconds);
             sample.outcome = if fails {
                 Outcome::Timeout
             } else {
@@ -96,21 +105,23 @@ mod tests {
             };
             sample.end = sample.start;
         }
-        Some(judge(&evidence).balancing?.in_words("component-pause"))
+        Some(judge(&evidence).balancing?.to_string())
     }
 
     #[test]
     fn a_load_balancer_that_notices_is_told_from_one_that_does_not() {
         assert_eq!(judge(&evidence()).balancing, None, "it is regent's own");
-        for (seconds, end) in [
-            (0, " new connections astray"),
-            (6, " s after the fault: it asks API servers by TLS"),
-            (30, "ended: it does not seem to ask API servers by TLS"),
+        for (seconds, stills, end) in [
+            (0, true, "had no good answer"),
+            (6, true, " s after the fault: it checks API servers by TLS"),
+            (30, true, "it does not seem to check API servers by TLS"),
+            (6, false, " s after the fault"),
+            (30, false, "had no good answer"),
         ] {
-            let said = said(3, seconds).unwrap();
+            let said = said(3, seconds, stills).unwrap();
             assert!(said.ends_with(end), "{said}");
         }
-        assert!(said(3, 6).unwrap().contains("the last 5."));
-        assert_eq!(said(1, 30), None, "no API server was left");
+        assert!(said(3, 6, true).unwrap().contains(", until 5."));
+        assert_eq!(said(1, 29, true), None, "no API server was left");
     }
 }

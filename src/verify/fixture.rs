@@ -100,6 +100,7 @@ fn run() -> RunRecord {
             words: "etcd leader m2 lost power".to_owned(),
             weakness: Some("the page cache survives".to_owned()),
             half_open: false,
+            stills_api_server: false,
         },
         operation: None,
         during: Vec::new(),

@@ -16,7 +16,7 @@ use super::evidence::{FaultRecord, Proof};
 use super::operation::in_brief;
 use super::scenario::{Fault, Scenario, Target};
 use super::workload;
-use crate::fault::{self, FaultError};
+use crate::fault::{self, Component, FaultError, Impairment};
 use crate::name::NodeName;
 use crate::node::{Node, NodeError};
 use crate::plan::{NodePlan, NodeRole};
@@ -114,6 +114,8 @@ impl Injector<'_> {
         let silent = fault.is_silent(self.site.plan.driver);
         Ok(FaultRecord {
             half_open: silent && hit.iter().any(|node| holders.contains(node)),
+            stills_api_server: fault
+                == fault::Fault::Within(Impairment::ComponentPause(Component::ApiServer)),
             node: Some(node.clone()),
             others: others.to_vec(),
             weakness: weakness.map(str::to_owned),

@@ -241,11 +241,7 @@ pub(super) fn facts(verdict: &Verdict) -> Vec<String> {
             milliseconds(two.writes.max_ms),
         )
     }));
-    lines.extend(
-        verdict
-            .balancing
-            .map(|led| led.in_words(&verdict.fault.kind)),
-    );
+    lines.extend(verdict.balancing.map(|led| led.to_string()));
     let seen = recovery.seen();
     let seen: Vec<_> = seen
         .map(|(what, ms)| format!("{what} {}", seconds(ms)))

@@ -13,7 +13,7 @@ use crate::cli::failure::{Failure, Outcome};
 use crate::cli::twin;
 use crate::lab::Snapshot;
 use crate::name::ClusterName;
-use crate::ops::Opened;
+use crate::ops::{Hold, Opened};
 use crate::plan::Plan;
 use crate::verify::{Cell, DEFAULT_MATRIX, Fault, Matrix, Operation, TWINS_MATRIX, Target};
 
@@ -118,8 +118,8 @@ impl Verify {
 
     /// Takes the cluster, unless the matrix names what that does not have.
     fn open_for(&self, context: &Context, matrix: &Matrix) -> Result<Opened, Failure> {
-        let opened = context.opened_for_load()?;
-        self.begin(context, &opened, Some(matrix))?;
+        let mut opened = context.opened(Hold::Change)?;
+        self.begin(context, &mut opened, Some(matrix))?;
         if self.own_matrix().is_some() {
             check_names(matrix, &matrix.own(), &opened.plan)?;
         }

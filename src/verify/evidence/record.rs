@@ -138,6 +138,9 @@ pub struct FaultRecord {
     /// ended without a word.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub half_open: bool,
+    /// Whether an API server stands still, on a node that goes on.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub stills_api_server: bool,
 }
 
 impl FaultRecord {
@@ -151,6 +154,7 @@ impl FaultRecord {
             words,
             weakness: None,
             half_open: false,
+            stills_api_server: false,
         }
     }
 
