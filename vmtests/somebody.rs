@@ -13,6 +13,8 @@ mkdir -p /var/lib/regent/labs /run/regent/labs /etc/kubernetes
 printf '%s\\n' 'apiVersion: audit.k8s.io/v1' 'kind: Policy' 'rules: [{level: None}]' >/etc/kubernetes/audit.yaml
 # A node answers before its container runtime does.
 systemctl start containerd
+# Pods that came before his own network would have addresses which that gives to others again.
+rm /etc/cni/net.d/10-regent.conflist
 ctr --namespace k8s.io images remove regent.internal/probe:1 >/dev/null
 ";
 
