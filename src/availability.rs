@@ -1,6 +1,7 @@
 //! How a kubeadm cluster would get over the loss of a node, as its API shows it. Whoever made it.
 
 mod left;
+mod starting;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -82,18 +83,17 @@ fn located(
     nodes
 }
 
-/// Looks at a cluster; changes nothing.
+/// Looks at a cluster, and waits for a member of etcd that has only just started; changes nothing.
 ///
 /// # Errors
 /// When the API does not answer, or does not show its user what is in `kube-system`.
 pub async fn look(kubernetes: &Kubernetes, endpoint: &Endpoint) -> Result<Seen, KubernetesError> {
-    let pods = |labels| kubernetes.pods("kube-system", labels);
-    let (nodes, founded, servers, members, dns, api_servers, controllers) = futures::try_join!(
+    let members = starting::members(kubernetes).await?;
+    let (nodes, founded, servers, dns, api_servers, controllers) = futures::try_join!(
         kubernetes.nodes(),
         kubernetes.founded(),
         kubernetes.servers(),
-        pods("component=etcd"),
-        pods("k8s-app=kube-dns"),
+        kubernetes.pods("kube-system", "k8s-app=kube-dns"),
         kubernetes.flags("kube-apiserver"),
         kubernetes.flags("kube-controller-manager"),
     )?;

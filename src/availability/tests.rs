@@ -68,6 +68,18 @@ fn wrong(change: impl FnOnce(&mut Seen)) -> Vec<(String, String)> {
     wrong.collect()
 }
 
+/// Right after `up` the member of the node that had joined last was called a defect.
+#[test]
+fn a_member_is_waited_for_while_its_kubelet_reports() {
+    let mut seen = good();
+    let waits = |seen: &Seen| starting::may_be_starting(&seen.members, &seen.nodes);
+    assert!(!waits(&seen));
+    seen.members[1].ready = false;
+    assert!(waits(&seen));
+    seen.nodes[1].ready = false;
+    assert!(!waits(&seen));
+}
+
 #[test]
 fn each_defect_is_named_with_what_it_means() {
     assert_eq!(wrong(|_| {}), []);
