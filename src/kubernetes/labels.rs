@@ -45,6 +45,12 @@ pub struct Borne {
     pub taints: Vec<String>,
 }
 
+impl From<NodeStatus> for Borne {
+    fn from(NodeStatus { labels, taints, .. }: NodeStatus) -> Self {
+        Self { labels, taints }
+    }
+}
+
 impl Borne {
     /// What a control-plane node takes over that comes to Nodes which bear this: where somebody has let pods onto every one of the control plane, they
     /// may have no other, and would have nowhere to go when one is lost. None where it stays as kubeadm makes it.

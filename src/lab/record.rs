@@ -48,8 +48,12 @@ pub struct Record {
     pub faults: Vec<ActiveFault>,
     /// What Nodes bore that were deleted, until those that come in their places have of it what people had given them; and what a
     /// control-plane node that joins takes over from the others.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub deleted: BTreeMap<NodeName, Borne>,
+    #[serde(
+        default,
+        rename = "deleted",
+        skip_serializing_if = "BTreeMap::is_empty"
+    )]
+    pub to_bear: BTreeMap<NodeName, Borne>,
 }
 
 /// How a lab's nodes are reached.
@@ -183,7 +187,7 @@ impl Record {
             earlier: Vec::new(),
             operation: None,
             faults: Vec::new(),
-            deleted: BTreeMap::new(),
+            to_bear: BTreeMap::new(),
         })
     }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::event::chain;
-use crate::kubernetes::{Borne, Kubernetes, NodeStatus, patiently};
+use crate::kubernetes::{Borne, Kubernetes, patiently};
 use crate::name::NodeName;
 use crate::plan::{NodeRole, Plan};
 use crate::recipe::load_balancer::NOTICED;
@@ -68,8 +68,7 @@ pub(super) async fn remember(
     let nodes = patiently(NOTICED, || kubernetes.nodes()).await?;
     let old = nodes.into_iter().find(|known| known.name == node.as_str());
     if let Some(old) = old {
-        let (labels, taints) = (old.labels, old.taints);
-        site.lab.will_bear(node, Borne { labels, taints })?;
+        site.lab.will_bear(node, old.into())?;
     }
     Ok(())
 }
@@ -90,17 +89,10 @@ pub(super) async fn take_over(site: &Site, node: &NodeName) -> Result<(), Recipe
             return Ok(());
         }
     };
-    let borne = nodes.map(
-        |NodeStatus {
-             name,
-             labels,
-             taints,
-             ..
-         }| (name, Borne { labels, taints }),
-    );
+    let borne = nodes.map(|known| (known.name.clone(), Borne::from(known)));
     let mut others: BTreeMap<_, _> = borne.collect();
     // Of those that are coming themselves counts what they are to bear.
-    let coming = site.lab.record().deleted.into_iter();
+    let coming = site.lab.record().to_bear.into_iter();
     others.extend(coming.map(|(name, borne)| (name.to_string(), borne)));
     others.remove(node.as_str());
     match Borne::of_newcomer(others.values()) {
@@ -111,7 +103,7 @@ pub(super) async fn take_over(site: &Site, node: &NodeName) -> Result<(), Recipe
 
 /// Gives Nodes that have come what is noted for them. Who has yet to come gets it later.
 pub(super) async fn give_back(site: &Site, recorded: Option<&Plan>) -> Result<(), RecipeError> {
-    for node in site.lab.record().deleted.keys() {
+    for node in site.lab.record().to_bear.keys() {
         match site.plan.node(node) {
             Some(_) => give(site, recorded, node).await?,
             None => site.lab.given_back(node)?,
@@ -126,7 +118,7 @@ pub(super) async fn give(
     recorded: Option<&Plan>,
     node: &NodeName,
 ) -> Result<(), RecipeError> {
-    let Some(borne) = site.lab.record().deleted.remove(node) else {
+    let Some(borne) = site.lab.record().to_bear.remove(node) else {
         return Ok(());
     };
     let plans = [Some(&site.plan), recorded].into_iter().flatten();

@@ -167,7 +167,7 @@ impl Lab {
     /// As for [`boots`](Self::boots).
     pub fn will_bear(&self, node: &NodeName, borne: Borne) -> Result<(), LabError> {
         self.change(|record| {
-            record.deleted.entry(node.clone()).or_insert(borne);
+            record.to_bear.entry(node.clone()).or_insert(borne);
         })
     }
 
@@ -176,7 +176,7 @@ impl Lab {
     /// # Errors
     /// As for [`boots`](Self::boots).
     pub fn given_back(&self, node: &NodeName) -> Result<(), LabError> {
-        self.change(|record| drop(record.deleted.remove(node)))
+        self.change(|record| drop(record.to_bear.remove(node)))
     }
 
     fn recorded(&self) -> MutexGuard<'_, Record> {
