@@ -124,8 +124,7 @@ fn check_up(context: &Context, paths: &LabPaths, now: &Plan, wanted: &Plan) -> R
     Ok(ops::check(paths, &context.global.store, wanted)?)
 }
 
-/// Refuses to rehearse an upgrade that is none, or that the twin refuses. That adopted nodes have to make room first is only said: what the
-/// upgrade costs then is worth knowing before.
+/// Refuses to rehearse an upgrade that is none, or that the cluster refuses.
 fn check_upgrade(
     context: &Context,
     paths: &LabPaths,
@@ -136,16 +135,7 @@ fn check_upgrade(
         let same = format!("the cluster has Kubernetes {} already", now.kubernetes);
         return Err(Failure::usage(same).hint("`--to` names the version that it is to have"));
     }
-    let adopted: Vec<_> = wanted.adopted().map(|node| node.name.as_str()).collect();
-    if adopted.is_empty() {
-        return check_up(context, paths, now, wanted);
-    }
-    recipe::check_upgradable(now, wanted)?;
-    context.events().warn(format!(
-        "the twin's nodes are all regent's own; the cluster itself is upgraded only when such nodes have taken the place of {}",
-        adopted.join(", ")
-    ));
-    Ok(())
+    check_up(context, paths, now, wanted)
 }
 
 /// A recorded plan with those archives of images that the file still names: the others may be gone.

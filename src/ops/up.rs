@@ -113,16 +113,33 @@ pub fn enter(
 ) -> Result<Lab, OpsError> {
     check_flags(image, plan, plan.kubernetes)?;
     // On the way to a later version nodes have them before they have that.
-    let record = Record::read(paths)?;
-    let before = record.and_then(|record| Some((record.plan?.kubernetes, record.image?)));
-    if let Some((version, image)) = before.filter(|(version, _)| *version < plan.kubernetes) {
-        check_flags(&image, plan, version)?;
+    let before = before(paths, store, plan, events)?;
+    if let Some((version, image)) = &before {
+        check_flags(image, plan, *version)?;
     }
     let lab = Lab::enter(paths, plan, events)?;
     // Who held it until now may have changed what was looked at before.
     check(paths, store, plan)?;
+    if let Some((_, image)) = &before {
+        retain(&lab, store, image)?;
+    }
     retain(&lab, store, image)?;
     Ok(lab)
+}
+
+/// The version from which a plan leads a lab's cluster on, and its image. One that was only adopted has none yet: it is built.
+fn before(
+    paths: &LabPaths,
+    store: &Utf8Path,
+    plan: &Plan,
+    events: &Events,
+) -> Result<Option<(KubernetesVersion, NodeImage)>, OpsError> {
+    let now = Record::read(paths)?.and_then(|record| Some((record.plan?.kubernetes, record.image)));
+    let Some((version, image)) = now.filter(|(version, _)| *version < plan.kubernetes) else {
+        return Ok(None);
+    };
+    let built = || image::realise(store, version, plan.driver, events);
+    Ok(Some((version, image.map_or_else(built, Ok)?)))
 }
 
 /// Keeps an image in the store until a lab is down, and records it as the lab's where that has none: nodes that there are boot what they do until the

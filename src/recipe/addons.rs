@@ -64,19 +64,24 @@ pub(super) async fn give_ranges(
 /// Returns those of these add-ons, by their containers, whose images are of another version than the planned one, with the planned
 /// images. Somebody's own images are left alone.
 pub(super) fn outdated(plan: &Plan, addons: &BTreeMap<String, String>) -> BTreeMap<String, String> {
-    let Ok(references) = image::references(plan.kubernetes) else {
-        return BTreeMap::new();
-    };
-    let without_tag = |image: &str| image.rsplit_once(':').map(|(name, _)| name.to_owned());
-    let planned = |image: &str| {
-        let mut references = references.iter();
-        references.find(|planned| without_tag(planned) == without_tag(image))
-    };
     let outdated = addons.iter().filter_map(|(addon, image)| {
-        let planned = planned(image).filter(|planned| *planned != image)?;
-        Some((addon.clone(), planned.clone()))
+        let planned = planned_image(plan, image).filter(|planned| planned != image)?;
+        Some((addon.clone(), planned))
     });
     outdated.collect()
+}
+
+/// Returns those images of theirs that are somebody's own, such as from his mirror.
+pub(super) fn foreign<'a>(plan: &Plan, addons: &'a BTreeMap<String, String>) -> Vec<&'a String> {
+    let is_foreign = |image: &&String| planned_image(plan, image).is_none();
+    addons.values().filter(is_foreign).collect()
+}
+
+/// The image of the planned version that is called as this one, but for its tag.
+fn planned_image(plan: &Plan, image: &str) -> Option<String> {
+    let without_tag = |image: &str| image.rsplit_once(':').map(|(name, _)| name.to_owned());
+    let mut references = image::references(plan.kubernetes).ok()?.into_iter();
+    references.find(|planned| without_tag(planned) == without_tag(image))
 }
 
 /// A pod of kube-proxy ends and another one begins within seconds; rules in the kernel stay meanwhile.

@@ -9,17 +9,28 @@ use crate::recipe::lookup::{planned, session};
 use crate::recipe::world::kubeadm::{DERIVED, KEYS};
 use crate::recipe::{Preview, RecipeError, Refusal, RunSoFar, control_plane, preview};
 use crate::site::Site;
-use crate::spec::ExtraArgs;
+use crate::spec::{ExtraArgs, UpgradeStrategy};
+
+/// Where a node has programs of regent's for as long as a backup or an upgrade takes. What is in `/run` may not be run.
+pub(super) const LENT: &str = "/var/lib/regent/lent";
 
 /// Why a cluster cannot become another one: somebody has installed what a node runs, or runs it where another node is to be.
 pub(super) fn refusal(now: &Plan, wanted: &Plan) -> Option<Refusal> {
     let changes = |node: &&NodePlan| {
         let before = now.node(&node.name);
-        let settings = before.is_some_and(|before| now.settings_on(before) != node.settings);
-        settings || now.kubernetes != wanted.kubernetes
+        before.is_some_and(|before| now.settings_on(before) != node.settings)
     };
     let changed = wanted.adopted().find(changes).map(stays);
-    changed.or_else(|| occupied(now, wanted))
+    let replaced = now.kubernetes < wanted.kubernetes && wanted.upgrade != UpgradeStrategy::InPlace;
+    let replaced = wanted.adopted().next().filter(|_| replaced).map(stays);
+    let replaced = replaced.map(|Refusal { node, seen, mend }| Refusal {
+        node,
+        seen,
+        mend: format!(
+            "`upgrade: {{strategy: in-place}}` in the file has nodes upgraded where they are; or {mend}"
+        ),
+    });
+    changed.or(replaced).or_else(|| occupied(now, wanted))
 }
 
 /// Why a node is not made anew.
@@ -54,21 +65,6 @@ fn occupied(now: &Plan, wanted: &Plan) -> Option<Refusal> {
         seen: format!("its machine {address} is {old}, which is in the cluster"),
         mend: format!(
             "take `{old}` out of `adopted` first, without naming {address} elsewhere, and `regent up`; then name it for a node"
-        ),
-    })
-}
-
-/// Why a cluster of which regent has made no node cannot come to another version: who joins it boots what is of the version that it has.
-pub(super) fn unmade(now: &Plan, wanted: &Plan) -> Option<Refusal> {
-    (now.kubernetes != wanted.kubernetes).then(|| Refusal {
-        node: None,
-        seen: format!(
-            "the cluster has no node of regent's own yet, and the file has another version of Kubernetes, {}, besides",
-            wanted.kubernetes
-        ),
-        mend: format!(
-            "have the others join first, with `kubernetes: {}` as it was, and `regent up`; then change it",
-            now.kubernetes
         ),
     })
 }
@@ -136,9 +132,9 @@ fn beside_certificates(flags: &ExtraArgs) -> impl Iterator<Item = String> {
     beside.cloned()
 }
 
-/// Whether a node is in a cluster that somebody else may have made, whose nodes pull images from where he has them.
-fn pulls(site: &Site, node: &NodeName) -> Result<bool, RecipeError> {
-    Ok(planned(site, node)?.machine.is_some() && !site.plan.network.cni.is_bridge())
+/// Whether a node is in a cluster that somebody else may have made: it has more than the file says, and pulls images from where he has them.
+pub(super) fn may_be_somebodys(plan: &Plan, node: &NodePlan) -> bool {
+    node.machine.is_some() && !plan.network.cni.is_bridge()
 }
 
 /// Packs what a node's containerd is told of mirrors and private registries, if it is, with the certificates beside it.
@@ -147,7 +143,7 @@ const PACK_REGISTRIES: &str =
 
 /// Has a node's containerd know the mirrors and private registries that a member's does.
 pub(super) async fn bring_registries(site: &Site, node: &NodeName) -> Result<(), RecipeError> {
-    if !pulls(site, node)? {
+    if !may_be_somebodys(&site.plan, planned(site, node)?) {
         return Ok(());
     }
     let member = control_plane::member(site).await?;
@@ -162,18 +158,20 @@ pub(super) async fn bring_registries(site: &Site, node: &NodeName) -> Result<(),
     Ok(())
 }
 
-/// Has a node get kube-proxy's image where the others have it from, unless that works by nftables. regent's own of the same name has no more than
-/// that needs: without iptables, which is kubeadm's default, it ends at once, and Services are dead on the node.
+/// Whether the cluster's kube-proxy works by nftables. regent's image of it has no more than that needs: without iptables, which is kubeadm's default,
+/// it ends at once, and Services are dead on the node.
+pub(super) async fn takes_own_proxy(site: &Site) -> Result<bool, RecipeError> {
+    let kubernetes = Kubernetes::connect(&site.kubeconfig()).await?;
+    Ok(patiently(NOTICED, || kubernetes.proxies_by_nftables()).await?)
+}
+
+/// Has a node get kube-proxy's image where the others have it from, unless regent's own of the same name will do.
 pub(super) async fn spare_proxy(site: &Site, node: &NodeName) -> Result<(), RecipeError> {
-    if !pulls(site, node)? {
+    if !may_be_somebodys(&site.plan, planned(site, node)?) {
         return Ok(());
     }
     let own = own_proxy(image::references(site.plan.kubernetes)?, &site.plan.images);
-    if own.is_empty() {
-        return Ok(());
-    }
-    let kubernetes = Kubernetes::connect(&site.kubeconfig()).await?;
-    if patiently(NOTICED, || kubernetes.proxies_by_nftables()).await? {
+    if own.is_empty() || takes_own_proxy(site).await? {
         return Ok(());
     }
     let script = format!(
@@ -208,13 +206,17 @@ mod tests {
     }
 
     #[test]
-    fn who_was_set_up_by_somebody_else_is_not_upgraded_or_overrun() {
+    fn who_was_set_up_by_somebody_else_is_not_made_anew_or_overrun() {
         let now = plan(|_| {});
         let said = |wanted: &Plan| refusal(&now, wanted).map(|refusal| refusal.to_string());
         assert_eq!(said(&now), None);
         let oldest = *Versions::known().built.keys().next().unwrap();
-        let upgraded = said(&plan(|spec| spec.kubernetes = oldest)).unwrap();
-        assert!(upgraded.contains("server1"), "{upgraded}");
+        let older = plan(|spec| spec.kubernetes = oldest);
+        let replaced = refusal(&older, &now).unwrap().to_string();
+        let told = ["server1", "{strategy: in-place}"];
+        assert!(told.iter().all(|one| replaced.contains(one)), "{replaced}");
+        let in_place = plan(|spec| spec.upgrade.strategy = UpgradeStrategy::InPlace);
+        assert_eq!(refusal(&older, &in_place), None);
         let own = |address: &str| {
             plan(|spec| {
                 spec.control_plane.adopted.clear();

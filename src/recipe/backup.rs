@@ -13,6 +13,7 @@ use crate::event::chain;
 use crate::name::{ClusterName, NodeName};
 use crate::node::{Command, NodeFile};
 use crate::plan::{NodePlan, Plan};
+use crate::recipe::adopted::LENT;
 use crate::recipe::control_plane;
 use crate::recipe::lookup::{planned, session};
 use crate::recipe::{RecipeError, Refusal};
@@ -25,9 +26,6 @@ const MADE: Duration = Duration::from_secs(600);
 
 /// Has the timer begin anew, and so make a backup within a minute or two: none from before is of use any more. Somebody else's nodes have none.
 pub(super) const BACK_UP_SOON: &str = "systemctl try-restart regent-backup.timer || true\n";
-
-/// Where somebody else's node has what makes a backup, meanwhile. What is in `/run` may not be run.
-const LENT: &str = "/var/lib/regent/lent";
 
 /// How every file that age wrote begins (age-encryption.org/v1).
 const AGE: &[u8] = b"age-encryption.org/v1\n";

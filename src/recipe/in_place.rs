@@ -4,6 +4,10 @@
 //! kubelet lets each wait for the end of the one before and looks for that every 10 s: measured 150 s on a node alone, of which etcd was away
 //! for 62 s, and 275 s under load. All of them at once are away for as long as an API server takes to start.
 
+mod merge;
+mod programs;
+mod static_pods;
+
 use std::time::Duration;
 
 use tokio::sync::Mutex;
@@ -14,10 +18,11 @@ use crate::kubernetes::Kubernetes;
 use crate::name::NodeName;
 use crate::node::NodeFile;
 use crate::plan::{ImageArchive, NodePlan, NodeRole, Plan};
+use crate::recipe::adopted::LENT;
 use crate::recipe::backup::BACK_UP_SOON;
 use crate::recipe::control_plane::{draw, restored_config};
 use crate::recipe::kubeadm::{self, CONFIG};
-use crate::recipe::lookup::{kept, planned, session};
+use crate::recipe::lookup::{holds, kept, planned, session};
 use crate::recipe::observe::look_at_etcd;
 use crate::recipe::{RecipeError, Refusal, adopted, drain, images, upgrade, wait};
 use crate::render::kubeadm::upgrade_arguments;
@@ -41,19 +46,39 @@ pub(super) async fn upgrade(
 ) -> Result<(), RecipeError> {
     let node = planned(site, name)?;
     let alone = site.plan.nodes_with(node.role).count() == 1;
-    let only = node.has_member() && alone;
-    if only {
+    let copies = node.has_member() && alone && !has_begun(site, name).await?;
+    if copies {
         has_room(site, name).await?;
     }
-    give_all(site, image, node, files).await?;
-    if node.role == NodeRole::ControlPlane && !alone {
+    match node.adopted {
+        true => programs::prepare(site, image, node).await?,
+        false => give_all(site, image, node, files).await?,
+    }
+    let merged = match node.role {
+        NodeRole::ControlPlane if adopted::may_be_somebodys(&site.plan, node) => {
+            Some(static_pods::prepare(site, image, node).await?)
+        }
+        _ => None,
+    };
+    let among_others = node.role == NodeRole::ControlPlane && !alone;
+    if among_others {
         others_have_a_quorum(site, node).await?;
+    }
+    // The API server by whose address everybody knows the cluster is asked until its end.
+    if among_others && node.address != site.plan.network.endpoint {
         drain::drain(site, kubernetes, name).await?;
     } else {
         drain::empty(site, kubernetes, name).await?;
     }
-    begin_anew(site, node, only).await?;
+    begin_anew(site, node, copies, merged).await?;
     is_new(&site.plan, kubernetes, name).await
+}
+
+/// Whether a static pod is of the next version already, as after a power cut amid this: etcd's data may be so too, and is no copy to keep.
+async fn has_begun(site: &Site, name: &NodeName) -> Result<bool, RecipeError> {
+    let tag = site.plan.kubernetes.tag();
+    let asked = format!("grep -qsw 'image: .*:{tag}' /etc/kubernetes/manifests/kube-*.yaml");
+    holds(site, name, asked).await
 }
 
 /// Puts images and programs of the new version on a node. Nodes of a lab share their machine's processors with all others: each has its `turn`.
@@ -104,6 +129,19 @@ async fn give(
     Ok(session(site, name)?.push(&[file]).await?)
 }
 
+/// Refuses a node on which a program of the next version has said `why` it would not start with `what` somebody has set there.
+fn starts(site: &Site, node: &NodePlan, what: &str, why: Option<&str>) -> Result<(), RecipeError> {
+    let refused = why.map(|why| Refusal {
+        node: Some(node.name.clone()),
+        seen: format!(
+            "Kubernetes {} would not start with {what}: {why}",
+            site.plan.kubernetes
+        ),
+        mend: "the node runs as it did; mend that there, then `regent up` goes on".to_owned(),
+    });
+    upgrade::refuse(refused.into_iter().collect())
+}
+
 /// Looks again before a member ends for a moment: it still counts then, so the others have to be a quorum of all.
 async fn others_have_a_quorum(site: &Site, node: &NodePlan) -> Result<(), RecipeError> {
     let etcd = look_at_etcd(site, &[]).await;
@@ -120,16 +158,16 @@ async fn others_have_a_quorum(site: &Site, node: &NodePlan) -> Result<(), Recipe
 /// In this order a kubelet never speaks to an API server that is older than itself.
 const BEGIN_ANEW: &str = "
 ROOM
-kubeadm upgrade node ARGUMENTS
+FIRST
 systemctl stop kubelet
 CONTROL_PLANE
-mv -f KUBELET /usr/bin/kubelet
+PROGRAMS
 systemctl start kubelet
+rm -rf LENT
 BACK_UP_SOON
 ";
 
-/// etcd ends in peace and gives up its lead; an API server that does would keep its port for up to a minute. What they were is written anew by
-/// kubeadm, as for a node that has its data.
+/// etcd ends in peace and gives up its lead; an API server that does would keep its port for up to a minute.
 const CONTROL_PLANE: &str = r#"
 pkill -TERM -x $own etcd || true
 pkill -KILL -x $own "kube-(apiserver|controller|scheduler)" || true
@@ -140,21 +178,28 @@ while pgrep -x $own etcd && [ $turns -gt 0 ]; do
 done
 pkill -KILL -x $own etcd || true
 COPY
+STATIC_PODS
+"#;
+
+/// kubeadm writes the static pods anew, as for a node that has its data.
+const STATIC_PODS: &str = "
 kubeadm init phase control-plane all --config CONFIG
 ETCD
 rm -f CONFIG
-"#;
+";
 
 const ETCD: &str = "kubeadm init phase etcd local --config CONFIG";
 
 /// Of the only member no other has the data: it is kept as it was.
 const COPY: &str = "
 cp -a /var/lib/etcd /var/lib/regent/etcd-before-upgrade
+sync -f /var/lib/regent
 ";
 
 /// Before anything ends, and again once the images are there: a full disk would end etcd for good.
 const ROOM: &str = r#"
 rm -rf /var/lib/regent/etcd-before-upgrade
+mkdir -p /var/lib/regent
 needed=$(du -sk /var/lib/etcd | cut -f 1)
 free=$(df -k --output=avail /var/lib/regent | tail -n 1)
 if [ $((needed + 1048576)) -gt $free ]; then
@@ -176,27 +221,49 @@ async fn has_room(site: &Site, name: &NodeName) -> Result<(), RecipeError> {
     }]))
 }
 
-/// Has kubeadm write what is of the new version, and all of it begin.
-async fn begin_anew(site: &Site, node: &NodePlan, only: bool) -> Result<(), RecipeError> {
+/// Has what is of the new version be put in its place, and all of it begin. `merged` does that with static pods that are ready.
+async fn begin_anew(
+    site: &Site,
+    node: &NodePlan,
+    copies: bool,
+    merged: Option<String>,
+) -> Result<(), RecipeError> {
     let mut control_plane = String::new();
     if node.role == NodeRole::ControlPlane {
-        let config = kubeadm::write(CONFIG, &restored_config(site, &node.name, &draw()?)?);
-        session(site, &node.name)?.script(config).run().await?;
-        let member = node.has_member();
-        let copy = if only { COPY } else { "" };
-        let etcd = if member { ETCD } else { "" };
+        let static_pods = match merged {
+            Some(merged) => merged,
+            None => written_anew(site, node).await?,
+        };
         control_plane = CONTROL_PLANE
-            .replace("COPY", copy)
-            .replace("ETCD", etcd)
-            .replace("CONFIG", CONFIG);
+            .replace("COPY", if copies { COPY } else { "" })
+            .replace("STATIC_PODS", &static_pods);
     }
+    let [first, programs] = match node.adopted {
+        true => [programs::STAGE, programs::REPLACE].map(str::to_owned),
+        false => [
+            format!(
+                "kubeadm upgrade node {}",
+                upgrade_arguments(&site.plan, node)
+            ),
+            format!("mv -f {KUBELET} /usr/bin/kubelet"),
+        ],
+    };
     let script = BEGIN_ANEW
-        .replace("ARGUMENTS", &upgrade_arguments(&site.plan, node))
-        .replace("ROOM", if only { ROOM } else { "" })
-        .replace("BACK_UP_SOON", BACK_UP_SOON)
+        .replace("ROOM", if copies { ROOM } else { "" })
+        .replace("FIRST", &first)
         .replace("CONTROL_PLANE", &control_plane)
-        .replace("KUBELET", KUBELET);
+        .replace("PROGRAMS", &programs)
+        .replace("BACK_UP_SOON", BACK_UP_SOON)
+        .replace("LENT", LENT);
     kubeadm::outlive(site, &node.name, "kubeadm upgrade node", &script).await
+}
+
+/// Gives kubeadm on a node its configuration; the script that has it write the static pods by that.
+async fn written_anew(site: &Site, node: &NodePlan) -> Result<String, RecipeError> {
+    let config = kubeadm::write(CONFIG, &restored_config(site, &node.name, &draw()?)?);
+    session(site, &node.name)?.script(config).run().await?;
+    let etcd = if node.has_member() { ETCD } else { "" };
+    Ok(STATIC_PODS.replace("ETCD", etcd).replace("CONFIG", CONFIG))
 }
 
 /// A kubelet starts within seconds and its API server within half a minute, and then says so in its Node; on an emulated processor within

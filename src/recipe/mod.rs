@@ -71,6 +71,6 @@ pub use rotate::{
 };
 pub use secrets::delete_secrets;
 pub use status::{Backups, Endpoint, Expiry, NodeStatus, Status, status};
-pub use up::{Outcome, check_reachable, check_upgradable, unreachable};
+pub use up::{Outcome, check_reachable, unreachable};
 pub use user::{ADMINISTRATORS, kubeconfig};
 pub use world::{Api, ApiSeen, Etcd, Guest, Inside, Kubeadm, Kubeconfig, RunSoFar, Stage, World};

@@ -13,8 +13,7 @@ use crate::recipe::act::Reconciler;
 use crate::recipe::load_balancer::NOTICED;
 use crate::recipe::membership::served;
 use crate::recipe::replace::{self, make_anew};
-use crate::recipe::up::{Outcome, Worked, bring, check_reachable, drive, recorded};
-use crate::recipe::world::World;
+use crate::recipe::up::{Outcome, Worked, bring, check_reachable, recorded, until_it_answers};
 use crate::recipe::{Action, RecipeError, made, rotate, upgrade};
 use crate::site::Site;
 
@@ -60,6 +59,10 @@ pub async fn up(
                 let seen = upgrade::obstacles(&as_it_is, &site.plan, removed_apis).await?;
                 upgrade::refuse(seen)?;
                 site.lab.begins_from(&as_it_is.plan)?;
+            } else if site.plan.adopted().next().is_some() {
+                // Afterwards the later version would be taken for the work of the cluster's owner, which stays.
+                let run = Reconciler::new(site, image);
+                run.act(&Action::Configuration).await?;
             }
             upgrade::begin(site, image)?;
             Box::pin(reach(site, image, &lost)).await?
@@ -171,25 +174,8 @@ async fn mend_api(
     before: Option<&Plan>,
 ) -> Result<Option<Outcome>, RecipeError> {
     site.provider.ensure_network().await?;
-    let run = UntilItAnswers(Reconciler::new(site, image));
-    Ok(Box::pin(drive(&site.plan, before, &run)).await.ok())
-}
-
-/// A site that is worked on until its API answers.
-struct UntilItAnswers<'a>(Reconciler<'a>);
-
-impl Worked for UntilItAnswers<'_> {
-    fn is_enough(&self, world: &World) -> bool {
-        world.api.seen().is_some()
-    }
-
-    async fn look(&self) -> Result<World, RecipeError> {
-        self.0.look().await
-    }
-
-    async fn act(&self, action: &Action) -> Result<Outcome, RecipeError> {
-        self.0.act(action).await
-    }
+    let run = Reconciler::new(site, image);
+    Ok(until_it_answers(&run, before).await.ok())
 }
 
 /// Nodes that were on their way into the cluster with other flags than the file has now, and that the API does not know: a component may not

@@ -53,22 +53,10 @@ pub fn check_reachable(paths: &LabPaths, wanted: &Plan) -> Result<(), RecipeErro
     if !unreachable.is_empty() {
         return Err(RecipeError::Changed(unreachable));
     }
-    let made = record.image.is_some();
-    let refusal = record.plan.and_then(|now| {
-        let refusal = adopted::refusal(&now, wanted).or_else(|| upgrade::refusal(&now, wanted));
-        refusal.or_else(|| adopted::unmade(&now, wanted).filter(|_| !made))
-    });
-    refusal.map_or(Ok(()), |refusal| Err(RecipeError::Refused(vec![refusal])))
-}
-
-/// Refuses a version of Kubernetes that a cluster could not come to even if all its nodes were regent's own.
-pub fn check_upgradable(now: &Plan, wanted: &Plan) -> Result<(), RecipeError> {
-    let unreachable = beyond(Some(now), None, wanted);
-    if !unreachable.is_empty() {
-        return Err(RecipeError::Changed(unreachable));
-    }
-    let refusal = upgrade::refusal(now, wanted);
-    refusal.map_or(Ok(()), |refusal| Err(RecipeError::Refused(vec![refusal])))
+    let refusal = record
+        .plan
+        .and_then(|now| adopted::refusal(&now, wanted).or_else(|| upgrade::refusal(&now, wanted)));
+    upgrade::refuse(refusal.into_iter().collect())
 }
 
 /// Returns what of `wanted` a lab's cluster cannot become. What an `up` that did not end well had changed may be taken back.
@@ -137,6 +125,34 @@ pub(super) async fn bring(run: &Reconciler<'_>) -> Result<Outcome, RecipeError> 
     }
     site.lab.came_to(&site.plan)?;
     Ok(outcome)
+}
+
+/// Works on a run's site until its API answers.
+pub(super) async fn until_it_answers(
+    run: &Reconciler<'_>,
+    recorded: Option<&Plan>,
+) -> Result<Outcome, RecipeError> {
+    Box::pin(drive(&run.site.plan, recorded, &UntilItAnswers(run))).await
+}
+
+struct UntilItAnswers<'a>(&'a Reconciler<'a>);
+
+impl Worked for UntilItAnswers<'_> {
+    fn begun(&self) -> RunSoFar {
+        self.0.begun()
+    }
+
+    fn is_enough(&self, world: &World) -> bool {
+        world.api.seen().is_some()
+    }
+
+    async fn look(&self) -> Result<World, RecipeError> {
+        self.0.look().await
+    }
+
+    async fn act(&self, action: &Action) -> Result<Outcome, RecipeError> {
+        self.0.act(action).await
+    }
 }
 
 /// The plan that the cluster was last brought to.
@@ -228,7 +244,6 @@ mod tests {
 
     use super::*;
     use crate::derive::tests::planned;
-    use crate::image::NodeImage;
     use crate::plan::NodeRole;
     use crate::recipe::change::after_up;
     use crate::recipe::upgrade::tests::of;
@@ -269,30 +284,6 @@ mod tests {
         record.operation.as_mut().unwrap().before = Some(old.clone());
         assert_eq!(unreachable(&record, &old), []);
         assert_eq!(unreachable(&record, &of("1.34")).len(), 1);
-    }
-
-    /// `regent adopt` records no image, and the next version's was taken for that of the cluster's own.
-    #[test]
-    fn a_cluster_is_joined_before_it_comes_to_another_version() {
-        let (old, new) = (of("1.35"), of("1.36"));
-        let (_scratch, paths) = crate::lab::tests::scratch();
-        let mut record = crate::lab::tests::recorded(Some(&old), None);
-        let mut said = |image| {
-            record.image = image;
-            crate::file::write_json(&paths.record(), &record).unwrap();
-            check_reachable(&paths, &new).map_err(|error| error.to_string())
-        };
-        let told = said(None).unwrap_err();
-        let first = format!("`kubernetes: {}` as it was", old.kubernetes);
-        assert!(told.contains(&first), "{told}");
-        let image = NodeImage {
-            root: "/store/root".into(),
-            containerd: "/store/containerd".into(),
-            machine: None,
-            parts: Vec::new(),
-        };
-        assert_eq!(said(Some(image)), Ok(()));
-        check_reachable(&paths, &old).unwrap();
     }
 
     /// What was reached is kept, what was only begun can be taken back.

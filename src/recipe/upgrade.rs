@@ -51,7 +51,8 @@ pub(super) fn refusal(now: &Plan, wanted: &Plan) -> Option<Refusal> {
     }
     let stays = is_in_place(wanted, now.kubernetes);
     let (seen, mend) = match (stays, wanted.control_plane().count()) {
-        (false, 1) => (
+        // Whether an adopted one has yet to go back it tells itself.
+        (false, 1) if wanted.control_plane().all(|node| !node.adopted) => (
             "every node is made anew, and one has the only copy of the cluster's data or keys",
             "forwards, `upgrade: {strategy: in-place}` leaves it where it is",
         ),
@@ -73,15 +74,18 @@ pub(super) fn refusal(now: &Plan, wanted: &Plan) -> Option<Refusal> {
     })
 }
 
-/// The planned nodes that the API knows to be of another version, in the plan's order: control-plane nodes first.
+/// The planned nodes that the API knows to be of another version, in the plan's order: control-plane nodes first. An adopted one that is ahead stays so.
 pub(super) fn outdated(wanted: &Plan, nodes: &[NodeStatus]) -> Vec<NodeName> {
     let version = wanted.kubernetes.tag();
-    let is_outdated = |name: &&NodeName| {
-        let mut nodes = nodes.iter();
-        nodes.any(|node| node.name == name.as_str() && node.kubelet != version)
+    let is_outdated = |node: &&NodePlan| {
+        let known = nodes.iter().find(|known| known.name == node.name.as_str());
+        known.is_some_and(|known| {
+            let ahead = KubernetesVersion::any(&known.kubelet) > Some(wanted.kubernetes);
+            known.kubelet != version && !(node.adopted && ahead)
+        })
     };
-    let names = wanted.nodes.iter().map(|node| &node.name);
-    names.filter(is_outdated).cloned().collect()
+    let outdated = wanted.nodes.iter().filter(is_outdated);
+    outdated.map(|node| node.name.clone()).collect()
 }
 
 /// The nodes of a cluster that runs which are to be made anew for its version.
@@ -256,6 +260,13 @@ pub(super) mod tests {
             .map(NodeName::to_string)
             .collect();
         assert_eq!(names, ["m2", "w1"]);
+        let (mut adopted, ahead) = (wanted.clone(), [node("m1", "v1.99.0")]);
+        adopted
+            .nodes
+            .iter_mut()
+            .for_each(|node| node.adopted = true);
+        let counts = [wanted, adopted].map(|plan| outdated(&plan, &ahead).len());
+        assert_eq!(counts, [1, 0]);
     }
 
     /// The API shows what it was told last, and the node has what it was given.
@@ -301,6 +312,12 @@ pub(super) mod tests {
         };
         assert_eq!(refused(plan(1, old), in_place(1, new)), None);
         assert!(refused(plan(1, new), in_place(1, old)).is_some());
+        let mut adopted = in_place(1, old);
+        adopted
+            .nodes
+            .iter_mut()
+            .for_each(|node| node.adopted = true);
+        assert_eq!(refused(plan(1, new), adopted), None);
         // Of two members etcd misses either.
         let said = refused(plan(2, old), in_place(2, new)).unwrap();
         assert!(said.contains("etcd has two members"), "{said}");

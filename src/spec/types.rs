@@ -83,7 +83,7 @@ section! {
     UpgradeSpec::defaults() {
         /// `replace`: every node is made anew, one after the other, so that containerd and Debian come with it, and the way back is open
         /// until the last one; to 1.37 until the last control-plane node. `in-place`: nodes stay, with their disks and their etcd members, and kubeadm upgrades them, one after the
-        /// other; also the way of a single control-plane node.
+        /// other; also the way of a single control-plane node, and of adopted ones.
         strategy "strategy": UpgradeStrategy = UpgradeStrategy::default(), word();
     }
 }
@@ -94,8 +94,8 @@ section! {
         /// Machines that exist, `[USER@]ADDRESS` each, in the order of the nodes' names: `m1` is the first. regent reaches them by `ssh`,
         /// as root or as somebody who has `sudo` without a password, and puts a node on each. Then every node is on one, of whichever role.
         machines "machines": Vec<MachineAddress> = Vec::new(), machines(), omit "Vec::is_empty";
-        /// Nodes that somebody else has set up, as `regent adopt` writes them: by their names in the cluster, each with its machine. They stay
-        /// as they are.
+        /// Nodes that somebody else has set up, as `regent adopt` writes them: by their names in the cluster, each with its machine. None is
+        /// made anew.
         adopted "adopted": BTreeMap<NodeName, MachineAddress> = BTreeMap::new(), adopted(), omit "BTreeMap::is_empty";
         /// How many; as many as machines are named, where there are any. An even number survives no more losses than the odd number below it.
         count "count": u8 = 3, whole(1..=MAX_CONTROL_PLANE), from |spec| counted(spec.machines.len() + spec.adopted.len(), spec.count);

@@ -64,11 +64,17 @@ host() {
 # What the node was made of, as regent's store has it; nothing of one that was made before that was noted.
 boots() { cat $node/boot.json 2>/dev/null || true; }
 
-# Takes the machine out of the cluster that it was set up for. What was installed on it stays.
+# Takes the machine out of the cluster that it was set up for. What was installed on it stays, and what an upgrade has replaced of that comes back.
 release() {
 	kubeadm reset --force --skip-phases=remove-etcd-member >/dev/null
+	rm -rf /var/lib/regent/etcd-before-upgrade /var/lib/regent/manifests-before-upgrade
 	forget
 	systemctl stop kubelet
+	for program in kubeadm kubectl kubelet; do
+		path=$(command -v $program) && [ -e "$path.before-regent" ] || continue
+		dpkg-divert --quiet --local --no-rename --divert "$path.before-regent" --remove "$path"
+		mv -f "$path.before-regent" "$path"
+	done
 }
 
 # Leaves nothing on such a machine that regent needed there. It may run there too, with files of its own beside these.

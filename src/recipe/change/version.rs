@@ -70,7 +70,7 @@ pub(super) fn announce(facts: &Facts<'_>, next: &mut Next) {
 
 /// Who is upgraded where he is, at the same time: one control-plane node after the other, then so many workers.
 pub(super) fn outdated(facts: &Facts<'_>) -> Vec<Action> {
-    let Some(api) = facts.world.api.seen() else {
+    let (Some(api), None) = (facts.world.api.seen(), ahead(facts)) else {
         return Vec::new();
     };
     let outdated = facts.nodes().filter(|node| {

@@ -10,9 +10,10 @@ use crate::image;
 use crate::kubernetes::{Kubernetes, NodeStatus, RemovedApi};
 use crate::name::NodeName;
 use crate::plan::{NodePlan, Plan};
+use crate::recipe::control_plane::ASK;
 use crate::recipe::lookup::api_server;
 use crate::recipe::observe::look_at_etcd;
-use crate::recipe::{RecipeError, Refusal, drain, wait};
+use crate::recipe::{RecipeError, Refusal, addons, drain, wait};
 use crate::site::Site;
 use crate::spec::KubernetesVersion;
 
@@ -33,6 +34,14 @@ pub(in crate::recipe) async fn obstacles(
 ) -> Result<Vec<Refusal>, RecipeError> {
     let servers = now.plan.control_plane().map(|node| api_server(now, node));
     let servers = try_join_all(servers).await?;
+    if let Some(kubernetes) = servers.first() {
+        for image in addons::foreign(wanted, &kubernetes.founded().await?.addons) {
+            now.events.warn(format!(
+                "{image} stays as it is, since somebody has chosen it: see to it that it works with Kubernetes {}",
+                wanted.kubernetes
+            ));
+        }
+    }
     seen_by(&servers, &now.plan, wanted, removed_apis).await
 }
 
@@ -43,11 +52,19 @@ pub(in crate::recipe) async fn obstacles_now(
     wanted: &Plan,
     removed_apis: bool,
 ) -> Vec<Refusal> {
-    if wanted.kubernetes < now.kubernetes {
-        return etcd_is_later(site, wanted).await.into_iter().collect();
-    }
     if wanted.kubernetes == now.kubernetes {
         return Vec::new();
+    }
+    let back = wanted.kubernetes < now.kubernetes;
+    let later = wanted
+        .adopted()
+        .map(|node| is_later(site, node, wanted, back));
+    let later: Vec<_> = join_all(later).await.into_iter().flatten().collect();
+    if !later.is_empty() {
+        return later;
+    }
+    if back {
+        return etcd_is_later(site, wanted).await.into_iter().collect();
     }
     let servers = now.control_plane().map(async |node| {
         let server = api_server(site, node).await.ok()?;
@@ -56,6 +73,42 @@ pub(in crate::recipe) async fn obstacles_now(
     let servers: Vec<_> = join_all(servers).await.into_iter().flatten().collect();
     let seen = seen_by(&servers, now, wanted, removed_apis).await;
     seen.unwrap_or_default()
+}
+
+/// Prints the versions of a node's kubelet and static pods; nothing while an upgrade goes on there.
+const VERSIONS: &str = r"
+if systemctl is-active --quiet regent-kubeadm; then exit; fi
+kubelet --version
+sed -n 's/^[ -]*image: .*kube-[a-z-]*:\(v[0-9.]*\).*/\1/p' /etc/kubernetes/manifests/kube-*.yaml 2>/dev/null || true
+";
+
+/// Why a node that somebody else has set up cannot come to the wanted version: the way `back` is by new nodes. For that way each has to say that it
+/// need not go it.
+async fn is_later(site: &Site, node: &NodePlan, wanted: &Plan, back: bool) -> Option<Refusal> {
+    let name = &node.name;
+    let said = site.node(name)?.script(VERSIONS).deadline(ASK).run().await;
+    let said = said.unwrap_or_default();
+    let versions = said.split_whitespace().filter_map(KubernetesVersion::any);
+    let (has, mend) = match versions.max() {
+        Some(own) if own > wanted.kubernetes => (
+            format!("it has Kubernetes {own} by now"),
+            format!("have the file name {own} or a later version"),
+        ),
+        None if back => (
+            "it does not say which Kubernetes it has by now".to_owned(),
+            "again when it answers, and no upgrade goes on there".to_owned(),
+        ),
+        _ => return None,
+    };
+    Some(Refusal {
+        node: Some(name.clone()),
+        seen: format!(
+            "{has}, kubeadm knows no way back, and regent makes only nodes of its own anew"
+        ),
+        mend: format!(
+            "nothing was changed; {mend}; or take `{name}` out of `adopted`, and it leaves the cluster"
+        ),
+    })
 }
 
 /// What these API servers know of it.

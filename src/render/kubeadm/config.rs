@@ -155,12 +155,14 @@ pub fn join(plan: &Plan, node: &NodePlan, secrets: &JoinSecrets) -> Result<Strin
 /// Returns the arguments of `kubeadm upgrade node` that has kubelet's configuration and kubeconfig be of the new version, and looks whether the
 /// rest can be. CoreDNS and kube-proxy come last, when every node is of their version.
 pub fn upgrade_arguments(plan: &Plan, node: &NodePlan) -> String {
+    // Whoever has set it up may have told its kubelet more than the cluster's configuration says.
+    let kept = if node.adopted { ",kubelet-config" } else { "" };
     let ignored = ignored_preflight_errors(plan.driver, node).join(",");
     let patches = match patches(plan) {
         Some(Patches { directory }) => format!(" --patches={directory}"),
         None => String::new(),
     };
-    format!("--skip-phases=control-plane,addon --ignore-preflight-errors={ignored}{patches}")
+    format!("--skip-phases=control-plane,addon{kept} --ignore-preflight-errors={ignored}{patches}")
 }
 
 fn patches(plan: &Plan) -> Option<Patches> {
