@@ -10,6 +10,7 @@ use super::comment::{BEHIND_ONE, Comment, FURTHER_NODES, HIGHLY_AVAILABLE};
 use super::endpoint::Place;
 use super::members::Member;
 use super::{AdoptError, Cluster, static_pods};
+use crate::kubernetes::brings_network;
 use crate::name::ClusterName;
 use crate::spec::layout::API_PORT;
 use crate::spec::{Joining, MachineAddress, is_settled};
@@ -215,12 +216,7 @@ impl Cluster {
 
     /// The DaemonSet that puts the configuration of pods' networks on every node.
     fn network_of_pods(&self) -> Option<String> {
-        let found = self.daemons.iter().find(|daemons| {
-            let volumes = daemons.pointer("/spec/template/spec/volumes");
-            let volumes = volumes.and_then(Value::as_array).into_iter().flatten();
-            let mut paths = volumes.filter_map(|volume| volume["hostPath"]["path"].as_str());
-            paths.any(|path| path.starts_with("/etc/cni"))
-        })?;
+        let found = self.daemons.iter().find(|one| brings_network(one))?;
         let names =
             ["namespace", "name"].map(|key| found["metadata"][key].as_str().unwrap_or_default());
         Some(names.join("/"))

@@ -8,4 +8,4 @@ mod twin;
 pub(crate) mod tests;
 
 pub use plan::{Beside, plan};
-pub use twin::{NoTwin, twin};
+pub use twin::{NoTwin, twin, twin_name};

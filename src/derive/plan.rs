@@ -195,6 +195,7 @@ fn network(spec: &ClusterSpec, macs: &mut MacAddresses) -> NetworkPlan {
         gateway: host(cidr, layout::GATEWAY_HOST),
         endpoint,
         endpoint_called: spec.load_balancer.name.clone(),
+        stands_in: false,
         pod_subnet: spec.network.pod_subnet.trunc(),
         service_subnet: spec.network.service_subnet.trunc(),
         cni: spec.network.cni,
@@ -346,7 +347,12 @@ fn node_files(plan: &Plan, node: &NodePlan) -> Vec<PlannedFile> {
     }
     if let Some(subnet) = node.pod_subnet {
         let conflist = render::cni::conflist(subnet);
-        files.push(file("/etc/cni/net.d/10-regent.conflist", conflist));
+        // containerd takes the first by name, and a backup's data brings somebody's own for a moment, Multus's as `00-multus.conf`.
+        let path = match plan.network.stands_in {
+            true => "/etc/cni/net.d/00-0-regent.conflist",
+            false => "/etc/cni/net.d/10-regent.conflist",
+        };
+        files.push(file(path, conflist));
     }
     if let (Some(backup), NodeRole::ControlPlane) = (&plan.backup, node.role) {
         let [script, service, timer] = render::backup::FILES;

@@ -64,18 +64,26 @@ pub fn twin(plan: &Plan) -> Result<Plan, NoTwin> {
     Ok(twin)
 }
 
+/// What a node on a machine that exists is called in the twin. A lab's nodes have no hyphen in their names, by which what is left of them is found.
+///
+/// # Errors
+/// When no node can be called so.
+pub fn twin_name(name: &str) -> Result<NodeName, NameError> {
+    name.replace('-', "").parse()
+}
+
 /// Has regent make what is there already of a cluster on machines that exist.
 fn on_machines(plan: &Plan, twin: &mut Plan) -> Result<(), NoTwin> {
     let endpoint = plan.network.endpoint;
     if !plan.network.cidr.contains(&endpoint) {
         return Err(NoTwin::Elsewhere(endpoint));
     }
+    twin.network.stands_in = !plan.network.cni.is_bridge();
     (twin.network.cni, twin.network.endpoint_called) = (PodNetwork::Bridge, None);
     let mut names = BTreeSet::new();
     for node in &mut twin.nodes {
         (node.machine, node.adopted) = (None, false);
-        // A lab's nodes have no hyphen in their names, by which what is left of them is found.
-        node.name = node.name.as_str().replace('-', "").parse()?;
+        node.name = twin_name(node.name.as_str())?;
         if !names.insert(node.name.clone()) {
             return Err(NoTwin::SameName(node.name.clone()));
         }

@@ -187,6 +187,7 @@ impl Found {
             gateway,
             endpoint,
             endpoint_called,
+            stands_in: _,
             pod_subnet,
             service_subnet,
             cni,

@@ -267,6 +267,9 @@ pub struct NetworkPlan {
     /// What the cluster calls that address, where it is not `ADDRESS:6443`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub endpoint_called: Option<EndpointName>,
+    /// Whether the network of pods is regent's in a twin alone, and somebody else's in the cluster.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub stands_in: bool,
     /// The range of pods.
     pub pod_subnet: Ipv4Net,
     /// What gives them their network.

@@ -38,9 +38,9 @@ mod replace;
 mod revive;
 mod rolling;
 mod rotate;
-mod secrets;
 mod setup;
 mod status;
+mod twin;
 mod up;
 mod upgrade;
 mod user;
@@ -69,8 +69,8 @@ pub use rotate::{
     Authorities, Rotated, Signed, check_whole, rotate_authorities, rotate_secrets_key,
     rotate_service_account_key,
 };
-pub use secrets::delete_secrets;
 pub use status::{Backups, Endpoint, Expiry, NodeStatus, Status, status};
+pub use twin::delete_secrets;
 pub use up::{Outcome, check_reachable, unreachable};
 pub use user::{ADMINISTRATORS, kubeconfig};
 pub use world::{Api, ApiSeen, Etcd, Guest, Inside, Kubeadm, Kubeconfig, RunSoFar, Stage, World};

@@ -13,9 +13,9 @@ use crate::recipe::backup::OpenedBackup;
 use crate::recipe::lookup::{kept, planned, session};
 use crate::recipe::observe::{Patience, look_at_etcd};
 use crate::recipe::preview::{Preview, preview};
-use crate::recipe::up::{Outcome, finish};
+use crate::recipe::up::{Outcome, finish, recorded, until_it_answers};
 use crate::recipe::world::{Etcd, RunSoFar};
-use crate::recipe::{RecipeError, Refusal, data, kubeadm, replace};
+use crate::recipe::{RecipeError, Refusal, data, kubeadm, replace, twin};
 use crate::site::Site;
 
 /// Keeps a directory for good, under a name of its own.
@@ -129,7 +129,13 @@ pub async fn restore(
         backup.claim(site)?;
     }
     let mut run = Reconciler::without(site, image, lost);
+    let is_foreign = |backup: &OpenedBackup| backup.about.cluster != site.plan.cluster;
     run.backup = backup;
+    if site.plan.network.stands_in && run.backup.as_ref().is_some_and(is_foreign) {
+        site.provider.ensure_network().await?;
+        until_it_answers(&run, recorded(site)?.as_ref()).await?;
+        twin::forget_servers(site).await?;
+    }
     let outcome = finish(&run).await?;
     Ok(Restored {
         outcome,

@@ -1,0 +1,51 @@
+//! What is in the API of a cluster that somebody else has made, and works on his servers alone.
+
+use k8s_openapi::api::apps::v1::{DaemonSet, Deployment};
+use k8s_openapi::api::core::v1::ConfigMap;
+use kube::api::{Api, DeleteParams, Resource, ResourceExt as _};
+use serde_json::{Value, json};
+
+use super::{Kubernetes, KubernetesError, configuration, failed};
+
+/// Whether a DaemonSet puts the configuration of pods' networks on every node.
+pub fn brings_network(daemons: &Value) -> bool {
+    let volumes = daemons.pointer("/spec/template/spec/volumes");
+    let volumes = volumes.and_then(Value::as_array).into_iter().flatten();
+    let mut paths = volumes.filter_map(|volume| volume["hostPath"]["path"].as_str());
+    paths.any(|path| path.starts_with("/etc/cni"))
+}
+
+impl Kubernetes {
+    /// Deletes the DaemonSets that give pods their network, and then what `kubeadm init` has made for the nodes that it knew; it makes that again.
+    pub async fn forget_servers(&self) -> Result<(), KubernetesError> {
+        let all: Api<DaemonSet> = Api::all(self.client());
+        for daemons in self.list(all, "", "list daemon sets").await? {
+            if let (true, Some(namespace)) = (brings_network(&json!(daemons)), daemons.namespace())
+            {
+                self.delete::<DaemonSet>(&namespace, &daemons.name_any())
+                    .await?;
+            }
+        }
+        const SYSTEM: &str = "kube-system";
+        self.delete::<DaemonSet>(SYSTEM, "kube-proxy").await?;
+        self.delete::<Deployment>(SYSTEM, "coredns").await?;
+        for map in ["kube-proxy", "kubelet-config", configuration::MAP] {
+            self.delete::<ConfigMap>(SYSTEM, map).await?;
+        }
+        Ok(())
+    }
+
+    /// Does nothing where there is none.
+    async fn delete<K>(&self, namespace: &str, name: &str) -> Result<(), KubernetesError>
+    where
+        K: Resource<Scope = k8s_openapi::NamespaceResourceScope, DynamicType = ()>,
+        K: Clone + std::fmt::Debug + serde::de::DeserializeOwned,
+    {
+        let api: Api<K> = Api::namespaced(self.client(), namespace);
+        match api.delete(name, &DeleteParams::background()).await {
+            Ok(_) => Ok(()),
+            Err(kube::Error::Api(status)) if status.code == 404 => Ok(()),
+            Err(error) => Err(failed("delete what is of other servers")(error)),
+        }
+    }
+}

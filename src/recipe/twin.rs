@@ -1,0 +1,38 @@
+//! A cluster's data as its twin has it: without what is of somebody's servers, and perhaps without Secrets.
+
+use crate::derive::twin_name;
+use crate::kubernetes::{Kubernetes, patiently};
+use crate::recipe::load_balancer::NOTICED;
+use crate::recipe::{RecipeError, defragment};
+use crate::site::Site;
+
+/// Takes out of a backup's data what would keep a lab from being well: somebody's network for pods, which would take the place of the lab's; kube-proxy
+/// and kubeadm's configuration, which need programs and files of his servers; and the Nodes that have other names here. Labels and taints stay.
+pub(super) async fn forget_servers(site: &Site) -> Result<(), RecipeError> {
+    let kubernetes = Kubernetes::connect(&site.kubeconfig()).await?;
+    patiently(NOTICED, || kubernetes.forget_servers()).await?;
+    for node in patiently(NOTICED, || kubernetes.nodes()).await? {
+        let name = node.name.clone();
+        let own = twin_name(&name).ok().and_then(|own| site.plan.node(&own));
+        if let Some(own) = own {
+            // kubeadm taints a control-plane node again, too.
+            site.lab.will_bear(&own.name, node.into())?;
+        }
+        if own.is_none_or(|own| own.name.as_str() != name) {
+            patiently(NOTICED, || kubernetes.delete_node(&name)).await?;
+        }
+    }
+    Ok(())
+}
+
+/// Deletes every Secret, and has etcd forget what they were.
+///
+/// # Errors
+/// When the API or a member of etcd does not answer.
+pub async fn delete_secrets(site: &Site) -> Result<(), RecipeError> {
+    let kubernetes = Kubernetes::connect(&site.kubeconfig()).await?;
+    let deleted = kubernetes.delete_secrets().await?;
+    site.events
+        .note(format!("Secrets deleted in the twin: {deleted}"));
+    defragment(site).await.map(drop)
+}
