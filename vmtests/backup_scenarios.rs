@@ -33,16 +33,20 @@ kubeadm: { extraArgs: { apiServer: { profiling: \"false\" } } }
 /// are there, and no disk of the control plane.
 pub fn a_backup_brings_everything_back(image: &NodeImage) -> Seen {
     let program = Program::new()?;
-    let (other, _) = age_key(&program, image, "other.txt")?;
-    let (key, recipient) = age_key(&program, image, "key.txt")?;
+    let (other, _) = age_key(program.directory()?, image, "other.txt")?;
+    let (key, recipient) = age_key(program.directory()?, image, "key.txt")?;
     let backup = format!("backup: {{ recipient: {recipient}, every: 1m, keep: 1 }}\n");
     program.write(&(file(CLUSTER) + &backup))?;
     program.down_after(brought_back(&program, &key, &other))
 }
 
-/// Makes a key in the program's directory; its file, and the recipient that it is for.
-pub fn age_key(program: &Program, image: &NodeImage, name: &str) -> Result<(Utf8PathBuf, String)> {
-    let key = program.directory()?.join(name);
+/// Makes a key in a directory; its file, and the recipient that it is for.
+pub fn age_key(
+    directory: &Utf8Path,
+    image: &NodeImage,
+    name: &str,
+) -> Result<(Utf8PathBuf, String)> {
+    let key = directory.join(name);
     let age = |words: &[&str]| {
         let mut command = Command::new(image.root.join("usr/bin/age-keygen"));
         command.args(words);

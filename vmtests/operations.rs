@@ -152,7 +152,7 @@ pub fn file(nodes: &str) -> String {
 
 /// What a cluster's file says of backups; their key is made where the program is run.
 pub fn backup(program: &Program, image: &NodeImage) -> Result<String> {
-    let (_, recipient) = age_key(program, image, "key.txt")?;
+    let (_, recipient) = age_key(program.directory()?, image, "key.txt")?;
     Ok(format!("backup: {{ recipient: {recipient} }}\n"))
 }
 

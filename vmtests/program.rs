@@ -332,8 +332,8 @@ pub fn judged(command: impl Fn() -> Result<Command>) -> Result<serde_json::Value
     let run = || -> Result<serde_json::Value> {
         let verify = finish_within(command()?, LIMIT_UNDER_LOAD)?;
         let said = String::from_utf8_lossy(&verify.stdout);
-        match said.lines().last().map(serde_json::from_str) {
-            Some(Ok(verdict)) => Ok(verdict),
+        match said.lines().last().map(str::parse::<serde_json::Value>) {
+            Some(Ok(verdict)) if verdict["verdict"].is_string() => Ok(verdict),
             _ => Err(format!("no verdict: {}", self::said(&verify)).into()),
         }
     };

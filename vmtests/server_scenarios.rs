@@ -5,6 +5,8 @@ mod defects;
 mod life;
 mod other_systems;
 mod somebody;
+mod speed;
+mod upgrade;
 
 use std::io::Read as _;
 use std::net::{SocketAddr, TcpStream};
@@ -30,15 +32,15 @@ pub use life::{somebody_s_cluster_outlives_its_first_node, somebody_s_upgrade_is
 pub use other_systems::{servers_have_an_older_debian, servers_have_ubuntu_s_programs};
 pub use somebody::{
     somebody_s_cluster_becomes_highly_available, somebody_s_cluster_behind_a_jump_host,
-    somebody_s_cluster_is_rehearsed_on, somebody_s_endpoint_is_no_single_node,
-    somebody_s_etcd_is_external, somebody_s_first_node_is_replaced, somebody_s_load_balancer_stays,
+    somebody_s_cluster_is_rehearsed_on, somebody_s_data_is_rehearsed_on,
+    somebody_s_endpoint_is_no_single_node, somebody_s_etcd_is_external,
+    somebody_s_first_node_is_replaced, somebody_s_load_balancer_stays,
 };
+pub use speed::five_servers_become_a_cluster;
+pub use upgrade::{somebody_s_node_is_upgraded_beside_others, somebody_s_nodes_are_upgraded};
 
 /// A node that joins is whole within 20 s on a quiet machine.
 const SETTLED: Duration = Duration::from_secs(90);
-
-/// The aim for five servers, from `up` to the last node that is Ready.
-const READY: Duration = Duration::from_secs(60);
 
 /// Three servers become a highly available cluster, one is lost and comes back, and all are what they were when it is gone. In full an `up` is killed
 /// before, the cluster suffers more, and one server lets in no root.
@@ -98,19 +100,6 @@ pub fn servers_become_a_cluster(image: &NodeImage) -> Seen {
     Ok(format!("up in {took:.1?}"))
 }
 
-/// Three servers and two for workers are a cluster, and all are what they were when it is gone. Then once more: the first `up` may have had to
-/// pack what it sends, and the second one is what the aim is for.
-pub fn five_servers_become_a_cluster(image: &NodeImage) -> Seen {
-    let servers = Servers::with_workers(image)?.with_an_admin()?;
-    let (first, warm) = (comes_and_goes(&servers)?, comes_and_goes(&servers)?);
-    servers.end()?;
-    expect(
-        warm < READY || !in_full(),
-        format!("up within {READY:?}, not {warm:.1?} (the first time {first:.1?})"),
-    )?;
-    Ok(format!("up in {first:.1?}, then in {warm:.1?}"))
-}
-
 /// A cluster on servers goes to the next version of Kubernetes while clients use it: each server's node is made anew, with what it is sent.
 pub fn servers_go_on_to_the_next_kubernetes(image: &NodeImage) -> Seen {
     let servers = Servers::start(image)?;
@@ -131,10 +120,24 @@ pub fn servers_go_on_to_the_next_kubernetes(image: &NodeImage) -> Seen {
 fn is_upgraded(servers: &Servers, old: KubernetesVersion, new: KubernetesVersion) -> Result<Cost> {
     servers.edit(&old.to_string(), &new.to_string())?;
     let cost = Cost::of(&goes_well(|| servers.under_load("up"))?)?;
-    let version = "--output=jsonpath={.items[*].status.nodeInfo.kubeletVersion}";
-    let nodes = says(servers.command(&["kubectl", "get", "nodes", version])?)?;
-    expect(nodes.split(' ').all(|node| node == new.tag()), nodes)?;
+    is_of(servers, new)?;
     Ok(cost)
+}
+
+/// Every kubelet and every program of the control plane is of this version, and so is whoever joins.
+fn is_of(servers: &Servers, version: KubernetesVersion) -> Result {
+    const ASKED: [&str; 3] = [
+        "nodes -o=jsonpath={.items[*].status.nodeInfo.kubeletVersion}",
+        "pods -l=tier=control-plane,component!=etcd -o=jsonpath={.items[*].spec.containers[0].image}",
+        "configmap kubeadm-config -o=jsonpath={.data.ClusterConfiguration}",
+    ];
+    let [kubelets, images, told] = ASKED.map(|what| {
+        let get = format!("kubectl get --namespace=kube-system {what}");
+        says(servers.command(&get.split(' ').collect::<Vec<_>>())?)
+    });
+    let (all, told, tag) = (format!("{} {}", kubelets?, images?), told?, version.tag());
+    let is_so = all.split(' ').all(|one| one.ends_with(&tag)) && told.contains(&tag);
+    expect(is_so, format!("{tag}, not {all}\n{told}"))
 }
 
 /// Somebody's cluster is described, with nothing left to do. A node that has just joined is not heard of as all that it is at once.
@@ -158,18 +161,6 @@ fn is_unchanged(servers: &Servers) -> Result {
 fn has_nodes(servers: &Servers, wanted: &str) -> Result {
     let there = says(servers.command(&["kubectl", "get", "nodes", "--output=name"])?)?;
     expect(there == wanted, there)
-}
-
-/// The servers become a cluster, and are what they were when it is gone; how long the first took.
-fn comes_and_goes(servers: &Servers) -> Result<Duration> {
-    let regent = |args: &[&str]| says(servers.regent("xi", args)?);
-    let begun = Instant::now();
-    regent(&["up"])?;
-    let took = begun.elapsed();
-    is_unchanged(servers)?;
-    regent(&["down"])?;
-    servers.are_as_before()?;
-    Ok(took)
 }
 
 /// An `up` is killed when images have begun to come, and there is no node yet; `down` leaves nothing of that.

@@ -50,6 +50,9 @@ key=$(kubeadm init phase upload-certs --upload-certs | tail -n 1)
 kubeadm token create --print-join-command --certificate-key $key
 ";
 
+/// The same for a worker.
+pub const INVITES_WORKER: &str = "kubeadm token create --print-join-command\n";
+
 /// A load balancer as kubeadm's guide has it, with health checks.
 const BALANCES: &str = "
 cat >/etc/haproxy/haproxy.cfg <<'end'

@@ -7,6 +7,7 @@ use regent::image::NodeImage;
 
 use super::somebody::{has_two_more, reach_services};
 use super::{has_nodes, is_unchanged, is_upgraded};
+use crate::backup_scenarios::age_key;
 use crate::cluster::Seen;
 use crate::lab::Result;
 use crate::life_scenarios::Cost;
@@ -129,7 +130,7 @@ pub fn somebody_s_upgrade_is_rehearsed(image: &NodeImage) -> Seen {
 }
 
 /// Its only node makes a backup that has etcd's data and its keys, and keeps no program of regent's.
-fn is_backed_up(servers: &Servers, image: &NodeImage) -> Result {
+pub(super) fn is_backed_up(servers: &Servers, image: &NodeImage) -> Result {
     let here = |script: &str| {
         let mut shell = Command::new("sh");
         shell
@@ -138,8 +139,8 @@ fn is_backed_up(servers: &Servers, image: &NodeImage) -> Result {
         shell.env("BIN", image.root.join("usr/bin"));
         says(shell)
     };
-    let recipient = here("$BIN/age-keygen -o key.txt; $BIN/age-keygen -y key.txt")?;
-    let backup = format!("\nbackup: {{recipient: {}}}\nworkers:", recipient.trim());
+    let (_, recipient) = age_key(servers.directory()?, image, "key.txt")?;
+    let backup = format!("\nbackup: {{recipient: {recipient}}}\nworkers:");
     servers.edit("\nworkers:", &backup)?;
     says(servers.command(&["up"])?)?;
     says(servers.command(&["backup", "--out", "before.age"])?)?;

@@ -4,7 +4,8 @@ use std::time::Instant;
 
 use regent::image::NodeImage;
 
-use super::{comes_and_goes, m1_is_cut};
+use super::m1_is_cut;
+use super::speed::comes_and_goes;
 use crate::cluster::Seen;
 use crate::lab::Result;
 use crate::process::{finish, refuses, said, says};

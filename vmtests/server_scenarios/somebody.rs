@@ -6,13 +6,14 @@ use std::time::{Duration, Instant};
 use regent::image::NodeImage;
 
 use super::defects::examined;
+use super::life::is_backed_up;
 use super::{faults_within_end_by_themselves, has_nodes, is_adopted, is_unchanged};
 use crate::cluster::Seen;
 use crate::lab::Result;
 use crate::life_scenarios::Cost;
 use crate::migration_scenarios::{MOVED, none_failed, up_amid_clients};
 use crate::process::{refuses, says};
-use crate::program::{APP, FAILED, PODS, passes};
+use crate::program::{APP, FAILED, PODS, at, passes};
 use crate::runner::in_full;
 use crate::scenarios::expect;
 use crate::servers::Servers;
@@ -77,6 +78,28 @@ pub fn somebody_s_cluster_is_rehearsed_on(image: &NodeImage) -> Seen {
     expect(stays, format!("the cluster is what it was: {status}"))?;
     servers.end()?;
     Ok(format!("{took:.1?}"))
+}
+
+/// The same in a twin that has the data of a tutorial's cluster, from a backup: its application runs there, and its Secrets are gone.
+pub fn somebody_s_data_is_rehearsed_on(image: &NodeImage) -> Seen {
+    let servers = Servers::with_a_cluster(image)?;
+    let regent = |args: &[&str]| says(servers.command(args)?);
+    is_adopted(&servers, &servers.addresses().0[0])?;
+    servers.deploys(APP)?;
+    regent(&["kubectl", "create", "secret", "generic", "sealed"])?;
+    is_backed_up(&servers, image)?;
+    has_two_more(&servers)?;
+    let migrates = r#"left=$(@regent kubectl get secrets --output name) && [ -z "$left" ] && @regent up &&
+        @regent kubectl rollout restart deployment/app && @regent kubectl rollout status deployment/app"#;
+    let migrates = at(&servers.cluster_file()?, migrates);
+    let rehearse =
+        "rehearse --json --budget 30s --from before.age --identity key.txt --without-secrets";
+    let rehearse: Vec<_> = rehearse.split(' ').chain([&*migrates]).collect();
+    let cost = Cost::of(&goes_well(|| servers.command(&rehearse))?)?;
+    has_nodes(&servers, "node/server1\n")?;
+    regent(&["kubectl", "get", "secret", "sealed"])?;
+    servers.end()?;
+    Ok(format!("highly available in {cost}"))
 }
 
 /// Has the file say that the second and the third server are control-plane nodes too, and load balancers.

@@ -10,8 +10,8 @@ use super::{BARE, Servers};
 use crate::lab::{Result, planned};
 use crate::place;
 use crate::somebody::{
-    BEGINS, EXTERNAL_ETCD, INVITES, KEEPS_DATA, NAMED, PULLS, REGISTRY, SOMEBODYS, balances,
-    begins, somebodys, with_endpoint,
+    BEGINS, EXTERNAL_ETCD, INVITES, INVITES_WORKER, KEEPS_DATA, NAMED, PULLS, REGISTRY, SOMEBODYS,
+    balances, begins, somebodys, with_endpoint,
 };
 
 /// Has a server join, as the one before it has said.
@@ -118,6 +118,15 @@ impl Servers {
     /// Five servers, with somebody's cluster of an older Kubernetes on the first of them. The last is his registry, which has kube-proxy of that
     /// version, and of the one that `image` is of.
     pub fn with_an_older_cluster(image: &NodeImage, old: KubernetesVersion) -> Result<Self> {
+        Self::older(image, old, false)
+    }
+
+    /// The same with the second of them as its worker.
+    pub fn with_an_older_cluster_of_two(image: &NodeImage, old: KubernetesVersion) -> Result<Self> {
+        Self::older(image, old, true)
+    }
+
+    fn older(image: &NodeImage, old: KubernetesVersion, worker: bool) -> Result<Self> {
         let (_, store) = place::directories();
         let older = image::realise(&store, old, Driver::Lxc, &Events::none())?;
         let as_it_was = |plan: &Plan| Plan {
@@ -125,9 +134,13 @@ impl Servers {
             ..plan.clone()
         };
         let roles = [NodeRole::ControlPlane, NodeRole::Worker];
-        let servers = Self::prepared(&older, &roles, |plan, node, _| {
+        let servers = Self::prepared(&older, &roles, |plan, node, said| {
             match (node.role, node.number) {
-                (NodeRole::ControlPlane, 1) => begins(&as_it_was(plan), node, ""),
+                (NodeRole::ControlPlane, 1) => begins(&as_it_was(plan), node, "") + INVITES_WORKER,
+                (NodeRole::ControlPlane, 2) if worker => {
+                    let script = format!("{SOMEBODYS}{PULLS}{REGISTRY}{}", joins(said));
+                    somebodys(&script, &as_it_was(plan), node)
+                }
                 (NodeRole::Worker, 2) => somebodys(REGISTRY, &as_it_was(plan), node),
                 _ => BARE.to_owned(),
             }
@@ -146,7 +159,9 @@ impl Servers {
         servers
             .running
             .run(registry, &somebodys(&has, plan, registry))?;
-        servers.on(0, &somebodys(PULLS, plan, registry))?;
+        for server in 0..=usize::from(worker) {
+            servers.on(server, &somebodys(PULLS, plan, registry))?;
+        }
         Ok(servers)
     }
 }

@@ -1,0 +1,78 @@
+//! How long servers take to be a cluster, beside a lab.
+
+use std::time::{Duration, Instant};
+
+use regent::image::NodeImage;
+
+use super::is_unchanged;
+use crate::cluster::Seen;
+use crate::lab::Result;
+use crate::process::{finish, said, says};
+use crate::program::Program;
+use crate::runner::in_full;
+use crate::scenarios::expect;
+use crate::servers::Servers;
+
+/// The aim for five servers, from `up` to the last node that is Ready.
+const READY: Duration = Duration::from_secs(60);
+
+/// By so much two runs of the same differ on two cores.
+const SPREAD: f64 = 1.15;
+
+/// The same cluster in a lab.
+const LAB: &str = "apiVersion: regent/v1\nname: omicron\nhypervisor: {driver: lxc}\nloadBalancer: {on: controlPlane}\n";
+
+/// Has a server keep what it was sent beyond `down`, and then have it again.
+const KEEPS: &str = "cp -al /var/lib/regent-node/images /var/lib/images";
+const HAS: &str = "mkdir -m 700 /var/lib/regent-node; mv /var/lib/images /var/lib/regent-node";
+
+/// Three servers and two for workers are a cluster, and all are what they were when it is gone. The first `up` may have had to pack what it sends, so the
+/// second is what the aim is for. For the third they have their images, as a lab's nodes do: five that unpack theirs on the same two cores say nothing of
+/// servers that have their own.
+pub fn five_servers_become_a_cluster(image: &NodeImage) -> Seen {
+    let servers = Servers::with_workers(image)?.with_an_admin()?;
+    let on_all = |script| (0..5).try_for_each(|server| servers.on(server, script).map(drop));
+    let down = || says(servers.command(&["down"])?);
+    let first = comes_and_goes(&servers)?;
+    let (sent, _) = comes(&servers)?;
+    on_all(KEEPS)?;
+    down()?;
+    on_all(HAS)?;
+    let (there, told) = comes(&servers)?;
+    expect(!told.contains("sending"), told)?;
+    down()?;
+    servers.are_as_before()?;
+    servers.end()?;
+
+    let (lab, begun) = (Program::with(LAB)?, Instant::now());
+    let up = lab.says(&["up"]);
+    let in_a_lab = begun.elapsed();
+    lab.down_after(up)?;
+    let seen = format!(
+        "up in {first:.1?}, then in {sent:.1?}; with their images there in {there:.1?}, a lab in {in_a_lab:.1?}"
+    );
+    let fast = sent < READY && there < in_a_lab.mul_f64(SPREAD);
+    expect(
+        fast || !in_full(),
+        format!("within {READY:?}, and as fast as a lab, not {seen}"),
+    )?;
+    Ok(seen)
+}
+
+/// The servers become a cluster, and are what they were when it is gone; how long the first took.
+pub(super) fn comes_and_goes(servers: &Servers) -> Result<Duration> {
+    let (took, _) = comes(servers)?;
+    says(servers.command(&["down"])?)?;
+    servers.are_as_before()?;
+    Ok(took)
+}
+
+/// The servers become a cluster; how long that took, and what was said.
+fn comes(servers: &Servers) -> Result<(Duration, String)> {
+    let begun = Instant::now();
+    let up = finish(servers.regent("xi", &["up"])?)?;
+    let took = begun.elapsed();
+    expect(up.status.success(), said(&up))?;
+    is_unchanged(servers)?;
+    Ok((took, said(&up)))
+}
