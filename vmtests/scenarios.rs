@@ -243,7 +243,7 @@ fn examined_as_machines(
     )
 }
 
-/// While a worker loses some packets, which alone passes, somebody deletes an acknowledged write and takes CoreDNS away: the
+/// While a worker loses one packet in a hundred, which alone passes and is proven however few it gets, somebody deletes an acknowledged write and takes CoreDNS away: the
 /// verdict is a failure, and says so of both. Nobody does before the fault, however long a busy machine takes to come so far:
 /// clients that are badly served hold it up.
 async fn a_cluster_that_breaks_its_word_fails(cluster: &Cluster) -> Seen {
@@ -263,7 +263,7 @@ async fn a_cluster_that_breaks_its_word_fails(cluster: &Cluster) -> Seen {
         kubectl --namespace kube-system scale deployment coredns --replicas=0
         sleep 12
         kubectl --namespace kube-system scale deployment coredns --replicas=5";
-    let loss = Impairment::PacketLoss(5);
+    let loss = Impairment::PacketLoss(1);
     let fault = Fault::Node {
         fault: fault::Fault::Within(loss),
         target: Target::Node("w1".parse()?),

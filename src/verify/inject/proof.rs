@@ -36,8 +36,11 @@ const SLOW_MS: u64 = 200;
 /// Who runs the nodes says within milliseconds which there are; other hosts are asked by SSH.
 const TOLD: Duration = Duration::from_secs(10);
 
-/// Packets that are lost, or late, are seen with the next ones that come: the load sends some every second.
+/// Packets that are lost, or late, are seen with the next ones that come.
 const SEEN: Duration = Duration::from_secs(10);
+
+/// Between two handshakes that are made for their packets. Of the thousands within [`SEEN`] even one in a hundred is some.
+const KNOCK: Duration = Duration::from_millis(10);
 
 /// What of a node ends with a fault.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -122,7 +125,19 @@ impl Injector<'_> {
             if holds || Instant::now() > end {
                 return Proof { what, holds };
             }
-            tokio::time::sleep(PAUSE).await;
+            let _ = tokio::time::timeout(PAUSE, self.knock(name, impairment)).await;
+        }
+    }
+
+    /// Has packets go to a node and back without end, where they are what shows an impairment. The load does not ask a worker, and one that is left alone
+    /// gets so few that it may lose none.
+    async fn knock(&self, name: &NodeName, impairment: Impairment) {
+        use Impairment::{OutboundLoss, PacketDelay, PacketLoss};
+        loop {
+            if matches!(impairment, PacketLoss(_) | OutboundLoss(_) | PacketDelay(_)) {
+                self.silent(name).await;
+            }
+            tokio::time::sleep(KNOCK).await;
         }
     }
 
