@@ -12,18 +12,17 @@ use super::members::Member;
 use super::{AdoptError, Cluster, static_pods};
 use crate::kubernetes::brings_network;
 use crate::name::ClusterName;
-use crate::spec::layout::API_PORT;
+use crate::spec::layout::{API_PORT, DNS_DOMAIN};
 use crate::spec::{Joining, MachineAddress, is_settled};
 use crate::yaml;
 
 /// kubeadm's defaults, which the file cannot change: place in its configuration, value, what it is.
-const SETTLED: [(&str, &str, &str); 4] = [
+const SETTLED: [(&str, &str, &str); 3] = [
     (
         "/apiVersion",
         "kubeadm.k8s.io/v1beta4",
         "the format of kubeadm's configuration, which `kubeadm config migrate` renews,",
     ),
-    ("/networking/dnsDomain", "cluster.local", "the DNS domain"),
     (
         "/certificatesDir",
         "/etc/kubernetes/pki",
@@ -187,6 +186,10 @@ impl Cluster {
                 }
                 network[key] = json!(range);
             }
+        }
+        let domain = self.text("/networking/dnsDomain");
+        if let Some(domain) = domain.filter(|domain| *domain != DNS_DOMAIN) {
+            network["dnsDomain"] = json!(domain);
         }
         if let Some(sans) = self.configuration.pointer("/apiServer/certSANs") {
             network["extraSans"] = sans.clone();

@@ -198,6 +198,7 @@ fn network(spec: &ClusterSpec, macs: &mut MacAddresses) -> NetworkPlan {
         stands_in: false,
         pod_subnet: spec.network.pod_subnet.trunc(),
         service_subnet: spec.network.service_subnet.trunc(),
+        dns_domain: spec.network.dns_domain.clone(),
         cni: spec.network.cni,
     }
 }

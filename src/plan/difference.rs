@@ -190,6 +190,7 @@ impl Found {
             stands_in: _,
             pod_subnet,
             service_subnet,
+            dns_domain: _,
             cni,
         } = now;
         let never = Reach::Never;
@@ -201,6 +202,7 @@ impl Found {
             &wanted.service_subnet,
             never,
         );
+        self.compare("network.dnsDomain", &now.domain(), &wanted.domain(), never);
         self.compare("network.cni", cni, &wanted.cni, never);
         if cidr == &wanted.cidr {
             self.compare("the network's gateway", gateway, &wanted.gateway, never);

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::identifiers::{MacAddress, Uuid};
 use crate::etcd;
 use crate::name::{ClusterName, NodeName};
-use crate::spec::layout::API_PORT;
+use crate::spec::layout::{API_PORT, DNS_DOMAIN};
 use crate::spec::{
     Budgets, CertificateMode, Connect, Driver, Endpoint, EndpointName, EtcdEndpoint, ExtraArgs,
     KubernetesVersion, MachineAddress, Memory, Period, PodNetwork, Recipient, SecretsCipher, Taint,
@@ -277,6 +277,16 @@ pub struct NetworkPlan {
     pub cni: PodNetwork,
     /// The range of services.
     pub service_subnet: Ipv4Net,
+    /// The domain of their names, where the file names one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub dns_domain: Option<String>,
+}
+
+impl NetworkPlan {
+    /// The domain of Services' names.
+    pub fn domain(&self) -> &str {
+        self.dns_domain.as_deref().unwrap_or(DNS_DOMAIN)
+    }
 }
 
 /// An archive of container images.

@@ -199,7 +199,7 @@ fn deployment(plan: &Plan, closed: usize) -> Value {
 /// nobody left to hand that on to.
 fn without_outside(corefile: &str) -> Option<String> {
     const FORWARD: &str = "    forward . /etc/resolv.conf {\n       max_concurrent 1000\n    }\n";
-    const ZONES: &str = "    kubernetes cluster.local in-addr.arpa ip6.arpa {\n";
+    const ZONES: &str = " in-addr.arpa ip6.arpa {\n";
     const HANDED_ON: &str = "       fallthrough in-addr.arpa ip6.arpa\n";
     if !corefile.contains(FORWARD) || !corefile.contains(ZONES) {
         return None;

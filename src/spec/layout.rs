@@ -27,3 +27,6 @@ pub const FIRST_WORKER_SUBNET: u32 = 16;
 
 /// The port of every API server, and of a control plane endpoint where nothing else is said.
 pub const API_PORT: u16 = 6443;
+
+/// The domain of Services' names, as kubeadm has it where nobody names another.
+pub const DNS_DOMAIN: &str = "cluster.local";

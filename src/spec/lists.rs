@@ -9,7 +9,7 @@ use serde_json::json;
 
 use super::diagnostic::ValueError;
 use super::reader::is_null;
-use super::rule::{Rule, Wrong};
+use super::rule::{Rule, Scalar, Wrong};
 use crate::yaml::{Node, Value};
 
 /// Archives of images.
@@ -169,6 +169,16 @@ pub(super) fn san(text: &str) -> Result<String, ValueError> {
                 .hint("such as `api.example.com` or `203.0.113.7`, without scheme and port"),
         ),
     }
+}
+
+/// A domain of DNS.
+pub(super) fn domain() -> Rule<Option<String>> {
+    let schema = json!({ "type": "string", "examples": ["k8s.example.org"] });
+    Rule::scalar(schema, |Scalar { text, .. }| match is_host_name(text) {
+        true => Ok(Some(text.to_owned())),
+        false => Err(ValueError::new(format!("`{text}` is no domain"))
+            .hint("such as `k8s.example.org`, in lower case and without a dot at its end")),
+    })
 }
 
 fn is_host_name(name: &str) -> bool {

@@ -17,7 +17,7 @@ use super::existing_machines::{
 };
 use super::external_etcd::{EtcdEndpoint, credential, endpoints, members};
 use super::flags::{ExtraArgs, extra_args};
-use super::lists::{Taint, archives, labels, sans, taints};
+use super::lists::{Taint, archives, domain, labels, sans, taints};
 use super::reader::path;
 use super::rule::{at_least, cluster_name, directory, ipv4_range, nested, whole, word};
 use super::section::{Key, Section, section};
@@ -220,6 +220,8 @@ section! {
         pod_subnet "podSubnet": Ipv4Net = range([10, 244, 0, 0], 16), ipv4_range();
         /// Services; /12 to /24.
         service_subnet "serviceSubnet": Ipv4Net = range([10, 96, 0, 0], 12), ipv4_range();
+        /// The domain of Services' names; `cluster.local` by default. Settled for a cluster's life.
+        dns_domain "dnsDomain": Option<String> = None, domain(), omit "Option::is_none";
         /// What gives pods their network: `bridge`, a bridge on every node and routes between them, or `none`: what the cluster itself runs, such
         /// as Flannel, Calico or Cilium, from `manifests`, or already there. Settled for a cluster's life.
         cni "cni": PodNetwork = PodNetwork::default(), word();

@@ -280,7 +280,7 @@ fn all_that_the_file_has_no_words_for_is_named() {
     let mut cluster = cluster();
     cluster.configuration["controlPlaneEndpoint"] = json!("api.example.org:6443");
     cluster.endpoint = None;
-    cluster.configuration["networking"]["dnsDomain"] = json!("example.org");
+    cluster.configuration["certificatesDir"] = json!("/etc/pki");
     cluster.nodes[1]["status"]["nodeInfo"]["containerRuntimeVersion"] = json!("cri-o://1.36.0");
     cluster.daemons.clear();
     let flag = json!({ "name": "encryption-provider-config", "value": "/etc/kubernetes/enc.yaml" });
@@ -289,7 +289,7 @@ fn all_that_the_file_has_no_words_for_is_named() {
     let said = said.unwrap_err().to_string();
     for word in [
         "api.example.org:6443",
-        "example.org;",
+        "/etc/pki;",
         "cri-o",
         "no DaemonSet",
         "no kube-proxy",

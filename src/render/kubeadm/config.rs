@@ -341,6 +341,7 @@ fn cluster(plan: &Plan) -> ClusterConfiguration {
         networking: Networking {
             pod_subnet: plan.network.pod_subnet,
             service_subnet: plan.network.service_subnet,
+            dns_domain: plan.network.dns_domain.clone(),
         },
         // An RSA key takes 9 to 16 s on an emulated processor, and kubeadm makes a dozen.
         encryption_algorithm: "ECDSA-P256",

@@ -219,6 +219,8 @@ pub(super) struct ExternalEtcd {
 pub(super) struct Networking {
     pub(super) pod_subnet: Ipv4Net,
     pub(super) service_subnet: Ipv4Net,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) dns_domain: Option<String>,
 }
 
 #[derive(Serialize)]

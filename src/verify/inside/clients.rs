@@ -25,8 +25,8 @@ const IMAGE: &str = "regent.internal/probe:1";
 /// The label of the clients.
 const LABEL: &str = "regent-inside";
 
-/// What the cluster's DNS is asked for.
-const NAME: &str = "kubernetes.default.svc.cluster.local";
+/// What the cluster's DNS is asked for, in its domain.
+const NAME: &str = "kubernetes.default.svc";
 
 /// A question that hangs longer than any budget says nothing more.
 pub(in crate::verify) const GIVEN_UP: Duration = Duration::from_secs(5);
@@ -235,7 +235,7 @@ fn clients(plan: &Plan, service: Ipv4Addr, load: Load) -> Value {
     let range = plan.network.service_subnet;
     let arguments = [
         format!("-dns={}:53", service_address(range, 10)),
-        format!("-name={NAME}"),
+        format!("-name={NAME}.{}", plan.network.domain()),
         format!("-api={}:443", service_address(range, 1)),
         format!("-service={service}:80"),
         format!("-every={}ms", every(load).as_millis()),
