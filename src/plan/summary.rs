@@ -80,9 +80,11 @@ fn write(plan: &Plan, foreseen: &[String], text: &mut String) -> std::fmt::Resul
     if plan.control_plane().any(|node| node.external_etcd) {
         writeln!(text, "{:<13} {}", "etcd", place_of_etcd(plan))?;
     }
+    let names = plan.nodes.iter().map(|node| node.name.as_str().len());
+    let wide = names.fold(5, usize::max);
     writeln!(
         text,
-        "\n{:<5} {:<14} {:<15} {:<18} {:<17} {:>8} {:>4}",
+        "\n{:<wide$} {:<14} {:<15} {:<18} {:<17} {:>8} {:>4}",
         "NODE", "ROLE", "ADDRESS", "PODS", "MAC", "MEMORY", "CPUS"
     )?;
     for node in &plan.nodes {
@@ -96,7 +98,11 @@ fn write(plan: &Plan, foreseen: &[String], text: &mut String) -> std::fmt::Resul
             .pod_subnet
             .map_or_else(|| "-".to_owned(), |net| net.to_string());
         let address = node.address.to_string();
-        write!(text, "{:<5} {role:<14} {address:<15} {pods:<18}", node.name)?;
+        write!(
+            text,
+            "{:<wide$} {role:<14} {address:<15} {pods:<18}",
+            node.name
+        )?;
         match &node.machine {
             Some(machine) => writeln!(text, " ssh {machine}")?,
             None => {
@@ -118,6 +124,10 @@ fn write(plan: &Plan, foreseen: &[String], text: &mut String) -> std::fmt::Resul
 
 /// Writes the steps, numbered.
 pub(crate) fn steps(steps: &[String], text: &mut String) -> std::fmt::Result {
+    if steps.is_empty() {
+        let there = "every node is there already; `regent up --dry-run` looks whether the cluster is as the file says";
+        writeln!(text, "nothing to do: {there}")?;
+    }
     for (i, step) in steps.iter().enumerate() {
         writeln!(text, "{:>3}  {step}", i + 1)?;
     }

@@ -43,16 +43,21 @@ pub(in crate::recipe) fn foresee(
 }
 
 /// Every step from nothing, or what somebody else has made, to the cluster, in an order in which they can be done one by one; `up`
-/// overlaps those that do not need each other.
+/// overlaps those that do not need each other. None where it would only look.
 pub fn steps(wanted: &Plan) -> Vec<Action> {
-    preview(wanted, None, &before_up(wanted)).concat()
+    let steps = preview(wanted, None, &before_up(wanted)).concat();
+    let looks = |step: &Action| matches!(step, Action::Kubeconfig(_) | Action::Settle);
+    match steps.iter().all(looks) {
+        true => Vec::new(),
+        false => steps,
+    }
 }
 
 /// The world after `up` has brought the plan about.
 #[cfg(test)]
 pub(in crate::recipe) fn after_up(wanted: &Plan) -> World {
     let mut world = before_up(wanted);
-    for action in steps(wanted) {
+    for action in preview(wanted, None, &world).concat() {
         world.expect(wanted, &action);
     }
     world
