@@ -21,8 +21,9 @@ use crate::place;
 use crate::process::says;
 use crate::program::{at, deploy, evidence_stays};
 use crate::scenarios::expect;
+use crate::systems::{DEBIAN, System, installed};
 
-/// What makes a node of a lab any server: Kubernetes is not there, and `/var/lib` is on a disk, on which containers can be. regent may run on
+/// What makes a container that a lab has booted any server: Kubernetes is not there, and `/var/lib` is on a disk, on which containers can be. regent may run on
 /// it as well, with its labs. Before its own address stands Docker's, where that place is free, which is the same on every server.
 const BARE: &str = "
 systemctl disable --quiet --now containerd kubelet haproxy keepalived 2>/dev/null || true
@@ -84,13 +85,21 @@ pub struct Servers {
 impl Servers {
     /// Starts as many as a cluster has control-plane nodes.
     pub fn start(image: &NodeImage) -> Result<Self> {
-        Self::prepared(image, &[NodeRole::ControlPlane], |_, _, _| BARE.to_owned())
+        Self::with(&DEBIAN, image)
+    }
+
+    /// The same with another system.
+    pub fn with(system: &System, image: &NodeImage) -> Result<Self> {
+        let image = installed(system, image)?;
+        Self::prepared(&image, &[NodeRole::ControlPlane], |_, _, _| BARE.to_owned())
     }
 
     /// The same and as many more as it has workers.
     pub fn with_workers(image: &NodeImage) -> Result<Self> {
         let roles = [NodeRole::ControlPlane, NodeRole::Worker];
-        Self::prepared(image, &roles, |_, _, _| BARE.to_owned())
+        Self::prepared(&installed(&DEBIAN, image)?, &roles, |_, _, _| {
+            BARE.to_owned()
+        })
     }
 
     /// Has regent enter the second of them as somebody who has `sudo`, and not as root.

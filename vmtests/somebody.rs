@@ -38,7 +38,7 @@ iptables -t nat -A POSTROUTING --source 10.244.0.0/16 ! --destination 10.244.0.0
 /// Has a server pull Kubernetes' images from the registry at an address.
 pub const PULLS: &str = "
 mkdir -p /etc/containerd/certs.d/registry.k8s.io
-echo 'server = \"http://ADDRESS:5000\"' >/etc/containerd/certs.d/registry.k8s.io/hosts.toml
+printf '%s\\n' 'server = \"http://ADDRESS:5000\"' '[host.\"http://ADDRESS:5000\"]' >/etc/containerd/certs.d/registry.k8s.io/hosts.toml
 ";
 
 /// Has a server be that registry.
@@ -131,4 +131,40 @@ pub fn begins(plan: &Plan, node: &NodePlan, endpoint: &str) -> String {
 pub fn with_endpoint(script: &str, endpoint: &str) -> String {
     let networking = "networking:\n";
     script.replace(networking, &format!("{endpoint}{networking}"))
+}
+
+/// A key for Secrets, where Kubernetes' guide has it ("Encrypting Confidential Data at Rest"). What is not encrypted by it cannot be read.
+const KEY: &str = "
+mkdir -p /etc/kubernetes/enc
+cat >/etc/kubernetes/enc/enc.yaml <<end
+apiVersion: apiserver.config.k8s.io/v1
+kind: EncryptionConfiguration
+resources:
+- resources: [secrets]
+  providers:
+  - secretbox: {keys: [{name: own, secret: $(head -c 32 /dev/urandom | base64)}]}
+end
+";
+
+/// Has kubeadm be told of that key, of another domain, and of less patience with nodes.
+pub fn hardened(script: &str) -> String {
+    let more = [
+        (
+            "  extraArgs:\n",
+            "  - {name: encryption-provider-config, value: /etc/kubernetes/enc/enc.yaml}\n",
+        ),
+        (
+            "  extraVolumes:\n",
+            "  - {name: enc, hostPath: /etc/kubernetes/enc, mountPath: /etc/kubernetes/enc, pathType: DirectoryOrCreate}\n",
+        ),
+        ("networking:\n", "  dnsDomain: rack.example\n"),
+        (
+            "kind: ClusterConfiguration\n",
+            "controllerManager: {extraArgs: [{name: node-monitor-grace-period, value: 30s}]}\n",
+        ),
+    ];
+    let script = [KEY, script].concat();
+    more.iter().fold(script, |script, (line, more)| {
+        script.replace(line, &format!("{line}{more}"))
+    })
 }

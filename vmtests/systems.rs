@@ -1,6 +1,7 @@
-//! Servers with another system than regent's own nodes have.
+//! What servers have: Debian as `mmdebstrap` installs it, and nothing of a node's but what has it boot in a container.
 
 use std::fs;
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::process::Command;
 
 use camino::Utf8Path;
@@ -11,6 +12,7 @@ use crate::lab::Result;
 use crate::process::says;
 
 /// What is installed on a server.
+#[derive(Hash)]
 pub struct System {
     /// Debian's release.
     suite: &'static str,
@@ -19,6 +21,38 @@ pub struct System {
     /// What is done to its tree then.
     script: &'static str,
 }
+
+/// Debian 13.
+pub const DEBIAN: System = System {
+    suite: "trixie",
+    more: "",
+    script: "",
+};
+
+/// The same as a tutorial has it made ready for kubeadm: Debian's own containerd, which is 1.7, and Kubernetes' programs. For a load balancer it has haproxy,
+/// and etcd for one of its own.
+pub const READY_FOR_KUBEADM: System = System {
+    suite: "trixie",
+    more: ",conntrack,containerd,containernetworking-plugins,haproxy,openssl",
+    script: r#"
+cp -a --parents usr/bin/kubeadm usr/bin/kubectl usr/bin/kubelet usr/bin/etcd etc/sysctl.d/60-kubernetes.conf "$1"
+mkdir -p "$1/etc/cni/net.d"
+cat >"$1/etc/containerd/config.toml" <<'end'
+version = 2
+[plugins."io.containerd.grpc.v1.cri"]
+sandbox_image = "registry.k8s.io/pause:3.10.1"
+restrict_oom_score_adj = true
+[plugins."io.containerd.grpc.v1.cri".cni]
+bin_dir = "/usr/lib/cni"
+[plugins."io.containerd.grpc.v1.cri".registry]
+config_path = "/etc/containerd/certs.d"
+[plugins."io.containerd.grpc.v1.cri".containerd.runtimes.runc]
+runtime_type = "io.containerd.runc.v2"
+[plugins."io.containerd.grpc.v1.cri".containerd.runtimes.runc.options]
+SystemdCgroup = true
+end
+"#,
+};
 
 /// The release of Debian before the one that nodes have.
 pub const OLDER_DEBIAN: System = System {
@@ -53,10 +87,28 @@ cd \"$2\"
 cp -a --parents etc/systemd/system etc/ssh/sshd_config.d etc/.updated var/.updated usr/lib/regent \"$1\"
 ";
 
-/// Installs one anew in a directory; an image of which only that tree differs from a node's.
-pub fn installed(directory: &Utf8Path, system: &System, image: &NodeImage) -> Result<NodeImage> {
-    let root = directory.join(system.suite);
-    fs::create_dir(&root)?;
+/// An image of which only the tree differs from a node's: it has a system, which is installed once and kept with what cargo builds.
+pub fn installed(system: &System, image: &NodeImage) -> Result<NodeImage> {
+    let made_of = (system, PACKAGES, BOOTS, &image.root);
+    let hash = BuildHasherDefault::<DefaultHasher>::default().hash_one(made_of);
+    let name = format!("{}-{hash:x}", system.suite);
+    let root = Utf8Path::new(env!("CARGO_TARGET_TMPDIR")).join(name);
+    if !root.exists() {
+        let part = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR"))?;
+        let tree = Utf8Path::from_path(part.path())
+            .ok_or("no name")?
+            .join("tree");
+        install(system, &tree, image)?;
+        fs::rename(tree, &root)?;
+    }
+    Ok(NodeImage {
+        root,
+        ..image.clone()
+    })
+}
+
+fn install(system: &System, root: &Utf8Path, image: &NodeImage) -> Result {
+    fs::create_dir(root)?;
     let mirrors = Mirrors::of_this_machine()?;
     let mirror = mirrors.bases().next().ok_or("no mirror")?;
     let mut install = Command::new("mmdebstrap");
@@ -69,9 +121,5 @@ pub fn installed(directory: &Utf8Path, system: &System, image: &NodeImage) -> Re
     let mut boots = Command::new("sh");
     let script = [BOOTS, system.script].concat();
     boots.args(["-euc", &script, "sh", root.as_str(), image.root.as_str()]);
-    says(boots)?;
-    Ok(NodeImage {
-        root,
-        ..image.clone()
-    })
+    says(boots).map(drop)
 }

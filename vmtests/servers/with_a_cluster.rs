@@ -11,8 +11,9 @@ use crate::lab::{Result, planned};
 use crate::place;
 use crate::somebody::{
     BEGINS, EXTERNAL_ETCD, INVITES, INVITES_WORKER, KEEPS_DATA, NAMED, PULLS, REGISTRY, SOMEBODYS,
-    balances, begins, somebodys, with_endpoint,
+    balances, begins, hardened, somebodys, with_endpoint,
 };
+use crate::systems::{READY_FOR_KUBEADM, installed};
 
 /// Has a server join, as the one before it has said.
 fn joins(said: &str) -> String {
@@ -27,9 +28,30 @@ fn balancer() -> Result<NodePlan> {
 }
 
 impl Servers {
+    /// [Prepares](Self::prepared) servers that are ready for kubeadm.
+    fn for_kubeadm(
+        image: &NodeImage,
+        roles: &[NodeRole],
+        script: impl Fn(&Plan, &NodePlan, &str) -> String,
+    ) -> Result<Self> {
+        Self::prepared(&installed(&READY_FOR_KUBEADM, image)?, roles, script)
+    }
+
     /// Three servers, with somebody's cluster on the first of them.
     pub fn with_a_cluster(image: &NodeImage) -> Result<Self> {
         Self::with_a_cluster_called(image, "")
+    }
+
+    /// The same, with more of its owner's: a key for its Secrets, another domain, less patience with its nodes.
+    pub fn with_a_hardened_cluster(image: &NodeImage) -> Result<Self> {
+        Self::for_kubeadm(
+            image,
+            &[NodeRole::ControlPlane],
+            |plan, node, _| match node.number {
+                1 => hardened(&begins(plan, node, "")),
+                _ => BARE.to_owned(),
+            },
+        )
     }
 
     /// The same, whose nodes know the first of them, the only control-plane node, by a name besides.
@@ -39,7 +61,7 @@ impl Servers {
     }
 
     fn with_a_cluster_called(image: &NodeImage, endpoint: &str) -> Result<Self> {
-        Self::prepared(
+        Self::for_kubeadm(
             image,
             &[NodeRole::ControlPlane],
             |plan, node, _| match node.number {
@@ -51,7 +73,7 @@ impl Servers {
 
     /// The same with somebody's cluster on the first two of them, which everybody knows by the address of the first.
     pub fn behind_the_first(image: &NodeImage) -> Result<Self> {
-        Self::prepared(image, &[NodeRole::ControlPlane], |plan, node, said| {
+        Self::for_kubeadm(image, &[NodeRole::ControlPlane], |plan, node, said| {
             let begins = format!("{SOMEBODYS}{BEGINS}{INVITES}");
             match node.number {
                 1 => {
@@ -68,7 +90,7 @@ impl Servers {
     pub fn with_a_load_balancer(image: &NodeImage) -> Result<(Self, String)> {
         let balancer = balancer()?;
         let known = format!("echo '{} {NAMED}' >>/etc/hosts\n", balancer.address);
-        let servers = Self::prepared(
+        let servers = Self::for_kubeadm(
             image,
             &[NodeRole::LoadBalancer, NodeRole::ControlPlane],
             |plan, node, said| {
@@ -97,7 +119,7 @@ impl Servers {
     pub fn with_an_external_etcd(image: &NodeImage) -> Result<Self> {
         let other = balancer()?;
         let roles = [NodeRole::LoadBalancer, NodeRole::ControlPlane];
-        Self::prepared(image, &roles, |plan, node, said| {
+        Self::for_kubeadm(image, &roles, |plan, node, said| {
             match (node.role, node.number) {
                 (NodeRole::LoadBalancer, _) => balances(plan) + &somebodys(KEEPS_DATA, plan, node),
                 (_, 1) => {
@@ -134,7 +156,7 @@ impl Servers {
             ..plan.clone()
         };
         let roles = [NodeRole::ControlPlane, NodeRole::Worker];
-        let servers = Self::prepared(&older, &roles, |plan, node, said| {
+        let servers = Self::for_kubeadm(&older, &roles, |plan, node, said| {
             match (node.role, node.number) {
                 (NodeRole::ControlPlane, 1) => begins(&as_it_was(plan), node, "") + INVITES_WORKER,
                 (NodeRole::ControlPlane, 2) if worker => {
