@@ -15,6 +15,8 @@ upgrade:
 
 # `regent adopt` writes this where nodes that join would lack something that the others have.
 # joining: refused
+# And this where it can describe a cluster, but would look after it wrongly.
+# changes: refused
 
 # etcd keeps working while more than half of the control-plane nodes do: 3 survive the loss of one, 5 of two.
 controlPlane:
@@ -69,6 +71,8 @@ network:
   cidr: 198.18.0.0/24
   podSubnet: 10.244.0.0/16
   serviceSubnet: 10.96.0.0/12
+  # What the names of Services end with, if not with cluster.local.
+  # dnsDomain: k8s.example.com
   # What gives pods their network: regent, by a bridge on every node, or none: what `manifests` bring, such as Flannel.
   cni: bridge
   # Further names and addresses in the API servers' certificates.

@@ -201,6 +201,7 @@ fn every_key_has_a_place_of_its_own() {
         ".machines",
         ".adopted",
         "joining",
+        "changes",
         "loadBalancer.address",
         "loadBalancer.external",
         "loadBalancer.name",

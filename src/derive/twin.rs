@@ -9,8 +9,8 @@ use super::Beside;
 use super::identity::{self, MacAddresses};
 use super::plan::{complete, host, plan, pods};
 use crate::name::{NameError, NodeName};
-use crate::plan::{NodePlan, Plan};
-use crate::spec::{ClusterSpec, Connect, Driver, PodNetwork};
+use crate::plan::{NodePlan, NodeRole, Plan};
+use crate::spec::{ClusterSpec, Connect, Driver, PodNetwork, RELOAD_FLAG, SecretsCipher};
 
 /// Why a cluster has no twin.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -36,8 +36,8 @@ pub enum NoTwin {
 /// Derives the plan of a cluster's twin: in a lab of this machine, whose network nobody else sees, every node has the address that it has in the
 /// cluster, and all else that clients and Kubernetes know of it. Plans of one cluster have twins that are of one cluster too.
 ///
-/// Nodes on machines that exist become containers. What somebody else provides there is regent's in the twin: the network of pods, and a load
-/// balancer.
+/// Nodes on machines that exist become containers. What somebody else provides there is regent's in the twin: the network of pods, a load
+/// balancer, and the key for Secrets.
 ///
 /// # Errors
 /// When the cluster cannot have one.
@@ -83,6 +83,9 @@ fn on_machines(plan: &Plan, twin: &mut Plan) -> Result<(), NoTwin> {
     let mut names = BTreeSet::new();
     for node in &mut twin.nodes {
         (node.machine, node.adopted) = (None, false);
+        if node.role == NodeRole::ControlPlane && plan.extra_args.own_key().is_some() {
+            node.secrets = SecretsCipher::Aescbc;
+        }
         node.name = twin_name(node.name.as_str())?;
         if !names.insert(node.name.clone()) {
             return Err(NoTwin::SameName(node.name.clone()));
@@ -90,6 +93,7 @@ fn on_machines(plan: &Plan, twin: &mut Plan) -> Result<(), NoTwin> {
     }
     // What flags name on the servers' disks is not in the twin.
     let args = &mut twin.extra_args;
+    args.api_server.remove(RELOAD_FLAG);
     for flags in [
         &mut args.api_server,
         &mut args.controller_manager,

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 
 use super::{BackupPlan, ImageArchive, NetworkPlan, NodeRole, Plan};
-use crate::spec::{BalancerNodes, Budgets, Endpoint, EndpointName, ExtraArgs};
+use crate::spec::{BalancerNodes, Budgets, Endpoint, EndpointName, ExtraArgs, SECRETS_FLAG};
 
 /// The key of a [`Change`] of what the API servers are reached by.
 pub const ENDPOINT: &str = "controlPlane.endpoint";
@@ -286,9 +286,9 @@ impl Found {
     }
 }
 
-/// Flags with which API servers that have others do not serve the same cluster: what one writes the other does not find, or the tokens
-/// that one gives the other refuses.
-const OF_ALL: [&str; 2] = ["etcd-prefix", "service-account-issuer"];
+/// Flags with which API servers that have others do not serve the same cluster: what one writes the other does not find or cannot
+/// decrypt, or the tokens that one gives the other refuses.
+const OF_ALL: [&str; 3] = ["etcd-prefix", SECRETS_FLAG, "service-account-issuer"];
 
 /// Nodes come to other flags one by one.
 fn reach_of_flags(now: &ExtraArgs, wanted: &ExtraArgs) -> Reach {

@@ -4,12 +4,14 @@
 mod difference;
 mod identifiers;
 mod ports;
+mod read_by_flags;
 mod settings;
 mod summary;
 mod types;
 
 pub use difference::{Change, ENCRYPTION, ENDPOINT, KUBERNETES, Reach, difference};
 pub use identifiers::{MacAddress, Uuid};
+pub use read_by_flags::{Read, is_plain};
 pub(crate) use summary::steps;
 pub use summary::summary;
 pub use types::{

@@ -1,13 +1,13 @@
 //! Nodes that somebody else has set up: what they keep a cluster from, and how one of them comes under regent's care.
 
 use crate::image;
-use crate::kubernetes::{Kubernetes, patiently};
+use crate::kubernetes::{Kubernetes, NodeStatus, patiently};
 use crate::name::NodeName;
 use crate::plan::{ImageArchive, NodePlan, Plan};
 use crate::recipe::load_balancer::NOTICED;
-use crate::recipe::lookup::{planned, session};
+use crate::recipe::lookup::session;
 use crate::recipe::world::kubeadm::{DERIVED, KEYS};
-use crate::recipe::{Preview, RecipeError, Refusal, RunSoFar, control_plane, preview};
+use crate::recipe::{Preview, RecipeError, Refusal, RunSoFar, control_plane, labels, preview};
 use crate::site::Site;
 use crate::spec::{ExtraArgs, UpgradeStrategy};
 
@@ -88,6 +88,31 @@ pub async fn adopt(site: &Site) -> Result<Preview, RecipeError> {
     preview(site, &site.plan, RunSoFar::default()).await
 }
 
+/// Has the node on which somebody's cluster was restored be as one that has joined, in the place of the control-plane nodes that the backup knows and the
+/// file does not: the data that they had is gone, and their pods have to run somewhere.
+pub(super) async fn come_back(site: &Site) -> Result<(), RecipeError> {
+    let first = control_plane::member(site).await?;
+    spare_proxy(site, &first).await?;
+    let kubernetes = Kubernetes::connect(&site.kubeconfig()).await?;
+    let mut gone = patiently(NOTICED, || kubernetes.nodes()).await?;
+    let is_planned = |name: &str| {
+        site.plan
+            .nodes
+            .iter()
+            .any(|node| node.name.as_str() == name)
+    };
+    gone.retain(|node| node.control_plane && !is_planned(&node.name));
+    if !gone.is_empty() {
+        labels::take_over(site, &first).await?;
+    }
+    for NodeStatus { name, .. } in &gone {
+        patiently(NOTICED, || kubernetes.delete_node(name)).await?;
+        let note = format!("{name} is a control-plane node no more: the file does not name it");
+        site.events.note(note);
+    }
+    Ok(())
+}
+
 /// Has a control-plane node that joins somebody's cluster have what the API servers there read of their nodes' disks: kubeadm tells them to,
 /// and does not bring it. What the node has already stays.
 pub(super) async fn bring_what_servers_read(
@@ -102,6 +127,8 @@ pub(super) async fn bring_what_servers_read(
     let kubernetes = Kubernetes::connect(&site.kubeconfig()).await?;
     let mut paths = patiently(NOTICED, || kubernetes.read_by_servers()).await?;
     paths.extend(beside_certificates(&site.plan.extra_args));
+    // Its volume may be one that can be written to.
+    paths.extend(site.plan.extra_args.own_key().map(str::to_owned));
     if paths.is_empty() {
         return Ok(());
     }
@@ -119,7 +146,7 @@ pub(super) async fn bring_what_servers_read(
 }
 
 /// Files that flags name beside kubeadm's certificates, a directory that servers see without a volume of its own. kubeadm's stay on their nodes.
-fn beside_certificates(flags: &ExtraArgs) -> impl Iterator<Item = String> {
+pub(super) fn beside_certificates(flags: &ExtraArgs) -> impl Iterator<Item = String> {
     let flags = flags
         .api_server
         .values()
@@ -132,18 +159,13 @@ fn beside_certificates(flags: &ExtraArgs) -> impl Iterator<Item = String> {
     beside.cloned()
 }
 
-/// Whether a node is in a cluster that somebody else may have made: it has more than the file says, and pulls images from where he has them.
-pub(super) fn may_be_somebodys(plan: &Plan, node: &NodePlan) -> bool {
-    node.machine.is_some() && !plan.network.cni.is_bridge()
-}
-
 /// Packs what a node's containerd is told of mirrors and private registries, if it is, with the certificates beside it.
 const PACK_REGISTRIES: &str =
     "[ ! -d /etc/containerd/certs.d ] || tar -C /etc/containerd -chf - certs.d";
 
 /// Has a node's containerd know the mirrors and private registries that a member's does.
 pub(super) async fn bring_registries(site: &Site, node: &NodeName) -> Result<(), RecipeError> {
-    if !may_be_somebodys(&site.plan, planned(site, node)?) {
+    if !site.plan.may_be_somebodys() {
         return Ok(());
     }
     let member = control_plane::member(site).await?;
@@ -167,7 +189,7 @@ pub(super) async fn takes_own_proxy(site: &Site) -> Result<bool, RecipeError> {
 
 /// Has a node get kube-proxy's image where the others have it from, unless regent's own of the same name will do.
 pub(super) async fn spare_proxy(site: &Site, node: &NodeName) -> Result<(), RecipeError> {
-    if !may_be_somebodys(&site.plan, planned(site, node)?) {
+    if !site.plan.may_be_somebodys() {
         return Ok(());
     }
     let own = own_proxy(image::references(site.plan.kubernetes)?, &site.plan.images);

@@ -55,7 +55,7 @@ pub(super) async fn upgrade(
         false => give_all(site, image, node, files).await?,
     }
     let merged = match node.role {
-        NodeRole::ControlPlane if adopted::may_be_somebodys(&site.plan, node) => {
+        NodeRole::ControlPlane if site.plan.may_be_somebodys() => {
             Some(static_pods::prepare(site, image, node).await?)
         }
         _ => None,

@@ -15,7 +15,7 @@ use crate::recipe::observe::{Patience, look_at_etcd};
 use crate::recipe::preview::{Preview, preview};
 use crate::recipe::up::{Outcome, finish, recorded, until_it_answers};
 use crate::recipe::world::{Etcd, RunSoFar};
-use crate::recipe::{RecipeError, Refusal, data, kubeadm, replace, twin};
+use crate::recipe::{RecipeError, Refusal, adopted, data, kubeadm, replace, twin};
 use crate::site::Site;
 
 /// Keeps a directory for good, under a name of its own.
@@ -131,10 +131,14 @@ pub async fn restore(
     let mut run = Reconciler::without(site, image, lost);
     let is_foreign = |backup: &OpenedBackup| backup.about.cluster != site.plan.cluster;
     run.backup = backup;
-    if site.plan.network.stands_in && run.backup.as_ref().is_some_and(is_foreign) {
+    let in_twin = site.plan.network.stands_in && run.backup.as_ref().is_some_and(is_foreign);
+    if in_twin || (site.plan.may_be_somebodys() && run.backup.is_some()) {
         site.provider.ensure_network().await?;
         until_it_answers(&run, recorded(site)?.as_ref()).await?;
-        twin::forget_servers(site).await?;
+        match in_twin {
+            true => twin::forget_servers(site).await?,
+            false => adopted::come_back(site).await?,
+        }
     }
     let outcome = finish(&run).await?;
     Ok(Restored {

@@ -40,6 +40,9 @@ pub const SNAPSHOT: &str = "etcd.db";
 /// `/etc/kubernetes` in it, as a tar file.
 pub const FILES_OF_KUBEADM: &str = "kubernetes.tar";
 
+/// What that has of `/etc` besides, where it is there: containerd's mirrors and private registries.
+pub const REGISTRIES: &str = "containerd/certs.d";
+
 /// The lab's record in it, where regent asked for it.
 pub const RECORD: &str = "record.json";
 
@@ -120,7 +123,7 @@ trap 'exit 130' HUP INT TERM
 cd "$work"
 [ "${{1:-}}" != now ] || cat >{RECORD}
 # The keys first: once a rotation has written every Secret by a new one, the old one goes.
-tar -C /etc -cf {FILES_OF_KUBEADM} kubernetes
+tar -C /etc -cf {FILES_OF_KUBEADM} kubernetes $(cd /etc && ls -d {REGISTRIES} 2>/dev/null)
 etcd snapshot save {SNAPSHOT} >log 2>&1 || {{ cat log >&2; exit 1; }}
 rm -f log
 etcdutl snapshot status {SNAPSHOT} -w json >status.json

@@ -118,20 +118,20 @@ impl PodNetwork {
     }
 }
 
-/// Whether nodes of regent's own may join a cluster that somebody else has made.
+/// Whether regent may do something to a cluster that somebody else has made.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub enum Joining {
+pub enum Consent {
     /// `allowed`
     #[default]
     Allowed,
-    /// `refused`: they would lack something that the others have.
+    /// `refused`
     Refused,
 }
 
-words!(Joining, "a word for whether nodes join", "allowed" => Self::Allowed, "refused" => Self::Refused);
+words!(Consent, "a word for whether it may be", "allowed" => Self::Allowed, "refused" => Self::Refused);
 
-impl Joining {
-    /// Whether they may.
+impl Consent {
+    /// Whether it may.
     pub fn is_allowed(&self) -> bool {
         *self == Self::Allowed
     }

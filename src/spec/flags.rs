@@ -6,10 +6,11 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-use super::diagnostic::ValueError;
+use super::diagnostic::{Mark, ValueError};
 use super::lists::{entries, pairs_schema, read_pairs, text, twice};
-use super::reader::is_null;
+use super::reader::{Positions, is_null};
 use super::rule::{Rule, Wrong};
+use super::{ClusterSpec, Tuning};
 use crate::yaml::Node;
 
 /// Flags by component: name without the leading `--`, and value.
@@ -28,7 +29,18 @@ pub struct ExtraArgs {
     pub kubelet: BTreeMap<String, String>,
 }
 
+/// The API server's flag that names the file with the keys for Secrets.
+pub const SECRETS_FLAG: &str = "encryption-provider-config";
+
+/// The one that has it read that file again.
+pub const RELOAD_FLAG: &str = "encryption-provider-config-automatic-reload";
+
 impl ExtraArgs {
+    /// The file of the keys for Secrets, where that is the owner's and not regent's.
+    pub fn own_key(&self) -> Option<&str> {
+        self.api_server.get(SECRETS_FLAG).map(String::as_str)
+    }
+
     /// Whether there is no flag.
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
@@ -98,17 +110,13 @@ const COMPONENTS: [Component; 5] = [
             "anonymous-auth",
             "bind-address",
             "client-ca-file",
-            "default-not-ready-toleration-seconds",
-            "default-unreachable-toleration-seconds",
-            "encryption-provider-config",
-            "encryption-provider-config-automatic-reload",
             "etcd-servers",
             "secure-port",
             "service-cluster-ip-range",
             "tls-cert-file",
             "tls-private-key-file",
         ],
-        why: "regent's recipe, its load balancer, `encryption` and `loadBalancer.tuning` depend on it",
+        why: "regent's recipe and its load balancer depend on it",
     },
     Component {
         name: "controllerManager",
@@ -118,11 +126,9 @@ const COMPONENTS: [Component; 5] = [
             "allocate-node-cidrs",
             "cluster-cidr",
             "kubeconfig",
-            "node-monitor-grace-period",
-            "node-monitor-period",
             "service-cluster-ip-range",
         ],
-        why: "`network` and `loadBalancer.tuning` decide it",
+        why: "`network` decides it, or kubeadm",
     },
     Component {
         name: "scheduler",
@@ -199,6 +205,39 @@ impl Component {
         }
         Ok(())
     }
+}
+
+/// The flags that `tuning: fast` sets.
+const TIMERS: [&str; 4] = [
+    "default-not-ready-toleration-seconds",
+    "default-unreachable-toleration-seconds",
+    "node-monitor-grace-period",
+    "node-monitor-period",
+];
+
+/// Refuses the flags that another key of this file sets, and a key for Secrets that nobody would bring to a node.
+pub(super) fn check(spec: &ClusterSpec, at: &Positions) -> Vec<Mark> {
+    let why_not = |flag: &str| {
+        let is_of_key = [SECRETS_FLAG, RELOAD_FLAG].contains(&flag);
+        if TIMERS.contains(&flag) && spec.load_balancer.tuning == Tuning::Fast {
+            Some("`loadBalancer.tuning` decides it, unless that is `kubeadm-docs`")
+        } else if is_of_key && !spec.encryption.secrets.is_none() {
+            Some("`encryption.secrets` decides it")
+        } else if is_of_key && (!spec.on_machines() || spec.network.cni.is_bridge()) {
+            Some(
+                "only a cluster that was adopted has a key of its own; others have `encryption.secrets`",
+            )
+        } else {
+            None
+        }
+    };
+    let args = &spec.kubeadm.extra_args;
+    let flags = args.api_server.keys().chain(args.controller_manager.keys());
+    let marks = flags.filter_map(|flag| {
+        let error = ValueError::new(format!("`{flag}` cannot be set: {}", why_not(flag)?));
+        Some(error.at(at.of("kubeadm.extraArgs")?))
+    });
+    marks.collect()
 }
 
 /// Flags of each component.

@@ -30,14 +30,14 @@ mod version;
 pub use backup::{Period, Recipient};
 pub use budgets::Budgets;
 pub use choice::{
-    ApiVersion, BalancerNodes, CertificateMode, Connect, Driver, DriverChoice, DriverDecision,
-    Endpoint, Joining, PodNetwork, SecretsCipher, Tuning, UpgradeStrategy,
+    ApiVersion, BalancerNodes, CertificateMode, Connect, Consent, Driver, DriverChoice,
+    DriverDecision, Endpoint, PodNetwork, SecretsCipher, Tuning, UpgradeStrategy,
 };
 pub use diagnostic::{Diagnostic, Diagnostics, Severity, ValueError};
 pub use existing_machines::{EndpointName, MachineAddress};
 pub use external_etcd::EtcdEndpoint;
-pub use flags::ExtraArgs;
 pub(crate) use flags::is_settled;
+pub use flags::{ExtraArgs, RELOAD_FLAG, SECRETS_FLAG};
 pub use lists::Taint;
 pub use load::{Loaded, MAX_BYTES, Overrides, load, load_with, text};
 pub use machine::Machine;

@@ -5,7 +5,7 @@ use super::reader::Positions;
 use super::suggest::list;
 use super::{
     BalancerNodes, ClusterSpec, ControlPlaneSpec, DriverChoice, Endpoint, Machine, Memory,
-    capacity, existing_machines, external_etcd, ranges,
+    capacity, existing_machines, external_etcd, flags, ranges,
 };
 
 const COUNT: &str = "controlPlane.count";
@@ -21,6 +21,7 @@ pub(super) fn check(spec: &ClusterSpec, at: &Positions, machine: &Machine) -> Ve
     marks.extend(external_etcd::check(spec, at));
     marks.extend(driver(spec, at));
     marks.extend(backup(spec, at));
+    marks.extend(flags::check(spec, at));
     marks.extend(ranges::check(spec, at));
     marks.extend(existing_machines::check(spec, at));
     // Others' memory is not this machine's.

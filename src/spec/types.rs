@@ -9,7 +9,7 @@ use ipnet::Ipv4Net;
 use super::backup::{Period, Recipient, on_nodes, recipient};
 use super::budgets::Budgets;
 use super::choice::{
-    ApiVersion, BalancerNodes, CertificateMode, Connect, DriverChoice, Endpoint, Joining,
+    ApiVersion, BalancerNodes, CertificateMode, Connect, Consent, DriverChoice, Endpoint,
     PodNetwork, SecretsCipher, Tuning, UpgradeStrategy,
 };
 use super::existing_machines::{
@@ -45,7 +45,10 @@ section! {
         upgrade "upgrade": UpgradeSpec = UpgradeSpec::defaults(), nested();
         /// `refused`: the file may have no node but those below `adopted`. `regent adopt` writes it where nodes that join would lack something
         /// that the others have, and a comment that says what.
-        joining "joining": Joining = Joining::default(), word(), omit "Joining::is_allowed";
+        joining "joining": Consent = Consent::default(), word(), omit "Consent::is_allowed";
+        /// `refused`: the file only describes the cluster, and every command that would change something there ends at once. `regent adopt` writes it
+        /// where a cluster is otherwise than regent takes for granted, and a comment that says how.
+        changes "changes": Consent = Consent::default(), word(), omit "Consent::is_allowed";
         /// Control-plane nodes: API server, controller manager, scheduler and, where etcd is stacked, a member of it each.
         control_plane "controlPlane": ControlPlaneSpec = ControlPlaneSpec::defaults(), nested();
         /// Where etcd is. By default it is stacked: a member on every control-plane node.

@@ -1,5 +1,7 @@
 //! A backup on this machine: decrypted, checked, and held against the cluster that it is to bring back.
 
+mod files;
+
 use std::io::{self, Read as _, Write as _};
 use std::process::{Command, Stdio};
 
@@ -9,6 +11,7 @@ use camino::{Utf8Path, Utf8PathBuf};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
+use self::files::Files;
 use crate::certificate;
 use crate::file;
 use crate::image::NodeImage;
@@ -16,8 +19,7 @@ use crate::name::{ClusterName, NodeName};
 use crate::node::NodeFile;
 use crate::plan::Plan;
 use crate::recipe::RecipeError;
-use crate::recipe::control_plane::{self, CA};
-use crate::recipe::world::kubeadm::{KEYS, SECRETS_KEY, made_on};
+use crate::recipe::control_plane::CA;
 use crate::render::backup::{ABOUT, FILES_OF_KUBEADM, SNAPSHOT, SUMS};
 use crate::sha256::Sha256;
 use crate::site::Site;
@@ -54,7 +56,7 @@ pub struct OpenedBackup {
     pub about: About,
     /// etcd's snapshot.
     pub(in crate::recipe) snapshot: Vec<u8>,
-    /// The keys that everything else of kubeadm's is made of.
+    /// The keys that everything else of kubeadm's is made of, and what else of its owner's the control plane needs.
     pub(in crate::recipe) keys: Vec<NodeFile>,
 }
 
@@ -143,7 +145,7 @@ impl OpenedBackup {
     /// One of a cluster whose keys are these.
     #[cfg(test)]
     pub(in crate::recipe) fn of(plan: &Plan, key: impl Fn(&str) -> Vec<u8>) -> Self {
-        let held = held(plan).into_iter();
+        let held = files::held(plan).into_iter();
         let files = held.map(|name| (format!("kubernetes/{name}"), key(name)));
         Self {
             about: About {
@@ -156,7 +158,7 @@ impl OpenedBackup {
                 ca: "00".to_owned(),
             },
             snapshot: b"snapshot".to_vec(),
-            keys: keys(plan, files.collect()).unwrap(),
+            keys: Files(files.collect()).keys(plan).unwrap(),
         }
     }
 
@@ -206,13 +208,11 @@ impl OpenedBackup {
         }
         let kubeadm = unpacked(file(FILES_OF_KUBEADM)?)
             .map_err(|error| damaged(format!("{FILES_OF_KUBEADM}: {error}")))?;
-        let sealed = kubeadm.iter().any(|(name, _)| name.ends_with(SECRETS_KEY));
-        if sealed && plan.secrets().is_none() {
-            let what =
-                "a cluster whose Secrets are encrypted, and the file says nothing of `encryption`";
-            return Err(other(what.to_owned()));
+        let kubeadm = Files(kubeadm);
+        if let Some(what) = kubeadm.undecrypted(plan) {
+            return Err(other(what));
         }
-        let keys = keys(plan, kubeadm).map_err(damaged)?;
+        let keys = kubeadm.keys(plan).map_err(damaged)?;
         // Anybody could have encrypted it: only the cluster has the key.
         let content = |path: &str| keys.iter().find(|file| file.path == path);
         let is_own = |trusted: &[u8]| {
@@ -309,26 +309,6 @@ fn unpacked(archive: &[u8]) -> io::Result<Vec<(String, Vec<u8>)>> {
         }
     }
     Ok(files)
-}
-
-/// What a control-plane node of the plan has that everything else can be made of.
-fn held(plan: &Plan) -> Vec<&'static str> {
-    let node = plan.control_plane().next();
-    node.map(|node| made_on(node, &KEYS)).unwrap_or_default()
-}
-
-/// The same of a backup.
-fn keys(plan: &Plan, kubeadm: Vec<(String, Vec<u8>)>) -> Result<Vec<NodeFile>, String> {
-    let key = |name: &str| {
-        let path = format!("kubernetes/{name}");
-        let mut files = kubeadm.iter();
-        let (_, content) = files
-            .find(|(known, content)| *known == path && !content.is_empty())
-            .ok_or_else(|| format!("{FILES_OF_KUBEADM} has no {name}"))?;
-        let path = Utf8Path::new("/etc/kubernetes").join(name);
-        Ok(control_plane::key_or_certificate(path, content.clone()))
-    };
-    held(plan).into_iter().map(key).collect()
 }
 
 #[cfg(test)]

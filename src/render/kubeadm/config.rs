@@ -9,8 +9,8 @@ use base64::Engine as _;
 use super::document::*;
 use super::{CertificateKey, InitSecrets, JoinSecrets, SECRETS_KEY};
 use crate::etcd::Identity;
-use crate::plan::{CONTROL_PLANE, NodePlan, NodeRole, PATCHES, Plan};
-use crate::spec::{Driver, Endpoint, Taint, Tuning};
+use crate::plan::{CONTROL_PLANE, NodePlan, NodeRole, PATCHES, Plan, Read};
+use crate::spec::{Driver, Endpoint, RELOAD_FLAG, SECRETS_FLAG, Taint, Tuning};
 use crate::yaml;
 
 /// Writes the file for `kubeadm init` on `node`, and for the phases of it that want one later (`upload-certs`):
@@ -30,11 +30,8 @@ pub fn etcd_member(
     let others = joined.map(|members| Arg::new("initial-cluster", members));
     let existing = Arg::new("initial-cluster-state", "existing");
     let flags = args(&plan.extra_args.etcd).chain(others).chain([existing]);
-    let local = Component {
-        extra_args: flags.collect(),
-    };
     let cluster = ClusterConfiguration {
-        etcd: Some(Etcd::Local(local)),
+        etcd: Some(Etcd::Local(Component::of(flags))),
         ..cluster(plan)
     };
     written(plan, node, secrets, cluster)
@@ -222,7 +219,7 @@ fn kubelet_args(plan: &Plan, node: &NodePlan) -> Vec<Arg> {
         let taints: Vec<_> = taints(node).iter().map(Taint::to_string).collect();
         flags.push(Arg::new("register-with-taints", taints.join(",")));
     }
-    if node.machine.is_some() && !plan.network.cni.is_bridge() {
+    if plan.may_be_somebodys() {
         // Somebody else may have made the cluster, whose configuration of kubelets is for servers of theirs. They have no swap; and until 1.36
         // kubeadm wrote there where systemd-resolved keeps the name servers, which Ubuntu has: without that file no pod starts.
         flags.push(Arg::new("resolv-conf", "/etc/resolv.conf"));
@@ -322,12 +319,9 @@ fn cluster(plan: &Plan) -> ClusterConfiguration {
         extra_envs.push(NODE_ADDRESS);
     }
     if !plan.secrets().is_none() {
-        api_server.push(Arg::new("encryption-provider-config", SECRETS_KEY));
+        api_server.push(Arg::new(SECRETS_FLAG, SECRETS_KEY));
         // So that a key can be replaced while it runs.
-        api_server.push(Arg::new(
-            "encryption-provider-config-automatic-reload",
-            true,
-        ));
+        api_server.push(Arg::new(RELOAD_FLAG, true));
     }
     let extra = &plan.extra_args;
     api_server.extend(args(&extra.api_server));
@@ -349,15 +343,33 @@ fn cluster(plan: &Plan) -> ClusterConfiguration {
             cert_sans: sans(plan),
             extra_args: api_server,
             extra_envs,
+            extra_volumes: volumes(plan, &extra.api_server),
         },
         controller_manager: Component {
             extra_args: controller_manager,
+            extra_volumes: volumes(plan, &extra.controller_manager),
         },
         scheduler: Component {
             extra_args: args(&extra.scheduler).collect(),
+            extra_volumes: volumes(plan, &extra.scheduler),
         },
         etcd: etcd(plan),
     }
+}
+
+/// Has a component see what its flags name. Who joins somebody's cluster has its owner's volumes; these are for a static pod that is written while
+/// there may be no API to ask, as after a restore.
+fn volumes(plan: &Plan, flags: &BTreeMap<String, String>) -> Vec<Volume> {
+    let read = Read::by(flags).into_iter();
+    let read = read.filter(|_| plan.may_be_somebodys()).enumerate();
+    let volumes = read.map(|(number, Read { path, is_directory })| Volume {
+        name: format!("read-by-flag-{number}"),
+        host_path: path.to_string(),
+        mount_path: path.into(),
+        read_only: true,
+        path_type: if is_directory { "Directory" } else { "File" },
+    });
+    volumes.collect()
 }
 
 /// etcd as control-plane nodes have it: by kubeadm's defaults where nothing is said.
@@ -372,8 +384,8 @@ fn etcd(plan: &Plan) -> Option<Etcd> {
             key_file,
         }));
     }
-    let flags: Vec<_> = args(&plan.extra_args.etcd).collect();
-    (!flags.is_empty()).then_some(Etcd::Local(Component { extra_args: flags }))
+    let flags = &plan.extra_args.etcd;
+    (!flags.is_empty()).then(|| Etcd::Local(Component::of(args(flags))))
 }
 
 fn kubelet(plan: &Plan) -> KubeletConfiguration {

@@ -232,6 +232,18 @@ pub(super) struct ApiServer {
     pub(super) extra_args: Vec<Arg>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(super) extra_envs: Vec<EnvVar>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(super) extra_volumes: Vec<Volume>,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Volume {
+    pub(super) name: String,
+    pub(super) host_path: String,
+    pub(super) mount_path: String,
+    pub(super) read_only: bool,
+    pub(super) path_type: &'static str,
 }
 
 #[derive(Serialize)]
@@ -257,9 +269,19 @@ pub(super) struct FieldRef {
 #[serde(rename_all = "camelCase")]
 pub(super) struct Component {
     pub(super) extra_args: Vec<Arg>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(super) extra_volumes: Vec<Volume>,
 }
 
 impl Component {
+    /// One that has flags alone.
+    pub(super) fn of(flags: impl Iterator<Item = Arg>) -> Self {
+        Self {
+            extra_args: flags.collect(),
+            extra_volumes: Vec::new(),
+        }
+    }
+
     fn is_empty(&self) -> bool {
         self.extra_args.is_empty()
     }

@@ -1,6 +1,7 @@
 use super::*;
 use crate::derive::tests::planned;
 use crate::kubernetes::authority::Authority;
+use crate::recipe::world::kubeadm::KEYS;
 
 fn archive(files: &[(&str, &[u8])]) -> Vec<u8> {
     let mut archive = tar::Builder::new(Vec::new());

@@ -1,0 +1,182 @@
+//! Which of a node's files in a backup the next one gets: what cannot be made anew.
+
+use camino::{Utf8Path, Utf8PathBuf};
+
+use crate::node::NodeFile;
+use crate::plan::{Plan, Read, is_plain};
+use crate::recipe::adopted::beside_certificates;
+use crate::recipe::control_plane::key_or_certificate;
+use crate::recipe::world::kubeadm::{KEYS, SECRETS_KEY, made_on};
+use crate::render::backup::{FILES_OF_KUBEADM, REGISTRIES};
+use crate::spec::SECRETS_FLAG;
+
+/// What a backup has of `/etc`, by paths below that.
+pub(super) struct Files(pub(super) Vec<(String, Vec<u8>)>);
+
+/// What a control-plane node of the plan has that everything else of kubeadm's can be made of.
+pub(super) fn held(plan: &Plan) -> Vec<&'static str> {
+    let node = plan.control_plane().next();
+    node.map(|node| made_on(node, &KEYS)).unwrap_or_default()
+}
+
+impl Files {
+    /// Those that have something in them, each where it was.
+    fn all(&self) -> impl Iterator<Item = (Utf8PathBuf, &Vec<u8>)> {
+        let all = self.0.iter();
+        all.filter(|(name, content)| is_plain(name.as_ref()) && !content.is_empty())
+            .map(|(name, content)| (Utf8Path::new("/etc").join(name), content))
+    }
+
+    fn get(&self, path: &str) -> Option<&Vec<u8>> {
+        let mut all = self.all();
+        all.find_map(|(known, content)| (known == path).then_some(content))
+    }
+
+    /// Where the key for Secrets was, if they are encrypted.
+    fn secrets_key(&self) -> Option<String> {
+        let regents = format!("/etc/kubernetes/{SECRETS_KEY}");
+        if self.get(&regents).is_some() {
+            return Some(regents);
+        }
+        let server = self.get("/etc/kubernetes/manifests/kube-apiserver.yaml")?;
+        let flag = format!("--{SECRETS_FLAG}=");
+        String::from_utf8_lossy(server).lines().find_map(|line| {
+            let word = line.trim().strip_prefix("- ")?.trim_matches(['"', '\'']);
+            Some(word.strip_prefix(&flag)?.to_owned())
+        })
+    }
+
+    /// Of what cluster they are, where one of this plan would not read its Secrets.
+    pub(super) fn undecrypted(&self, plan: &Plan) -> Option<String> {
+        let key = self.secrets_key()?;
+        let lacks = if self.get(&key).is_none() {
+            format!("it lacks their key, {key}")
+        } else if !plan.secrets().is_none() || plan.extra_args.own_key() == Some(&key) {
+            return None;
+        } else if key.ends_with(SECRETS_KEY) {
+            "the file says nothing of `encryption`".to_owned()
+        } else {
+            format!("the file does not have `{SECRETS_FLAG}: {key}` for API servers")
+        };
+        Some(format!(
+            "a cluster whose Secrets are encrypted, and {lacks}"
+        ))
+    }
+
+    /// What the first node of this plan gets. In a twin regent's key for Secrets is the one that its owner had.
+    pub(super) fn keys(&self, plan: &Plan) -> Result<Vec<NodeFile>, String> {
+        let key = |name: &str| {
+            let path = format!("/etc/kubernetes/{name}");
+            let was = self.secrets_key().filter(|_| name == SECRETS_KEY);
+            let content = self.get(was.as_ref().unwrap_or(&path));
+            let content = content.ok_or_else(|| format!("{FILES_OF_KUBEADM} has no {name}"))?;
+            Ok(key_or_certificate(path.into(), content.clone()))
+        };
+        let keys = held(plan).into_iter().map(key);
+        keys.chain(self.owners(plan).map(Ok)).collect()
+    }
+
+    /// What the plan's flags name, and on servers where images come from.
+    fn owners(&self, plan: &Plan) -> impl Iterator<Item = NodeFile> {
+        let args = &plan.extra_args;
+        let read = [&args.api_server, &args.controller_manager, &args.scheduler];
+        let read = read.into_iter().flat_map(Read::by).map(|read| read.path);
+        let mut places: Vec<_> = read
+            .chain(beside_certificates(args).map(Into::into))
+            .collect();
+        if plan.may_be_somebodys() {
+            places.push(Utf8Path::new("/etc").join(REGISTRIES));
+        }
+        self.all().filter_map(move |(path, content)| {
+            let is_needed = places.iter().any(|place| path.starts_with(place));
+            is_needed.then(|| NodeFile {
+                path,
+                mode: 0o600,
+                content: content.clone(),
+            })
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::derive::tests::planned;
+    use crate::derive::twin;
+    use crate::spec::PodNetwork;
+
+    const KEY: &str = "/etc/kubernetes/enc/enc.yaml";
+
+    /// Of a cluster that somebody has given a key for its Secrets; each file has its own name in it.
+    fn files(without: &str) -> Files {
+        let kubeadms = KEYS.iter().filter(|key| **key != SECRETS_KEY);
+        let owners = [
+            "admin.conf",
+            "audit.yaml",
+            "enc/enc.yaml",
+            "enc/beside",
+            "enc/../../shadow",
+        ];
+        let names = kubeadms
+            .chain(&owners)
+            .map(|name| format!("kubernetes/{name}"));
+        let names = names.chain([format!("{REGISTRIES}/_default/hosts.toml")]);
+        let mut files: Vec<_> = names
+            .map(|name| (name.clone(), name.into_bytes()))
+            .collect();
+        let server = format!("    # - --{SECRETS_FLAG}=/old\n    - --{SECRETS_FLAG}={KEY}\n");
+        files.push((
+            "kubernetes/manifests/kube-apiserver.yaml".to_owned(),
+            server.into(),
+        ));
+        files.retain(|(name, _)| name != without);
+        Files(files)
+    }
+
+    fn plan(flags: &[(&str, &str)]) -> Plan {
+        planned(|spec| {
+            spec.network.cidr = "192.0.2.0/24".parse().unwrap();
+            (spec.network.cni, spec.workers.count) = (PodNetwork::None, 0);
+            spec.control_plane.count = 1;
+            spec.control_plane.machines = vec!["192.0.2.11".parse().unwrap()];
+            spec.load_balancer.external = Some("192.0.2.9".parse().unwrap());
+            let flags = flags
+                .iter()
+                .map(|(flag, value)| (flag.to_string(), value.to_string()));
+            spec.kubeadm.extra_args.api_server = flags.collect();
+        })
+    }
+
+    /// An API server that was restored on another server did not start for want of its policy.
+    #[test]
+    fn what_flags_name_comes_back() {
+        let audit = ("audit-policy-file", "/etc/kubernetes/audit.yaml");
+        let plan = plan(&[audit, (SECRETS_FLAG, KEY)]);
+        assert_eq!(files("").undecrypted(&plan), None);
+        let keys = files("").keys(&plan).unwrap();
+        let owners = keys.iter().skip(held(&plan).len());
+        let owners: Vec<_> = owners.map(|file| file.path.as_str()).collect();
+        let registries = "/etc/containerd/certs.d/_default/hosts.toml";
+        assert_eq!(
+            owners,
+            [audit.1, KEY, "/etc/kubernetes/enc/beside", registries]
+        );
+
+        let twin = twin(&plan).unwrap();
+        assert_eq!(files("").undecrypted(&twin), None);
+        let key = files("").keys(&twin).unwrap().pop().unwrap();
+        assert!(key.path.ends_with(SECRETS_KEY));
+        assert_eq!(key.content, b"kubernetes/enc/enc.yaml");
+    }
+
+    #[test]
+    fn secrets_that_nobody_could_read_are_not_restored() {
+        let unnamed = files("").undecrypted(&plan(&[])).unwrap();
+        assert!(
+            unnamed.contains(&format!("`{SECRETS_FLAG}: {KEY}`")),
+            "{unnamed}"
+        );
+        let lacking = files("kubernetes/enc/enc.yaml").undecrypted(&plan(&[(SECRETS_FLAG, KEY)]));
+        assert!(lacking.unwrap().contains("lacks their key"));
+    }
+}
