@@ -6,6 +6,7 @@ mod describe;
 mod endpoint;
 mod external_etcd;
 mod members;
+mod secrets_key;
 mod static_pods;
 
 use std::collections::BTreeSet;
@@ -40,6 +41,8 @@ pub struct Cluster {
     addresses: Vec<String>,
     /// The address of the control plane endpoint, as that machine knows it.
     endpoint: Option<Ipv4Addr>,
+    /// The file with the keys for Secrets there, and `kms` where a plugin has some.
+    key: Vec<String>,
 }
 
 /// Why a cluster is not adopted.
@@ -66,7 +69,7 @@ pub enum AdoptError {
         /// Which part.
         what: &'static str,
     },
-    /// It is otherwise than regent takes for granted, so that a file would lead it astray; all that the file could not say.
+    /// It is so unlike what regent takes for granted that no file describes it; all that the file could not say.
     #[error("the cluster has what cluster.yaml cannot say yet: {}", .0.join("; "))]
     Beyond(Vec<String>),
     /// Its description could not be written.
@@ -180,6 +183,7 @@ impl Cluster {
                 .map(str::to_owned)
                 .collect(),
             endpoint: part("endpoint")?.trim().parse().ok(),
+            key: part("key")?.lines().map(str::to_owned).collect(),
         })
     }
 }

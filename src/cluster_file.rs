@@ -10,7 +10,9 @@ use crate::derive::{self, Beside};
 use crate::lab::LabError;
 use crate::name::ClusterName;
 use crate::plan::Plan;
-use crate::spec::{self, Diagnostics, Driver, DriverChoice, DriverDecision, Machine, Overrides};
+use crate::spec::{
+    self, Consent, Diagnostics, Driver, DriverChoice, DriverDecision, Machine, Overrides,
+};
 use crate::yaml::{self, Value};
 
 /// What to do about a path that leads nowhere.
@@ -142,7 +144,7 @@ impl ClusterFile {
 pub fn name(path: &Utf8Path) -> Result<ClusterName, ClusterFileError> {
     let bytes = bytes(path)?;
     let text = String::from_utf8_lossy(&bytes);
-    if let Some(name) = name_in(&text) {
+    if let Some(name) = word_in(&text, "name").and_then(|name| name.parse().ok()) {
         return Ok(name);
     }
     match spec::load(&text, path.as_str(), &Machine::default()) {
@@ -151,25 +153,38 @@ pub fn name(path: &Utf8Path) -> Result<ClusterName, ClusterFileError> {
     }
 }
 
-fn name_in(text: &str) -> Option<ClusterName> {
+/// Whether a file says `changes: refused`, whatever else is wrong with it. A pipe has been read by then.
+pub fn refuses_changes(path: &Utf8Path) -> bool {
+    let bytes = path.is_file().then(|| bytes(path).ok()).flatten();
+    let said = word_in(
+        &String::from_utf8_lossy(&bytes.unwrap_or_default()),
+        "changes",
+    );
+    // A word that is mistyped was not meant to allow them.
+    said.is_some_and(|word| word != Consent::Allowed.to_string())
+}
+
+/// The value of a key at the top of a file.
+fn word_in(text: &str, wanted: &str) -> Option<String> {
     if let Ok(Some(root)) = yaml::parse(text)
         && let Value::Mapping(entries) = root.value
     {
-        let is_name = |key: &Value| matches!(key, Value::Scalar { text, .. } if text == "name");
-        let mut named = entries.into_iter().filter(|(key, _)| is_name(&key.value));
+        let is_it = |key: &Value| matches!(key, Value::Scalar { text, .. } if text == wanted);
+        let mut named = entries.into_iter().filter(|(key, _)| is_it(&key.value));
         return match (named.next()?.1.value, named.next()) {
-            (Value::Scalar { text, .. }, None) => text.parse().ok(),
+            (Value::Scalar { text, .. }, None) => Some(text),
             // Twice is as good as never.
             _ => None,
         };
     }
     // No YAML any more: a line that says nothing else.
-    let mut named = text.lines().filter_map(|line| line.strip_prefix("name:"));
+    let lines = text.lines();
+    let mut named = lines.filter_map(|line| line.strip_prefix(wanted)?.strip_prefix(':'));
     let said = named.next()?.split('#').next()?.trim();
-    match named.next() {
-        None => said.trim_matches(['"', '\'']).parse().ok(),
-        Some(_) => None,
-    }
+    named
+        .next()
+        .is_none()
+        .then(|| said.trim_matches(['"', '\'']).to_owned())
 }
 
 /// What a file holds: at most one byte more than is of use, so that whoever reads `/dev/zero` comes to an end.
@@ -275,6 +290,25 @@ mod tests {
         let endless = Utf8Path::new("/dev/zero");
         let error = ClusterFile::read(endless, &Machine::default(), auto).unwrap_err();
         assert!(matches!(error, ClusterFileError::Wrong(_)), "{error}");
+    }
+
+    #[test]
+    fn no_mistake_in_a_file_allows_changes() {
+        let scratch = tempfile::tempdir().unwrap();
+        let file = Utf8Path::from_path(scratch.path())
+            .unwrap()
+            .join("cluster.yaml");
+        for (rest, refuses) in [
+            ("", false),
+            ("changes: allowed\n", false),
+            ("# changes: refused\n", false),
+            ("changes: refused\nworkers: {count: many}\n", true),
+            ("changes: refused\nworkers: {\n", true),
+            ("changes: refuse\n", true),
+        ] {
+            std::fs::write(&file, format!("name: demo\n{rest}")).unwrap();
+            assert_eq!(refuses_changes(&file), refuses, "{rest}");
+        }
     }
 
     /// What is wrong with what a key names, or with the file's encoding, has a line and a column.

@@ -44,7 +44,13 @@ const REFUSED: &str = "\
 #
 ";
 
-/// The keys of kubeadm's configuration that the file has words for, or whose other values keep a cluster from being described; sections by all below.
+/// What it says in the place of a next step where regent would go astray.
+const ONLY_DESCRIBED: &str = "\
+# So it only describes the cluster: `changes: refused`. Without that line regent would look in the wrong place, or mend wrongly. Once the cluster is
+# otherwise, move this file away and call `regent adopt`. `regent doctor --cluster` and `regent probe` work as it is.
+";
+
+/// The keys of kubeadm's configuration that the file has words for, or whose other values are named by themselves; sections by all below.
 const DESCRIBED: [&str; 14] = [
     "apiServer.certSANs",
     "apiServer.extraArgs",
@@ -80,6 +86,8 @@ pub(super) struct Comment<'a> {
     pub(super) configuration: &'a Value,
     /// What its nodes have, and those that join would not.
     pub(super) lacking: &'a [String],
+    /// What would lead regent astray.
+    pub(super) beyond: &'a [String],
     /// The next step.
     pub(super) then: &'static str,
 }
@@ -103,6 +111,11 @@ impl Comment<'_> {
             "This file has no words for what nodes that join would lack:",
             self.lacking,
         );
+        if !self.beyond.is_empty() {
+            let heading =
+                "This file has no words for what is otherwise than regent takes for granted:";
+            return text + &list(heading, self.beyond) + ONLY_DESCRIBED;
+        }
         if !self.lacking.is_empty() {
             text += REFUSED;
         }

@@ -9,11 +9,11 @@ use serde_json::{Map, Value, json};
 use super::comment::{BEHIND_ONE, Comment, FURTHER_NODES, HIGHLY_AVAILABLE};
 use super::endpoint::Place;
 use super::members::Member;
-use super::{AdoptError, Cluster, static_pods};
+use super::{AdoptError, Cluster, secrets_key, static_pods};
 use crate::kubernetes::brings_network;
 use crate::name::ClusterName;
 use crate::spec::layout::{API_PORT, DNS_DOMAIN};
-use crate::spec::{Joining, MachineAddress, is_settled};
+use crate::spec::{Consent, Machine, MachineAddress, SECRETS_FLAG, is_settled, load};
 use crate::yaml;
 
 /// kubeadm's defaults, which the file cannot change: place in its configuration, value, what it is.
@@ -54,6 +54,9 @@ pub struct Description {
     pub text: String,
     /// What the cluster's nodes have, and those that join would lack. The text names it too, and has nobody join while there is any.
     pub lacking: Vec<String>,
+    /// What is otherwise than regent takes for granted wherever it looks at a cluster, or mends one. The text names it too, and has nothing changed while
+    /// there is any.
+    pub beyond: Vec<String>,
 }
 
 impl Cluster {
@@ -61,7 +64,7 @@ impl Cluster {
     /// stands in a comment.
     ///
     /// # Errors
-    /// When something is otherwise than regent takes for granted wherever it looks at a cluster, or mends one.
+    /// When what is left without that is no file of a cluster.
     pub fn describe(
         &self,
         through: &MachineAddress,
@@ -73,11 +76,10 @@ impl Cluster {
         let place = self.place(&members, &mut beyond);
         let network = self.network(through, &members, &mut beyond);
         let flags = self.flags(&mut beyond, &mut lacking);
+        beyond.extend(self.key_astray(flags.get("apiServer").and_then(Value::as_object)));
         let etcd = self.etcd(&members, place.as_ref(), &mut beyond);
         let name = self.name(name, &mut beyond);
-        if !beyond.is_empty() {
-            return Err(AdoptError::Beyond([beyond, lacking].concat()));
-        }
+        let refused = |reasons: &[String]| (!reasons.is_empty()).then(|| json!(Consent::Refused));
         let (control_plane, load_balancer, then) = control_plane(through, &members, place.as_ref());
         let workers = match adopted(through, &members, false) {
             none if none.is_empty() => json!({ "count": 0 }),
@@ -88,10 +90,8 @@ impl Cluster {
             ("apiVersion", Some(json!("regent/v1"))),
             ("name", Some(json!(name))),
             ("kubernetes", Some(json!(version.trim_start_matches('v')))),
-            (
-                "joining",
-                (!lacking.is_empty()).then(|| json!(Joining::Refused)),
-            ),
+            ("joining", refused(&lacking)),
+            ("changes", refused(&beyond)),
             ("controlPlane", Some(control_plane)),
             ("workers", Some(workers)),
             ("network", Some(network)),
@@ -107,13 +107,21 @@ impl Cluster {
             network: self.network_of_pods(),
             configuration: &self.configuration,
             lacking: &lacking,
+            beyond: &beyond,
             then,
         };
         let mut text = comment.text();
         for (key, value) in sections.iter().filter(|(_, value)| value.is_some()) {
             text += &yaml::to_string(&BTreeMap::from([(key, value)]))?;
         }
-        Ok(Description { text, lacking })
+        if !beyond.is_empty() && load(&text, "", &Machine::default()).is_err() {
+            return Err(AdoptError::Beyond([beyond, lacking].concat()));
+        }
+        Ok(Description {
+            text,
+            lacking,
+            beyond,
+        })
     }
 
     /// What it is called here: as the user says, or as kubeadm does.
@@ -184,7 +192,9 @@ impl Cluster {
                 if range.parse::<Ipv4Net>().is_err() {
                     beyond.push(format!("{whose} have {range}, and not one range of IPv4"));
                 }
-                network[key] = json!(range);
+                if let Some(own) = range.split(',').find(|one| one.parse::<Ipv4Net>().is_ok()) {
+                    network[key] = json!(own);
+                }
             }
         }
         let domain = self.text("/networking/dnsDomain");
@@ -244,12 +254,14 @@ impl Cluster {
             }
             for flag in static_pods::by_hand(&self.pods, program, &named) {
                 match is_settled(component, flag) {
+                    _ if flag == SECRETS_FLAG => beyond.push(secrets_key::by_hand()),
                     true => beyond.push(settled_flag(program, flag)),
                     false => lacking.push(format!(
                         "--{flag} of {program}, which is in its static pod, and not in the ConfigMap kubeadm-config"
                     )),
                 }
             }
+            named.retain(|name, _| !is_settled(component, name));
             if !named.is_empty() {
                 all.insert(component.to_owned(), named.into());
             }

@@ -23,3 +23,10 @@ ip -o -4 address show scope global
 echo '--- endpoint'
 host=$(printf '%s\n' "$configuration" | sed -n 's/^controlPlaneEndpoint: *"\{0,1\}\([^":]*\).*/\1/p')
 [ -z "$host" ] || getent ahostsv4 "$host" | sed -n '1s/ .*//p'
+echo '--- key'
+# Of the keys for Secrets nothing is shown but where they are, and whether a plugin has them.
+key=$(flag encryption-provider-config)
+if [ -f "$key" ]; then
+	readlink -f "$key"
+	! grep -Eq '^[^#]*\bkms"?:' "$key" || echo kms
+fi

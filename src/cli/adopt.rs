@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use camino::Utf8Path;
 use clap::{ArgGroup, Args};
+use serde_json::json;
 
 use super::any_cluster::AnyCluster;
 use super::context::Context;
@@ -15,7 +16,7 @@ use crate::lab::{Lab, LabPaths, Record};
 use crate::name::ClusterName;
 use crate::plan::Plan;
 use crate::recipe;
-use crate::spec::{Machine, MachineAddress};
+use crate::spec::{Consent, Machine, MachineAddress};
 
 /// Take a cluster that somebody else has made into regent's care
 ///
@@ -76,6 +77,15 @@ impl Adopt {
         context
             .events()
             .note(format!("{file} describes the cluster"));
+        if !description.beyond.is_empty() {
+            for beyond in &description.beyond {
+                context.events().warn(beyond.clone());
+            }
+            return context.done(
+                "the cluster is only described, and regent changes nothing there: `changes: refused`\n",
+                &json!({ "changes": Consent::Refused, "beyond": description.beyond }),
+            );
+        }
         for lacking in &description.lacking {
             let refused = format!("the file lets no node join, which would lack {lacking}");
             context.events().warn(refused);

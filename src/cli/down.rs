@@ -33,9 +33,12 @@ impl Down {
     pub(super) fn run(self, context: &Context) -> Result<Outcome, Failure> {
         let name = match self.name {
             Some(name) => context.meant_name(name),
-            None => context.name().map_err(|failure| {
-                failure.hint("`regent down --name CLUSTER` removes a lab whose file is gone")
-            })?,
+            None => {
+                context.refuse_described()?;
+                context.name().map_err(|failure| {
+                    failure.hint("`regent down --name CLUSTER` removes a lab whose file is gone")
+                })?
+            }
         };
         let begin = Instant::now();
         let paths = context.paths(&name);

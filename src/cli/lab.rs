@@ -8,7 +8,7 @@ use camino::Utf8PathBuf;
 use super::args::Global;
 use super::context::Context;
 use super::failure::Failure;
-use crate::cluster_file::ClusterFile;
+use crate::cluster_file::{self, ClusterFile};
 use crate::file::ReadError;
 use crate::image::{self, MachineImage, NodeImage};
 use crate::kubernetes;
@@ -48,6 +48,9 @@ impl Context {
     pub(super) fn opened_quietly(&self, hold: Hold) -> Result<(Opened, Option<String>), Failure> {
         let path = &self.global.file;
         let paths = self.paths(&self.name()?);
+        if hold == Hold::Change || !paths.root().exists() {
+            self.refuse_described()?;
+        }
         let opened = ops::open(&paths, hold).map_err(|error| match others(&paths) {
             Some(others) => Failure::from(error).hint(others),
             None => error.into(),
@@ -65,6 +68,19 @@ impl Context {
             )),
         };
         Ok((opened, differs))
+    }
+
+    /// Ends a command where the file only describes its cluster, whatever else is wrong with it. A twin is nobody's.
+    pub(super) fn refuse_described(&self) -> Result<(), Failure> {
+        let path = &self.global.file;
+        if self.global.twin || !cluster_file::refuses_changes(path) {
+            return Ok(());
+        }
+        let refused =
+            format!("{path} only describes its cluster: `changes: refused`; nothing was changed");
+        Err(Failure::usage(refused)
+            .hint("its first lines say what regent would get wrong there, if `regent adopt` has written it")
+            .hint("`regent doctor --cluster` and `regent probe` need only a kubeconfig"))
     }
 
     /// Has a lab that is held have an image. A load has clients on every node, which come from that, and a cluster that was only adopted has none yet.

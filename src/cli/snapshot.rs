@@ -105,6 +105,7 @@ fn restore(context: &Context, name: &SnapshotName) -> Result<Outcome, Failure> {
 /// Has the lab be as a snapshot has it, until every check holds; returns when its API first answered. This thread stays in the lab's network.
 pub(super) fn bring_back(context: &Context, name: &SnapshotName) -> Result<Instant, Failure> {
     context.need_root()?;
+    context.refuse_described()?;
     let paths = context.paths(&context.name()?);
     let (lab, plan, image) = {
         let (store, name, events) = (context.global.store.clone(), name.clone(), context.events());

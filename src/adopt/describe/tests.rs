@@ -56,7 +56,7 @@ fn cluster() -> Cluster {
         "--- nodes\n{}\n--- configuration\n{CONFIGURATION}\n--- daemons\n{daemons}\n\
          --- pods\n{pods}\n--- proxy\nmode: \"\"\n--- addresses\n\
          2: eth0    inet 192.0.2.11/24 brd 192.0.2.255 scope global eth0\\       valid_lft forever\n\
-         --- endpoint\n192.0.2.9\n",
+         --- endpoint\n192.0.2.9\n--- key\n",
         json!({ "items": nodes })
     );
     let newest = crate::spec::KubernetesVersion::default().tag();
@@ -64,9 +64,18 @@ fn cluster() -> Cluster {
 }
 
 impl Cluster {
-    /// The text of its file.
+    /// The text of its file, unless that only describes it.
     fn file(&self, through: &MachineAddress) -> Result<String, AdoptError> {
-        Ok(self.describe(through, None)?.text)
+        let Description {
+            text,
+            lacking,
+            beyond,
+        } = self.describe(through, None)?;
+        assert_eq!(read(&text).changes.is_allowed(), beyond.is_empty());
+        match beyond.is_empty() {
+            true => Ok(text),
+            false => Err(AdoptError::Beyond([beyond, lacking].concat())),
+        }
     }
 }
 
@@ -293,7 +302,7 @@ fn all_that_the_file_has_no_words_for_is_named() {
         "cri-o",
         "no DaemonSet",
         "no kube-proxy",
-        "--encryption-provider-config",
+        "the key for its Secrets",
     ] {
         assert!(said.contains(word), "{word} in {said}");
     }
@@ -324,15 +333,36 @@ fn what_the_file_has_no_words_for_is_a_comment() {
     by_hand(&mut cluster, "etcd", "--quota-backend-bytes=8589934592");
     cluster.proxy = json!({ "mode": "ipvs" });
     cluster.daemons.pop();
-    let Description { text, lacking } = cluster.describe(&through, None).unwrap();
-    assert_eq!((lacking.len(), read(&text).joining), (3, Joining::Refused));
+    let Description { text, lacking, .. } = cluster.describe(&through, None).unwrap();
+    assert_eq!((lacking.len(), read(&text).joining), (3, Consent::Refused));
+    snapshot("adopted", &text);
+}
+
+#[test]
+fn what_would_lead_regent_astray_is_a_comment_and_keeps_it_away() {
+    let mut cluster = cluster();
+    cluster.nodes[1]["status"]["nodeInfo"]["containerRuntimeVersion"] = json!("cri-o://1.36.0");
+    cluster.daemons.remove(0);
+    let configuration = &mut cluster.configuration;
+    configuration["etcd"]["local"]["dataDir"] = json!("/data/etcd");
+    configuration["networking"]["podSubnet"] = json!("fd00::/48,10.32.0.0/16");
+    configuration["apiServer"]["extraArgs"] =
+        json!([{ "name": "anonymous-auth", "value": "false" }]);
+    let through = "192.0.2.11".parse().unwrap();
+    snapshot(
+        "only-described",
+        &cluster.describe(&through, None).unwrap().text,
+    );
+}
+
+fn snapshot(name: &str, text: &str) {
     let newest = crate::spec::KubernetesVersion::default().to_string();
     insta::with_settings!({
         snapshot_path => concat!(env!("CARGO_MANIFEST_DIR"), "/snapshots"),
         prepend_module_to_snapshot => false,
         omit_expression => true,
     }, {
-        insta::assert_snapshot!("adopted", text.replace(&newest, "VERSION"));
+        insta::assert_snapshot!(name, text.replace(&newest, "VERSION"));
     });
 }
 
@@ -354,10 +384,7 @@ fn what_only_shows_beside_the_configuration_is_named_too() {
     let key = |cluster: &mut Cluster| {
         by_hand(cluster, "kube-apiserver", "--encryption-provider-config=/k");
     };
-    named(
-        key,
-        "kube-apiserver has the flag --encryption-provider-config",
-    );
+    named(key, "add it and its volume to the ConfigMap");
     // Whoever looks for it where kubeadm has it takes the member for one that has lost it.
     let data = |cluster: &mut Cluster| {
         let pod = &mut cluster.pods[0];

@@ -1,0 +1,80 @@
+//! A key for Secrets that the cluster's owner has given it. An API server without it reads none, and writes them in the clear.
+
+use serde_json::{Map, Value};
+
+use super::Cluster;
+use crate::spec::SECRETS_FLAG;
+
+impl Cluster {
+    /// Why not every node that joins, and every backup, would have it; `flags` are those of API servers in kubeadm's configuration.
+    pub(super) fn key_astray(&self, flags: Option<&Map<String, Value>>) -> Option<String> {
+        let path = flags?.get(SECRETS_FLAG)?.as_str().unwrap_or_default();
+        let why = if self.key.iter().any(|line| line == "kms") {
+            "names a KMS plugin, which nodes that join would lack"
+        } else if self.key.first().is_none_or(|there| there != path) {
+            "is not a file by that path on the node, or not the one that its API server has"
+        } else if !path.starts_with("/etc/kubernetes/") {
+            "is not below /etc/kubernetes, which is what backups have"
+        } else if !self.servers_see(path) {
+            "is in no volume of the same path that the ConfigMap kubeadm-config has for API servers"
+        } else {
+            return None;
+        };
+        Some(format!("the key for its Secrets, {path}, {why}"))
+    }
+
+    fn servers_see(&self, path: &str) -> bool {
+        let volumes = self.configuration["apiServer"]["extraVolumes"].as_array();
+        let volumes = volumes.into_iter().flatten();
+        let same = volumes.filter(|volume| volume["hostPath"] == volume["mountPath"]);
+        let places = same.filter_map(|volume| volume["mountPath"].as_str());
+        let mut places = places.chain(["/etc/kubernetes/pki"]);
+        places.any(|place| camino::Utf8Path::new(path).starts_with(place))
+    }
+}
+
+/// What is said of one that only a static pod names.
+pub(super) fn by_hand() -> String {
+    format!(
+        "only the static pod of kube-apiserver has the flag --{SECRETS_FLAG}: add it and its volume to the ConfigMap kubeadm-config, without \
+         which `kubeadm upgrade` would drop it too"
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_key_is_taken_only_where_nodes_and_backups_get_it() {
+        let volumes = json!([
+            { "hostPath": "/etc/kubernetes/enc", "mountPath": "/etc/kubernetes/enc" },
+            { "hostPath": "/srv/keys", "mountPath": "/etc/kubernetes/keys" },
+        ]);
+        let astray = |path: &str, seen: &[&str]| {
+            let cluster = Cluster {
+                configuration: json!({ "apiServer": { "extraVolumes": volumes } }),
+                key: seen.iter().map(|line| line.replace("SAME", path)).collect(),
+                ..Cluster::default()
+            };
+            let flags = json!({ SECRETS_FLAG: path });
+            cluster.key_astray(flags.as_object())
+        };
+        let usual = "/etc/kubernetes/enc/enc.yaml";
+        assert_eq!(astray(usual, &["SAME"]), None);
+        assert_eq!(astray("/etc/kubernetes/pki/enc.yaml", &["SAME"]), None);
+        for (path, seen, why) in [
+            (usual, &["SAME", "kms"][..], "KMS"),
+            (usual, &[], "not a file"),
+            (usual, &["/srv/keys/enc.yaml"], "not a file"),
+            ("/srv/keys/enc.yaml", &["SAME"], "backups"),
+            ("/etc/kubernetes/keys/enc.yaml", &["SAME"], "no volume"),
+            ("/etc/kubernetes/enc.yaml", &["SAME"], "no volume"),
+        ] {
+            let said = astray(path, seen).unwrap();
+            assert!(said.contains(why), "{why} in {said}");
+        }
+    }
+}
