@@ -2,6 +2,7 @@
 
 mod balancer;
 mod defects;
+mod hardened;
 mod life;
 mod other_systems;
 mod somebody;
@@ -28,6 +29,10 @@ use crate::version_scenarios::newest;
 
 pub use balancer::somebody_s_load_balancer_is_examined;
 pub use defects::a_bad_state_is_named_and_mended;
+pub use hardened::{
+    somebody_s_cluster_comes_back_elsewhere, somebody_s_cluster_is_only_described,
+    somebody_s_secrets_are_read_everywhere,
+};
 pub use life::{somebody_s_cluster_outlives_its_first_node, somebody_s_upgrade_is_rehearsed};
 pub use other_systems::{servers_have_an_older_debian, servers_have_ubuntu_s_programs};
 pub use somebody::{
@@ -146,7 +151,8 @@ fn is_adopted(servers: &Servers, through: &str) -> Result {
     loop {
         let found = says(servers.command(&["adopt", "--ssh", through])?)?;
         if found.contains("nothing is to be done") {
-            return Ok(());
+            let plan = says(servers.command(&["plan"])?)?;
+            return expect(plan.contains("nothing to do"), plan);
         }
         expect(begun.elapsed() < SETTLED, found)?;
     }
