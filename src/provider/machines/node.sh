@@ -326,6 +326,15 @@ unpack() {
 	tar -b 128 --checkpoint=400 --checkpoint-action="exec=flock $home/owner true; flock $home/owner sync -f $part >/dev/null 2>&1 &" -xf - -C "$part"
 }
 
+# Ends whoever still takes an image for a regent that is gone. Each such call of this script is a process group, by a login of its own.
+stop_receiving() {
+	for call in $(grep -lszF "home=$home" /proc/[0-9]*/cmdline); do
+		sed -zn 5p "$call" 2>/dev/null | grep -qzxE 'receive|keep|open|use_up|fetch' || continue
+		read -r _ _ _ _ group _ 2>/dev/null <"${call%/*}/stat" || continue
+		kill -KILL "-$group" 2>/dev/null || true
+	done
+}
+
 # How many bytes have come of the packed image with the SHA-256 $1.
 begun() { stat -c %s "$home/begun.$1" 2>/dev/null || echo 0; }
 
@@ -463,6 +472,7 @@ remove() {
 		end
 		forget_network
 	fi
+	[ -n "${1:-}" ] || stop_receiving
 	withdraw
 	systemctl stop regent-revert.timer 2>/dev/null || true
 	systemctl disable --quiet $unit 2>/dev/null || true
