@@ -53,6 +53,8 @@ spec:
           set -u
           # Who asks before kube-proxy has made its rules gets no answer for 30 s. Flannel has two containers before its own, and comes later.
           until own=$(timeout 5 kubectl get node "$NODE" --output 'jsonpath={.spec.podCIDR}') && [ -n "$own" ]; do sleep 1; done
+          # A node that is gone may have had this range, and the way there would hide the bridge. Flannel removes it when that node goes.
+          ip route show "$own" | grep ' via ' | while read -r way; do ip route delete $way; done
           cat >/etc/cni/net.d/10-pods.conflist <<end
           {"cniVersion": "1.0.0", "name": "pods", "plugins": [
             {"type": "bridge", "bridge": "cni0", "isGateway": true, "hairpinMode": true,
