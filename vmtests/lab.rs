@@ -13,7 +13,7 @@ use regent::fault::{Impairment, Reach};
 use regent::image::NodeImage;
 use regent::lab::residue::Snapshot;
 use regent::lab::{Lab, LabPaths};
-use regent::node::{Node, NodeFile};
+use regent::node::Node;
 use regent::plan::{NodePlan, Plan};
 use regent::provider::{self, Boot, Fault, NodeMedia, Provider};
 use regent::spec::{ClusterSpec, Driver, Memory};
@@ -185,13 +185,6 @@ impl Running {
         let script = self.ssh(node)?.script(script).deadline(SCRIPT);
         let output = self.runtime.spawn(script.run());
         Ok(self.runtime.block_on(output)??)
-    }
-
-    /// Puts a file on the node.
-    pub fn push(&self, node: &NodePlan, file: NodeFile) -> Result {
-        let ssh = self.ssh(node)?;
-        let pushed = self.runtime.spawn(async move { ssh.push(&[file]).await });
-        Ok(self.runtime.block_on(pushed)??)
     }
 
     /// Injects a fault; how long that took from the instant before it.

@@ -23,7 +23,6 @@
     reason = "a program of its own, whose output is its result"
 )]
 
-mod admin;
 mod backup_scenarios;
 mod balancer_scenarios;
 mod baseline_scenarios;
@@ -52,6 +51,7 @@ mod platform_scenarios;
 mod process;
 mod program;
 mod quorum_scenarios;
+mod rack;
 mod recovery_scenarios;
 mod remote_scenarios;
 mod runner;
@@ -61,9 +61,7 @@ mod servers;
 mod settings_scenarios;
 mod snapshot_scenarios;
 mod soak;
-mod somebody;
 mod space_scenarios;
-mod systems;
 mod verdicts;
 mod version_scenarios;
 

@@ -9,8 +9,6 @@ mod somebody;
 mod speed;
 mod upgrade;
 
-use std::io::Read as _;
-use std::net::{SocketAddr, TcpStream};
 use std::time::{Duration, Instant};
 
 use regent::image::NodeImage;
@@ -49,8 +47,8 @@ const SETTLED: Duration = Duration::from_secs(90);
 
 /// Three servers become a highly available cluster, one is lost and comes back, and all are what they were when it is gone. In full an `up` is killed
 /// before, the cluster suffers more, and one server lets in no root.
-pub fn servers_become_a_cluster(image: &NodeImage) -> Seen {
-    let mut servers = Servers::start(image)?;
+pub fn servers_become_a_cluster(_: &NodeImage) -> Seen {
+    let mut servers = Servers::start()?;
     if in_full() {
         servers = servers.with_an_admin()?;
     }
@@ -106,8 +104,8 @@ pub fn servers_become_a_cluster(image: &NodeImage) -> Seen {
 }
 
 /// A cluster on servers goes to the next version of Kubernetes while clients use it: each server's node is made anew, with what it is sent.
-pub fn servers_go_on_to_the_next_kubernetes(image: &NodeImage) -> Seen {
-    let servers = Servers::start(image)?;
+pub fn servers_go_on_to_the_next_kubernetes(_: &NodeImage) -> Seen {
+    let servers = Servers::start()?;
     let [old, new] = newest()?;
     servers.regent("phi", &[])?;
     servers.edit("name: phi\n", &format!("name: phi\nkubernetes: {old}\n"))?;
@@ -217,14 +215,12 @@ fn survives(servers: &Servers, cluster: &str, fault: &str) -> Result<serde_json:
 const RECIPIENT: &str = "age1ql3z7hjy54pw3hyww5ayyfg7zqgvc7w3j2elw8zmrj2kg5sfn9aqmcac8p";
 
 /// The same servers, which `ssh` reaches by a jump host and nobody by anything else: every command works on them as on others.
-pub fn servers_behind_a_jump_host(image: &NodeImage) -> Seen {
-    let servers = Servers::start(image)?.behind_a_jump_host(image)?;
+pub fn servers_behind_a_jump_host(_: &NodeImage) -> Seen {
+    let servers = Servers::start()?.behind_a_jump_host()?;
     let (addresses, _) = servers.addresses();
-    let first: SocketAddr = format!("{}:22", addresses[0]).parse()?;
-    expect(
-        !greets(&first),
-        format!("{first} is reached without the jump host"),
-    )?;
+    let mut straight = servers.program("ssh")?;
+    straight.args(["-oProxyJump=none", &addresses[0], "true"]);
+    refuses(straight, 255)?;
 
     servers.regent("chi", &[])?;
     let backup = format!("backup: {{recipient: {RECIPIENT}}}\nworkers:");
@@ -259,15 +255,6 @@ pub fn servers_behind_a_jump_host(image: &NodeImage) -> Seen {
     servers.are_as_before()?;
     servers.end()?;
     Ok(format!("up in {took:.1?}"))
-}
-
-/// Whether an SSH server is there, which speaks first. Some networks take connections to addresses that nobody has, and then say nothing.
-fn greets(server: &SocketAddr) -> bool {
-    let patience = Duration::from_secs(1);
-    TcpStream::connect_timeout(server, patience).is_ok_and(|mut stream| {
-        let limited = stream.set_read_timeout(Some(patience));
-        limited.is_ok() && stream.read_exact(&mut [0]).is_ok()
-    })
 }
 
 /// Whoever has paused a node never comes back, and it goes on all the same.
@@ -358,8 +345,8 @@ fn m2_boots_again(servers: &Servers, args: &[&str]) -> Result {
 
 /// Of two control-plane nodes one's server is gone for good, and with it etcd's quorum: the file names another server, and what the first had
 /// goes on there.
-pub fn a_server_is_gone_for_good(image: &NodeImage) -> Seen {
-    let servers = Servers::start(image)?;
+pub fn a_server_is_gone_for_good(_: &NodeImage) -> Seen {
+    let servers = Servers::start()?;
     let (addresses, _) = servers.addresses();
     let [first, second, third] = &*addresses else {
         return Err(format!("three servers, not {addresses:?}").into());

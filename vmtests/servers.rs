@@ -1,46 +1,32 @@
-//! Servers that somebody has: Debian in containers, each with an SSH server, in a network of their own. regent's own labs are only how they
-//! come to be.
+//! Servers that somebody has, in a [rack](crate::rack), and regent as he calls it.
 
 mod with_a_cluster;
 
 use std::fs;
-use std::os::unix::fs::PermissionsExt as _;
+use std::os::unix::fs::symlink;
 use std::process::Command;
 
 use camino::{Utf8Path, Utf8PathBuf};
-use regent::image::NodeImage;
-use regent::plan::{NodePlan, NodeRole, Plan};
-use regent::provider::Fault;
-use regent::spec::MachineAddress;
 
-use crate::admin;
-use crate::gate::Gate;
-use crate::lab::{Result, Running, State, holder, planned};
+use crate::lab::{Result, State};
 use crate::other_host::write_client;
 use crate::place;
 use crate::process::says;
 use crate::program::{at, deploy, evidence_stays};
+use crate::rack::systems::{DEBIAN, System};
+use crate::rack::{self, NETWORK, Rack, Server};
 use crate::scenarios::expect;
-use crate::systems::{DEBIAN, System, installed};
 
-/// What makes a container that a lab has booted any server: Kubernetes is not there, and `/var/lib` is on a disk, on which containers can be. regent may run on
-/// it as well, with its labs. Before its own address stands Docker's, where that place is free, which is the same on every server.
-const BARE: &str = "
-systemctl disable --quiet --now containerd kubelet haproxy keepalived 2>/dev/null || true
-rm -f /usr/bin/kube* /usr/bin/containerd* /usr/bin/ctr /usr/bin/etcd*
-mkdir /var/lib/kubelet/lib
-for directory in /var/lib/*; do
-    case $directory in
-    */containerd | */etcd | */kubelet) ;;
-    *) cp -a $directory /var/lib/kubelet/lib ;;
-    esac
-done
-mount --bind /var/lib/kubelet/lib /var/lib
-mkdir -p /var/lib/regent/labs
-ip route | sed -n 's/ via .*//p' | grep / | while read -r pods; do ip route delete $pods; done
-ip link add docker0 index 2 type bridge 2>/dev/null || ip link add docker0 type bridge
-ip address add 172.17.0.1/16 dev docker0
-ip link set docker0 up
+/// regent may run on a server as well, with its labs.
+const HAS_LABS: &str = "mkdir -p /var/lib/regent/labs /run/regent/labs";
+
+/// Has root's key let in `admin` instead, as somebody who has used `sudo` before: that leaves a file.
+const HAS_AN_ADMIN: &str = "
+useradd --create-home admin
+mv /root/.ssh /home/admin
+touch /home/admin/.sudo_as_admin_successful
+chown -R admin: /home/admin
+echo 'admin ALL=(ALL) NOPASSWD: ALL' >/etc/sudoers.d/admin
 ";
 
 /// All that a server's owner would mind: files, addresses, routes, rules, settings of the network, services. An address that has just come is
@@ -71,112 +57,93 @@ ip link delete owners
 
 /// The servers.
 pub struct Servers {
-    // Dropped before the state, which then takes the lab down.
-    running: Running,
+    rack: Rack,
+    all: Vec<Server>,
+    /// Each as a cluster's file names it.
+    named: Vec<String>,
+    /// Where in the rack's networks regent runs.
+    place: &'static str,
+    /// This machine as it was before.
     state: State,
-    plan: Plan,
     /// What their owner has: a configuration of `ssh`, a file.
     directory: tempfile::TempDir,
     shape: Vec<String>,
-    /// The jump host that alone leads to them.
-    gate: Option<Gate>,
 }
 
 impl Servers {
-    /// Starts as many as a cluster has control-plane nodes.
-    pub fn start(image: &NodeImage) -> Result<Self> {
-        Self::with(&DEBIAN, image)
+    /// Starts three, with Debian 13.
+    pub fn start() -> Result<Self> {
+        Self::of(&[&DEBIAN; 3])
     }
 
-    /// The same with another system.
-    pub fn with(system: &System, image: &NodeImage) -> Result<Self> {
-        let image = installed(system, image)?;
-        Self::prepared(&image, &[NodeRole::ControlPlane], |_, _, _| BARE.to_owned())
-    }
-
-    /// The same and as many more as it has workers.
-    pub fn with_workers(image: &NodeImage) -> Result<Self> {
-        let roles = [NodeRole::ControlPlane, NodeRole::Worker];
-        Self::prepared(&installed(&DEBIAN, image)?, &roles, |_, _, _| {
-            BARE.to_owned()
-        })
-    }
-
-    /// Has regent enter the second of them as somebody who has `sudo`, and not as root.
-    pub fn with_an_admin(mut self) -> Result<Self> {
-        let second = self.plan.nodes.get_mut(1).ok_or("no server")?;
-        self.running.push(second, admin::sudo()?)?;
-        self.running.run(second, admin::COMES)?;
-        self.shape[1] = self.running.run(second, SHAPE)?;
-        second.machine = Some(MachineAddress {
-            user: Some("admin".to_owned()),
-            address: second.address,
-        });
-        Ok(self)
-    }
-
-    /// Starts nodes of these roles, of which all but load balancers become the servers, and runs a script of its own on each, made of what the
-    /// one before has said.
-    fn prepared(
-        image: &NodeImage,
-        roles: &[NodeRole],
-        script: impl Fn(&Plan, &NodePlan, &str) -> String,
-    ) -> Result<Self> {
-        let state = State::new()?;
-        let mut plan = planned("rack")?;
-        plan.nodes.retain(|node| roles.contains(&node.role));
-        let running = Running::start(state.path(), &plan, image)?;
-        let mut said = String::new();
-        for node in &plan.nodes {
-            running.boot(node)?;
-            said = running.run(node, &script(&plan, node, &said))?;
+    /// Starts one of each system. Those behind the third are for workers.
+    pub fn of(systems: &[&System]) -> Result<Self> {
+        let (state, rack) = (State::new()?, Rack::new()?);
+        let mut all = Vec::new();
+        for (number, system) in (1..).zip(systems) {
+            let server = rack.boot(&format!("server{number}"), 20 + number, system)?;
+            rack.on(&server, HAS_LABS)?;
+            all.push(server);
         }
-        plan.nodes
-            .retain(|node| node.role != NodeRole::LoadBalancer);
         let mut servers = Self {
+            rack,
+            named: all.iter().map(Server::address).collect(),
+            all,
+            place: "switch",
             state,
-            plan,
-            running,
             directory: tempfile::tempdir()?,
             shape: Vec::new(),
-            gate: None,
         };
-        servers.shape = servers.shapes()?;
-        evidence_stays(servers.directory()?)?;
-        servers.let_in()?;
+        servers.remember()?;
+        let directory = servers.directory()?;
+        evidence_stays(directory)?;
+        for file in ["key", "known_hosts"] {
+            symlink(servers.rack.directory().join(file), directory.join(file))?;
+        }
+        write_client(directory)?;
         Ok(servers)
     }
 
-    /// Has this machine, where regent then runs, reach them by nothing but a jump host, as `ssh` is told. Nobody can run anything there.
-    pub fn behind_a_jump_host(mut self, image: &NodeImage) -> Result<Self> {
-        let directory = self.directory()?;
-        let client = &self.running.lab.secrets().client.public;
-        fs::write(directory.join("key.pub"), client)?;
-        let holder = holder(&self.state.lab(&self.plan))?;
-        let gate = Gate::open(holder, image, directory, "/usr/sbin/nologin")?;
-        let (addresses, _) = self.addresses();
-        let jump = format!(
-            "Host {}\n  ProxyJump root@{}\n",
-            addresses.join(" "),
-            Gate::ADDRESS
-        );
-        for (file, more) in [("known_hosts", gate.known()?), ("ssh_config", jump)] {
-            let path = directory.join(file);
-            fs::write(&path, fs::read_to_string(&path)? + &more)?;
-        }
-        self.gate = Some(gate);
+    /// Has the second of them let in somebody who has `sudo`, and not root.
+    pub fn with_an_admin(mut self) -> Result<Self> {
+        self.on(1, HAS_AN_ADMIN)?;
+        self.named[1].insert_str(0, "admin@");
+        self.remember()?;
         Ok(self)
+    }
+
+    /// Has regent run where nothing but second interfaces are reached, and starts a jump host that has one; its address. Nobody can run anything there.
+    pub fn jump_host(&mut self) -> Result<String> {
+        self.place = "office";
+        let gate = self.rack.boot("gate", 3, &DEBIAN)?;
+        self.rack.on(&gate, "chsh --shell /usr/sbin/nologin")?;
+        self.rack.uplink(&gate)
+    }
+
+    /// The same, and the configuration of `ssh` has it go that way to all of them.
+    pub fn behind_a_jump_host(mut self) -> Result<Self> {
+        let (hosts, gate) = (self.addresses().0.join(" "), self.jump_host()?);
+        let path = self.directory()?.join("ssh_config");
+        let jump = format!("Host {hosts}\n  ProxyJump root@{gate}\n");
+        fs::write(&path, fs::read_to_string(&path)? + &jump)?;
+        Ok(self)
+    }
+
+    /// Takes what they are now for what they were at first.
+    pub fn remember(&mut self) -> Result {
+        self.shape = self.shapes()?;
+        Ok(())
     }
 
     /// What each is like now.
     fn shapes(&self) -> Result<Vec<String>> {
-        let nodes = self.plan.nodes.iter();
-        nodes.map(|node| self.running.run(node, SHAPE)).collect()
+        let all = self.all.iter();
+        all.map(|server| self.rack.on(server, SHAPE)).collect()
     }
 
     /// Fails where one of them is not as it was at first.
     pub fn are_as_before(&self) -> Result {
-        for ((node, before), now) in self.plan.nodes.iter().zip(&self.shape).zip(self.shapes()?) {
+        for ((node, before), now) in self.all.iter().zip(&self.shape).zip(self.shapes()?) {
             let of = |text: &str, other: &str| -> Vec<String> {
                 let other: std::collections::BTreeSet<_> = other.lines().collect();
                 let lines = text.lines().filter(|line| !other.contains(line));
@@ -190,21 +157,6 @@ impl Servers {
         Ok(())
     }
 
-    /// Has `ssh` know the servers and be known to them, as its user's configuration would.
-    fn let_in(&self) -> Result {
-        let directory = self.directory()?;
-        let secrets = self.running.lab.secrets();
-        let known = self.plan.nodes.iter().map(|node| {
-            let key = &secrets.hosts[&node.name].public;
-            format!("{} {key}\n", node.address)
-        });
-        fs::write(directory.join("known_hosts"), known.collect::<String>())?;
-        let key = directory.join("key");
-        fs::write(&key, &secrets.client.private)?;
-        fs::set_permissions(&key, fs::Permissions::from_mode(0o600))?;
-        write_client(directory)
-    }
-
     /// `regent ARGS…` from within their network, for a cluster of this name on all of them.
     pub fn regent(&self, cluster: &str, args: &[&str]) -> Result<Command> {
         fs::write(self.cluster_file()?, self.file(cluster))?;
@@ -215,7 +167,7 @@ impl Servers {
     pub fn with_a_taken_endpoint(&self, cluster: &str, args: &[&str]) -> Result<Command> {
         let command = self.regent(cluster, args)?;
         let (_, free) = self.addresses();
-        let taken = self.plan.network.gateway;
+        let taken = rack::address(1);
         self.edit(&format!("address: {free}"), &format!("address: {taken}"))?;
         Ok(command)
     }
@@ -230,35 +182,26 @@ impl Servers {
 
     /// Runs a script on one of them, the first being 0.
     pub fn on(&self, server: usize, script: &str) -> Result<String> {
-        let server = self.plan.nodes.get(server).ok_or("no such server")?;
-        self.running.run(server, script)
+        self.rack.on(&self.all[server], script)
     }
 
     /// One of them loses its power for good, the first being 0.
     pub fn lose(&self, server: usize) -> Result {
-        let server = self.plan.nodes.get(server).ok_or("no such server")?;
-        self.running.inject(server, Fault::PowerCut)?;
-        Ok(())
+        self.rack.call("cut", &self.all[server], &[]).map(drop)
     }
 
     /// Does something while the last of them does not answer.
     pub fn while_one_sleeps<T>(&self, work: impl FnOnce() -> Result<T>) -> Result<T> {
-        let last = self.plan.nodes.last().ok_or("no server")?;
-        self.running.inject(last, Fault::Pause)?;
+        let last = self.all.last().ok_or("no server")?;
+        self.rack.call("freeze", last, &[])?;
         let done = work();
-        self.running.heal(last)?;
+        self.rack.call("thaw", last, &[])?;
         done
     }
 
     /// Where the cluster's file is.
     pub fn cluster_file(&self) -> Result<Utf8PathBuf> {
         Ok(self.directory()?.join("cluster.yaml"))
-    }
-
-    /// Has Kubernetes go from the first of them, as its owner would take it out. What a regent has that runs there must still be there.
-    pub fn clear_first(&self) -> Result {
-        let script = format!("ls -d /var/lib/regent/labs /run/regent/labs\n{BARE}");
-        self.on(0, &script).map(drop)
     }
 
     /// Replaces something in that file.
@@ -278,25 +221,24 @@ impl Servers {
 
     /// Their addresses, and a free one.
     pub fn addresses(&self) -> (Vec<String>, String) {
-        let addresses = self.plan.nodes.iter().map(|node| node.address.to_string());
-        (addresses.collect(), self.plan.network.endpoint.to_string())
+        let addresses = self.all.iter().map(Server::address);
+        (addresses.collect(), rack::address(10))
     }
 
-    /// `regent ARGS…` from within their network, or from before the jump host, with the file that is there.
+    /// `regent ARGS…` with the file that is there.
     pub fn command(&self, args: &[&str]) -> Result<Command> {
-        let (directory, file) = (self.directory()?, self.cluster_file()?);
-        let (_, store) = place::directories();
+        let mut command = self.program(env!("CARGO_BIN_EXE_regent"))?;
+        command.arg("-f").arg(self.cluster_file()?).args(args);
+        Ok(command)
+    }
+
+    /// A program as their owner starts it: from within their network, or from before the jump host.
+    pub fn program(&self, program: &str) -> Result<Command> {
+        let (directory, (_, store)) = (self.directory()?, place::directories());
         let path = std::env::var("PATH").unwrap_or_default();
-        let regent = env!("CARGO_BIN_EXE_regent");
-        let mut command = match self.gate {
-            None => self.running.lab.command(regent),
-            Some(_) => Command::new(regent),
-        };
+        let mut command = self.rack.from(self.place, program);
         command
-            .args(["-f", file.as_str()])
-            .args(args)
             .current_dir(directory)
-            .stdin(std::process::Stdio::null())
             .env("PATH", format!("{directory}:{path}"))
             .env("REGENT_STATE", directory.join("state"))
             .env("REGENT_STORE", store);
@@ -311,26 +253,17 @@ impl Servers {
     }
 
     fn file(&self, cluster: &str) -> String {
-        let workers = match self.machines(NodeRole::Worker) {
-            none if none.is_empty() => "count: 0".to_owned(),
-            some => format!("machines: [{some}]"),
+        let (control_plane, workers) = self.named.split_at(3);
+        let workers = match workers {
+            [] => "count: 0".to_owned(),
+            some => format!("machines: [{}]", some.join(", ")),
         };
         format!(
-            "apiVersion: regent/v1\nname: {cluster}\nnetwork: {{cidr: {}}}\ncontrolPlane: {{machines: [{}]}}\nworkers: {{{workers}}}\n\
+            "apiVersion: regent/v1\nname: {cluster}\nnetwork: {{cidr: {NETWORK}}}\ncontrolPlane: {{machines: [{}]}}\nworkers: {{{workers}}}\n\
              loadBalancer: {{on: controlPlane, address: {}}}\n",
-            self.plan.network.cidr,
-            self.machines(NodeRole::ControlPlane),
-            self.plan.network.endpoint
+            control_plane.join(", "),
+            self.addresses().1
         )
-    }
-
-    /// Those for a role, as the cluster's file names them.
-    fn machines(&self, role: NodeRole) -> String {
-        let named = self.plan.nodes_with(role).map(|node| match &node.machine {
-            Some(machine) => machine.to_string(),
-            None => node.address.to_string(),
-        });
-        named.collect::<Vec<_>>().join(", ")
     }
 
     /// Where their owner works.
@@ -340,9 +273,7 @@ impl Servers {
 
     /// Takes them away.
     pub fn end(self) -> Result {
-        drop(self.running);
-        self.state.down(&self.plan)?;
-        self.gate.map_or(Ok(()), Gate::close)?;
+        drop(self.rack);
         self.state.nothing_is_left()
     }
 }

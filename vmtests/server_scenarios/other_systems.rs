@@ -10,13 +10,13 @@ use crate::cluster::Seen;
 use crate::lab::Result;
 use crate::process::{finish, refuses, said, says};
 use crate::program::FAILED;
+use crate::rack::systems::{OLDER_DEBIAN, UBUNTU_S_PROGRAMS};
 use crate::scenarios::expect;
 use crate::servers::Servers;
-use crate::systems::{OLDER_DEBIAN, UBUNTU_S_PROGRAMS};
 
 /// Servers that have Debian 12, and only what its installer puts there, become a cluster: a node brings what it runs.
-pub fn servers_have_an_older_debian(image: &NodeImage) -> Seen {
-    let servers = Servers::with(&OLDER_DEBIAN, image)?;
+pub fn servers_have_an_older_debian(_: &NodeImage) -> Seen {
+    let servers = Servers::of(&[&OLDER_DEBIAN; 3])?;
     let release = servers.on(0, "cat /etc/debian_version")?;
     expect(release.starts_with("12."), release)?;
     let took = comes_and_goes(&servers)?;
@@ -26,8 +26,8 @@ pub fn servers_have_an_older_debian(image: &NodeImage) -> Seen {
 }
 
 /// The same with the programs that Ubuntu has in the place of Debian's, one server by its `sudo`. A node finds names by what systemd-resolved asks.
-pub fn servers_have_ubuntu_s_programs(image: &NodeImage) -> Seen {
-    let servers = Servers::with(&UBUNTU_S_PROGRAMS, image)?.with_an_admin()?;
+pub fn servers_have_ubuntu_s_programs(_: &NodeImage) -> Seen {
+    let servers = Servers::of(&[&UBUNTU_S_PROGRAMS; 3])?.with_an_admin()?;
     let has = servers.on(
         1,
         "sudo --version 2>&1; readlink -f $(command -v dd); cat /etc/resolv.conf",

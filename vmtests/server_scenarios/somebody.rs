@@ -330,7 +330,7 @@ fn adopting_is_killed(servers: &Servers, through: &str) -> Result {
 
 /// Somebody's cluster behind a jump host is described, and becomes highly available, as any other, however long it takes that way.
 pub fn somebody_s_cluster_behind_a_jump_host(image: &NodeImage) -> Seen {
-    let servers = Servers::with_a_cluster(image)?.behind_a_jump_host(image)?;
+    let servers = Servers::with_a_cluster(image)?.behind_a_jump_host()?;
     let seen =
         becomes_highly_available(&servers, |servers| Ok(format!("{:.1?}", timed(servers)?)))?;
     servers.end()?;

@@ -9,6 +9,7 @@ use crate::cluster::Seen;
 use crate::lab::Result;
 use crate::process::{finish, said, says};
 use crate::program::Program;
+use crate::rack::systems::DEBIAN;
 use crate::runner::in_full;
 use crate::scenarios::expect;
 use crate::servers::Servers;
@@ -29,8 +30,8 @@ const HAS: &str = "mkdir -m 700 /var/lib/regent-node; mv /var/lib/images /var/li
 /// Three servers and two for workers are a cluster, and all are what they were when it is gone. The first `up` may have had to pack what it sends, so the
 /// second is what the aim is for. For the third they have their images, as a lab's nodes do: five that unpack theirs on the same two cores say nothing of
 /// servers that have their own.
-pub fn five_servers_become_a_cluster(image: &NodeImage) -> Seen {
-    let servers = Servers::with_workers(image)?.with_an_admin()?;
+pub fn five_servers_become_a_cluster(_: &NodeImage) -> Seen {
+    let servers = Servers::of(&[&DEBIAN; 5])?.with_an_admin()?;
     let on_all = |script| (0..5).try_for_each(|server| servers.on(server, script).map(drop));
     let down = || says(servers.command(&["down"])?);
     let first = comes_and_goes(&servers)?;

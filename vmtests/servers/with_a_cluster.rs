@@ -1,189 +1,200 @@
-//! Servers on which somebody has made a cluster.
+//! Servers on which somebody has made a cluster, by the script `rack/tutorial`. Of regent's it has only what cannot be downloaded here: Kubernetes'
+//! programs and images.
 
+use camino::{Utf8Path, Utf8PathBuf};
 use regent::event::Events;
 use regent::image::{self, NodeImage};
-use regent::node::NodeFile;
-use regent::plan::{NodePlan, NodeRole, Plan};
 use regent::spec::{Driver, KubernetesVersion};
 
-use super::{BARE, Servers};
-use crate::lab::{Result, planned};
+use super::Servers;
+use crate::lab::Result;
 use crate::place;
-use crate::somebody::{
-    BEGINS, EXTERNAL_ETCD, INVITES, INVITES_WORKER, KEEPS_DATA, NAMED, PULLS, REGISTRY, SOMEBODYS,
-    balances, begins, hardened, somebodys, with_endpoint,
-};
-use crate::systems::{READY_FOR_KUBEADM, installed};
+use crate::rack::systems::{DEBIAN, WITH_CONTAINERD};
+use crate::rack::{FILES, Server};
 
-/// Has a server join, as the one before it has said.
-fn joins(said: &str) -> String {
-    let joins = said.lines().last().unwrap_or_default();
-    format!("{joins} --ignore-preflight-errors all >/dev/null\n")
-}
+/// What a cluster may call its endpoint.
+const NAMED: &str = "api.rack.example";
 
 /// The machine before the servers, where there is one.
-fn balancer() -> Result<NodePlan> {
-    let balancer = planned("rack")?.load_balancers().next().cloned();
-    Ok(balancer.ok_or("no load balancer")?)
+fn balancer() -> Server {
+    Server {
+        name: "balancer".to_owned(),
+        number: 11,
+    }
+}
+
+/// The archives of those of Kubernetes' images whose names begin so.
+fn archives(
+    image: &NodeImage,
+    version: KubernetesVersion,
+    begin: &str,
+) -> Result<Vec<Utf8PathBuf>> {
+    let mut names = image::references(version)?;
+    names.retain(|name| name.starts_with(&format!("registry.k8s.io/{begin}")));
+    names.dedup();
+    let archives = names.iter().filter_map(|name| image.archive(name));
+    Ok(archives.map(Utf8Path::to_owned).collect())
 }
 
 impl Servers {
-    /// [Prepares](Self::prepared) servers that are ready for kubeadm.
-    fn for_kubeadm(
-        image: &NodeImage,
-        roles: &[NodeRole],
-        script: impl Fn(&Plan, &NodePlan, &str) -> String,
-    ) -> Result<Self> {
-        Self::prepared(&installed(&READY_FOR_KUBEADM, image)?, roles, script)
+    /// Three servers, of which the first so many are ready for kubeadm.
+    fn for_kubeadm(image: &NodeImage, ready: usize) -> Result<Self> {
+        let mut systems = [&DEBIAN; 3];
+        systems[..ready].fill(&WITH_CONTAINERD);
+        let servers = Self::of(&systems)?;
+        for server in &servers.all[..ready] {
+            servers.prepare(server, image, KubernetesVersion::default())?;
+        }
+        Ok(servers)
     }
 
-    /// Three servers, with somebody's cluster on the first of them.
+    fn prepare(&self, server: &Server, image: &NodeImage, version: KubernetesVersion) -> Result {
+        let images = archives(image, version, "")?;
+        self.download(server, image, &["kubeadm", "kubectl", "kubelet"])?;
+        self.rack.put(server, "/root/images", &images)?;
+        self.tutorial(server, &["prepare"]).map(drop)
+    }
+
+    fn download(&self, server: &Server, image: &NodeImage, programs: &[&str]) -> Result {
+        let files = ["tutorial", "kubeadm.yaml", "pod-network.yaml"];
+        let files = files.map(|file| Utf8Path::new(FILES).join(file));
+        self.rack.put(server, "/root", &files)?;
+        let bin = image.root.join("usr/bin");
+        let programs: Vec<_> = programs.iter().map(|name| bin.join(name)).collect();
+        self.rack.put(server, "/root/programs", &programs)
+    }
+
+    /// Does steps of the tutorial on a server; what they say.
+    fn tutorial(&self, server: &Server, steps: &[&str]) -> Result<String> {
+        let steps = steps.iter().map(|step| format!("/root/tutorial {step}\n"));
+        self.rack.on(server, &steps.collect::<String>())
+    }
+
+    /// Has the cluster begin on the first server, which knows it by an endpoint.
+    fn begin_at(&self, endpoint: &str) -> Result {
+        let steps = [&format!("endpoint {endpoint}"), "nftables", "init"];
+        self.tutorial(&self.all[0], &steps).map(drop)
+    }
+
+    /// Has the second server join, as a step on the first tells it.
+    fn second_joins(&self, invitation: &str) -> Result {
+        let join = self.tutorial(&self.all[0], &[invitation])?;
+        self.on(1, &join).map(drop)
+    }
+
+    /// Has a server know another one by the endpoint's name.
+    fn knows(&self, server: usize, other: &Server) -> Result {
+        let known = format!("echo '{} {NAMED}' >>/etc/hosts", other.address());
+        self.on(server, &known).map(drop)
+    }
+
+    /// Three servers, with somebody's cluster on the first of them: no endpoint, and kube-proxy works by iptables.
     pub fn with_a_cluster(image: &NodeImage) -> Result<Self> {
-        Self::with_a_cluster_called(image, "")
+        Self::with_a_cluster_by(image, &["init"])
     }
 
     /// The same, with more of its owner's: a key for its Secrets, another domain, less patience with its nodes.
     pub fn with_a_hardened_cluster(image: &NodeImage) -> Result<Self> {
-        Self::for_kubeadm(
-            image,
-            &[NodeRole::ControlPlane],
-            |plan, node, _| match node.number {
-                1 => hardened(&begins(plan, node, "")),
-                _ => BARE.to_owned(),
-            },
-        )
+        Self::with_a_cluster_by(image, &["harden", "init"])
+    }
+
+    fn with_a_cluster_by(image: &NodeImage, steps: &[&str]) -> Result<Self> {
+        let servers = Self::for_kubeadm(image, 1)?;
+        let first = &servers.all[0];
+        let pulls = format!("pull_from {}", first.address());
+        servers.tutorial(first, &[&["serve_images", &pulls], steps].concat())?;
+        Ok(servers)
     }
 
     /// The same, whose nodes know the first of them, the only control-plane node, by a name besides.
     pub fn with_a_named_cluster(image: &NodeImage) -> Result<Self> {
-        let endpoint = format!("controlPlaneEndpoint: {NAMED}\n");
-        Self::with_a_cluster_called(image, &endpoint)
-    }
-
-    fn with_a_cluster_called(image: &NodeImage, endpoint: &str) -> Result<Self> {
-        Self::for_kubeadm(
-            image,
-            &[NodeRole::ControlPlane],
-            |plan, node, _| match node.number {
-                1 => begins(plan, node, endpoint),
-                _ => BARE.to_owned(),
-            },
-        )
+        let servers = Self::for_kubeadm(image, 1)?;
+        servers.knows(0, &servers.all[0])?;
+        servers.begin_at(NAMED)?;
+        Ok(servers)
     }
 
     /// The same with somebody's cluster on the first two of them, which everybody knows by the address of the first.
     pub fn behind_the_first(image: &NodeImage) -> Result<Self> {
-        Self::for_kubeadm(image, &[NodeRole::ControlPlane], |plan, node, said| {
-            let begins = format!("{SOMEBODYS}{BEGINS}{INVITES}");
-            match node.number {
-                1 => {
-                    let endpoint = format!("controlPlaneEndpoint: {}:6443\n", node.address);
-                    with_endpoint(&somebodys(&begins, plan, node), &endpoint)
-                }
-                2 => somebodys(&format!("{SOMEBODYS}{}", joins(said)), plan, node),
-                _ => BARE.to_owned(),
-            }
-        })
+        let servers = Self::for_kubeadm(image, 2)?;
+        servers.begin_at(&format!("{}:6443", servers.all[0].address()))?;
+        servers.second_joins("invite")?;
+        Ok(servers)
+    }
+
+    /// Starts a load balancer that leads to all of them.
+    fn balance(&self, image: &NodeImage) -> Result<Server> {
+        let Server { name, number } = balancer();
+        let balancer = self.rack.boot(&name, number, &WITH_CONTAINERD)?;
+        self.download(&balancer, image, &["kubeadm", "etcd"])?;
+        let balance = format!("balance {}", self.addresses().0.join(" "));
+        self.tutorial(&balancer, &[&balance])?;
+        Ok(balancer)
     }
 
     /// The same with somebody's cluster on the first two of them, behind a load balancer that leads to all; that one's address.
     pub fn with_a_load_balancer(image: &NodeImage) -> Result<(Self, String)> {
-        let balancer = balancer()?;
-        let known = format!("echo '{} {NAMED}' >>/etc/hosts\n", balancer.address);
-        let servers = Self::for_kubeadm(
-            image,
-            &[NodeRole::LoadBalancer, NodeRole::ControlPlane],
-            |plan, node, said| {
-                let script = match (node.role, node.number) {
-                    (NodeRole::LoadBalancer, _) => return balances(plan),
-                    (_, 1) => {
-                        let script = format!("{SOMEBODYS}{known}{BEGINS}{INVITES}");
-                        let endpoint = format!("controlPlaneEndpoint: {NAMED}:8443\n");
-                        return with_endpoint(&somebodys(&script, plan, node), &endpoint);
-                    }
-                    (_, 2) => format!("{SOMEBODYS}{known}{}", joins(said)),
-                    _ => return BARE.to_owned(),
-                };
-                somebodys(&script, plan, node)
-            },
-        )?;
-        Ok((servers, balancer.address.to_string()))
+        let servers = Self::for_kubeadm(image, 2)?;
+        let balancer = servers.balance(image)?;
+        (0..2).try_for_each(|server| servers.knows(server, &balancer))?;
+        servers.begin_at(&format!("{NAMED}:8443"))?;
+        servers.second_joins("invite")?;
+        Ok((servers, balancer.address()))
     }
 
     /// Runs a script on that load balancer.
     pub fn on_the_balancer(&self, script: &str) -> Result {
-        self.running.run(&balancer()?, script).map(drop)
+        self.rack.on(&balancer(), script).map(drop)
     }
 
     /// Three servers with somebody's cluster on the first of them, whose load balancer and whose etcd are on another machine.
     pub fn with_an_external_etcd(image: &NodeImage) -> Result<Self> {
-        let other = balancer()?;
-        let roles = [NodeRole::LoadBalancer, NodeRole::ControlPlane];
-        Self::for_kubeadm(image, &roles, |plan, node, said| {
-            match (node.role, node.number) {
-                (NodeRole::LoadBalancer, _) => balances(plan) + &somebodys(KEEPS_DATA, plan, node),
-                (_, 1) => {
-                    let told = format!("controlPlaneEndpoint: ADDRESS:8443\n{EXTERNAL_ETCD}");
-                    let [before, begins] =
-                        [SOMEBODYS, BEGINS].map(|part| somebodys(part, plan, node));
-                    let begins = with_endpoint(&begins, &somebodys(&told, plan, &other));
-                    format!(
-                        "{before}echo {} | base64 --decode | tar -C /etc/kubernetes -xzf -{begins}",
-                        said.trim()
-                    )
-                }
-                _ => BARE.to_owned(),
-            }
-        })
+        let servers = Self::for_kubeadm(image, 1)?;
+        let other = servers.balance(image)?;
+        let client = servers.tutorial(&other, &["serve_etcd"])?;
+        let uses = format!("use_etcd {} {client}", other.address());
+        servers.tutorial(&servers.all[0], &[&uses])?;
+        servers.begin_at(&format!("{}:8443", other.address()))?;
+        Ok(servers)
     }
 
     /// Five servers, with somebody's cluster of an older Kubernetes on the first of them. The last is his registry, which has kube-proxy of that
     /// version, and of the one that `image` is of.
     pub fn with_an_older_cluster(image: &NodeImage, old: KubernetesVersion) -> Result<Self> {
-        Self::older(image, old, false)
+        Self::older(image, old, 1)
     }
 
     /// The same with the second of them as its worker.
     pub fn with_an_older_cluster_of_two(image: &NodeImage, old: KubernetesVersion) -> Result<Self> {
-        Self::older(image, old, true)
+        let servers = Self::older(image, old, 2)?;
+        servers.second_joins("invite_worker")?;
+        Ok(servers)
     }
 
-    fn older(image: &NodeImage, old: KubernetesVersion, worker: bool) -> Result<Self> {
+    fn older(image: &NodeImage, old: KubernetesVersion, ready: usize) -> Result<Self> {
         let (_, store) = place::directories();
         let older = image::realise(&store, old, Driver::Lxc, &Events::none())?;
-        let as_it_was = |plan: &Plan| Plan {
-            kubernetes: old,
-            ..plan.clone()
-        };
-        let roles = [NodeRole::ControlPlane, NodeRole::Worker];
-        let servers = Self::for_kubeadm(&older, &roles, |plan, node, said| {
-            match (node.role, node.number) {
-                (NodeRole::ControlPlane, 1) => begins(&as_it_was(plan), node, "") + INVITES_WORKER,
-                (NodeRole::ControlPlane, 2) if worker => {
-                    let script = format!("{SOMEBODYS}{PULLS}{REGISTRY}{}", joins(said));
-                    somebodys(&script, &as_it_was(plan), node)
-                }
-                (NodeRole::Worker, 2) => somebodys(REGISTRY, &as_it_was(plan), node),
-                _ => BARE.to_owned(),
-            }
-        })?;
-        let (plan, registry) = (&servers.plan, servers.plan.nodes.last());
-        let registry = registry.ok_or("no server")?;
-        let proxy = format!("registry.k8s.io/kube-proxy:{}", plan.kubernetes.tag());
-        let archive = NodeFile {
-            path: "/root/proxy.tar".into(),
-            mode: 0o600,
-            content: std::fs::read(image.archive(&proxy).ok_or(proxy)?)?,
-        };
-        servers.running.push(registry, archive)?;
-        let has =
-            format!("ctr --namespace k8s.io images import --local /root/proxy.tar\n{REGISTRY}");
-        servers
-            .running
-            .run(registry, &somebodys(&has, plan, registry))?;
-        for server in 0..=usize::from(worker) {
-            servers.on(server, &somebodys(PULLS, plan, registry))?;
+        let mut systems = [&WITH_CONTAINERD; 5];
+        systems[ready..4].fill(&DEBIAN);
+        let servers = Self::of(&systems)?;
+        let registry = &servers.all[4];
+        servers.download(registry, image, &[])?;
+        for (image, version) in [(&older, old), (image, KubernetesVersion::default())] {
+            let proxy = archives(image, version, "kube-proxy")?;
+            servers.rack.put(registry, "/root/images", &proxy)?;
         }
+        servers.tutorial(registry, &["import", "serve_images"])?;
+        for server in &servers.all[..ready] {
+            servers.prepare(server, &older, old)?;
+            servers.tutorial(server, &[&format!("pull_from {}", registry.address())])?;
+        }
+        servers.tutorial(&servers.all[0], &["init"])?;
         Ok(servers)
+    }
+
+    /// Has Kubernetes go from the first of them, as its owner would take it out. What a regent has that runs there must still be there.
+    pub fn clear_first(&self) -> Result {
+        self.on(0, "ls -d /var/lib/regent/labs /run/regent/labs")?;
+        self.tutorial(&self.all[0], &["clear"]).map(drop)
     }
 }

@@ -26,7 +26,6 @@ failSwapOn: false
 ---
 apiVersion: kubeproxy.config.k8s.io/v1alpha1
 kind: KubeProxyConfiguration
-mode: nftables
 conntrack:
   maxPerCore: 0
   min: 0
