@@ -18,6 +18,13 @@ upgrade:
 # And this where it can describe a cluster, but would look after it wrongly.
 # changes: refused
 
+# How regent logs in to servers that exist; each machine may have these keys of its own.
+ssh:
+  # user: admin
+  # port: 2222
+  # key: keys/prod
+  # jump: ops@bastion.example.org
+
 # etcd keeps working while more than half of the control-plane nodes do: 3 survive the loss of one, 5 of two.
 controlPlane:
   count: 3

@@ -5,6 +5,7 @@ mod comment;
 mod describe;
 mod endpoint;
 mod external_etcd;
+mod inventory;
 mod members;
 mod secrets_key;
 mod static_pods;
@@ -16,10 +17,11 @@ use serde_json::Value;
 
 use crate::kubernetes::{Kubernetes, KubernetesError};
 use crate::preflight::{self, LookError};
-use crate::spec::MachineAddress;
+use crate::spec::{Destination, SshSpec};
 use crate::yaml;
 
 pub use describe::Description;
+pub use inventory::{Inventory, InventoryError};
 
 /// What a control-plane node shows.
 const LOOK: &str = include_str!("adopt/look.sh");
@@ -61,6 +63,9 @@ pub enum AdoptError {
     /// Its API did not say which they are.
     #[error(transparent)]
     Kubernetes(#[from] KubernetesError),
+    /// The way to one of its nodes is not understood.
+    #[error(transparent)]
+    Inventory(#[from] InventoryError),
     /// What was shown is not what kubectl prints.
     #[error("{host} did not show {what} of its cluster")]
     Unread {
@@ -81,12 +86,12 @@ pub enum AdoptError {
 ///
 /// # Errors
 /// When the machine cannot be logged in to as root, or as somebody who has `sudo` without a password, or is no such node.
-pub async fn look(machine: &MachineAddress) -> Result<Cluster, AdoptError> {
+pub async fn look(machine: &Destination) -> Result<Cluster, AdoptError> {
     let host = machine.to_string();
-    let said = match preflight::run(&host, None, LOOK).await {
+    let said = match preflight::run(machine, None, LOOK).await {
         Ok(said) => said,
         Err(error) => {
-            let lets_in = preflight::run(&host, None, "true").await.is_ok();
+            let lets_in = preflight::run(machine, None, "true").await.is_ok();
             return Err(match lets_in {
                 true => AdoptError::Silent(error),
                 false => error.into(),
@@ -100,13 +105,24 @@ pub async fn look(machine: &MachineAddress) -> Result<Cluster, AdoptError> {
 ///
 /// # Errors
 /// When the API does not answer, kubeadm has not made the cluster, or no such node can be looked at.
-pub async fn find(kubernetes: &Kubernetes) -> Result<(MachineAddress, Cluster), AdoptError> {
-    let (servers, pods) = futures::try_join!(
+pub async fn find(
+    kubernetes: &Kubernetes,
+    inventory: &Inventory,
+) -> Result<(Destination, Cluster), AdoptError> {
+    let (servers, nodes, pods) = futures::try_join!(
         kubernetes.servers(),
+        kubernetes.nodes(),
         kubernetes.pods("kube-system", "tier=control-plane"),
     )?;
-    let machines = servers.iter().filter_map(|server| server.parse().ok());
-    let machines: Vec<MachineAddress> = machines.collect();
+    let machines = servers.iter().filter_map(|server| {
+        let node = nodes
+            .iter()
+            .find(|node| node.address.as_ref() == Some(server));
+        let name = node.map_or("", |node| &node.name);
+        let machine = inventory.machine(name, server.parse().ok()?, &SshSpec::default());
+        Some(machine.map(|machine| machine.login))
+    });
+    let machines: Vec<_> = machines.collect::<Result<_, _>>()?;
     if machines.is_empty() || pods.is_empty() {
         let others = "API servers that kubeadm has not made, or that have no IPv4 address";
         return Err(AdoptError::Beyond(vec![others.to_owned()]));
@@ -118,10 +134,10 @@ pub async fn find(kubernetes: &Kubernetes) -> Result<(MachineAddress, Cluster), 
 /// Looks at one machine after the other until one shows a pod with one of these identifiers: from here an address may lead to another network's
 /// machine, which has another cluster.
 async fn through_first(
-    machines: Vec<MachineAddress>,
+    machines: Vec<Destination>,
     pods: &BTreeSet<String>,
-    look: impl AsyncFn(&MachineAddress) -> Result<Cluster, AdoptError>,
-) -> Result<(MachineAddress, Cluster), AdoptError> {
+    look: impl AsyncFn(&Destination) -> Result<Cluster, AdoptError>,
+) -> Result<(Destination, Cluster), AdoptError> {
     let (mut closed, mut silent) = (Vec::new(), Vec::new());
     for machine in machines {
         match look(&machine).await {
@@ -195,12 +211,12 @@ mod tests {
     use super::*;
 
     /// The first machine has no cluster, the second lets nobody in; each of the others has a cluster of its own.
-    async fn shown(machine: &MachineAddress) -> Result<Cluster, AdoptError> {
+    async fn shown(machine: &Destination) -> Result<Cluster, AdoptError> {
         let refused = |said: &str| LookError::Refused {
             host: machine.to_string(),
             said: said.to_owned(),
         };
-        match machine.address.octets()[3] {
+        match machine.host.parse::<Ipv4Addr>().unwrap().octets()[3] {
             10 => Err(AdoptError::Silent(refused("there is no admin.conf"))),
             11 => Err(AdoptError::Look(refused("Permission denied"))),
             number => Ok(Cluster {
@@ -210,7 +226,7 @@ mod tests {
         }
     }
 
-    async fn found(pod: &str, on: &[&str]) -> Result<(MachineAddress, Cluster), AdoptError> {
+    async fn found(pod: &str, on: &[&str]) -> Result<(Destination, Cluster), AdoptError> {
         let machines = on.iter().map(|machine| machine.parse().unwrap());
         through_first(machines.collect(), &BTreeSet::from([pod.to_owned()]), shown).await
     }

@@ -128,9 +128,18 @@ impl ClusterFile {
         if let Some(error) = failed {
             return Err(ClusterFileError::Lab(error));
         }
+        let mut plan = derive::plan(&loaded.spec, driver.driver, beside);
+        // Other commands go by the record, from any directory.
+        let machines = plan
+            .nodes
+            .iter_mut()
+            .filter_map(|node| node.machine.as_mut());
+        for key in machines.filter_map(|machine| machine.login.ssh.key.as_mut()) {
+            *key = crate::file::key_path(&path.with_file_name(""), key);
+        }
         Ok(Self {
             choice,
-            plan: derive::plan(&loaded.spec, driver.driver, beside),
+            plan,
             driver,
             warnings: loaded.warnings,
         })

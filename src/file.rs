@@ -205,6 +205,15 @@ fn remains(path: &Utf8Path) -> Utf8PathBuf {
     format!("{path}.removed").into()
 }
 
+/// Where a key of `ssh`'s is from anywhere, that is named in `directory`. A `~` is left to `ssh`.
+pub(crate) fn key_path(directory: &Utf8Path, key: &Utf8Path) -> Utf8PathBuf {
+    let path = directory.join(key);
+    match key.as_str().starts_with('~') {
+        true => key.to_owned(),
+        false => camino::absolute_utf8(&path).unwrap_or(path),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use std::os::unix::fs::symlink;

@@ -1,15 +1,19 @@
 //! What machines lack that are to become the nodes of a cluster, whoever sets that up. They are looked at with the `ssh` that is here, so that the
 //! user's own configuration says how each is reached. Nothing on them is changed, but by [`fix()`].
 
+mod describe;
 mod fix;
+mod interface;
 mod look;
 mod reached;
 mod visit;
 
+pub use describe::{DescribeError, describe};
 pub use fix::fix;
+pub use interface::Interface;
 pub(crate) use look::LOG_IN;
 pub use look::{LookError, Machine, Peer, Seen, is_taken, look, look_at_nodes};
-pub use reached::answers;
+pub use reached::{answers, lets_in};
 pub(crate) use visit::run;
 
 use std::collections::BTreeMap;
@@ -55,7 +59,7 @@ pub fn examine(seen: &Seen) -> Vec<Finding> {
         wrong.extend(clock(machine));
         wrong.extend(network(machine, machines));
         wrong.extend(names(machine));
-        let named = |state| finding(&*machine.host, state);
+        let named = |state| finding(machine.host.to_string(), state);
         match wrong.is_empty() {
             true => findings.push(named(fine(described(machine)))),
             false => findings.extend(wrong.into_iter().map(named)),
@@ -68,7 +72,7 @@ pub fn examine(seen: &Seen) -> Vec<Finding> {
 /// What keeps machines from having a node of regent's each, which brings its own Kubernetes, settings and name, and what speaks against it.
 pub fn obstacles(seen: &Seen, plan: &Plan) -> Vec<Finding> {
     let of = |machine: &Machine| {
-        let is_here = |address: &MachineAddress| address.to_string() == machine.host;
+        let is_here = |address: &MachineAddress| address.address.to_string() == machine.address;
         let mut nodes = plan.nodes.iter();
         let node = nodes.find(|node| node.machine.as_ref().is_some_and(is_here));
         let role = node.map(|node| node.role);
@@ -93,7 +97,7 @@ pub fn obstacles(seen: &Seen, plan: &Plan) -> Vec<Finding> {
         wrong.extend(for_nodes(&besides, plan.network.cni.is_bridge()));
         let named = wrong
             .into_iter()
-            .map(|state| finding(&*machine.host, state));
+            .map(|state| finding(machine.host.to_string(), state));
         named.collect::<Vec<_>>()
     };
     let machines = seen.machines.iter().flat_map(of);
@@ -128,10 +132,10 @@ fn for_nodes(machine: &Machine, bridged: bool) -> Vec<State> {
     if !machine.own {
         wrong.push(missing(
             format!(
-                "none of its interfaces has {}, by which the other nodes are to know it: the address is translated on the way there",
+                "none of its interfaces has {}, by which the other nodes are to know it: the address is translated on the way there, or this is another machine",
                 machine.address
             ),
-            "name the one that `ip address` shows there; `HostName` in ~/.ssh/config may lead `ssh` to the other",
+            "name the one that `ip address` shows there; `ssh` may go to the other: `{address: …, host: …}`",
         ));
     }
     if !machine.reached {
@@ -140,7 +144,7 @@ fn for_nodes(machine: &Machine, bridged: bool) -> Vec<State> {
                 "regent does not reach it at {} port 2379 and 6443, where it asks etcd and the API",
                 machine.address
             ),
-            "let these through to this machine, or to the jump host (`ProxyJump` in ~/.ssh/config) where `ssh` gets there by one, whose SSH \
+            "let these through to this machine, or to the jump host where `ssh` gets there by one, whose SSH \
              server has to forward them too (`AllowTcpForwarding`, `PermitOpen`)",
         ));
     }
@@ -336,7 +340,7 @@ fn clock(machine: &Machine) -> Option<State> {
 fn network(machine: &Machine, machines: &[Machine]) -> Vec<State> {
     let named = |address: &String| {
         let peer = machines.iter().find(|other| other.address == *address);
-        peer.map_or_else(|| address.clone(), |peer| peer.host.clone())
+        peer.map_or_else(|| address.clone(), |peer| peer.host.to_string())
     };
     let mut wrong = Vec::new();
     if !machine.routed {
@@ -374,9 +378,12 @@ fn network(machine: &Machine, machines: &[Machine]) -> Vec<State> {
 fn twins(machines: &[Machine]) -> Vec<Finding> {
     let mut findings = Vec::new();
     let mut alike = |what: &str, value: fn(&Machine) -> &str, mend: &str| {
-        let mut hosts: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+        let mut hosts: BTreeMap<&str, Vec<String>> = BTreeMap::new();
         for machine in machines {
-            hosts.entry(value(machine)).or_default().push(&machine.host);
+            hosts
+                .entry(value(machine))
+                .or_default()
+                .push(machine.host.to_string());
         }
         hosts.retain(|value, hosts| !value.is_empty() && hosts.len() > 1);
         for (value, hosts) in hosts {

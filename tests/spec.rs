@@ -206,6 +206,7 @@ fn every_key_has_a_place_of_its_own() {
         "loadBalancer.external",
         "loadBalancer.name",
     ];
+    keys.retain(|key| !key.starts_with("ssh."));
     keys.retain(|key| !of_machines.iter().any(|end| key.ends_with(end)));
     assert_eq!(others.into_keys().collect::<Vec<_>>(), keys);
 }

@@ -75,6 +75,8 @@ pub const ALL: &[Scenario] = suite![
     Commands(quorum_scenarios::one_of_two_members_is_lost),
     Alone(external_scenarios::a_load_balancer_and_a_node_of_etcd_are_lost),
     Alone(backup_scenarios::a_backup_brings_everything_back),
+    Alone(server_scenarios::six_servers_are_looked_at),
+    Alone(server_scenarios::unlike_servers_become_a_cluster),
     Alone(server_scenarios::servers_become_a_cluster),
     Alone(server_scenarios::somebody_s_cluster_becomes_highly_available),
     Alone(server_scenarios::somebody_s_load_balancer_stays),

@@ -7,6 +7,7 @@ mod life;
 mod other_systems;
 mod somebody;
 mod speed;
+mod unlike;
 mod upgrade;
 
 use std::time::{Duration, Instant};
@@ -40,6 +41,10 @@ pub use somebody::{
     somebody_s_first_node_is_replaced, somebody_s_load_balancer_stays,
 };
 pub use speed::five_servers_become_a_cluster;
+pub use unlike::{
+    six_servers_are_looked_at, somebody_s_inventory_leads_to_his_nodes,
+    unlike_servers_become_a_cluster,
+};
 pub use upgrade::{somebody_s_node_is_upgraded_beside_others, somebody_s_nodes_are_upgraded};
 
 /// A node that joins is whole within 20 s on a quiet machine.

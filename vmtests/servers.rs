@@ -112,6 +112,19 @@ impl Servers {
         Ok(self)
     }
 
+    /// Has the configuration of `ssh` name no key. Theirs is `key` in their owner's directory.
+    pub fn without_a_key(self) -> Result<Self> {
+        let directory = self.directory()?;
+        let known = format!("UserKnownHostsFile {directory}/known_hosts\n");
+        fs::write(directory.join("ssh_config"), known)?;
+        Ok(self)
+    }
+
+    /// Gives one of them a [second interface](Rack::uplink); its address there.
+    pub fn uplink(&self, server: usize) -> Result<String> {
+        self.rack.uplink(&self.all[server])
+    }
+
     /// Has regent run where nothing but second interfaces are reached, and starts a jump host that has one; its address. Nobody can run anything there.
     pub fn jump_host(&mut self) -> Result<String> {
         self.place = "office";

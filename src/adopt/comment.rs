@@ -1,7 +1,5 @@
 //! What stands above a cluster's description: what the file has no words for, and the next step.
 
-use std::net::Ipv4Addr;
-
 use serde_json::Value;
 
 /// What the file says of a cluster of one control-plane node.
@@ -79,7 +77,7 @@ const DEFAULTS: [(&str, &str); 4] = [
 /// What is said of a cluster beside its description.
 pub(super) struct Comment<'a> {
     /// The machine that was looked at.
-    pub(super) through: Ipv4Addr,
+    pub(super) through: &'a str,
     /// The DaemonSet that gives pods their network.
     pub(super) network: Option<String>,
     /// kubeadm's configuration.

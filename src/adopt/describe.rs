@@ -9,11 +9,11 @@ use serde_json::{Map, Value, json};
 use super::comment::{BEHIND_ONE, Comment, FURTHER_NODES, HIGHLY_AVAILABLE};
 use super::endpoint::Place;
 use super::members::Member;
-use super::{AdoptError, Cluster, secrets_key, static_pods};
+use super::{AdoptError, Cluster, Inventory, secrets_key, static_pods};
 use crate::kubernetes::brings_network;
 use crate::name::ClusterName;
 use crate::spec::layout::{API_PORT, DNS_DOMAIN};
-use crate::spec::{Consent, Machine, MachineAddress, SECRETS_FLAG, is_settled, load};
+use crate::spec::{Consent, Destination, Machine, SECRETS_FLAG, is_settled, load};
 use crate::yaml;
 
 /// kubeadm's defaults, which the file cannot change: place in its configuration, value, what it is.
@@ -60,14 +60,15 @@ pub struct Description {
 }
 
 impl Cluster {
-    /// Writes the file that describes it; `through` is the machine that was looked at, whose user all others have. What the file has no words for
+    /// Writes the file that describes it; `through` is the machine that was looked at, like which those are logged in to that the inventory lacks. What the file has no words for
     /// stands in a comment.
     ///
     /// # Errors
     /// When what is left without that is no file of a cluster.
     pub fn describe(
         &self,
-        through: &MachineAddress,
+        through: &Destination,
+        inventory: &Inventory,
         name: Option<&ClusterName>,
     ) -> Result<Description, AdoptError> {
         let (mut beyond, mut lacking) = (Vec::new(), self.lacking());
@@ -80,8 +81,9 @@ impl Cluster {
         let etcd = self.etcd(&members, place.as_ref(), &mut beyond);
         let name = self.name(name, &mut beyond);
         let refused = |reasons: &[String]| (!reasons.is_empty()).then(|| json!(Consent::Refused));
-        let (control_plane, load_balancer, then) = control_plane(through, &members, place.as_ref());
-        let workers = match adopted(through, &members, false) {
+        let (ssh, [servers, workers]) = self.adopted(&members, through, inventory)?;
+        let (control_plane, load_balancer, then) = control_plane(servers, place.as_ref());
+        let workers = match workers {
             none if none.is_empty() => json!({ "count": 0 }),
             some => json!({ "adopted": some }),
         };
@@ -92,6 +94,7 @@ impl Cluster {
             ("kubernetes", Some(json!(version.trim_start_matches('v')))),
             ("joining", refused(&lacking)),
             ("changes", refused(&beyond)),
+            ("ssh", (!ssh.is_empty()).then(|| json!(ssh))),
             ("controlPlane", Some(control_plane)),
             ("workers", Some(workers)),
             ("network", Some(network)),
@@ -103,7 +106,7 @@ impl Cluster {
             ),
         ];
         let comment = Comment {
-            through: through.address,
+            through: &through.host,
             network: self.network_of_pods(),
             configuration: &self.configuration,
             lacking: &lacking,
@@ -171,7 +174,7 @@ impl Cluster {
 
     fn network(
         &self,
-        through: &MachineAddress,
+        through: &Destination,
         members: &[Member],
         beyond: &mut Vec<String>,
     ) -> Value {
@@ -274,28 +277,8 @@ fn settled_flag(of: &str, flag: &str) -> String {
     format!("{of} has the flag --{flag}, which regent sets itself, or could not work with")
 }
 
-/// The control-plane nodes, or the others, each with its machine.
-fn adopted(
-    through: &MachineAddress,
-    members: &[Member],
-    control_plane: bool,
-) -> Map<String, Value> {
-    let members = members.iter();
-    let members = members.filter(|member| member.control_plane == control_plane);
-    let machines = members.map(|member| {
-        let (user, address) = (through.user.clone(), member.address);
-        (member.name.clone(), json!(MachineAddress { user, address }))
-    });
-    machines.collect()
-}
-
 /// The sections of the control plane and of its load balancer, and the next step for such a cluster.
-fn control_plane(
-    through: &MachineAddress,
-    members: &[Member],
-    place: Option<&Place>,
-) -> (Value, Value, &'static str) {
-    let nodes = adopted(through, members, true);
+fn control_plane(nodes: Map<String, Value>, place: Option<&Place>) -> (Value, Value, &'static str) {
     let several = nodes.len() > 1;
     let mut control_plane = json!({ "adopted": nodes });
     // Its components have the stock timers.

@@ -2,12 +2,13 @@
 
 use std::net::Ipv4Addr;
 
-use serde_json::Value;
+use serde_json::{Map, Value};
 
-use super::{Cluster, static_pods};
+use super::{Cluster, Inventory, InventoryError, static_pods};
 use crate::name::NodeName;
 use crate::plan::CONTROL_PLANE;
 use crate::spec::layout::API_PORT;
+use crate::spec::{Destination, MachineAddress, SshSpec};
 
 /// A Node as the file has it.
 pub(super) struct Member {
@@ -69,6 +70,35 @@ impl Cluster {
             });
         }
         members
+    }
+
+    /// What the file says of the way to all of these nodes, and below `adopted` of the control plane and of the workers.
+    pub(super) fn adopted(
+        &self,
+        members: &[Member],
+        through: &Destination,
+        inventory: &Inventory,
+    ) -> Result<(SshSpec, [Map<String, Value>; 2]), InventoryError> {
+        let machines = members.iter().map(
+            |&Member {
+                 ref name, address, ..
+             }| {
+                let (own, login) = (format!("{address}/"), through.clone());
+                match self.addresses.iter().any(|one| one.starts_with(&own)) {
+                    true => Ok(MachineAddress { address, login }),
+                    false => inventory.machine(name, address, &through.ssh),
+                }
+            },
+        );
+        let machines: Vec<_> = machines.collect::<Result<_, _>>()?;
+        let ssh = SshSpec::shared_by(machines.iter().map(|machine| &machine.login.ssh));
+        let roles = [true, false].map(|control_plane| {
+            let all = members.iter().zip(&machines);
+            let all = all.filter(|(member, _)| member.control_plane == control_plane);
+            all.map(|(member, machine)| (member.name.clone(), machine.written(&ssh)))
+                .collect()
+        });
+        Ok((ssh, roles))
     }
 }
 

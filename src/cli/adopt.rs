@@ -2,29 +2,31 @@
 
 use std::sync::Arc;
 
-use camino::Utf8Path;
+use camino::{Utf8Path, Utf8PathBuf};
 use clap::{ArgGroup, Args};
 use serde_json::json;
 
 use super::any_cluster::AnyCluster;
 use super::context::Context;
 use super::failure::{Failure, Outcome};
+use super::login::LoginFlags;
+use super::preflight::closed;
 use super::up::show;
-use crate::adopt;
+use crate::adopt::{self, Description, Inventory};
 use crate::file;
 use crate::lab::{Lab, LabPaths, Record};
 use crate::name::ClusterName;
 use crate::plan::Plan;
 use crate::recipe;
-use crate::spec::{Consent, Machine, MachineAddress};
+use crate::spec::{Consent, Destination, Machine};
 
 /// Take a cluster that somebody else has made into regent's care
 ///
 /// Looks at a kubeadm cluster by `ssh` and writes the cluster.yaml that describes it. Nothing there is changed: `up` has nothing to do until
 /// the file says something else, such as further control-plane nodes. What the file has no words for stands in a comment at its top.
 ///
-/// With a kubeconfig the cluster's API says where its control-plane nodes are, and the first that lets regent in is looked at. Who logs in there, and
-/// by which port, key and jump host, stands in root's `~/.ssh/config`: there is no other inventory.
+/// With a kubeconfig the cluster's API says where its control-plane nodes are, and the first that lets regent in is looked at. Nodes are logged in to as
+/// the inventory says, else like that one at their own addresses; the file has it then.
 #[derive(Debug, Args)]
 #[command(
     group = ArgGroup::new("through").args(["ssh", "kubeconfig", "context"]).required(true).multiple(true),
@@ -32,14 +34,20 @@ use crate::spec::{Consent, Machine, MachineAddress};
 Examples:
   regent adopt --ssh root@192.0.2.11                 writes cluster.yaml
   regent adopt --kubeconfig admin.conf               the same of the cluster that this leads to
+  regent adopt --kubeconfig admin.conf --inventory hosts.ini
   regent -f prod.yaml adopt --ssh admin@192.0.2.11 --name prod"
 )]
 pub struct Adopt {
     /// A control-plane node, logged in to as root, or as somebody who has `sudo` without a password
-    #[arg(long, value_name = "[USER@]ADDRESS", conflicts_with_all = ["kubeconfig", "context"])]
-    ssh: Option<MachineAddress>,
+    #[arg(long, value_name = "[USER@]HOST[:PORT]", conflicts_with_all = ["kubeconfig", "context"])]
+    ssh: Option<Destination>,
     #[command(flatten)]
     which: AnyCluster,
+    /// An inventory of Ansible's, or what `ansible-inventory --list` has printed: host, user, port, key and jump host of each node
+    #[arg(long, short, value_name = "PATH")]
+    inventory: Option<Utf8PathBuf>,
+    #[command(flatten)]
+    login: LoginFlags,
     /// What to call the cluster here, instead of its own `clusterName`
     #[arg(long, value_name = "CLUSTER")]
     name: Option<ClusterName>,
@@ -55,13 +63,7 @@ impl Adopt {
             return Err(Failure::usage("a twin cannot be adopted")
                 .hint("without `--twin` the cluster can, and then has one"));
         }
-        let (through, cluster) = context.wait(LEFT, async {
-            Ok(match &self.ssh {
-                Some(machine) => (machine.clone(), adopt::look(machine).await?),
-                None => adopt::find(&self.which.access().connect().await?).await?,
-            })
-        })?;
-        let description = cluster.describe(&through, self.name.as_ref())?;
+        let description = context.wait(LEFT, self.describe())?;
         let file = &context.global.file;
         let is_new = write(file, &description.text)?;
         // It would be of no use, or the file of another cluster, and in the way of the next one.
@@ -90,6 +92,13 @@ impl Adopt {
             let refused = format!("the file lets no node join, which would lack {lacking}");
             context.events().warn(refused);
         }
+        for why in closed(
+            context,
+            plan.nodes.iter().filter_map(|node| node.machine.as_ref()),
+        )? {
+            let mend = format!("its node counts as off until {file} has the way there");
+            context.events().warn(format!("{why}; {mend}"));
+        }
         let lab = {
             let (plan, events) = (plan.clone(), context.events());
             context.blocking(LEFT, move || Lab::enter(&paths, &plan, &events))?
@@ -98,6 +107,15 @@ impl Adopt {
             context.or_interrupt(LEFT, recipe::adopt(&site)).await
         })?;
         show(context, preview)
+    }
+
+    async fn describe(&self) -> Result<Description, Failure> {
+        let inventory = Inventory::read(self.inventory.as_deref(), self.login.ssh()).await?;
+        let (through, cluster) = match self.login.to(&self.ssh).pop() {
+            Some(machine) => (machine.clone(), adopt::look(&machine).await?),
+            None => adopt::find(&self.which.access().connect().await?, &inventory).await?,
+        };
+        Ok(cluster.describe(&through, &inventory, self.name.as_ref())?)
     }
 }
 

@@ -9,10 +9,13 @@ use jiff::Timestamp;
 use super::any_cluster::AnyCluster;
 use super::context::Context;
 use super::failure::{Failure, Kind, Outcome};
+use super::login::LoginFlags;
+use super::preflight::tell_interfaces;
 use crate::availability;
 use crate::machine::{self, Finding, State};
 use crate::preflight;
 use crate::provider::examine_host;
+use crate::spec::Destination;
 
 /// Check everything that this machine needs, and say how to mend it
 ///
@@ -22,7 +25,7 @@ use crate::provider::examine_host;
 /// machines that are to become nodes of one, at all of them at once, and at the network between them. Neither changes anything, but for `--fix`;
 /// both end with exit code 1 where something is missing.
 #[derive(Debug, Args)]
-#[command(after_help = "\
+#[command(mut_group("LoginFlags", |flags| flags.requires("ssh")), after_help = "\
 Examples:
   regent doctor                    what is there, what is missing, the command that mends it
   regent doctor --json             the same for programs
@@ -36,8 +39,13 @@ pub struct Doctor {
     #[command(flatten)]
     which: AnyCluster,
     /// Look at these machines, as `ssh` knows them: as root, or as somebody who has `sudo` without a password
-    #[arg(long, value_name = "HOST", num_args = 1.., conflicts_with = "cluster")]
-    ssh: Vec<String>,
+    #[arg(long, value_name = "[USER@]HOST[:PORT]", num_args = 1.., conflicts_with = "cluster")]
+    ssh: Vec<Destination>,
+    #[command(flatten)]
+    login: LoginFlags,
+    /// Of `--ssh`: the interface that the cluster is to use, instead of the one that reaches the others
+    #[arg(long, value_name = "NAME", requires = "ssh")]
+    interface: Option<String>,
     /// Of `--ssh`: a file in the place of `~/.ssh/config`
     #[arg(long, value_name = "FILE", requires = "ssh")]
     ssh_config: Option<Utf8PathBuf>,
@@ -94,7 +102,8 @@ impl Doctor {
 
     fn examine_machines(&self, context: &Context) -> Result<Outcome, Failure> {
         let config = self.ssh_config.as_deref();
-        let look = async || Ok(preflight::look(&self.ssh, config).await?);
+        let hosts = self.login.to(&self.ssh);
+        let look = async || Ok(preflight::look(&hosts, self.interface.as_deref(), config).await?);
         let mut seen = context.wait("nothing was changed", look())?;
         if self.fix {
             seen = context.wait("what was mended stays so", async {
@@ -104,6 +113,7 @@ impl Doctor {
                 }
             })?;
         }
+        tell_interfaces(context, &seen);
         told(context, &preflight::examine(&seen))
     }
 }

@@ -2,6 +2,7 @@
 
 mod lab;
 mod mapping;
+mod servers;
 
 use std::collections::BTreeSet;
 use std::error::Error;

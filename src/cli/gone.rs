@@ -130,7 +130,7 @@ fn check_places(
         place.is_some_and(|place| {
             others
                 .iter()
-                .any(|node| node.machine.as_ref() == Some(place))
+                .any(|node| node.machine.is_some() && node.address == place.address)
         })
     };
     match gone.iter().find(is_taken) {

@@ -1,23 +1,21 @@
 //! `regent up`
 
-use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::time::Instant;
 
 use clap::Args;
-use futures::future::join;
 use serde_json::json;
 
 use super::context::Context;
 use super::failure::{Failure, Outcome};
 use super::gone::Gone;
+use super::preflight::look_at_machines;
 use super::restore::{FromBackup, Lost};
 use super::show::duration;
 use crate::lab::{LabPaths, Record};
 use crate::machine::{self, Finding, State};
 use crate::ops::{self, Hold, OpsError};
-use crate::plan::{NodePlan, Plan};
-use crate::preflight::{self, LookError, Seen};
+use crate::plan::Plan;
 use crate::provider::examine_host;
 use crate::recipe::{self, Accepted, Preview, RecipeError, RunSoFar};
 use crate::spec::{Connect, Driver, DriverChoice, KubernetesVersion, Machine};
@@ -243,73 +241,6 @@ pub(super) fn show(context: &Context, preview: Preview) -> Result<Outcome, Failu
         true => Ok(Outcome::Done),
         false => Err(RecipeError::Refused(preview.refusals).into()),
     }
-}
-
-/// Looks at machines that exist before anything is put on them; all that is in the way is told at once.
-fn look_at_machines(context: &Context, paths: &LabPaths, plan: &Plan) -> Result<(), Failure> {
-    let record = Record::read(paths)?;
-    let known = |node: &NodePlan| {
-        let record = record.as_ref();
-        record.is_some_and(|record| record.node(&node.name).is_some())
-    };
-    let is_new = |node: &&NodePlan| node.machine.is_some() && !node.adopted && !known(node);
-    let new: Vec<_> = plan.nodes.iter().filter(is_new).collect();
-    if new.is_empty() {
-        return Ok(());
-    }
-    let begins = plan.load_balancers().next().is_some() && !plan.load_balancers().any(known);
-    let address = plan.network.endpoint;
-    let (seen, taken) = context.wait("nothing was done yet", async {
-        Ok(look(&new, begins.then_some(address)).await?)
-    })?;
-    let (mut what, mut mend) = (Vec::new(), Vec::new());
-    if taken {
-        what.push(format!(
-            "{address}: somebody in the machines' network has this address"
-        ));
-        mend.push(
-            "`loadBalancer.address` has to be a free one, which a load balancer takes".to_owned(),
-        );
-    }
-    for Finding { subject, state } in preflight::obstacles(&seen, plan) {
-        match state {
-            State::Missing {
-                what: one,
-                mend: by,
-            } => {
-                what.push(format!("{subject}: {one}"));
-                mend.push(format!("{subject}: {by}"));
-            }
-            State::Doubtful { what, mend } => {
-                context.events().warn(format!("{subject}: {what}; {mend}"));
-            }
-            State::Fine { .. } => {}
-        }
-    }
-    if what.is_empty() {
-        return Ok(());
-    }
-    let failure = Failure::machine(what.join("\n"));
-    Err(mend.into_iter().fold(failure, Failure::hint))
-}
-
-/// Looks at machines, and meanwhile whether somebody in their network has an address: that nobody has it takes as long to find out.
-async fn look(nodes: &[&NodePlan], address: Option<Ipv4Addr>) -> Result<(Seen, bool), LookError> {
-    let first = nodes.iter().find_map(|node| node.machine.as_ref());
-    let (Some(address), Some(first)) = (address, first) else {
-        return Ok((preflight::look_at_nodes(nodes).await?, false));
-    };
-    let first = first.to_string();
-    let asked = preflight::is_taken(&first, address);
-    let (seen, taken) = join(preflight::look_at_nodes(nodes), asked).await;
-    let seen = seen?;
-    let taken = match (taken, seen.machines.first()) {
-        (Ok(taken), _) => taken,
-        // That one cannot be logged in to, which the look tells.
-        (Err(_), Some(other)) => preflight::is_taken(&other.host, address).await?,
-        (Err(_), None) => false,
-    };
-    Ok((seen, taken))
 }
 
 /// Whether nodes' disks will be overlays in the state directory. On servers that exist they are there.

@@ -1,6 +1,5 @@
 //! From the wish to the plan.
 
-use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 
 use ipnet::Ipv4Net;
@@ -14,7 +13,7 @@ use crate::plan::{
 use crate::render;
 use crate::render::network::ROUTES;
 use crate::spec::{
-    BalancerNodes, ClusterSpec, Driver, Endpoint, MachineAddress, Memory, SecretsCipher, layout,
+    BalancerNodes, ClusterSpec, Driver, Endpoint, MachineSpec, Memory, SecretsCipher, layout,
 };
 
 /// What a role's nodes are called, and where the first of them stands in the nodes' range and in the pod range.
@@ -141,7 +140,9 @@ pub fn plan(spec: &ClusterSpec, driver: Driver, beside: Beside) -> Plan {
             NodeRole::ControlPlane => (&control_plane.labels, &control_plane.taints),
             NodeRole::Worker => (&workers.labels, &workers.taints),
         };
-        (node.labels, node.taints) = (labels.clone(), taints.clone());
+        let own = std::mem::replace(&mut node.labels, labels.clone());
+        node.labels.extend(own);
+        node.taints.clone_from(taints);
     }
     complete(&mut plan);
     plan
@@ -204,7 +205,7 @@ fn network(spec: &ClusterSpec, macs: &mut MacAddresses) -> NetworkPlan {
 }
 
 /// The machines that exist for a role; none where they are made.
-fn machines(spec: &ClusterSpec, role: NodeRole) -> &[MachineAddress] {
+fn machines(spec: &ClusterSpec, role: NodeRole) -> &[MachineSpec] {
     match role {
         NodeRole::LoadBalancer => &spec.load_balancer.machines,
         NodeRole::Etcd => &[],
@@ -214,10 +215,7 @@ fn machines(spec: &ClusterSpec, role: NodeRole) -> &[MachineAddress] {
 }
 
 /// The nodes of a role that somebody else has set up, by their names.
-fn adopted(
-    spec: &ClusterSpec,
-    role: NodeRole,
-) -> impl Iterator<Item = (&NodeName, &MachineAddress)> {
+fn adopted(spec: &ClusterSpec, role: NodeRole) -> impl Iterator<Item = (&NodeName, &MachineSpec)> {
     let adopted = match role {
         NodeRole::ControlPlane => Some(&spec.control_plane.adopted),
         NodeRole::Worker => Some(&spec.workers.adopted),
@@ -231,7 +229,7 @@ struct Member {
     name: NodeName,
     number: u8,
     address: Ipv4Addr,
-    machine: Option<MachineAddress>,
+    machine: Option<MachineSpec>,
 }
 
 /// The nodes of a role: first those that somebody else has set up.
@@ -302,13 +300,13 @@ fn node(
         uuid,
         mac,
         address,
-        machine,
+        machine: machine.as_ref().map(|machine| machine.reached(&spec.ssh)),
         adopted,
         pod_subnet: own_pods
             .map(|first| pods(spec.network.pod_subnet, first + u32::from(number - 1))),
         memory,
         cpus,
-        labels: BTreeMap::new(),
+        labels: machine.map(|machine| machine.labels).unwrap_or_default(),
         taints: Vec::new(),
         settings: String::new(),
         files: Vec::new(),

@@ -162,11 +162,11 @@ mod tests {
     use super::*;
     use crate::derive::tests::planned;
     use crate::recipe;
-    use crate::spec::{BalancerNodes, Endpoint, MachineAddress, Tuning};
+    use crate::spec::{BalancerNodes, Endpoint, MachineSpec, Tuning};
 
     /// Two nodes that somebody else has set up.
     fn adopted(spec: &mut ClusterSpec) {
-        let machine = |address: &str| address.parse::<MachineAddress>().unwrap();
+        let machine = |address: &str| address.parse::<MachineSpec>().unwrap();
         let named = |name: &str, address| [(name.parse().unwrap(), machine(address))].into();
         spec.network.cidr = "192.0.2.0/24".parse().unwrap();
         spec.network.cni = PodNetwork::None;
@@ -258,10 +258,7 @@ mod tests {
         let servers = planned(|spec| {
             adopted(spec);
             let address: Ipv4Addr = "192.0.2.12".parse().unwrap();
-            let machine = MachineAddress {
-                user: None,
-                address,
-            };
+            let machine = MachineSpec::new(address);
             let nodes = &mut spec.control_plane;
             nodes.adopted.insert("server2".parse().unwrap(), machine);
             nodes.count = 2;

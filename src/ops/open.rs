@@ -100,6 +100,11 @@ fn differs(record: &Record, running: &Plan, wanted: &Plan) -> Option<String> {
     };
     let changes = difference(running, &wanted);
     if changes.is_empty() {
+        if let Some(NodePlan { name, .. }) = record.reached_otherwise(&wanted).next() {
+            return Some(format!(
+                "the file has another way to {name}, which counts after `regent up`"
+            ));
+        }
         return record.plan.is_none().then(|| {
             "the cluster has not been brought to what the file says yet: `regent up` goes on"
                 .to_owned()

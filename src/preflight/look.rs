@@ -8,10 +8,12 @@ use camino::Utf8Path;
 use futures::future::{join, join_all};
 use jiff::Timestamp;
 
+use super::interface::{self, Interface};
 use super::reached::{are_reached, is_reached};
 use super::visit::{Visit, run};
 use crate::lab::{self, Login, RemoteError};
 use crate::plan::{NodePlan, NodeRole};
+use crate::spec::Destination;
 
 /// One `key=value` a line.
 const LOOK: &str = include_str!("look.sh");
@@ -24,7 +26,8 @@ const CLOSE: &str = "systemctl stop regent-preflight.service";
 
 /// What mends that a machine cannot be looked at.
 pub(crate) const LOG_IN: &str = "`ssh HOST true` has to work without a question, as root or as somebody with `sudo` without a password; \
-    called by `sudo`, regent has root's keys and configuration of ssh, so try `sudo ssh HOST true`";
+    called by `sudo`, regent has root's keys and configuration of ssh, so try `sudo ssh HOST true`, name a key (`ssh.key` in the file, or `--key`), or keep \
+    your agent (`sudo --preserve-env=SSH_AUTH_SOCK`)";
 
 /// What was seen of machines.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -39,7 +42,7 @@ pub struct Seen {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Machine {
     /// What `ssh` calls it.
-    pub host: String,
+    pub host: Destination,
     /// Its host name.
     pub name: String,
     /// Its distribution and version, `debian 13`.
@@ -60,6 +63,8 @@ pub struct Machine {
     pub outdated: Option<Duration>,
     /// The address by which others know it, or else from which it speaks to them.
     pub address: String,
+    /// The interface that has it.
+    pub interface: Option<Interface>,
     /// Whether that is one of its own.
     pub own: bool,
     /// Whether it has a default route.
@@ -100,6 +105,16 @@ pub struct Machine {
     pub reached: bool,
 }
 
+impl Machine {
+    /// Its address in the cluster, and which interface has that.
+    pub fn place(&self) -> String {
+        match &self.interface {
+            Some(Interface { name, address }) => format!("{address} on {name}"),
+            None => self.address.clone(),
+        }
+    }
+}
+
 /// How another machine is out of reach.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Peer {
@@ -126,6 +141,16 @@ pub enum LookError {
         /// What was said last.
         said: String,
     },
+    /// It lacks the interface that is named.
+    #[error("{host} has no address on {name}, but {has}")]
+    NoInterface {
+        /// Which machine.
+        host: String,
+        /// Which interface.
+        name: String,
+        /// Its others.
+        has: String,
+    },
     /// The jump host before them hands on no connections.
     #[error(transparent)]
     Jump(#[from] RemoteError),
@@ -136,19 +161,79 @@ impl LookError {
     fn refusal(self) -> Result<(String, String), Self> {
         match self {
             Self::Refused { host, said } => Ok((host, said)),
-            error @ (Self::Ssh(_) | Self::Jump(_)) => Err(error),
+            error @ (Self::Ssh(_) | Self::NoInterface { .. } | Self::Jump(_)) => Err(error),
         }
     }
 }
 
-/// Looks at machines, all at the same time; `config` is in the place of the user's `~/.ssh/config`. They are then asked whether they reach one another,
-/// at the addresses by which their default routes lead out.
+/// Looks at machines, all at the same time; `config` is in the place of the user's `~/.ssh/config`. They are then asked whether they reach one another:
+/// by the interface that is `named`, else in a network of all of them in which they do, else at the addresses by which their default routes lead out.
 ///
 /// # Errors
-/// When there is no `ssh`.
-pub async fn look(hosts: &[String], config: Option<&Utf8Path>) -> Result<Seen, LookError> {
-    let machines = hosts.iter().map(|host| (host.clone(), LOOK.to_owned()));
-    look_by(machines.collect(), config, None).await
+/// When there is no `ssh`, or a machine lacks that interface.
+pub async fn look(
+    hosts: &[Destination],
+    named: Option<&str>,
+    config: Option<&Utf8Path>,
+) -> Result<Seen, LookError> {
+    let listed = hosts.iter().map(async |host| {
+        let mut visit = Visit::begin(host, config)?;
+        let said = visit.run(interface::LIST).await?;
+        Ok((host, (interfaces(host, &said, named)?, visit)))
+    });
+    let mut closed = Vec::new();
+    let listed = let_in(join_all(listed).await, &mut closed)?;
+    let (hosts, (has, mut visits)): (Vec<_>, (Vec<_>, Vec<_>)) = listed.into_iter().unzip();
+    let chosen = match named {
+        Some(_) => has.iter().map(|has| has.first()).collect(),
+        None => interface::choose(&has, &mut visits).await,
+    };
+    let told = chosen.into_iter().flatten();
+    let mut told = told.map(|own| format!("own={}", own.address.addr()));
+    let looks = hosts.into_iter().zip(visits);
+    let looks = looks.map(|(host, visit)| (host, visit, told.next().unwrap_or_default()));
+    look_by(looks.collect(), closed, Asked::Never).await
+}
+
+/// The interfaces that a machine has listed; only those of a name, where one is given.
+fn interfaces(
+    host: &Destination,
+    said: &str,
+    named: Option<&str>,
+) -> Result<Vec<Interface>, LookError> {
+    let mut has: Vec<_> = said.lines().filter_map(Interface::read).collect();
+    has.retain(|one| named.is_none_or(|name| one.name == name));
+    match named {
+        Some(name) if has.is_empty() => Err(LookError::NoInterface {
+            host: host.to_string(),
+            name: name.to_owned(),
+            has: said.trim().replace('\n', ", "),
+        }),
+        _ => Ok(has),
+    }
+}
+
+/// What was found where machines have let regent in; the others are added to `closed`.
+fn let_in<T>(
+    all: Vec<Result<T, LookError>>,
+    closed: &mut Vec<(String, String)>,
+) -> Result<Vec<T>, LookError> {
+    let mut found = Vec::new();
+    for one in all {
+        match one {
+            Ok(one) => found.push(one),
+            Err(error) => closed.push(error.refusal()?),
+        }
+    }
+    Ok(found)
+}
+
+/// How etcd and the API on machines will be asked from here.
+enum Asked {
+    /// Whoever makes the cluster need not.
+    Never,
+    Straight,
+    Through(Login),
 }
 
 /// The same at those that these nodes are to be on, and at the addresses by which a cluster will know them. No disk is timed on which etcd will not write.
@@ -159,17 +244,19 @@ pub async fn look_at_nodes(nodes: &[&NodePlan]) -> Result<Seen, LookError> {
     let jump = lab::jump_host(nodes.iter().filter_map(|node| node.machine.as_ref()));
     let machines = nodes.iter().filter_map(|node| {
         let (machine, etcd) = (node.machine.as_ref()?, node.role == NodeRole::ControlPlane);
-        let look = format!("own={} etcd={etcd}\n{LOOK}", machine.address);
-        Some((machine.to_string(), look))
+        let told = format!("own={} etcd={etcd} pulls=false", machine.address);
+        let visit = Visit::begin(&machine.login, None);
+        Some(visit.map(|visit| (&machine.login, visit, told)))
     });
-    look_by(machines.collect(), None, jump).await
+    let asked = jump.map_or(Asked::Straight, Asked::Through);
+    look_by(machines.collect::<Result<_, _>>()?, Vec::new(), asked).await
 }
 
-/// Whether somebody has an address in the network of the machine that `ssh` calls `host`.
+/// Whether somebody has an address in the network of a machine.
 ///
 /// # Errors
 /// When the machine cannot be logged in to.
-pub async fn is_taken(host: &str, address: Ipv4Addr) -> Result<bool, LookError> {
+pub async fn is_taken(host: &Destination, address: Ipv4Addr) -> Result<bool, LookError> {
     // Whoever answers no ping has to say all the same who has the address. Who had it earlier may still be remembered.
     let ask = format!(
         "ip neighbour flush to {address} >/dev/null 2>&1 || true\n\
@@ -180,27 +267,19 @@ pub async fn is_taken(host: &str, address: Ipv4Addr) -> Result<bool, LookError> 
     Ok(!said.trim().is_empty())
 }
 
+/// Looks at each machine, after its shell has been told a line of variables.
 async fn look_by(
-    looks: Vec<(String, String)>,
-    config: Option<&Utf8Path>,
-    jump: Option<Login>,
+    looks: Vec<(&Destination, Visit, String)>,
+    mut closed: Vec<(String, String)>,
+    asked: Asked,
 ) -> Result<Seen, LookError> {
-    let looks = looks.iter().map(async |(host, look)| {
+    let looks = looks.into_iter().map(async |(host, mut visit, told)| {
         let begun = Timestamp::now();
-        let mut visit = Visit::begin(host, config)?;
-        let said = visit.run(look).await?;
-        Ok::<_, LookError>((read(host, &said, (begun, Timestamp::now())), visit))
+        let said = visit.run(&format!("{told}\n{LOOK}")).await?;
+        Ok((read(host, &said, (begun, Timestamp::now())), visit))
     });
-    let (mut machines, mut visits, mut closed) = (Vec::new(), Vec::new(), Vec::new());
-    for looked in join_all(looks).await {
-        match looked {
-            Ok((machine, visit)) => {
-                machines.push(machine);
-                visits.push(visit);
-            }
-            Err(error) => closed.push(error.refusal()?),
-        }
-    }
+    let looked = let_in(join_all(looks).await, &mut closed)?;
+    let (mut machines, mut visits): (Vec<_>, Vec<_>) = looked.into_iter().unzip();
     let open: BTreeSet<_> = machines.iter().flat_map(|one| one.open.clone()).collect();
     let each = machines.iter().zip(&mut visits);
     let lost = join_all(each.map(async |(machine, visit)| {
@@ -216,9 +295,10 @@ async fn look_by(
         }
     }));
     let reached = async {
-        match jump {
-            None => Ok(join_all(machines.iter().map(is_reached)).await),
-            Some(jump) => are_reached(jump, &machines).await,
+        match asked {
+            Asked::Never => Ok(vec![true; machines.len()]),
+            Asked::Straight => Ok(join_all(machines.iter().map(is_reached)).await),
+            Asked::Through(jump) => are_reached(jump, &machines).await,
         }
     };
     let (lost, reached) = join(lost, reached).await;
@@ -237,7 +317,7 @@ async fn look_by(
 }
 
 /// Reads a look that took from one moment to another, by this machine's clock.
-fn read(host: &str, said: &str, (begun, ended): (Timestamp, Timestamp)) -> Machine {
+fn read(host: &Destination, said: &str, (begun, ended): (Timestamp, Timestamp)) -> Machine {
     let all = |key: &str| -> Vec<String> {
         let lines = said.lines();
         let values = lines.filter_map(|line| line.strip_prefix(key)?.strip_prefix('='));
@@ -267,6 +347,7 @@ fn read(host: &str, said: &str, (begun, ended): (Timestamp, Timestamp)) -> Machi
         cgroup: text("cgroup"),
         outdated: text("boot").parse().ok().map(Duration::from_secs),
         address: address.map_or_else(String::new, |address| address.to_string()),
+        interface: Interface::read(&text("interface")),
         own: all("own").is_empty(),
         routed: all("route").is_empty(),
         mtu: number("mtu"),

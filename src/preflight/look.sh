@@ -32,6 +32,7 @@ fi
 address=${route#* }
 echo "address=$address"
 echo "mtu=$(cat /sys/class/net/"${route% *}"/mtu 2>/dev/null || echo 1500)"
+ip -o -4 address show to "$address/32" 2>/dev/null | awk '{ print "interface=" $2, $4 }'
 grep -qw overlay /proc/filesystems || modprobe --dry-run --quiet overlay || echo overlay=missing
 echo "forward=$(cat /proc/sys/net/ipv4/ip_forward)"
 # Docker and some firewalls have it so, the latter maybe in a table of their own. What they do to IPv6 is of no importance to pods.
@@ -44,7 +45,7 @@ resolvers=$(sed -n 's/^nameserver *//p' /run/systemd/resolve/resolv.conf 2>/dev/
 resolvers=${resolvers:-$(sed -n 's/^nameserver *//p' /etc/resolv.conf)}
 echo "$resolvers" | grep -qv -e '^127\.' -e '^::1$' || echo "resolver="$resolvers
 # A node of regent's comes with its images.
-[ -n "${own:-}" ] || (timeout 3 getent ahostsv4 registry.k8s.io >/dev/null || echo names=missing) &
+[ "${pulls:-true}" = false ] || (timeout 3 getent ahostsv4 registry.k8s.io >/dev/null || echo names=missing) &
 for path in /etc/kubernetes/kubelet.conf /etc/kubernetes/manifests/kube-apiserver.yaml /var/lib/etcd/member; do
     [ ! -e $path ] || echo "kubernetes=$path"
 done

@@ -55,17 +55,27 @@ async fn listens(address: &str, port: u16) -> Option<bool> {
     }
 }
 
+/// Logs in to a machine, and sees that it is that one.
+///
+/// # Errors
+/// When it lets nobody in, or `ssh` comes to another one.
+pub async fn lets_in(machine: &MachineAddress) -> Result<(), LookError> {
+    let script = Login::from(machine).only_there("true");
+    run(&machine.login, None, &script).await.map(drop)
+}
+
 /// Whether a machine is there, even if it lets nobody in: by `ssh`, or by a port of Kubernetes' or of SSH's. Behind a jump host a word has to come
 /// from there, and etcd has none for whoever is no client of its own. Where that cannot be found out it counts as there.
 pub async fn answers(machine: &MachineAddress) -> bool {
-    let (host, address) = (machine.to_string(), machine.address.to_string());
+    let address = machine.address.to_string();
+    let ssh = machine.login.ssh.port.unwrap_or(22);
     if let Some(jump) = lab::jump_host([machine]) {
-        let ports = [22, 6443, 10250].map(|port| SocketAddrV4::new(machine.address, port));
+        let ports = [ssh, 6443, 10250].map(|port| SocketAddrV4::new(machine.address, port));
         let heard = tokio::task::spawn_blocking(move || lab::heard(jump, &ports, ANSWER));
-        let (login, heard) = join(run(&host, None, "true"), heard).await;
+        let (login, heard) = join(lets_in(machine), heard).await;
         return login.is_ok() || !matches!(heard, Ok(Ok(heard)) if heard.is_empty());
     }
-    let ports = [22, 2379, 6443, 10250].map(|port| listens(&address, port));
-    let (login, ports) = join(run(&host, None, "true"), join_all(ports)).await;
+    let ports = [ssh, 2379, 6443, 10250].map(|port| listens(&address, port));
+    let (login, ports) = join(lets_in(machine), join_all(ports)).await;
     login.is_ok() || ports.iter().any(Option::is_some)
 }

@@ -4,7 +4,7 @@ use crate::spec::PodNetwork;
 
 fn machine(place: u8) -> Machine {
     Machine {
-        host: format!("root@10.0.0.{place}"),
+        host: format!("root@10.0.0.{place}").parse().unwrap(),
         name: format!("m{place}"),
         system: "debian 13".to_owned(),
         id: format!("id{place}"),
@@ -15,6 +15,7 @@ fn machine(place: u8) -> Machine {
         cgroup: "cgroup2fs".to_owned(),
         outdated: None,
         address: format!("10.0.0.{place}"),
+        interface: Interface::read(&format!("eth0 10.0.0.{place}/24")),
         own: true,
         routed: true,
         mtu: 1500,
@@ -228,4 +229,32 @@ fn each_thing_that_is_wrong_is_named_with_what_mends_it() {
             "{word}: {told:?}"
         );
     }
+}
+
+#[test]
+fn machines_get_a_file_that_leads_to_them_as_they_were_reached() {
+    let mut machines: Vec<_> = (1..=4).map(machine).collect();
+    machines[1].host = "admin@server2.example.org:2222".parse().unwrap();
+    for machine in &mut machines {
+        machine.host.ssh.key = Some("/keys/prod".into());
+    }
+    let endpoint = "10.0.0.10".parse().unwrap();
+    let text = describe(&machines, 3, endpoint).unwrap();
+    let spec = crate::spec::load(&text, "", &Default::default())
+        .unwrap()
+        .spec;
+    let named = spec
+        .control_plane
+        .machines
+        .iter()
+        .chain(&spec.workers.machines);
+    let logins = named.map(|machine| machine.reached(&spec.ssh).login);
+    assert!(logins.eq(machines.iter().map(|machine| machine.host.clone())));
+    insta::with_settings!({snapshot_path => concat!(env!("CARGO_MANIFEST_DIR"), "/snapshots"), prepend_module_to_snapshot => false, omit_expression => true}, {
+        insta::assert_snapshot!("servers", text);
+    });
+
+    machines[3].interface = Interface::read("eth0 10.0.1.4/24");
+    let apart = describe(&machines, 3, endpoint).unwrap_err().to_string();
+    assert!(apart.ends_with("has 10.0.1.4/24 on eth0"), "{apart}");
 }

@@ -9,7 +9,8 @@ use tokio::process::{Child, ChildStdin, ChildStdout, Command};
 use tokio::time::timeout;
 
 use super::LookError;
-use crate::lab::root_shell;
+use crate::lab::{Login, root_shell};
+use crate::spec::Destination;
 
 /// The look takes a second; writes to a slow disk, ten.
 const PATIENCE: Duration = Duration::from_secs(40);
@@ -17,7 +18,7 @@ const PATIENCE: Duration = Duration::from_secs(40);
 /// What the shell says behind a script that has ended well.
 const DONE: &str = "\nregent: done\n";
 
-/// A shell of root's on a machine, as the user's own configuration of `ssh` has it. It ends where a script fails, and is killed when it is dropped.
+/// A shell of root's on a machine. It ends where a script fails, and is killed when it is dropped.
 pub(super) struct Visit {
     host: String,
     ssh: Child,
@@ -27,15 +28,9 @@ pub(super) struct Visit {
 
 impl Visit {
     /// Begins to log in; `config` is in the place of the user's `~/.ssh/config`. Whether that went well the first script tells.
-    pub(super) fn begin(host: &str, config: Option<&Utf8Path>) -> Result<Self, LookError> {
-        let mut command = Command::new("ssh");
-        if let Some(config) = config {
-            command.args(["-F", config.as_str()]);
-        }
-        command
-            .args(["-o", "BatchMode=yes", "-o", "ConnectTimeout=10"])
-            .args(["-o", "LogLevel=ERROR", "--", host, &root_shell()]);
-        Self::by(command, host)
+    pub(super) fn begin(host: &Destination, config: Option<&Utf8Path>) -> Result<Self, LookError> {
+        let command = Login::to(host, config).command(&[], &root_shell());
+        Self::by(command.into(), &host.to_string())
     }
 
     fn by(mut command: Command, host: &str) -> Result<Self, LookError> {
@@ -84,15 +79,32 @@ impl Visit {
             let _ = stderr.read_to_end(&mut complaints).await;
         }
         let complaints = String::from_utf8_lossy(&complaints);
-        let last = complaints.trim().lines().last();
-        Err(last.unwrap_or("ssh said nothing").to_owned())
+        Err(why(&complaints))
     }
 
-    /// Logs out. `ssh` is not killed: the user's configuration may have others go by its connection.
+    /// Logs out.
     pub(super) async fn end(mut self) {
         drop(self.input);
         let _ = timeout(PATIENCE, self.ssh.wait()).await;
     }
+}
+
+/// The last of some complaints, and those before it of which it is only the consequence: a key that is of no use, a jump host that lets nobody through.
+fn why(complaints: &str) -> String {
+    const CAUSES: [&str; 6] = [
+        "Identity file",
+        "Load key",
+        "Permission denied (",
+        "Host key verification",
+        "ssh: ",
+        "forwarding failed",
+    ];
+    let mut lines: Vec<_> = complaints.trim().lines().collect();
+    let last = lines.pop().unwrap_or("ssh said nothing");
+    lines.retain(|line| CAUSES.iter().any(|cause| line.contains(cause)));
+    lines.push(last);
+    lines.dedup();
+    lines.join(" ")
 }
 
 /// Runs a script on a machine, as root; what it printed.
@@ -100,7 +112,7 @@ impl Visit {
 /// # Errors
 /// When the machine cannot be logged in to, or the script fails.
 pub(crate) async fn run(
-    host: &str,
+    host: &Destination,
     config: Option<&Utf8Path>,
     script: &str,
 ) -> Result<String, LookError> {

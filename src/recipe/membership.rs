@@ -155,7 +155,7 @@ pub(super) async fn remove(
     let record = site.lab.record();
     let next = record.target().or(record.plan.as_ref());
     let next = next.and_then(|plan| plan.node(node));
-    let is_there = |next: &NodePlan| was.as_ref().is_some_and(|was| was.machine == next.machine);
+    let is_there = |next: &NodePlan| was.as_ref().is_some_and(|was| was.address == next.address);
     let comes_back = next.is_some_and(is_there);
     site.provider.remove_node(node, comes_back).await?;
     site.lab.fault_reverted(node, None)?;

@@ -1,6 +1,8 @@
 //! Machines that exist and become nodes: how they are written, and the rules between them and the rest of the file.
 
-use std::collections::{BTreeMap, BTreeSet};
+mod machine;
+
+use std::collections::BTreeSet;
 use std::fmt;
 use std::net::Ipv4Addr;
 use std::ops::Range;
@@ -10,50 +12,14 @@ use serde_json::json;
 
 use super::diagnostic::{Mark, ValueError};
 use super::layout::API_PORT;
-use super::lists::{pairs_schema, read_pairs, san, words};
+use super::lists::san;
 use super::reader::Positions;
-use super::remote::parse_user;
 use super::rule::{Rule, serde_as_spelt};
 use super::types::{MAX_CONTROL_PLANE, MAX_WORKERS};
 use super::{BalancerNodes, ClusterSpec, Connect, Endpoint};
-use crate::name::{NameError, NodeName};
 
-/// A machine that exists, written `[USER@]ADDRESS`. All else about the way there is in the configuration of `ssh`.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub struct MachineAddress {
-    /// Who logs in there; none where SSH's configuration says.
-    pub user: Option<String>,
-    /// Where it is, for `ssh` and for the cluster's other nodes.
-    pub address: Ipv4Addr,
-}
-
-impl fmt::Display for MachineAddress {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match &self.user {
-            Some(user) => write!(f, "{user}@{}", self.address),
-            None => write!(f, "{}", self.address),
-        }
-    }
-}
-
-impl FromStr for MachineAddress {
-    type Err = ValueError;
-    fn from_str(text: &str) -> Result<Self, ValueError> {
-        let (user, address) = match text.rsplit_once('@') {
-            Some((user, address)) => (Some(parse_user(user)?), address),
-            None => (None, text),
-        };
-        let address = address.parse().map_err(|_| {
-            ValueError::new(format!("`{address}` is no IPv4 address")).hint(
-                "write `ADDRESS` or `USER@ADDRESS`, by which the other nodes know it; port, key and jump host (`ProxyJump`) belong in \
-                 ~/.ssh/config, under `Host ADDRESS`",
-            )
-        })?;
-        Ok(Self { user, address })
-    }
-}
-
-serde_as_spelt!(MachineAddress, "a machine");
+pub(super) use machine::{MACHINE, adopted, machines};
+pub use machine::{MachineAddress, MachineSpec};
 
 /// What a cluster calls its control plane endpoint, written `HOST[:PORT]`: a name or an address, and a port.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -97,31 +63,6 @@ pub(super) fn endpoint_name() -> Rule<Option<EndpointName>> {
     Rule::scalar(schema, |scalar| scalar.text.parse().map(Some))
 }
 
-/// The machines of a role.
-pub(super) fn machines() -> Rule<Vec<MachineAddress>> {
-    words(str::parse, "[root@192.0.2.11, root@192.0.2.12]")
-}
-
-/// Nodes that somebody else has set up: each by its name, with its machine.
-pub(super) fn adopted() -> Rule<BTreeMap<NodeName, MachineAddress>> {
-    let mut schema = pairs_schema();
-    schema["examples"] = json!(["{server1: root@192.0.2.11}"]);
-    let read = |name: &str, machine: &str| -> Result<_, ValueError> {
-        let name: NodeName = name
-            .parse()
-            .map_err(|error: NameError| ValueError::new(error.to_string()))?;
-        Ok((name, machine.parse::<MachineAddress>()?))
-    };
-    Rule::new(schema, move |node| {
-        let pairs = read_pairs(node, |name, machine| read(name, machine).map(drop))?;
-        let pairs = pairs.iter();
-        // Each has just been read.
-        Ok(pairs
-            .filter_map(|(name, machine)| read(name, machine).ok())
-            .collect())
-    })
-}
-
 /// How many nodes a role has that is given machines: as many, else what there is by default. [`check`] refuses more than there may be.
 pub(super) fn counted(machines: usize, default: u8) -> u8 {
     match machines {
@@ -131,10 +72,10 @@ pub(super) fn counted(machines: usize, default: u8) -> u8 {
 }
 
 /// An address.
-pub(super) fn address() -> Rule<Option<Ipv4Addr>> {
+pub(super) fn address<T: From<Ipv4Addr>>() -> Rule<T> {
     let schema = json!({"type": "string", "format": "ipv4", "examples": ["192.0.2.10"]});
     Rule::scalar(schema, |scalar| match scalar.text.parse() {
-        Ok(address) => Ok(Some(address)),
+        Ok(address) => Ok(T::from(address)),
         Err(_) => Err(
             ValueError::new(format!("`{}` is no IPv4 address", scalar.text))
                 .hint("such as `192.0.2.10`"),
@@ -164,7 +105,7 @@ impl ClusterSpec {
     }
 
     /// The roles that can be given machines: section, machines, and how many nodes there are.
-    fn roles(&self) -> [(&'static str, Vec<&MachineAddress>, u8); 3] {
+    fn roles(&self) -> [(&'static str, Vec<&MachineSpec>, u8); 3] {
         let (balancer, control_plane, workers) =
             (&self.load_balancer, &self.control_plane, &self.workers);
         [
@@ -245,6 +186,7 @@ fn without(spec: &ClusterSpec, at: &Positions) -> Option<Mark> {
     let hint = "name them: `controlPlane: {machines: [root@192.0.2.11]}`, and so for every role";
     let span = match spec.hypervisor.connect {
         Connect::Machines => at.of("hypervisor.connect"),
+        _ if !spec.ssh.is_empty() => at.of("ssh"),
         _ => [ENDPOINT, EXTERNAL, NAME].iter().find_map(|key| at.of(key)),
     };
     Some(ValueError::new(none).hint(hint).at(span?))
@@ -291,7 +233,15 @@ fn settled(spec: &ClusterSpec, at: &Positions) -> Vec<Mark> {
         let error = ValueError::new(format!("`{CIDR}` is missing: the network of the machines"));
         Some(error.hint("such as `network: {cidr: 192.0.2.0/24}`; they reach one another without a router").at(span?))
     });
-    given.chain(external).chain(network.flatten()).collect()
+    let labels = at.of("loadBalancer.machines.labels").map(|span| {
+        let error = ValueError::new("a load balancer is no Node, and has no labels");
+        error.hint("take them out").at(span)
+    });
+    given
+        .chain(external)
+        .chain(labels)
+        .chain(network.flatten())
+        .collect()
 }
 
 /// Where the machines of a role are named.
@@ -356,7 +306,7 @@ fn places(spec: &ClusterSpec, at: &Positions) -> Vec<Mark> {
         let Some(span) = named(at, role) else {
             continue;
         };
-        for MachineAddress { address, .. } in machines {
+        for MachineSpec { address, .. } in machines {
             if !taken.insert(*address) {
                 let error = ValueError::new(format!("{address} is named twice"));
                 marks.push(error.hint("a machine is one node").at(span.clone()));

@@ -22,6 +22,7 @@ mod rule;
 mod rules;
 mod schema;
 mod section;
+mod ssh;
 mod suggest;
 mod types;
 mod units;
@@ -34,7 +35,7 @@ pub use choice::{
     DriverDecision, Endpoint, PodNetwork, SecretsCipher, Tuning, UpgradeStrategy,
 };
 pub use diagnostic::{Diagnostic, Diagnostics, Severity, ValueError};
-pub use existing_machines::{EndpointName, MachineAddress};
+pub use existing_machines::{EndpointName, MachineAddress, MachineSpec};
 pub use external_etcd::EtcdEndpoint;
 pub(crate) use flags::is_settled;
 pub use flags::{ExtraArgs, RELOAD_FLAG, SECRETS_FLAG};
@@ -43,6 +44,7 @@ pub use load::{Loaded, MAX_BYTES, Overrides, load, load_with, text};
 pub use machine::Machine;
 pub use remote::RemoteUri;
 pub use schema::{TEMPLATE, json_schema, reference_markdown};
+pub use ssh::{Destination, Jump, SshSpec};
 pub use types::{
     BackupSpec, ClusterSpec, ControlPlaneSpec, EncryptionSpec, EtcdSpec, ExternalEtcdSpec,
     HypervisorSpec, KubeadmSpec, LoadBalancerSpec, NetworkSpec, UpgradeSpec, WorkerSpec,

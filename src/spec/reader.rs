@@ -6,7 +6,7 @@ use std::ops::Range;
 
 use super::diagnostic::{Mark, ValueError};
 use super::rule::{Read, Reading, Rule};
-use super::section::Key;
+use super::section::{Key, Section};
 use super::suggest::{closest, list};
 use super::types::{ROOT, sections};
 use crate::yaml::{Node, Value};
@@ -96,6 +96,26 @@ impl Reader {
         }
     }
 
+    /// Reads an item of the key at `path` that has keys of its own, in the place of what `item` has by default.
+    pub(super) fn item<S: Section>(&mut self, path: &str, node: &Node, mut item: S) -> S {
+        let outer = std::mem::replace(&mut self.start, node.span.start);
+        let entries = self.open(path.to_owned(), S::KEYS, Some((node, node)));
+        item.read(self, &entries);
+        self.start = outer;
+        item
+    }
+
+    /// What was read of an item of the key at `path`; what is wrong with it is marked there.
+    pub(super) fn or_mark<T>(
+        &mut self,
+        path: &str,
+        node: &Node,
+        read: Result<T, ValueError>,
+    ) -> Option<T> {
+        let mark = |error: ValueError| self.marks.push(error.about(path).at(node.span.clone()));
+        read.map_err(mark).ok()
+    }
+
     /// Opens a section. One that is absent or has no value is empty.
     fn open<'t>(
         &mut self,
@@ -121,19 +141,22 @@ impl Reader {
     }
 
     fn value<T>(&mut self, path: &str, (key, node): (&Node, &Node), read: Reading<T>) -> Option<T> {
+        let before = self.marks.len();
         let (result, span) = match is_null(&node.value) {
             true => {
                 let error = ValueError::new("has no value")
                     .hint("write one; a key that has a default may also be left out");
                 (Err(vec![(error, key.span.clone())]), &key.span)
             }
-            false => (read(node), &node.span),
+            false => (read(self, path, node), &node.span),
         };
         self.positions.given.insert(path.to_owned(), span.clone());
         match result {
-            Ok(value) => Some(value),
-            Err(wrong) => {
-                let marks = wrong
+            Ok(value) if self.marks.len() == before => Some(value),
+            result => {
+                let marks = result
+                    .err()
+                    .unwrap_or_default()
                     .into_iter()
                     .map(|(error, span)| error.about(path).at(span));
                 self.marks.extend(marks);

@@ -144,7 +144,7 @@ pub(super) fn parse_user(user: &str) -> Result<String, ValueError> {
 }
 
 /// Reads `HOST[:PORT]`.
-fn parse_place(place: &str) -> Result<(String, Option<u16>), ValueError> {
+pub(super) fn parse_place(place: &str) -> Result<(String, Option<u16>), ValueError> {
     let no_host = || {
         let message = match place {
             "" => "no host is named".to_owned(),

@@ -38,8 +38,8 @@ pub(super) struct What {
     pub(super) required: Option<&'static str>,
 }
 
-/// Reads a value from what stands at its key.
-pub(super) type Reading<T> = Box<dyn Fn(&Node) -> Result<T, Wrong>>;
+/// Reads a value from what stands at its key, whose path it is told.
+pub(super) type Reading<T> = Box<dyn Fn(&mut Reader, &str, &Node) -> Result<T, Wrong>>;
 
 /// How values are read.
 pub(super) enum Read<T> {
@@ -52,6 +52,14 @@ pub(super) enum Read<T> {
 impl<T> Rule<T> {
     /// A value that `read` takes from what stands at the key.
     pub(super) fn new(schema: Value, read: impl Fn(&Node) -> Result<T, Wrong> + 'static) -> Self {
+        Self::items(schema, move |_, _, node| read(node))
+    }
+
+    /// The same of a value whose items may have keys of their own, which the reader reads.
+    pub(super) fn items(
+        schema: Value,
+        read: impl Fn(&mut Reader, &str, &Node) -> Result<T, Wrong> + 'static,
+    ) -> Self {
         let what = What {
             schema,
             ..What::default()

@@ -4,6 +4,8 @@ use std::fmt::Write;
 
 use serde_json::Value;
 
+use super::existing_machines::MACHINE;
+use super::section::Key;
 use super::types::{ROOT, sections};
 use super::{BackupSpec, Budgets, EtcdSpec, Tuning, load};
 
@@ -16,6 +18,7 @@ pub fn json_schema() -> Value {
     let mut schema = ROOT.schema(defaults().ok().as_ref());
     schema["$schema"] = "https://json-schema.org/draft/2020-12/schema".into();
     schema["title"] = "cluster.yaml".into();
+    schema["$defs"]["machine"] = MACHINE.schema(None);
     // An empty file is no cluster.
     schema["type"] = "object".into();
     schema
@@ -45,18 +48,14 @@ pub fn reference_markdown() -> String {
         };
         let names = path.split('.').filter(|name| !name.is_empty());
         let node = names.fold(&schema, |node, name| &node["properties"][name]);
-        // Writing to a String cannot fail.
-        let _ = write!(page, "\n## {title}\n\n{}\n\n", description(node));
-        page.push_str("| key | value | default | meaning |\n|---|---|---|---|\n");
-        for key in section.keys() {
-            let name = key.name;
-            let property = &node["properties"][name];
-            let (values, meaning) = (values(property), description(property));
-            let default = match key.keys() {
-                [] => default(node, name),
-                _ => "see below".to_owned(),
-            };
-            let _ = writeln!(page, "| `{name}` | {values} | {default} | {meaning} |");
+        table(&mut page, &title, section, node);
+        if path == "ssh" {
+            table(
+                &mut page,
+                "A machine",
+                &MACHINE,
+                &schema["$defs"]["machine"],
+            );
         }
     }
     let stock = Budgets::of(Tuning::KubeadmDocs).limits();
@@ -69,6 +68,23 @@ pub fn reference_markdown() -> String {
         stock.join(", ")
     );
     page
+}
+
+/// Adds the keys of a section, whose schema is `node`.
+fn table(page: &mut String, title: &str, section: &Key, node: &Value) {
+    // Writing to a String cannot fail.
+    let _ = write!(page, "\n## {title}\n\n{}\n\n", description(node));
+    page.push_str("| key | value | default | meaning |\n|---|---|---|---|\n");
+    for key in section.keys() {
+        let name = key.name;
+        let property = &node["properties"][name];
+        let (values, meaning) = (values(property), description(property));
+        let default = match key.keys() {
+            [] => default(node, name),
+            _ => "see below".to_owned(),
+        };
+        let _ = writeln!(page, "| `{name}` | {values} | {default} | {meaning} |");
+    }
 }
 
 fn description(property: &Value) -> String {

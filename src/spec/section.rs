@@ -36,7 +36,7 @@ macro_rules! section {
         pub struct $Section {
             $(
                 $(#[doc = $doc])+
-                $(#[serde(skip_serializing_if = $empty)])?
+                $(#[serde(default, skip_serializing_if = $empty)])?
                 pub $field: $Type,
             )+
         }

@@ -13,7 +13,7 @@ use super::choice::{
     PodNetwork, SecretsCipher, Tuning, UpgradeStrategy,
 };
 use super::existing_machines::{
-    EndpointName, MachineAddress, address, adopted, counted, endpoint_name, machines,
+    EndpointName, MachineSpec, address, adopted, counted, endpoint_name, machines,
 };
 use super::external_etcd::{EtcdEndpoint, credential, endpoints, members};
 use super::flags::{ExtraArgs, extra_args};
@@ -21,6 +21,7 @@ use super::lists::{Taint, archives, domain, labels, sans, taints};
 use super::reader::path;
 use super::rule::{at_least, cluster_name, directory, ipv4_range, nested, whole, word};
 use super::section::{Key, Section, section};
+use super::ssh::SshSpec;
 use super::units::Memory;
 use super::version::KubernetesVersion;
 use crate::name::{ClusterName, NodeName};
@@ -49,6 +50,8 @@ section! {
         /// `refused`: the file only describes the cluster, and every command that would change something there ends at once. `regent adopt` writes it
         /// where a cluster is otherwise than regent takes for granted, and a comment that says how.
         changes "changes": Consent = Consent::default(), word(), omit "Consent::is_allowed";
+        /// How regent logs in to machines that exist, unless a machine says otherwise. What neither says is as root's `~/.ssh/config` has it.
+        ssh "ssh": SshSpec = SshSpec::defaults(), nested(), omit "SshSpec::is_empty";
         /// Control-plane nodes: API server, controller manager, scheduler and, where etcd is stacked, a member of it each.
         control_plane "controlPlane": ControlPlaneSpec = ControlPlaneSpec::defaults(), nested();
         /// Where etcd is. By default it is stacked: a member on every control-plane node.
@@ -94,12 +97,12 @@ section! {
 section! {
     /// Control-plane nodes.
     ControlPlaneSpec::defaults() {
-        /// Machines that exist, `[USER@]ADDRESS` each, in the order of the nodes' names: `m1` is the first. regent reaches them by `ssh`,
+        /// Machines that exist, each `[USER@]ADDRESS[:PORT]` or a map with the keys of a machine, in the order of the nodes' names: `m1` is the first. regent reaches them by `ssh`,
         /// as root or as somebody who has `sudo` without a password, and puts a node on each. Then every node is on one, of whichever role.
-        machines "machines": Vec<MachineAddress> = Vec::new(), machines(), omit "Vec::is_empty";
+        machines "machines": Vec<MachineSpec> = Vec::new(), machines(), omit "Vec::is_empty";
         /// Nodes that somebody else has set up, as `regent adopt` writes them: by their names in the cluster, each with its machine. None is
         /// made anew.
-        adopted "adopted": BTreeMap<NodeName, MachineAddress> = BTreeMap::new(), adopted(), omit "BTreeMap::is_empty";
+        adopted "adopted": BTreeMap<NodeName, MachineSpec> = BTreeMap::new(), adopted(), omit "BTreeMap::is_empty";
         /// How many; as many as machines are named, where there are any. An even number survives no more losses than the odd number below it.
         count "count": u8 = 3, whole(1..=MAX_CONTROL_PLANE), from |spec| counted(spec.machines.len() + spec.adopted.len(), spec.count);
         /// What nodes and clients reach the API servers by: `loadBalancer`, or `none`, the address of the only control-plane
@@ -161,9 +164,9 @@ section! {
     /// Workers.
     WorkerSpec::defaults() {
         /// Machines that exist, as those of the control plane; `w1` is the first.
-        machines "machines": Vec<MachineAddress> = Vec::new(), machines(), omit "Vec::is_empty";
+        machines "machines": Vec<MachineSpec> = Vec::new(), machines(), omit "Vec::is_empty";
         /// Nodes that somebody else has set up, as those of the control plane.
-        adopted "adopted": BTreeMap<NodeName, MachineAddress> = BTreeMap::new(), adopted(), omit "BTreeMap::is_empty";
+        adopted "adopted": BTreeMap<NodeName, MachineSpec> = BTreeMap::new(), adopted(), omit "BTreeMap::is_empty";
         /// How many; as many as `network` has room for, or as machines are named.
         // As many as a /24 has addresses for.
         count "count": u8 = 2, whole(0..=MAX_WORKERS), from |spec| counted(spec.machines.len() + spec.adopted.len(), spec.count);
@@ -194,7 +197,7 @@ section! {
         /// that every machine knows, and the port, as `controlPlaneEndpoint` of kubeadm's configuration has them.
         name "name": Option<EndpointName> = None, endpoint_name(), omit "Option::is_none";
         /// Machines that exist, as those of the control plane; `lb1` is the first.
-        machines "machines": Vec<MachineAddress> = Vec::new(), machines(), omit "Vec::is_empty";
+        machines "machines": Vec<MachineSpec> = Vec::new(), machines(), omit "Vec::is_empty";
         /// How many; as many as `machines`, where there are any. While the only one is gone nothing reaches the API; of two, one takes the
         /// other's place within a second. A running cluster gets a second one, or gives it up, without its clients noticing.
         count "count": u8 = 1, whole(1..=2), from |spec| counted(spec.machines.len(), spec.count);

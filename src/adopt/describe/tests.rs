@@ -65,12 +65,12 @@ fn cluster() -> Cluster {
 
 impl Cluster {
     /// The text of its file, unless that only describes it.
-    fn file(&self, through: &MachineAddress) -> Result<String, AdoptError> {
+    fn file(&self, through: &Destination) -> Result<String, AdoptError> {
         let Description {
             text,
             lacking,
             beyond,
-        } = self.describe(through, None)?;
+        } = self.describe(through, &Inventory::default(), None)?;
         assert_eq!(read(&text).changes.is_allowed(), beyond.is_empty());
         match beyond.is_empty() {
             true => Ok(text),
@@ -87,13 +87,13 @@ fn read(text: &str) -> ClusterSpec {
 
 #[test]
 fn a_cluster_is_described_by_a_file_that_regent_takes() {
-    let through: MachineAddress = "admin@192.0.2.11".parse().unwrap();
+    let through: Destination = "admin@192.0.2.11".parse().unwrap();
     let text = cluster().file(&through).unwrap();
     let spec = read(&text);
     assert_eq!(spec.name.as_str(), "kubernetes");
-    let adopted = |all: &BTreeMap<crate::name::NodeName, MachineAddress>| -> Vec<String> {
+    let adopted = |all: &BTreeMap<crate::name::NodeName, crate::spec::MachineSpec>| -> Vec<String> {
         let all = all.iter();
-        all.map(|(name, machine)| format!("{name} {machine}"))
+        all.map(|(name, machine)| format!("{name} {}", machine.reached(&spec.ssh)))
             .collect()
     };
     assert_eq!(
@@ -269,7 +269,7 @@ fn the_only_node_may_have_the_endpoint_s_name() {
 fn a_control_plane_node_is_where_its_etcd_is() {
     let mut cluster = cluster();
     cluster.nodes[0]["status"]["addresses"][0]["address"] = json!("10.0.2.15");
-    let through: MachineAddress = "192.0.2.11".parse().unwrap();
+    let through: Destination = "192.0.2.11".parse().unwrap();
     let described = |cluster: &Cluster| {
         let text = cluster.file(&through).unwrap();
         let spec = read(&text);
@@ -333,7 +333,9 @@ fn what_the_file_has_no_words_for_is_a_comment() {
     by_hand(&mut cluster, "etcd", "--quota-backend-bytes=8589934592");
     cluster.proxy = json!({ "mode": "ipvs" });
     cluster.daemons.pop();
-    let Description { text, lacking, .. } = cluster.describe(&through, None).unwrap();
+    let Description { text, lacking, .. } = cluster
+        .describe(&through, &Inventory::default(), None)
+        .unwrap();
     assert_eq!((lacking.len(), read(&text).joining), (3, Consent::Refused));
     snapshot("adopted", &text);
 }
@@ -351,7 +353,10 @@ fn what_would_lead_regent_astray_is_a_comment_and_keeps_it_away() {
     let through = "192.0.2.11".parse().unwrap();
     snapshot(
         "only-described",
-        &cluster.describe(&through, None).unwrap().text,
+        &cluster
+            .describe(&through, &Inventory::default(), None)
+            .unwrap()
+            .text,
     );
 }
 

@@ -5,7 +5,6 @@ use std::io::ErrorKind;
 use rustix::process::geteuid;
 
 use super::{Failure, Kind};
-use crate::adopt::AdoptError;
 use crate::derive::NoTwin;
 use crate::fault::FaultError;
 use crate::image::{ImageError, LockError, NewVersionError, ResolveError};
@@ -14,7 +13,6 @@ use crate::lab::RemoteError;
 use crate::node::NodeError;
 use crate::ops::OpsError;
 use crate::plan::KUBERNETES;
-use crate::preflight::{LOG_IN, LookError};
 use crate::provider::ProviderError;
 use crate::recipe::{BackupError, RecipeError, SICK_MEMBER};
 use crate::site::SiteError;
@@ -164,35 +162,6 @@ impl From<VerifyError> for Failure {
                 "the kubeconfig's user has to be allowed to make namespaces, and to reach the API server from here",
             ),
             _ => Self::operation(error),
-        }
-    }
-}
-
-impl From<AdoptError> for Failure {
-    fn from(error: AdoptError) -> Self {
-        match error {
-            AdoptError::Look(error) => error.into(),
-            AdoptError::Kubernetes(error) => error.into(),
-            AdoptError::Closed(_) => Self::operation(error)
-                .hint(LOG_IN)
-                .hint("`regent adopt --ssh USER@ADDRESS` names one of them, and who logs in there"),
-            AdoptError::Silent(error) => Self::operation(error).hint(
-                "`kubectl --kubeconfig /etc/kubernetes/admin.conf get nodes` has to work there; `kubeadm certs check-expiration` tells whether \
-                 certificates have ended",
-            ),
-            AdoptError::Beyond(_) => Self::operation(error).hint(
-                "nothing was changed; `regent doctor --cluster` says what the loss of a node would mean there",
-            ),
-            AdoptError::Unread { .. } | AdoptError::Yaml(_) => Self::operation(error),
-        }
-    }
-}
-
-impl From<LookError> for Failure {
-    fn from(error: LookError) -> Self {
-        match error {
-            LookError::Jump(error) => error.into(),
-            other => Self::operation(other).hint(LOG_IN),
         }
     }
 }

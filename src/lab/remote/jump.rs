@@ -29,10 +29,8 @@ pub(crate) fn jump_host<'a>(
         .into_iter()
         .filter_map(|(asked, login)| Some((asked.wait_with_output().ok()?, login)));
     let said: Vec<_> = said.collect();
-    said.iter().find_map(|(said, login)| {
-        let jump = Login::of_jump(&String::from_utf8_lossy(&said.stdout))?;
-        Some(jump.before(login))
-    })
+    said.iter()
+        .find_map(|(said, login)| login.jump(&String::from_utf8_lossy(&said.stdout)))
 }
 
 /// A jump host that is logged in to. Nothing is run there: it may let nobody do that.

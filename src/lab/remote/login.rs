@@ -1,13 +1,15 @@
 //! Whom `ssh` logs in to, and how it is told to be.
 
 use std::io;
+use std::net::Ipv4Addr;
 use std::os::unix::process::CommandExt as _;
 use std::process::{Child, Command, Stdio};
 
 use camino::Utf8Path;
 
 use crate::host::network;
-use crate::spec::{MachineAddress, RemoteUri};
+use crate::node::quoted;
+use crate::spec::{Destination, MachineAddress, RemoteUri};
 
 /// How `ssh` is told to be: nothing is asked, nobody else's connection is shared or waited for, a silent host is noticed
 /// after 15 s, and every refused forwarding is not a line of its log. Whether a host's key is the right one is the
@@ -39,48 +41,98 @@ pub(crate) struct Login {
     /// Those by which it shares a connection, which count before [`OPTIONS`].
     sharing: Vec<String>,
     host: String,
+    /// An address without which the host is not the one that is meant.
+    has: Option<Ipv4Addr>,
+    /// The last of the jump hosts that its options name.
+    jump: Option<Box<Self>>,
     /// Of a jump host, which may let nobody run a command: the attempt that goes through it to a server.
     whole_way: Option<String>,
 }
 
 impl From<&RemoteUri> for Login {
     fn from(uri: &RemoteUri) -> Self {
-        let mut options = Vec::new();
-        let mut option = |letter: &str, value: Option<String>| {
-            if let Some(value) = value {
-                options.extend([letter.to_owned(), value]);
-            }
-        };
-        option("-p", uri.port().map(|port| port.to_string()));
-        option("-l", uri.user().map(str::to_owned));
-        option("-i", uri.keyfile().map(|file| file.to_string()));
-        Self {
-            program: uri
-                .command()
-                .map_or("ssh", |command| command.as_str())
-                .to_owned(),
-            options,
-            sharing: Vec::new(),
-            host: uri.host().to_owned(),
-            whole_way: None,
-        }
+        let program = uri.command().map_or("ssh", |command| command.as_str());
+        Self::by(program, Vec::new(), uri.host())
+            .with("-p", uri.port())
+            .with("-l", uri.user())
+            .with("-i", uri.keyfile())
     }
 }
 
 impl From<&MachineAddress> for Login {
     fn from(machine: &MachineAddress) -> Self {
-        let user = machine.user.clone();
         Self {
-            program: "ssh".to_owned(),
-            options: user.map_or(Vec::new(), |user| vec!["-l".to_owned(), user]),
-            sharing: Vec::new(),
-            host: machine.address.to_string(),
-            whole_way: None,
+            has: machine.other_host().map(|_| machine.address),
+            ..Self::to(&machine.login, None)
         }
     }
 }
 
 impl Login {
+    fn by(program: &str, options: Vec<String>, host: &str) -> Self {
+        Self {
+            program: program.to_owned(),
+            options,
+            sharing: Vec::new(),
+            host: host.to_owned(),
+            has: None,
+            jump: None,
+            whole_way: None,
+        }
+    }
+
+    /// The same with an option, if that has a value.
+    fn with(mut self, letter: &str, value: Option<impl ToString>) -> Self {
+        let option = value.map(|value| [letter.to_owned(), value.to_string()]);
+        self.options.extend(option.into_iter().flatten());
+        self
+    }
+
+    /// To somebody; `config` is in the place of the user's `~/.ssh/config`.
+    pub(crate) fn to(to: &Destination, config: Option<&Utf8Path>) -> Self {
+        let key = to.ssh.key.as_ref();
+        let after = |jump: Option<Self>, next: &Destination| {
+            let login = Self::by("ssh", Vec::new(), &next.host)
+                .with("-F", config)
+                .with("-p", next.ssh.port)
+                .with("-l", next.ssh.user.as_ref())
+                .with("-i", key)
+                .with("-o", jump.as_ref().map(Self::as_proxy));
+            let jump = jump.map(Box::new);
+            Self { jump, ..login }
+        };
+        let hosts = to.ssh.jump.as_ref().map(|jump| &jump.0);
+        let last = hosts.into_iter().flatten();
+        let last = last.fold(None, |jump, next| Some(after(jump, next)));
+        after(last, to)
+            .with(
+                "-o",
+                hosts
+                    .filter(|hosts| hosts.is_empty())
+                    .map(|_| "ProxyJump=none"),
+            )
+            // An agent with many keys would use up the server's patience.
+            .with("-o", key.map(|_| "IdentitiesOnly=yes"))
+    }
+
+    /// The option by which another `ssh` goes through this host. With `-J` it would not be shown the key, and might ask questions.
+    fn as_proxy(&self) -> String {
+        let options = quoted(&self.options).replace('%', "%%");
+        format!(
+            "ProxyCommand=ssh -o BatchMode=yes -o LogLevel=ERROR {options} -W \"[%h]:%p\" {}",
+            self.host
+        )
+    }
+
+    /// The last jump host before it: the one that it was told, or that of its [configuration](Self::configuration).
+    pub(super) fn jump(&self, configuration: &str) -> Option<Self> {
+        let told = self.jump.as_deref().cloned();
+        Some(Self {
+            whole_way: Some(self.attempt()),
+            ..told.or_else(|| Self::of_jump(configuration))?
+        })
+    }
+
     /// The host, as `ssh` takes it.
     pub(crate) fn host(&self) -> &str {
         &self.host
@@ -116,7 +168,7 @@ impl Login {
         let told = told.flat_map(|option| ["-o", option]);
         let words = killed.into_iter().chain(program).chain(told);
         let words = words.map(str::to_owned).chain(self.options.clone());
-        let there = ["--", &*self.host, there].map(str::to_owned);
+        let there = ["--".to_owned(), self.host.clone(), self.only_there(there)];
         words.chain(more.iter().cloned()).chain(there).collect()
     }
 
@@ -128,6 +180,17 @@ impl Login {
         // Ctrl-C is for regent, which may have something to put right there before it ends.
         command.args(arguments).process_group(0);
         command
+    }
+
+    /// A command that ends at once on another machine than is meant. A name that is mistyped, or leads elsewhere by now, would have a node be found
+    /// gone, and that machine be changed.
+    pub(crate) fn only_there(&self, command: &str) -> String {
+        let Some(address) = self.has else {
+            return command.to_owned();
+        };
+        let ends =
+            format!("echo this is another machine: no interface has {address} >&2; exit 255");
+        format!(r#"[ -n "$(ip -o address show to {address}/32)" ] || {{ {ends}; }}; {command}"#)
     }
 
     /// Has `ssh` print how it would get there.
@@ -147,7 +210,7 @@ impl Login {
 
     /// The jump host of such a configuration, the last of several. A `ProxyCommand` names one only where it is an `ssh` that hands on a
     /// connection; others lead to the one port that they were made for.
-    pub(super) fn of_jump(configuration: &str) -> Option<Self> {
+    fn of_jump(configuration: &str) -> Option<Self> {
         let value = |key: &str| {
             let mut lines = configuration.lines();
             lines.find_map(|line| line.strip_prefix(key)?.strip_prefix(' '))
@@ -157,14 +220,8 @@ impl Login {
                 Some((before, last)) => (Some(before), last),
                 None => (None, jumps),
             };
-            let before = before.map(|before| ["-J", before].map(str::to_owned));
-            return Some(Self {
-                program: "ssh".to_owned(),
-                options: before.into_iter().flatten().collect(),
-                sharing: Vec::new(),
-                host: format!("ssh://{last}"),
-                whole_way: None,
-            });
+            let last = Self::by("ssh", Vec::new(), &format!("ssh://{last}"));
+            return Some(last.with("-J", before));
         }
         let mut words: Vec<_> = value("proxycommand")?.split_whitespace().collect();
         words.retain(|word| *word != "exec" && !word.starts_with("2>"));
@@ -183,21 +240,7 @@ impl Login {
             false => 1,
         };
         let (host, program) = (words.remove(place), words.remove(0));
-        is_ssh.then_some(Self {
-            program,
-            options: words,
-            sharing: Vec::new(),
-            host,
-            whole_way: None,
-        })
-    }
-
-    /// The same as that of the jump host before a server.
-    pub(super) fn before(self, server: &Self) -> Self {
-        Self {
-            whole_way: Some(server.attempt()),
-            ..self
-        }
+        is_ssh.then(|| Self::by(&program, words, &host))
     }
 
     /// What must work by hand, without a question.
@@ -208,7 +251,7 @@ impl Login {
         let mut words = vec![self.program.clone(), "-o".into(), "BatchMode=yes".into()];
         words.extend(self.options.clone());
         words.extend([self.host.clone(), "true".to_owned()]);
-        words.join(" ")
+        quoted(words)
     }
 }
 
@@ -237,7 +280,7 @@ mod tests {
         let ssh = |rest: &str| Some(format!("ssh -o BatchMode=yes {rest} true"));
         for (line, rest) in [
             ("proxyjump bastion", "ssh://bastion"),
-            ("proxyjump [10.0.0.1]", "ssh://[10.0.0.1]"),
+            ("proxyjump [10.0.0.1]", "'ssh://[10.0.0.1]'"),
             (
                 "proxyjump a,b,ops@bastion:2222",
                 "-J a,b ssh://ops@bastion:2222",
@@ -250,7 +293,7 @@ mod tests {
             ),
             (
                 "proxycommand exec ssh -q -i ~/.ssh/jump -W '[%h]:%p' ops@bastion",
-                "-q -i ~/.ssh/jump ops@bastion",
+                "-q -i '~/.ssh/jump' ops@bastion",
             ),
         ] {
             assert_eq!(way(line), ssh(rest), "{line}");
@@ -265,6 +308,16 @@ mod tests {
             "proxycommand corkscrew -W %h:%p bastion",
         ] {
             assert_eq!(way(line), None, "{line}");
+        }
+    }
+
+    #[test]
+    fn nothing_is_run_on_a_host_that_lacks_the_machine_s_address() {
+        for (address, runs) in [("127.0.0.1", true), ("198.51.100.77", false)] {
+            let (address, login) = (address.parse().unwrap(), "server".parse().unwrap());
+            let mut words = Login::from(&MachineAddress { address, login }).words(&[], "echo ran");
+            let there = Command::new("sh").arg("-c").args(words.pop()).output();
+            assert_eq!(there.unwrap().stdout == b"ran\n", runs, "{address}");
         }
     }
 
@@ -292,8 +345,9 @@ mod tests {
     #[test]
     fn a_jump_host_is_tried_by_the_way_through_it() {
         let server: MachineAddress = "root@192.0.2.11".parse().unwrap();
-        let jump = Login::of_jump("proxyjump ops@bastion\n").unwrap();
-        let jump = jump.before(&Login::from(&server));
+        let jump = Login::from(&server)
+            .jump("proxyjump ops@bastion\n")
+            .unwrap();
         assert_eq!(jump.host(), "ssh://ops@bastion");
         assert_eq!(
             jump.attempt(),

@@ -8,7 +8,7 @@ fn a_look_is_read_and_a_clock_is_off_only_outside_of_it() {
             "begin={begin}\nsystem=debian 13\nmemory=2097152\nport=6443\nport=2379\nsync=0.0015\nend={end}\n"
         )
     };
-    let read = |clock| read("m1", &said(clock), (at(100), at(103)));
+    let read = |clock| read(&"m1".parse().unwrap(), &said(clock), (at(100), at(103)));
     let machine = read(("100.5", "102.5"));
     assert_eq!((&*machine.system, machine.memory_mib), ("debian 13", 2048));
     assert_eq!(machine.ports, ["6443", "2379"]);
@@ -28,7 +28,11 @@ fn a_machine_s_address_is_one_or_none() {
         ("10.0.0.2; do reboot; done; for peer in", ""),
         ("$(reboot)", ""),
     ] {
-        let machine = read("m1", &format!("address={said}\n"), (at, at));
+        let machine = read(
+            &"m1".parse().unwrap(),
+            &format!("address={said}\n"),
+            (at, at),
+        );
         assert_eq!(machine.address, taken);
     }
 }
@@ -53,7 +57,7 @@ fn without_a_default_route_a_machine_has_the_address_that_was_logged_in_to() {
             .output()
             .unwrap();
         let said = String::from_utf8(looked.stdout).unwrap();
-        let machine = read("m1", &said, (at, at));
+        let machine = read(&"m1".parse().unwrap(), &said, (at, at));
         assert_eq!((&*machine.address, machine.routed), (taken, false));
     }
 }
@@ -102,7 +106,7 @@ fn a_firewall_that_drops_what_it_hands_on_may_have_a_table_of_its_own() {
             .unwrap();
         let said = String::from_utf8(looked.stdout).unwrap();
         assert_eq!(
-            read("m1", &said, (at, at)).drops,
+            read(&"m1".parse().unwrap(), &said, (at, at)).drops,
             drops,
             "{policy} {family}"
         );

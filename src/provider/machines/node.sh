@@ -112,10 +112,15 @@ endpoint() {
 # Nobody but whoever has logged in to say this hears the machine, or is heard by it.
 silence() {
 	client=${SSH_CONNECTION%% *} port=${SSH_CONNECTION##* } address=$(endpoint)
+	# Without its neighbours' questions IPv6 forgets the way within a minute.
+	case $client in
+	*:*) ip='icmpv6 type { nd-neighbor-solicit, nd-neighbor-advert } accept; ip6' ;;
+	*) ip=ip ;;
+	esac
 	nft -f - <<-end
 		table inet regent-silence {
-			chain input { type filter hook prerouting priority -400; iif lo accept; ip saddr $client tcp dport $port accept; drop; }
-			chain output { type filter hook output priority -400; oif lo accept; ip daddr $client tcp sport $port accept; drop; }
+			chain input { type filter hook prerouting priority -400; iif lo accept; $ip saddr $client tcp dport $port accept; drop; }
+			chain output { type filter hook output priority -400; oif lo accept; $ip daddr $client tcp sport $port accept; drop; }
 			chain forward { type filter hook forward priority -400; drop; }
 		}
 	end

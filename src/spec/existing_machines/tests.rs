@@ -2,8 +2,8 @@ use super::*;
 use crate::spec::{Machine, load};
 
 #[test]
-fn a_machine_is_an_address_and_perhaps_a_user() {
-    for text in ["192.0.2.11", "root@192.0.2.11", "ad.min-1@192.0.2.11"] {
+fn a_machine_is_an_address_and_perhaps_a_user_and_a_port() {
+    for text in ["192.0.2.11", "root@192.0.2.11", "ad.min-1@192.0.2.11:2222"] {
         assert_eq!(text.parse::<MachineAddress>().unwrap().to_string(), text);
     }
     for text in [
@@ -11,7 +11,7 @@ fn a_machine_is_an_address_and_perhaps_a_user() {
         "server1",
         "@192.0.2.11",
         "root:x@192.0.2.11",
-        "192.0.2.11:22",
+        "192.0.2.11:0",
         "-o@192.0.2.1",
     ] {
         text.parse::<MachineAddress>().unwrap_err();
@@ -21,6 +21,24 @@ fn a_machine_is_an_address_and_perhaps_a_user() {
 const WHOLE: &str = "apiVersion: regent/v1\nname: demo\nnetwork: {cidr: 192.0.2.0/24}\n\
      controlPlane: {machines: [192.0.2.11, 192.0.2.12, 192.0.2.13]}\nworkers: {machines: [192.0.2.21]}\n\
      loadBalancer: {on: controlPlane, address: 192.0.2.10}\n";
+
+#[test]
+fn what_a_machine_says_counts_before_what_is_said_of_all() {
+    let own = "labels: {disk: ssd, zone: a}, machines: [u@192.0.2.22:2, {address: 192.0.2.21, host: w, key: own, jump: none, labels: {zone: b}}]";
+    let text = WHOLE.replace("machines: [192.0.2.21]", own)
+        + "ssh: {user: admin, port: 2222, key: all, jump: gate}\n";
+    let loaded = load(&text, "cluster.yaml", &Machine::default()).unwrap();
+    let plan = crate::derive::plan(&loaded.spec, crate::spec::Driver::Lxc, Default::default());
+    let workers = plan.nodes[3..].iter();
+    let workers: Vec<_> = workers.map(|node| (&node.machine, &node.labels)).collect();
+    let wanted = json!([
+        [{"address": "192.0.2.22", "user": "u", "port": 2, "key": "all", "jump": "gate"}, {"disk": "ssd", "zone": "a"}],
+        [{"address": "192.0.2.21", "host": "w", "user": "admin", "port": 2222, "key": "own", "jump": "none"}, {"disk": "ssd", "zone": "b"}],
+    ]);
+    assert_eq!(json!(workers), wanted);
+    // As a lab's record has it.
+    assert_eq!(serde_json::from_value(json!(plan)).ok(), Some(plan));
+}
 
 #[test]
 fn who_is_adopted_is_a_node_beside_regent_s_own() {

@@ -1,0 +1,258 @@
+//! How the nodes of somebody's cluster are logged in to, by an inventory of Ansible's. Ansible reads that itself, with its groups, ranges and plugins.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::net::Ipv4Addr;
+use std::process::Stdio;
+use std::time::Duration;
+
+use camino::{Utf8Path, Utf8PathBuf};
+use serde_json::Value;
+use tokio::process::Command;
+
+use crate::spec::{Destination, Jump, MachineAddress, SshSpec, ValueError};
+
+/// A plugin may ask a cloud.
+const PATIENCE: Duration = Duration::from_secs(120);
+
+/// What is known of the ways to nodes.
+#[derive(Debug, Clone, Default)]
+pub struct Inventory {
+    /// The variables of each host.
+    hosts: BTreeMap<String, Value>,
+    /// What the user says of all, which counts before these.
+    given: SshSpec,
+}
+
+/// Why an inventory is of no use.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum InventoryError {
+    /// Ansible is not there, or does not end.
+    #[error("cannot have ansible-inventory read {0}")]
+    Ansible(Utf8PathBuf, #[source] io::Error),
+    /// Ansible finds no host in it; what it said.
+    #[error("{0} is no inventory with a host: {1}")]
+    Empty(Utf8PathBuf, String),
+    /// It says something of a node that `ssh` cannot be told.
+    #[error("the inventory's {host}: {why}")]
+    Host {
+        /// What it calls the node.
+        host: String,
+        /// What is wrong.
+        why: String,
+    },
+}
+
+impl Inventory {
+    /// Reads what `ansible-inventory --list` has printed, or has that read anything else. Without a path it knows only what is `given`.
+    ///
+    /// # Errors
+    /// When Ansible is needed and not there, or there is no host.
+    pub async fn read(path: Option<&Utf8Path>, given: SshSpec) -> Result<Self, InventoryError> {
+        let hosts = match path {
+            None => BTreeMap::new(),
+            Some(path) => match hosts(&tokio::fs::read(path).await.unwrap_or_default()) {
+                Some(hosts) => hosts,
+                None => listed(path).await?,
+            },
+        };
+        Ok(Self { hosts, given })
+    }
+
+    /// The machine of a Node. One that the inventory lacks is logged in to at its address, as `otherwise` says.
+    ///
+    /// # Errors
+    /// When it is there with something that only Ansible understands, such as a template.
+    pub(super) fn machine(
+        &self,
+        name: &str,
+        address: Ipv4Addr,
+        otherwise: &SshSpec,
+    ) -> Result<MachineAddress, InventoryError> {
+        let login = match self.host(name, address) {
+            Some((host, variables)) => self.login(host, variables).map_err(|why| {
+                let host = host.clone();
+                InventoryError::Host { host, why }
+            })?,
+            None => Destination {
+                host: address.to_string(),
+                ssh: self.given.clone().or(otherwise),
+            },
+        };
+        Ok(MachineAddress { address, login })
+    }
+
+    /// The host that has a Node's name, else its address (`ip` is Kubespray's), else the first part of its name.
+    fn host(&self, name: &str, address: Ipv4Addr) -> Option<(&String, &Value)> {
+        let address = address.to_string();
+        let is_at = |(host, variables): &(&String, &Value)| {
+            let mut named = ["ansible_host", "ansible_ssh_host", "ip"].into_iter();
+            **host == address || named.any(|key| text(&variables[key]).as_ref() == Some(&address))
+        };
+        let is_like =
+            |(host, _): &(&String, &Value)| host.split('.').next() == name.split('.').next();
+        let mut like = self.hosts.iter().filter(is_like);
+        let only = like.next().filter(|_| like.next().is_none());
+        let named = self.hosts.get_key_value(name);
+        named.or_else(|| self.hosts.iter().find(is_at)).or(only)
+    }
+
+    /// By the variables of Ansible's connection plugin `ssh`, each of which has two names.
+    fn login(&self, host: &str, variables: &Value) -> Result<Destination, String> {
+        let said = |what: &str| {
+            let mut names = ["ansible_ssh_", "ansible_"].into_iter();
+            match names.find_map(|prefix| text(&variables[format!("{prefix}{what}")])) {
+                Some(text) if text.contains("{{") => Err(format!("its {what} is a template")),
+                text => Ok(text),
+            }
+        };
+        let mut ssh = self.given.clone();
+        if let (None, Some(key)) = (&ssh.key, said("private_key_file").transpose()) {
+            // Ansible takes it from where it is called.
+            ssh.key = Some(crate::file::key_path(".".into(), key?.as_ref()));
+        }
+        if ssh.jump.is_none() {
+            let arguments = [said("common_args")?, said("extra_args")?];
+            ssh.jump = jump(&arguments.map(Option::unwrap_or_default).join(" "))?;
+        }
+        let port = |port: String| port.parse().map_err(|_| format!("`{port}` is not a port"));
+        ssh.port = said("port")?.map(port).transpose()?;
+        let user = said("user")?.map_or(String::new(), |user| user + "@");
+        let place = (user + said("host")?.as_deref().unwrap_or(host)).parse();
+        let place: Destination = place.map_err(|error: ValueError| error.to_string())?;
+        Ok(place.or(&ssh))
+    }
+}
+
+async fn listed(path: &Utf8Path) -> Result<BTreeMap<String, Value>, InventoryError> {
+    let mut command = Command::new("ansible-inventory");
+    command.arg("--list").arg(format!("--inventory={path}"));
+    let output = command.stdin(Stdio::null()).kill_on_drop(true).output();
+    let output = tokio::time::timeout(PATIENCE, output).await;
+    let output = output.unwrap_or_else(|late| Err(late.into()));
+    let output = output.map_err(|error| InventoryError::Ansible(path.to_owned(), error))?;
+    // It ends well also where it has understood nothing. What it says after the first line may quote the file, and a password.
+    hosts(&output.stdout).ok_or_else(|| {
+        let said = String::from_utf8_lossy(&output.stderr);
+        let first = said
+            .lines()
+            .next()
+            .unwrap_or("ansible-inventory lists none");
+        InventoryError::Empty(path.to_owned(), first.to_owned())
+    })
+}
+
+/// Reads what `ansible-inventory --list` prints. A host without variables stands only in its groups.
+fn hosts(list: &[u8]) -> Option<BTreeMap<String, Value>> {
+    let list: BTreeMap<String, Value> = serde_json::from_slice(list).ok()?;
+    let variables = &list.get("_meta")?["hostvars"];
+    let grouped = list.values().filter_map(|group| group["hosts"].as_array());
+    let names = grouped.flatten().filter_map(text);
+    let hosts = names.map(|name| (name.clone(), variables[name].clone()));
+    Some(hosts.collect::<BTreeMap<_, _>>()).filter(|hosts| !hosts.is_empty())
+}
+
+fn text(value: &Value) -> Option<String> {
+    match value.get("__ansible_unsafe").unwrap_or(value) {
+        Value::String(text) => Some(text.clone()),
+        Value::Number(number) => Some(number.to_string()),
+        _ => None,
+    }
+}
+
+/// The jump hosts among arguments of `ssh`: by `-J`, by `ProxyJump`, or by a `ProxyCommand` that is no more than `ssh -W %h:%p HOST`.
+fn jump(arguments: &str) -> Result<Option<Jump>, String> {
+    let words = arguments.split([' ', '=', '"', '\'']);
+    let words = words.map(|word| word.strip_prefix("-o").unwrap_or(word));
+    let words: Vec<_> = words.filter(|word| !["", "-q"].contains(word)).collect();
+    let begins = |word: &&str| ["-J", "ProxyJump", "ProxyCommand"].contains(word);
+    let Some(at) = words.iter().position(begins) else {
+        return Ok(None);
+    };
+    let jump = match words[at..] {
+        ["-J" | "ProxyJump", hosts, ..]
+        | [_, "ssh", "-W", "%h:%p", hosts]
+        | [_, "ssh", hosts, "-W", "%h:%p"] => hosts.parse().ok(),
+        _ => None,
+    };
+    let unknown = || "regent does not understand the way there".to_owned();
+    jump.map(Some).ok_or_else(unknown)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn found(name: &str, host: &str, variables: Value, given: SshSpec) -> Result<Value, String> {
+        let list = json!({
+            "_meta": { "hostvars": { host: variables, "db": { "ansible_host": "{{ other }}" } } },
+            "all": { "children": ["nodes"] },
+            "nodes": { "hosts": [host, "db", "twin.a", "twin.b"] },
+        });
+        let hosts = hosts(list.to_string().as_bytes()).unwrap();
+        let inventory = Inventory { hosts, given };
+        let machine = inventory.machine(name, Ipv4Addr::new(10, 0, 0, 1), &SshSpec::default());
+        machine
+            .map(|one| json!(one))
+            .map_err(|error| error.to_string())
+    }
+
+    #[test]
+    fn a_node_is_found_by_its_name_or_by_its_address() {
+        let at = |host| json!({ "address": "10.0.0.1", "host": host });
+        for (name, host, variables, wanted) in [
+            ("a", "a", json!(null), at("a")),
+            ("a", "a.example.org", json!(null), at("a.example.org")),
+            (
+                "a",
+                "b",
+                json!({ "ip": "10.0.0.1", "ansible_host": "c" }),
+                at("c"),
+            ),
+            (
+                "a",
+                "10.0.0.1",
+                json!({ "ansible_ssh_user": "u", "ansible_port": 2 }),
+                json!("u@10.0.0.1:2"),
+            ),
+            ("a", "b", json!({ "ansible_user": "u" }), json!("10.0.0.1")),
+            ("twin", "b", json!(null), json!("10.0.0.1")),
+        ] {
+            assert_eq!(found(name, host, variables, SshSpec::default()), Ok(wanted));
+        }
+    }
+
+    #[test]
+    fn what_only_ansible_understands_is_named_unless_the_user_says_it() {
+        let key = json!({ "ansible_ssh_private_key_file": "{{ home }}/key" });
+        let refused = found("a", "a", key.clone(), SshSpec::default());
+        assert_eq!(
+            refused.unwrap_err(),
+            "the inventory's a: its private_key_file is a template"
+        );
+        let given = SshSpec {
+            key: Some("/key".into()),
+            ..SshSpec::default()
+        };
+        assert_eq!(found("a", "a", key, given).unwrap()["key"], "/key");
+        let option = json!({ "ansible_host": "-oProxyCommand=id" });
+        found("a", "a", option, SshSpec::default()).unwrap_err();
+    }
+
+    #[test]
+    fn a_jump_host_is_found_among_arguments_and_never_guessed() {
+        for arguments in [
+            "-J ops@gate",
+            "-o StrictHostKeyChecking=no -oProxyJump=ops@gate -C",
+            "-o ProxyCommand=\"ssh -W %h:%p -q ops@gate\"",
+        ] {
+            assert_eq!(jump(arguments), Ok("ops@gate".parse().ok()), "{arguments}");
+        }
+        assert_eq!(jump("-o ForwardAgent=yes"), Ok(None));
+        jump("-o ProxyCommand='nc -x socks %h %p'").unwrap_err();
+        jump("-o ProxyCommand='ssh -W %h:%p gate -p 2222'").unwrap_err();
+    }
+}

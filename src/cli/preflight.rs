@@ -1,0 +1,122 @@
+//! The look at servers before anything is put on them, or recorded of them.
+
+use std::net::Ipv4Addr;
+
+use futures::future::{join, join_all};
+
+use super::context::Context;
+use super::failure::Failure;
+use crate::event::chain;
+use crate::lab::{LabPaths, Record};
+use crate::machine::{Finding, State};
+use crate::plan::{NodePlan, Plan};
+use crate::preflight::{self, LOG_IN, LookError, Seen};
+use crate::spec::MachineAddress;
+
+/// Looks at machines that exist before anything is put on them; all that is in the way is told at once.
+pub(super) fn look_at_machines(
+    context: &Context,
+    paths: &LabPaths,
+    plan: &Plan,
+) -> Result<(), Failure> {
+    let record = Record::read(paths)?;
+    if let Some(record) = &record {
+        try_other_ways(context, record, plan)?;
+    }
+    let known = |node: &NodePlan| {
+        let record = record.as_ref();
+        record.is_some_and(|record| record.node(&node.name).is_some())
+    };
+    let is_new = |node: &&NodePlan| node.machine.is_some() && !node.adopted && !known(node);
+    let new: Vec<_> = plan.nodes.iter().filter(is_new).collect();
+    if new.is_empty() {
+        return Ok(());
+    }
+    let begins = plan.load_balancers().next().is_some() && !plan.load_balancers().any(known);
+    let address = plan.network.endpoint;
+    let (seen, taken) = context.wait("nothing was done yet", async {
+        Ok(look(&new, begins.then_some(address)).await?)
+    })?;
+    tell_interfaces(context, &seen);
+    let (mut what, mut mend) = (Vec::new(), Vec::new());
+    if taken {
+        what.push(format!(
+            "{address}: somebody in the machines' network has this address"
+        ));
+        mend.push(
+            "`loadBalancer.address` has to be a free one, which a load balancer takes".to_owned(),
+        );
+    }
+    for Finding { subject, state } in preflight::obstacles(&seen, plan) {
+        match state {
+            State::Missing {
+                what: one,
+                mend: by,
+            } => {
+                what.push(format!("{subject}: {one}"));
+                mend.push(format!("{subject}: {by}"));
+            }
+            State::Doubtful { what, mend } => {
+                context.events().warn(format!("{subject}: {what}; {mend}"));
+            }
+            State::Fine { .. } => {}
+        }
+    }
+    if what.is_empty() {
+        return Ok(());
+    }
+    let failure = Failure::machine(what.join("\n"));
+    Err(mend.into_iter().fold(failure, Failure::hint))
+}
+
+/// Looks at machines, and meanwhile whether somebody in their network has an address: that nobody has it takes as long to find out.
+async fn look(nodes: &[&NodePlan], address: Option<Ipv4Addr>) -> Result<(Seen, bool), LookError> {
+    let first = nodes.iter().find_map(|node| node.machine.as_ref());
+    let (Some(address), Some(first)) = (address, first) else {
+        return Ok((preflight::look_at_nodes(nodes).await?, false));
+    };
+    let asked = preflight::is_taken(&first.login, address);
+    let (seen, taken) = join(preflight::look_at_nodes(nodes), asked).await;
+    let seen = seen?;
+    let taken = match (taken, seen.machines.first()) {
+        (Ok(taken), _) => taken,
+        // That one cannot be logged in to, which the look tells.
+        (Err(_), Some(other)) => preflight::is_taken(&other.host, address).await?,
+        (Err(_), None) => false,
+    };
+    Ok((seen, taken))
+}
+
+/// Refuses other ways to a cluster's machines unless they lead there: their nodes would count as off, for every command from then on.
+fn try_other_ways(context: &Context, record: &Record, plan: &Plan) -> Result<(), Failure> {
+    let other = record.reached_otherwise(plan);
+    let closed = closed(context, other.filter_map(|node| node.machine.as_ref()))?;
+    match closed.is_empty() {
+        true => Ok(()),
+        false => Err(Failure::machine(closed.join("\n"))
+            .hint("the file names another way there than before; nothing was changed")
+            .hint(LOG_IN)),
+    }
+}
+
+/// Why those of these machines do not let regent in that do not.
+pub(super) fn closed<'a>(
+    context: &Context,
+    machines: impl Iterator<Item = &'a MachineAddress>,
+) -> Result<Vec<String>, Failure> {
+    context.wait("nothing was done yet", async {
+        let tried = join_all(machines.map(preflight::lets_in)).await;
+        let failed = tried.into_iter().filter_map(Result::err);
+        Ok(failed.map(|error| chain(&error)).collect())
+    })
+}
+
+/// Says by which of its interfaces each machine was looked at.
+pub(super) fn tell_interfaces(context: &Context, seen: &Seen) {
+    for machine in seen.machines.iter().filter(|machine| machine.own) {
+        let (host, place) = (&machine.host, machine.place());
+        context
+            .events()
+            .note(format!("{host}: the cluster uses {place}"));
+    }
+}
