@@ -23,6 +23,8 @@ const NAMED: &str = "paths are relative to this file; nothing was built or chang
 pub struct ClusterFile {
     /// What will be.
     pub plan: Plan,
+    /// Whether commands may change its cluster.
+    pub changes: Consent,
     /// Which kind of node was wished for.
     pub choice: DriverChoice,
     /// Which it is, and why.
@@ -138,6 +140,7 @@ impl ClusterFile {
             *key = crate::file::key_path(&path.with_file_name(""), key);
         }
         Ok(Self {
+            changes: loaded.spec.changes,
             choice,
             plan,
             driver,
@@ -146,54 +149,58 @@ impl ClusterFile {
     }
 }
 
-/// Reads the cluster's name from a file, whatever else is wrong with it and whatever it names.
+/// What counts of a file whatever else is wrong with it, and whatever it names.
+#[derive(Debug)]
+pub struct Head {
+    /// The cluster's name.
+    pub name: ClusterName,
+    /// Whether commands may change it.
+    pub changes: Consent,
+}
+
+/// Reads that of a file, in one go: it may be a pipe.
 ///
 /// # Errors
 /// When the file cannot be read, or the name cannot be found in it.
-pub fn name(path: &Utf8Path) -> Result<ClusterName, ClusterFileError> {
+pub fn head(path: &Utf8Path) -> Result<Head, ClusterFileError> {
     let bytes = bytes(path)?;
     let text = String::from_utf8_lossy(&bytes);
-    if let Some(name) = word_in(&text, "name").and_then(|name| name.parse().ok()) {
-        return Ok(name);
-    }
-    match spec::load(&text, path.as_str(), &Machine::default()) {
-        Ok(loaded) => Ok(loaded.spec.name),
-        Err(diagnostics) => Err(ClusterFileError::Wrong(diagnostics)),
-    }
+    let name = match &*words_in(&text, "name") {
+        [name] if let Ok(name) = name.parse() => name,
+        _ => {
+            let loaded = spec::load(&text, path.as_str(), &Machine::default());
+            loaded.map_err(ClusterFileError::Wrong)?.spec.name
+        }
+    };
+    // What is mistyped, or contradicts itself, was not meant to allow them.
+    let mut said = words_in(&text, "changes").into_iter();
+    let changes = match said.all(|word| word == Consent::Allowed.to_string()) {
+        true => Consent::Allowed,
+        false => Consent::Refused,
+    };
+    Ok(Head { name, changes })
 }
 
-/// Whether a file says `changes: refused`, whatever else is wrong with it. A pipe has been read by then.
-pub fn refuses_changes(path: &Utf8Path) -> bool {
-    let bytes = path.is_file().then(|| bytes(path).ok()).flatten();
-    let said = word_in(
-        &String::from_utf8_lossy(&bytes.unwrap_or_default()),
-        "changes",
-    );
-    // A word that is mistyped was not meant to allow them.
-    said.is_some_and(|word| word != Consent::Allowed.to_string())
-}
-
-/// The value of a key at the top of a file.
-fn word_in(text: &str, wanted: &str) -> Option<String> {
+/// The values of a key at the top of a file, as often as it stands there; one that is no word is empty.
+fn words_in(text: &str, wanted: &str) -> Vec<String> {
     if let Ok(Some(root)) = yaml::parse(text)
         && let Value::Mapping(entries) = root.value
     {
-        let is_it = |key: &Value| matches!(key, Value::Scalar { text, .. } if text == wanted);
-        let mut named = entries.into_iter().filter(|(key, _)| is_it(&key.value));
-        return match (named.next()?.1.value, named.next()) {
-            (Value::Scalar { text, .. }, None) => Some(text),
-            // Twice is as good as never.
-            _ => None,
+        let word = |value| match value {
+            Value::Scalar { text, .. } => text,
+            _ => String::new(),
         };
+        let entries = entries.into_iter();
+        let named = entries.filter_map(|(key, node)| (word(key.value) == wanted).then_some(node));
+        return named.map(|node| word(node.value)).collect();
     }
-    // No YAML any more: a line that says nothing else.
-    let lines = text.lines();
-    let mut named = lines.filter_map(|line| line.strip_prefix(wanted)?.strip_prefix(':'));
-    let said = named.next()?.split('#').next()?.trim();
-    named
-        .next()
-        .is_none()
-        .then(|| said.trim_matches(['"', '\'']).to_owned())
+    // No YAML any more: lines that say nothing else.
+    let named = text.lines().filter_map(|line| {
+        let said = line.strip_prefix(wanted)?.trim_start().strip_prefix(':')?;
+        let said = said.split('#').next()?.trim();
+        Some(said.trim_matches(['"', '\'']).to_owned())
+    });
+    named.collect()
 }
 
 /// What a file holds: at most one byte more than is of use, so that whoever reads `/dev/zero` comes to an end.
@@ -264,7 +271,7 @@ mod tests {
             "{name: demo}",
         ] {
             let file = write(directory, "cluster.yaml", text);
-            assert_eq!(name(&file).unwrap().as_str(), "demo", "{text}");
+            assert_eq!(head(&file).unwrap().name.as_str(), "demo", "{text}");
         }
         for text in [
             "",
@@ -274,7 +281,7 @@ mod tests {
             "- name: demo\n",
         ] {
             let file = write(directory, "cluster.yaml", text);
-            name(&file).unwrap_err();
+            head(&file).unwrap_err();
         }
     }
 
@@ -314,9 +321,12 @@ mod tests {
             ("changes: refused\nworkers: {count: many}\n", true),
             ("changes: refused\nworkers: {\n", true),
             ("changes: refuse\n", true),
+            ("changes: [refused]\n", true),
+            ("changes: refused\nchanges: refused\n", true),
+            ("changes: allowed\nchanges : refused\nworkers: {\n", true),
         ] {
             std::fs::write(&file, format!("name: demo\n{rest}")).unwrap();
-            assert_eq!(refuses_changes(&file), refuses, "{rest}");
+            assert_ne!(head(&file).unwrap().changes.is_allowed(), refuses, "{rest}");
         }
     }
 
@@ -325,7 +335,7 @@ mod tests {
     fn what_is_wrong_beyond_the_yaml_is_at_its_place() {
         let scratch = tempfile::tempdir().unwrap();
         let directory = Utf8Path::from_path(scratch.path()).unwrap();
-        let head = "apiVersion: regent/v1\nname: demo\n";
+        let begin = "apiVersion: regent/v1\nname: demo\n";
         for (rest, expected) in [
             (
                 &b"manifests: apps\n"[..],
@@ -339,14 +349,14 @@ mod tests {
             (b"# caf\xe9\n", "3:6: error: this is not UTF-8"),
         ] {
             let file = directory.join("cluster.yaml");
-            std::fs::write(&file, [head.as_bytes(), rest].concat()).unwrap();
+            std::fs::write(&file, [begin.as_bytes(), rest].concat()).unwrap();
             let error = ClusterFile::read(&file, &Machine::default(), auto).unwrap_err();
             let ClusterFileError::Wrong(said) = error else {
                 panic!("{error}");
             };
             let said = said.iter().next().unwrap().to_string();
             assert!(said.contains(expected), "{expected} in {said}");
-            assert_eq!(name(&file).unwrap().as_str(), "demo");
+            assert_eq!(head(&file).unwrap().name.as_str(), "demo");
         }
     }
 }

@@ -53,6 +53,23 @@ fn init_then_plan() {
 }
 
 #[test]
+fn a_file_from_a_pipe_refuses_changes_too() {
+    let scratch = scratch();
+    for command in ["up", "down"] {
+        let mut regent = Command::cargo_bin("regent").unwrap();
+        regent
+            .env("REGENT_STATE", scratch.path())
+            .args(["-f", "/dev/stdin", command]);
+        let output = regent
+            .write_stdin("apiVersion: regent/v1\nname: a\nchanges: refused\n")
+            .output()
+            .unwrap();
+        assert_eq!(code(&output), 2, "{command}");
+        assert!(stderr(&output).contains("`changes: refused`"), "{output:?}");
+    }
+}
+
+#[test]
 fn a_twin_that_cannot_be_is_refused_before_any_is_made() {
     let scratch = scratch();
     let small = "apiVersion: regent/v1\nname: a\nhypervisor: {driver: lxc}\ncontrolPlane: {count: 1}\nworkers:\n";

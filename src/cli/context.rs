@@ -13,6 +13,7 @@ use crate::cluster_file::{self, ClusterFile, ClusterFileError};
 use crate::derive;
 use crate::event::{Events, plain};
 use crate::name::ClusterName;
+use crate::ops::Hold;
 use crate::plan::{KUBERNETES, Plan};
 use crate::spec::{Diagnostics, KubernetesVersion, Limit, Machine};
 use crate::verify::Operation;
@@ -66,13 +67,16 @@ impl Context {
         Ok(file)
     }
 
-    /// The name of the cluster of the command's file, whatever else is wrong with that.
+    /// The name of the cluster of the command's file, whatever else is wrong with that, for a command that will hold its lab so.
     ///
     /// # Errors
-    /// When the file cannot be read, or has no name.
-    pub fn name(&self) -> Result<ClusterName, Failure> {
-        let name = cluster_file::name(&self.global.file);
-        Ok(self.meant_name(name.map_err(Self::no_file)?))
+    /// When the file cannot be read, has no name, or only describes a cluster that is to be changed.
+    pub fn name(&self, hold: Hold) -> Result<ClusterName, Failure> {
+        let head = cluster_file::head(&self.global.file).map_err(Self::no_file)?;
+        if hold == Hold::Change {
+            self.may_change(head.changes)?;
+        }
+        Ok(self.meant_name(head.name))
     }
 
     /// The name of the cluster that the command is about: this one, or its twin's.

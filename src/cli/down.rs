@@ -11,6 +11,7 @@ use super::lab::others;
 use super::show::duration;
 use crate::lab::Lab;
 use crate::name::{ClusterName, NodeName};
+use crate::ops::Hold;
 
 /// Remove the lab: every process, mount, namespace, interface and file of it
 ///
@@ -33,12 +34,13 @@ impl Down {
     pub(super) fn run(self, context: &Context) -> Result<Outcome, Failure> {
         let name = match self.name {
             Some(name) => context.meant_name(name),
-            None => {
-                context.refuse_described()?;
-                context.name().map_err(|failure| {
-                    failure.hint("`regent down --name CLUSTER` removes a lab whose file is gone")
-                })?
-            }
+            None => context.name(Hold::Change).map_err(|failure| {
+                match context.global.file.exists() {
+                    true => failure,
+                    false => failure
+                        .hint("`regent down --name CLUSTER` removes a lab whose file is gone"),
+                }
+            })?,
         };
         let begin = Instant::now();
         let paths = context.paths(&name);

@@ -49,7 +49,7 @@ impl Kubeconfig {
         if let Some(user) = &self.user {
             return self.sign(context, user);
         }
-        let paths = context.paths(&context.name()?);
+        let paths = context.paths(&context.name(Hold::Look)?);
         let path = paths.kubeconfig();
         if self.path {
             return context.done(&format!("{path}\n"), &json!({ "path": path }));

@@ -8,7 +8,7 @@ use camino::Utf8PathBuf;
 use super::args::Global;
 use super::context::Context;
 use super::failure::Failure;
-use crate::cluster_file::{self, ClusterFile};
+use crate::cluster_file::ClusterFile;
 use crate::file::ReadError;
 use crate::image::{self, MachineImage, NodeImage};
 use crate::kubernetes;
@@ -20,7 +20,7 @@ use crate::ops::{self, Hold, Opened};
 use crate::plan::Plan;
 use crate::render::libvirt::Accelerator;
 use crate::site::Site;
-use crate::spec::{DriverDecision, Machine};
+use crate::spec::{Consent, DriverDecision, Machine};
 
 /// What an interrupted build leaves.
 const BUILT: &str = "what was built is kept, the rest is built the next time";
@@ -47,9 +47,10 @@ impl Context {
     /// The same for a command that says by itself where the file differs.
     pub(super) fn opened_quietly(&self, hold: Hold) -> Result<(Opened, Option<String>), Failure> {
         let path = &self.global.file;
-        let paths = self.paths(&self.name()?);
-        if hold == Hold::Change || !paths.root().exists() {
-            self.refuse_described()?;
+        let paths = self.paths(&self.name(hold)?);
+        if !paths.root().exists() && path.is_file() {
+            // That the file refuses changes may be why there is none.
+            self.name(Hold::Change)?;
         }
         let opened = ops::open(&paths, hold).map_err(|error| match others(&paths) {
             Some(others) => Failure::from(error).hint(others),
@@ -70,10 +71,10 @@ impl Context {
         Ok((opened, differs))
     }
 
-    /// Ends a command where the file only describes its cluster, whatever else is wrong with it. A twin is nobody's.
-    pub(super) fn refuse_described(&self) -> Result<(), Failure> {
+    /// Ends a command where the file only describes its cluster. A twin is nobody's.
+    pub(super) fn may_change(&self, changes: Consent) -> Result<(), Failure> {
         let path = &self.global.file;
-        if self.global.twin || !cluster_file::refuses_changes(path) {
+        if self.global.twin || changes.is_allowed() {
             return Ok(());
         }
         let refused =

@@ -63,7 +63,7 @@ impl Snapshot {
             Verb::List => list(context),
             Verb::Rm { name } => {
                 context.need_root()?;
-                let paths = context.paths(&context.name()?);
+                let paths = context.paths(&context.name(Hold::Look)?);
                 lab::Snapshot::remove(&paths, &name)?;
                 context.done(&format!("`{name}` is gone\n"), &json!({ "removed": name }))
             }
@@ -105,8 +105,7 @@ fn restore(context: &Context, name: &SnapshotName) -> Result<Outcome, Failure> {
 /// Has the lab be as a snapshot has it, until every check holds; returns when its API first answered. This thread stays in the lab's network.
 pub(super) fn bring_back(context: &Context, name: &SnapshotName) -> Result<Instant, Failure> {
     context.need_root()?;
-    context.refuse_described()?;
-    let paths = context.paths(&context.name()?);
+    let paths = context.paths(&context.name(Hold::Change)?);
     let (lab, plan, image) = {
         let (store, name, events) = (context.global.store.clone(), name.clone(), context.events());
         let paths = paths.clone();
@@ -121,7 +120,7 @@ pub(super) fn bring_back(context: &Context, name: &SnapshotName) -> Result<Insta
 
 fn list(context: &Context) -> Result<Outcome, Failure> {
     context.need_root()?;
-    let (all, damaged) = lab::Snapshot::all(&context.paths(&context.name()?));
+    let (all, damaged) = lab::Snapshot::all(&context.paths(&context.name(Hold::Look)?));
     let mut text = String::new();
     for snapshot in &all {
         let made = snapshot.made.strftime("%F %T UTC");

@@ -42,11 +42,11 @@ impl Twin<'_> {
     ) -> Result<T, Failure> {
         let paths = context.paths(&self.plan.cluster);
         if paths.root().exists() {
-            let there = format!("`{}` has a twin already", context.name()?);
+            let there = format!("`{}` has a twin already", context.name(Hold::Look)?);
             return Err(Failure::operation(there).hint("`regent --twin down` removes it"));
         }
         // A command that escapes from the twin finds the cluster held.
-        let _held = Lab::hold(&context.paths(&context.name()?))?;
+        let _held = Lab::hold(&context.paths(&context.name(Hold::Look)?))?;
         let mut twins = Context {
             global: context.global.clone(),
             interrupt: context.interrupt.clone(),

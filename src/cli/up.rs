@@ -74,8 +74,8 @@ const LEFT_FROM: &str = "what was begun is kept: the same command goes on from t
 impl Up {
     pub(super) fn run(self, context: &Context) -> Result<Outcome, Failure> {
         let begin = Instant::now();
-        context.refuse_described()?;
         let mut file = context.file(&Machine::default())?;
+        context.may_change(file.changes)?;
         self.from.check()?;
         let paths = context.paths(&file.plan.cluster);
         let first = !paths.root().exists();

@@ -68,7 +68,7 @@ impl Verify {
         // Their threads must not be in a lab's network.
         let during = matrix.cells.iter().map(|cell| self.command(context, cell));
         let during = during.collect::<Result<Vec<_>, _>>()?;
-        let cluster = context.name()?;
+        let cluster = context.name(Hold::Look)?;
         is_of(&mut matrix, &cluster)?;
         let twins = twins::planned(context, &mut matrix, self.own_matrix().is_some())?;
         let own = matrix.own();
