@@ -17,8 +17,8 @@ use crate::rack::systems::{DEBIAN, System};
 use crate::rack::{self, NETWORK, Rack, Server};
 use crate::scenarios::expect;
 
-/// regent may run on a server as well, with its labs.
-const HAS_LABS: &str = "mkdir -p /var/lib/regent/labs /run/regent/labs";
+/// Somebody has logged in to a server before, and regent may run there as well, with its labs.
+const IS_USED: &str = "touch /run/motd.dynamic; mkdir -p /var/lib/regent/labs /run/regent/labs";
 
 /// Has root's key let in `admin` instead, as somebody who has used `sudo` before: that leaves a file.
 const HAS_AN_ADMIN: &str = "
@@ -36,7 +36,7 @@ find / -xdev \\( -path /tmp -o -path /var/log -o -path /var/tmp \\) -prune -o -p
 find /var/lib -xdev -printf '%p %m %s\\n' | grep -v ' /var/lib/systemd' | sort
 ip -o address | sed 's/ tentative\\| *valid_lft.*//g'
 ip route
-nft list ruleset
+nft --stateless list ruleset
 grep -rs '' /proc/sys/net | grep -v -e conntrack_count -e /neigh/ | sort
 systemctl list-units --all --no-legend --plain --type service | awk '{print $1, $3}' | grep -v '^user\\|^systemd-'
 find /sys/fs/cgroup -type d -name '*regent*'
@@ -82,7 +82,7 @@ impl Servers {
         let mut all = Vec::new();
         for (number, system) in (1..).zip(systems) {
             let server = rack.boot(&format!("server{number}"), 20 + number, system)?;
-            rack.on(&server, HAS_LABS)?;
+            rack.on(&server, IS_USED)?;
             all.push(server);
         }
         let mut servers = Self {
@@ -129,7 +129,7 @@ impl Servers {
     pub fn jump_host(&mut self) -> Result<String> {
         self.place = "office";
         let gate = self.rack.boot("gate", 3, &DEBIAN)?;
-        self.rack.on(&gate, "chsh --shell /usr/sbin/nologin")?;
+        self.rack.on(&gate, "chsh --shell /bin/false")?;
         self.rack.uplink(&gate)
     }
 

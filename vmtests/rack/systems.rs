@@ -7,7 +7,7 @@ use std::process::Command;
 use camino::{Utf8Path, Utf8PathBuf};
 use regent::store::Mirrors;
 
-use super::script;
+use super::FILES;
 use crate::lab::Result;
 use crate::process::says;
 
@@ -59,7 +59,7 @@ echo DNS=198.18.0.1 >>etc/systemd/resolved.conf
 impl System {
     /// Its tree, which is installed once and kept with what cargo builds.
     pub(super) fn installed(&self) -> Result<Utf8PathBuf> {
-        let made_of = (self, include_str!("rack"));
+        let made_of = (self, include_str!("install"));
         let hash = BuildHasherDefault::<DefaultHasher>::default().hash_one(made_of);
         let kept = Utf8Path::new(env!("CARGO_TARGET_TMPDIR"));
         let root = kept.join(format!("{}-{hash:x}", self.suite));
@@ -75,8 +75,8 @@ impl System {
     fn install(&self, tree: &Utf8Path) -> Result {
         let mirrors = Mirrors::of_this_machine()?;
         let mirror = mirrors.bases().next().ok_or("no mirror")?;
-        let mut install = script("install", tree);
-        install.args([self.suite, mirror, self.more]);
+        let mut install = Command::new(format!("{FILES}/install"));
+        install.args([tree.as_str(), self.suite, mirror, self.more]);
         says(install)?;
         let mut then = Command::new("sh");
         then.args(["-euc", self.script]).current_dir(tree);
