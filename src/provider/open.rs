@@ -19,7 +19,11 @@ pub async fn connect(
     events: &Events,
 ) -> Result<Arc<dyn Provider>, ProviderError> {
     match plan.connect {
-        Connect::Machines => Ok(Arc::new(Machines::new(lab.place(), events))),
+        Connect::Machines => Ok(Arc::new(Machines::new(
+            lab.place(),
+            plan.network.pod_subnet,
+            events,
+        ))),
         _ => libvirt::connect(lab, plan, events).await,
     }
 }

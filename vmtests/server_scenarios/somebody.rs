@@ -251,6 +251,7 @@ pub fn somebody_s_etcd_is_external(image: &NodeImage) -> Seen {
     expect(told.contains("etcd"), told)?;
     regent(&["kubectl", "create", "configmap", "kept"])?;
 
+    servers.on(1, "ip route add blackhole 10.244.99.0/24")?;
     let more = format!("controlPlane:\n  machines: [{second}, {third}]\n");
     servers.edit("controlPlane:\n", &more)?;
     let (clients, took) = up_amid_clients(servers.directory()?, |args| servers.command(args))?;
@@ -261,6 +262,9 @@ pub fn somebody_s_etcd_is_external(image: &NodeImage) -> Seen {
     has_nodes(&servers, "node/m1\nnode/m2\n")?;
     regent(&["kubectl", "get", "configmap", "kept"])?;
     regent(&["down"])?;
+    // Of the routes to pods a server keeps what it had before, and none that his network has made.
+    let left = servers.on(1, "ip route show root 10.244.0.0/16")?;
+    expect(left.trim() == "blackhole 10.244.99.0/24", left)?;
     servers.end()?;
     Ok(format!(
         "two more in {took:.1?}, no request failed of {requests}"
@@ -308,9 +312,7 @@ fn another_cluster_begins(servers: &Servers, first: &str) -> Result {
 
     // That file was on the first node, which is gone.
     servers.edit("audit-policy-file: /etc/kubernetes/audit.yaml", "v: \"1\"")?;
-    // What the network for pods has left there is in the way of another one with the same addresses.
     servers.edit("cni: none", "cni: bridge")?;
-    servers.edit("10.244.0.0/16", "10.245.0.0/16")?;
     regent(&["up"])?;
     has_nodes(servers, "node/m1\n")?;
     regent(&["down"]).map(drop)

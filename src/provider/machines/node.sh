@@ -177,6 +177,15 @@ forget_rules() {
 # The links of containers, the node's pods and maybe others.
 on_bridge() { ip -o link show master cni0 2>/dev/null | sed 's/^[0-9]*: \([^:@]*\).*/\1/'; }
 
+# Where routes lead within the range $1, but for those of the machine's own configuration.
+routes() { ip -o -4 route show root "$1" | grep -vE ' proto (kernel|dhcp|static) ' | awk '{ print $1 ~ /^[0-9]/ ? $1 : $2 }'; }
+
+# Those that somebody's network for pods has made from within the node. One to a range that the next node gets would hide its pods.
+forget_routes() {
+	[ -f $node/routes ] || return 0
+	routes "$(cat $node/pods)" | grep -vxFf $node/routes | while read -r range; do ip route flush exact "$range" || true; done
+}
+
 # What the node has made of the machine's network, and what a machine that lost its power would not have any more.
 forget_network() {
 	hear
@@ -198,6 +207,7 @@ forget_network() {
 	done
 	[ -n "$(on_bridge)" ] || ip link delete cni0 2>/dev/null || true
 	ip route flush proto 98 2>/dev/null || true
+	forget_routes
 	address=$(endpoint)
 	[ -z "$address" ] || ip -o -4 address show to "$address/32" | while read -r _ link _; do
 		ip address delete "$address/32" dev "$link" 2>/dev/null || true
@@ -291,6 +301,7 @@ make() {
 	# It would be for the server's other services, too.
 	mkdir -p upper/etc/sysctl.d
 	ln -sf /dev/null upper/etc/sysctl.d/61-silence.conf
+	[ ! -f pods ] || routes "$(cat pods)" >routes
 	[ -f $home/tables ] || unshare --root "$(cat lower)" /usr/sbin/nft list tables >$home/tables
 	[ -f $home/chains ] || unshare --root "$(cat lower)" /usr/sbin/nft list chains | awk '$1 == "chain" { print $2 }' >$home/chains
 	# A machine that loses its power now would have names without content.

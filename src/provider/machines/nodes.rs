@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use camino::{Utf8Path, Utf8PathBuf};
 use futures::FutureExt;
 use futures::future::{BoxFuture, join_all};
+use ipnet::Ipv4Net;
 use serde_json::json;
 use tokio::sync::broadcast;
 
@@ -44,6 +45,8 @@ pub(in crate::provider) struct Machines(Arc<Inner>);
 #[derive(Debug)]
 pub(super) struct Inner {
     lab: LabId,
+    /// The range of all pods.
+    pods: Ipv4Net,
     machines: BTreeMap<NodeName, Machine>,
     changes: broadcast::Sender<DomainChange>,
     /// Whoever makes a node holds it.
@@ -54,7 +57,7 @@ pub(super) struct Inner {
 
 impl Machines {
     /// Reaches nobody yet.
-    pub(in crate::provider) fn new(place: &Place, events: &Events) -> Self {
+    pub(in crate::provider) fn new(place: &Place, pods: Ipv4Net, events: &Events) -> Self {
         let machines = place.machines.iter();
         let machines = machines.map(|(node, address)| {
             let adopted = place.adopted.contains(node);
@@ -62,6 +65,7 @@ impl Machines {
         });
         Self(Arc::new(Inner {
             lab: place.id.clone(),
+            pods,
             machines: machines.collect(),
             changes: broadcast::Sender::new(CHANGES),
             making: Arc::default(),
@@ -152,6 +156,7 @@ impl Inner {
         let told = [
             ("lower", lower),
             ("images", images.unwrap_or_default()),
+            ("pods", self.pods.to_string()),
             ("unit", UNIT.to_owned()),
             ("node.sh", SCRIPT.to_owned()),
             ("boot.json", json!(media.boot).to_string()),
