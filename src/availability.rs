@@ -1,5 +1,6 @@
 //! How a kubeadm cluster would get over the loss of a node, as its API shows it. Whoever made it.
 
+mod keys;
 mod left;
 mod starting;
 
@@ -40,6 +41,8 @@ pub struct Seen {
     pub unproven: usize,
     /// When the first of them ends: each API server has its own.
     pub certified_until: Option<Timestamp>,
+    /// Whether the keys are there by which control-plane nodes join; none where its user may not look.
+    pub uploaded: Option<bool>,
 }
 
 /// So many new connections tell whom a load balancer leads them to, two seconds of them.
@@ -122,6 +125,7 @@ pub async fn look(kubernetes: &Kubernetes, endpoint: &Endpoint) -> Result<Seen, 
         certified_until: first_end(&shown),
         shown,
         unproven,
+        uploaded: kubernetes.has_uploaded_keys().await.ok(),
     })
 }
 
@@ -137,7 +141,8 @@ pub fn examine(seen: &Seen, now: Timestamp) -> Vec<Finding> {
         ("DNS", dns(seen)),
         ("lost workers", lost_workers(seen)),
         ("versions", versions(seen)),
-        ("certificates", certificates(seen, now)),
+        ("certificates", keys::certificates(seen, now)),
+        ("uploaded keys", keys::uploaded(seen)),
     ];
     parts.map(|(subject, state)| finding(subject, state)).into()
 }
@@ -168,7 +173,7 @@ fn control_plane(seen: &Seen) -> State {
                 names.len(),
                 names.len() - 1
             ),
-            "one more: `kubeadm join --control-plane`",
+            "one more in the file: `regent up`, by its step `join control plane`; by hand: `kubeadm join --control-plane`",
         ),
         _ => fine(names.join(", ")),
     }
@@ -199,7 +204,7 @@ fn endpoint(seen: &Seen) -> State {
                 "{endpoint} is {}'s own address: without that node nobody finds the other API servers",
                 node.name
             ),
-            "`regent adopt`, name a load balancer in the file that it writes, and `regent up` has every node know that instead, in place; by hand: its \
+            "`regent adopt`, name a load balancer in the file that it writes, and `regent up` has every node know that instead, in place, by its step `repoint`; by hand: its \
              address in `controlPlaneEndpoint` of the ConfigMap kubeadm-config, in the API servers' certificates, and in every kubeconfig",
         ),
         None => fine(endpoint),
@@ -370,34 +375,6 @@ fn versions(seen: &Seen) -> State {
             format!("nodes are of {}", versions.join(" and ")),
             "an upgrade has not ended",
         ),
-    }
-}
-
-/// kubeadm's are good for a year, and are renewed by an upgrade or by hand.
-const SOON: SignedDuration = SignedDuration::from_hours(30 * 24);
-
-const RENEW: &str =
-    "`kubeadm certs renew all` on every control-plane node, and a restart of its static pods";
-
-fn certificates(seen: &Seen, now: Timestamp) -> State {
-    if seen.unproven > 0 {
-        let all = seen.shown.len() + seen.unproven;
-        let what = format!(
-            "{} of {all} new connections met an API server whose certificate has ended, or is of another cluster",
-            seen.unproven
-        );
-        return missing(what, RENEW);
-    }
-    let Some(end) = seen.certified_until else {
-        return doubtful(
-            "the API server's was not seen",
-            "`kubeadm certs check-expiration`",
-        );
-    };
-    let what = format!("the API server's is good until {}", end.strftime("%F"));
-    match end.duration_since(now) < SOON {
-        true => missing(what, RENEW),
-        false => fine(what),
     }
 }
 

@@ -48,6 +48,7 @@ fn good() -> Seen {
         ],
         shown: vec![Some(vec![1]), Some(vec![2]), Some(vec![3])],
         unproven: 0,
+        uploaded: Some(false),
         certified_until: Some("2027-11-01T00:00:00Z".parse().unwrap()),
     }
 }

@@ -12,9 +12,12 @@ use super::failure::{Failure, Kind, Outcome};
 use super::login::LoginFlags;
 use super::preflight::tell_interfaces;
 use crate::availability;
+use crate::kubernetes::Access;
 use crate::machine::{self, Finding, State};
+use crate::ops::Hold;
 use crate::preflight;
 use crate::provider::examine_host;
+use crate::recipe::{self, Patience};
 use crate::spec::Destination;
 
 /// Check everything that this machine needs, and say how to mend it
@@ -30,7 +33,7 @@ Examples:
   regent doctor                    what is there, what is missing, the command that mends it
   regent doctor --json             the same for programs
   regent doctor --cluster          how would the cluster that kubectl takes get over the loss of a node?
-  regent exec -- regent doctor --cluster     the same of a lab's
+  sudo regent doctor --cluster     beside the file of a cluster that is up or adopted: that one, and its nodes' disks
   regent doctor --ssh root@10.0.0.1 admin@10.0.0.2    are these servers ready for Kubernetes?")]
 pub struct Doctor {
     /// Look at a cluster, not at this machine; `--kubeconfig` and `--context` say so too
@@ -92,12 +95,34 @@ impl Doctor {
 
 impl Doctor {
     fn examine_cluster(&self, context: &Context) -> Result<Outcome, Failure> {
-        let access = self.which.access();
-        let seen = context.wait("nothing was changed", async {
-            let (kubernetes, endpoint) = (access.connect().await?, access.endpoint().await?);
-            Ok(availability::look(&kubernetes, &endpoint).await?)
-        })?;
-        told(context, &availability::examine(&seen, Timestamp::now()))
+        const LEFT: &str = "nothing was changed";
+        let findings = match self.is_of_the_file(context) {
+            false => context.wait(LEFT, examine_api(self.which.access()))?,
+            true => context.on_site(LEFT, Hold::Look, async |site| {
+                let file = &context.global.file;
+                context
+                    .events()
+                    .note(format!("this is the cluster of {file}"));
+                let kubeconfig = site.kubeconfig();
+                let access = Access {
+                    kubeconfig: Some(&kubeconfig),
+                    context: None,
+                };
+                let mut findings = examine_api(access).await?;
+                let (api, patience) = (access.connect().await?, Patience::to_act(site.plan.driver));
+                let world = recipe::observe(&site, Some(&api), patience).await?;
+                findings.extend(recipe::examine_disks(&site.plan, &world));
+                Ok(findings)
+            })?,
+        };
+        told(context, &findings)
+    }
+
+    /// Whether no cluster is named, and the command's file has one that this user can open.
+    fn is_of_the_file(&self, context: &Context) -> bool {
+        let is_named = self.which.is_named() || std::env::var_os("KUBECONFIG").is_some();
+        let has_lab = |name| context.paths(&name).kubeconfig().exists();
+        !is_named && context.name(Hold::Look).is_ok_and(has_lab)
     }
 
     fn examine_machines(&self, context: &Context) -> Result<Outcome, Failure> {
@@ -116,6 +141,12 @@ impl Doctor {
         tell_interfaces(context, &seen);
         told(context, &preflight::examine(&seen))
     }
+}
+
+async fn examine_api(access: Access<'_>) -> Result<Vec<Finding>, Failure> {
+    let (kubernetes, endpoint) = (access.connect().await?, access.endpoint().await?);
+    let seen = availability::look(&kubernetes, &endpoint).await?;
+    Ok(availability::examine(&seen, Timestamp::now()))
 }
 
 fn told(context: &Context, findings: &[Finding]) -> Result<Outcome, Failure> {

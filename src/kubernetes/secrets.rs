@@ -57,6 +57,13 @@ impl Kubernetes {
         }
     }
 
+    /// Whether kubeadm has the cluster's keys there for control-plane nodes that join (`--upload-certs`). They are not read.
+    pub async fn has_uploaded_keys(&self) -> Result<bool, KubernetesError> {
+        let api: Api<Secret> = Api::namespaced(self.client(), "kube-system");
+        let found = api.get_metadata_opt("kubeadm-certs").await;
+        Ok(found.map_err(failed("look for kubeadm's keys"))?.is_some())
+    }
+
     /// Deletes every Secret, also one that a finalizer holds, without reading what is in it; returns how many.
     pub async fn delete_secrets(&self) -> Result<usize, KubernetesError> {
         let all: Api<Secret> = Api::all(self.client());

@@ -52,21 +52,30 @@ pub fn a_bad_state_is_named_and_mended(image: &NodeImage) -> Seen {
     expect(lacking.contains("no /etc/kubernetes/admin.conf"), lacking)?;
     regent(&["adopt", "--ssh", first])?;
     let left = format!("it counts a member at {third}");
-    names(
+    let told = names(
         &servers,
         &[
             "2 nodes survive no more losses than 1",
             "every CoreDNS is on server1",
             "met an API server whose certificate has ended",
             &left,
+            "server2 lacks admin.conf",
+            "server1 lacks scheduler.conf, kubelet.conf",
+            "kubeadm-certs is gone",
         ],
     )?;
 
     let joins = format!("controlPlane:\n  machines: [{third}]\n");
     servers.edit("controlPlane:\n", &joins)?;
     let begun = Instant::now();
-    regent(&["up"])?;
+    let up = finish(servers.command(&["up"])?)?;
     let took = begun.elapsed();
+    let done = said(&up);
+    expect(up.status.success(), &done)?;
+    for step in ["restore", "forget member", "join control plane"] {
+        let as_told = told.contains(&format!("by its step `{step}`")) && done.contains(step);
+        expect(as_told, format!("`{step}` in both {told} and {done}"))?;
+    }
     let dns = ["kubectl", "--namespace", "kube-system", "rollout"];
     for then in ["restart", "status"] {
         regent(&[&dns[..], &[then, "deployment/coredns"]].concat())?;
@@ -84,23 +93,23 @@ pub fn a_bad_state_is_named_and_mended(image: &NodeImage) -> Seen {
     )?;
     expect(founder == now, format!("{founder} before, then {now}"))?;
     servers.end()?;
-    Ok(format!("four defects named, mended in {took:.1?}"))
+    Ok(format!("seven defects named, mended in {took:.1?}"))
 }
 
 /// What `regent doctor --cluster` says, however it ends.
 pub fn examined(servers: &Servers) -> Result<String> {
-    let regent = env!("CARGO_BIN_EXE_regent");
-    let examine = servers.command(&["exec", "--", regent, "doctor", "--cluster"])?;
+    let mut examine = servers.command(&["doctor", "--cluster"])?;
+    examine.env_remove("KUBECONFIG");
     Ok(said(&finish(examine)?))
 }
 
 /// Waits until the cluster shows all of these: etcd complains of a member once in a while.
-fn names(servers: &Servers, defects: &[&str]) -> Result {
+fn names(servers: &Servers, defects: &[&str]) -> Result<String> {
     let begun = Instant::now();
     loop {
         let told = examined(servers)?;
         if defects.iter().all(|defect| told.contains(defect)) {
-            return Ok(());
+            return Ok(told);
         }
         expect(begun.elapsed() < SETTLED, format!("{defects:?} in {told}"))?;
     }
