@@ -4,6 +4,9 @@
 apiVersion: regent/v1
 name: servers
 
+# Where root's ~/.ssh/config does not say it. A machine may have its own: {address: 192.0.2.11, host: a.example.org, port: 2222}.
+# ssh: {key: keys/prod, jump: ops@bastion.example.org}
+
 controlPlane:
   machines: [root@192.0.2.11, root@192.0.2.12, root@192.0.2.13]
 
