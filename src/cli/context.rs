@@ -56,6 +56,13 @@ impl Context {
         self.meant(read.map_err(Self::no_file)?)
     }
 
+    /// Reads the command's file without what stands beside it.
+    pub(super) fn file_alone(&self) -> Result<ClusterFile, Failure> {
+        let auto = |cluster: &_| self.auto(cluster);
+        let read = ClusterFile::read_alone(&self.global.file, &Machine::default(), auto);
+        self.meant(read.map_err(Self::no_file)?)
+    }
+
     /// What a file says of the cluster that the command is about: it, or its twin.
     ///
     /// # Errors

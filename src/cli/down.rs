@@ -6,12 +6,14 @@ use clap::Args;
 use serde_json::json;
 
 use super::context::Context;
-use super::failure::{Failure, Outcome};
+use super::failure::{Failure, Kind, Outcome};
 use super::lab::others;
+use super::preflight::take_ways;
 use super::show::duration;
 use crate::lab::Lab;
 use crate::name::{ClusterName, NodeName};
 use crate::ops::Hold;
+use crate::spec::Connect;
 
 /// Remove the lab: every process, mount, namespace, interface and file of it
 ///
@@ -32,6 +34,7 @@ pub struct Down {
 
 impl Down {
     pub(super) fn run(self, context: &Context) -> Result<Outcome, Failure> {
+        let by_file = self.name.is_none() && context.global.file.is_file();
         let name = match self.name {
             Some(name) => context.meant_name(name),
             None => context.name(Hold::Change).map_err(|failure| {
@@ -47,6 +50,16 @@ impl Down {
         let events = context.events();
         if let Some(others) = others(&paths) {
             events.warn(others);
+        }
+        // A lab goes whatever is wrong with its file or its record: then by the ways that there were.
+        if let Some(Ok(file)) = by_file.then(|| context.file_alone())
+            && file.plan.connect == Connect::Machines
+            && let Err(failure) = take_ways(context, &paths, &file.plan)
+        {
+            if failure.kind() == Kind::Interrupted {
+                return Err(failure);
+            }
+            events.warn(failure.summary());
         }
         context.blocking("`regent down` again goes on", move || {
             Lab::down_without(&paths, &self.lost, &events)

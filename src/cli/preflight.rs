@@ -7,10 +7,10 @@ use futures::future::{join, join_all};
 use super::context::Context;
 use super::failure::Failure;
 use crate::event::chain;
-use crate::lab::{LabPaths, Record};
+use crate::lab::{Lab, LabPaths, Record};
 use crate::machine::{Finding, State};
 use crate::plan::{NodePlan, Plan};
-use crate::preflight::{self, LOG_IN, LookError, Seen};
+use crate::preflight::{self, LookError, Seen};
 use crate::spec::MachineAddress;
 
 /// Looks at machines that exist before anything is put on them; all that is in the way is told at once.
@@ -20,9 +20,6 @@ pub(super) fn look_at_machines(
     plan: &Plan,
 ) -> Result<(), Failure> {
     let record = Record::read(paths)?;
-    if let Some(record) = &record {
-        try_other_ways(context, record, plan)?;
-    }
     let known = |node: &NodePlan| {
         let record = record.as_ref();
         record.is_some_and(|record| record.node(&node.name).is_some())
@@ -87,15 +84,26 @@ async fn look(nodes: &[&NodePlan], address: Option<Ipv4Addr>) -> Result<(Seen, b
     Ok((seen, taken))
 }
 
-/// Refuses other ways to a cluster's machines unless they lead there: their nodes would count as off, for every command from then on.
-fn try_other_ways(context: &Context, record: &Record, plan: &Plan) -> Result<(), Failure> {
-    let other = record.reached_otherwise(plan);
-    let closed = closed(context, other.filter_map(|node| node.machine.as_ref()))?;
-    match closed.is_empty() {
-        true => Ok(()),
-        false => Err(Failure::machine(closed.join("\n"))
-            .hint("the file names another way there than before; nothing was changed")
-            .hint(LOG_IN)),
+/// Records other ways that the file has to a cluster's machines, unless one is closed where the old one is open: its node would count as off for every
+/// command. A machine that neither leads to may be dead, and keeps nobody from the others.
+pub(super) fn take_ways(context: &Context, paths: &LabPaths, plan: &Plan) -> Result<(), Failure> {
+    let record = Record::read(paths)?;
+    let ways: Vec<_> = record
+        .iter()
+        .flat_map(|record| record.other_ways(plan))
+        .collect();
+    if ways.is_empty() {
+        return Ok(());
+    }
+    let worse = ways.into_iter().map(async |[old, new]| {
+        let why = preflight::lets_in(new).await.err()?;
+        preflight::lets_in(old).await.ok().map(|()| chain(&why))
+    });
+    let worse = context.wait("nothing was done yet", async { Ok(join_all(worse).await) })?;
+    match worse.into_iter().flatten().collect::<Vec<_>>() {
+        none if none.is_empty() => Ok(Lab::take_ways(paths, plan)?),
+        some => Err(Failure::machine(some.join("\n"))
+            .hint("the way that the file had before still leads there; nothing was changed")),
     }
 }
 

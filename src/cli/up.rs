@@ -9,7 +9,7 @@ use serde_json::json;
 use super::context::Context;
 use super::failure::{Failure, Outcome};
 use super::gone::Gone;
-use super::preflight::look_at_machines;
+use super::preflight::{look_at_machines, take_ways};
 use super::restore::{FromBackup, Lost};
 use super::show::duration;
 use crate::lab::{LabPaths, Record};
@@ -96,6 +96,9 @@ impl Up {
         context.warn(&file.warnings);
         context.need_root()?;
         let plan = file.plan;
+        if !self.dry_run {
+            take_ways(context, &paths, &plan)?;
+        }
         let mut lost = self.lost.names(&plan)?;
         lost.extend(self.gone.forget(context, &paths, &plan)?);
         look_at_machines(context, &paths, &plan)?;

@@ -2,6 +2,7 @@
 
 mod enter;
 mod recorded;
+mod ways;
 
 use std::fs::{self, File};
 use std::io;

@@ -14,7 +14,6 @@ use super::{LabError, LabPaths};
 use crate::event::Events;
 use crate::host::mounts;
 use crate::name::{LabId, NodeName};
-use crate::plan::{NodePlan, Plan};
 use crate::spec::{MachineAddress, RemoteUri};
 
 /// Where a lab's nodes live and how to get there: what a provider needs of a lab. Cheap to clone.
@@ -77,17 +76,6 @@ impl Place {
 }
 
 impl Record {
-    /// Those nodes of a plan that are on the same machines as recorded, and are logged in to in another way.
-    pub fn reached_otherwise<'a>(&self, plan: &'a Plan) -> impl Iterator<Item = &'a NodePlan> {
-        plan.nodes.iter().filter(|node| {
-            let both = node
-                .machine
-                .as_ref()
-                .zip(self.connection.machines.get(&node.name));
-            both.is_some_and(|(new, old)| new.address == old.address && new.login != old.login)
-        })
-    }
-
     pub(super) fn place(&self, paths: &LabPaths, way: Way) -> Place {
         self.connection.place(paths, &self.id, way)
     }

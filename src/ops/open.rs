@@ -100,9 +100,9 @@ fn differs(record: &Record, running: &Plan, wanted: &Plan) -> Option<String> {
     };
     let changes = difference(running, &wanted);
     if changes.is_empty() {
-        if let Some(NodePlan { name, .. }) = record.reached_otherwise(&wanted).next() {
+        if let Some([old, _]) = record.other_ways(&wanted).next() {
             return Some(format!(
-                "the file has another way to {name}, which counts after `regent up`"
+                "the file has another way to {old}, which counts after `regent up`"
             ));
         }
         return record.plan.is_none().then(|| {

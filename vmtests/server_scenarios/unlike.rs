@@ -125,6 +125,9 @@ pub fn unlike_servers_become_a_cluster(_: &NodeImage) -> Seen {
     expect(labelled == "node/m3\n", labelled)?;
     the_way_changes(&servers, &first, &second)?;
     the_tester_is_killed(&servers)?;
+    let directory = servers.directory()?;
+    fs::rename(directory.join("the key"), directory.join("last"))?;
+    servers.edit("the key", "last")?;
     regent("down")?;
     servers.are_as_before()?;
     servers.end()?;

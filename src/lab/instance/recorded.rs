@@ -117,10 +117,7 @@ impl Lab {
         wanted: &Plan,
     ) -> Result<(), LabError> {
         self.change(|record| {
-            let operation = record.operation.as_mut();
-            let begun = operation.map(|operation| [&mut operation.target, &mut operation.before]);
-            let plans = begun.into_iter().flatten().chain([&mut record.plan]);
-            for plan in plans.flatten() {
+            for plan in record.plans_mut() {
                 let anew = |name: &NodeName| gone.contains(name) && wanted.node(name).is_some();
                 plan.nodes.retain(|node| !anew(&node.name));
                 let nodes = plan.nodes.iter_mut();
