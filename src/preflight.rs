@@ -218,10 +218,10 @@ fn system(machine: &Machine) -> Vec<State> {
             r"swapoff --all && sed -i '/\sswap\s/s/^/#/' /etc/fstab",
         ));
     }
-    if !machine.overlay {
+    for module in &machine.modules {
         wrong.push(missing(
-            "its kernel has no overlay, which containerd needs",
-            "install the kernel's modules, then `modprobe overlay`",
+            format!("its kernel has no {module}, which pods need"),
+            format!("install the kernel's modules, then `modprobe {module}`"),
         ));
     }
     if !machine.forwards {

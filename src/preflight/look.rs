@@ -71,8 +71,8 @@ pub struct Machine {
     pub routed: bool,
     /// The largest packet that it sends from there, in bytes.
     pub mtu: u64,
-    /// Whether its kernel has the file system by which containers share images.
-    pub overlay: bool,
+    /// The modules that pods need, and its kernel neither has nor can load.
+    pub modules: Vec<String>,
     /// Whether it hands on packets that are for others.
     pub forwards: bool,
     /// Whether its firewall drops what it hands on, unless a rule says otherwise.
@@ -351,7 +351,7 @@ fn read(host: &Destination, said: &str, (begun, ended): (Timestamp, Timestamp)) 
         own: all("own").is_empty(),
         routed: all("route").is_empty(),
         mtu: number("mtu"),
-        overlay: all("overlay").is_empty(),
+        modules: all("module"),
         forwards: text("forward") != "0",
         drops: !all("drops").is_empty(),
         containers: all("container"),

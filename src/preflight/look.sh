@@ -33,7 +33,8 @@ address=${route#* }
 echo "address=$address"
 echo "mtu=$(cat /sys/class/net/"${route% *}"/mtu 2>/dev/null || echo 1500)"
 ip -o -4 address show to "$address/32" 2>/dev/null | awk '{ print "interface=" $2, $4 }'
-grep -qw overlay /proc/filesystems || modprobe --dry-run --quiet overlay || echo overlay=missing
+grep -qw overlay /proc/filesystems || modprobe --dry-run --quiet overlay || echo module=overlay
+[ -d /proc/sys/net/bridge ] || modprobe --dry-run --quiet br_netfilter || echo module=br_netfilter
 echo "forward=$(cat /proc/sys/net/ipv4/ip_forward)"
 # Docker and some firewalls have it so, the latter maybe in a table of their own. What they do to IPv6 is of no importance to pods.
 ! { iptables -S FORWARD; nft list chains ip; nft list chains inet; } 2>/dev/null |

@@ -19,7 +19,7 @@ fn machine(place: u8) -> Machine {
         own: true,
         routed: true,
         mtu: 1500,
-        overlay: true,
+        modules: Vec::new(),
         forwards: true,
         drops: false,
         containers: Vec::new(),
@@ -177,7 +177,7 @@ fn each_thing_that_is_wrong_is_named_with_what_mends_it() {
             |m| m.swaps = vec!["/dev/sda2".to_owned()],
             "it swaps (/dev/sda2)",
         ),
-        (|m| m.overlay = false, "modprobe overlay"),
+        (|m| m.modules.push("overlay".into()), "modprobe overlay"),
         (|m| m.forwards = false, "ip_forward=1"),
         (
             |m| m.outdated = Some(Duration::from_secs(200_000)),
