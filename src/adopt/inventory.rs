@@ -71,9 +71,9 @@ impl Inventory {
         otherwise: &SshSpec,
     ) -> Result<MachineAddress, InventoryError> {
         let login = match self.host(name, address) {
-            Some((host, variables)) => self.login(host, variables).map_err(|why| {
-                let host = host.clone();
-                InventoryError::Host { host, why }
+            Some((host, _)) => self.way_to(&Destination {
+                host: host.clone(),
+                ssh: SshSpec::default(),
             })?,
             None => Destination {
                 host: address.to_string(),
@@ -81,6 +81,22 @@ impl Inventory {
             },
         };
         Ok(MachineAddress { address, login })
+    }
+
+    /// The way to a host that the user names, which may be one of the inventory's.
+    ///
+    /// # Errors
+    /// When it is there with something that only Ansible understands.
+    pub fn way_to(&self, named: &Destination) -> Result<Destination, InventoryError> {
+        let host = named.host.clone();
+        let Some(variables) = self.hosts.get(&host) else {
+            return Ok(named.or(&self.given));
+        };
+        let mut way = self
+            .login(&host, variables)
+            .map_err(|why| InventoryError::Host { host, why })?;
+        way.ssh = named.ssh.clone().or(&way.ssh);
+        Ok(way)
     }
 
     /// The host that has a Node's name, else its address (`ip` is Kubespray's), else the first part of its name.
@@ -113,7 +129,7 @@ impl Inventory {
             ssh.key = Some(crate::file::key_path(".".into(), key?.as_ref()));
         }
         if ssh.jump.is_none() {
-            let arguments = [said("common_args")?, said("extra_args")?];
+            let arguments = [said("args")?, said("common_args")?, said("extra_args")?];
             ssh.jump = jump(&arguments.map(Option::unwrap_or_default).join(" "))?;
         }
         let port = |port: String| port.parse().map_err(|_| format!("`{port}` is not a port"));
@@ -163,17 +179,22 @@ fn text(value: &Value) -> Option<String> {
 
 /// The jump hosts among arguments of `ssh`: by `-J`, by `ProxyJump`, or by a `ProxyCommand` that is no more than `ssh -W %h:%p HOST`.
 fn jump(arguments: &str) -> Result<Option<Jump>, String> {
-    let words = arguments.split([' ', '=', '"', '\'']);
-    let words = words.map(|word| word.strip_prefix("-o").unwrap_or(word));
+    let words =
+        arguments
+            .split([' ', '=', '"', '\''])
+            .flat_map(|word| match word.split_at_checked(2) {
+                Some(("-o", option)) => ["", option],
+                Some(("-J", hosts)) => ["ProxyJump", hosts],
+                _ => ["", word],
+            });
     let words: Vec<_> = words.filter(|word| !["", "-q"].contains(word)).collect();
-    let begins = |word: &&str| ["-J", "ProxyJump", "ProxyCommand"].contains(word);
+    let begins = |word: &&str| ["proxyjump", "proxycommand", "-f"].contains(&&*word.to_lowercase());
     let Some(at) = words.iter().position(begins) else {
         return Ok(None);
     };
     let jump = match words[at..] {
-        ["-J" | "ProxyJump", hosts, ..]
-        | [_, "ssh", "-W", "%h:%p", hosts]
-        | [_, "ssh", hosts, "-W", "%h:%p"] => hosts.parse().ok(),
+        [option, hosts, ..] if option.eq_ignore_ascii_case("ProxyJump") => hosts.parse().ok(),
+        [_, "ssh", "-W", "%h:%p", hosts] | [_, "ssh", hosts, "-W", "%h:%p"] => hosts.parse().ok(),
         _ => None,
     };
     let unknown = || "regent does not understand the way there".to_owned();
@@ -246,6 +267,8 @@ mod tests {
     fn a_jump_host_is_found_among_arguments_and_never_guessed() {
         for arguments in [
             "-J ops@gate",
+            "-Jops@gate",
+            "-o proxyjump=ops@gate",
             "-o StrictHostKeyChecking=no -oProxyJump=ops@gate -C",
             "-o ProxyCommand=\"ssh -W %h:%p -q ops@gate\"",
         ] {

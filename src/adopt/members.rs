@@ -79,12 +79,21 @@ impl Cluster {
         through: &Destination,
         inventory: &Inventory,
     ) -> Result<(SshSpec, [Map<String, Value>; 2]), InventoryError> {
+        // Tomorrow the endpoint leads to another one.
+        let called = self
+            .text("/controlPlaneEndpoint")
+            .and_then(|name| name.split(':').next());
+        let is_endpoint = called == Some(&through.host)
+            || self
+                .endpoint
+                .is_some_and(|at| at.to_string() == through.host);
+        let moves = is_endpoint && members.iter().filter(|one| one.control_plane).count() > 1;
         let machines = members.iter().map(
             |&Member {
                  ref name, address, ..
              }| {
                 let (own, login) = (format!("{address}/"), through.clone());
-                match self.addresses.iter().any(|one| one.starts_with(&own)) {
+                match !moves && self.addresses.iter().any(|one| one.starts_with(&own)) {
                     true => Ok(MachineAddress { address, login }),
                     false => inventory.machine(name, address, &through.ssh),
                 }
@@ -107,4 +116,38 @@ fn internal(node: &Value) -> Option<Ipv4Addr> {
     let addresses = node["status"]["addresses"].as_array()?.iter();
     let mut internal = addresses.filter(|address| address["type"] == "InternalIP");
     internal.find_map(|address| address["address"].as_str()?.parse().ok())
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn the_way_that_was_gone_is_its_node_s_unless_it_moves() {
+        let cluster = Cluster {
+            addresses: vec!["192.0.2.1/24".to_owned()],
+            endpoint: "192.0.2.9".parse().ok(),
+            ..Cluster::default()
+        };
+        let members = [1, 2].map(|number| Member {
+            name: format!("server{number}"),
+            address: Ipv4Addr::new(192, 0, 2, number),
+            control_plane: true,
+        });
+        for (through, first) in [
+            (
+                "u@a:2222",
+                json!({ "address": "192.0.2.1", "host": "a", "user": "u" }),
+            ),
+            ("u@192.0.2.9:2222", json!("u@192.0.2.1")),
+        ] {
+            let adopted =
+                cluster.adopted(&members, &through.parse().unwrap(), &Inventory::default());
+            let wanted =
+                json!([{ "port": 2222 }, [{ "server1": first, "server2": "u@192.0.2.2" }, {}]]);
+            assert_eq!(json!(adopted.unwrap()), wanted);
+        }
+    }
 }

@@ -111,7 +111,8 @@ impl Adopt {
 
     async fn describe(&self) -> Result<Description, Failure> {
         let inventory = Inventory::read(self.inventory.as_deref(), self.login.ssh()).await?;
-        let (through, cluster) = match self.login.to(&self.ssh).pop() {
+        let named = self.ssh.as_ref().map(|host| inventory.way_to(host));
+        let (through, cluster) = match named.transpose()? {
             Some(machine) => (machine.clone(), adopt::look(&machine).await?),
             None => adopt::find(&self.which.access().connect().await?, &inventory).await?,
         };

@@ -8,7 +8,7 @@ use camino::Utf8PathBuf;
 use serde_json::json;
 
 use super::diagnostic::ValueError;
-use super::remote::{parse_place, parse_user};
+use super::remote::{self, parse_place};
 use super::rule::{Rule, serde_as_spelt};
 use super::section::section;
 
@@ -146,6 +146,14 @@ impl FromStr for Jump {
 
 serde_as_spelt!(Jump, "a list of jump hosts");
 
+/// One of a directory has its domain in the name: `me@example.org`.
+fn parse_user(text: &str) -> Result<String, ValueError> {
+    // Of a password no part is repeated.
+    let parts = text.splitn(if text.contains(':') { 1 } else { 2 }, '@');
+    let parts: Result<Vec<_>, _> = parts.map(remote::parse_user).collect();
+    Ok(parts?.join("@"))
+}
+
 /// A word that may be left out.
 fn optional<T: 'static>(
     example: &str,
@@ -202,6 +210,7 @@ mod tests {
         for text in [
             "none",
             "gate",
+            "me@example.org@gate",
             "a,ops@b.example.org:2222",
             "2001:db8::1",
             "ops@[2001:db8::1]:22",

@@ -61,8 +61,10 @@ impl From<&RemoteUri> for Login {
 
 impl From<&MachineAddress> for Login {
     fn from(machine: &MachineAddress) -> Self {
+        let ssh = &machine.login.ssh;
+        let is_led = machine.other_host().is_some() || ssh.port.is_some() || ssh.jump.is_some();
         Self {
-            has: machine.other_host().map(|_| machine.address),
+            has: is_led.then_some(machine.address),
             ..Self::to(&machine.login, None)
         }
     }
@@ -97,6 +99,8 @@ impl Login {
                 .with("-p", next.ssh.port)
                 .with("-l", next.ssh.user.as_ref())
                 .with("-i", key)
+                // An agent with many keys would use up the server's patience.
+                .with("-o", key.map(|_| "IdentitiesOnly=yes"))
                 .with("-o", jump.as_ref().map(Self::as_proxy));
             let jump = jump.map(Box::new);
             Self { jump, ..login }
@@ -104,15 +108,12 @@ impl Login {
         let hosts = to.ssh.jump.as_ref().map(|jump| &jump.0);
         let last = hosts.into_iter().flatten();
         let last = last.fold(None, |jump, next| Some(after(jump, next)));
-        after(last, to)
-            .with(
-                "-o",
-                hosts
-                    .filter(|hosts| hosts.is_empty())
-                    .map(|_| "ProxyJump=none"),
-            )
-            // An agent with many keys would use up the server's patience.
-            .with("-o", key.map(|_| "IdentitiesOnly=yes"))
+        after(last, to).with(
+            "-o",
+            hosts
+                .filter(|hosts| hosts.is_empty())
+                .map(|_| "ProxyJump=none"),
+        )
     }
 
     /// The option by which another `ssh` goes through this host. With `-J` it would not be shown the key, and might ask questions.
