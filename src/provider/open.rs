@@ -21,7 +21,7 @@ pub async fn connect(
     match plan.connect {
         Connect::Machines => Ok(Arc::new(Machines::new(
             lab.place(),
-            plan.network.pod_subnet,
+            (!plan.network.cni.is_bridge()).then_some(plan.network.pod_subnet),
             events,
         ))),
         _ => libvirt::connect(lab, plan, events).await,

@@ -45,8 +45,8 @@ pub(in crate::provider) struct Machines(Arc<Inner>);
 #[derive(Debug)]
 pub(super) struct Inner {
     lab: LabId,
-    /// The range of all pods.
-    pods: Ipv4Net,
+    /// The range of all pods where their network is not regent's, whose routes are known by nothing else.
+    pods: Option<Ipv4Net>,
     machines: BTreeMap<NodeName, Machine>,
     changes: broadcast::Sender<DomainChange>,
     /// Whoever makes a node holds it.
@@ -57,7 +57,7 @@ pub(super) struct Inner {
 
 impl Machines {
     /// Reaches nobody yet.
-    pub(in crate::provider) fn new(place: &Place, pods: Ipv4Net, events: &Events) -> Self {
+    pub(in crate::provider) fn new(place: &Place, pods: Option<Ipv4Net>, events: &Events) -> Self {
         let machines = place.machines.iter();
         let machines = machines.map(|(node, address)| {
             let adopted = place.adopted.contains(node);
@@ -153,14 +153,14 @@ impl Inner {
         let lower = send(root)?;
         let images = containerd.as_ref().map(send).transpose()?;
         let files = identity::files(node, media);
-        let told = [
+        let mut told = vec![
             ("lower", lower),
             ("images", images.unwrap_or_default()),
-            ("pods", self.pods.to_string()),
             ("unit", UNIT.to_owned()),
             ("node.sh", SCRIPT.to_owned()),
             ("boot.json", json!(media.boot).to_string()),
         ];
+        told.extend(self.pods.map(|range| ("pods", range.to_string())));
         let function = ["make", &*DATABASES.join(" ")];
         machine.send("making its node", &function, |stdin| {
             pack(stdin, &told, &files)
