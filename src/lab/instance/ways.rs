@@ -1,7 +1,7 @@
 //! Other ways to the same machines. They are no change of a cluster, so nothing leads back to the old ones: every plan on record has them at once.
 
 use super::recorded::alone;
-use super::{Lab, lock_or_borrow};
+use super::{Host, Lab, lock_or_borrow, refuse_copy};
 use crate::lab::{LabError, LabPaths, Record};
 use crate::plan::Plan;
 use crate::spec::MachineAddress;
@@ -51,10 +51,11 @@ impl Lab {
     /// Records the ways that a plan has to the lab's machines, without going any: the old ones may be closed.
     ///
     /// # Errors
-    /// When somebody else holds the lab, or its record cannot be read or written.
+    /// When somebody else holds the lab, it is a copy, or its record cannot be read or written.
     pub fn take_ways(paths: &LabPaths, plan: &Plan) -> Result<(), LabError> {
         let _held = (lock_or_borrow(paths)?, alone(paths)?);
         if let Some(mut record) = Record::read(paths)? {
+            refuse_copy(paths, &Host::new(), (&record.id, &record.connection))?;
             record.take_ways(plan);
             record.write(paths)?;
         }

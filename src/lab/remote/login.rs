@@ -61,10 +61,8 @@ impl From<&RemoteUri> for Login {
 
 impl From<&MachineAddress> for Login {
     fn from(machine: &MachineAddress) -> Self {
-        let ssh = &machine.login.ssh;
-        let is_led = machine.other_host().is_some() || ssh.port.is_some() || ssh.jump.is_some();
         Self {
-            has: is_led.then_some(machine.address),
+            has: Some(machine.address),
             ..Self::to(&machine.login, None)
         }
     }
@@ -315,8 +313,9 @@ mod tests {
     #[test]
     fn nothing_is_run_on_a_host_that_lacks_the_machine_s_address() {
         for (address, runs) in [("127.0.0.1", true), ("198.51.100.77", false)] {
-            let (address, login) = (address.parse().unwrap(), "server".parse().unwrap());
-            let mut words = Login::from(&MachineAddress { address, login }).words(&[], "echo ran");
+            // The user's configuration may lead elsewhere, whatever the file says.
+            let machine: MachineAddress = address.parse().unwrap();
+            let mut words = Login::from(&machine).words(&[], "echo ran");
             let there = Command::new("sh").arg("-c").args(words.pop()).output();
             assert_eq!(there.unwrap().stdout == b"ran\n", runs, "{address}");
         }
