@@ -9,7 +9,7 @@ use super::args::{FILE_VARIABLE, Global};
 use super::failure::{Failure, Outcome};
 use super::show::{Show, colours};
 use crate::beside::BesideError;
-use crate::cluster_file::{self, ClusterFile, ClusterFileError};
+use crate::cluster_file::{self, ClusterFile, ClusterFileError, Head};
 use crate::derive;
 use crate::event::{Events, plain};
 use crate::name::ClusterName;
@@ -79,11 +79,16 @@ impl Context {
     /// # Errors
     /// When the file cannot be read, has no name, or only describes a cluster that is to be changed.
     pub fn name(&self, hold: Hold) -> Result<ClusterName, Failure> {
-        let head = cluster_file::head(&self.global.file).map_err(Self::no_file)?;
+        let head = self.head()?;
         if hold == Hold::Change {
             self.may_change(head.changes)?;
         }
         Ok(self.meant_name(head.name))
+    }
+
+    /// What can be read of the command's file, whatever else is wrong with it.
+    pub(super) fn head(&self) -> Result<Head, Failure> {
+        cluster_file::head(&self.global.file).map_err(Self::no_file)
     }
 
     /// The name of the cluster that the command is about: this one, or its twin's.

@@ -12,7 +12,6 @@ use super::preflight::take_ways;
 use super::show::duration;
 use crate::lab::Lab;
 use crate::name::{ClusterName, NodeName};
-use crate::ops::Hold;
 use crate::spec::Connect;
 
 /// Remove the lab: every process, mount, namespace, interface and file of it
@@ -37,13 +36,13 @@ impl Down {
         let by_file = self.name.is_none() && context.global.file.is_file();
         let name = match self.name {
             Some(name) => context.meant_name(name),
-            None => context.name(Hold::Change).map_err(|failure| {
-                match context.global.file.exists() {
-                    true => failure,
-                    false => failure
-                        .hint("`regent down --name CLUSTER` removes a lab whose file is gone"),
-                }
-            })?,
+            None => {
+                let head = context.head().map_err(|failure| {
+                    failure.hint("`regent down --name CLUSTER` removes a lab without its file")
+                })?;
+                context.may_change(head.changes)?;
+                context.meant_name(head.name)
+            }
         };
         let begin = Instant::now();
         let paths = context.paths(&name);

@@ -49,7 +49,12 @@ pub struct Init {
 impl Init {
     pub(super) fn run(self, context: &Context) -> Result<Outcome, Failure> {
         let path = &context.global.file;
+        let exists = || {
+            Failure::usage(format!("{path} exists already"))
+                .hint("`--force` overwrites it, `-f` names another file")
+        };
         let text = match self.endpoint {
+            Some(_) if !self.force && path.exists() => return Err(exists()),
             Some(endpoint) => self.of_servers(context, endpoint)?,
             None => TEMPLATE.to_owned(),
         };
@@ -65,10 +70,7 @@ impl Init {
             .and_then(|mut file| file.write_all(text.as_bytes()));
         match written {
             Ok(()) => {}
-            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
-                return Err(Failure::usage(format!("{path} exists already"))
-                    .hint("`--force` overwrites it, `-f` names another file"));
-            }
+            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => return Err(exists()),
             Err(error) => {
                 return Err(Failure::operation(format!("cannot write {path}: {error}")));
             }
