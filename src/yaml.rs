@@ -6,6 +6,8 @@
 mod documents;
 mod tree;
 
+use std::collections::BTreeMap;
+
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_saphyr::DuplicateKeyPolicy;
@@ -39,6 +41,14 @@ pub fn to_string<T: Serialize>(value: &T) -> Result<String, Error> {
     let options = serde_saphyr::ser_options! { folded_wrap_chars: NEVER_FOLD };
     serde_saphyr::to_string_with_options(value, options)
         .map_err(|error| Error::Write(Box::new(error)))
+}
+
+/// Writes a mapping whose keys stand in this order, without those that have no value.
+pub fn sections<T: Serialize>(sections: &[(&str, Option<T>)]) -> Result<String, Error> {
+    let there = sections.iter().filter(|(_, value)| value.is_some());
+    there
+        .map(|(key, value)| to_string(&BTreeMap::from([(key, value)])))
+        .collect()
 }
 
 /// Joins documents that [`to_string`] wrote into one stream, `---` between them.

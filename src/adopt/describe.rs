@@ -1,6 +1,5 @@
 //! The `cluster.yaml` of a cluster that somebody else has made.
 
-use std::collections::BTreeMap;
 use std::net::SocketAddrV4;
 
 use ipnet::Ipv4Net;
@@ -113,10 +112,7 @@ impl Cluster {
             beyond: &beyond,
             then,
         };
-        let mut text = comment.text();
-        for (key, value) in sections.iter().filter(|(_, value)| value.is_some()) {
-            text += &yaml::to_string(&BTreeMap::from([(key, value)]))?;
-        }
+        let text = comment.text() + &yaml::sections(&sections)?;
         if !beyond.is_empty() && load(&text, "", &Machine::default()).is_err() {
             return Err(AdoptError::Beyond([beyond, lacking].concat()));
         }

@@ -1,6 +1,5 @@
 //! The `cluster.yaml` for machines that were looked at. Pure.
 
-use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 
 use ipnet::Ipv4Net;
@@ -48,22 +47,17 @@ pub fn describe(
         none if none.is_empty() => json!({ "count": 0 }),
         some => json!({ "machines": some }),
     };
-    let sections = [
-        ("apiVersion", json!("regent/v1")),
-        ("name", json!("servers")),
-        ("ssh", json!(ssh)),
-        ("controlPlane", json!({ "machines": control_plane })),
-        ("workers", workers),
-        (
-            "loadBalancer",
-            json!({ "on": "controlPlane", "address": endpoint }),
-        ),
-        ("network", json!({ "cidr": cidr })),
-    ];
-    let mut text =
-        "# A cluster on servers that exist. Every key: docs/cluster-yaml.md.\n".to_owned();
-    for (key, value) in sections.iter().filter(|(_, value)| *value != json!({})) {
-        text += &yaml::to_string(&BTreeMap::from([(key, value)]))?;
-    }
-    Ok(text)
+    let load_balancer = json!({ "on": "controlPlane", "address": endpoint });
+    let sections = yaml::sections(&[
+        ("apiVersion", Some(json!("regent/v1"))),
+        ("name", Some(json!("servers"))),
+        ("ssh", (!ssh.is_empty()).then(|| json!(ssh))),
+        ("controlPlane", Some(json!({ "machines": control_plane }))),
+        ("workers", Some(workers)),
+        ("loadBalancer", Some(load_balancer)),
+        ("network", Some(json!({ "cidr": cidr }))),
+    ])?;
+    Ok(format!(
+        "# A cluster on servers that exist. Every key: docs/cluster-yaml.md.\n{sections}"
+    ))
 }
