@@ -15,6 +15,7 @@ use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
 use serde::Serialize;
 
 pub use client::{Client, EtcdError, Identity};
+pub(crate) use wire::members as read_members;
 
 /// etcd's port for clients.
 pub const PORT: u16 = 2379;

@@ -1,4 +1,4 @@
-//! The cluster's API as a verification needs it besides the probes: each request on a connection of its own, so that
+//! The cluster's API as a verification needs it besides the probes: each request but an observer's on a connection of its own, so that
 //! a lost control-plane node costs at most one of them.
 
 use std::collections::BTreeMap;
@@ -70,6 +70,11 @@ impl Api {
     /// Every request is given up after `patience`.
     pub(super) fn new(endpoint: Endpoint, patience: Duration) -> Self {
         Self { endpoint, patience }
+    }
+
+    /// The same for an observer, [on one connection](Endpoint::keeping).
+    pub(super) fn keeping(&self) -> Self {
+        Self::new(self.endpoint.keeping(), self.patience)
     }
 
     /// Lists the nodes.

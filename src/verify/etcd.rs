@@ -10,7 +10,7 @@ use hyper::Method;
 use serde::Deserialize;
 use serde_json::json;
 
-use crate::etcd::{self, Consistency};
+use crate::etcd::{self, MemberList};
 use crate::name::NodeName;
 use crate::node::{Node, NodeError};
 use crate::plan::Plan;
@@ -101,12 +101,30 @@ impl Etcd {
         }
     }
 
-    /// The names of the members that vote, in order, as a quorum of them agrees now; none without an answer.
-    pub(super) async fn voters(&self) -> Option<Vec<String>> {
-        let addresses = self.addresses.values();
-        let asked =
-            addresses.map(|at| Box::pin(self.client.members(*at, Consistency::Linearizable)));
-        let (list, _) = select_ok(asked).await.ok()?;
+    /// The same for an observer, [on one connection](Endpoint::keeping) to each member.
+    pub(super) fn keeping(&self) -> Self {
+        let mut own = self.clone();
+        own.members
+            .values_mut()
+            .for_each(|member| *member = member.keeping());
+        own
+    }
+
+    /// The names of the members that vote, in order, as a quorum of them agrees now; none without an answer. The member that has answered `last` is asked,
+    /// or else all are.
+    pub(super) async fn voters(&self, last: &mut Option<NodeName>) -> Option<Vec<String>> {
+        let only = last.take();
+        let asked = self
+            .members
+            .iter()
+            .filter(|(node, _)| only.as_ref().is_none_or(|only| only == *node));
+        let asked: Vec<_> = asked
+            .map(|(node, endpoint)| {
+                Box::pin(async move { members(endpoint).await.map(|list| (node, list)).ok_or(()) })
+            })
+            .collect();
+        let ((node, list), _) = select_ok(asked).await.ok()?;
+        *last = Some(node.clone());
         let voters = list.members.into_iter().filter(|member| !member.learner);
         let mut names: Vec<_> = voters.map(|member| member.name).collect();
         names.sort_unstable();
@@ -133,6 +151,15 @@ impl View {
         let led = |status: &Option<Status>| status.as_ref().is_some_and(|s| s.member == leader);
         Some(self.members.iter().find(|(_, status)| led(status))?.0)
     }
+}
+
+async fn members(endpoint: &Endpoint) -> Option<MemberList> {
+    let agreed = json!({ "linearizable": true });
+    let ask = send(endpoint, Method::POST, "/v3/cluster/member/list", agreed);
+    let answer = tokio::time::timeout(PATIENCE, ask).await.ok()?.ok()?;
+    etcd::read_members(&answer.body)
+        .ok()
+        .filter(|_| answer.status.is_success())
 }
 
 async fn status(endpoint: &Endpoint) -> Option<Status> {

@@ -1,4 +1,4 @@
-//! One HTTP/1.1 connection over TLS, with nothing hidden: no pool, no retries, no resumption.
+//! One HTTP/1.1 connection over TLS, with nothing hidden: no resumption, and no pool or retry that was not [asked for](Endpoint::keeping).
 
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::body::{Bytes, Incoming};
@@ -151,10 +151,22 @@ pub(crate) fn request(method: Method, path: &str, body: Vec<u8>) -> Request<Full
     request
 }
 
-/// Does one request on a connection of its own.
+/// Does one request on a connection of its own, or on the one that the endpoint keeps. Who gives up waiting closes that.
 async fn once(endpoint: &Endpoint, request: Request<Full<Bytes>>) -> Result<Answer, Outcome> {
-    let mut connection = Connection::open(endpoint).await?;
-    connection.exchange(request).await.map_err(Failure::outcome)
+    let mut kept = endpoint.kept.as_ref().and_then(|kept| kept.try_lock().ok());
+    let (connection, answer) = if let Some(mut old) = kept.as_mut().and_then(|kept| kept.take())
+        && let Ok(answer) = old.exchange(request.clone()).await
+    {
+        (old, answer)
+    } else {
+        let mut new = Connection::open(endpoint).await?;
+        let answer = new.exchange(request).await.map_err(Failure::outcome)?;
+        (new, answer)
+    };
+    if let Some(mut kept) = kept.filter(|_| answer.status.is_success()) {
+        *kept = Some(connection);
+    }
+    Ok(answer)
 }
 
 /// Returns the certificate (DER) that the server shows.

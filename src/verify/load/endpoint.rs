@@ -8,6 +8,9 @@ use rustls::client::Resumption;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use rustls::{ClientConfig, RootCertStore};
+use tokio::sync::Mutex;
+
+use crate::connection::Connection;
 
 /// An address, and how to speak TLS with it. Cheap to clone. `Debug` shows only the address.
 #[derive(Clone)]
@@ -16,6 +19,8 @@ pub struct Endpoint {
     /// What its certificate has to be of.
     name: ServerName<'static>,
     pub(crate) tls: Arc<ClientConfig>,
+    /// Where it is [`keeping`](Self::keeping): the connection that has answered last.
+    pub(crate) kept: Option<Arc<Mutex<Option<Connection>>>>,
 }
 
 impl fmt::Debug for Endpoint {
@@ -101,6 +106,7 @@ impl Endpoint {
             address,
             name,
             tls: Arc::new(tls),
+            kept: None,
         }
     }
 
@@ -119,6 +125,17 @@ impl Endpoint {
             address,
             name: by_address(address),
             tls: Arc::clone(&self.tls),
+            kept: None,
+        }
+    }
+
+    /// Returns the same for who asks again and again, and changes nothing: [`get`](crate::get) and [`send`](crate::send) keep a connection for as long as
+    /// it answers well. Where it has ended they ask once more, on a new one.
+    #[must_use]
+    pub fn keeping(&self) -> Self {
+        Self {
+            kept: Some(Arc::default()),
+            ..self.clone()
         }
     }
 

@@ -56,6 +56,8 @@ static TURN: tokio::sync::Semaphore = tokio::sync::Semaphore::const_new(3);
 
 #[derive(Default)]
 struct Store {
+    /// How many connections were made.
+    connections: usize,
     version: u64,
     objects: Vec<(u64, Value)>,
     /// What a watch delivers, by version.
@@ -93,6 +95,10 @@ impl Fake {
         self.mood.send_replace(mood);
     }
 
+    pub(crate) fn connections(&self) -> usize {
+        self.store.lock().unwrap().connections
+    }
+
     /// Returns what is stored: name, version, content.
     pub(crate) fn stored(&self) -> Vec<(String, u64, String)> {
         let store = self.store.lock().unwrap();
@@ -126,6 +132,7 @@ async fn serve(
 ) {
     let mut connections = tokio::task::JoinSet::new();
     while let Ok((tcp, _)) = listener.accept().await {
+        store.lock().unwrap().connections += 1;
         let (acceptor, store) = (acceptor.clone(), Arc::clone(&store));
         let mut moods = moods.clone();
         connections.spawn(async move {

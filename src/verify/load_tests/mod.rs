@@ -314,3 +314,21 @@ fn case_room_of_a_usual_shell() {
     let said = String::from_utf8(again.stdout).unwrap();
     assert!(said.contains("1 passed"), "{said}");
 }
+
+/// An observer that stayed with a sick API server would see nothing any more.
+#[tokio::test]
+async fn a_connection_is_kept_while_it_answers_well() {
+    let fake = Fake::start().await;
+    let each = kubeconfig::endpoint(&fake.kubeconfig, fake.address).unwrap();
+    let keeping = each.keeping();
+    // New connections for three questions.
+    for (endpoint, status, wanted) in [(&each, 200, 3), (&keeping, 200, 1), (&keeping, 500, 2)] {
+        fake.set(Mood::Status(status));
+        let before = fake.connections();
+        for _ in 0..3 {
+            let answer = regent_load::get(endpoint, "/readyz").await.unwrap();
+            assert_eq!(answer.status, status);
+        }
+        assert_eq!(fake.connections() - before, wanted, "{status}");
+    }
+}

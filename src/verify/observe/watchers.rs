@@ -11,6 +11,7 @@ use tokio::task::JoinSet;
 use super::balancer::Journal;
 use super::recorder::{Known, Recorder};
 use crate::kubernetes::Leaving;
+use crate::name::NodeName;
 use crate::node::Node;
 use crate::provider::{DomainChange, DomainState};
 use crate::verify::api::Api;
@@ -41,7 +42,7 @@ pub(in crate::verify) struct Watched {
 }
 
 impl Observers {
-    /// Begins to look.
+    /// Begins to look. Each keeps its connections: a new one for every look would be sixteen handshakes a second, three times those of the lowest load.
     pub(in crate::verify) async fn start(watched: Watched, recorder: &Recorder) -> Self {
         let mut tasks = JoinSet::new();
         tasks.spawn(domains(watched.domains, recorder.clone()));
@@ -50,14 +51,21 @@ impl Observers {
             tasks.spawn(journal.run());
         }
         let api = watched.api;
-        let voters = Voters(watched.etcd.clone(), Known::new());
+        let voters = Voters {
+            etcd: watched.etcd.keeping(),
+            asked: None,
+            known: Known::new(),
+        };
         tasks.spawn(watch(voters, recorder.clone()));
-        tasks.spawn(watch(Members::new(watched.etcd), recorder.clone()));
-        tasks.spawn(watch(Nodes(api.clone(), Seen::new()), recorder.clone()));
-        tasks.spawn(watch(Leases(api.clone(), Known::new()), recorder.clone()));
+        tasks.spawn(watch(
+            Members::new(watched.etcd.keeping()),
+            recorder.clone(),
+        ));
+        tasks.spawn(watch(Nodes(api.keeping(), Seen::new()), recorder.clone()));
+        tasks.spawn(watch(Leases(api.keeping(), Known::new()), recorder.clone()));
         if let Some(namespace) = watched.pods {
             let pods = Pods {
-                api,
+                api: api.keeping(),
                 namespace,
                 known: Known::new(),
             };
@@ -145,12 +153,16 @@ impl Look for Members {
     }
 }
 
-struct Voters(Etcd, Known<Vec<String>>);
+struct Voters {
+    etcd: Etcd,
+    asked: Option<NodeName>,
+    known: Known<Vec<String>>,
+}
 
 impl Look for Voters {
     async fn look(&mut self) -> Option<Vec<Occurrence>> {
-        let nodes = self.0.voters().await?;
-        let news = self.1.news("", &nodes);
+        let nodes = self.etcd.voters(&mut self.asked).await?;
+        let news = self.known.news("", &nodes);
         Some(Vec::from_iter(news.then_some(Occurrence::Voters { nodes })))
     }
 }
