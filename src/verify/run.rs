@@ -14,6 +14,7 @@ use camino::Utf8Path;
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 
+use self::baseline::NoBaseline;
 pub use self::pace::lasting_rate_hz;
 use super::api::{Api, ApiError, namespace};
 use super::budget::{limits, limits_of_operation};
@@ -38,7 +39,7 @@ use crate::event::Event;
 use crate::plan::Plan;
 use crate::recipe;
 use crate::site::Site;
-use regent_load::{Endpoint, Load, ProbesError, Recording};
+use regent_load::{Endpoint, Load, Probes, ProbesError, Recording};
 
 /// A request of the observers and checks. Longer than any outage that a budget allows, and far below a run's phases.
 const PATIENCE: Duration = Duration::from_secs(3);
@@ -139,6 +140,8 @@ struct Run<'a> {
     etcd: Etcd,
     namespace: String,
     record: RunRecord,
+    /// How often clients ask since more has turned out to be too much.
+    lowered_hz: Option<u32>,
     /// The command that takes the fault's place.
     operation: Option<&'a Operation>,
     /// The command that the fault is to strike.
@@ -176,6 +179,7 @@ impl<'a> Run<'a> {
             etcd,
             namespace: namespace(&clock),
             record: blank_record(site, scenario, clock, out),
+            lowered_hz: None,
             operation: None,
             during: None,
             boots: left::Boots::new(),
@@ -212,10 +216,25 @@ impl<'a> Run<'a> {
         match served {
             // Nothing was done to the cluster yet, and nothing will be.
             _ if self.site.interrupt.is_cancelled() => {}
-            Err(bad) => self.record.sick.push(bad),
+            Err(NoBaseline::Sick(bad)) => self.record.sick.push(bad),
+            Err(NoBaseline::TooMuch(rate_hz)) => {
+                drop((probes, observers));
+                self.begin_anew(rate_hz).await;
+                return Box::pin(self.perform()).await;
+            }
             Ok(()) => self.inject().await,
         }
 
+        self.conclude(probes, observers, before).await
+    }
+
+    /// Ends the load, which began with the processors' times at `before`, and reads what the cluster holds.
+    async fn conclude(
+        &mut self,
+        probes: Probes,
+        observers: Observers,
+        before: Option<pace::Processors>,
+    ) -> Result<(Recording, Held), VerifyError> {
         if self.site.interrupt.is_cancelled() {
             // The verdict is void, and the evidence what there is.
             self.record.void("the run was interrupted");
@@ -251,6 +270,20 @@ impl<'a> Run<'a> {
                 inside,
             },
         ))
+    }
+
+    /// Forgets the load until now, which was before any fault.
+    async fn begin_anew(&mut self, rate_hz: u32) {
+        // What stays, the next stage removes.
+        let _ = self.api.remove_namespace(&self.namespace).await;
+        let clock = Clock::start();
+        self.recorder = Recorder::new(clock, self.site.events.clone());
+        self.namespace = namespace(&clock);
+        self.record = RunRecord {
+            budgets_ms: self.record.budgets_ms.clone(),
+            ..blank_record(self.site, self.scenario, clock, self.record.name.as_ref())
+        };
+        self.lowered_hz = Some(rate_hz);
     }
 
     /// Waits, unless somebody wants the run to end early.

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use regent_load::Probes;
 
-use super::Run;
+use super::{Run, pace};
 use crate::verify::clock::Moment;
 use crate::verify::inside::Question;
 use crate::verify::judge::SICK_SHARE;
@@ -20,17 +20,29 @@ const TOO_BAD: f64 = 0.1;
 /// How many good and bad answers each kind of client got.
 type Served = BTreeMap<String, (u64, u64)>;
 
+/// Why there is no baseline.
+pub(super) enum NoBaseline {
+    /// These clients are served badly.
+    Sick(String),
+    /// This machine does not carry the load; it may at this rate.
+    TooMuch(u32),
+}
+
 impl Run<'_> {
     /// Lets the load flow until all clients have been served well for as long as the scenario's baseline lasts. That time is the
-    /// baseline; the verdict judges it once more, with every sample. What is wrong is returned if it does not come to that.
-    pub(super) async fn baseline(&mut self, probes: &Probes) -> Result<(), String> {
+    /// baseline; the verdict judges it once more, with every sample.
+    pub(super) async fn baseline(&mut self, probes: &Probes) -> Result<(), NoBaseline> {
         let patience = Instant::now() + BUSY;
         loop {
             let (from, before) = (self.recorder.clock.now(), outside(probes));
             self.record.phases.baseline = Some(from);
+            let processors = pace::processors();
             self.pause(self.scenario.baseline).await;
             if self.site.interrupt.is_cancelled() {
                 return Ok(());
+            }
+            if let Some(rate_hz) = self.too_much(processors) {
+                return Err(NoBaseline::TooMuch(rate_hz));
             }
             let mut served = since(&before, outside(probes));
             served.extend(inside(&self.asked_so_far().await, from));
@@ -38,7 +50,9 @@ impl Run<'_> {
             match badly(&served, SICK_SHARE / 2.0) {
                 None => return Ok(()),
                 Some(_) if Instant::now() >= patience => {
-                    return badly(&served, TOO_BAD).map_or(Ok(()), Err);
+                    return badly(&served, TOO_BAD)
+                        .map(NoBaseline::Sick)
+                        .map_or(Ok(()), Err);
                 }
                 Some(bad) => {
                     let waits = format!("waiting until clients are served well: {bad}");

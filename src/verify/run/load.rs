@@ -31,7 +31,7 @@ const OWNER: &str = "verify";
 impl Run<'_> {
     /// Has clients ask as often as the scenario says, or no more often than this machine carries.
     pub(super) async fn fit(&mut self) {
-        if let Some(rate_hz) = self.scenario.rate_hz {
+        if let Some(rate_hz) = self.scenario.rate_hz.or(self.lowered_hz) {
             self.record.load.rate_hz = rate_hz;
             return;
         }
@@ -46,6 +46,20 @@ impl Run<'_> {
             ));
             self.record.load = load;
         }
+    }
+
+    /// Returns a lower rate where this machine has not carried the load since `before`. One that the scenario names stays.
+    pub(super) fn too_much(&self, before: Option<pace::Processors>) -> Option<u32> {
+        let (busy, rate_hz) = (
+            before?.busy_until(pace::processors()?),
+            self.record.load.rate_hz,
+        );
+        let lower = pace::lower(rate_hz, busy).filter(|_| self.scenario.rate_hz.is_none())?;
+        self.site.events.warn(format!(
+            "this machine's processors are {:.0} % busy under the load: clients begin anew, and ask {lower} times a second, not {rate_hz}",
+            busy * 100.0,
+        ));
+        Some(lower)
     }
 
     /// Makes what the load needs; returns the resource version from which its watch begins.

@@ -20,6 +20,16 @@ const RATES_BESIDE_A_COMMAND: [(u32, f64); 2] = [(20, 0.1), (10, 0.25)];
 /// On a machine that has less left than all of [`RATES`] want.
 const SLOWEST: u32 = 5;
 
+/// So busy the processors may be under the load: a node that returns, or a command, needs the rest. What an idle cluster takes says little of that. Two
+/// processors that were calm enough for 20 a second never caught up with them after a node had returned.
+const UNDER_LOAD: f64 = 0.5;
+
+/// Returns the next lower rate where the processors were too busy at this one, if there is one.
+pub(super) fn lower(rate_hz: u32, busy: f64) -> Option<u32> {
+    let mut rates = RATES.iter().map(|(rate, _)| *rate).chain([SLOWEST]);
+    rates.find(|lower| *lower < rate_hz && busy > UNDER_LOAD)
+}
+
 /// Returns the load that fits, beside a command or without one, and the share of the processors that are taken without both.
 pub(super) async fn fitting(command: bool) -> (Load, f64) {
     let mut calmest = 1.0_f64;
@@ -107,6 +117,13 @@ mod tests {
         let rates = |command| [0.0, 0.19, 0.24, 0.3, 1.0].map(|busy| beside(busy, command).rate_hz);
         assert_eq!(rates(false), [20, 20, 10, 5, 5]);
         assert_eq!(rates(true), [20, 10, 10, 5, 5]);
+    }
+
+    #[test]
+    fn a_load_that_leaves_too_little_is_lowered_step_by_step() {
+        let at = |busy| [20, 10, 5].map(|rate_hz| lower(rate_hz, busy));
+        assert_eq!(at(0.5), [None; 3]);
+        assert_eq!(at(0.51), [Some(10), Some(5), None]);
     }
 
     #[test]
