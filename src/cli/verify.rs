@@ -194,7 +194,7 @@ impl Verify {
         opened: &mut Opened,
         matrix: Option<&Matrix>,
     ) -> Result<(), Failure> {
-        self.check_consent(&opened.plan, matrix)?;
+        self.check_consent(&context.events(), &opened.plan, matrix)?;
         if let Some(active) = opened.record.faults.first() {
             let lab::ActiveFault {
                 node,

@@ -2,6 +2,7 @@
 
 use super::{Verify, target};
 use crate::cli::failure::Failure;
+use crate::event::Events;
 use crate::fault::Fault::{Outside, Within};
 use crate::fault::Impairment::{ClockAhead, ClockBehind, DiskFull};
 use crate::plan::Plan;
@@ -10,14 +11,14 @@ use crate::spec::Connect;
 use crate::verify::{Cell, Fault, Matrix, Scenario, Target};
 
 impl Verify {
-    /// Says what would be hit, unless whoever asks for it names the cluster.
+    /// Says what would be hit, and ends there unless whoever asks for it names the cluster.
     pub(super) fn check_consent(
         &self,
+        events: &Events,
         plan: &Plan,
         matrix: Option<&Matrix>,
     ) -> Result<(), Failure> {
-        let known = self.i_know_this_is.as_ref() == Some(&plan.cluster);
-        if plan.connect != Connect::Machines || known || self.during.is_some() {
+        if plan.connect != Connect::Machines || self.during.is_some() {
             return Ok(());
         }
         let scenarios = match matrix {
@@ -25,8 +26,12 @@ impl Verify {
             None => vec![self.scenario()],
         };
         let (cluster, hit) = (&plan.cluster, hit(plan, &scenarios));
-        let error = Failure::usage(format!("`{cluster}` is on servers that exist: {hit}"));
-        Err(error.hint(format!("if you mean it: --i-know-this-is {cluster}")))
+        let told = format!("`{cluster}` is on servers that exist: {hit}");
+        if self.i_know_this_is.as_ref() == Some(cluster) {
+            events.warn(told);
+            return Ok(());
+        }
+        Err(Failure::usage(told).hint(format!("if you mean it: --i-know-this-is {cluster}")))
     }
 }
 
