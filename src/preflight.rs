@@ -5,6 +5,8 @@ mod describe;
 mod fix;
 mod interface;
 mod look;
+mod machine;
+mod obstacles;
 mod reached;
 mod visit;
 
@@ -12,7 +14,9 @@ pub use describe::{DescribeError, describe};
 pub use fix::fix;
 pub use interface::Interface;
 pub(crate) use look::LOG_IN;
-pub use look::{LookError, Machine, Peer, Seen, is_taken, look, look_at_nodes};
+pub use look::{LookError, Seen, is_taken, look, look_at_nodes};
+pub use machine::{Machine, Peer};
+pub use obstacles::obstacles;
 pub use reached::{answers, lets_in};
 pub(crate) use visit::run;
 
@@ -20,8 +24,6 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::machine::{Finding, State, doubtful, finding, fine, missing};
-use crate::plan::{NodePlan, NodeRole, Plan};
-use crate::spec::MachineAddress;
 
 /// What kubeadm asks of a control-plane node (`ControlPlaneNumCPU` and `ControlPlaneMem` in its `app/preflight`).
 const PROCESSORS: u64 = 2;
@@ -33,9 +35,6 @@ const SYNC: Duration = Duration::from_millis(10);
 
 /// Clocks that differ by more confuse leases and certificates that have just been made.
 const SKEW: Duration = Duration::from_secs(1);
-
-/// What regent sends is 1.6 GB, and is there twice for a moment; in MiB.
-const SENT: u64 = 4 << 10;
 
 /// What `stat` calls version 2 of cgroups.
 const CGROUP: &str = "cgroup2fs";
@@ -69,116 +68,12 @@ pub fn examine(seen: &Seen) -> Vec<Finding> {
     findings
 }
 
-/// What keeps machines from having a node of regent's each, which brings its own Kubernetes, settings and name, and what speaks against it.
-pub fn obstacles(seen: &Seen, plan: &Plan) -> Vec<Finding> {
-    let of = |machine: &Machine| {
-        let is_here = |address: &MachineAddress| address.address.to_string() == machine.address;
-        let mut nodes = plan.nodes.iter();
-        let node = nodes.find(|node| node.machine.as_ref().is_some_and(is_here));
-        let role = node.map(|node| node.role);
-        let besides = Machine {
-            swaps: Vec::new(),
-            forwards: true,
-            cgroup: CGROUP.to_owned(),
-            kubernetes: Vec::new(),
-            lost: node.map_or_else(Vec::new, |node| missed(machine, node, plan)),
-            // Nobody asks a worker for etcd or the API.
-            reached: machine.reached || role == Some(NodeRole::Worker),
-            ..machine.clone()
-        };
-        let mut wrong = system(&besides);
-        if role == Some(NodeRole::ControlPlane) {
-            wrong.extend(hardware(machine));
-        }
-        wrong.extend(room(machine));
-        wrong.extend(occupied(&besides));
-        wrong.extend(clock(machine));
-        wrong.extend(network(&besides, &seen.machines));
-        wrong.extend(for_nodes(&besides, plan.network.cni.is_bridge()));
-        let named = wrong
-            .into_iter()
-            .map(|state| finding(machine.host.to_string(), state));
-        named.collect::<Vec<_>>()
-    };
-    let machines = seen.machines.iter().flat_map(of);
-    closed(seen).into_iter().chain(machines).collect()
-}
-
-/// Whom a machine does not reach, at the ports on which its node will ask them.
-fn missed(machine: &Machine, node: &NodePlan, plan: &Plan) -> Vec<Peer> {
-    let mut lost = machine.lost.clone();
-    for peer in &mut lost {
-        let mut nodes = plan.nodes.iter();
-        let Some(other) = nodes.find(|other| other.address.to_string() == peer.address) else {
-            continue;
-        };
-        let asked: Vec<_> = node.asks(other).map(|port| port.to_string()).collect();
-        peer.ports.retain(|port| asked.contains(port));
-    }
-    lost
-}
-
 fn closed(seen: &Seen) -> Vec<Finding> {
     let closed = seen.closed.iter().map(|(host, said)| {
         let what = format!("it cannot be looked at: {said}");
         finding(&**host, missing(what, LOG_IN))
     });
     closed.collect()
-}
-
-/// What matters to regent's nodes alone; their pods have a bridge, or another network.
-fn for_nodes(machine: &Machine, bridged: bool) -> Vec<State> {
-    let mut wrong = Vec::new();
-    if !machine.own {
-        wrong.push(missing(
-            format!(
-                "none of its interfaces has {}, by which the other nodes are to know it: the address is translated on the way there, or this is another machine",
-                machine.address
-            ),
-            "name the one that `ip address` shows there; `ssh` may go to the other: `{address: …, host: …}`",
-        ));
-    }
-    if !machine.reached {
-        wrong.push(missing(
-            format!(
-                "regent does not reach it at {} port 2379 and 6443, where it asks etcd and the API",
-                machine.address
-            ),
-            "let these through to this machine, or to the jump host where `ssh` gets there by one, whose SSH \
-             server has to forward them too (`AllowTcpForwarding`, `PermitOpen`)",
-        ));
-    }
-    if machine.free_mib < SENT {
-        wrong.push(missing(
-            format!("there are {} MiB left for /var/lib", machine.free_mib),
-            format!("make room: what regent sends needs {SENT} MiB"),
-        ));
-    }
-    if let Some(resolver) = &machine.resolver {
-        wrong.push(missing(
-            format!("it asks itself for names ({resolver}), and a pod would ask itself"),
-            "name a server in /etc/resolv.conf that others reach too",
-        ));
-    }
-    if bridged && !machine.containers.is_empty() {
-        wrong.push(missing(
-            format!(
-                "somebody's containers are on its bridge cni0 ({}), which pods would have",
-                machine.containers.join(", ")
-            ),
-            "have them use another bridge, or `ip link delete` what an earlier cluster has left; or a network for pods that has none of that name \
-             (`network: {cni: none}`)",
-        ));
-    }
-    if bridged && machine.drops {
-        wrong.push(missing(
-            "its firewall drops what it hands on, and so what pods say to others",
-            "`policy accept` in /etc/nftables.conf, DEFAULT_FORWARD_POLICY=\"ACCEPT\" in /etc/default/ufw, or, where Docker has it so, \
-             net.ipv4.ip_forward=1 in /etc/sysctl.d; then boot it, or `iptables -P FORWARD ACCEPT` until then. A network for pods that brings its own \
-             rules does as well (`network: {cni: none}`)",
-        ));
-    }
-    wrong
 }
 
 fn described(machine: &Machine) -> String {
@@ -189,9 +84,21 @@ fn described(machine: &Machine) -> String {
         )
     });
     format!(
-        "{}, {} processors, {} MiB, {}{sync}",
-        machine.system, machine.processors, machine.memory_mib, machine.address
+        "{}, {} processors, {} MiB, {}, up for {}{sync}",
+        machine.system,
+        machine.processors,
+        machine.memory_mib,
+        machine.address,
+        uptime(machine)
     )
+}
+
+fn uptime(machine: &Machine) -> String {
+    match machine.uptime.as_secs() / 60 {
+        minutes @ ..120 => format!("{minutes} min"),
+        minutes @ ..2880 => format!("{} hours", minutes / 60),
+        minutes => format!("{} days", minutes / 1440),
+    }
 }
 
 fn system(machine: &Machine) -> Vec<State> {
@@ -230,10 +137,12 @@ fn system(machine: &Machine) -> Vec<State> {
             fix::FORWARD,
         ));
     }
-    if let Some(since) = machine.outdated {
-        let days = since.as_secs() / (24 * 60 * 60);
+    if machine.outdated {
         wrong.push(doubtful(
-            format!("it waits for a boot since an update, and has run for {days} days"),
+            format!(
+                "it waits for a boot since an update, and has run for {}",
+                uptime(machine)
+            ),
             "boot it before it is a node: `reboot`",
         ));
     }

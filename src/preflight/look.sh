@@ -13,7 +13,8 @@ echo "processors=$(nproc)"
 sed -n 's/^MemTotal: *\([0-9]*\) kB/memory=\1/p' /proc/meminfo
 sed -n '2,$s/ .*//p' /proc/swaps | sed 's/^/swap=/'
 echo "cgroup=$(stat --file-system --format=%T /sys/fs/cgroup)"
-[ ! -e /run/reboot-required ] || echo "boot=$(cut -d . -f 1 /proc/uptime)"
+echo "uptime=$(cut -d . -f 1 /proc/uptime)"
+[ ! -e /run/reboot-required ] || echo outdated=yes
 # No packet is sent; an address for documentation is reached by the default route.
 route=$(ip -o -4 route get 192.0.2.1 2>/dev/null | sed -n 's/.* dev \([^ ]*\) .*src \([^ ]*\).*/\1 \2/p')
 if [ -z "$route" ]; then

@@ -8,8 +8,8 @@ use futures::future::{join, join_all};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use super::look::{LookError, Machine};
 use super::visit::run;
+use super::{LookError, Machine};
 use crate::lab::{self, Login};
 use crate::spec::MachineAddress;
 

@@ -1,5 +1,6 @@
 use super::*;
 use crate::derive::tests::planned;
+use crate::plan::Plan;
 use crate::spec::PodNetwork;
 
 fn machine(place: u8) -> Machine {
@@ -13,7 +14,8 @@ fn machine(place: u8) -> Machine {
         memory_mib: 2048,
         swaps: Vec::new(),
         cgroup: "cgroup2fs".to_owned(),
-        outdated: None,
+        uptime: Duration::from_secs(200_000),
+        outdated: false,
         address: format!("10.0.0.{place}"),
         interface: Interface::read(&format!("eth0 10.0.0.{place}/24")),
         own: true,
@@ -93,10 +95,7 @@ fn what_is_in_the_way_of_a_node_is_told_and_what_speaks_against_it() {
         (|m| m.routed = false, "no default route"),
         (|m| m.drops = true, "its firewall drops"),
         (|m| m.containers = vec!["veth1".to_owned()], "cni0 (veth1)"),
-        (
-            |m| m.outdated = Some(Duration::from_secs(200_000)),
-            "has run for 2 days",
-        ),
+        (|m| m.outdated = true, "has run for 2 days"),
     ];
     for (spoil, word) in wrong {
         let told = spoilt(1, spoil, &plan);
@@ -167,7 +166,7 @@ fn who_cannot_be_logged_in_to_keeps_nobody_from_being_looked_at() {
 fn each_thing_that_is_wrong_is_named_with_what_mends_it() {
     let pair = || vec![machine(1), machine(2)];
     let told = |machines| told(examine(&seen(machines)));
-    let fine = "root@10.0.0.1 is fine: debian 13, 2 processors, 2048 MiB, 10.0.0.1, writes on its disk after 1.2 ms";
+    let fine = "root@10.0.0.1 is fine: debian 13, 2 processors, 2048 MiB, 10.0.0.1, up for 2 days, writes on its disk after 1.2 ms";
     assert_eq!(told(pair())[0], fine);
     type Spoil = fn(&mut Machine);
     let wrong: [(Spoil, &str); 21] = [
@@ -179,10 +178,7 @@ fn each_thing_that_is_wrong_is_named_with_what_mends_it() {
         ),
         (|m| m.modules.push("overlay".into()), "modprobe overlay"),
         (|m| m.forwards = false, "ip_forward=1"),
-        (
-            |m| m.outdated = Some(Duration::from_secs(200_000)),
-            "has run for 2 days",
-        ),
+        (|m| m.outdated = true, "has run for 2 days"),
         (
             |m| m.containerd = Some("1.7.24~ds1".to_owned()),
             "containerd 1.7.24~ds1",
