@@ -60,7 +60,7 @@ impl Inventory {
         Ok(Self { hosts, given })
     }
 
-    /// The machine of a Node. One that the inventory lacks is logged in to at its address, as `otherwise` says.
+    /// The machine of a Node. One that the inventory lacks is logged in to at its address, as `otherwise` says, which also has the user where it names none.
     ///
     /// # Errors
     /// When it is there with something that only Ansible understands, such as a template.
@@ -71,10 +71,12 @@ impl Inventory {
         otherwise: &SshSpec,
     ) -> Result<MachineAddress, InventoryError> {
         let login = match self.host(name, address) {
-            Some((host, _)) => self.way_to(&Destination {
-                host: host.clone(),
-                ssh: SshSpec::default(),
-            })?,
+            Some((host, variables)) => {
+                let mut way = self.way_by(host, variables)?;
+                // Ansible's own configuration may name him.
+                way.ssh.user = way.ssh.user.or_else(|| otherwise.user.clone());
+                way
+            }
             None => Destination {
                 host: address.to_string(),
                 ssh: self.given.clone().or(otherwise),
@@ -88,30 +90,37 @@ impl Inventory {
     /// # Errors
     /// When it is there with something that only Ansible understands.
     pub fn way_to(&self, named: &Destination) -> Result<Destination, InventoryError> {
-        let host = named.host.clone();
-        let Some(variables) = self.hosts.get(&host) else {
+        let found = self.hosts.get_key_value(&named.host);
+        let Some((host, variables)) = found.or_else(|| self.at(&named.host)) else {
             return Ok(named.or(&self.given));
         };
-        let mut way = self
-            .login(&host, variables)
-            .map_err(|why| InventoryError::Host { host, why })?;
+        let mut way = self.way_by(host, variables)?;
         way.ssh = named.ssh.clone().or(&way.ssh);
         Ok(way)
     }
 
-    /// The host that has a Node's name, else its address (`ip` is Kubespray's), else the first part of its name.
-    fn host(&self, name: &str, address: Ipv4Addr) -> Option<(&String, &Value)> {
-        let address = address.to_string();
-        let is_at = |(host, variables): &(&String, &Value)| {
+    fn way_by(&self, host: &str, variables: &Value) -> Result<Destination, InventoryError> {
+        let (way, host) = (self.login(host, variables), host.to_owned());
+        way.map_err(|why| InventoryError::Host { host, why })
+    }
+
+    /// The only host at an address (`ip` is Kubespray's): several are behind ports of one.
+    fn at(&self, address: &str) -> Option<(&String, &Value)> {
+        let mut there = self.hosts.iter().filter(|(host, variables)| {
             let mut named = ["ansible_host", "ansible_ssh_host", "ip"].into_iter();
-            **host == address || named.any(|key| text(&variables[key]).as_ref() == Some(&address))
-        };
+            *host == address || named.any(|key| text(&variables[key]).as_deref() == Some(address))
+        });
+        there.next().filter(|_| there.next().is_none())
+    }
+
+    /// The host that has a Node's name, else its address, else the first part of its name.
+    fn host(&self, name: &str, address: Ipv4Addr) -> Option<(&String, &Value)> {
         let is_like =
             |(host, _): &(&String, &Value)| host.split('.').next() == name.split('.').next();
         let mut like = self.hosts.iter().filter(is_like);
         let only = like.next().filter(|_| like.next().is_none());
         let named = self.hosts.get_key_value(name);
-        named.or_else(|| self.hosts.iter().find(is_at)).or(only)
+        named.or_else(|| self.at(&address.to_string())).or(only)
     }
 
     /// By the variables of Ansible's connection plugin `ssh`, each of which has two names.
@@ -244,6 +253,19 @@ mod tests {
         ] {
             assert_eq!(found(name, host, variables, SshSpec::default()), Ok(wanted));
         }
+    }
+
+    #[test]
+    fn what_the_user_names_and_what_the_inventory_says_add_up() {
+        let variables = json!({ "ansible_host": "10.0.0.1", "ansible_port": 2 });
+        let inventory = Inventory {
+            hosts: [("a".to_owned(), variables)].into(),
+            ..Inventory::default()
+        };
+        let through = inventory.way_to(&"u@10.0.0.1".parse().unwrap()).unwrap();
+        assert_eq!(through.to_string(), "u@10.0.0.1:2");
+        let machine = inventory.machine("a", Ipv4Addr::new(10, 0, 0, 1), &through.ssh);
+        assert_eq!(machine.unwrap().login, through);
     }
 
     #[test]
