@@ -338,7 +338,12 @@ fn dns(plan: &Plan, world: &World) -> Option<String> {
     } else if available < wanted {
         Some(format!("coredns {available} of {wanted}"))
     } else {
-        None
+        // A cluster that is only adopted stays as it was found.
+        let has_own = plan.nodes.iter().any(|node| node.joins() && !node.adopted);
+        let may_part = has_own && lives > 1 && addons::replicas(plan) > closed + 1;
+        let on: BTreeSet<_> = living().filter_map(|pod| pod.node.as_ref()).collect();
+        let only = on.first().filter(|_| may_part && on.len() == 1);
+        only.map(|only| format!("every coredns is on {only}"))
     }
 }
 

@@ -202,6 +202,19 @@ fn every_node_is_to_have_a_coredns_whatever_the_deployment_says() {
     assert_eq!(missing(&cluster), ["DNS: coredns 0 of 1"]);
 }
 
+/// Three control-plane nodes are worth little while no pod finds a name without the first.
+#[test]
+fn somebody_s_coredns_are_apart_once_a_node_has_joined() {
+    let mut cluster = healthy();
+    let pods = &mut api(&mut cluster.1).dns_pods;
+    *pods = vec![pods[0].clone(); 4];
+    for (adopted, wanted) in [(1, &["DNS: every coredns is on m1"][..]), (4, &[])] {
+        let nodes = cluster.0.nodes.iter_mut().filter(|node| node.joins());
+        nodes.take(adopted).for_each(|node| node.adopted = true);
+        assert_eq!(missing(&cluster), wanted);
+    }
+}
+
 /// Its Node was deleted, and its kubelet has registered it again.
 #[test]
 fn a_node_without_the_range_of_its_pods_is_named() {
