@@ -13,8 +13,10 @@ mod static_pods;
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
 
+use jiff::Timestamp;
 use serde_json::Value;
 
+use crate::certificate;
 use crate::kubernetes::{Kubernetes, KubernetesError};
 use crate::preflight::{self, LookError};
 use crate::spec::{Destination, SshSpec};
@@ -45,6 +47,8 @@ pub struct Cluster {
     endpoint: Option<Ipv4Addr>,
     /// The file with the keys for Secrets there, and `kms` where a plugin has some.
     key: Vec<String>,
+    /// When the certificate of the API server there ends.
+    ends: Option<Timestamp>,
 }
 
 /// Why a cluster is not adopted.
@@ -199,6 +203,7 @@ impl Cluster {
                 .map(str::to_owned)
                 .collect(),
             endpoint: part("endpoint")?.trim().parse().ok(),
+            ends: certificate::end(part("certificate")?.as_bytes()),
             key: part("key")?.lines().map(str::to_owned).collect(),
         })
     }

@@ -1,5 +1,6 @@
 //! What stands above a cluster's description: what the file has no words for, and the next step.
 
+use jiff::Timestamp;
 use serde_json::Value;
 
 /// What the file says of a cluster of one control-plane node.
@@ -80,6 +81,10 @@ pub(super) struct Comment<'a> {
     pub(super) through: &'a str,
     /// The DaemonSet that gives pods their network.
     pub(super) network: Option<String>,
+    /// When the certificate of its API server ends.
+    pub(super) ends: Option<Timestamp>,
+    /// What its static pods have by patches, or by hand.
+    pub(super) patched: &'a [String],
     /// kubeadm's configuration.
     pub(super) configuration: &'a Value,
     /// What its nodes have, and those that join would not.
@@ -100,7 +105,17 @@ impl Comment<'_> {
         if let Some(network) = &self.network {
             text += &line(&format!("Its pods have their network from {network}."));
         }
+        if let Some(ends) = self.ends {
+            let day = ends.strftime("%F");
+            text += &line(&format!(
+                "The last day of its API server's certificate is {day}; `regent up` renews from a month before."
+            ));
+        }
         text += "#\n";
+        text += &list(
+            "Static pods were patched or edited. That stays; nodes that join and twins are without it:",
+            self.patched,
+        );
         text += &list(
             "This file has no words for more in the ConfigMap kubeadm-config, which stays there as it is:",
             &undescribed("", self.configuration),

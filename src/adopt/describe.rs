@@ -107,6 +107,8 @@ impl Cluster {
         let comment = Comment {
             through: &through.host,
             network: self.network_of_pods(),
+            ends: self.ends,
+            patched: &self.patched(),
             configuration: &self.configuration,
             lacking: &lacking,
             beyond: &beyond,
@@ -121,6 +123,17 @@ impl Cluster {
             lacking,
             beyond,
         })
+    }
+
+    /// What its static pods have beside flags that kubeadm's configuration does not.
+    fn patched(&self) -> Vec<String> {
+        let of = |(_, flags, program): (_, &str, _)| {
+            let told = self
+                .configuration
+                .pointer(flags.trim_end_matches("/extraArgs"));
+            static_pods::patched(&self.pods, program, told.unwrap_or(&Value::Null))
+        };
+        COMPONENTS.into_iter().flat_map(of).collect()
     }
 
     /// What it is called here: as the user says, or as kubeadm does.

@@ -5,9 +5,29 @@ export KUBECONFIG=/etc/kubernetes/admin.conf
 # Its own API server: the endpoint may lead to one whose certificate has ended, or to none.
 flag() { sed -n "s/^ *- --$1=//p" /etc/kubernetes/manifests/kube-apiserver.yaml 2>/dev/null || true; }
 own=$(flag advertise-address) port=$(flag secure-port)
-kubectl() { command kubectl ${own:+--server "https://$own:${port:-6443}"} "$@"; }
+kubectl() { command kubectl ${own:+--server "https://$own:${port:-6443}"} ${unchecked:-} "$@"; }
+has_ended() { [ "$(openssl x509 -noout -checkend 0 2>/dev/null)" = 'Certificate will expire' ]; }
+# After a year all of kubeadm's certificates have ended, and an API server that runs goes on all the same. What is said to it does not leave this machine.
+if [ -n "$own" ] && [ -n "$(ip -o address show to "$own")" ] && has_ended <"$(flag tls-cert-file)"; then unchecked=--insecure-skip-tls-verify; fi
+if sed -n 's/^ *client-certificate-data: //p' $KUBECONFIG | base64 --decode | has_ended; then
+	# A file without a name.
+	file=$(mktemp --tmpdir=/run) && exec 3>"$file" && rm "$file"
+	KUBECONFIG=/dev/fd/3
+	kubeadm kubeconfig user --client-name regent --org system:masters --validity-period 10m --config /dev/stdin >&3 <<-end
+		apiVersion: kubeadm.k8s.io/v1beta4
+		kind: InitConfiguration
+		localAPIEndpoint: {advertiseAddress: "$own"}
+		---
+		apiVersion: kubeadm.k8s.io/v1beta4
+		kind: ClusterConfiguration
+		kubernetesVersion: $(kubeadm version --output short)
+	end
+fi
 echo '--- nodes'
 kubectl get nodes --output json
+echo '--- certificate'
+sed -n '/BEGIN CERTIFICATE/,/END CERTIFICATE/p' "$(flag tls-cert-file)" 2>/dev/null || true
+echo
 configuration=$(kubectl --namespace kube-system get configmap kubeadm-config --output 'jsonpath={.data.ClusterConfiguration}')
 echo '--- configuration'
 printf '%s\n' "$configuration"

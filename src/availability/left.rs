@@ -46,6 +46,6 @@ pub(super) fn count(left: &BTreeSet<String>, members: usize, well: usize) -> Sta
             "it counts a member at {}, which has no pod any more: {needed} of {all} have to answer, and {well} do, of which {lost} can be lost",
             at.join(", ")
         ),
-        "`regent up`, by its step `forget member`, where it never started; else `etcdctl member remove`, by the identifier that `etcdctl member list` shows",
+        "`regent up`, by its step `forget member`, once there is no Node of it; by hand: `etcdctl member remove`, by the identifier that `etcdctl member list` shows",
     )
 }

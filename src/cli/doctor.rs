@@ -108,9 +108,19 @@ impl Doctor {
                     kubeconfig: Some(&kubeconfig),
                     context: None,
                 };
-                let mut findings = examine_api(access).await?;
-                let (api, patience) = (access.connect().await?, Patience::to_act(site.plan.driver));
-                let world = recipe::observe(&site, Some(&api), patience).await?;
+                // Its nodes may show why it does not answer.
+                let mut findings = examine_api(access).await.unwrap_or_else(|failure| {
+                    let mend = "`regent up --dry-run` shows what would bring it back";
+                    vec![machine::finding(
+                        "API",
+                        machine::missing(failure.summary(), mend),
+                    )]
+                });
+                let (api, patience) = (
+                    access.connect().await.ok(),
+                    Patience::to_act(site.plan.driver),
+                );
+                let world = recipe::observe(&site, api.as_ref(), patience).await?;
                 findings.extend(recipe::examine_disks(&site.plan, &world));
                 Ok(findings)
             })?,

@@ -1,8 +1,9 @@
 //! Nodes that somebody else has set up: what they keep a cluster from, and how one of them comes under regent's care.
 
 use crate::image;
-use crate::kubernetes::{Kubernetes, NodeStatus, patiently};
+use crate::kubernetes::{Kubernetes, NodeStatus, certificate_ended, patiently};
 use crate::name::NodeName;
+use crate::node::quoted;
 use crate::plan::{ImageArchive, NodePlan, Plan};
 use crate::recipe::load_balancer::NOTICED;
 use crate::recipe::lookup::session;
@@ -75,17 +76,48 @@ fn occupied(now: &Plan, wanted: &Plan) -> Option<Refusal> {
 /// # Errors
 /// When no control-plane node answers, or the lab's directory cannot be written.
 pub async fn adopt(site: &Site) -> Result<Preview, RecipeError> {
-    // Any of them may lack something of kubeadm's, also this.
-    let mut fetched = Err(RecipeError::Mismatch("no control-plane node".to_owned()));
+    // Any of them may lack it, or have one that has ended, which is for `up` to renew.
+    let (mut found, mut lacking) = (None, None);
     for node in site.plan.control_plane() {
-        fetched = control_plane::fetch_kubeconfig(site, &node.name).await;
-        if fetched.is_ok() {
-            break;
+        match session(site, &node.name)?.read(control_plane::ADMIN).await {
+            Ok(text) if certificate_ended(&text) => found = Some((&node.name, text)),
+            Ok(text) if control_plane::addressed(site, &node.name, &text).is_ok() => {
+                found = Some((&node.name, text));
+                break;
+            }
+            other => lacking = other.err().or(lacking),
         }
     }
-    fetched?;
+    let none = || RecipeError::Mismatch("no control-plane node has a kubeconfig".to_owned());
+    let (node, text) = found.ok_or_else(|| lacking.map_or_else(none, Into::into))?;
+    control_plane::keep_kubeconfig(site, node, &text)?;
     site.lab.brought_to(&site.plan)?;
     preview(site, &site.plan, RunSoFar::default()).await
+}
+
+/// Fails where a member of somebody's still listens at its `peer` URL, or does again within ten tries: it may be joining, or be meant to have no node.
+/// Another member's node asks, since a firewall may let nobody else.
+pub(super) async fn check_gone(
+    site: &Site,
+    member: &NodeName,
+    peer: &str,
+) -> Result<(), RecipeError> {
+    const LISTENS: &str = r#"
+        place=${peer#*://}
+        for _ in $(seq 10); do
+            if timeout 1 bash -c ': <"/dev/tcp/${0%:*}/${0##*:}"' "$place" 2>/dev/null; then echo listens; break; fi
+            sleep 1
+        done"#;
+    let from = control_plane::member(site).await?;
+    let asked = session(site, &from)?.script(format!("peer={}{LISTENS}", quoted([peer])));
+    if asked.run().await?.is_empty() {
+        return Ok(());
+    }
+    Err(RecipeError::Refused(vec![Refusal {
+        node: Some(member.clone()),
+        seen: format!("the cluster has no such node, and its member of etcd still listens at {peer}"),
+        mend: "nothing was removed; `kubeadm reset` there takes it out, or its kubelet, started again, brings the node back".to_owned(),
+    }]))
 }
 
 /// Has the node on which somebody's cluster was restored be as one that has joined, in the place of the control-plane nodes that the backup knows and the

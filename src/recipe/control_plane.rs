@@ -26,6 +26,9 @@ use crate::spec::CertificateMode;
 /// The certificate of the cluster's CA, which recognises it.
 pub(super) const CA: &str = "/etc/kubernetes/pki/ca.crt";
 
+/// The administrator's kubeconfig.
+pub(super) const ADMIN: &str = "/etc/kubernetes/admin.conf";
+
 /// What control-plane nodes share, exactly: with one missing `join` fails before it touches the cluster, with one more
 /// it finds certificates for another node's name (`certificate etcd/server is invalid`). Those of etcd only where it is stacked.
 const SHARED: [&str; 8] = [
@@ -190,7 +193,7 @@ pub(super) async fn alone(site: &Site, node: &NodeName) -> Result<(), RecipeErro
 /// Fetches the administrator's kubeconfig; one whose certificate has ended is renewed first.
 pub(super) async fn fetch_kubeconfig(site: &Site, node: &NodeName) -> Result<(), RecipeError> {
     let session = session(site, node)?;
-    let read = || session.read("/etc/kubernetes/admin.conf");
+    let read = || session.read(ADMIN);
     let mut text = read().await?;
     if kubernetes::certificate_ended(&text) {
         let run = Invocation {
@@ -203,7 +206,16 @@ pub(super) async fn fetch_kubeconfig(site: &Site, node: &NodeName) -> Result<(),
         kubeadm::run(site, node, run).await?;
         text = read().await?;
     }
-    let text = addressed(site, node, &text)?;
+    keep_kubeconfig(site, node, &text)
+}
+
+/// Has what a node has for a kubeconfig be the lab's.
+pub(super) fn keep_kubeconfig(
+    site: &Site,
+    node: &NodeName,
+    text: &[u8],
+) -> Result<(), RecipeError> {
+    let text = addressed(site, node, text)?;
     let path = site.kubeconfig();
     crate::file::write_whole(&path, text.as_bytes(), 0o600)
         .map_err(|source| RecipeError::File { path, source })

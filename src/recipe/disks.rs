@@ -2,12 +2,13 @@
 
 use crate::machine::{Finding, doubtful, finding, fine, missing};
 use crate::plan::{NodePlan, Plan};
+use crate::recipe::world::Guest;
 use crate::recipe::world::kubeadm::whole;
 use crate::recipe::{Next, World, next};
 
 const SUBJECT: &str = "kubeadm's files";
 
-/// A finding for each node of the recorded plan that lacks some, with the step of `up` that mends it; one for all where none does.
+/// A finding for each node of the recorded plan that lacks some, or whose certificates have ended, with the step of `up` that mends it; one for all where none does.
 pub fn examine_disks(plan: &Plan, world: &World) -> Vec<Finding> {
     let next = next(plan, Some(plan), world);
     let nodes = plan.nodes.iter().filter(|node| node.joins());
@@ -20,7 +21,7 @@ pub fn examine_disks(plan: &Plan, world: &World) -> Vec<Finding> {
         let mut lacking = whole(node);
         lacking.retain(|file| !guest.kubeadm.files.contains(*file));
         let means = match *lacking {
-            [] => return None,
+            [] => return ended(node, guest).map(|what| missing(what, mend(node, &next))),
             ["admin.conf"] => "while the others are gone nobody can work on the cluster from there",
             _ => {
                 "what needs that does not start again, so the node would not come back from a boot"
@@ -36,6 +37,14 @@ pub fn examine_disks(plan: &Plan, world: &World) -> Vec<Finding> {
         none if none.is_empty() => vec![finding(SUBJECT, fine("every node has all"))],
         some => some,
     }
+}
+
+fn ended(node: &NodePlan, guest: &Guest) -> Option<String> {
+    let first = guest.ended().map(|(_, end)| end).min()?.strftime("%F");
+    Some(format!(
+        "certificates of {} have ended, the first on {first}: what needs them makes no new connection, and does not start again",
+        node.name
+    ))
 }
 
 fn mend(node: &NodePlan, next: &Next) -> String {

@@ -23,7 +23,13 @@ const REFUSED: Duration = Duration::from_secs(20);
 /// Takes the member with that peer URL out of etcd, if the others have a quorum without it and say so now. Does nothing
 /// where there is none.
 pub(super) async fn forget(site: &Site, node: &NodeName, peer: &str) -> Result<(), RecipeError> {
-    let (began, leaving) = (Instant::now(), leaving(site));
+    let leaving = leaving(site);
+    let mut going = leaving.iter().chain(&site.plan.nodes);
+    let going = going.find(|node| etcd::peer_url(node.address) == *peer);
+    if going.is_none() && !node.is_regents() && site.plan.adopted().next().is_some() {
+        super::adopted::check_gone(site, node, peer).await?;
+    }
+    let began = Instant::now();
     loop {
         let seen = look_at_etcd(site, &[]).await;
         let Some(members) = seen.members.as_ref().filter(|_| seen.quorum) else {
@@ -40,8 +46,6 @@ pub(super) async fn forget(site: &Site, node: &NodeName, peer: &str) -> Result<(
         });
         let other = other.ok_or_else(|| kept(node, "no other member answers"))?;
         let client = client(site, Patience::to_act(site.plan.driver).api).await?;
-        let mut going = leaving.iter().chain(&site.plan.nodes);
-        let going = going.find(|node| etcd::peer_url(node.address) == *peer);
         if let (true, Some(going), Some(to)) = (seen.leads(member), going, seen.member(other)) {
             // Without it the others elect one when it is gone, a second later.
             let at = etcd::client_address(going.address);

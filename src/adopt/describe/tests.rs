@@ -57,7 +57,7 @@ fn cluster() -> Cluster {
         "--- nodes\n{}\n--- configuration\n{CONFIGURATION}\n--- daemons\n{daemons}\n\
          --- pods\n{pods}\n--- proxy\nmode: \"\"\n--- addresses\n\
          2: eth0    inet 192.0.2.11/24 brd 192.0.2.255 scope global eth0\\       valid_lft forever\n\
-         --- endpoint\n192.0.2.9\n--- key\n",
+         --- endpoint\n192.0.2.9\n--- certificate\n\n--- key\n",
         json!({ "items": nodes })
     );
     let newest = crate::spec::KubernetesVersion::default().tag();
@@ -334,6 +334,8 @@ fn what_the_file_has_no_words_for_is_a_comment() {
     by_hand(&mut cluster, "etcd", "--quota-backend-bytes=8589934592");
     cluster.proxy = json!({ "mode": "ipvs" });
     cluster.daemons.pop();
+    cluster.ends = "2027-12-20T10:00:00Z".parse().ok();
+    cluster.pods.last_mut().unwrap()["spec"]["volumes"] = json!([{ "name": "backups" }]);
     let Description { text, lacking, .. } = cluster
         .describe(&through, &Inventory::default(), None)
         .unwrap();

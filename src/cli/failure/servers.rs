@@ -15,7 +15,7 @@ impl From<AdoptError> for Failure {
                 .hint("`regent adopt --ssh USER@HOST` names one of them, and who logs in there; `--inventory` all"),
             AdoptError::Silent(error) => Self::operation(error).hint(
                 "`kubectl --kubeconfig /etc/kubernetes/admin.conf get nodes` has to work there; `kubeadm certs check-expiration` tells whether \
-                 certificates have ended",
+                 certificates have ended, with which an API server does not start again: then `kubeadm certs renew all` there",
             ),
             AdoptError::Beyond(_) => Self::operation(error).hint(
                 "nothing was changed; `regent doctor --cluster` says what the loss of a node would mean there",

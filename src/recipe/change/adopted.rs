@@ -81,51 +81,22 @@ pub(super) fn complete(facts: &Facts<'_>, next: &mut Next, on: &NodePlan, missin
     });
 }
 
-/// Whether a member that nobody planned may be of a node that whoever has made the cluster has had join.
+/// Whether a member that nobody planned may be of a node that whoever has made the cluster has had join, and has not deleted since.
 pub(super) fn is_somebodys(facts: &Facts<'_>, name: &NodeName, member: &Member) -> bool {
-    facts.wanted.adopted().next().is_some() && !member.name.is_empty() && !name.is_regents()
+    let api = facts.world.api.seen();
+    let is_deleted = api.is_some_and(|api| api.node(name).is_none());
+    let is_named_so = !member.name.is_empty() && !name.is_regents();
+    facts.wanted.adopted().next().is_some() && is_named_so && !is_deleted
 }
 
-/// Of such a member: its node runs, and nobody has named it, or it is gone, and nobody has taken the member out.
-pub(super) fn unnamed(facts: &Facts<'_>, name: NodeName, member: &Member) -> Refusal {
-    let api = facts.world.api.seen();
-    if api.is_some_and(|api| api.node(&name).is_none()) {
-        return left_behind(facts, name, member);
-    }
+/// Why such a member stays.
+pub(super) fn unnamed(name: NodeName) -> Refusal {
     let seen =
         "it is a control-plane node that somebody has had join, and the file does not name it";
     Refusal {
         seen: seen.to_owned(),
         mend: format!(
             "name it, with its machine, below `adopted`; or take it out there: `kubeadm reset` on {name}"
-        ),
-        node: Some(name),
-    }
-}
-
-/// What etcd's own program needs to work on the members, in the pod of one.
-const ETCDCTL: &str = "etcdctl --cacert /etc/kubernetes/pki/etcd/ca.crt --cert /etc/kubernetes/pki/etcd/server.crt --key \
-     /etc/kubernetes/pki/etcd/server.key";
-
-/// Its vote still counts, so that the others can miss fewer.
-fn left_behind(facts: &Facts<'_>, name: NodeName, member: &Member) -> Refusal {
-    let etcd = &facts.world.etcd;
-    let voters = etcd.voters().count();
-    let answering = etcd.voters().filter(|voter| etcd.answers(voter)).count();
-    let (needed, id) = (voters / 2 + 1, member.id);
-    let lost = match answering.saturating_sub(needed) {
-        0 => "none".to_owned(),
-        some => some.to_string(),
-    };
-    let on = facts.sound().map_or("NODE", |node| node.name.as_str());
-    Refusal {
-        seen: format!(
-            "etcd counts a member there, and the cluster has no such node: {needed} of {voters} have to answer, and {answering} do, of which \
-             {lost} can be lost"
-        ),
-        mend: format!(
-            "if its machine is gone, `regent kubectl exec -n kube-system etcd-{on} -- {ETCDCTL} member remove {id:x}` takes it out; if not, \
-             `kubeadm reset` on {name} does"
         ),
         node: Some(name),
     }

@@ -129,7 +129,7 @@ fn with_quorum(facts: &Facts<'_>, next: &mut Next) {
         forget(facts, next, node.name.clone(), member);
     } else if let Some((name, member)) = unplanned(facts) {
         match adopted::is_somebodys(facts, &name, member) {
-            true => next.refusals.push(adopted::unnamed(facts, name, member)),
+            true => next.refusals.push(adopted::unnamed(name)),
             false => forget(facts, next, name, member),
         }
     }

@@ -352,21 +352,14 @@ fn a_node_that_somebody_has_had_join_keeps_its_member() {
         });
         next(&plan, None, &world)
     };
-    for (name, told) in [
-        ("server4", "below `adopted`"),
-        (
-            "server5",
-            "3 of 4 have to answer, and 3 do, of which none can be lost",
-        ),
-        ("server5", "member remove abc`"),
-    ] {
-        let somebodys = joined(name);
-        let said = somebodys.refusals[0].to_string();
-        assert!(said.contains(told), "{said}");
-        assert_eq!(somebodys.actions, []);
+    let somebodys = joined("server4");
+    let said = somebodys.refusals[0].to_string();
+    assert!(said.contains("below `adopted`"), "{said}");
+    assert_eq!(somebodys.actions, []);
+    for without_a_node in ["server5", "m9"] {
+        let gone = joined(without_a_node).actions;
+        assert!(matches!(&gone[..], [Action::Forget { .. }]), "{gone:?}");
     }
-    let own = joined("m9").actions;
-    assert!(matches!(&own[..], [Action::Forget { .. }]), "{own:?}");
 }
 
 /// etcd takes no other learner beside one that never gets its vote.
