@@ -110,6 +110,11 @@ impl Rack {
         command.args([place, program]);
         command
     }
+
+    /// Takes it away; fails where a process or a cgroup of a server is left.
+    pub fn end(mut self) -> Result {
+        expect(self.holder.wait()?.success(), "nothing is left of the rack")
+    }
 }
 
 impl Drop for Rack {

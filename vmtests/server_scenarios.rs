@@ -27,7 +27,10 @@ use crate::verdicts::goes_well;
 use crate::version_scenarios::newest;
 
 pub use balancer::somebody_s_load_balancer_is_examined;
-pub use defects::a_bad_state_is_named_and_mended;
+pub use defects::{
+    a_bad_state_is_named_and_mended, somebody_s_certificates_have_all_ended,
+    somebody_s_member_has_no_node,
+};
 pub use hardened::{
     somebody_s_cluster_comes_back_elsewhere, somebody_s_cluster_is_only_described,
     somebody_s_secrets_are_read_everywhere,
@@ -106,6 +109,27 @@ pub fn servers_become_a_cluster(_: &NodeImage) -> Seen {
     regent(&["up", "--dry-run"])?;
     servers.end()?;
     Ok(format!("up in {took:.1?}"))
+}
+
+/// Two servers are load balancers and nothing else, before a third; either can be missed.
+pub fn servers_are_load_balancers(_: &NodeImage) -> Seen {
+    let servers = Servers::start()?;
+    let others = servers.addresses().0[1..].join(", ");
+    servers.regent("psi", &[])?;
+    servers.edit(&format!(", {others}"), "")?;
+    servers.edit("on: controlPlane", &format!("machines: [{others}]"))?;
+    let regent = |args: &[&str]| says(servers.command(args)?);
+    regent(&["up"])?;
+    for balancer in ["lb1", "lb2"] {
+        regent(&["node", "cut", balancer])?;
+        note(balancer, regent)?;
+        regent(&["node", "start", balancer])?;
+        regent(&["up"])?;
+    }
+    regent(&["down"])?;
+    servers.are_as_before()?;
+    servers.end()?;
+    Ok("the API was reached without either".to_owned())
 }
 
 /// A cluster on servers goes to the next version of Kubernetes while clients use it: each server's node is made anew, with what it is sent.

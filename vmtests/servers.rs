@@ -29,7 +29,7 @@ chown -R admin: /home/admin
 echo 'admin ALL=(ALL) NOPASSWD: ALL' >/etc/sudoers.d/admin
 ";
 
-/// All that a server's owner would mind: files, addresses, routes, rules, settings of the network, services. An address that has just come is
+/// All that a server's owner would mind: files, addresses, routes, rules, settings of the network, units, processes but those of a login. An address that has just come is
 /// `tentative` for a second or two.
 const SHAPE: &str = "
 find / -xdev \\( -path /tmp -o -path /var/log -o -path /var/tmp \\) -prune -o -printf '%p %m %s\\n' | grep -v '^/root/\\|^/ ' | sort
@@ -38,8 +38,9 @@ ip -o address | sed 's/ tentative\\| *valid_lft.*//g'
 ip route
 nft --stateless list ruleset
 grep -rs '' /proc/sys/net | grep -v -e conntrack_count -e /neigh/ | sort
-systemctl list-units --all --no-legend --plain --type service | awk '{print $1, $3}' | grep -v '^user\\|^systemd-'
+systemctl list-units --all --no-legend --plain --type service,socket,timer | awk '{print $1, $3}' | grep -v '^user\\|^systemd-'
 find /sys/fs/cgroup -type d -name '*regent*'
+ps -e -o comm= >/tmp/processes; grep -vE '^(sshd|systemd|\\(sd-|dbus)' /tmp/processes | sort -u
 ";
 
 /// Has a container of its owner's be on the bridge that pods have too.
@@ -286,7 +287,7 @@ impl Servers {
 
     /// Takes them away.
     pub fn end(self) -> Result {
-        drop(self.rack);
+        self.rack.end()?;
         self.state.nothing_is_left()
     }
 }

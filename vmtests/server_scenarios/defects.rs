@@ -4,7 +4,7 @@ use std::time::Instant;
 
 use regent::image::NodeImage;
 
-use super::SETTLED;
+use super::{SETTLED, is_unchanged};
 use crate::cluster::Seen;
 use crate::lab::Result;
 use crate::process::{finish, refuses, said, says};
@@ -32,8 +32,7 @@ end apiserver.crt ca
 rm /etc/kubernetes/admin.conf
 sha256sum /var/lib/kubelet/config.yaml";
 
-/// A cluster of two control-plane nodes in that state is described; `regent doctor --cluster` names each defect, and `up` with a third node mends
-/// what is not its owner's choice. That is where CoreDNS runs: there the doctor's own words help.
+/// A cluster of two control-plane nodes in that state is described; `regent doctor --cluster` names each defect, and `up` with a third node mends all.
 pub fn a_bad_state_is_named_and_mended(image: &NodeImage) -> Seen {
     let (servers, _) = Servers::with_a_load_balancer(image)?;
     let (addresses, _) = servers.addresses();
@@ -72,13 +71,9 @@ pub fn a_bad_state_is_named_and_mended(image: &NodeImage) -> Seen {
     let took = begun.elapsed();
     let done = said(&up);
     expect(up.status.success(), &done)?;
-    for step in ["restore", "forget member", "join control plane"] {
+    for step in ["restore", "forget member", "join control plane", "settle"] {
         let as_told = told.contains(&format!("by its step `{step}`")) && done.contains(step);
         expect(as_told, format!("`{step}` in both {told} and {done}"))?;
-    }
-    let dns = ["kubectl", "--namespace", "kube-system", "rollout"];
-    for then in ["restart", "status"] {
-        regent(&[&dns[..], &[then, "deployment/coredns"]].concat())?;
     }
     let mended = examined(&servers)?;
     expect(!mended.contains("missing"), mended)?;
@@ -94,6 +89,78 @@ pub fn a_bad_state_is_named_and_mended(image: &NodeImage) -> Seen {
     expect(founder == now, format!("{founder} before, then {now}"))?;
     servers.end()?;
     Ok(format!("seven defects named, mended in {took:.1?}"))
+}
+
+/// Has every certificate that kubeadm has made be one that has ended, and the controllers start with theirs. The API server runs on.
+const A_YEAR_LATER: &str = "
+/root/tutorial configure 'kind: ClusterConfiguration' 'certificateValidityPeriod: 1s'
+kubeadm certs renew all --config /root/kubeadm.yaml
+pkill --exact 'kube-(controller|scheduler)'
+turns=100
+while kubectl --kubeconfig /etc/kubernetes/admin.conf get nodes; do [ $((turns -= 1)) -gt 0 ]; sleep 0.1; done";
+
+/// Nobody has looked after a cluster for a year, and now nobody is let in. It is described as it is, and `up` has it serve again.
+pub fn somebody_s_certificates_have_all_ended(image: &NodeImage) -> Seen {
+    const FILES: &str = "find /etc/kubernetes -type f -exec sha256sum {} + | sort";
+    let servers = Servers::with_a_cluster(image)?;
+    let regent = |args: &[&str]| says(servers.command(args)?);
+    servers.on(0, A_YEAR_LATER)?;
+    let before = servers.on(0, FILES)?;
+    let to_do = regent(&["adopt", "--ssh", &servers.addresses().0[0]])?;
+    expect(to_do.contains("kubeadm certs renew"), to_do)?;
+    let file = std::fs::read_to_string(servers.cluster_file()?)?;
+    expect(
+        file.contains("The last day of") && !file.contains("patched"),
+        file,
+    )?;
+    names(
+        &servers,
+        &[
+            "certificates of server1 have ended",
+            "by its step `renew certificates`",
+        ],
+    )?;
+    expect(
+        servers.on(0, FILES)? == before,
+        "no file is changed by looking",
+    )?;
+    let begun = Instant::now();
+    regent(&["up"])?;
+    let took = begun.elapsed();
+    servers.on(
+        0,
+        "kubectl --kubeconfig /etc/kubernetes/admin.conf get nodes",
+    )?;
+    is_unchanged(&servers)?;
+    servers.end()?;
+    Ok(format!("mended in {took:.1?}"))
+}
+
+/// Somebody has deleted one of three control-plane nodes, and left its member. That stays while it lives, and goes when its server is gone.
+pub fn somebody_s_member_has_no_node(image: &NodeImage) -> Seen {
+    let servers = Servers::behind_the_first(image, 3)?;
+    let (addresses, _) = servers.addresses();
+    servers.on(
+        2,
+        "systemctl stop kubelet; pkill --exact 'kube-(apiserver|controller|scheduler)'",
+    )?;
+    servers.on(
+        0,
+        "export KUBECONFIG=/etc/kubernetes/admin.conf; kubectl delete node server3
+        kubectl delete pods --all-namespaces --force --field-selector spec.nodeName=server3",
+    )?;
+    says(servers.command(&["adopt", "--ssh", &addresses[0]])?)?;
+    let lives = refuses(servers.command(&["up"])?, FAILED)?;
+    expect(lives.contains("its member of etcd still listens"), lives)?;
+    servers.lose(2)?;
+    let left = format!("it counts a member at {}", addresses[2]);
+    names(&servers, &[&left, "by its step `forget member`"])?;
+    let up = finish(servers.command(&["up"])?)?;
+    let is_gone = up.status.success() && said(&up).contains("server3: forget member");
+    expect(is_gone, said(&up))?;
+    is_unchanged(&servers)?;
+    servers.end()?;
+    Ok("kept while it lived, then taken out".to_owned())
 }
 
 /// What `regent doctor --cluster` says, however it ends.

@@ -274,7 +274,7 @@ pub fn somebody_s_etcd_is_external(image: &NodeImage) -> Seen {
 /// Two control-plane nodes, and everybody knows the first by its address: without it nobody would find the other. They get a third, and an address that
 /// is none of theirs.
 pub fn somebody_s_endpoint_is_no_single_node(image: &NodeImage) -> Seen {
-    let servers = Servers::behind_the_first(image)?;
+    let servers = Servers::behind_the_first(image, 2)?;
     let regent = |args: &[&str]| says(servers.command(args)?);
     let (addresses, free) = servers.addresses();
     let (first, third) = (&addresses[0], &addresses[2]);

@@ -76,10 +76,10 @@ impl Servers {
         self.tutorial(&self.all[0], &steps).map(drop)
     }
 
-    /// Has the second server join, as a step on the first tells it.
-    fn second_joins(&self, invitation: &str) -> Result {
+    /// Has a server join, as a step on the first tells it.
+    fn joins(&self, server: usize, invitation: &str) -> Result {
         let join = self.tutorial(&self.all[0], &[invitation])?;
-        self.on(1, &join).map(drop)
+        self.on(server, &join).map(drop)
     }
 
     /// Has a server know another one by the endpoint's name.
@@ -114,11 +114,11 @@ impl Servers {
         Ok(servers)
     }
 
-    /// The same with somebody's cluster on the first two of them, which everybody knows by the address of the first.
-    pub fn behind_the_first(image: &NodeImage) -> Result<Self> {
-        let servers = Self::for_kubeadm(image, 2)?;
+    /// The same with somebody's cluster on the first so many of them, which everybody knows by the address of the first.
+    pub fn behind_the_first(image: &NodeImage, nodes: usize) -> Result<Self> {
+        let servers = Self::for_kubeadm(image, nodes)?;
         servers.begin_at(&format!("{}:6443", servers.all[0].address()))?;
-        servers.second_joins("invite")?;
+        (1..nodes).try_for_each(|server| servers.joins(server, "invite"))?;
         Ok(servers)
     }
 
@@ -138,7 +138,7 @@ impl Servers {
         let balancer = servers.balance(image)?;
         (0..2).try_for_each(|server| servers.knows(server, &balancer))?;
         servers.begin_at(&format!("{NAMED}:8443"))?;
-        servers.second_joins("invite")?;
+        servers.joins(1, "invite")?;
         Ok((servers, balancer.address()))
     }
 
@@ -167,7 +167,7 @@ impl Servers {
     /// The same with the second of them as its worker.
     pub fn with_an_older_cluster_of_two(image: &NodeImage, old: KubernetesVersion) -> Result<Self> {
         let servers = Self::older(image, old, 2)?;
-        servers.second_joins("invite_worker")?;
+        servers.joins(1, "invite_worker")?;
         Ok(servers)
     }
 
