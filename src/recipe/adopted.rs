@@ -1,9 +1,10 @@
 //! Nodes that somebody else has set up: what they keep a cluster from, and how one of them comes under regent's care.
 
+use std::net::SocketAddrV4;
+
 use crate::image;
 use crate::kubernetes::{Kubernetes, NodeStatus, certificate_ended, patiently};
 use crate::name::NodeName;
-use crate::node::quoted;
 use crate::plan::{ImageArchive, NodePlan, Plan};
 use crate::recipe::load_balancer::NOTICED;
 use crate::recipe::lookup::session;
@@ -103,21 +104,37 @@ pub(super) async fn check_gone(
     peer: &str,
 ) -> Result<(), RecipeError> {
     const LISTENS: &str = r#"
-        place=${peer#*://}
-        for _ in $(seq 10); do
-            if timeout 1 bash -c ': <"/dev/tcp/${0%:*}/${0##*:}"' "$place" 2>/dev/null; then echo listens; break; fi
+        timeout 10 bash -c :
+        for _ in 1 2 3 4 5 6 7 8 9 10; do
+            if timeout 1 bash -c ": </dev/tcp/$place" 2>/dev/null; then echo listens; break; fi
             sleep 1
         done"#;
+    let stays = |does: &str, mend: &str| {
+        RecipeError::Refused(vec![Refusal {
+            node: Some(member.clone()),
+            seen: format!("the cluster has no such node, and its member of etcd {does} at {peer}"),
+            mend: format!("nothing was removed; {mend}"),
+        }])
+    };
+    // A name that is not found would look like a member that is gone.
+    let place = peer
+        .split_once("://")
+        .and_then(|(_, place)| place.parse::<SocketAddrV4>().ok());
+    let place = place.ok_or_else(|| {
+        stays(
+            "may still be",
+            "if it is gone, `etcdctl member remove` takes it out",
+        )
+    })?;
+    let script = format!("place={}/{}{LISTENS}", place.ip(), place.port());
     let from = control_plane::member(site).await?;
-    let asked = session(site, &from)?.script(format!("peer={}{LISTENS}", quoted([peer])));
-    if asked.run().await?.is_empty() {
-        return Ok(());
+    match session(site, &from)?.script(script).run().await?.is_empty() {
+        true => Ok(()),
+        false => Err(stays(
+            "still listens",
+            "`kubeadm reset` there takes it out, or its kubelet, started again, brings the node back",
+        )),
     }
-    Err(RecipeError::Refused(vec![Refusal {
-        node: Some(member.clone()),
-        seen: format!("the cluster has no such node, and its member of etcd still listens at {peer}"),
-        mend: "nothing was removed; `kubeadm reset` there takes it out, or its kubelet, started again, brings the node back".to_owned(),
-    }]))
 }
 
 /// Has the node on which somebody's cluster was restored be as one that has joined, in the place of the control-plane nodes that the backup knows and the

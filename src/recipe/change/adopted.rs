@@ -2,6 +2,7 @@
 
 use super::{Action, Facts, Next, Refusal};
 use crate::etcd::Member;
+use crate::kubernetes::NodeStatus;
 use crate::name::NodeName;
 use crate::plan::{NodePlan, NodeRole, Plan};
 use crate::provider::DomainState;
@@ -84,7 +85,13 @@ pub(super) fn complete(facts: &Facts<'_>, next: &mut Next, on: &NodePlan, missin
 /// Whether a member that nobody planned may be of a node that whoever has made the cluster has had join, and has not deleted since.
 pub(super) fn is_somebodys(facts: &Facts<'_>, name: &NodeName, member: &Member) -> bool {
     let api = facts.world.api.seen();
-    let is_deleted = api.is_some_and(|api| api.node(name).is_none());
+    // A member need not have its node's name.
+    let is_there = |node: &NodeStatus| {
+        let address = node.address.as_ref();
+        node.name == name.as_str()
+            || address.is_some_and(|at| member.peer.contains(&format!("//{at}:")))
+    };
+    let is_deleted = api.is_some_and(|api| !api.nodes.iter().any(is_there));
     let is_named_so = !member.name.is_empty() && !name.is_regents();
     facts.wanted.adopted().next().is_some() && is_named_so && !is_deleted
 }

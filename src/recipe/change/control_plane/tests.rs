@@ -337,27 +337,29 @@ fn a_node_that_somebody_has_had_join_keeps_its_member() {
         Api::Answers(api) => {
             let mut node = api.nodes[0].clone();
             node.name = "server4".to_owned();
+            node.address = Some("192.0.2.4".to_owned());
             api.nodes.push(node);
         }
         Api::Silent(why) => panic!("{why}"),
     }
-    let mut joined = |name: &str| {
+    let mut joined = |name: &str, at: u8| {
         let members = world.etcd.members.as_mut().unwrap();
         members.truncate(3);
         members.push(Member {
             id: 0xabc,
             name: name.to_owned(),
-            peer: "https://192.0.2.99:2380".to_owned(),
+            peer: format!("https://192.0.2.{at}:2380"),
             learner: false,
         });
         next(&plan, None, &world)
     };
-    let somebodys = joined("server4");
-    let said = somebodys.refusals[0].to_string();
-    assert!(said.contains("below `adopted`"), "{said}");
-    assert_eq!(somebodys.actions, []);
+    for somebodys in [joined("server4", 44), joined("etcd4", 4)] {
+        let said = somebodys.refusals[0].to_string();
+        assert!(said.contains("below `adopted`"), "{said}");
+        assert_eq!(somebodys.actions, []);
+    }
     for without_a_node in ["server5", "m9"] {
-        let gone = joined(without_a_node).actions;
+        let gone = joined(without_a_node, 44).actions;
         assert!(matches!(&gone[..], [Action::Forget { .. }]), "{gone:?}");
     }
 }
