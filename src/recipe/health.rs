@@ -338,8 +338,8 @@ fn dns(plan: &Plan, world: &World) -> Option<String> {
     } else if available < wanted {
         Some(format!("coredns {available} of {wanted}"))
     } else {
-        // A cluster that is only adopted stays as it was found.
-        let has_own = plan.nodes.iter().any(|node| node.joins() && !node.adopted);
+        // A cluster stays as it was found until it is made highly available, and a single CoreDNS is its owner's choice.
+        let has_own = plan.control_plane().any(|node| !node.adopted);
         let may_part = has_own && lives > 1 && addons::replicas(plan) > closed + 1;
         let on: BTreeSet<_> = living().filter_map(|pod| pod.node.as_ref()).collect();
         let only = on.first().filter(|_| may_part && on.len() == 1);
