@@ -8,10 +8,15 @@ own=$(flag advertise-address) port=$(flag secure-port)
 kubectl() { command kubectl ${own:+--server "https://$own:${port:-6443}"} ${unchecked:-} "$@"; }
 has_ended() { [ "$(openssl x509 -noout -checkend 0 2>/dev/null)" = 'Certificate will expire' ]; }
 # After a year all of kubeadm's certificates have ended, and an API server that runs goes on all the same. What is said to it does not leave this machine.
-if [ -n "$own" ] && [ -n "$(ip -o address show to "$own")" ] && has_ended <"$(flag tls-cert-file)"; then unchecked=--insecure-skip-tls-verify; fi
+if [ -n "$own" ] && [ -n "$(ip -o address show to "$own")" ] && has_ended <"$(flag tls-cert-file)"; then
+	unchecked=--insecure-skip-tls-verify
+	unset HTTPS_PROXY https_proxy
+fi
 if sed -n 's/^ *client-certificate-data: //p' $KUBECONFIG | base64 --decode | has_ended; then
 	# A file without a name.
-	file=$(mktemp --tmpdir=/run) && exec 3>"$file" && rm "$file"
+	file=$(mktemp --tmpdir=/run)
+	exec 3>"$file"
+	rm "$file"
 	KUBECONFIG=/dev/fd/3
 	kubeadm kubeconfig user --client-name regent --org system:masters --validity-period 10m --config /dev/stdin >&3 <<-end
 		apiVersion: kubeadm.k8s.io/v1beta4
