@@ -216,7 +216,8 @@ fn until_cut(program: &Program, w1: &NodeName) -> Result<Ended> {
         let mut verify = verification(program, &told)?;
         let begun = Instant::now();
         while domain(program, w1)? != "off" && verify.0.try_wait()?.is_none() {
-            expect(begun.elapsed() < BACK, "w1 is cut by `verify`")?;
+            // Its load may begin anew twice.
+            expect(begun.elapsed() < 2 * BACK, "w1 is cut by `verify`")?;
             std::thread::sleep(Duration::from_millis(200));
         }
         if verify.0.try_wait()?.is_none() {

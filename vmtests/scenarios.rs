@@ -251,11 +251,11 @@ fn examined_as_machines(
 async fn a_cluster_that_breaks_its_word_fails(cluster: &Cluster) -> Seen {
     const NAMESPACES: &str =
         "kubectl --kubeconfig /etc/kubernetes/admin.conf get namespaces --output name";
-    // Namespaces of runs before may still be there.
+    // Namespaces of runs before may still be there, and that of a load which was too much.
     const SABOTAGE: &str = "
         export KUBECONFIG=/etc/kubernetes/admin.conf
         turns=40
-        until load=$(kubectl get namespaces --output name | grep -Fvx 'BEFORE') &&
+        until load=$(kubectl get namespaces --output name | grep -Fvx 'BEFORE' | tail -n 1) &&
             load=${load#namespace/} && kubectl --namespace \"$load\" get configmap w-000100; do
             turns=$((turns - 1))
             [ $turns -gt 0 ] || { echo 'the load did not come so far' >&2; exit 1; }

@@ -40,7 +40,7 @@ nft --stateless list ruleset
 grep -rs '' /proc/sys/net | grep -v -e conntrack_count -e /neigh/ | sort
 systemctl list-units --all --no-legend --plain --type service,socket,timer | awk '{print $1, $3}' | grep -v '^user\\|^systemd-'
 find /sys/fs/cgroup -type d -name '*regent*'
-ps -e -o comm= >/tmp/processes; grep -vE '^(sshd|systemd|\\(sd-|dbus)' /tmp/processes | sort -u
+ps -e -o comm= >/tmp/processes; grep -vE '^(sshd|systemd|\\(|dbus)|<defunct>' /tmp/processes | sort -u
 ";
 
 /// Has a container of its owner's be on the bridge that pods have too.

@@ -276,6 +276,8 @@ impl<'a> Run<'a> {
     async fn begin_anew(&mut self, rate_hz: u32) {
         // What stays, the next stage removes.
         let _ = self.api.remove_namespace(&self.namespace).await;
+        // What is still missing then, the next check says.
+        precondition::await_preconditions(self.site, AS_BEFORE).await;
         let clock = Clock::start();
         self.recorder = Recorder::new(clock, self.site.events.clone());
         self.namespace = namespace(&clock);
