@@ -1,8 +1,9 @@
-//! One question, one connection, but for those of a [look](Client::account): nothing is pooled and nothing retried, so an answer is of now.
+//! One question, one connection, but for a client that [keeps](Client::keeping) them: nothing is retried, so an answer is of now.
 
+use std::collections::BTreeMap;
 use std::error::Error;
 use std::net::SocketAddr;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use base64::Engine;
@@ -103,13 +104,15 @@ pub enum EtcdError {
 
 type Result<T> = std::result::Result<T, EtcdError>;
 
-const STATUS: &str = "/v3/maintenance/status";
+/// The connections on which members have answered, while no question is on them.
+type Kept = BTreeMap<SocketAddr, Connection>;
 
 /// A client of the members of one cluster. Cheap to clone.
 #[derive(Clone)]
 pub struct Client {
     tls: Arc<ClientConfig>,
     patience: Duration,
+    kept: Option<Arc<Mutex<Kept>>>,
 }
 
 impl std::fmt::Debug for Client {
@@ -145,15 +148,28 @@ impl Client {
         Ok(Self {
             tls: Arc::new(config),
             patience,
+            kept: None,
         })
     }
 
     /// The same client with another patience.
     pub fn patient(&self, patience: Duration) -> Self {
         Self {
-            tls: Arc::clone(&self.tls),
             patience,
+            ..self.clone()
         }
+    }
+
+    /// The same for questions that follow each other: a connection costs both sides more than many of them, so it is kept while it is answered on.
+    pub fn keeping(&self) -> Self {
+        Self {
+            kept: Some(Arc::default()),
+            ..self.clone()
+        }
+    }
+
+    fn kept(&self) -> Option<MutexGuard<'_, Kept>> {
+        self.kept.as_ref()?.lock().ok()
     }
 
     /// Asks a member who the members are.
@@ -161,17 +177,8 @@ impl Client {
     /// # Errors
     /// When it does not say; without a quorum, for [`Consistency::Linearizable`].
     pub async fn members(&self, at: SocketAddr, how: Consistency) -> Result<MemberList> {
-        self.list(&mut None, at, how).await
-    }
-
-    async fn list(
-        &self,
-        open: &mut Option<Connection>,
-        at: SocketAddr,
-        how: Consistency,
-    ) -> Result<MemberList> {
         let body = json!({ "linearizable": how == Consistency::Linearizable });
-        self.ask_on(open, at, "/v3/cluster/member/list", body, wire::members)
+        self.ask(at, "/v3/cluster/member/list", body, wire::members)
             .await
     }
 
@@ -180,20 +187,20 @@ impl Client {
     /// # Errors
     /// When it does not say.
     pub async fn status(&self, at: SocketAddr) -> Result<MemberStatus> {
-        self.ask(at, STATUS, json!({}), wire::status).await
+        self.ask(at, "/v3/maintenance/status", json!({}), wire::status)
+            .await
     }
 
-    /// Asks a member for its status, and who the members are: by its own word, then by a quorum's. On one connection, which costs both sides more
-    /// than all questions. What it does not say is none.
+    /// Asks a member for its status, and who the members are: by its own word, then by a quorum's. All on one connection.
+    /// What it does not say is none.
     pub async fn account(&self, at: SocketAddr) -> (Option<MemberStatus>, [Option<MemberList>; 2]) {
-        let (mut open, mut lists) = (None, [None, None]);
-        let status = self.ask_on(&mut open, at, STATUS, json!({}), wire::status);
-        let status = status.await.ok();
+        let (own, mut lists) = (self.keeping(), [None, None]);
+        let status = own.status(at).await.ok();
         let ways = [Consistency::Serializable, Consistency::Linearizable];
         for (list, how) in lists.iter_mut().zip(ways) {
             // Who was silent once is not waited for again.
-            if open.is_some() {
-                *list = self.list(&mut open, at, how).await.ok();
+            if own.kept().is_some_and(|kept| kept.contains_key(&at)) {
+                *list = own.members(at, how).await.ok();
             }
         }
         (status, lists)
@@ -310,22 +317,10 @@ impl Client {
         body: Value,
         read: impl FnOnce(&[u8]) -> serde_json::Result<T>,
     ) -> Result<T> {
-        self.ask_on(&mut None, member, path, body, read).await
-    }
-
-    /// The same on a connection that is open, if there is one; after an answer there is.
-    async fn ask_on<T>(
-        &self,
-        open: &mut Option<Connection>,
-        member: SocketAddr,
-        path: &'static str,
-        body: Value,
-        read: impl FnOnce(&[u8]) -> serde_json::Result<T>,
-    ) -> Result<T> {
         let limit = self.patience;
         let exchange = async {
             // It may have been ended after an answer.
-            let known = match open.take() {
+            let known = match self.kept().and_then(|mut kept| kept.remove(&member)) {
                 Some(mut known) => known.sender.ready().await.is_ok().then_some(known),
                 None => None,
             };
@@ -334,7 +329,9 @@ impl Client {
                 None => self.connect(member).await?,
             };
             let answer = connection.exchange(member, path, body).await?;
-            *open = Some(connection);
+            if let Some(mut kept) = self.kept() {
+                kept.insert(member, connection);
+            }
             Ok::<_, Failure>(answer)
         };
         let answer = tokio::time::timeout(limit, exchange).await;

@@ -15,7 +15,6 @@ use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
 use serde::Serialize;
 
 pub use client::{Client, EtcdError, Identity};
-pub(crate) use wire::members as read_members;
 
 /// etcd's port for clients.
 pub const PORT: u16 = 2379;
@@ -58,7 +57,7 @@ pub struct MemberList {
 }
 
 /// What a member says of itself.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct MemberStatus {
     /// Its identifier.

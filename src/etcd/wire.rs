@@ -16,7 +16,7 @@ struct Header {
     revision: u64,
 }
 
-pub(crate) fn members(body: &[u8]) -> serde_json::Result<MemberList> {
+pub(super) fn members(body: &[u8]) -> serde_json::Result<MemberList> {
     #[derive(Deserialize)]
     struct List {
         header: Header,

@@ -72,7 +72,7 @@ pub(super) async fn collect(site: &Site, etcd: &Etcd, out: &Utf8Path) -> Result<
     let members = view.members.iter().map(|(node, status)| {
         let said = status
             .as_ref()
-            .map(|status| (status.leader, status.term, status.member));
+            .map(|status| (status.leader, status.term, status.id));
         (node.to_string(), said)
     });
     let members: std::collections::BTreeMap<_, _> = members.collect();

@@ -2,19 +2,15 @@
 //! the others' answers.
 
 use std::collections::BTreeMap;
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use futures::future::select_ok;
-use hyper::Method;
-use serde::Deserialize;
-use serde_json::json;
 
-use crate::etcd::{self, MemberList};
+use crate::etcd::{self, Consistency, Identity, MemberStatus};
 use crate::name::NodeName;
 use crate::node::{Node, NodeError};
 use crate::plan::Plan;
-use regent_load::{Endpoint, EndpointError, Identity, send};
 
 /// A member that has not answered by then does not: the healthy ones take milliseconds, and the next question follows.
 const PATIENCE: Duration = Duration::from_millis(1000);
@@ -28,86 +24,56 @@ pub enum EtcdError {
     Certificate(#[from] NodeError),
     /// The client certificate is of no use.
     #[error("cannot use etcd's client certificate")]
-    Endpoint(#[from] EndpointError),
-    /// The same, for reading what its members hold.
-    #[error("cannot use etcd's client certificate")]
     Client(#[from] etcd::EtcdError),
 }
 
 /// The members by their nodes.
 #[derive(Debug, Clone)]
 pub(super) struct Etcd {
-    members: BTreeMap<NodeName, Endpoint>,
-    /// For what they hold.
     pub(super) client: etcd::Client,
     pub(super) addresses: BTreeMap<NodeName, SocketAddr>,
     /// What the API servers' keys begin with.
     pub(super) prefix: String,
 }
 
-/// What a member says of itself.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Status {
-    pub(super) member: u64,
-    /// 0 while it knows none.
-    pub(super) leader: u64,
-    pub(super) term: u64,
-    pub(super) version: String,
-}
-
 /// What the members say together.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(super) struct View {
-    pub(super) members: BTreeMap<NodeName, Option<Status>>,
+    pub(super) members: BTreeMap<NodeName, Option<MemberStatus>>,
 }
 
 impl Etcd {
     /// Fetches what its API server shows etcd from `node`, a control-plane node. It stays in memory.
     pub(super) async fn connect(plan: &Plan, node: &Node) -> Result<Self, EtcdError> {
-        let [authority, certificate, key] = etcd::Identity::FILES;
+        let [authority, certificate, key] = Identity::FILES;
         let identity = Identity {
             authority: node.read(authority).await?,
             certificate: node.read(certificate).await?,
             key: node.read(key).await?,
         };
-        let any = Endpoint::new(etcd::client_address(Ipv4Addr::LOCALHOST), &identity)?;
-        let addresses: BTreeMap<_, _> = plan.members().into_iter().collect();
-        let members = addresses.iter();
         Ok(Self {
-            members: members
-                .map(|(node, address)| (node.clone(), any.at(*address)))
-                .collect(),
-            client: etcd::Client::new(
-                &etcd::Identity {
-                    authority: identity.authority,
-                    certificate: identity.certificate,
-                    key: identity.key,
-                },
-                PATIENCE,
-            )?,
-            addresses,
+            client: etcd::Client::new(&identity, PATIENCE)?,
+            addresses: plan.members().into_iter().collect(),
             prefix: plan.etcd_prefix().to_owned(),
         })
     }
 
     /// Asks every member; those that do not answer in time say nothing.
     pub(super) async fn view(&self) -> View {
-        let asked = self
-            .members
-            .iter()
-            .map(|(node, endpoint)| async { (node.clone(), status(endpoint).await) });
+        let asked = self.addresses.iter();
+        let asked =
+            asked.map(|(node, at)| async { (node.clone(), self.client.status(*at).await.ok()) });
         View {
             members: futures::future::join_all(asked).await.into_iter().collect(),
         }
     }
 
-    /// The same for an observer, [on one connection](Endpoint::keeping) to each member.
+    /// The same for an observer, [on one connection](etcd::Client::keeping) to each member.
     pub(super) fn keeping(&self) -> Self {
-        let mut own = self.clone();
-        own.members
-            .values_mut()
-            .for_each(|member| *member = member.keeping());
-        own
+        Self {
+            client: self.client.keeping(),
+            ..self.clone()
+        }
     }
 
     /// The names of the members that vote, in order, as a quorum of them agrees now; none without an answer. The member that has answered `last` is asked,
@@ -115,12 +81,13 @@ impl Etcd {
     pub(super) async fn voters(&self, last: &mut Option<NodeName>) -> Option<Vec<String>> {
         let only = last.take();
         let asked = self
-            .members
+            .addresses
             .iter()
             .filter(|(node, _)| only.as_ref().is_none_or(|only| only == *node));
         let asked: Vec<_> = asked
-            .map(|(node, endpoint)| {
-                Box::pin(async move { members(endpoint).await.map(|list| (node, list)).ok_or(()) })
+            .map(|(node, at)| {
+                let list = self.client.members(*at, Consistency::Linearizable);
+                Box::pin(async move { list.await.map(|list| (node, list)) })
             })
             .collect();
         let ((node, list), _) = select_ok(asked).await.ok()?;
@@ -148,49 +115,9 @@ impl View {
             .flatten()
             .find(|status| status.term == term && status.leader != 0)?
             .leader;
-        let led = |status: &Option<Status>| status.as_ref().is_some_and(|s| s.member == leader);
+        let led = |status: &Option<MemberStatus>| status.as_ref().is_some_and(|s| s.id == leader);
         Some(self.members.iter().find(|(_, status)| led(status))?.0)
     }
-}
-
-async fn members(endpoint: &Endpoint) -> Option<MemberList> {
-    let agreed = json!({ "linearizable": true });
-    let ask = send(endpoint, Method::POST, "/v3/cluster/member/list", agreed);
-    let answer = tokio::time::timeout(PATIENCE, ask).await.ok()?.ok()?;
-    etcd::read_members(&answer.body)
-        .ok()
-        .filter(|_| answer.status.is_success())
-}
-
-async fn status(endpoint: &Endpoint) -> Option<Status> {
-    let ask = send(endpoint, Method::POST, "/v3/maintenance/status", json!({}));
-    let answer = tokio::time::timeout(PATIENCE, ask).await.ok()?.ok()?;
-    parse(&answer.body)
-}
-
-/// Reads a status; the gateway writes 64-bit numbers as strings and leaves out zeros.
-fn parse(body: &[u8]) -> Option<Status> {
-    #[derive(Deserialize)]
-    struct Said {
-        header: Header,
-        #[serde(default)]
-        leader: String,
-        #[serde(default, rename = "raftTerm")]
-        term: String,
-        #[serde(default)]
-        version: String,
-    }
-    #[derive(Deserialize)]
-    struct Header {
-        member_id: String,
-    }
-    let said: Said = serde_json::from_slice(body).ok()?;
-    Some(Status {
-        member: said.header.member_id.parse().ok()?,
-        leader: said.leader.parse().unwrap_or(0),
-        term: said.term.parse().unwrap_or(0),
-        version: said.version,
-    })
 }
 
 #[cfg(test)]
@@ -201,11 +128,11 @@ mod tests {
     type Said = Option<(u64, u64, u64)>;
 
     fn view(members: &[(&str, Said)]) -> View {
-        let status = |(member, leader, term)| Status {
-            member,
+        let status = |(id, leader, term)| MemberStatus {
+            id,
             leader,
             term,
-            version: "3.6.6".to_owned(),
+            ..MemberStatus::default()
         };
         let members = members
             .iter()
@@ -213,20 +140,6 @@ mod tests {
         View {
             members: members.collect(),
         }
-    }
-
-    #[test]
-    fn a_status_is_read_as_the_gateway_writes_it() {
-        let body = br#"{"header":{"cluster_id":"1","member_id":"9372538179322589801","revision":"5","raft_term":"2"},
-            "version":"3.6.6","dbSize":"20480","leader":"10501334649042878790","raftIndex":"9","raftTerm":"2"}"#;
-        let status = parse(body).unwrap();
-        assert_eq!(status.member, 9_372_538_179_322_589_801);
-        assert_eq!(status.leader, 10_501_334_649_042_878_790);
-        assert_eq!(status.term, 2);
-        // An election is on: no leader, which the gateway leaves out.
-        let body = br#"{"header":{"member_id":"7"},"version":"3.6.6","raftTerm":"3"}"#;
-        assert_eq!(parse(body).unwrap().leader, 0);
-        assert_eq!(parse(b"404 page not found"), None);
     }
 
     #[test]
