@@ -140,8 +140,6 @@ struct Run<'a> {
     etcd: Etcd,
     namespace: String,
     record: RunRecord,
-    /// How often clients ask since more has turned out to be too much.
-    lowered_hz: Option<u32>,
     /// The command that takes the fault's place.
     operation: Option<&'a Operation>,
     /// The command that the fault is to strike.
@@ -179,7 +177,6 @@ impl<'a> Run<'a> {
             etcd,
             namespace: namespace(&clock),
             record: blank_record(site, scenario, clock, out),
-            lowered_hz: None,
             operation: None,
             during: None,
             boots: left::Boots::new(),
@@ -187,12 +184,12 @@ impl<'a> Run<'a> {
         })
     }
 
-    /// Everything up to the final read. Returns what the load did, with the final read.
-    async fn perform(&mut self) -> Result<(Recording, Held), VerifyError> {
+    /// Everything up to the final read, at a rate that is `lowered` where more has turned out to be too much. Returns what the load did, with the final read.
+    async fn perform(&mut self, lowered_hz: Option<u32>) -> Result<(Recording, Held), VerifyError> {
         let began = self.step("check");
         self.record.sick = precondition::sick(self.site).await;
         self.record.subject = subject(self.site, &self.api, &self.etcd).await;
-        self.fit().await;
+        self.fit(lowered_hz).await;
         let from = match self.stage().await {
             Ok(from) => from,
             Err(error) => {
@@ -219,8 +216,8 @@ impl<'a> Run<'a> {
             Err(NoBaseline::Sick(bad)) => self.record.sick.push(bad),
             Err(NoBaseline::TooMuch(rate_hz)) => {
                 drop((probes, observers));
-                self.begin_anew(rate_hz).await;
-                return Box::pin(self.perform()).await;
+                self.begin_anew().await;
+                return Box::pin(self.perform(Some(rate_hz))).await;
             }
             Ok(()) => self.inject().await,
         }
@@ -273,7 +270,7 @@ impl<'a> Run<'a> {
     }
 
     /// Forgets the load until now, which was before any fault.
-    async fn begin_anew(&mut self, rate_hz: u32) {
+    async fn begin_anew(&mut self) {
         // What stays, the next stage removes.
         let _ = self.api.remove_namespace(&self.namespace).await;
         // What is still missing then, the next check says.
@@ -285,7 +282,6 @@ impl<'a> Run<'a> {
             budgets_ms: self.record.budgets_ms.clone(),
             ..blank_record(self.site, self.scenario, clock, self.record.name.as_ref())
         };
-        self.lowered_hz = Some(rate_hz);
     }
 
     /// Waits, unless somebody wants the run to end early.

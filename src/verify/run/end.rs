@@ -22,7 +22,7 @@ const STEP: Duration = Duration::from_millis(250);
 impl Run<'_> {
     /// From the first check to the verdict. Nothing of it stays in the cluster, whatever becomes of it.
     pub(super) async fn complete(mut self, out: &Utf8Path) -> Result<Verdict, VerifyError> {
-        let performed = self.perform().await;
+        let performed = self.perform(None).await;
         let (api, namespace) = (self.api.clone(), self.namespace.clone());
         let judged = async { self.finish(performed?, out).await }.await;
         // Its pods would be a load on whatever comes next. Where the API is gone they stay until then.

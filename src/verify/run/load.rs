@@ -6,7 +6,8 @@ use std::time::{Duration, Instant};
 
 use regent_load::{Order, Probes, ProbesError, Server};
 
-use super::{Run, StageError, pace};
+use super::pace::{self, Beside};
+use super::{Run, StageError};
 use crate::event::chain;
 use crate::name::NodeName;
 use crate::plan::{NodePlan, NodeRole, Plan};
@@ -29,14 +30,13 @@ const SLACK: Duration = Duration::from_secs(360);
 const OWNER: &str = "verify";
 
 impl Run<'_> {
-    /// Has clients ask as often as the scenario says, or no more often than this machine carries.
-    pub(super) async fn fit(&mut self) {
-        if let Some(rate_hz) = self.scenario.rate_hz.or(self.lowered_hz) {
+    /// Has clients ask as often as the scenario says, or as it was `lowered`, or no more often than this machine carries.
+    pub(super) async fn fit(&mut self, lowered_hz: Option<u32>) {
+        if let Some(rate_hz) = self.scenario.rate_hz.or(lowered_hz) {
             self.record.load.rate_hz = rate_hz;
             return;
         }
-        let command = self.operation.or(self.during);
-        let (load, busy) = pace::fitting(command.is_some()).await;
+        let (load, busy) = pace::fitting(self.beside()).await;
         if load != self.record.load {
             self.site.events.warn(format!(
                 "this machine's processors are {:.0} % busy before the load: clients ask {} times a second, not {}",
@@ -48,13 +48,22 @@ impl Run<'_> {
         }
     }
 
+    fn beside(&self) -> Beside {
+        match self.operation.or(self.during) {
+            None => Beside::Nothing,
+            Some(_) if self.site.plan.control_plane().count() == 1 => Beside::Growth,
+            Some(_) => Beside::Command,
+        }
+    }
+
     /// Returns a lower rate where this machine has not carried the load since `before`. One that the scenario names stays.
     pub(super) fn too_much(&self, before: Option<pace::Processors>) -> Option<u32> {
         let (busy, rate_hz) = (
             before?.busy_until(pace::processors()?),
             self.record.load.rate_hz,
         );
-        let lower = pace::lower(rate_hz, busy).filter(|_| self.scenario.rate_hz.is_none())?;
+        let lower = pace::lower(rate_hz, busy, self.beside())
+            .filter(|_| self.scenario.rate_hz.is_none())?;
         self.site.events.warn(format!(
             "this machine's processors are {:.0} % busy under the load: clients begin anew, and ask {lower} times a second, not {rate_hz}",
             busy * 100.0,

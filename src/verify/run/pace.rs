@@ -24,14 +24,36 @@ const SLOWEST: u32 = 5;
 /// processors that were calm enough for 20 a second never caught up with them after a node had returned.
 const UNDER_LOAD: f64 = 0.5;
 
-/// Returns the next lower rate where the processors were too busy at this one, if there is one.
-pub(super) fn lower(rate_hz: u32, busy: f64) -> Option<u32> {
-    let mut rates = RATES.iter().map(|(rate, _)| *rate).chain([SLOWEST]);
-    rates.find(|lower| *lower < rate_hz && busy > UNDER_LOAD)
+/// So many times as busy they are when a command has given a control plane of one node two more: 25 % under the load before that, 55 % afterwards.
+const GROWN: f64 = 2.2;
+
+/// What needs the processors beside the cluster and its clients.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Beside {
+    Nothing,
+    Command,
+    /// A command that may make a control plane of one node highly available.
+    Growth,
 }
 
-/// Returns the load that fits, beside a command or without one, and the share of the processors that are taken without both.
-pub(super) async fn fitting(command: bool) -> (Load, f64) {
+impl Beside {
+    /// What a share of the processors that is taken now may come to.
+    fn expected(self, busy: f64) -> f64 {
+        match self {
+            Self::Growth => busy * GROWN,
+            Self::Nothing | Self::Command => busy,
+        }
+    }
+}
+
+/// Returns the next lower rate where the processors were too busy at this one, if there is one.
+pub(super) fn lower(rate_hz: u32, busy: f64, beside: Beside) -> Option<u32> {
+    let mut rates = RATES.iter().map(|(rate, _)| *rate).chain([SLOWEST]);
+    rates.find(|lower| *lower < rate_hz && beside.expected(busy) > UNDER_LOAD)
+}
+
+/// Returns the load that fits, and the share of the processors that the cluster takes by itself.
+pub(super) async fn fitting(beside: Beside) -> (Load, f64) {
     let mut calmest = 1.0_f64;
     for _ in 0..LOOKS {
         let before = processors();
@@ -40,21 +62,23 @@ pub(super) async fn fitting(command: bool) -> (Load, f64) {
         let taken = before.zip(processors());
         calmest = calmest.min(taken.map_or(0.0, |(before, after)| before.busy_until(after)));
     }
-    (beside(calmest, command), calmest)
+    (first(calmest, beside), calmest)
 }
 
 /// Returns how often clients ask for a baseline, and so in every run that is ever compared with it: with as much to spare as beside a command. At 20 a
 /// second on two processors that were just calm enough for it, they were over 90 % busy, and 3 of 20 runs missed a budget; at 5 none of 20 did.
 pub async fn lasting_rate_hz() -> u32 {
-    fitting(true).await.0.rate_hz
+    fitting(Beside::Command).await.0.rate_hz
 }
 
-fn beside(busy: f64, command: bool) -> Load {
-    let rates = match command {
-        true => RATES_BESIDE_A_COMMAND,
-        false => RATES,
+fn first(busy: f64, beside: Beside) -> Load {
+    let rates = match beside {
+        Beside::Command | Beside::Growth => RATES_BESIDE_A_COMMAND,
+        Beside::Nothing => RATES,
     };
-    let rate = rates.into_iter().find(|(_, most)| busy < *most);
+    let rate = rates
+        .into_iter()
+        .find(|(_, most)| beside.expected(busy) < *most);
     Load {
         rate_hz: rate.map_or(SLOWEST, |(rate, _)| rate),
         ..Load::default()
@@ -114,16 +138,24 @@ mod tests {
 
     #[test]
     fn a_busy_machine_is_asked_less() {
-        let rates = |command| [0.0, 0.19, 0.24, 0.3, 1.0].map(|busy| beside(busy, command).rate_hz);
-        assert_eq!(rates(false), [20, 20, 10, 5, 5]);
-        assert_eq!(rates(true), [20, 10, 10, 5, 5]);
+        let rates = |beside| [0.0, 0.19, 0.24, 0.3, 1.0].map(|busy| first(busy, beside).rate_hz);
+        assert_eq!(rates(Beside::Nothing), [20, 20, 10, 5, 5]);
+        assert_eq!(rates(Beside::Command), [20, 10, 10, 5, 5]);
     }
 
     #[test]
     fn a_load_that_leaves_too_little_is_lowered_step_by_step() {
-        let at = |busy| [20, 10, 5].map(|rate_hz| lower(rate_hz, busy));
+        let at = |busy| [20, 10, 5].map(|rate_hz| lower(rate_hz, busy, Beside::Command));
         assert_eq!(at(0.5), [None; 3]);
         assert_eq!(at(0.51), [Some(10), Some(5), None]);
+    }
+
+    /// One node carried 10 a second, and the three that it became were without service for 84 s.
+    #[test]
+    fn room_is_left_for_nodes_that_may_come() {
+        assert_eq!(first(0.08, Beside::Growth).rate_hz, 10);
+        assert_eq!(lower(10, 0.2, Beside::Growth), None);
+        assert_eq!(lower(10, 0.3, Beside::Growth), Some(5));
     }
 
     #[test]
