@@ -28,6 +28,9 @@ pub struct Inventory {
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum InventoryError {
+    /// There is none.
+    #[error("there is no inventory {0}")]
+    Missing(Utf8PathBuf),
     /// Ansible is not there, or does not end.
     #[error("cannot have ansible-inventory read {0}")]
     Ansible(Utf8PathBuf, #[source] io::Error),
@@ -48,10 +51,14 @@ impl Inventory {
     /// Reads what `ansible-inventory --list` has printed, or has that read anything else. Without a path it knows only what is `given`.
     ///
     /// # Errors
-    /// When Ansible is needed and not there, or there is no host.
+    /// When it is not there, or Ansible is needed and is not, or there is no host.
     pub async fn read(path: Option<&Utf8Path>, given: SshSpec) -> Result<Self, InventoryError> {
         let hosts = match path {
             None => BTreeMap::new(),
+            // With a comma it is a list of hosts to Ansible.
+            Some(path) if !path.exists() && !path.as_str().contains(',') => {
+                return Err(InventoryError::Missing(path.to_owned()));
+            }
             Some(path) => match hosts(&tokio::fs::read(path).await.unwrap_or_default()) {
                 Some(hosts) => hosts,
                 None => listed(path).await?,
@@ -141,7 +148,10 @@ impl Inventory {
             let arguments = [said("args")?, said("common_args")?, said("extra_args")?];
             ssh.jump = jump(&arguments.map(Option::unwrap_or_default).join(" "))?;
         }
-        let port = |port: String| port.parse().map_err(|_| format!("`{port}` is not a port"));
+        let port = |port: String| match port.parse() {
+            Ok(0) | Err(_) => Err(format!("`{port}` is not a port")),
+            Ok(port) => Ok(port),
+        };
         ssh.port = said("port")?.map(port).transpose()?;
         let user = said("user")?.map_or(String::new(), |user| user + "@");
         let place = (user + said("host")?.as_deref().unwrap_or(host)).parse();
@@ -188,26 +198,33 @@ fn text(value: &Value) -> Option<String> {
 
 /// The jump hosts among arguments of `ssh`: by `-J`, by `ProxyJump`, or by a `ProxyCommand` that is no more than `ssh -W %h:%p HOST`.
 fn jump(arguments: &str) -> Result<Option<Jump>, String> {
-    let words =
-        arguments
-            .split([' ', '=', '"', '\''])
-            .flat_map(|word| match word.split_at_checked(2) {
-                Some(("-o", option)) => ["", option],
-                Some(("-J", hosts)) => ["ProxyJump", hosts],
-                _ => ["", word],
-            });
-    let words: Vec<_> = words.filter(|word| !["", "-q"].contains(word)).collect();
-    let begins = |word: &&str| ["proxyjump", "proxycommand", "-f"].contains(&&*word.to_lowercase());
-    let Some(at) = words.iter().position(begins) else {
-        return Ok(None);
-    };
-    let jump = match words[at..] {
-        [option, hosts, ..] if option.eq_ignore_ascii_case("ProxyJump") => hosts.parse().ok(),
-        [_, "ssh", "-W", "%h:%p", hosts] | [_, "ssh", hosts, "-W", "%h:%p"] => hosts.parse().ok(),
-        _ => None,
-    };
     let unknown = || "regent does not understand the way there".to_owned();
-    jump.map(Some).ok_or_else(unknown)
+    let mut words = shlex::split(arguments).ok_or_else(unknown)?.into_iter();
+    while let Some(word) = words.next() {
+        let mut value = |attached: &str| match attached {
+            "" => words.next().unwrap_or_default(),
+            _ => attached.to_owned(),
+        };
+        let option = match word.split_at_checked(2) {
+            Some(("-o", option)) => value(option),
+            Some(("-J", hosts)) => format!("ProxyJump {}", value(hosts)),
+            Some(("-F", _)) => return Err(unknown()),
+            _ => continue,
+        };
+        let mut said = option
+            .split([' ', '='])
+            .filter(|word| !["", "-q"].contains(word));
+        let name = said.next().unwrap_or_default().to_lowercase();
+        match (&*name, &*said.collect::<Vec<_>>()) {
+            ("proxyjump", [hosts])
+            | ("proxycommand", ["ssh", "-W", "%h:%p", hosts] | ["ssh", hosts, "-W", "%h:%p"]) => {
+                return hosts.parse().map(Some).map_err(|_| unknown());
+            }
+            ("proxyjump" | "proxycommand", _) => return Err(unknown()),
+            _ => {}
+        }
+    }
+    Ok(None)
 }
 
 #[cfg(test)]
@@ -282,7 +299,18 @@ mod tests {
         };
         assert_eq!(found("a", "a", key, given).unwrap()["key"], "/key");
         let option = json!({ "ansible_host": "-oProxyCommand=id" });
-        found("a", "a", option, SshSpec::default()).unwrap_err();
+        for wrong in [option, json!({ "ansible_port": 0 })] {
+            found("a", "a", wrong, SshSpec::default()).unwrap_err();
+        }
+    }
+
+    #[tokio::test]
+    async fn a_mistyped_path_is_not_blamed_on_ansible() {
+        let read = Inventory::read(Some("hots.ini".into()), SshSpec::default()).await;
+        assert_eq!(
+            read.unwrap_err().to_string(),
+            "there is no inventory hots.ini"
+        );
     }
 
     #[test]
@@ -293,6 +321,7 @@ mod tests {
             "-o proxyjump=ops@gate",
             "-o StrictHostKeyChecking=no -oProxyJump=ops@gate -C",
             "-o ProxyCommand=\"ssh -W %h:%p -q ops@gate\"",
+            "-o 'ProxyCommand ssh ops@gate -W %h:%p' -o ForwardAgent=yes",
         ] {
             assert_eq!(jump(arguments), Ok("ops@gate".parse().ok()), "{arguments}");
         }

@@ -41,6 +41,7 @@ impl From<InventoryError> for Failure {
         match error {
             InventoryError::Ansible(..) | InventoryError::Empty(..) => Self::usage(error)
                 .hint("where Ansible works, `ansible-inventory -i … --list >hosts.json` writes a file that regent reads by itself"),
+            InventoryError::Missing(_) => Self::usage(error).hint("`--inventory` takes what Ansible's `-i` does"),
             InventoryError::Host { .. } => Self::usage(error)
                 .hint("`--key` and `--jump` count before the inventory; without one, all is as root's ~/.ssh/config has it"),
         }
