@@ -340,7 +340,7 @@ fn dns(seen: &Seen) -> State {
                 "every CoreDNS is on {only}: without that node no pod finds a name for {} s",
                 missed_for(seen)
             ),
-            "`regent up`, by its step `settle`, where there are several and a control-plane node joins; by hand: `kubectl rollout restart deployment coredns -n kube-system`, and an anti-affinity keeps them apart",
+            "`regent up`, by its step `settle`, where there are several that may run on any node and a control-plane node joins; by hand: `kubectl rollout restart deployment coredns -n kube-system`, and an anti-affinity keeps them apart",
         ),
         (Some(_), None) => fine("on the only node"),
         (Some(_), Some(_)) => fine(format!("on {} nodes", on.count() + 2)),

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use k8s_openapi::api::apps::v1::{DaemonSet, Deployment};
-use k8s_openapi::api::core::v1::{ContainerStatus, Node, Pod, Taint};
+use k8s_openapi::api::core::v1::{ContainerStatus, Node, Pod, PodSpec, Taint};
 
 use super::Leaving;
 use crate::plan::CONTROL_PLANE;
@@ -109,17 +109,27 @@ pub struct Rollout {
     pub available: i32,
     /// Whether the controller has reported since the deployment was changed last.
     pub observed: bool,
+    /// Whether a deployment says on which nodes its pods have to run, beyond their being Linux's.
+    pub pinned: bool,
+}
+
+fn is_pinned(pod: PodSpec) -> bool {
+    let mut selected = pod.node_selector.unwrap_or_default().into_keys();
+    let affinity = pod.affinity.and_then(|affinity| affinity.node_affinity);
+    let required = affinity.and_then(|to| to.required_during_scheduling_ignored_during_execution);
+    pod.node_name.is_some() || required.is_some() || selected.any(|key| key != "kubernetes.io/os")
 }
 
 impl Rollout {
     pub(super) fn of(deployment: Deployment) -> Self {
         let status = deployment.status.unwrap_or_default();
-        let wanted = deployment.spec.and_then(|spec| spec.replicas).unwrap_or(1);
+        let spec = deployment.spec.unwrap_or_default();
         let updated = status.updated_replicas.unwrap_or(0);
         Self {
-            wanted,
+            wanted: spec.replicas.unwrap_or(1),
             available: status.available_replicas.unwrap_or(0).min(updated),
             observed: status.observed_generation >= deployment.metadata.generation,
+            pinned: spec.template.spec.is_some_and(is_pinned),
         }
     }
 
@@ -130,6 +140,7 @@ impl Rollout {
             wanted: status.desired_number_scheduled,
             available: status.number_available.unwrap_or(0).min(updated),
             observed: status.observed_generation >= daemons.metadata.generation,
+            pinned: false,
         }
     }
 

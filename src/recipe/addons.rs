@@ -27,9 +27,12 @@ const NEAREST: &str = "PreferSameNode";
 pub(super) async fn ensure(plan: &Plan, kubernetes: &Kubernetes) -> Result<(), KubernetesError> {
     let nodes = kubernetes.nodes().await?;
     let closed = closed(plan, &nodes).count();
-    kubernetes
-        .patch_deployment(COREDNS, deployment(plan, closed))
-        .await?;
+    // Where somebody has said which nodes it runs on, one for every node would find no room.
+    if !kubernetes.dns().await?.is_some_and(|dns| dns.pinned) {
+        kubernetes
+            .patch_deployment(COREDNS, deployment(plan, closed))
+            .await?;
+    }
     let nearest = json!({ "spec": { "trafficDistribution": NEAREST } });
     kubernetes.patch_service(SERVICE, nearest).await?;
     let corefile = match plan.connect {

@@ -325,14 +325,17 @@ fn dns(plan: &Plan, world: &World) -> Option<String> {
     let lives = i32::try_from(living().count()).unwrap_or(i32::MAX);
     let available = rollout.available.min(lives);
     let has_none = |node: &&NodeStatus| !living().any(|pod| pod.node.as_ref() == Some(&node.name));
-    let closed = addons::closed(plan, &api.nodes).filter(has_none).count();
-    // The deployment may have been scaled down. Who has made a cluster without regent may want fewer, and needs one.
+    let closed = match rollout.pinned {
+        true => 0,
+        false => addons::closed(plan, &api.nodes).filter(has_none).count(),
+    };
+    // The deployment may have been scaled down. Who has made a cluster without regent, or has chosen its nodes, may want fewer, and needs one.
     let planned = match plan.adopted().next() {
-        None => addons::replicas(plan),
-        Some(_) => 1,
+        None if !rollout.pinned => addons::replicas(plan),
+        _ => 0,
     };
     let wanted = rollout.wanted.max(i32::try_from(planned).unwrap_or(0));
-    let wanted = wanted - i32::try_from(closed).unwrap_or(0);
+    let wanted = (wanted - i32::try_from(closed).unwrap_or(0)).max(1);
     if !rollout.observed {
         Some("the deployment coredns has changed and its controller has not reported".to_owned())
     } else if available < wanted {
@@ -340,7 +343,8 @@ fn dns(plan: &Plan, world: &World) -> Option<String> {
     } else {
         // A cluster stays as it was found until it is made highly available, and a single CoreDNS is its owner's choice.
         let has_own = plan.control_plane().any(|node| !node.adopted);
-        let may_part = has_own && lives > 1 && addons::replicas(plan) > closed + 1;
+        let may_part =
+            has_own && !rollout.pinned && lives > 1 && addons::replicas(plan) > closed + 1;
         let on: BTreeSet<_> = living().filter_map(|pod| pod.node.as_ref()).collect();
         let only = on.first().filter(|_| may_part && on.len() == 1);
         only.map(|only| format!("every coredns is on {only}"))

@@ -39,6 +39,7 @@ fn healthy() -> (Plan, World) {
         wanted: 4,
         available: 4,
         observed: true,
+        pinned: false,
     });
     let hosts = ["m1", "m2", "m3", "w1"];
     api.dns_pods = hosts
@@ -190,6 +191,7 @@ fn every_node_is_to_have_a_coredns_whatever_the_deployment_says() {
             wanted,
             available: wanted,
             observed: true,
+            pinned: false,
         });
     };
     for wanted in [0, 1] {
@@ -213,6 +215,35 @@ fn somebody_s_coredns_are_apart_once_a_node_has_joined() {
         nodes.take(adopted).for_each(|node| node.adopted = true);
         assert_eq!(missing(&cluster), wanted);
     }
+}
+
+/// `up` waited for them to part until it gave up.
+#[test]
+fn coredns_that_somebody_has_pinned_to_a_node_stay_there() {
+    let mut cluster = healthy();
+    let api = api(&mut cluster.1);
+    api.dns_pods = vec![api.dns_pods[0].clone(); 2];
+    api.dns = Some(Rollout {
+        wanted: 2,
+        available: 2,
+        observed: true,
+        pinned: true,
+    });
+    assert_eq!(missing(&cluster), Vec::<String>::new());
+}
+
+/// With as many cordoned nodes as kubeadm has replicas, none was missed.
+#[test]
+fn cordoned_nodes_are_no_excuse_for_having_no_coredns() {
+    let mut cluster = healthy();
+    cluster.0.nodes[0].adopted = true;
+    let api = api(&mut cluster.1);
+    api.dns_pods.clear();
+    api.dns.as_mut().unwrap().wanted = 2;
+    for node in &mut api.nodes[..2] {
+        node.unschedulable = true;
+    }
+    assert_eq!(missing(&cluster), ["DNS: coredns 0 of 1"]);
 }
 
 /// Its Node was deleted, and its kubelet has registered it again.
