@@ -215,9 +215,8 @@ async fn look_by(
         }
     };
     let (lost, reached) = join(lost, reached).await;
-    let each = machines.iter().zip(&mut visits);
-    let listening = each.filter(|(machine, _)| !machine.open.is_empty());
-    join_all(listening.map(|(_, visit)| visit.run(CLOSE))).await;
+    // Also where it was not seen to listen: it may have begun since.
+    join_all(visits.iter_mut().map(|visit| visit.run(CLOSE))).await;
     join_all(visits.into_iter().map(Visit::end)).await;
     for (machine, (said, reached)) in machines.iter_mut().zip(lost.into_iter().zip(reached?)) {
         machine.reached = reached;

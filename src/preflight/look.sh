@@ -51,7 +51,9 @@ echo "$resolvers" | grep -qv -e '^127\.' -e '^::1$' || echo "resolver="$resolver
 for path in /etc/kubernetes/kubelet.conf /etc/kubernetes/manifests/kube-apiserver.yaml /var/lib/etcd/member; do
     [ ! -e $path ] || echo "kubernetes=$path"
 done
-listens() { [ -n "$(ss --no-header --listening --tcp --numeric "sport = :$1")" ]; }
+listening() { ss --no-header --listening --tcp --numeric; }
+listens() { case $sockets in *":$1 "*) ;; *) false ;; esac; }
+sockets=$(listening)
 set --
 for port in 6443 2379 2380 10250 10257 10259; do
     if listens $port; then echo "port=$port"; else set -- "$@" "--listen=$address:$port"; fi
@@ -63,12 +65,19 @@ done
 df --portability --block-size=1M /var/lib | awk 'NR == 2 { print "free=" $4 }'
 # As much as etcd writes for a small object, a hundred times or for ten seconds, each time until the disk has it.
 if [ "${etcd:-true}" = true ] && file=$(mktemp /var/lib/.regent-preflight.XXXXXX); then
-    enough=$(($(date +%s) + 10))
+    IFS=. read -r begun _ </proc/uptime
     for _ in $(seq 100); do
         dd if=/dev/zero of="$file" bs=2300 count=1 conv=notrunc,fdatasync 2>&1
-        [ "$(date +%s)" -lt $enough ] || break
+        IFS=. read -r now _ </proc/uptime
+        [ $((now - begun)) -lt 10 ] || break
     done | sed -n 's/.*, \([0-9.e-]*\) s, .*/\1/p' | sort --general-numeric-sort | head -n 99 | sed -n 's/^/sync=/;$p'
 fi
+# Where no disk was timed the listener has only just been started.
+turns=40
 for socket; do
+    until listens "${socket##*:}" || [ $((turns -= 1)) -le 0 ]; do
+        sleep 0.025
+        sockets=$(listening)
+    done
     ! listens "${socket##*:}" || echo "open=$address ${socket##*:}"
 done

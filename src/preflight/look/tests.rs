@@ -68,7 +68,7 @@ fn a_slow_disk_is_judged_by_the_writes_that_it_takes_in_a_while() {
     // A second goes by at every look at the clock.
     const STANDS_IN: &str = r#"
         mktemp() { echo file; }
-        date() { echo >>clock; wc -l <clock; }
+        read() { echo >>clock; eval "$2=$(wc -l <clock)"; }
         dd() { echo "2300 bytes copied, 0.$(wc -l <clock) s, 1 kB/s"; }
     "#;
     let (_, writes) = LOOK.split_once(" && file=").unwrap();
