@@ -309,8 +309,9 @@ make() {
 	mv unit /etc/systemd/system/$unit
 	cd /
 	mv $home/node.partial $node
-	# This has systemd read its units anew, too.
-	systemctl enable --quiet $unit
+	# systemd finds a new unit without reading all of the machine's anew; that of a node that was set aside it still has.
+	systemctl enable --quiet --no-reload $unit
+	[ "$(systemctl show --property NeedDaemonReload --value $unit)" = no ] || systemctl daemon-reload
 	sync -f /etc/systemd/system
 }
 
