@@ -36,14 +36,14 @@ const SETTLED: [(&str, &str, &str); 3] = [
 
 /// The sections of components in kubeadm's configuration, by their keys in the file, and their programs.
 const COMPONENTS: [(&str, &str, &str); 4] = [
-    ("apiServer", "/apiServer/extraArgs", "kube-apiserver"),
+    ("apiServer", "/apiServer", "kube-apiserver"),
     (
         "controllerManager",
-        "/controllerManager/extraArgs",
+        "/controllerManager",
         "kube-controller-manager",
     ),
-    ("scheduler", "/scheduler/extraArgs", "kube-scheduler"),
-    ("etcd", "/etcd/local/extraArgs", "etcd"),
+    ("scheduler", "/scheduler", "kube-scheduler"),
+    ("etcd", "/etcd/local", "etcd"),
 ];
 
 /// The file of a cluster.
@@ -127,10 +127,8 @@ impl Cluster {
 
     /// What its static pods have beside flags that kubeadm's configuration does not.
     fn patched(&self) -> Vec<String> {
-        let of = |(_, flags, program): (_, &str, _)| {
-            let told = self
-                .configuration
-                .pointer(flags.trim_end_matches("/extraArgs"));
+        let of = |(_, section, program)| {
+            let told = self.configuration.pointer(section);
             static_pods::patched(&self.pods, program, told.unwrap_or(&Value::Null))
         };
         COMPONENTS.into_iter().flat_map(of).collect()
@@ -249,8 +247,9 @@ impl Cluster {
 
     fn flags(&self, beyond: &mut Vec<String>, lacking: &mut Vec<String>) -> Map<String, Value> {
         let mut all = Map::new();
-        for (component, place, program) in COMPONENTS {
-            let flags = self.configuration.pointer(place).and_then(Value::as_array);
+        for (component, section, program) in COMPONENTS {
+            let section = self.configuration.pointer(section);
+            let flags = section.and_then(|section| section["extraArgs"].as_array());
             let mut named = Map::new();
             for flag in flags.into_iter().flatten() {
                 let name = flag["name"].as_str().unwrap_or_default();
@@ -269,7 +268,7 @@ impl Cluster {
                     _ if flag == SECRETS_FLAG => beyond.push(secrets_key::by_hand()),
                     true => beyond.push(settled_flag(program, flag)),
                     false => lacking.push(format!(
-                        "--{flag} of {program}, which is in its static pod, and not in the ConfigMap kubeadm-config"
+                        "--{flag} of {program}, which is in its static pod, and not so in the ConfigMap kubeadm-config"
                     )),
                 }
             }

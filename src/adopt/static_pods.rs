@@ -38,7 +38,23 @@ pub(super) fn data_elsewhere(pods: &[Value]) -> impl Iterator<Item = (&str, &str
     })
 }
 
-/// The flags of a program that neither kubeadm gives it by itself nor its configuration has, of which these are `told`.
+/// What kubeadm gives those of its flags that decide what a cluster allows and does: servers that differ in one answer the same request differently.
+const VALUES: [(&str, &str); 6] = [
+    ("allow-privileged", "true"),
+    ("authorization-mode", "Node,RBAC"),
+    ("controllers", "*,bootstrapsigner,tokencleaner"),
+    ("enable-admission-plugins", "NodeRestriction"),
+    (
+        "kubelet-preferred-address-types",
+        "InternalIP,ExternalIP,Hostname",
+    ),
+    ("requestheader-allowed-names", "front-proxy-client"),
+];
+
+/// Who kubeadm has issue the tokens of service accounts, before the cluster's domain.
+const ISSUER: &str = "https://kubernetes.default.svc.";
+
+/// The flags of a program that neither kubeadm gives it by itself nor its configuration has, of which these are `told`, or with other values.
 pub(super) fn by_hand<'a>(
     pods: &'a [Value],
     program: &str,
@@ -48,11 +64,19 @@ pub(super) fn by_hand<'a>(
     let words = pods.filter_map(|pod| pod.pointer("/spec/containers/0/command")?.as_array());
     let flags = words.flatten().filter_map(|word| {
         let flag = word.as_str()?.strip_prefix("--")?;
-        flag.split('=').next()
+        Some(flag.split_once('=').unwrap_or((flag, "true")))
     });
-    let known = kubeadms(program);
+    let is_given = |flag: &str, value: &str| {
+        let usual = VALUES.iter().find(|(name, _)| *name == flag);
+        match (told.get(flag), usual) {
+            (Some(told), _) => told == value,
+            (None, Some((_, usual))) => *usual == value,
+            (None, None) if flag == "service-account-issuer" => value.starts_with(ISSUER),
+            (None, None) => kubeadms(program).contains(&flag),
+        }
+    };
     flags
-        .filter(|flag| !known.contains(flag) && !told.contains_key(*flag))
+        .filter_map(|(flag, value)| (!is_given(flag, value)).then_some(flag))
         .collect()
 }
 
@@ -210,6 +234,34 @@ mod tests {
         ];
         let wanted = wanted.map(|what| format!("etcd: {what}"));
         assert_eq!(patched(&[pod], "etcd", &told), wanted.into());
+    }
+
+    /// Two of three API servers would have let in what the first refuses.
+    #[test]
+    fn so_is_a_value_that_was_edited() {
+        let told = Map::from_iter([("v".to_owned(), json!("2"))]);
+        for (flag, edited) in [
+            ("--enable-admission-plugins=NodeRestriction", false),
+            (
+                "--enable-admission-plugins=NodeRestriction,AlwaysPullImages",
+                true,
+            ),
+            (
+                "--service-account-issuer=https://kubernetes.default.svc.example",
+                false,
+            ),
+            ("--service-account-issuer=https://example.org", true),
+            ("--allow-privileged", false),
+            ("--v=2", false),
+            ("--v=4", true),
+        ] {
+            let pods = [json!({
+                "metadata": { "labels": { "component": "kube-apiserver" } },
+                "spec": { "containers": [{ "command": [flag] }] },
+            })];
+            let found = by_hand(&pods, "kube-apiserver", &told);
+            assert_eq!(!found.is_empty(), edited, "{flag}");
+        }
     }
 
     /// Of three API servers two could not read the Secrets that the first had encrypted.
