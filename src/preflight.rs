@@ -280,6 +280,16 @@ fn network(machine: &Machine, machines: &[Machine]) -> Vec<State> {
             ));
         }
     }
+    let unpinged: Vec<_> = machine.unpinged.iter().map(named).collect();
+    if !unpinged.is_empty() {
+        wrong.push(doubtful(
+            format!(
+                "whether large packets reach {} is not known: no ping is answered",
+                unpinged.join(", ")
+            ),
+            "`apt-get install iputils-ping`, and have firewalls let ICMP through",
+        ));
+    }
     wrong
 }
 

@@ -221,20 +221,28 @@ async fn look_by(
     for (machine, (said, reached)) in machines.iter_mut().zip(lost.into_iter().zip(reached?)) {
         machine.reached = reached;
         match said {
-            Ok(said) => machine.lost = unreached(&said, &open),
+            Ok(said) => {
+                machine.lost = unreached(&said, &open);
+                machine.unpinged = values(&said, "unpinged");
+                machine.unpinged.sort_unstable();
+            }
             Err(error) => closed.push(error.refusal()?),
         }
     }
     Ok(Seen { machines, closed })
 }
 
+/// What stands behind `key=` in any line.
+fn values(said: &str, key: &str) -> Vec<String> {
+    let values = said
+        .lines()
+        .filter_map(|line| line.strip_prefix(key)?.strip_prefix('='));
+    values.map(str::to_owned).collect()
+}
+
 /// Reads a look that took from one moment to another, by this machine's clock.
 fn read(host: &Destination, said: &str, (begun, ended): (Timestamp, Timestamp)) -> Machine {
-    let all = |key: &str| -> Vec<String> {
-        let lines = said.lines();
-        let values = lines.filter_map(|line| line.strip_prefix(key)?.strip_prefix('='));
-        values.map(str::to_owned).collect()
-    };
+    let all = |key: &str| values(said, key);
     let text = |key: &str| all(key).into_iter().next().unwrap_or_default();
     let number = |key: &str| text(key).parse().unwrap_or(0);
     let seconds = |moment: Timestamp| moment.as_duration().as_secs_f64();
@@ -279,6 +287,7 @@ fn read(host: &Destination, said: &str, (begun, ended): (Timestamp, Timestamp)) 
         sync: sync.and_then(|sync| Duration::try_from_secs_f64(sync).ok()),
         skew: Duration::try_from_secs_f64(skew).unwrap_or(Duration::MAX),
         lost: Vec::new(),
+        unpinged: Vec::new(),
         reached: true,
     }
 }
@@ -289,7 +298,10 @@ fn unreached(said: &str, open: &BTreeSet<String>) -> Vec<Peer> {
     let mut lines: Vec<_> = said
         .lines()
         .filter_map(|line| line.split_once('='))
-        .filter(|(what, value)| *what != "refused" || open.contains(*value))
+        .filter(|(what, value)| match *what {
+            "refused" => open.contains(*value),
+            other => other != "unpinged",
+        })
         .collect();
     lines.sort_unstable();
     for (what, value) in lines {

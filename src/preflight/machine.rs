@@ -71,6 +71,8 @@ pub struct Machine {
     pub skew: Duration,
     /// Others that it does not reach as it must.
     pub lost: Vec<Peer>,
+    /// The addresses of those that answer no ping of its own, so that no large packet was tried.
+    pub unpinged: Vec<String>,
     /// Whether this machine reaches etcd and the API there, or the jump host does by which `ssh` gets there.
     pub reached: bool,
 }

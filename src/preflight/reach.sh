@@ -4,7 +4,7 @@ export LC_ALL=C
 asks() { ping -c 1 -i 0.3 -w 2 "$@" >/dev/null 2>&1; }
 for peer in PEERS; do
     # Where small ones get no answer nobody is to be asked that way.
-    (if asks "$peer" && ! asks -M do -s $((MTU - 28)) "$peer"; then echo "packet=$peer"; fi) &
+    (if ! asks "$peer"; then echo "unpinged=$peer"; elif ! asks -M do -s $((MTU - 28)) "$peer"; then echo "packet=$peer"; fi) &
     for port in 6443 2379 2380 10250; do
         # A port that nobody has refuses at once, and so do some firewalls; others say nothing.
         (

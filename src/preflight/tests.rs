@@ -36,6 +36,7 @@ fn machine(place: u8) -> Machine {
         sync: Some(Duration::from_micros(1200)),
         skew: Duration::ZERO,
         lost: Vec::new(),
+        unpinged: Vec::new(),
         reached: true,
     }
 }

@@ -9,7 +9,7 @@ use regent::image::NodeImage;
 use super::{SETTLED, has_nodes, is_unchanged};
 use crate::cluster::Seen;
 use crate::lab::Result;
-use crate::process::{refuses, says};
+use crate::process::{finish, refuses, said, says};
 use crate::program::{FAILED, LACKING, USAGE, note};
 use crate::rack::systems::{DEBIAN, OLDER_DEBIAN};
 use crate::runner::in_full;
@@ -60,7 +60,7 @@ fn within(aim: Duration, begun: Instant) -> Result<Duration> {
 }
 
 /// Six servers have their default routes by an interface that reaches no other, and a defect each. One look, by an agent's key, takes the other interface
-/// and names every defect.
+/// and names every defect; the harmless one is mended.
 pub fn six_servers_are_looked_at(_: &NodeImage) -> Seen {
     let mut servers = Servers::of(&[&DEBIAN; 6])?.without_a_key()?;
     let mut hosts = Vec::new();
@@ -93,6 +93,13 @@ pub fn six_servers_are_looked_at(_: &NodeImage) -> Seen {
     let none = doctor("--interface eth2", USAGE)?;
     expect(none.contains("no address on eth2, but eth1"), none)?;
     servers.are_as_before()?;
+    servers.on(5, "rm /usr/bin/ping")?;
+    let fixed = doctor("--fix", 1)?;
+    let is_fixed = fixed.contains("hands on packets now") && !fixed.contains(SPOILT[0][1]);
+    expect(
+        is_fixed && fixed.matches("no ping is answered").count() == 1,
+        fixed,
+    )?;
     servers.end()?;
     Ok(format!("six defects named in {took:.1?}"))
 }
@@ -112,6 +119,9 @@ pub fn unlike_servers_become_a_cluster(_: &NodeImage) -> Seen {
     expect(closed.matches("Permission denied").count() == 3, closed)?;
     says(servers.command(&words(&format!("{init} --key key")))?)?;
     let gate = servers.jump_host()?;
+    let doctor = format!("doctor --ssh {third} --key key --jump {gate}");
+    let looked = said(&finish(servers.command(&words(&doctor))?)?);
+    expect(looked.contains("/24 on eth0"), looked)?;
     let behind = format!("{{address: {third}, jump: {gate}, labels: {{disk: tape}}}}");
     servers.edit(&format!("\"{third}\""), &behind)?;
 
