@@ -199,6 +199,17 @@ impl Servers {
         self.rack.on(&self.all[server], script)
     }
 
+    /// Has all have a directory of the first one's `/var/lib`, as the same files of this machine's.
+    pub fn share(&self, directory: &str) -> Result {
+        let shares = |other| {
+            self.rack
+                .call("share", other, &[&self.all[0].name, directory])
+        };
+        self.all[1..]
+            .iter()
+            .try_for_each(|other| shares(other).map(drop))
+    }
+
     /// One of them loses its power for good, the first being 0.
     pub fn lose(&self, server: usize) -> Result {
         self.rack.call("cut", &self.all[server], &[]).map(drop)
@@ -263,7 +274,12 @@ impl Servers {
     /// as their clients: single requests then take over a second, and none fails.
     pub fn under_load(&self, args: &str) -> Result<Command> {
         let during = at(&self.cluster_file()?, &format!("exec @regent {args}"));
-        self.command(&["verify", "--json", "--budget", "10s", "--during", &during])
+        let file = fs::read_to_string(self.cluster_file()?)?;
+        let name = file.lines().find_map(|line| line.strip_prefix("name: "));
+        let mut verify =
+            self.command(&["verify", "--json", "--budget", "10s", "--during", &during])?;
+        verify.args(["--i-know-this-is", name.ok_or("a file without a name")?]);
+        Ok(verify)
     }
 
     fn file(&self, cluster: &str) -> String {

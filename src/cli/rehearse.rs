@@ -9,7 +9,7 @@ use super::context::Context;
 use super::failure::{Failure, Outcome};
 use super::restore::FromBackup;
 use super::twin::{self, Twin};
-use super::verify;
+use super::verify::{self, FaultArgs};
 use crate::derive;
 use crate::lab::{LabPaths, Record};
 use crate::ops::{self, OpsError};
@@ -23,29 +23,30 @@ const UPGRADE: &str = "upgrade";
 /// Do it to the cluster's twin first, and see what it costs
 ///
 /// The twin is a lab of this machine that is what the cluster is now: the same nodes, addresses, versions, flags and manifests, in containers. There
-/// the command runs under load, as with `verify --during`, and every `regent` in it is about the twin. Then the twin is removed. The cluster itself
-/// is not touched, and need not even run.
+/// the command runs under load, as with `verify --during`, and every `regent` in it is about the twin; with `--fault` or `--target` a fault takes
+/// its place, as with `verify`. Then the twin is removed. The cluster itself is not touched, and need not even run.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
   regent rehearse                          what does it cost clients to bring the cluster to what the file says now?
   regent rehearse upgrade --to 1.37.2      or to another Kubernetes, before the file says so
   regent rehearse 'regent replace m2'      or anything else
+  regent rehearse --fault power-cut        or to lose the node of etcd's leader
   regent rehearse --keep                   then look around: `regent --twin kubectl get pods -A`, `regent --twin verify`
   regent rehearse --from demo-3f2a9c1b-20261127T120000Z.age --identity key.txt
                                            with the cluster's own data, of a backup")]
 pub struct Rehearse {
     /// The command, run by `sh` in this directory, or the word `upgrade`; without one `regent up`
-    #[arg(value_parser = NonEmptyStringValueParser::new())]
+    #[arg(conflicts_with = "faults", value_parser = NonEmptyStringValueParser::new())]
     command: Option<String>,
     /// The version of Kubernetes that `upgrade` leads to; the file stays as it is
     #[arg(long, value_name = "VERSION", required_if_eq("command", UPGRADE), value_parser = spelt::<KubernetesVersion>)]
     to: Option<KubernetesVersion>,
     /// How long any client may be without the cluster; with `0s` no request may fail
-    #[arg(long, value_name = "DURATION", default_value = "2s", value_parser = spelt::<Limit>)]
+    #[arg(long, value_name = "DURATION", default_value = "2s", conflicts_with = "faults", value_parser = spelt::<Limit>)]
     budget: Limit,
     /// How long the command may take
-    #[arg(long, value_name = "DURATION", default_value = "30m", value_parser = spelt::<Limit>)]
+    #[arg(long, value_name = "DURATION", default_value = "30m", conflicts_with = "faults", value_parser = spelt::<Limit>)]
     timeout: Limit,
     /// Where the evidence goes
     #[arg(long, value_name = "DIR", default_value = "evidence")]
@@ -53,12 +54,16 @@ pub struct Rehearse {
     /// Leave the twin as it is then; `regent --twin down` removes it
     #[arg(long)]
     keep: bool,
-    /// Delete the backup's Secrets in the twin, before the command runs; pods that need one do not start then
+    /// Delete the backup's Secrets in the twin, before the command runs; pods that need one do not start then. Else those that are
+    /// encrypted get a key of the twin's own
     #[arg(long, requires = "from")]
     without_secrets: bool,
 
     #[command(flatten)]
     from: FromBackup,
+
+    #[command(flatten, next_help_heading = "A fault in the place of a command")]
+    fault: Option<FaultArgs>,
 }
 
 impl Rehearse {
@@ -76,14 +81,19 @@ impl Rehearse {
         };
         if self.to.is_some() {
             check_upgrade(context, &paths, now, &wanted)?;
-        } else if self.command.is_none() {
+        } else if self.command.is_none() && self.fault.is_none() {
             check_up(context, &paths, now, &wanted)?;
         }
         let plan = derive::twin(&with_archives(now, &wanted))?;
+        let fault = self
+            .fault
+            .take()
+            .map(|fault| fault.in_twin(&plan))
+            .transpose()?;
         self.from.check()?;
         self.from.must_be_of(paths.kubeconfig());
         let operation = twin::operation(context, &command, self.to, self.timeout)?;
-        if now.kubernetes != wanted.kubernetes {
+        if fault.is_none() && now.kubernetes != wanted.kubernetes {
             // Under load its build would be part of what is measured.
             context.image(&derive::twin(&wanted)?)?;
         }
@@ -94,12 +104,21 @@ impl Rehearse {
         };
         twin.work(context, |context, opened| {
             context.on_opened(opened, async |site| {
-                if self.without_secrets {
+                if self.from.is_named() {
                     context
-                        .or_interrupt(twin::LEFT, recipe::delete_secrets(&site))
+                        .or_interrupt(
+                            twin::LEFT,
+                            recipe::part_secrets(&site, self.without_secrets),
+                        )
                         .await?;
                 }
-                verify::judge_operation(context, &site, &operation, self.budget, &self.out).await
+                match &fault {
+                    Some(fault) => verify::judge_fault(context, &site, fault, &self.out).await,
+                    None => {
+                        verify::judge_operation(context, &site, &operation, self.budget, &self.out)
+                            .await
+                    }
+                }
             })
         })
     }
@@ -157,13 +176,27 @@ mod tests {
 
     use super::super::args::{Cli, Command};
 
-    /// What is run in the twin, where the words are taken.
-    fn command(words: &[&str]) -> Option<String> {
+    fn read(words: &[&str]) -> Option<super::Rehearse> {
         let read = Cli::try_parse_from([&["regent", "rehearse"], words].concat()).ok()?;
         let Command::Rehearse(rehearse) = read.command else {
             return None;
         };
-        rehearse.command().ok().map(str::to_owned)
+        Some(rehearse)
+    }
+
+    /// What is run in the twin, where the words are taken.
+    fn command(words: &[&str]) -> Option<String> {
+        read(words)?.command().ok().map(str::to_owned)
+    }
+
+    #[test]
+    fn a_fault_is_rehearsed_only_where_it_is_named_and_no_command() {
+        let has_fault = |words: &[&str]| Some(read(words)?.fault.is_some());
+        assert_eq!(has_fault(&[]), Some(false));
+        assert_eq!(has_fault(&["--fault", "power-cut"]), Some(true));
+        assert_eq!(has_fault(&["--target", "m2"]), Some(true));
+        assert_eq!(has_fault(&["--target", "m2", "true"]), None);
+        assert_eq!(has_fault(&["--target", "m2", "--budget", "1s"]), None);
     }
 
     #[test]

@@ -6,7 +6,6 @@ mod scenario;
 mod series;
 mod target;
 
-use std::num::ParseIntError;
 use std::time::Duration;
 
 use camino::{Utf8Path, Utf8PathBuf};
@@ -15,18 +14,18 @@ use clap::builder::NonEmptyStringValueParser;
 use futures::future::join_all;
 use jiff::Timestamp;
 
-use self::scenario::FaultArg;
+pub(super) use self::scenario::FaultArgs;
 use super::args::{output, spelt};
 use super::context::Context;
 use super::failure::{Failure, Outcome};
-use crate::fault::{self, Component};
+use crate::fault;
 use crate::lab;
 use crate::name::{ClusterName, NodeName, SnapshotName};
 use crate::ops::{Hold, Opened};
 use crate::provider::DomainState;
 use crate::site::Site;
 use crate::spec::Limit;
-use crate::verify::{self, Matrix, Operation, Ruling, Scenario, Shard, Target, Verdict};
+use crate::verify::{self, Matrix, Operation, Ruling, Scenario, Shard, Verdict};
 
 /// Inject a fault under load, measure the outage, and judge
 ///
@@ -51,32 +50,8 @@ Examples:
   regent verify --matrix twins              in twins: other timers, amid a migration or an upgrade
   regent verify --judge evidence/RUN        judge kept evidence again")]
 pub struct Verify {
-    /// What happens
-    #[arg(long, value_enum, default_value_t = FaultArg::PowerCut)]
-    fault: FaultArg,
-    /// To whom: `etcd-leader`, `etcd-follower`, `etcd-quorum` (at once as many members as etcd cannot do without), `control-plane` (all of it
-    /// at once), `host` (every node of a lab at once), `controller-manager-leader` (whose controller manager acts), `busiest-api-server` (to which
-    /// the load balancer has the most connections), `any-worker`, `virtual-ip-holder` (the load balancer that has the endpoint's address),
-    /// `virtual-ip-standby` (one that has not), or a name
-    #[arg(long, value_name = "NODE", default_value = "etcd-leader")]
-    target: Target,
-    /// Of `packet-loss` and `outbound-loss`: how many of a hundred
-    #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u8).range(1..=100))]
-    percent: u8,
-    /// Of `packet-delay`: how late
-    #[arg(long, default_value_t = 200, value_parser = clap::value_parser!(u32).range(1..))]
-    milliseconds: u32,
-    /// Of `clock-ahead` and `clock-behind`: how far
-    #[arg(long, default_value_t = 300, value_parser = clap::value_parser!(u32).range(1..))]
-    seconds: u32,
-    /// Of `component-kill`, `component-pause` and `component-stop`: `kube-apiserver`, `etcd`, `kubelet`, `containerd` or `haproxy`; the
-    /// first two are no services, and cannot be stopped
-    #[arg(long, default_value_t = Component::Kubelet)]
-    component: Component,
-    /// Seconds from the fault to its reversal; without, long enough for the fault's effects. A lost
-    /// worker is held until its pods run elsewhere, whatever is asked for
-    #[arg(long, value_name = "SECONDS", value_parser = held)]
-    hold: Option<Duration>,
+    #[command(flatten)]
+    fault: FaultArgs,
     /// Leave the fault in place
     #[arg(long)]
     no_heal: bool,
@@ -133,19 +108,11 @@ pub struct Verify {
     #[arg(long, value_name = "SNAPSHOT", requires = "cells")]
     restore: Option<SnapshotName>,
     /// On servers that exist: the cluster's name, so that nobody does this to the wrong one
-    #[arg(long, value_name = "CLUSTER", conflicts_with_all = ["judge", "during"])]
+    #[arg(long, value_name = "CLUSTER", conflicts_with = "judge")]
     i_know_this_is: Option<ClusterName>,
     /// Judge the evidence in this directory again; no cluster is needed
     #[arg(long, value_name = "DIR", conflicts_with_all = ["fault", "target", "hold", "no_heal", "times", "save", "against", "out", "during", "matrix", "resume"])]
     judge: Option<Utf8PathBuf>,
-}
-
-/// Reads how many seconds a fault is held.
-fn held(text: &str) -> Result<Duration, String> {
-    let seconds: u64 = text
-        .parse()
-        .map_err(|error: ParseIntError| error.to_string())?;
-    verify::checked_hold(Duration::from_secs(seconds))
 }
 
 impl Verify {
@@ -170,7 +137,7 @@ impl Verify {
         let prepared = |command: &String| context.operation(command, &[], self.timeout);
         let operation = self.during.as_ref().map(prepared).transpose()?;
         let mut opened = context.opened(Hold::Change)?;
-        self.target = target::named(self.target.clone(), &opened.plan);
+        self.fault.target = target::named(self.fault.target.clone(), &opened.plan);
         // Nobody is asked whether he means what cannot be done.
         if operation.is_none()
             && let Some(failure) = target::nobody(&opened.plan, &self.scenario())
@@ -185,6 +152,14 @@ impl Verify {
         context.on_opened(opened, async |site| {
             judge_operation(context, &site, &operation, self.budget, &self.out).await
         })
+    }
+
+    /// The scenario that was asked for.
+    fn scenario(&self) -> Scenario {
+        Scenario {
+            heal: !self.no_heal,
+            ..self.fault.scenario()
+        }
     }
 
     /// Begins on a cluster that is held from start to end: what else changed it meanwhile would be in the verdict.
@@ -237,6 +212,20 @@ pub(super) async fn judge_operation(
         let left = format!("the command was ended; what was seen until then is in {out}");
         return Err(Failure::interrupted(left));
     }
+    conclude(context, &verdict, Some(&out))
+}
+
+/// Does a fault under load, once.
+pub(super) async fn judge_fault(
+    context: &Context,
+    site: &Site,
+    scenario: &Scenario,
+    out: &Utf8Path,
+) -> Result<Outcome, Failure> {
+    target::check_possible(site, scenario).await?;
+    at_rest(context, site).await?;
+    let out = out.join(verify::run_name(Timestamp::now(), &site.plan, scenario));
+    let verdict = healed_at_interrupt(context, site, scenario, None, &out).await?;
     conclude(context, &verdict, Some(&out))
 }
 

@@ -50,7 +50,12 @@ pub(super) async fn keep(
     push(site, node, text.into_bytes()).await
 }
 
-async fn push(site: &Site, node: &NodePlan, content: Vec<u8>) -> Result<(), RecipeError> {
+/// Gives a node such a file.
+pub(super) async fn push(
+    site: &Site,
+    node: &NodePlan,
+    content: Vec<u8>,
+) -> Result<(), RecipeError> {
     let file = key_or_certificate(SECRETS_KEY.into(), content);
     Ok(session(site, &node.name)?.push(&[file]).await?)
 }

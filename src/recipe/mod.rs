@@ -72,7 +72,7 @@ pub use rotate::{
     rotate_service_account_key,
 };
 pub use status::{Backups, Endpoint, Expiry, NodeStatus, Status, status};
-pub use twin::delete_secrets;
+pub use twin::part_secrets;
 pub use up::{Outcome, check_reachable, unreachable};
 pub use user::{ADMINISTRATORS, kubeconfig};
 pub use world::{Api, ApiSeen, Etcd, Guest, Inside, Kubeadm, Kubeconfig, RunSoFar, Stage, World};

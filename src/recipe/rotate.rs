@@ -9,8 +9,8 @@ mod signing;
 mod trust;
 
 pub use authorities::{Authorities, rotate_authorities};
-pub(super) use secrets_key::seal;
 pub use secrets_key::{Rotated, rotate_secrets_key};
+pub(super) use secrets_key::{reencrypt, seal};
 pub use service_account_key::{Signed, rotate_service_account_key};
 pub(super) use trust::trust;
 

@@ -1,8 +1,9 @@
-//! A cluster's data as its twin has it: without what is of somebody's servers, and perhaps without Secrets.
+//! A cluster's data as its twin has it: without what is of somebody's servers, and without its key for Secrets.
 
 use crate::derive::twin_name;
 use crate::kubernetes::{Kubernetes, patiently};
 use crate::recipe::load_balancer::NOTICED;
+use crate::recipe::rotate::reencrypt;
 use crate::recipe::{RecipeError, defragment};
 use crate::site::Site;
 
@@ -25,14 +26,26 @@ pub(super) async fn forget_servers(site: &Site) -> Result<(), RecipeError> {
     Ok(())
 }
 
-/// Deletes every Secret, and has etcd forget what they were.
+/// Parts a twin's Secrets from the cluster's: they may be `deleted`, and a key of its own takes the place of the cluster's. etcd forgets what they were.
 ///
 /// # Errors
-/// When the API or a member of etcd does not answer.
-pub async fn delete_secrets(site: &Site) -> Result<(), RecipeError> {
-    let kubernetes = Kubernetes::connect(&site.kubeconfig()).await?;
-    let deleted = kubernetes.delete_secrets().await?;
-    site.events
-        .note(format!("Secrets deleted in the twin: {deleted}"));
+/// When the API, a control-plane node or a member of etcd does not answer.
+pub async fn part_secrets(site: &Site, deleted: bool) -> Result<(), RecipeError> {
+    let (events, encrypted) = (&site.events, !site.plan.secrets().is_none());
+    if deleted {
+        let kubernetes = Kubernetes::connect(&site.kubeconfig()).await?;
+        let count = kubernetes.delete_secrets().await?;
+        events.note(format!("Secrets deleted in the twin: {count}"));
+    }
+    if encrypted {
+        events.note(
+            "the twin gets its own key for Secrets, for which API servers look once a minute",
+        );
+        let count = reencrypt(site).await?;
+        events.note(format!("Secrets encrypted anew in the twin: {count}"));
+    } else if !deleted {
+        events.warn("the cluster does not encrypt its Secrets, and its twin has them as they are: `--without-secrets` deletes them");
+        return Ok(());
+    }
     defragment(site).await.map(drop)
 }

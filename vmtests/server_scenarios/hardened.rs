@@ -21,6 +21,9 @@ const BACKUP: [&str; 4] = ["--from", "before.age", "--identity", "key.txt"];
 /// Prints the word of the Secret, which is `plain`.
 const READS: &str = "kubectl get secret sealed --output=jsonpath={.data.word} | grep -qx cGxhaW4=";
 
+/// Holds on a node whose etcd has Secrets by a key of regent's, and that lacks their owner's.
+const OTHER_KEY: &str = "grep -q k8s:enc:aescbc:v1:key1: /var/lib/etcd/member/snap/db && ! grep -rq secretbox /var/lib/etcd/member/snap/db /etc/kubernetes";
+
 /// Takes a node's API server away, and waits until that has ended.
 const LOSES_ITS_SERVER: &str = "rm /etc/kubernetes/manifests/kube-apiserver.yaml
 timeout 60 sh -c 'while pgrep -x kube-apiserver; do sleep 0.2; done'";
@@ -49,11 +52,14 @@ fn read_it(servers: &Servers, nodes: &[usize]) -> Result {
     })
 }
 
-/// Its twin reads its Secret, and so do the nodes that join it, also one that has lost its API server's static pod. Its key cannot be taken away.
+/// Its twin reads its Secret, by another key, and so do the nodes that join it, also one that has lost its API server's static pod. Its key cannot be taken away.
 pub fn somebody_s_secrets_are_read_everywhere(image: &NodeImage) -> Seen {
     let servers = adopted(image)?;
     let regent = |args: &[&str]| says(servers.command(args)?);
-    let reads = at(&servers.cluster_file()?, &format!("@regent {READS}"));
+    let reads = at(
+        &servers.cluster_file()?,
+        &format!("@regent {READS} && @regent ssh server1 '{OTHER_KEY}'"),
+    );
     let rehearse = [
         &["rehearse", "--json", "--budget", "30s"],
         &BACKUP[..],

@@ -10,6 +10,9 @@ use crate::provider::Fault::{LinkDown, PowerCut, Reset};
 use crate::spec::Connect;
 use crate::verify::{Cell, Fault, Matrix, Scenario, Target};
 
+/// What it costs a cluster that a command is measured.
+const LOADED: &str = "it gets the load of clients, a namespace and a pod on every node, beside all that the command does";
+
 impl Verify {
     /// Says what would be hit, and ends there unless whoever asks for it names the cluster.
     pub(super) fn check_consent(
@@ -18,14 +21,15 @@ impl Verify {
         plan: &Plan,
         matrix: Option<&Matrix>,
     ) -> Result<(), Failure> {
-        if plan.connect != Connect::Machines || self.during.is_some() {
+        if plan.connect != Connect::Machines {
             return Ok(());
         }
-        let scenarios = match matrix {
-            Some(matrix) => to_be_done(plan, matrix).map_err(Failure::usage)?,
-            None => vec![self.scenario()],
+        let hit = match (matrix, &self.during) {
+            (Some(matrix), _) => hit(plan, &to_be_done(plan, matrix).map_err(Failure::usage)?),
+            (None, Some(_)) => LOADED.to_owned(),
+            (None, None) => hit(plan, &[self.scenario()]),
         };
-        let (cluster, hit) = (&plan.cluster, hit(plan, &scenarios));
+        let cluster = &plan.cluster;
         let told = format!("`{cluster}` is on servers that exist: {hit}");
         if self.i_know_this_is.as_ref() == Some(cluster) {
             events.warn(told);

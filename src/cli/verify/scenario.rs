@@ -1,17 +1,61 @@
 //! What `--fault` can say, and the scenario that it makes.
 
+use std::num::ParseIntError;
 use std::time::Duration;
 
-use clap::ValueEnum;
+use clap::{Args, ValueEnum};
 
-use super::Verify;
-use crate::fault::{self, Impairment};
+use super::target;
+use crate::cli::failure::Failure;
+use crate::derive::twin_name;
+use crate::fault::{self, Component, Impairment};
+use crate::plan::Plan;
 use crate::provider;
-use crate::verify::{Fault, Scenario};
+use crate::verify::{self, Fault, Scenario, Target};
+
+/// A fault, and whom it hits.
+#[derive(Debug, Args)]
+#[group(id = "faults")]
+pub(in crate::cli) struct FaultArgs {
+    /// What happens
+    #[arg(long, value_enum, default_value_t = FaultArg::PowerCut)]
+    fault: FaultArg,
+    /// To whom: `etcd-leader`, `etcd-follower`, `etcd-quorum` (at once as many members as etcd cannot do without), `control-plane` (all of it
+    /// at once), `host` (every node of a lab at once), `controller-manager-leader` (whose controller manager acts), `busiest-api-server` (to which
+    /// the load balancer has the most connections), `any-worker`, `virtual-ip-holder` (the load balancer that has the endpoint's address),
+    /// `virtual-ip-standby` (one that has not), or a name
+    #[arg(long, value_name = "NODE", default_value = "etcd-leader")]
+    pub(super) target: Target,
+    /// Of `packet-loss` and `outbound-loss`: how many of a hundred
+    #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u8).range(1..=100))]
+    percent: u8,
+    /// Of `packet-delay`: how late
+    #[arg(long, default_value_t = 200, value_parser = clap::value_parser!(u32).range(1..))]
+    milliseconds: u32,
+    /// Of `clock-ahead` and `clock-behind`: how far
+    #[arg(long, default_value_t = 300, value_parser = clap::value_parser!(u32).range(1..))]
+    seconds: u32,
+    /// Of `component-kill`, `component-pause` and `component-stop`: `kube-apiserver`, `etcd`, `kubelet`, `containerd` or `haproxy`; the
+    /// first two are no services, and cannot be stopped
+    #[arg(long, default_value_t = Component::Kubelet)]
+    component: Component,
+    /// Seconds from the fault to its reversal; without, long enough for the fault's effects. A lost
+    /// worker is held until its pods run elsewhere, whatever is asked for
+    #[arg(long, value_name = "SECONDS", value_parser = held)]
+    hold: Option<Duration>,
+}
+
+/// Reads how many seconds a fault is held.
+fn held(text: &str) -> Result<Duration, String> {
+    let seconds: u64 = text
+        .parse()
+        .map_err(|error: ParseIntError| error.to_string())?;
+    verify::checked_hold(Duration::from_secs(seconds))
+}
 
 /// What can happen.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub(super) enum FaultArg {
+enum FaultArg {
     /// The node ends at once, and its peers hear nothing
     PowerCut,
     /// The node's processes are killed one by one, and its peers see connections closed
@@ -54,7 +98,18 @@ pub(super) enum FaultArg {
     RestartLoadBalancer,
 }
 
-impl Verify {
+impl FaultArgs {
+    /// The scenario for a twin, whose nodes may be named as the cluster has them; refused where it has nobody to hit.
+    pub(in crate::cli) fn in_twin(mut self, twin: &Plan) -> Result<Scenario, Failure> {
+        if let Target::Node(name) = &self.target
+            && let Ok(name) = twin_name(name.as_str())
+        {
+            self.target = target::named(Target::Node(name), twin);
+        }
+        let scenario = self.scenario();
+        target::nobody(twin, &scenario).map_or(Ok(scenario), Err)
+    }
+
     /// The scenario that was asked for.
     pub(super) fn scenario(&self) -> Scenario {
         use provider::Fault::{Kill, LinkDown, Pause, PowerCut, Reset, SlowDisk, Stop};
@@ -91,7 +146,6 @@ impl Verify {
         if let Some(hold) = self.hold {
             scenario.hold = hold;
         }
-        scenario.heal = !self.no_heal;
         scenario
     }
 }

@@ -18,6 +18,14 @@ pub(super) fn named(target: Target, plan: &Plan) -> Target {
     }
 }
 
+/// Refuses a scenario that is [`missing`] on a cluster's nodes.
+pub(super) async fn check_possible(site: &Site, scenario: &Scenario) -> Result<(), Failure> {
+    missing(site, scenario).await.map_or(Ok(()), |why| {
+        let what = format!("{} cannot be done to this cluster: {why}", scenario.kind());
+        Err(Failure::operation(what))
+    })
+}
+
 /// Why a cluster has nobody to whom a scenario could be done; none if it has.
 pub(super) fn nobody(plan: &Plan, scenario: &Scenario) -> Option<Failure> {
     let target = match &scenario.fault {

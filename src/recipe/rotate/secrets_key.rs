@@ -10,12 +10,13 @@ use crate::etcd::KeyValue;
 use crate::event::chain;
 use crate::kubernetes::Kubernetes;
 use crate::plan::NodePlan;
-use crate::recipe::encryption::{draw, keep};
-use crate::recipe::lookup::{api_server, session};
+use crate::recipe::control_plane::member;
+use crate::recipe::encryption::{draw, keep, push};
+use crate::recipe::lookup::{api_server, planned, session};
 use crate::recipe::observe::etcd_below;
 use crate::recipe::rotate::{next, refused, written};
 use crate::recipe::{RecipeError, wait};
-use crate::render::kubeadm::{SECRETS_KEY, SecretsKey, encryption_keys};
+use crate::render::kubeadm::{SECRETS_KEY, SecretsKey, encryption_anew, encryption_keys};
 use crate::site::Site;
 
 /// API servers look for another file every minute (`EncryptionConfigFileChangePollDuration`).
@@ -87,6 +88,25 @@ pub(in crate::recipe) async fn seal(site: &Site) -> Result<bool, RecipeError> {
         rotate_secrets_key(site).await?;
     }
     Ok(left)
+}
+
+/// Has a new key take the place of whichever keys and ciphers somebody has for Secrets; how many there are. For a cluster that nobody uses yet: until all
+/// API servers have it, one may write what another cannot read.
+pub(in crate::recipe) async fn reencrypt(site: &Site) -> Result<usize, RecipeError> {
+    let (nodes, any) = (|| site.plan.control_plane(), member(site).await?);
+    let old = read(site, planned(site, &any)?).await?;
+    let last = old.iter().map(SecretsKey::number).max().unwrap_or(0);
+    let key = draw(last.saturating_add(1))?;
+    let text = session(site, &any)?.read(SECRETS_KEY).await?;
+    let [both, alone] =
+        encryption_anew(&String::from_utf8_lossy(&text), site.plan.secrets(), &key)?;
+    try_join_all(nodes().map(|node| push(site, node, both.clone().into()))).await?;
+    try_join_all(nodes().map(|node| loaded(site, node))).await?;
+    let api = Kubernetes::connect(&site.kubeconfig()).await?;
+    let rewritten = api.rewrite_secrets().await?;
+    are_by(site, key.number()).await?;
+    try_join_all(nodes().map(|node| push(site, node, alone.clone().into()))).await?;
+    Ok(rewritten)
 }
 
 /// The key of that number, a new one where nobody has it.

@@ -17,6 +17,8 @@ pub const SECRETS_KEY: &str = "/etc/kubernetes/pki/secrets.key";
 /// Kubernetes' name for the provider that encrypts nothing.
 const PLAIN: &str = "identity";
 
+const SECRETS: &str = "secrets";
+
 /// A key with its number, `key1` in the file: a newer one has a higher. `Debug` shows nothing else of it.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SecretsKey {
@@ -106,10 +108,35 @@ pub fn encryption(cipher: SecretsCipher, keys: &[SecretsKey]) -> Result<String, 
         api_version: "apiserver.config.k8s.io/v1".to_owned(),
         kind: "EncryptionConfiguration".to_owned(),
         resources: vec![Resource {
-            resources: vec!["secrets".to_owned()],
+            resources: vec![SECRETS.to_owned()],
             providers: providers.map(|one| BTreeMap::from([one])).collect(),
         }],
     })
+}
+
+/// Leads from anybody's configuration to a new key for Secrets: the first writes by it and reads by the old ones too, the second has these only for other resources.
+/// An API server takes the providers of all entries that name a resource, in their order (`getTransformerOverridesAndKMSPluginProbes`).
+///
+/// # Errors
+/// When the text is no such configuration.
+pub fn encryption_anew(
+    text: &str,
+    cipher: SecretsCipher,
+    key: &SecretsKey,
+) -> Result<[String; 2], yaml::Error> {
+    let mut read: EncryptionConfiguration = yaml::from_str(text)?;
+    let keys = vec![key.clone()];
+    let own = Resource {
+        resources: vec![SECRETS.to_owned()],
+        providers: vec![[(cipher.to_string(), Provider { keys })].into()],
+    };
+    read.resources.insert(0, own);
+    let both = yaml::to_string(&read)?;
+    for old in read.resources.iter_mut().skip(1) {
+        old.resources.retain(|name| name != SECRETS);
+    }
+    read.resources.retain(|entry| !entry.resources.is_empty());
+    Ok([both, yaml::to_string(&read)?])
 }
 
 /// Reads the keys of what [`encryption`] wrote, in their order.
@@ -158,5 +185,27 @@ mod tests {
             (12, "SecretsKey(key12)".to_owned())
         );
         assert!(encryption_keys("kind: Secret").is_err());
+    }
+
+    #[test]
+    fn somebody_s_key_stays_only_for_what_is_no_secret() {
+        let key = SecretsKey::draw(2, &mut io::repeat(7)).unwrap();
+        let anew = |resources| {
+            let providers = "[{aesgcm: {keys: [{name: own, secret: c2VjcmV0}]}}, {identity: {}}]";
+            let text = format!(
+                "apiVersion: apiserver.config.k8s.io/v1\nkind: EncryptionConfiguration\nresources: [{{resources: [{resources}], providers: {providers}}}]"
+            );
+            encryption_anew(&text, SecretsCipher::Aescbc, &key).unwrap()
+        };
+        let own = encryption(SecretsCipher::Aescbc, std::slice::from_ref(&key)).unwrap();
+        let [both, alone] = anew("secrets");
+        assert!(both.starts_with(&own) && both.contains("aesgcm"), "{both}");
+        assert_eq!(alone, own);
+        let [_, alone] = anew("secrets, configmaps");
+        let rest = alone.strip_prefix(&own).unwrap();
+        assert!(
+            rest.contains("c2VjcmV0") && !rest.contains(SECRETS),
+            "{rest}"
+        );
     }
 }

@@ -9,5 +9,5 @@ pub use config::{
     ASIDE, DISCOVERY, aside, configuration, discovery, etcd_member, init, join, restored, sans,
     upgrade_arguments,
 };
-pub use encryption::{SECRETS_KEY, SecretsKey, encryption, encryption_keys};
+pub use encryption::{SECRETS_KEY, SecretsKey, encryption, encryption_anew, encryption_keys};
 pub use secrets::{CertificateKey, InitSecrets, JoinSecrets, Token, TokenError};
