@@ -20,44 +20,60 @@ const READY: Duration = Duration::from_secs(60);
 /// By so much two runs of the same differ on two cores.
 const SPREAD: f64 = 1.15;
 
+/// So often servers and a lab are timed.
+const TURNS: usize = 3;
+
 /// The same cluster in a lab.
 const LAB: &str = "apiVersion: regent/v1\nname: omicron\nhypervisor: {driver: lxc}\nloadBalancer: {on: controlPlane}\n";
 
 /// Has a server keep what it was sent beyond `down`, and then have it again.
 const KEEPS: &str = "cp -al /var/lib/regent-node/images /var/lib/images";
-const HAS: &str = "mkdir -m 700 /var/lib/regent-node; mv /var/lib/images /var/lib/regent-node";
+const HAS: &str = "mkdir -m 700 /var/lib/regent-node; cp -al /var/lib/images /var/lib/regent-node";
 
 /// Three servers and two for workers are a cluster, and all are what they were when it is gone. The first `up` may have had to pack what it sends, so the
-/// second is what the aim is for. For the third they have their images, as a lab's nodes do: five that unpack theirs on the same two cores say nothing of
-/// servers that have their own.
+/// second is what the aim is for. Then they and a lab take turns, and the fastest runs are compared: whatever else the host does only makes one slower. For these
+/// they have their images as a lab's nodes do, one copy for all. Five copies in one machine's memory and caches, and their unpacking on its two cores, say
+/// nothing of servers that have their own.
 pub fn five_servers_become_a_cluster(_: &NodeImage) -> Seen {
     let servers = Servers::of(&[&DEBIAN; 5])?.with_an_admin()?;
     let on_all = |script| (0..5).try_for_each(|server| servers.on(server, script).map(drop));
     let down = || says(servers.command(&["down"])?);
     let first = comes_and_goes(&servers)?;
     let (sent, _) = comes(&servers)?;
-    on_all(KEEPS)?;
+    servers.on(0, KEEPS)?;
     down()?;
-    on_all(HAS)?;
-    let (there, told) = comes(&servers)?;
-    expect(!told.contains("sending"), told)?;
-    down()?;
+    servers.share("images")?;
+    let (mut there, mut in_a_lab) = (Vec::new(), Vec::new());
+    for _ in 0..TURNS {
+        on_all(HAS)?;
+        let (took, told) = comes(&servers)?;
+        expect(!told.contains("sending"), told)?;
+        down()?;
+        there.push(took);
+        in_a_lab.push(a_lab_comes_and_goes()?);
+    }
+    on_all("rm -r /var/lib/images")?;
     servers.are_as_before()?;
     servers.end()?;
 
-    let (lab, begun) = (Program::with(LAB)?, Instant::now());
-    let up = lab.says(&["up"]);
-    let in_a_lab = begun.elapsed();
-    lab.down_after(up)?;
     let seen = format!(
         "up in {first:.1?}, then in {sent:.1?}; with their images there in {there:.1?}, a lab in {in_a_lab:.1?}"
     );
-    let fast = sent < READY && there < in_a_lab.mul_f64(SPREAD);
+    let fast = sent < READY
+        && there.into_iter().min() < in_a_lab.iter().map(|lab| lab.mul_f64(SPREAD)).min();
     expect(
         fast || !in_full(),
         format!("within {READY:?}, and as fast as a lab, not {seen}"),
     )?;
     Ok(seen)
+}
+
+/// How long its `up` takes.
+fn a_lab_comes_and_goes() -> Result<Duration> {
+    let (lab, begun) = (Program::with(LAB)?, Instant::now());
+    let up = lab.says(&["up"]);
+    let took = begun.elapsed();
+    lab.down_after(up).map(|_| took)
 }
 
 /// The servers become a cluster, and are what they were when it is gone; how long the first took.
