@@ -3,7 +3,7 @@
 use std::error::Error;
 use std::time::{Duration, Instant};
 
-use regent::fault::Impairment;
+use regent::fault::{Impairment, Reach};
 use regent::plan::NodePlan;
 use regent::provider::{Fault, Strength};
 use regent::spec::Driver;
@@ -143,6 +143,42 @@ pub fn machine(running: &Running, node: &NodePlan) -> Result {
     running.inject(node, Fault::Reset)?;
     running.answers_anew(node, &before)?;
     expect(running.boot_identity(node)? == identity, "QEMU lives on")
+}
+
+/// What no server of a rack can suffer, which has this machine's kernel, is done to a virtual machine as to somebody's server. Each is proven, and ended by what the
+/// server would run if nobody came back.
+pub fn as_a_server(running: &mut Running, node: &NodePlan) -> Result {
+    const FIRES: &str =
+        "systemctl is-active regent-revert.timer && systemctl start --wait regent-revert.service";
+    running.reach = Reach::Server {
+        address: node.address,
+        endpoint: 6443,
+        adopted: true,
+    };
+    let hour = Duration::from_secs(3600);
+    for what in [
+        Impairment::ClockAhead(hour),
+        Impairment::ClockBehind(hour),
+        Impairment::DiskFull,
+        Impairment::PacketDelay(LATE),
+    ] {
+        let shows = || -> Result<bool> {
+            // Of a server only Kubernetes' own packets are late.
+            running.within(tokio::net::TcpStream::connect((node.address, 6443)))?;
+            running.shows(node, what)
+        };
+        running.impair(node, what)?;
+        expect(shows()?, format!("{what:?}"))?;
+        running.run(node, FIRES)?;
+        patiently(|| expect(!shows()?, format!("no {what:?} afterwards")))?;
+    }
+    let before = running.run(node, "cat /proc/sys/kernel/random/boot_id")?;
+    let script = include_str!("../src/provider/machines/node.sh");
+    // An emulated machine may be gone before its answer is.
+    let asked = running.run(node, &format!("set -- reset_host\n{script}"));
+    running
+        .answers_anew(node, &before)
+        .map_err(|error| format!("{error}, after {asked:?}").into())
 }
 
 /// What a driver lacks is said before anything is done.

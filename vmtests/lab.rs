@@ -1,7 +1,6 @@
 //! Labs of a scenario's own, without Kubernetes.
 
 use std::error::Error;
-use std::net::Ipv4Addr;
 use std::process::{Command, ExitCode};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -124,7 +123,8 @@ pub fn planned_control_plane(cluster: &str) -> Result<Plan> {
 pub struct Running {
     pub lab: Lab,
     pub provider: Arc<dyn Provider>,
-    gateway: Ipv4Addr,
+    /// What its nodes are taken for by faults within them.
+    pub reach: Reach,
     image: NodeImage,
     runtime: tokio::runtime::Runtime,
 }
@@ -140,7 +140,13 @@ impl Running {
         Ok(Self {
             lab,
             provider,
-            gateway: plan.network.gateway,
+            reach: Reach::Lab {
+                driver: match image.machine {
+                    None => Driver::Lxc,
+                    Some(_) => Driver::Qemu,
+                },
+                spared: plan.network.gateway,
+            },
             image,
             runtime,
         })
@@ -218,7 +224,7 @@ impl Running {
 
     /// Imposes something on a running node.
     pub fn impair(&self, node: &NodePlan, impairment: Impairment) -> Result {
-        let (ssh, reach) = (self.ssh(node)?, self.reach());
+        let (ssh, reach) = (self.ssh(node)?, self.reach);
         let imposed = self
             .runtime
             .spawn(async move { impairment.impose(&ssh, reach).await });
@@ -227,7 +233,7 @@ impl Running {
 
     /// Why the node's kernel cannot do it, if that is so.
     pub fn lacking(&self, node: &NodePlan, impairment: Impairment) -> Result<Option<&'static str>> {
-        let (ssh, reach) = (self.ssh(node)?, self.reach());
+        let (ssh, reach) = (self.ssh(node)?, self.reach);
         let asked = self
             .runtime
             .spawn(async move { impairment.lacking(&ssh, reach).await });
@@ -236,7 +242,7 @@ impl Running {
 
     /// Whether it is seen to be in force.
     pub fn shows(&self, node: &NodePlan, impairment: Impairment) -> Result<bool> {
-        let (ssh, reach) = (self.ssh(node)?, self.reach());
+        let (ssh, reach) = (self.ssh(node)?, self.reach);
         let seen = self
             .runtime
             .spawn(async move { impairment.seen(&ssh, reach).await });
@@ -246,21 +252,11 @@ impl Running {
 
     /// Lifts it again.
     pub fn lift(&self, node: &NodePlan) -> Result {
-        let (ssh, reach) = (self.ssh(node)?, self.reach());
+        let (ssh, reach) = (self.ssh(node)?, self.reach);
         let lifted = self
             .runtime
             .spawn(async move { Impairment::lift(&ssh, reach).await });
         Ok(self.runtime.block_on(lifted)??)
-    }
-
-    fn reach(&self) -> Reach {
-        Reach::Lab {
-            driver: match self.image.machine {
-                None => Driver::Lxc,
-                Some(_) => Driver::Qemu,
-            },
-            spared: self.gateway,
-        }
     }
 
     pub fn boot_identity(&self, node: &NodePlan) -> Result<Option<String>> {

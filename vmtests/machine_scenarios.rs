@@ -21,6 +21,18 @@ use crate::scenarios::{expect, patiently};
 const WHO: &str = "hostname; systemctl is-system-running --wait; systemctl is-active containerd || true
     ip -4 -o addr show scope global | wc -l; stat -c %a /etc/ssh/ssh_host_ed25519_key; systemd-detect-virt --container || true";
 
+/// A machine suffers what somebody's server may, and no container can.
+pub fn a_machine_suffers_as_a_server(image: &NodeImage) -> Seen {
+    let (state, plan) = (State::new()?, planned_machines("theta", 1)?);
+    let mut running = Running::start(state.path(), &plan, image)?;
+    running.boot(&plan.nodes[1])?;
+    faults::as_a_server(&mut running, &plan.nodes[1])?;
+    drop(running);
+    state.down(&plan)?;
+    state.nothing_is_left()?;
+    Ok("clock, full disk and late packets are proven and reverted; SysRq boots it".to_owned())
+}
+
 /// Two machines boot with the identity that was planned for them, lose power, stand still, are shut down, and go; one comes back from a snapshot.
 pub fn machines_boot_and_lose_power(image: &NodeImage) -> Seen {
     let (state, plan) = (State::new()?, planned_machines("theta", 1)?);

@@ -29,7 +29,9 @@ use crate::version_scenarios::newest;
 pub use balancer::somebody_s_load_balancer_is_examined;
 pub use defects::{
     a_bad_state_is_named_and_mended, somebody_s_certificates_have_all_ended,
-    somebody_s_member_has_no_node,
+    somebody_s_coredns_are_on_one_node, somebody_s_coredns_are_pinned,
+    somebody_s_keys_to_join_by_are_gone, somebody_s_member_has_no_node,
+    somebody_s_node_has_no_admin_conf, somebody_s_two_nodes_get_a_third,
 };
 pub use hardened::{
     somebody_s_cluster_comes_back_elsewhere, somebody_s_cluster_is_only_described,
@@ -42,6 +44,7 @@ pub use somebody::{
     somebody_s_cluster_is_rehearsed_on, somebody_s_data_is_rehearsed_on,
     somebody_s_endpoint_is_no_single_node, somebody_s_etcd_is_external,
     somebody_s_first_node_is_replaced, somebody_s_load_balancer_stays,
+    somebody_s_loss_of_a_node_is_rehearsed,
 };
 pub use speed::five_servers_become_a_cluster;
 pub use unlike::{
@@ -315,6 +318,10 @@ fn faults_within_end_by_themselves(servers: &Servers, node: &str) -> Result {
         cat /proc/[0-9]*/status 2>/dev/null | grep -c '^State:.T' || true
         pgrep --exact --count kubelet || true";
     let seen = || says(servers.command(&["ssh", node, SEEN])?);
+    let kubelet = || says(servers.command(&["ssh", node, "pgrep --exact kubelet || true"])?);
+    let before = kubelet()?;
+    says(servers.command(&["node", "kill", node, "--component", "kubelet"])?)?;
+    expect(kubelet()? != before, format!("kubelet {before} is gone"))?;
     let faults: [&[&str]; 5] = [
         &["lose-packets", node, "--percent", "100"],
         &["lose-packets", node, "--percent", "100", "--outbound"],

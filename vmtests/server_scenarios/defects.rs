@@ -1,6 +1,6 @@
 //! What goes wrong with clusters that somebody has made, each thing made real.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use regent::image::NodeImage;
 
@@ -13,15 +13,124 @@ use crate::recovery_scenarios::END;
 use crate::scenarios::expect;
 use crate::servers::Servers;
 
-/// On the first control-plane node: every CoreDNS comes to it, the keys that others could join by are gone, and etcd counts a member on a server from
-/// which somebody has tried to join in vain.
+const AS_ADMIN: &str = "export KUBECONFIG=/etc/kubernetes/admin.conf";
+
+/// Something that is wrong with a cluster of two control-plane nodes.
+struct Defect {
+    /// What makes it so.
+    by: &'static str,
+    /// What `regent doctor --cluster` says of it.
+    named: &'static str,
+    /// The step of `up` that mends it.
+    step: &'static str,
+}
+
+const TWO: Defect = Defect {
+    by: "",
+    named: "2 nodes survive no more losses than 1",
+    step: "join control plane",
+};
+
+const CROWDED: Defect = Defect {
+    by: "kubectl cordon server2
+        kubectl --namespace kube-system rollout restart deployment/coredns
+        kubectl --namespace kube-system rollout status deployment/coredns --timeout 60s
+        kubectl uncordon server2",
+    named: "every CoreDNS is on server1",
+    step: "settle",
+};
+
+const NO_KEYS: Defect = Defect {
+    by: "kubectl --namespace kube-system delete secret kubeadm-certs",
+    named: "kubeadm-certs is gone",
+    step: "join control plane",
+};
+
+const NO_ADMIN: Defect = Defect {
+    by: "rm /etc/kubernetes/admin.conf",
+    named: "server2 lacks admin.conf",
+    step: "restore",
+};
+
+impl Defect {
+    /// It is made real on the second server, adopted, named, and gone when a third node has joined.
+    fn is_mended(&self, image: &NodeImage) -> Seen {
+        let servers = adopted_after(image, self.by)?;
+        names(
+            &servers,
+            &[self.named, &format!("by its step `{}`", self.step)],
+        )?;
+        let (took, done) = a_third_joins(&servers)?;
+        expect(done.contains(self.step), done)?;
+        let mended = examined(&servers)?;
+        expect(
+            mended.contains("DNS") && !mended.contains(self.named),
+            mended,
+        )?;
+        servers.end()?;
+        Ok(format!("mended in {took:.1?}"))
+    }
+}
+
+/// A cluster of two behind a load balancer, on whose second server its administrator has done something.
+fn adopted_after(image: &NodeImage, script: &str) -> Result<Servers> {
+    let (servers, _) = Servers::with_a_load_balancer(image)?;
+    servers.on(1, &format!("{AS_ADMIN}\n{script}"))?;
+    says(servers.command(&["adopt", "--ssh", &servers.addresses().0[0]])?)?;
+    Ok(servers)
+}
+
+/// How long that took, and what was said.
+fn a_third_joins(servers: &Servers) -> Result<(Duration, String)> {
+    let joins = format!(
+        "controlPlane:\n  machines: [{}]\n",
+        servers.addresses().0[2]
+    );
+    servers.edit("controlPlane:\n", &joins)?;
+    let begun = Instant::now();
+    let up = finish(servers.command(&["up"])?)?;
+    expect(up.status.success(), said(&up))?;
+    Ok((begun.elapsed(), said(&up)))
+}
+
+/// Two control-plane nodes, of which none may be lost.
+pub fn somebody_s_two_nodes_get_a_third(image: &NodeImage) -> Seen {
+    TWO.is_mended(image)
+}
+
+/// No pod finds a name without the first.
+pub fn somebody_s_coredns_are_on_one_node(image: &NodeImage) -> Seen {
+    CROWDED.is_mended(image)
+}
+
+/// What `--upload-certs` had left is gone.
+pub fn somebody_s_keys_to_join_by_are_gone(image: &NodeImage) -> Seen {
+    NO_KEYS.is_mended(image)
+}
+
+/// Nobody could look after the cluster from the second.
+pub fn somebody_s_node_has_no_admin_conf(image: &NodeImage) -> Seen {
+    NO_ADMIN.is_mended(image)
+}
+
+/// Its owner wants CoreDNS on one node. That keeps nobody from joining, stays, and is named.
+pub fn somebody_s_coredns_are_pinned(image: &NodeImage) -> Seen {
+    const PINS: &str = r#"kubectl --namespace kube-system patch deployment/coredns \
+            --patch '{"spec": {"template": {"spec": {"nodeSelector": {"kubernetes.io/hostname": "server1"}}}}}'
+        kubectl --namespace kube-system rollout status deployment/coredns --timeout 60s"#;
+    let servers = adopted_after(image, PINS)?;
+    let asked = "kubectl --namespace kube-system get deployment/coredns --output jsonpath={.spec}";
+    let spec = || servers.on(0, &format!("{AS_ADMIN}\n{asked}"));
+    let before = spec()?;
+    let (took, _) = a_third_joins(&servers)?;
+    expect(spec()? == before, format!("CoreDNS is still {before}"))?;
+    names(&servers, &[CROWDED.named])?;
+    servers.end()?;
+    Ok(format!("a third node in {took:.1?}"))
+}
+
+/// On the first control-plane node: etcd counts a member on a server from which somebody has tried to join in vain.
 const FIRST: &str = "
-export KUBECONFIG=/etc/kubernetes/admin.conf
-kubectl cordon server2
-kubectl --namespace kube-system rollout restart deployment/coredns
-kubectl --namespace kube-system rollout status deployment/coredns --timeout 60s
-kubectl uncordon server2
-kubectl --namespace kube-system delete secret kubeadm-certs
 cd /etc/kubernetes/pki/etcd
 kubectl --namespace kube-system exec etcd-server1 -- etcdctl --cacert $PWD/ca.crt --cert $PWD/server.crt --key $PWD/server.key \\
     member add server3 --peer-urls https://THIRD:2380";
@@ -32,14 +141,21 @@ end apiserver.crt ca
 rm /etc/kubernetes/admin.conf
 sha256sum /var/lib/kubelet/config.yaml";
 
-/// A cluster of two control-plane nodes in that state is described; `regent doctor --cluster` names each defect, and `up` with a third node mends all.
+/// A cluster of two control-plane nodes with all of that at once is described; `regent doctor --cluster` names each defect, and `up` with a third node mends all.
 pub fn a_bad_state_is_named_and_mended(image: &NodeImage) -> Seen {
     let (servers, _) = Servers::with_a_load_balancer(image)?;
     let (addresses, _) = servers.addresses();
     let [first, second, third] = &*addresses else {
         return Err(format!("three servers, not {addresses:?}").into());
     };
-    servers.on(0, &FIRST.replace("THIRD", third))?;
+    let spoils = [
+        AS_ADMIN,
+        CROWDED.by,
+        NO_KEYS.by,
+        &FIRST.replace("THIRD", third),
+    ]
+    .join("\n");
+    servers.on(0, &spoils)?;
     let kubelet = servers.on(1, &format!("{END}\n{SECOND}"))?;
     // Its etcd founded the cluster, and would begin anew with a static pod of regent's.
     let etcd = "sha256sum /etc/kubernetes/manifests/etcd.yaml";
@@ -54,23 +170,17 @@ pub fn a_bad_state_is_named_and_mended(image: &NodeImage) -> Seen {
     let told = names(
         &servers,
         &[
-            "2 nodes survive no more losses than 1",
-            "every CoreDNS is on server1",
+            TWO.named,
+            CROWDED.named,
             "met an API server whose certificate has ended",
             &left,
-            "server2 lacks admin.conf",
+            NO_ADMIN.named,
             "server1 lacks scheduler.conf, kubelet.conf",
-            "kubeadm-certs is gone",
+            NO_KEYS.named,
         ],
     )?;
 
-    let joins = format!("controlPlane:\n  machines: [{third}]\n");
-    servers.edit("controlPlane:\n", &joins)?;
-    let begun = Instant::now();
-    let up = finish(servers.command(&["up"])?)?;
-    let took = begun.elapsed();
-    let done = said(&up);
-    expect(up.status.success(), &done)?;
+    let (took, done) = a_third_joins(&servers)?;
     for step in ["restore", "forget member", "join control plane", "settle"] {
         let as_told = told.contains(&format!("by its step `{step}`")) && done.contains(step);
         expect(as_told, format!("`{step}` in both {told} and {done}"))?;

@@ -13,7 +13,7 @@ use crate::lab::Result;
 use crate::life_scenarios::Cost;
 use crate::migration_scenarios::{MOVED, none_failed, up_amid_clients};
 use crate::process::{refuses, says};
-use crate::program::{APP, FAILED, PODS, at, passes};
+use crate::program::{APP, FAILED, PODS, USAGE, at, judged, passes};
 use crate::runner::in_full;
 use crate::scenarios::expect;
 use crate::servers::Servers;
@@ -80,7 +80,28 @@ pub fn somebody_s_cluster_is_rehearsed_on(image: &NodeImage) -> Seen {
     Ok(format!("{took:.1?}"))
 }
 
-/// The same in a twin that has the data of a tutorial's cluster, from a backup: its application runs there, and its Secrets are gone.
+/// What the loss of a node would cost a cluster of three is found out in its twin.
+pub fn somebody_s_loss_of_a_node_is_rehearsed(image: &NodeImage) -> Seen {
+    const SERVERS: &str = "pgrep --exact 'etcd|kube-apiserver'";
+    let servers = Servers::behind_the_first(image, 3)?;
+    says(servers.command(&["adopt", "--ssh", &servers.addresses().0[0]])?)?;
+    let nobody = refuses(
+        servers.command(&["rehearse", "--target", "any-worker"])?,
+        USAGE,
+    )?;
+    expect(nobody.contains("there is no worker"), nobody)?;
+    let before = servers.on(0, SERVERS)?;
+    let rehearse = ["rehearse", "--json", "--target", "server1", "--hold", "20"];
+    let verdict = judged(|| servers.command(&rehearse))?;
+    // Everybody knows this cluster by that node's address, so its other two are of no use.
+    let shown = verdict["verdict"] == "fail" && verdict["ledger"]["lost"] == 0;
+    expect(shown, format!("an outage, not {}", verdict["reasons"]))?;
+    expect(servers.on(0, SERVERS)? == before, "the node itself runs on")?;
+    servers.end()?;
+    Ok(format!("its twin says {}", verdict["reasons"][0]))
+}
+
+/// A migration is rehearsed in a twin that has the data of a tutorial's cluster, from a backup: its application runs there, and its Secrets are gone.
 pub fn somebody_s_data_is_rehearsed_on(image: &NodeImage) -> Seen {
     let servers = Servers::with_a_cluster(image)?;
     let regent = |args: &[&str]| says(servers.command(args)?);
@@ -145,6 +166,8 @@ fn amid_clients(servers: &Servers) -> Seen {
 /// The same under all the load of a verification, of whose requests in full none fails. Its clients and three servers that unpack images have the same processors, so it may
 /// take three times as long.
 fn under_load(servers: &Servers) -> Seen {
+    let asked = refuses(servers.command(&["verify", "--during", "true"])?, USAGE)?;
+    expect(asked.contains("--i-know-this-is kubernetes"), asked)?;
     let verdict = goes_well(|| servers.under_load("up"))?;
     let cost = Cost::of(&verdict)?;
     if !in_full() {
