@@ -1,6 +1,7 @@
 //! A cluster's data as its twin has it: without what is of somebody's servers, and without its key for Secrets.
 
 use crate::derive::twin_name;
+use crate::event::chain;
 use crate::kubernetes::{Kubernetes, patiently};
 use crate::recipe::load_balancer::NOTICED;
 use crate::recipe::rotate::reencrypt;
@@ -41,8 +42,15 @@ pub async fn part_secrets(site: &Site, deleted: bool) -> Result<(), RecipeError>
         events.note(
             "the twin gets its own key for Secrets, for which API servers look once a minute",
         );
-        let count = reencrypt(site).await?;
-        events.note(format!("Secrets encrypted anew in the twin: {count}"));
+        match reencrypt(site).await {
+            Ok(count) => events.note(format!("Secrets encrypted anew in the twin: {count}")),
+            // One that guards Secrets seldom has its image in a twin.
+            Err(error) if chain(&error).contains("webhook") => {
+                let why = chain(&error);
+                events.warn(format!("the twin keeps the cluster's key, too: {why}"));
+            }
+            Err(error) => return Err(error),
+        }
     } else if !deleted {
         events.warn("the cluster does not encrypt its Secrets, and its twin has them as they are: `--without-secrets` deletes them");
         return Ok(());

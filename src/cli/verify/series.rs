@@ -23,7 +23,7 @@ impl Verify {
         // How fast another machine is cannot be measured on this one.
         let here = matches!(opened.plan.connect, Connect::Private | Connect::Uri(_));
         context.on_opened(opened, async |site| {
-target::check_possible(&site, &scenario).await?;
+            target::check_possible(&site, &scenario).await?;
             let mut verdicts: Vec<Verdict> = Vec::new();
             let (mut calibrations, mut slower) = (Vec::new(), 1.0);
             while verify::goes_on(&verdicts, times, measures) {

@@ -83,7 +83,7 @@ struct Resource {
     providers: Vec<BTreeMap<String, Provider>>,
 }
 
-#[derive(Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize)]
 struct Provider {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     keys: Vec<SecretsKey>,
@@ -115,7 +115,7 @@ pub fn encryption(cipher: SecretsCipher, keys: &[SecretsKey]) -> Result<String, 
 }
 
 /// Leads from anybody's configuration to a new key for Secrets: the first writes by it and reads by the old ones too, the second has these only for other resources.
-/// An API server takes the providers of all entries that name a resource, in their order (`getTransformerOverridesAndKMSPluginProbes`).
+/// An API server takes the providers of all entries that name a resource, and those of a wildcard only where none does (`transformerFromOverrides`).
 ///
 /// # Errors
 /// When the text is no such configuration.
@@ -125,17 +125,34 @@ pub fn encryption_anew(
     key: &SecretsKey,
 ) -> Result<[String; 2], yaml::Error> {
     let mut read: EncryptionConfiguration = yaml::from_str(text)?;
-    let keys = vec![key.clone()];
-    let own = Resource {
-        resources: vec![SECRETS.to_owned()],
-        providers: vec![[(cipher.to_string(), Provider { keys })].into()],
+    let of = |name: &str| {
+        let entries = read.resources.iter();
+        let naming = entries.filter(|entry| entry.resources.iter().any(|one| one == name));
+        Some(
+            naming
+                .flat_map(|entry| entry.providers.clone())
+                .collect::<Vec<_>>(),
+        )
+        .filter(|all| !all.is_empty())
     };
-    read.resources.insert(0, own);
-    let both = yaml::to_string(&read)?;
-    for old in read.resources.iter_mut().skip(1) {
-        old.resources.retain(|name| name != SECRETS);
+    let provider = |name: String, keys| BTreeMap::from([(name, Provider { keys })]);
+    let old = [SECRETS, "*.", "*.*"].into_iter().find_map(of);
+    let mut providers = old.unwrap_or_else(|| vec![provider(PLAIN.to_owned(), Vec::new())]);
+    providers.insert(0, provider(cipher.to_string(), vec![key.clone()]));
+    for entry in &mut read.resources {
+        entry.resources.retain(|name| name != SECRETS);
     }
     read.resources.retain(|entry| !entry.resources.is_empty());
+    let resources = vec![SECRETS.to_owned()];
+    read.resources.insert(
+        0,
+        Resource {
+            resources,
+            providers,
+        },
+    );
+    let both = yaml::to_string(&read)?;
+    read.resources[0].providers.truncate(1);
     Ok([both, yaml::to_string(&read)?])
 }
 
@@ -201,6 +218,7 @@ mod tests {
         let [both, alone] = anew("secrets");
         assert!(both.starts_with(&own) && both.contains("aesgcm"), "{both}");
         assert_eq!(alone, own);
+        assert!(anew("'*.*'")[0].starts_with(&both));
         let [_, alone] = anew("secrets, configmaps");
         let rest = alone.strip_prefix(&own).unwrap();
         assert!(
