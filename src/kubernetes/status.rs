@@ -117,7 +117,9 @@ fn is_pinned(pod: PodSpec) -> bool {
     let mut selected = pod.node_selector.unwrap_or_default().into_keys();
     let affinity = pod.affinity.and_then(|affinity| affinity.node_affinity);
     let required = affinity.and_then(|to| to.required_during_scheduling_ignored_during_execution);
-    pod.node_name.is_some() || required.is_some() || selected.any(|key| key != "kubernetes.io/os")
+    pod.node_name.is_some()
+        || required.is_some()
+        || selected.any(|key| !key.ends_with("kubernetes.io/os"))
 }
 
 impl Rollout {

@@ -325,16 +325,15 @@ fn dns(plan: &Plan, world: &World) -> Option<String> {
     let lives = i32::try_from(living().count()).unwrap_or(i32::MAX);
     let available = rollout.available.min(lives);
     let has_none = |node: &&NodeStatus| !living().any(|pod| pod.node.as_ref() == Some(&node.name));
-    let closed = match rollout.pinned {
-        true => 0,
-        false => addons::closed(plan, &api.nodes).filter(has_none).count(),
+    let closed = addons::closed(plan, &api.nodes).filter(has_none).count();
+    // The deployment may have been scaled down. Who has made a cluster without regent may want fewer, and how many find room where somebody has pinned
+    // them is his affair. All need one.
+    let planned = i32::try_from(addons::replicas(plan)).unwrap_or(0);
+    let wanted = match plan.adopted().next() {
+        _ if rollout.pinned => 1,
+        None => rollout.wanted.max(planned),
+        Some(_) => rollout.wanted,
     };
-    // The deployment may have been scaled down. Who has made a cluster without regent, or has chosen its nodes, may want fewer, and needs one.
-    let planned = match plan.adopted().next() {
-        None if !rollout.pinned => addons::replicas(plan),
-        _ => 0,
-    };
-    let wanted = rollout.wanted.max(i32::try_from(planned).unwrap_or(0));
     let wanted = (wanted - i32::try_from(closed).unwrap_or(0)).max(1);
     if !rollout.observed {
         Some("the deployment coredns has changed and its controller has not reported".to_owned())

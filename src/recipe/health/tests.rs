@@ -224,7 +224,7 @@ fn coredns_that_somebody_has_pinned_to_a_node_stay_there() {
     let api = api(&mut cluster.1);
     api.dns_pods = vec![api.dns_pods[0].clone(); 2];
     api.dns = Some(Rollout {
-        wanted: 2,
+        wanted: 4,
         available: 2,
         observed: true,
         pinned: true,
