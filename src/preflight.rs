@@ -280,7 +280,12 @@ fn network(machine: &Machine, machines: &[Machine]) -> Vec<State> {
             ));
         }
     }
-    let unpinged: Vec<_> = machine.unpinged.iter().map(named).collect();
+    let is_reached = |address: &&String| {
+        let mut lost = machine.lost.iter();
+        !lost.any(|peer| peer.address == **address && !peer.ports.is_empty())
+    };
+    let unpinged = machine.unpinged.iter().filter(is_reached);
+    let unpinged: Vec<_> = unpinged.map(named).collect();
     if !unpinged.is_empty() {
         wrong.push(doubtful(
             format!(
