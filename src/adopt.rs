@@ -7,6 +7,7 @@ mod endpoint;
 mod external_etcd;
 mod inventory;
 mod members;
+mod patches;
 mod secrets_key;
 mod static_pods;
 
@@ -39,6 +40,8 @@ pub struct Cluster {
     daemons: Vec<Value>,
     /// The pods of its control plane.
     pods: Vec<Value>,
+    /// The static pods of the machine that was looked at, as its files have them.
+    files: Vec<Value>,
     /// kube-proxy's configuration, if there is one.
     proxy: Value,
     /// The addresses of the machine that was looked at, each with the length of its network's prefix.
@@ -187,11 +190,13 @@ impl Cluster {
         let configuration = configuration.ok().and_then(|all| all.into_iter().next());
         let addresses = part("addresses")?.lines();
         let proxy = yaml::documents(part("proxy")?).map_err(|_| "proxy")?;
+        let files = yaml::documents(part("files")?).unwrap_or_default();
         Ok(Self {
             nodes: items("nodes")?,
             configuration: configuration.ok_or("configuration")?.value,
             daemons: items("daemons")?,
             pods: items("pods")?,
+            files: files.into_iter().map(|file| file.value).collect(),
             proxy: proxy
                 .into_iter()
                 .next()

@@ -83,7 +83,7 @@ pub(super) struct Comment<'a> {
     pub(super) network: Option<String>,
     /// When the certificate of its API server ends.
     pub(super) ends: Option<Timestamp>,
-    /// What its static pods have by patches, or by hand.
+    /// What its static pods have by patches, or by hand, and no patch gives a new node.
     pub(super) patched: &'a [String],
     /// kubeadm's configuration.
     pub(super) configuration: &'a Value,
@@ -113,7 +113,7 @@ impl Comment<'_> {
         }
         text += "#\n";
         text += &list(
-            "Static pods were patched or edited. That stays; nodes that join and twins are without it:",
+            "What only some static pods have, may be secret or needs their server stays there; nodes that join and twins are without it:",
             self.patched,
         );
         text += &list(

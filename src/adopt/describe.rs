@@ -8,6 +8,7 @@ use serde_json::{Map, Value, json};
 use super::comment::{BEHIND_ONE, Comment, FURTHER_NODES, HIGHLY_AVAILABLE};
 use super::endpoint::Place;
 use super::members::Member;
+use super::patches::Patched;
 use super::{AdoptError, Cluster, Inventory, secrets_key, static_pods};
 use crate::kubernetes::brings_network;
 use crate::name::ClusterName;
@@ -46,11 +47,16 @@ const COMPONENTS: [(&str, &str, &str); 4] = [
     ("etcd", "/etcd/local", "etcd"),
 ];
 
+/// The name of a file, and its text.
+type File = (String, String);
+
 /// The file of a cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Description {
     /// Its text.
     pub text: String,
+    /// The patches that give a new node what the static pods have. The text names their directory if there is any.
+    pub patches: Vec<File>,
     /// What the cluster's nodes have, and those that join would lack. The text names it too, and has nobody join while there is any.
     pub lacking: Vec<String>,
     /// What is otherwise than regent takes for granted wherever it looks at a cluster, or mends one. The text names it too, and has nothing changed while
@@ -60,7 +66,7 @@ pub struct Description {
 
 impl Cluster {
     /// Writes the file that describes it; `through` is the machine that was looked at, like which those are logged in to that the inventory lacks. What the file has no words for
-    /// stands in a comment.
+    /// stands in a comment. Patches are to be in `directory`, beside the file.
     ///
     /// # Errors
     /// When what is left without that is no file of a cluster.
@@ -69,6 +75,7 @@ impl Cluster {
         through: &Destination,
         inventory: &Inventory,
         name: Option<&ClusterName>,
+        directory: &str,
     ) -> Result<Description, AdoptError> {
         let (mut beyond, mut lacking) = (Vec::new(), self.lacking());
         let members = self.members(&mut beyond);
@@ -86,6 +93,10 @@ impl Cluster {
             none if none.is_empty() => json!({ "count": 0 }),
             some => json!({ "adopted": some }),
         };
+        let (patches, patched) = self.patches()?;
+        let mut kubeadm = Map::new();
+        kubeadm.extend((!flags.is_empty()).then(|| ("extraArgs".to_owned(), flags.into())));
+        kubeadm.extend((!patches.is_empty()).then(|| ("patches".to_owned(), directory.into())));
         let version = self.text("/kubernetesVersion").unwrap_or_default();
         let sections = [
             ("apiVersion", Some(json!("regent/v1"))),
@@ -99,16 +110,13 @@ impl Cluster {
             ("network", Some(network)),
             ("loadBalancer", Some(load_balancer)),
             ("etcd", etcd),
-            (
-                "kubeadm",
-                (!flags.is_empty()).then(|| json!({ "extraArgs": flags })),
-            ),
+            ("kubeadm", (!kubeadm.is_empty()).then(|| kubeadm.into())),
         ];
         let comment = Comment {
             through: &through.host,
             network: self.network_of_pods(),
             ends: self.ends,
-            patched: &self.patched(),
+            patched: &patched,
             configuration: &self.configuration,
             lacking: &lacking,
             beyond: &beyond,
@@ -120,18 +128,27 @@ impl Cluster {
         }
         Ok(Description {
             text,
+            patches,
             lacking,
             beyond,
         })
     }
 
-    /// What its static pods have beside flags that kubeadm's configuration does not.
-    fn patched(&self) -> Vec<String> {
-        let of = |(_, section, program)| {
-            let told = self.configuration.pointer(section);
-            static_pods::patched(&self.pods, program, told.unwrap_or(&Value::Null))
-        };
-        COMPONENTS.into_iter().flat_map(of).collect()
+    /// What its static pods have beside flags that kubeadm's configuration does not: the files of patches, and the names of what these lack.
+    fn patches(&self) -> Result<(Vec<File>, Vec<String>), yaml::Error> {
+        let (mut files, mut named) = (Vec::new(), Vec::new());
+        for (_, section, program) in COMPONENTS {
+            let told = self.configuration.pointer(section).unwrap_or(&Value::Null);
+            let Patched { patch, left } = Patched::of(&self.pods, &self.files, program, told);
+            if let Some(patch) = patch {
+                let head = format!(
+                    "# What `regent adopt` found in every static pod of {program}, and kubeadm does not give it.\n"
+                );
+                files.push((format!("{program}.yaml"), head + &yaml::to_string(&patch)?));
+            }
+            named.extend(left);
+        }
+        Ok((files, named))
     }
 
     /// What it is called here: as the user says, or as kubeadm does.

@@ -40,6 +40,10 @@ echo '--- daemons'
 kubectl get daemonsets --all-namespaces --output json
 echo '--- pods'
 kubectl --namespace kube-system get pods --selector tier=control-plane --output json
+echo '--- files'
+for file in etcd kube-apiserver kube-controller-manager kube-scheduler; do
+	printf '%s\n---\n' "$(cat /etc/kubernetes/manifests/$file.yaml 2>/dev/null)"
+done
 proxy=$(kubectl --namespace kube-system get configmap kube-proxy --ignore-not-found --output 'jsonpath={.data.config\.conf}')
 echo '--- proxy'
 printf '%s\n' "$proxy"

@@ -80,46 +80,8 @@ pub(super) fn by_hand<'a>(
         .collect()
 }
 
-/// The volumes that kubeadm gives pods by itself, beside those for the system's certificates (`app/phases/controlplane/volumes.go`).
-const VOLUMES: [&str; 7] = [
-    "ca-certs",
-    "etcd-certs",
-    "etcd-data",
-    "etc-pki",
-    "flexvolume-dir",
-    "k8s-certs",
-    "kubeconfig",
-];
-
-/// The containers, volumes, variables and limits of a program's pods that neither kubeadm gives them nor the section of its configuration that is `told`.
-/// Only their names: values may be secret.
-pub(super) fn patched(pods: &[Value], program: &str, told: &Value) -> BTreeSet<String> {
-    fn names(list: &Value) -> impl Iterator<Item = &str> {
-        let all = list.as_array().into_iter().flatten();
-        all.filter_map(|one| one["name"].as_str())
-    }
-    let is_kubeadms = |name: &str| {
-        name.ends_with("ca-certificates") || VOLUMES.iter().any(|own| name.starts_with(own))
-    };
-    let mut found = BTreeSet::new();
-    for pod in of(pods, program) {
-        let (spec, own) = (&pod["spec"], &pod["spec"]["containers"][0]);
-        let is_told = |key: &str, name| names(&told[key]).any(|told| told == name);
-        let containers = names(&spec["containers"]).filter(|name| *name != program);
-        let volumes = names(&spec["volumes"])
-            .filter(|name| !is_kubeadms(name) && !is_told("extraVolumes", *name));
-        let variables = names(&own["env"]).filter(|name| !is_told("extraEnvs", *name));
-        let limits = own["resources"]["limits"].as_object().into_iter().flatten();
-        found.extend(containers.map(|name| format!("{program}: the container {name}")));
-        found.extend(volumes.map(|name| format!("{program}: the volume {name}")));
-        found.extend(variables.map(|name| format!("{program}: the variable {name}")));
-        found.extend(limits.map(|(name, _)| format!("{program}: a limit of {name}")));
-    }
-    found
-}
-
 /// The pods of a program.
-fn of<'a>(pods: &'a [Value], program: &str) -> impl Iterator<Item = &'a Value> {
+pub(super) fn of<'a>(pods: &'a [Value], program: &str) -> impl Iterator<Item = &'a Value> {
     let is_its = move |pod: &&Value| pod["metadata"]["labels"]["component"] == program;
     pods.iter().filter(is_its)
 }
@@ -215,30 +177,9 @@ mod tests {
 
     use super::*;
 
-    #[test]
-    fn what_only_a_patch_has_brought_is_named() {
-        let named =
-            |names: &[&str]| Value::from_iter(names.iter().map(|name| json!({ "name": name })));
-        let own = json!({ "name": "etcd", "env": named(&["TOLD", "GOGC"]), "resources": { "limits": { "memory": "1Gi" } } });
-        let volumes = named(&["etcd-data", "usr-share-ca-certificates", "told", "backups"]);
-        let pod = json!({
-            "metadata": { "labels": { "component": "etcd" } },
-            "spec": { "containers": [own, { "name": "agent" }], "volumes": volumes },
-        });
-        let told = json!({ "extraEnvs": named(&["TOLD"]), "extraVolumes": named(&["told"]) });
-        let wanted = [
-            "a limit of memory",
-            "the container agent",
-            "the variable GOGC",
-            "the volume backups",
-        ];
-        let wanted = wanted.map(|what| format!("etcd: {what}"));
-        assert_eq!(patched(&[pod], "etcd", &told), wanted.into());
-    }
-
     /// Two of three API servers would have let in what the first refuses.
     #[test]
-    fn so_is_a_value_that_was_edited() {
+    fn a_value_that_was_edited_is_found() {
         let told = Map::from_iter([("v".to_owned(), json!("2"))]);
         for (flag, edited) in [
             ("--enable-admission-plugins=NodeRestriction", false),

@@ -101,6 +101,7 @@ fn on_machines(plan: &Plan, twin: &mut Plan) -> Result<(), NoTwin> {
     ] {
         flags.retain(|_, value| !value.starts_with('/'));
     }
+    ask_for_little(twin);
     own_pods(twin)?;
     // A cluster begins on its first node, which waits for an API server at the endpoint.
     twin.nodes
@@ -112,6 +113,30 @@ fn on_machines(plan: &Plan, twin: &mut Plan) -> Result<(), NoTwin> {
         twin.nodes.splice(..0, balancer(plan));
     }
     Ok(())
+}
+
+/// A patch may have a static pod ask for what a server has, and then none starts on a smaller node: the last one has it ask for little.
+fn ask_for_little(twin: &mut Plan) {
+    const PROGRAMS: [&str; 4] = [
+        "etcd",
+        "kube-apiserver",
+        "kube-controller-manager",
+        "kube-scheduler",
+    ];
+    for program in PROGRAMS {
+        if twin
+            .patches
+            .iter()
+            .any(|(name, _)| name.starts_with(program))
+        {
+            let patch = format!(
+                "spec:\n  containers:\n  - name: {program}\n    resources: {{requests: {{cpu: 100m, memory: 100Mi}}}}\n"
+            );
+            twin.patches
+                .push((format!("{program}zzz-twin.yaml"), patch));
+        }
+    }
+    twin.patches.sort();
 }
 
 /// Nodes that somebody else has named have no number, so each has the /24 that its address stands for.
@@ -211,6 +236,19 @@ mod tests {
         assert_eq!(twin.extra_args.api_server.keys().collect::<Vec<_>>(), ["v"]);
         // The lab's side of the bridge is not where a server is.
         assert_eq!(twin.network.gateway.to_string(), "192.0.2.254");
+    }
+
+    #[test]
+    fn the_twin_of_servers_has_their_patches_and_room_for_them() {
+        let mut servers = planned(adopted);
+        let names = ["etcd.yaml", "etcd1+json.yaml", "kubeletconfiguration.yaml"];
+        servers.patches = names.map(|name| (name.to_owned(), "{}".to_owned())).into();
+        let twin = twin(&servers).unwrap();
+        let first = twin.control_plane().next().unwrap();
+        let files = first.files.iter();
+        let patches = files.filter_map(|file| file.path.strip_prefix(crate::plan::PATCHES).ok());
+        let wanted = [names[0], names[1], "etcdzzz-twin.yaml", names[2]];
+        assert_eq!(patches.collect::<Vec<_>>(), wanted);
     }
 
     /// What `up` can do to a cluster it can do to its twin.

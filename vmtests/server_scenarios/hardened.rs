@@ -24,6 +24,10 @@ const READS: &str = "kubectl get secret sealed --output=jsonpath={.data.word} | 
 /// Holds on a node whose etcd has Secrets by a key of regent's, and that lacks their owner's.
 const OTHER_KEY: &str = "grep -q k8s:enc:aescbc:v1:key1: /var/lib/etcd/member/snap/db && ! grep -rq secretbox /var/lib/etcd/member/snap/db /etc/kubernetes";
 
+/// Holds on a node whose static pods have what their owner's patches say, but for what may be secret.
+const PATCHED: &str = "cd /etc/kubernetes/manifests && grep -q failureThreshold:.20 etcd.yaml && grep -q memory:.5Gi kube-apiserver.yaml \
+    && grep -q GOGC kube-apiserver.yaml && ! grep -q OWN_TOKEN kube-apiserver.yaml";
+
 /// Takes a node's API server away, and waits until that has ended.
 const LOSES_ITS_SERVER: &str = "rm /etc/kubernetes/manifests/kube-apiserver.yaml
 timeout 60 sh -c 'while pgrep -x kube-apiserver; do sleep 0.2; done'";
@@ -39,7 +43,7 @@ fn adopted(image: &NodeImage) -> Result<Servers> {
     Ok(servers)
 }
 
-/// The API servers of these nodes read that Secret, each by itself.
+/// The API servers of these nodes read that Secret, each by itself, and are patched as the first one was.
 fn read_it(servers: &Servers, nodes: &[usize]) -> Result {
     let (addresses, _) = servers.addresses();
     nodes.iter().try_for_each(|number| {
@@ -47,18 +51,18 @@ fn read_it(servers: &Servers, nodes: &[usize]) -> Result {
             "kubectl --kubeconfig /etc/kubernetes/admin.conf --server https://{}:6443",
             addresses[*number]
         );
-        let reads = READS.replace("kubectl", &own);
+        let reads = format!("{} && {PATCHED}", READS.replace("kubectl", &own));
         says(servers.command(&["ssh", &format!("m{number}"), &reads])?).map(drop)
     })
 }
 
-/// Its twin reads its Secret, by another key, and so do the nodes that join it, also one that has lost its API server's static pod. Its key cannot be taken away.
+/// Its twin has its patches and reads its Secret, by another key, and so do the nodes that join it, also one that has lost its API server's static pod. Its key cannot be taken away.
 pub fn somebody_s_secrets_are_read_everywhere(image: &NodeImage) -> Seen {
     let servers = adopted(image)?;
     let regent = |args: &[&str]| says(servers.command(args)?);
     let reads = at(
         &servers.cluster_file()?,
-        &format!("@regent {READS} && @regent ssh server1 '{OTHER_KEY}'"),
+        &format!("@regent {READS} && @regent ssh server1 '{OTHER_KEY} && {PATCHED}'"),
     );
     let rehearse = [
         &["rehearse", "--json", "--budget", "30s"],

@@ -93,9 +93,9 @@ impl Servers {
         Self::with_a_cluster_by(image, &["init"])
     }
 
-    /// The same, with more of its owner's: a key for its Secrets, another domain, less patience with its nodes.
+    /// The same, with more of its owner's: a key for its Secrets, another domain, less patience with its nodes, patches.
     pub fn with_a_hardened_cluster(image: &NodeImage) -> Result<Self> {
-        Self::with_a_cluster_by(image, &["harden", "init"])
+        Self::with_a_cluster_by(image, &["harden", "patch", "init"])
     }
 
     fn with_a_cluster_by(image: &NodeImage, steps: &[&str]) -> Result<Self> {

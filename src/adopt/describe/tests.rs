@@ -55,7 +55,7 @@ fn cluster() -> Cluster {
     let pods = json!({ "items": [server] });
     let said = format!(
         "--- nodes\n{}\n--- configuration\n{CONFIGURATION}\n--- daemons\n{daemons}\n\
-         --- pods\n{pods}\n--- proxy\nmode: \"\"\n--- addresses\n\
+         --- pods\n{pods}\n--- files\n\n--- proxy\nmode: \"\"\n--- addresses\n\
          2: eth0    inet 192.0.2.11/24 brd 192.0.2.255 scope global eth0\\       valid_lft forever\n\
          --- endpoint\n192.0.2.9\n--- certificate\n\n--- key\n",
         json!({ "items": nodes })
@@ -71,7 +71,8 @@ impl Cluster {
             text,
             lacking,
             beyond,
-        } = self.describe(through, &Inventory::default(), None)?;
+            ..
+        } = self.describe(through, &Inventory::default(), None, "patches")?;
         assert_eq!(read(&text).changes.is_allowed(), beyond.is_empty());
         match beyond.is_empty() {
             true => Ok(text),
@@ -313,7 +314,7 @@ fn all_that_the_file_has_no_words_for_is_named() {
 fn by_hand(cluster: &mut Cluster, program: &str, flag: &str) {
     let pod = &mut cluster.pods[0];
     pod["metadata"]["labels"] = json!({ "component": program });
-    pod["spec"]["containers"] = json!([{ "command": [program, flag] }]);
+    pod["spec"]["containers"] = json!([{ "name": program, "command": [program, flag] }]);
 }
 
 #[test]
@@ -336,11 +337,24 @@ fn what_the_file_has_no_words_for_is_a_comment() {
     cluster.daemons.pop();
     cluster.ends = "2027-12-20T10:00:00Z".parse().ok();
     cluster.pods.last_mut().unwrap()["spec"]["volumes"] = json!([{ "name": "backups" }]);
-    let Description { text, lacking, .. } = cluster
-        .describe(&through, &Inventory::default(), None)
+    cluster.pods[0]["spec"]["containers"][0]["resources"] =
+        json!({ "limits": { "memory": "4Gi" } });
+    cluster.files.clone_from(&cluster.pods);
+    let Description {
+        text,
+        patches,
+        lacking,
+        ..
+    } = cluster
+        .describe(&through, &Inventory::default(), None, "patches")
         .unwrap();
     assert_eq!((lacking.len(), read(&text).joining), (3, Consent::Refused));
     snapshot("adopted", &text);
+    let [(name, patch)] = &*patches else {
+        panic!("{patches:?}")
+    };
+    assert_eq!(name, "etcd.yaml");
+    snapshot("adopted-patch", patch);
 }
 
 #[test]
@@ -357,7 +371,7 @@ fn what_would_lead_regent_astray_is_a_comment_and_keeps_it_away() {
     snapshot(
         "only-described",
         &cluster
-            .describe(&through, &Inventory::default(), None)
+            .describe(&through, &Inventory::default(), None, "patches")
             .unwrap()
             .text,
     );

@@ -68,7 +68,7 @@ fn written(
                 advertise_address: node.address,
             },
             certificate_key: secrets.certificate_key.as_str(),
-            patches: patches(plan),
+            patches: patches(plan, node),
             timeouts: timeouts(plan.driver),
         })?,
         yaml::to_string(&cluster)?,
@@ -144,7 +144,7 @@ pub fn join(plan: &Plan, node: &NodePlan, secrets: &JoinSecrets) -> Result<Strin
             },
             certificate_key: secrets.certificate_key.as_ref().map(CertificateKey::as_str),
         }),
-        patches: patches(plan),
+        patches: patches(plan, node),
         timeouts: timeouts(plan.driver),
     })
 }
@@ -155,15 +155,16 @@ pub fn upgrade_arguments(plan: &Plan, node: &NodePlan) -> String {
     // Whoever has set it up may have told its kubelet more than the cluster's configuration says.
     let kept = if node.adopted { ",kubelet-config" } else { "" };
     let ignored = ignored_preflight_errors(plan.driver, node).join(",");
-    let patches = match patches(plan) {
+    let patches = match patches(plan, node) {
         Some(Patches { directory }) => format!(" --patches={directory}"),
         None => String::new(),
     };
     format!("--skip-phases=control-plane,addon{kept} --ignore-preflight-errors={ignored}{patches}")
 }
 
-fn patches(plan: &Plan) -> Option<Patches> {
-    (!plan.patches.is_empty()).then_some(Patches { directory: PATCHES })
+/// What somebody else has set up is patched already, and has no files of regent's.
+fn patches(plan: &Plan, node: &NodePlan) -> Option<Patches> {
+    (!plan.patches.is_empty() && !node.adopted).then_some(Patches { directory: PATCHES })
 }
 
 /// kubeadm's own waits are 4 and 5 minutes. With a container's, several times what a healthy node takes on two busy
