@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::event::chain;
-use crate::kubernetes::{Borne, Kubernetes, patiently};
+use crate::kubernetes::{Borne, Kubernetes, Rollout, patiently};
 use crate::name::NodeName;
 use crate::plan::{NodeRole, Plan};
 use crate::recipe::load_balancer::NOTICED;
@@ -40,11 +40,13 @@ pub(super) async fn label(
             addons::ensure(&both, kubernetes).await.map_err(told)?;
             let nodes = kubernetes.nodes().await.map_err(told)?;
             let closed = addons::closed(&both, &nodes).count();
-            let dns = kubernetes.dns().await;
-            if !dns
-                .map_err(told)?
-                .is_some_and(|dns| dns.complete_but(closed))
-            {
+            let dns = kubernetes.dns().await.map_err(told)?;
+            // How many find room where somebody has pinned them is his affair.
+            let follows = |dns: Rollout| match dns.pinned {
+                true => dns.observed && dns.available > 0,
+                false => dns.complete_but(closed),
+            };
+            if !dns.is_some_and(follows) {
                 return Err("CoreDNS is not rolled out".to_owned());
             }
         }
