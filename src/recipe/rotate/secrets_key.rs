@@ -9,10 +9,11 @@ use serde::Serialize;
 use crate::etcd::KeyValue;
 use crate::event::chain;
 use crate::kubernetes::Kubernetes;
+use crate::name::NodeName;
 use crate::plan::NodePlan;
 use crate::recipe::control_plane::member;
 use crate::recipe::encryption::{draw, keep, push};
-use crate::recipe::lookup::{api_server, planned, session};
+use crate::recipe::lookup::{api_server, session};
 use crate::recipe::observe::etcd_below;
 use crate::recipe::rotate::{next, refused, written};
 use crate::recipe::{RecipeError, wait};
@@ -94,12 +95,10 @@ pub(in crate::recipe) async fn seal(site: &Site) -> Result<bool, RecipeError> {
 /// API servers have it, one may write what another cannot read.
 pub(in crate::recipe) async fn reencrypt(site: &Site) -> Result<usize, RecipeError> {
     let (nodes, any) = (|| site.plan.control_plane(), member(site).await?);
-    let old = read(site, planned(site, &any)?).await?;
+    let (text, old) = file(site, &any).await?;
     let last = old.iter().map(SecretsKey::number).max().unwrap_or(0);
     let key = draw(last.saturating_add(1))?;
-    let text = session(site, &any)?.read(SECRETS_KEY).await?;
-    let [both, alone] =
-        encryption_anew(&String::from_utf8_lossy(&text), site.plan.secrets(), &key)?;
+    let [both, alone] = encryption_anew(&text, site.plan.secrets(), &key)?;
     try_join_all(nodes().map(|node| push(site, node, both.clone().into()))).await?;
     try_join_all(nodes().map(|node| loaded(site, node))).await?;
     let api = Kubernetes::connect(&site.kubeconfig()).await?;
@@ -118,11 +117,20 @@ fn known(files: &[Vec<SecretsKey>], number: u32) -> Result<SecretsKey, RecipeErr
 
 /// The keys that a control-plane node has.
 async fn read(site: &Site, node: &NodePlan) -> Result<Vec<SecretsKey>, RecipeError> {
-    let text = session(site, &node.name)?.read(SECRETS_KEY).await?;
-    let keys = encryption_keys(&String::from_utf8_lossy(&text));
-    keys.map_err(|error| {
-        RecipeError::Mismatch(format!("{}: {SECRETS_KEY}: {}", node.name, chain(&error)))
-    })
+    Ok(file(site, &node.name).await?.1)
+}
+
+/// The same behind the text of their file.
+async fn file(site: &Site, node: &NodeName) -> Result<(String, Vec<SecretsKey>), RecipeError> {
+    let text = session(site, node)?.read(SECRETS_KEY).await?;
+    let text = String::from_utf8_lossy(&text).into_owned();
+    match encryption_keys(&text) {
+        Ok(keys) => Ok((text, keys)),
+        Err(error) => Err(RecipeError::Mismatch(format!(
+            "{node}: {SECRETS_KEY}: {}",
+            chain(&error)
+        ))),
+    }
 }
 
 /// Waits until a node's API server has what is on its disk.
