@@ -54,8 +54,8 @@ pub struct Rehearse {
     /// Leave the twin as it is then; `regent --twin down` removes it
     #[arg(long)]
     keep: bool,
-    /// Delete the backup's Secrets in the twin, before the command runs; pods that need one do not start then. Else those that are
-    /// encrypted get a key of the twin's own
+    /// Delete the backup's Secrets in the twin, before the command runs; pods that need one do not start then. With or without
+    /// this, a twin that encrypts Secrets gets a key of its own
     #[arg(long, requires = "from")]
     without_secrets: bool,
 

@@ -72,7 +72,7 @@ pub struct Verify {
         long,
         value_name = "COMMAND",
         value_parser = NonEmptyStringValueParser::new(),
-        conflicts_with_all = ["fault", "target", "percent", "milliseconds", "seconds", "component", "hold", "no_heal", "times", "save", "against"]
+        conflicts_with_all = ["faults", "no_heal", "times", "save", "against"]
     )]
     during: Option<String>,
     /// Of `--during`: how long any client may be without the cluster; with `0s` no request may fail
@@ -96,13 +96,13 @@ pub struct Verify {
     /// Do what this file says to whom it says, one run each, and compare how the cluster gets over it with what the file expects; with `all`, the
     /// matrix that comes with regent (`docs/matrix.yaml`), and without a file the short part of that; with `twins`, the one that is done to twins of
     /// the cluster, which need not run (`docs/matrix-twins.yaml`)
-    #[arg(long, value_name = "FILE", num_args = 0..=1, group = "cells", conflicts_with_all = ["fault", "target", "percent", "milliseconds", "seconds", "component", "hold", "no_heal", "times", "save", "against", "during"])]
+    #[arg(long, value_name = "FILE", num_args = 0..=1, group = "cells", conflicts_with_all = ["faults", "no_heal", "times", "save", "against", "during"])]
     matrix: Option<Option<Utf8PathBuf>>,
     /// Of `--matrix`: do only this part of it, such as `1/4`
     #[arg(long, value_name = "PART", requires = "matrix")]
     shard: Option<Shard>,
     /// Go on with the matrix in this directory, which was ended early
-    #[arg(long, value_name = "DIR", group = "cells", conflicts_with_all = ["fault", "target", "percent", "milliseconds", "seconds", "component", "hold", "no_heal", "times", "save", "against", "during", "out"])]
+    #[arg(long, value_name = "DIR", group = "cells", conflicts_with_all = ["faults", "no_heal", "times", "save", "against", "during", "out"])]
     resume: Option<Utf8PathBuf>,
     /// Of `--matrix` and `--resume`: where a run leaves the cluster sick, go on from this snapshot instead of mending it; what the lab has then is gone
     #[arg(long, value_name = "SNAPSHOT", requires = "cells")]
@@ -111,7 +111,7 @@ pub struct Verify {
     #[arg(long, value_name = "CLUSTER", conflicts_with = "judge")]
     i_know_this_is: Option<ClusterName>,
     /// Judge the evidence in this directory again; no cluster is needed
-    #[arg(long, value_name = "DIR", conflicts_with_all = ["fault", "target", "hold", "no_heal", "times", "save", "against", "out", "during", "matrix", "resume"])]
+    #[arg(long, value_name = "DIR", conflicts_with_all = ["faults", "no_heal", "times", "save", "against", "out", "during", "matrix", "resume"])]
     judge: Option<Utf8PathBuf>,
 }
 
