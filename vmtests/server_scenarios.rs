@@ -3,6 +3,7 @@
 mod balancer;
 mod defects;
 mod hardened;
+mod killed_tester;
 mod life;
 mod other_systems;
 mod somebody;
@@ -19,7 +20,7 @@ use crate::cluster::Seen;
 use crate::lab::Result;
 use crate::life_scenarios::Cost;
 use crate::process::{finish, killed, refuses, said, says};
-use crate::program::{FAILED, LACKING, USAGE, judged, note};
+use crate::program::{FAILED, LACKING, USAGE, at, judged, note};
 use crate::runner::in_full;
 use crate::scenarios::expect;
 use crate::servers::Servers;
@@ -37,6 +38,7 @@ pub use hardened::{
     somebody_s_cluster_comes_back_elsewhere, somebody_s_cluster_is_only_described,
     somebody_s_secrets_are_read_everywhere,
 };
+pub use killed_tester::a_server_outlives_its_tester;
 pub use life::{somebody_s_cluster_outlives_its_first_node, somebody_s_upgrade_is_rehearsed};
 pub use other_systems::{servers_have_an_older_debian, servers_have_ubuntu_s_programs};
 pub use somebody::{
@@ -133,6 +135,21 @@ pub fn servers_are_load_balancers(_: &NodeImage) -> Seen {
     servers.are_as_before()?;
     servers.end()?;
     Ok("the API was reached without either".to_owned())
+}
+
+/// What it costs to replace a control-plane node on a server is found out in the cluster's twin; on the servers nothing ends.
+pub fn a_replacement_on_servers_is_rehearsed(_: &NodeImage) -> Seen {
+    const SERVING: &str = "pgrep --exact 'etcd|kube-apiserver'";
+    let servers = Servers::start()?;
+    says(servers.regent("nu", &["up"])?)?;
+    let before = servers.on(1, SERVING)?;
+    let replace = at(&servers.cluster_file()?, "@regent replace m2");
+    let rehearse = ["rehearse", "--json", "--budget", "30s", &replace];
+    let cost = Cost::of(&goes_well(|| servers.command(&rehearse))?)?;
+    expect(servers.on(1, SERVING)? == before, "m2 itself runs on")?;
+    says(servers.command(&["down"])?)?;
+    servers.end()?;
+    Ok(cost.to_string())
 }
 
 /// A cluster on servers goes to the next version of Kubernetes while clients use it: each server's node is made anew, with what it is sent.

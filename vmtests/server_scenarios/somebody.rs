@@ -94,11 +94,18 @@ pub fn somebody_s_loss_of_a_node_is_rehearsed(image: &NodeImage) -> Seen {
     let rehearse = ["rehearse", "--json", "--target", "server1", "--hold", "20"];
     let verdict = judged(|| servers.command(&rehearse))?;
     // Everybody knows this cluster by that node's address, so its other two are of no use.
+    let outage = Cost::of(&verdict)?.outage;
     let shown = verdict["verdict"] == "fail" && verdict["ledger"]["lost"] == 0;
-    expect(shown, format!("an outage, not {}", verdict["reasons"]))?;
+    expect(
+        shown && outage >= 20.0,
+        format!(
+            "an outage as long as the loss, not {outage} s: {}",
+            verdict["reasons"]
+        ),
+    )?;
     expect(servers.on(0, SERVERS)? == before, "the node itself runs on")?;
     servers.end()?;
-    Ok(format!("its twin says {}", verdict["reasons"][0]))
+    Ok(format!("its twin is without its API for {outage:.1} s"))
 }
 
 /// A migration is rehearsed in a twin that has the data of a tutorial's cluster, from a backup: its application runs there, and its Secrets are gone.
@@ -200,6 +207,11 @@ fn becomes_highly_available(servers: &Servers, up: impl FnOnce(&Servers) -> Seen
     let found = regent(&["adopt", "--ssh", first])?;
     let adopted = begun.elapsed();
     expect(found.contains("nothing is to be done"), found)?;
+    let file = std::fs::read_to_string(servers.cluster_file()?)?;
+    expect(
+        !file.contains("patches") && !file.contains("static pod"),
+        file,
+    )?;
     is_unchanged(servers)?;
     servers.deploys(APP)?;
     let before = regent(&PODS)?;
