@@ -10,6 +10,7 @@ mod members;
 mod patches;
 mod secrets_key;
 mod static_pods;
+mod tuning;
 
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
@@ -44,6 +45,8 @@ pub struct Cluster {
     files: Vec<Value>,
     /// kube-proxy's configuration, if there is one.
     proxy: Value,
+    /// kubelet's, as nodes that join are told it.
+    kubelet: Value,
     /// The addresses of the machine that was looked at, each with the length of its network's prefix.
     addresses: Vec<String>,
     /// The address of the control plane endpoint, as that machine knows it.
@@ -186,22 +189,20 @@ impl Cluster {
             let all: Value = serde_json::from_str(part(name)?).map_err(|_| name)?;
             all["items"].as_array().cloned().ok_or(name)
         };
-        let configuration = yaml::documents(part("configuration")?);
-        let configuration = configuration.ok().and_then(|all| all.into_iter().next());
+        let document = |name: &'static str| {
+            let all = yaml::documents(part(name)?).map_err(|_| name)?;
+            Ok::<_, &str>(all.into_iter().next().map(|first| first.value))
+        };
         let addresses = part("addresses")?.lines();
-        let proxy = yaml::documents(part("proxy")?).map_err(|_| "proxy")?;
         let files = yaml::documents(part("files")?).unwrap_or_default();
         Ok(Self {
             nodes: items("nodes")?,
-            configuration: configuration.ok_or("configuration")?.value,
+            configuration: document("configuration")?.ok_or("configuration")?,
             daemons: items("daemons")?,
             pods: items("pods")?,
             files: files.into_iter().map(|file| file.value).collect(),
-            proxy: proxy
-                .into_iter()
-                .next()
-                .map(|proxy| proxy.value)
-                .unwrap_or_default(),
+            proxy: document("proxy")?.unwrap_or_default(),
+            kubelet: document("kubelet")?.unwrap_or_default(),
             // `2: eth0    inet 192.0.2.11/24 brd …`
             addresses: addresses
                 .filter_map(|line| line.split_whitespace().nth(3))

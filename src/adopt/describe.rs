@@ -9,7 +9,7 @@ use super::comment::{BEHIND_ONE, Comment, FURTHER_NODES, HIGHLY_AVAILABLE};
 use super::endpoint::Place;
 use super::members::Member;
 use super::patches::Patched;
-use super::{AdoptError, Cluster, Inventory, secrets_key, static_pods};
+use super::{AdoptError, Cluster, Inventory, secrets_key, static_pods, tuning};
 use crate::kubernetes::brings_network;
 use crate::name::ClusterName;
 use crate::spec::layout::{API_PORT, DNS_DOMAIN};
@@ -93,7 +93,7 @@ impl Cluster {
             none if none.is_empty() => json!({ "count": 0 }),
             some => json!({ "adopted": some }),
         };
-        let (patches, patched) = self.patches()?;
+        let (patches, patched) = self.patches(&flags)?;
         let mut kubeadm = Map::new();
         kubeadm.extend((!flags.is_empty()).then(|| ("extraArgs".to_owned(), flags.into())));
         kubeadm.extend((!patches.is_empty()).then(|| ("patches".to_owned(), directory.into())));
@@ -134,19 +134,36 @@ impl Cluster {
         })
     }
 
-    /// What its static pods have beside flags that kubeadm's configuration does not: the files of patches, and the names of what these lack.
-    fn patches(&self) -> Result<(Vec<File>, Vec<String>), yaml::Error> {
+    /// What it has beside kubeadm's configuration, whose flags are `told`: the files of patches, and the names of what these lack beside flags.
+    fn patches(&self, told: &Map<String, Value>) -> Result<(Vec<File>, Vec<String>), yaml::Error> {
         let (mut files, mut named) = (Vec::new(), Vec::new());
-        for (_, section, program) in COMPONENTS {
-            let told = self.configuration.pointer(section).unwrap_or(&Value::Null);
-            let Patched { patch, left } = Patched::of(&self.pods, &self.files, program, told);
-            if let Some(patch) = patch {
-                let head = format!(
-                    "# What `regent adopt` found in every static pod of {program}, and kubeadm does not give it.\n"
-                );
-                files.push((format!("{program}.yaml"), head + &yaml::to_string(&patch)?));
-            }
+        let mut write = |name: String, place: &str, patch: &Value| {
+            let head =
+                format!("# What `regent adopt` found in {place}, and kubeadm does not give it.\n");
+            yaml::to_string(patch).map(|patch| files.push((name, head + &patch)))
+        };
+        for (component, section, program) in COMPONENTS {
+            let place = format!("every static pod of {program}");
+            let section = self.configuration.pointer(section).unwrap_or(&Value::Null);
+            let Patched { patch, left } = Patched::of(&self.pods, &self.files, program, section);
             named.extend(left);
+            if let Some(patch) = patch {
+                write(format!("{program}.yaml"), &place, &patch)?;
+            }
+            let told = told.get(component).and_then(Value::as_object);
+            let flags = tuning::of_pods(&self.pods, program, told.unwrap_or(&Map::new()));
+            if !flags.is_empty() {
+                write(
+                    format!("{program}+json.yaml"),
+                    &place,
+                    &tuning::adding(&flags),
+                )?;
+            }
+        }
+        let kubelet = tuning::of_kubelet(&self.kubelet);
+        if !kubelet.is_empty() {
+            let name = "kubeletconfiguration.yaml".to_owned();
+            write(name, "the ConfigMap kubelet-config", &kubelet.into())?;
         }
         Ok((files, named))
     }
@@ -280,10 +297,12 @@ impl Cluster {
                     beyond.push(format!("{component} has the flag --{name} twice"));
                 }
             }
+            let patched = tuning::of_pods(&self.pods, program, &named);
             for flag in static_pods::by_hand(&self.pods, program, &named) {
                 match is_settled(component, flag) {
                     _ if flag == SECRETS_FLAG => beyond.push(secrets_key::by_hand()),
                     true => beyond.push(settled_flag(program, flag)),
+                    false if patched.contains_key(flag) => {}
                     false => lacking.push(format!(
                         "--{flag} of {program}, which is in its static pod, and not so in the ConfigMap kubeadm-config"
                     )),

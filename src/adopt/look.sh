@@ -47,6 +47,9 @@ done
 proxy=$(kubectl --namespace kube-system get configmap kube-proxy --ignore-not-found --output 'jsonpath={.data.config\.conf}')
 echo '--- proxy'
 printf '%s\n' "$proxy"
+kubelet=$(kubectl --namespace kube-system get configmap kubelet-config --ignore-not-found --output 'jsonpath={.data.kubelet}')
+echo '--- kubelet'
+printf '%s\n' "$kubelet"
 echo '--- addresses'
 ip -o -4 address show scope global
 echo '--- endpoint'

@@ -26,9 +26,7 @@ const DATA: &str = "/var/lib/etcd";
 pub(super) fn data_elsewhere(pods: &[Value]) -> impl Iterator<Item = (&str, &str)> {
     of(pods, "etcd").filter_map(|pod| {
         let spec = &pod["spec"];
-        let words = spec["containers"][0]["command"].as_array();
-        let told = words.into_iter().flatten().filter_map(Value::as_str);
-        let told = told.filter_map(|word| word.strip_prefix("--data-dir="));
+        let told = flags(pod).filter_map(|(flag, value)| (flag == "data-dir").then_some(value));
         let volumes = spec["volumes"].as_array().into_iter().flatten();
         let volumes = volumes.filter(|volume| volume["name"] == "etcd-data");
         let mounted = volumes.filter_map(|volume| volume["hostPath"]["path"].as_str());
@@ -60,12 +58,6 @@ pub(super) fn by_hand<'a>(
     program: &str,
     told: &Map<String, Value>,
 ) -> BTreeSet<&'a str> {
-    let pods = of(pods, program);
-    let words = pods.filter_map(|pod| pod.pointer("/spec/containers/0/command")?.as_array());
-    let flags = words.flatten().filter_map(|word| {
-        let flag = word.as_str()?.strip_prefix("--")?;
-        Some(flag.split_once('=').unwrap_or((flag, "true")))
-    });
     let is_given = |flag: &str, value: &str| {
         let usual = VALUES.iter().find(|(name, _)| *name == flag);
         match (told.get(flag), usual) {
@@ -75,9 +67,18 @@ pub(super) fn by_hand<'a>(
             (None, None) => kubeadms(program).contains(&flag),
         }
     };
-    flags
-        .filter_map(|(flag, value)| (!is_given(flag, value)).then_some(flag))
+    let all = of(pods, program).flat_map(flags);
+    all.filter_map(|(flag, value)| (!is_given(flag, value)).then_some(flag))
         .collect()
+}
+
+/// The flags of a pod's program and their values, in their order.
+pub(super) fn flags(pod: &Value) -> impl Iterator<Item = (&str, &str)> {
+    let words = pod["spec"]["containers"][0]["command"].as_array();
+    words.into_iter().flatten().filter_map(|word| {
+        let flag = word.as_str()?.strip_prefix("--")?;
+        Some(flag.split_once('=').unwrap_or((flag, "true")))
+    })
 }
 
 /// The pods of a program.
@@ -87,7 +88,7 @@ pub(super) fn of<'a>(pods: &'a [Value], program: &str) -> impl Iterator<Item = &
 }
 
 /// The flags that kubeadm 1.34 to 1.37 gives a program by itself (`app/phases/controlplane/manifests.go` and `app/phases/etcd/local.go`).
-fn kubeadms(program: &str) -> &'static [&'static str] {
+pub(super) fn kubeadms(program: &str) -> &'static [&'static str] {
     match program {
         "kube-apiserver" => &[
             "advertise-address",

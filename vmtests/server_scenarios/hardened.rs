@@ -26,6 +26,7 @@ const OTHER_KEY: &str = "grep -q k8s:enc:aescbc:v1:key1: /var/lib/etcd/member/sn
 
 /// Holds on a node whose static pods have what their owner's patches say, but for what may be secret.
 const PATCHED: &str = "cd /etc/kubernetes/manifests && grep -q failureThreshold:.20 etcd.yaml && grep -q memory:.5Gi kube-apiserver.yaml \
+    && grep -q quota-backend-bytes=3221225472 etcd.yaml && grep -q maxPods:.77 /var/lib/kubelet/config.yaml \
     && grep -q GOGC kube-apiserver.yaml && ! grep -q OWN_TOKEN kube-apiserver.yaml";
 
 /// Takes a node's API server away, and waits until that has ended.

@@ -20,9 +20,9 @@ use crate::version_scenarios::newest;
 
 /// Its owner has given the scheduler a flag, in its static pod.
 const BY_HAND: &str = "
-sed -i '/- kube-scheduler$/a\\    - --v=1' /etc/kubernetes/manifests/kube-scheduler.yaml
+sed -i '/- kube-scheduler$/a\\    - --profiling=false' /etc/kubernetes/manifests/kube-scheduler.yaml
 export KUBECONFIG=/etc/kubernetes/admin.conf
-until kubectl --namespace kube-system get pod kube-scheduler-server1 --output yaml | grep -q -e --v=1; do sleep 0.2; done
+until kubectl --namespace kube-system get pod kube-scheduler-server1 --output yaml | grep -q -e --profiling=false; do sleep 0.2; done
 kubectl --namespace kube-system wait --for condition=Ready --timeout 90s pod/kube-scheduler-server1
 ";
 
@@ -71,7 +71,7 @@ pub fn somebody_s_cluster_outlives_its_first_node(image: &NodeImage) -> Seen {
 fn may_do_without(servers: &Servers) -> Result {
     let file = std::fs::read_to_string(servers.cluster_file()?)?;
     let named = [
-        "#   - --v of kube-scheduler",
+        "#   - --profiling of kube-scheduler",
         "#   - apiServer.extraVolumes\n#\n",
     ];
     expect(named.iter().all(|named| file.contains(named)), file)?;

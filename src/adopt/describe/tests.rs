@@ -55,7 +55,7 @@ fn cluster() -> Cluster {
     let pods = json!({ "items": [server] });
     let said = format!(
         "--- nodes\n{}\n--- configuration\n{CONFIGURATION}\n--- daemons\n{daemons}\n\
-         --- pods\n{pods}\n--- files\n\n--- proxy\nmode: \"\"\n--- addresses\n\
+         --- pods\n{pods}\n--- files\n\n--- proxy\nmode: \"\"\n--- kubelet\n\n--- addresses\n\
          2: eth0    inet 192.0.2.11/24 brd 192.0.2.255 scope global eth0\\       valid_lft forever\n\
          --- endpoint\n192.0.2.9\n--- certificate\n\n--- key\n",
         json!({ "items": nodes })
@@ -310,11 +310,12 @@ fn all_that_the_file_has_no_words_for_is_named() {
     }
 }
 
-/// Somebody has written a flag into a static pod.
-fn by_hand(cluster: &mut Cluster, program: &str, flag: &str) {
+/// Somebody has written flags into a static pod.
+fn by_hand(cluster: &mut Cluster, program: &str, flags: &str) {
+    let command: Vec<_> = [program].into_iter().chain(flags.split(' ')).collect();
     let pod = &mut cluster.pods[0];
     pod["metadata"]["labels"] = json!({ "component": program });
-    pod["spec"]["containers"] = json!([{ "name": program, "command": [program, flag] }]);
+    pod["spec"]["containers"] = json!([{ "name": program, "command": command }]);
 }
 
 #[test]
@@ -332,7 +333,12 @@ fn what_the_file_has_no_words_for_is_a_comment() {
     configuration["apiServer"]["extraEnvs"] = json!([{ "name": "TOKEN", "value": "secret" }]);
     assert_eq!(read(&cluster.file(&through).unwrap()), read(&plain));
 
-    by_hand(&mut cluster, "etcd", "--quota-backend-bytes=8589934592");
+    by_hand(
+        &mut cluster,
+        "etcd",
+        "--quota-backend-bytes=8589934592 --enable-pprof",
+    );
+    cluster.kubelet = json!({ "maxPods": 250 });
     cluster.proxy = json!({ "mode": "ipvs" });
     cluster.daemons.pop();
     cluster.ends = "2027-12-20T10:00:00Z".parse().ok();
@@ -350,11 +356,9 @@ fn what_the_file_has_no_words_for_is_a_comment() {
         .unwrap();
     assert_eq!((lacking.len(), read(&text).joining), (3, Consent::Refused));
     snapshot("adopted", &text);
-    let [(name, patch)] = &*patches else {
-        panic!("{patches:?}")
-    };
-    assert_eq!(name, "etcd.yaml");
-    snapshot("adopted-patch", patch);
+    let patches = patches.iter();
+    let patches = patches.map(|(name, patch)| format!("==> {name}\n{patch}"));
+    snapshot("adopted-patch", &patches.collect::<Vec<_>>().join("\n"));
 }
 
 #[test]
