@@ -137,7 +137,8 @@ pub fn servers_are_load_balancers(_: &NodeImage) -> Seen {
     Ok("the API was reached without either".to_owned())
 }
 
-/// What it costs to replace a control-plane node on a server is found out in the cluster's twin; on the servers nothing ends.
+/// What it costs to replace a control-plane node on a server is found out in the cluster's twin, which needs nothing of the servers. They sleep meanwhile: real ones have
+/// processors of their own, and six control-plane nodes on two made the twin sick.
 pub fn a_replacement_on_servers_is_rehearsed(_: &NodeImage) -> Seen {
     const SERVING: &str = "pgrep --exact 'etcd|kube-apiserver'";
     let servers = Servers::start()?;
@@ -145,7 +146,8 @@ pub fn a_replacement_on_servers_is_rehearsed(_: &NodeImage) -> Seen {
     let before = servers.on(1, SERVING)?;
     let replace = at(&servers.cluster_file()?, "@regent replace m2");
     let rehearse = ["rehearse", "--json", "--budget", "30s", &replace];
-    let cost = Cost::of(&goes_well(|| servers.command(&rehearse))?)?;
+    let verdict = servers.while_all_sleep(|| goes_well(|| servers.command(&rehearse)))?;
+    let cost = Cost::of(&verdict)?;
     expect(servers.on(1, SERVING)? == before, "m2 itself runs on")?;
     says(servers.command(&["down"])?)?;
     servers.end()?;

@@ -218,9 +218,22 @@ impl Servers {
     /// Does something while the last of them does not answer.
     pub fn while_one_sleeps<T>(&self, work: impl FnOnce() -> Result<T>) -> Result<T> {
         let last = self.all.last().ok_or("no server")?;
-        self.rack.call("freeze", last, &[])?;
+        self.while_these_sleep(std::slice::from_ref(last), work)
+    }
+
+    /// The same while none does, nor takes any of this machine's processors.
+    pub fn while_all_sleep<T>(&self, work: impl FnOnce() -> Result<T>) -> Result<T> {
+        self.while_these_sleep(&self.all, work)
+    }
+
+    fn while_these_sleep<T>(&self, some: &[Server], work: impl FnOnce() -> Result<T>) -> Result<T> {
+        let each = |verb| {
+            some.iter()
+                .try_for_each(|server| self.rack.call(verb, server, &[]).map(drop))
+        };
+        each("freeze")?;
         let done = work();
-        self.rack.call("thaw", last, &[])?;
+        each("thaw")?;
         done
     }
 
