@@ -7,7 +7,7 @@ use serde_json::{Map, Value, json};
 
 use super::static_pods::{self, flags, kubeadms};
 
-/// Those of kubelet (`KubeletConfiguration`, v1beta1) that have nothing to do with a server's size.
+/// Those of kubelet (`KubeletConfiguration`, v1beta1) by which a node starts on any machine, also a smaller one: reserves and thresholds of eviction are not among them.
 const KUBELET: [&str; 8] = [
     "fileCheckFrequency",
     "kubeAPIBurst",
