@@ -32,6 +32,11 @@ pub trait Provider: fmt::Debug + Send + Sync {
     /// Removes the node with all that the provider keeps of it, its disk too. Idempotent. Where it `comes_back`, what it boots may stay.
     fn remove_node<'a>(&'a self, node: &'a NodeName, comes_back: bool) -> Answer<'a, ()>;
 
+    /// Takes a machine that somebody else has set up for no node of this lab's any more, and changes nothing on it.
+    fn disown(&self, node: &NodeName) {
+        let _ = node;
+    }
+
     /// Capability: keeping disks. Ends a node for certain, and puts its disk where nothing boots from it: the next
     /// [`Self::ensure_node`] makes a new one. Where it is now; none where it had none. Idempotent.
     fn set_aside<'a>(&'a self, node: &'a NodeName) -> Answer<'a, Option<Utf8PathBuf>> {

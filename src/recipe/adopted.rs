@@ -3,9 +3,10 @@
 use std::net::SocketAddrV4;
 
 use crate::image;
-use crate::kubernetes::{Kubernetes, NodeStatus, certificate_ended, patiently};
+use crate::kubernetes::{Kubernetes, NodeStatus, certificate_ended, patiently, trusted};
 use crate::name::NodeName;
 use crate::plan::{ImageArchive, NodePlan, Plan};
+use crate::recipe::control_plane::{CA, is_foreign};
 use crate::recipe::load_balancer::NOTICED;
 use crate::recipe::lookup::session;
 use crate::recipe::world::kubeadm::{DERIVED, KEYS};
@@ -135,6 +136,16 @@ pub(super) async fn check_gone(
             "`kubeadm reset` there takes it out, or its kubelet, started again, brings the node back",
         )),
     }
+}
+
+/// Whether a node's owner has had it join or begin another cluster since it was adopted, by the CA that it has now. Nothing may be done to it then.
+pub(super) async fn is_elsewhere(site: &Site, node: &NodePlan) -> Result<bool, RecipeError> {
+    if !node.adopted {
+        return Ok(false);
+    }
+    let read = session(site, &node.name)?.script(format!("[ ! -e {CA} ] || cat {CA}"));
+    let ca = read.run_bytes().await?;
+    Ok(!ca.is_empty() && is_foreign(trusted(&site.kubeconfig()).as_deref(), &ca))
 }
 
 /// Has the node on which somebody's cluster was restored be as one that has joined, in the place of the control-plane nodes that the backup knows and the

@@ -63,7 +63,7 @@ pub fn next(wanted: &Plan, recorded: Option<&Plan>, world: &World) -> Next {
 fn decide(facts: &Facts<'_>) -> Next {
     let mut next = Next::default();
     // Each rule needs what those before it bring about.
-    let rules: [fn(&Facts<'_>, &mut Next); 17] = [
+    let rules: [fn(&Facts<'_>, &mut Next); 18] = [
         endpoint::no_way_back,
         version::left_behind,
         begin,
@@ -71,6 +71,7 @@ fn decide(facts: &Facts<'_>) -> Next {
         wait,
         authority::dispute,
         authority::trust,
+        adopted::elsewhere,
         members,
         leave::recorded,
         prepare,

@@ -8,9 +8,9 @@ use crate::kubernetes::{
 };
 use crate::name::NodeName;
 use crate::plan::NodeRole;
-use crate::recipe::RecipeError;
 use crate::recipe::load_balancer::{self, NOTICED};
 use crate::recipe::lookup::{holds, known};
+use crate::recipe::{RecipeError, adopted};
 use crate::site::Site;
 
 /// A pod has 30 s to end if it says nothing else, and another one must be Ready before a disruption budget lets the next
@@ -209,6 +209,9 @@ async fn withdraw(
     let (Some(session), NodeRole::ControlPlane) = (site.node(node), planned.role) else {
         return Ok(());
     };
+    if adopted::is_elsewhere(site, &planned).await? {
+        return Ok(());
+    }
     // Clients of its load balancer would be sent to the API server that ends.
     load_balancer::hand_over(site, node).await?;
     load_balancer::leave_out(site, node).await;

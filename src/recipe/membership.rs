@@ -12,8 +12,8 @@ use crate::recipe::kubeadm::{self, Spare};
 use crate::recipe::load_balancer::NOTICED;
 use crate::recipe::lookup::{kept, known, leaving, planned, session};
 use crate::recipe::observe::{Patience, client, is_without_rights, look, look_at_etcd};
-use crate::recipe::world::Stage;
-use crate::recipe::{RecipeError, backup, control_plane, data, load_balancer, wait};
+use crate::recipe::world::{Etcd, Stage};
+use crate::recipe::{RecipeError, adopted, backup, control_plane, data, load_balancer, wait};
 use crate::site::Site;
 use crate::spec::Driver;
 
@@ -118,12 +118,12 @@ pub(super) async fn reset(site: &Site, node: &NodeName) -> Result<(), RecipeErro
 /// How long a look at etcd's data on a disk may take: it is copied, and gigabytes take a minute.
 const DISK: Duration = Duration::from_secs(60);
 
-/// Removes a node that nobody asked for, with its disk, if neither etcd nor the API knows it.
-pub(super) async fn remove(
+/// What etcd says now, unless it or the plan still needs a node.
+async fn etcd_without(
     site: &Site,
     kubernetes: Option<&Kubernetes>,
     node: &NodeName,
-) -> Result<(), RecipeError> {
+) -> Result<Etcd, RecipeError> {
     if site.plan.node(node).is_some() {
         return Err(kept(node, "it is planned"));
     }
@@ -136,8 +136,28 @@ pub(super) async fn remove(
         (None, Some(_)) => return Err(kept(node, "etcd does not answer")),
         _ => {}
     }
-    // Somebody else's node leaves the cluster, and keeps its disk.
+    Ok(seen)
+}
+
+/// Removes a node that nobody asked for, with its disk, if neither etcd nor the API knows it.
+pub(super) async fn remove(
+    site: &Site,
+    kubernetes: Option<&Kubernetes>,
+    node: &NodeName,
+) -> Result<(), RecipeError> {
+    let seen = etcd_without(site, kubernetes, node).await?;
     let was = known(site, node).ok();
+    if let Some(plan) = &was
+        && adopted::is_elsewhere(site, plan).await?
+    {
+        site.events.note(format!(
+            "{node} is of another cluster now, and stays as it is"
+        ));
+        site.provider.disown(node);
+        site.lab.fault_reverted(node, None)?;
+        return Ok(());
+    }
+    // Somebody else's node leaves the cluster, and keeps its disk.
     let own = was.as_ref().filter(|plan| !plan.adopted);
     if let Some(plan) = own.filter(|plan| plan.has_member()) {
         let patience = Patience::to_act(site.plan.driver);

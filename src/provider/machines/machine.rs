@@ -4,6 +4,7 @@ use std::fs::Permissions;
 use std::io::{self, BufRead as _, BufReader, Read};
 use std::os::unix::fs::PermissionsExt as _;
 use std::process::{ChildStdin, Stdio};
+use std::sync::atomic::AtomicBool;
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -31,6 +32,8 @@ pub(in crate::provider) struct Machine {
     login: Login,
     /// Whether somebody else has set it up as the node.
     pub(super) adopted: bool,
+    /// Whether the node that it is has turned out to be another cluster's.
+    pub(super) disowned: AtomicBool,
     shell: Mutex<Shell>,
 }
 
@@ -70,6 +73,7 @@ impl Machine {
         Self {
             login: Login::from(address),
             adopted,
+            disowned: AtomicBool::new(false),
             shell: Mutex::new(Shell::None),
         }
     }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use camino::{Utf8Path, Utf8PathBuf};
@@ -103,6 +104,9 @@ impl Inner {
 
     /// The state of this lab's node on a machine; another's is an error.
     pub(super) fn state(&self, machine: &Machine, node: &NodeName) -> Result<DomainState> {
+        if machine.disowned.load(Ordering::Relaxed) {
+            return Ok(DomainState::Undefined);
+        }
         let seen = machine.look()?;
         match seen.owner == NOBODY || seen.owner == owner(&self.lab, node) {
             true => Ok(seen.state),
@@ -260,6 +264,12 @@ impl Provider for Machines {
             Ok(())
         })
         .boxed()
+    }
+
+    fn disown(&self, node: &NodeName) {
+        if let Some(machine) = self.0.machines.get(node) {
+            machine.disowned.store(true, Ordering::Relaxed);
+        }
     }
 
     fn set_aside<'a>(&'a self, node: &'a NodeName) -> Answer<'a, Option<Utf8PathBuf>> {

@@ -54,6 +54,19 @@ impl Next {
     }
 }
 
+/// A node that its owner has had join or begin another cluster is none of this one's business: every later rule would have its kubelet,
+/// kubeconfigs or certificates be this one's.
+pub(super) fn elsewhere(facts: &Facts<'_>, next: &mut Next) {
+    let adopted = facts.wanted.adopted();
+    for NodePlan { name, .. } in adopted.filter(|node| facts.foreign(node)) {
+        next.refusals.push(Refusal {
+            node: None,
+            seen: format!("{name} is of another cluster now, by its /etc/kubernetes/pki/ca.crt"),
+            mend: format!("take `{name}` out of `adopted`: this cluster forgets it, and nothing is done there; or have it join this one again"),
+        });
+    }
+}
+
 /// Why static pods that somebody's node lacks are not written anew: they may have had flags and volumes that the file has no words for, and without
 /// its `--etcd-prefix` an API server shows an empty cluster.
 pub(super) fn without_static_pods(node: &NodePlan, found: &Kubeadm) -> Option<Refusal> {
@@ -308,5 +321,21 @@ mod tests {
             Api::Silent(why) => panic!("{why}"),
         }
         assert!(refused(&plan, &world).contains("no DaemonSet kube-system/kube-proxy"));
+    }
+
+    /// Its kubelet was started, and led to this cluster's endpoint.
+    #[test]
+    fn nothing_is_done_to_who_has_gone_to_another_cluster() {
+        for node in ["m2", "w1"] {
+            let (plan, mut world) = adopted(node);
+            change(&mut world, node, |guest| {
+                (guest.ca, guest.kubelet) = (Some("another".to_owned()), false);
+            });
+            let told = refused(&plan, &world);
+            assert!(
+                told.contains(&format!("{node} is of another cluster now")),
+                "{told}"
+            );
+        }
     }
 }
