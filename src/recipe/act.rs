@@ -256,7 +256,8 @@ impl<'a> Reconciler<'a> {
             Action::Remove(node) => self.remove(node).await,
             Action::Drain(node) => {
                 let kubernetes = self.kubernetes().await?;
-                self.spare_volumes(node).await?;
+                // Also of somebody else's, which keeps its disk: their pods would run nowhere any more.
+                drain::spare_volumes(&kubernetes, node).await?;
                 drain::drain(site, &kubernetes, node).await
             }
             Action::Stay(node) => {

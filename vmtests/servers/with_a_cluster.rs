@@ -114,6 +114,14 @@ impl Servers {
         Ok(servers)
     }
 
+    /// The same, whose second server is a worker.
+    pub fn with_a_worker(image: &NodeImage) -> Result<Self> {
+        let servers = Self::for_kubeadm(image, 2)?;
+        servers.tutorial(&servers.all[0], &["nftables", "init"])?;
+        servers.joins(1, "invite_worker")?;
+        Ok(servers)
+    }
+
     /// The same with somebody's cluster on the first so many of them, which everybody knows by the address of the first.
     pub fn behind_the_first(image: &NodeImage, nodes: usize) -> Result<Self> {
         let servers = Self::for_kubeadm(image, nodes)?;

@@ -1,0 +1,68 @@
+//! Somebody's nodes on their way out of his cluster.
+
+use regent::image::NodeImage;
+
+use super::{has_nodes, is_adopted, is_unchanged};
+use crate::cluster::Seen;
+use crate::process::{refuses, says};
+use crate::program::{FAILED, USAGE};
+use crate::scenarios::expect;
+use crate::servers::Servers;
+
+/// A claim gets a volume that only the worker has.
+const CLAIMS: &str = "
+export KUBECONFIG=/etc/kubernetes/admin.conf
+kubectl apply --filename - <<end
+apiVersion: v1
+kind: PersistentVolume
+metadata: {name: data}
+spec:
+  accessModes: [ReadWriteOnce]
+  capacity: {storage: 1Gi}
+  local: {path: /srv}
+  nodeAffinity: {required: {nodeSelectorTerms: [{matchExpressions: [{key: kubernetes.io/hostname, operator: In, values: [server2]}]}]}}
+---
+apiVersion: v1
+kind: PersistentVolumeClaim
+metadata: {name: database}
+spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Gi}}}
+end
+kubectl wait --for jsonpath={.status.phase}=Bound pv/data";
+
+/// Its owner begins another cluster on the worker.
+const MOVES_ON: &str =
+    "kubeadm reset --force >/dev/null 2>&1; /root/tutorial nftables; /root/tutorial init";
+
+/// What that cluster is, as long as nobody touches it.
+const OTHER: &str = "find /etc/kubernetes -type f -exec sha256sum {} + | sort; pgrep --exact 'etcd|kube-apiserver|kubelet'";
+
+/// A worker does not leave with a volume in use. Then its owner makes it the only node of another cluster, which regent leaves alone: while
+/// the file still names it, and as it is forgotten.
+pub fn somebody_s_worker_goes_to_another_cluster(image: &NodeImage) -> Seen {
+    let servers = Servers::with_a_worker(image)?;
+    let regent = |args: &[&str]| says(servers.command(args)?);
+    let (addresses, _) = servers.addresses();
+    is_adopted(&servers, &addresses[0])?;
+    let named = format!("workers:\n  adopted:\n    server2: \"{}\"\n", addresses[1]);
+    let none = "workers:\n  count: 0\n";
+    servers.on(0, CLAIMS)?;
+    servers.edit(&named, none)?;
+    let stays = refuses(servers.command(&["up"])?, USAGE)?;
+    expect(stays.contains("default/database (data)"), stays)?;
+
+    servers.edit(none, &named)?;
+    regent(&["kubectl", "delete", "node", "server2"])?;
+    servers.on(1, MOVES_ON)?;
+    let before = servers.on(1, OTHER)?;
+    let told = refuses(servers.command(&["up"])?, FAILED)?;
+    expect(told.contains("server2 is of another cluster now"), told)?;
+    servers.edit(&named, none)?;
+    regent(&["up"])?;
+    is_unchanged(&servers)?;
+    has_nodes(&servers, "node/server1\n")?;
+    regent(&["down"])?;
+    let now = servers.on(1, OTHER)?;
+    expect(now == before, format!("{before} before, then {now}"))?;
+    servers.end()?;
+    Ok("kept for its volume; then forgotten, and the other cluster untouched".to_owned())
+}
