@@ -10,7 +10,7 @@ use super::failure::{Failure, Kind, Outcome};
 use super::lab::others;
 use super::preflight::take_ways;
 use super::show::duration;
-use crate::lab::Lab;
+use crate::lab::{Lab, LabPaths};
 use crate::name::{ClusterName, NodeName};
 use crate::spec::Connect;
 
@@ -29,6 +29,9 @@ pub struct Down {
     /// Nodes whose machines are gone for good, where nodes are on machines that exist: nobody is asked there
     #[arg(long, value_name = "NODE", value_delimiter = ',')]
     lost: Vec<NodeName>,
+    /// To end a cluster that was adopted, with all its data, when it has no nodes left but regent's: its name
+    #[arg(long, value_name = "CLUSTER")]
+    i_know_this_is: Option<ClusterName>,
 }
 
 impl Down {
@@ -46,6 +49,7 @@ impl Down {
         };
         let begin = Instant::now();
         let paths = context.paths(&name);
+        check_consent(&paths, self.i_know_this_is.as_ref())?;
         let events = context.events();
         if let Some(others) = others(&paths) {
             events.warn(others);
@@ -70,5 +74,18 @@ impl Down {
             ),
             &json!({ "down": name, "seconds": begin.elapsed().as_secs_f64() }),
         )
+    }
+}
+
+/// Whoever has adopted a cluster has learnt that `down` only forgets it.
+fn check_consent(paths: &LabPaths, named: Option<&ClusterName>) -> Result<(), Failure> {
+    let name = paths.cluster();
+    match named {
+        Some(other) if other != name => Err(Failure::usage(format!("this is `{name}`, not `{other}`")).hint("nothing was removed")),
+        None if Lab::down_ends_an_adopted_cluster(paths) => Err(Failure::usage(format!(
+            "`{name}` was adopted, and has only nodes of regent's now: it would end, with etcd's data and the volumes and backups on its nodes"
+        ))
+        .hint(format!("nothing was removed; if you mean it: --i-know-this-is {name}"))),
+        _ => Ok(()),
     }
 }

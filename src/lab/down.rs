@@ -118,6 +118,13 @@ fn refuse_shared(connection: &Connection) -> Result<(), LabError> {
     }
 }
 
+/// Whether a cluster that somebody else has made has no nodes left but the lab's own, and would end with it.
+pub(super) fn ends_an_adopted_cluster(paths: &LabPaths, host: &Host) -> bool {
+    // What keeps it from being known keeps the lab from being taken down.
+    let known = known(paths, host, &Events::none()).ok().flatten();
+    known.is_some_and(|(_, it)| it.inherited && it.adopted.is_empty() && !it.machines.is_empty())
+}
+
 /// What is known of the lab: its own record's word, else the machine's. Says what cannot be looked at without it.
 ///
 /// # Errors
@@ -255,5 +262,28 @@ mod tests {
         let lock = lock(&paths).unwrap();
         down(&paths, &lock, &host, &[], &Events::none()).unwrap();
         assert!(!disk.exists() && !paths.root().is_symlink());
+    }
+
+    #[test]
+    fn an_adopted_cluster_ends_with_the_lab_once_its_last_adopted_node_has_left() {
+        for (inherited, adopted, ends) in [
+            (false, false, false),
+            (true, true, false),
+            (true, false, true),
+        ] {
+            let scratch = tempfile::tempdir().unwrap();
+            let scratch = Utf8Path::from_path(scratch.path()).unwrap();
+            let (host, paths) = (host(scratch), lab(scratch, "a", "one"));
+            let node: NodeName = "server1".parse().unwrap();
+            let connection = Connection {
+                machines: [(node.clone(), "192.0.2.11".parse().unwrap())].into(),
+                adopted: adopted.then_some(node).into_iter().collect(),
+                inherited,
+                ..identity().1
+            };
+            let record = Record::new(&paths, connection).unwrap();
+            record.write(&paths).unwrap();
+            assert_eq!(ends_an_adopted_cluster(&paths, &host), ends);
+        }
     }
 }

@@ -137,6 +137,11 @@ impl Lab {
         unlock(paths, lock)
     }
 
+    /// Whether that would end a cluster which regent has not made: as long as that had only adopted nodes, it was merely forgotten so.
+    pub fn down_ends_an_adopted_cluster(paths: &LabPaths) -> bool {
+        down::ends_an_adopted_cluster(paths, &Host::new())
+    }
+
     /// The lab's paths.
     pub fn paths(&self) -> &LabPaths {
         &self.place.paths

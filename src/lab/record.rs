@@ -74,6 +74,9 @@ pub(super) struct Connection {
     /// Those of them that somebody else has set up as the node.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub(super) adopted: BTreeSet<NodeName>,
+    /// Whether there ever was such a one: then the cluster is somebody else's work, also when none of his nodes is left.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) inherited: bool,
 }
 
 impl Connection {
@@ -86,6 +89,7 @@ impl Connection {
             reachable: Vec::new(),
             machines: BTreeMap::new(),
             adopted: BTreeSet::new(),
+            inherited: false,
         }
     }
 }

@@ -4,6 +4,7 @@ use regent::image::NodeImage;
 
 use super::{has_nodes, is_adopted, is_unchanged};
 use crate::cluster::Seen;
+use crate::lab::Result;
 use crate::process::{refuses, says};
 use crate::program::{FAILED, USAGE};
 use crate::scenarios::expect;
@@ -65,4 +66,14 @@ pub fn somebody_s_worker_goes_to_another_cluster(image: &NodeImage) -> Seen {
     expect(now == before, format!("{before} before, then {now}"))?;
     servers.end()?;
     Ok("kept for its volume; then forgotten, and the other cluster untouched".to_owned())
+}
+
+/// A cluster whose last adopted node has left ends only for who names it.
+pub(super) fn is_ended(servers: &Servers) -> Result {
+    let asked = refuses(servers.command(&["down"])?, USAGE)?;
+    expect(asked.contains("--i-know-this-is kubernetes"), asked)?;
+    let down = |name| servers.command(&["down", "--i-know-this-is", name]);
+    refuses(down("another")?, USAGE)?;
+    says(servers.command(&["kubectl", "get", "nodes"])?)?;
+    says(down("kubernetes")?).map(drop)
 }

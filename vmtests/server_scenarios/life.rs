@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use regent::image::NodeImage;
 
+use super::leaving::is_ended;
 use super::somebody::{has_two_more, reach_services};
 use super::{has_nodes, is_unchanged, is_upgraded};
 use crate::backup_scenarios::age_key;
@@ -60,7 +61,7 @@ pub fn somebody_s_cluster_outlives_its_first_node(image: &NodeImage) -> Seen {
     let proxy = "kubectl exec --namespace=kube-system daemonset/kube-proxy -- kube-proxy --version";
     let proxy = regent(&proxy.split(' ').collect::<Vec<_>>())?;
     expect(proxy.contains(&new.tag()), proxy)?;
-    regent(&["down"])?;
+    is_ended(&servers)?;
     servers.end()?;
     Ok(format!(
         "highly available in {moved:.1?}, no request failed of {requests}; its first node replaced in {replaced:.1?}; {new} in {cost}"

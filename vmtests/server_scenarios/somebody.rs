@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use regent::image::NodeImage;
 
 use super::defects::examined;
+use super::leaving::is_ended;
 use super::life::is_backed_up;
 use super::{faults_within_end_by_themselves, has_nodes, is_adopted, is_unchanged};
 use crate::cluster::Seen;
@@ -48,7 +49,7 @@ pub fn somebody_s_first_node_is_replaced(image: &NodeImage) -> Seen {
     regent(&["up"])?;
     let took = begun.elapsed();
     has_nodes(&servers, "node/m1\nnode/m2\nnode/m3\n")?;
-    regent(&["down"])?;
+    is_ended(&servers)?;
     servers.end()?;
     Ok(format!(
         "{moved}; its first server is another node in {took:.1?}"
@@ -296,7 +297,7 @@ pub fn somebody_s_etcd_is_external(image: &NodeImage) -> Seen {
     is_unchanged(&servers)?;
     has_nodes(&servers, "node/m1\nnode/m2\n")?;
     regent(&["kubectl", "get", "configmap", "kept"])?;
-    regent(&["down"])?;
+    is_ended(&servers)?;
     // Of the routes to pods a server keeps what it had before, and none that his network has made.
     let left = servers.on(1, "ip route show root 10.244.0.0/16")?;
     expect(left.trim() == "blackhole 10.244.99.0/24", left)?;
@@ -343,7 +344,7 @@ fn another_cluster_begins(servers: &Servers, first: &str) -> Result {
     regent(&["up"])?;
     has_nodes(servers, "node/m1\n")?;
     regent(&["kubectl", "get", "configmap", "kept"])?;
-    regent(&["down"])?;
+    is_ended(servers)?;
 
     // That file was on the first node, which is gone.
     servers.edit("audit-policy-file: /etc/kubernetes/audit.yaml", "v: \"1\"")?;

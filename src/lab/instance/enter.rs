@@ -58,6 +58,7 @@ impl Lab {
         let connection = &record.connection;
         (record.connection.machines, record.connection.adopted) =
             reached(connection, machines(record.plan.as_ref(), plan));
+        record.connection.inherited |= !record.connection.adopted.is_empty();
         let way = match reach(paths, plan, &record.connection, events) {
             Ok(way) => way,
             Err(error) => {
