@@ -22,6 +22,9 @@ const LOOK: &str = include_str!("look.sh");
 /// Whom it does not reach.
 const REACH: &str = include_str!("reach.sh");
 
+/// Who has an address.
+const TAKEN: &str = include_str!("taken.sh");
+
 /// Ends what listens on a machine for the look. It would end by itself, but until then Kubernetes would find its ports taken.
 const CLOSE: &str = "systemctl stop regent-preflight.service";
 
@@ -165,17 +168,12 @@ pub async fn look_at_nodes(nodes: &[&NodePlan]) -> Result<Seen, LookError> {
     look_by(machines.collect::<Result<_, _>>()?, Vec::new(), asked).await
 }
 
-/// Whether somebody has an address in the network of a machine.
+/// Whether somebody has an address in the network of a machine, that machine included.
 ///
 /// # Errors
 /// When the machine cannot be logged in to.
 pub async fn is_taken(host: &Destination, address: Ipv4Addr) -> Result<bool, LookError> {
-    // Whoever answers no ping has to say all the same who has the address. Who had it earlier may still be remembered.
-    let ask = format!(
-        "ip neighbour flush to {address} >/dev/null 2>&1 || true\n\
-         ping -c 2 -i 0.3 -W 1 {address} >/dev/null 2>&1 || true\n\
-         ip neighbour show {address} | grep lladdr || true\n"
-    );
+    let ask = format!("address={address}\n{TAKEN}");
     let said = run(host, None, &ask).await?;
     Ok(!said.trim().is_empty())
 }

@@ -130,3 +130,41 @@ fn whom_a_machine_does_not_reach_is_one_peer_each() {
     ];
     assert_eq!(unreached(said, &open), wanted);
 }
+
+/// A server without `ping` found every address free, and each one found its own so.
+#[test]
+fn an_address_is_taken_that_a_neighbour_has_or_the_machine_itself() {
+    const NETWORK: &str = r#"set -e
+        ip link add here up type veth peer name there
+        ip address add 192.0.2.1/24 dev here
+        unshare --net sleep infinity &
+        until [ "$(readlink /proc/$!/ns/net)" != "$(readlink /proc/$$/ns/net)" ]; do :; done
+        ip link set there netns $!
+        nsenter --target $! --net sh -c 'ip address add 192.0.2.2/24 dev there; ip link set there up'
+        until ip link show here | grep -q 'state UP'; do :; done
+        ping() { false; }
+        set +e"#;
+    for (address, taken) in [
+        ("192.0.2.1", true),
+        ("192.0.2.2", true),
+        ("192.0.2.3", false),
+    ] {
+        let said = std::process::Command::new("unshare")
+            .args([
+                "--map-root-user",
+                "--net",
+                "--pid",
+                "--fork",
+                "--mount-proc",
+                "timeout",
+                "60",
+                "sh",
+                "-c",
+            ])
+            .arg(format!("{NETWORK}\naddress={address}\n{TAKEN}"))
+            .output()
+            .unwrap();
+        assert!(said.status.success(), "{said:?}");
+        assert_eq!(!said.stdout.is_empty(), taken, "{address}: {said:?}");
+    }
+}
