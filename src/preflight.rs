@@ -110,6 +110,15 @@ fn system(machine: &Machine) -> Vec<State> {
             format!("take one of {}", KNOWN.join(", ")),
         ));
     }
+    if machine.architecture != "x86_64" {
+        wrong.push(missing(
+            format!(
+                "its processors are {}, on which regent's nodes do not run",
+                machine.architecture
+            ),
+            "take one with x86-64",
+        ));
+    }
     if machine.cgroup != CGROUP {
         wrong.push(doubtful(
             "it has cgroup v1, with which kubelet 1.35 and later do not start",

@@ -36,6 +36,11 @@ impl Cluster {
             if !runtime.starts_with("containerd://") {
                 beyond.push(format!("{name} runs containers by {runtime}"));
             }
+            if let Some(other) = info["architecture"].as_str().filter(|its| *its != "amd64") {
+                beyond.push(format!(
+                    "{name} is {other}, and regent's programs are for amd64"
+                ));
+            }
             if name.parse::<NodeName>().is_ok_and(|name| name.is_regents()) {
                 beyond.push(format!(
                     "{name} is a name that regent gives nodes of its own (it has to join anew under another host name)"

@@ -257,6 +257,7 @@ fn read(host: &Destination, said: &str, (begun, ended): (Timestamp, Timestamp)) 
         host: host.to_owned(),
         name: text("name"),
         system: text("system"),
+        architecture: text("architecture"),
         id: text("machine"),
         product: text("product"),
         processors: number("processors"),

@@ -7,6 +7,7 @@ echo "begin=$(date +%s.%N)"
 systemctl stop regent-preflight.service 2>/dev/null
 echo "name=$(uname -n)"
 (. /etc/os-release && echo "system=$ID $VERSION_ID")
+echo "architecture=$(uname -m)"
 echo "machine=$(cat /etc/machine-id 2>/dev/null)"
 echo "product=$(cat /sys/class/dmi/id/product_uuid 2>/dev/null)"
 echo "processors=$(nproc)"

@@ -15,6 +15,8 @@ pub struct Machine {
     pub name: String,
     /// Its distribution and version, `debian 13`.
     pub system: String,
+    /// The kind of its processors, as `uname` calls it.
+    pub architecture: String,
     /// What is in `/etc/machine-id`.
     pub id: String,
     /// Its mainboard's identifier; empty where it has none.

@@ -8,6 +8,7 @@ fn machine(place: u8) -> Machine {
         host: format!("root@10.0.0.{place}").parse().unwrap(),
         name: format!("m{place}"),
         system: "debian 13".to_owned(),
+        architecture: "x86_64".to_owned(),
         id: format!("id{place}"),
         product: String::new(),
         processors: 2,
@@ -89,7 +90,8 @@ fn what_is_in_the_way_of_a_node_is_told_and_what_speaks_against_it() {
     for spoil in of_kubeadm {
         assert_eq!(spoilt(0, spoil, &plan), [""; 0]);
     }
-    let wrong: [(Spoil, &str); 7] = [
+    let wrong: [(Spoil, &str); 8] = [
+        (|m| m.architecture = "aarch64".to_owned(), "are aarch64"),
         (|m| m.free_mib = 5 << 10, "5120 MiB left"),
         (|m| m.ports = vec!["6443".to_owned()], "port 6443"),
         (|m| m.own = false, "none of its interfaces has 10.0.0.2"),

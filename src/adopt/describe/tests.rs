@@ -293,6 +293,7 @@ fn all_that_the_file_has_no_words_for_is_named() {
     cluster.endpoint = None;
     cluster.configuration["certificatesDir"] = json!("/etc/pki");
     cluster.nodes[1]["status"]["nodeInfo"]["containerRuntimeVersion"] = json!("cri-o://1.36.0");
+    cluster.nodes[0]["status"]["nodeInfo"]["architecture"] = json!("arm64");
     cluster.daemons.clear();
     let flag = json!({ "name": "encryption-provider-config", "value": "/etc/kubernetes/enc.yaml" });
     cluster.configuration["apiServer"]["extraArgs"] = json!([flag]);
@@ -302,6 +303,7 @@ fn all_that_the_file_has_no_words_for_is_named() {
         "api.example.org:6443",
         "/etc/pki;",
         "cri-o",
+        "is arm64",
         "no DaemonSet",
         "no kube-proxy",
         "the key for its Secrets",
