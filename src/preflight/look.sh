@@ -41,6 +41,9 @@ echo "forward=$(cat /proc/sys/net/ipv4/ip_forward)"
 # Docker and some firewalls have it so, the latter maybe in a table of their own. What they do to IPv6 is of no importance to pods.
 ! { iptables -S FORWARD; nft list chains ip; nft list chains inet; } 2>/dev/null |
     grep -q -e '^-P FORWARD DROP$' -e 'hook forward .*policy drop' || echo drops=yes
+# What passes a bridge meets that firewall as soon as a node has it so, as pods need it.
+grep -qsx 1 /proc/sys/net/bridge/bridge-nf-call-iptables ||
+    ip -o link show type bridge_slave | sed -n 's/.* master \([^ ]*\).*/unfiltered=\1/p' | sort | uniq --repeated
 ip -o link show master cni0 2>/dev/null | sed 's/^[0-9]*: \([^:@]*\).*/container=\1/'
 containerd --version 2>/dev/null | awk '{ sub("^v", "", $3); print "containerd=" $3 }'
 ! grep -qs '^ *disabled_plugins.*cri' /etc/containerd/config.toml || echo cri=off

@@ -49,6 +49,8 @@ pub struct Machine {
     pub forwards: bool,
     /// Whether its firewall drops what it hands on, unless a rule says otherwise.
     pub drops: bool,
+    /// Its bridges with several ports, where what passes a bridge does not meet that firewall yet.
+    pub unfiltered: Vec<String>,
     /// The links of somebody's containers on the bridge that pods are to have.
     pub containers: Vec<String>,
     /// The version of its containerd, if it has one.

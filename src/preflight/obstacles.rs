@@ -35,7 +35,8 @@ pub fn obstacles(seen: &Seen, plan: &Plan) -> Vec<Finding> {
         wrong.extend(occupied(&besides));
         wrong.extend(clock(machine));
         wrong.extend(network(&besides, &seen.machines));
-        wrong.extend(for_nodes(&besides, plan.network.cni.is_bridge()));
+        wrong.extend(for_nodes(&besides));
+        wrong.extend(for_pods(machine, plan.network.cni.is_bridge()));
         let named = wrong
             .into_iter()
             .map(|state| finding(machine.host.to_string(), state));
@@ -59,8 +60,8 @@ fn missed(machine: &Machine, node: &NodePlan, plan: &Plan) -> Vec<Peer> {
     lost
 }
 
-/// What matters to regent's nodes alone; their pods have a bridge, or another network.
-fn for_nodes(machine: &Machine, bridged: bool) -> Vec<State> {
+/// What matters to regent's nodes alone.
+fn for_nodes(machine: &Machine) -> Vec<State> {
     let mut wrong = Vec::new();
     if !machine.own {
         wrong.push(missing(
@@ -91,6 +92,19 @@ fn for_nodes(machine: &Machine, bridged: bool) -> Vec<State> {
         wrong.push(missing(
             format!("it asks itself for names ({resolver}), and a pod would ask itself"),
             "name a server in /etc/resolv.conf that others reach too",
+        ));
+    }
+    wrong
+}
+
+/// And to their pods, which have a bridge, or another network.
+fn for_pods(machine: &Machine, bridged: bool) -> Vec<State> {
+    let mut wrong = Vec::new();
+    if machine.drops && !machine.unfiltered.is_empty() {
+        wrong.push(missing(
+            format!("with a node its firewall would see what passes {}, and drops what it has no rule for", machine.unfiltered.join(", ")),
+            "let that through (`iptables -I FORWARD -m physdev --physdev-is-bridged -j ACCEPT`), then see that its guests are still reached after \
+             `modprobe br_netfilter && sysctl net.bridge.bridge-nf-call-iptables=1`",
         ));
     }
     if bridged && !machine.containers.is_empty() {

@@ -25,6 +25,7 @@ fn machine(place: u8) -> Machine {
         modules: Vec::new(),
         forwards: true,
         drops: false,
+        unfiltered: Vec::new(),
         containers: Vec::new(),
         containerd: None,
         cri: true,
@@ -116,6 +117,8 @@ fn what_is_in_the_way_of_a_node_is_told_and_what_speaks_against_it() {
     other.network.cni = PodNetwork::None;
     let bridged: Spoil = |m| (m.drops, m.containers) = (true, vec!["veth1".to_owned()]);
     assert_eq!(spoilt(1, bridged, &other), [""; 0]);
+    let guests: Spoil = |m| (m.drops, m.unfiltered) = (true, vec!["br0".to_owned()]);
+    assert!(spoilt(1, guests, &other)[0].contains("what passes br0"));
 }
 
 /// `up` refused servers whose firewalls have just the ports that Kubernetes' own table names.

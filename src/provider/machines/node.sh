@@ -11,6 +11,7 @@ name=regent-node
 offered=6443
 # Where kubeadm has what makes a machine a node, if it is one itself.
 kubernetes=/etc/kubernetes
+net=/proc/sys/net
 # What the pods' plugins note of each pod until it is gone: `NETWORK-CONTAINER-INTERFACE`.
 pods=$node/upper/var/lib/cni/results
 
@@ -275,12 +276,18 @@ claim() {
 	done
 }
 
+# Those of the network, `PATH:VALUE`. Without br_netfilter, which the node will load, no firewall sees what passes a bridge.
+settings() {
+	grep -rs '' $net || true
+	[ -d $net/bridge ] || printf "$net/bridge/bridge-nf-call-%stables:0\n" arp ip ip6
+}
+
 # Makes the place for a node and takes what it is told on standard input: the files that make it that node. $1: the images' databases.
 make() {
 	# An `up` that was killed may have begun an offer late, and a parcel of what nobody needs any more.
 	withdraw
 	rm -f $home/begun.*
-	[ -f $home/sysctl ] || grep -rs '' /proc/sys/net >$home/sysctl || true
+	[ -f $home/sysctl ] || settings >$home/sysctl
 	rm -rf $node $home/node.partial
 	mkdir -p $home/node.partial/upper $home/node.partial/work $home/node.partial/root $home/node.partial/var
 	cd $home/node.partial
@@ -482,6 +489,23 @@ aside() {
 	echo "$aside"
 }
 
+restore_settings() {
+	settings >$home/now
+	# Who has come with rules since may rely on packets being handed on, and on what these see.
+	kept='^$'
+	[ ! -d $node ] || ! nft list tables | grep -vqxFf $home/tables || kept='forward\|bridge'
+	# Others are the administrator's, who may have changed them since.
+	nodes='/(ip_forward|ip_nonlocal_bind|bridge|netfilter|nf_conntrack|conf|neigh|route)'
+	grep -vxFf $home/now $home/sysctl | grep -E "$nodes" | grep -v "$kept" | while IFS= read -r line; do
+		echo "${line#*:}" 2>/dev/null >"${line%%:*}" || true
+	done
+	# What the administrator has settled since is in files of his own.
+	forward=$(cat $net/ipv4/ip_forward)
+	systemctl restart systemd-sysctl 2>/dev/null || true
+	# Whoever has packets handed on may have settled that while it ran.
+	[ "$forward" = 0 ] || echo 1 >$net/ipv4/ip_forward
+}
+
 # Nothing of it is left, but for what was set aside, which stays until the lab goes, and what $1 names, which a node that comes back needs.
 remove() {
 	[ -e $home ] || return 0
@@ -501,22 +525,7 @@ remove() {
 	clear_groups
 	# Refused, as it should be, while somebody else's are in it.
 	rmdir /sys/fs/cgroup/machine /sys/fs/cgroup/*/machine 2>/dev/null || true
-	if [ -f $home/sysctl ]; then
-		grep -rs '' /proc/sys/net >$home/now || true
-		# Who has come with rules since may rely on packets being handed on.
-		kept='^$'
-		[ ! -d $node ] || ! nft list tables | grep -vqxFf $home/tables || kept=forward
-		# Others are the administrator's, who may have changed them since.
-		nodes='/(ip_forward|ip_nonlocal_bind|bridge|netfilter|nf_conntrack|conf|neigh|route)'
-		grep -vxFf $home/now $home/sysctl | grep -E "$nodes" | grep -v "$kept" | while IFS= read -r line; do
-			echo "${line#*:}" 2>/dev/null >"${line%%:*}" || true
-		done
-		# What the administrator has settled since is in files of his own.
-		forward=$(cat /proc/sys/net/ipv4/ip_forward)
-		systemctl restart systemd-sysctl 2>/dev/null || true
-		# Whoever has packets handed on may have settled that while it ran.
-		[ "$forward" = 0 ] || echo 1 >/proc/sys/net/ipv4/ip_forward
-	fi
+	[ ! -f $home/sysctl ] || restore_settings
 	find $home -mindepth 1 -maxdepth 1 ! -name owner ! -name 'set-aside-*' ! -name "${1:-}" -exec rm -rf {} +
 	[ -n "$(ls -d $home/set-aside-* $home/images 2>/dev/null)" ] || rm -rf $home
 }
