@@ -25,14 +25,14 @@ pub(super) fn look_at_machines(
         record.is_some_and(|record| record.node(&node.name).is_some())
     };
     let is_new = |node: &&NodePlan| node.machine.is_some() && !node.adopted && !known(node);
-    let new: Vec<_> = plan.nodes.iter().filter(is_new).collect();
+    let (new, members): (Vec<_>, Vec<_>) = plan.nodes.iter().partition(is_new);
     if new.is_empty() {
         return Ok(());
     }
     let begins = plan.load_balancers().next().is_some() && !plan.load_balancers().any(known);
     let address = plan.network.endpoint;
     let (seen, taken) = context.wait("nothing was done yet", async {
-        Ok(look(&new, begins.then_some(address)).await?)
+        Ok(look(&new, &members, begins.then_some(address)).await?)
     })?;
     tell_interfaces(context, &seen);
     let (mut what, mut mend) = (Vec::new(), Vec::new());
@@ -67,13 +67,17 @@ pub(super) fn look_at_machines(
 }
 
 /// Looks at machines, and meanwhile whether somebody in their network has an address: that nobody has it takes as long to find out.
-async fn look(nodes: &[&NodePlan], address: Option<Ipv4Addr>) -> Result<(Seen, bool), LookError> {
+async fn look(
+    nodes: &[&NodePlan],
+    members: &[&NodePlan],
+    address: Option<Ipv4Addr>,
+) -> Result<(Seen, bool), LookError> {
     let first = nodes.iter().find_map(|node| node.machine.as_ref());
     let (Some(address), Some(first)) = (address, first) else {
-        return Ok((preflight::look_at_nodes(nodes).await?, false));
+        return Ok((preflight::look_at_nodes(nodes, members).await?, false));
     };
     let asked = preflight::is_taken(&first.login, address);
-    let (seen, taken) = join(preflight::look_at_nodes(nodes), asked).await;
+    let (seen, taken) = join(preflight::look_at_nodes(nodes, members), asked).await;
     let seen = seen?;
     let taken = match (taken, seen.machines.first()) {
         (Ok(taken), _) => taken,

@@ -22,6 +22,9 @@ const LOOK: &str = include_str!("look.sh");
 /// Whom it does not reach.
 const REACH: &str = include_str!("reach.sh");
 
+/// Where it tries them: the API, etcd's clients and members, kubelet.
+const PORTS: [&str; 4] = ["6443", "2379", "2380", "10250"];
+
 /// Who has an address.
 const TAKEN: &str = include_str!("taken.sh");
 
@@ -108,7 +111,7 @@ pub async fn look(
     let mut told = told.map(|own| format!("own={}", own.address.addr()));
     let looks = hosts.into_iter().zip(visits);
     let looks = looks.map(|(host, visit)| (host, visit, told.next().unwrap_or_default()));
-    look_by(looks.collect(), closed, Asked::Never).await
+    look_by(looks.collect(), &[], closed, Asked::Never).await
 }
 
 /// The interfaces that a machine has listed; only those of a name, where one is given.
@@ -153,10 +156,11 @@ enum Asked {
 }
 
 /// The same at those that these nodes are to be on, and at the addresses by which a cluster will know them. No disk is timed on which etcd will not write.
+/// They also try the `members` that the cluster has already.
 ///
 /// # Errors
 /// As for [`look`], or when the jump host before them hands on no connections.
-pub async fn look_at_nodes(nodes: &[&NodePlan]) -> Result<Seen, LookError> {
+pub async fn look_at_nodes(nodes: &[&NodePlan], members: &[&NodePlan]) -> Result<Seen, LookError> {
     let jump = lab::jump_host(nodes.iter().filter_map(|node| node.machine.as_ref()));
     let machines = nodes.iter().filter_map(|node| {
         let (machine, etcd) = (node.machine.as_ref()?, node.role == NodeRole::ControlPlane);
@@ -165,7 +169,17 @@ pub async fn look_at_nodes(nodes: &[&NodePlan]) -> Result<Seen, LookError> {
         Some(visit.map(|visit| (&machine.login, visit, told)))
     });
     let asked = jump.map_or(Asked::Straight, Asked::Through);
-    look_by(machines.collect::<Result<_, _>>()?, Vec::new(), asked).await
+    let members: Vec<_> = members
+        .iter()
+        .map(|node| node.address.to_string())
+        .collect();
+    look_by(
+        machines.collect::<Result<_, _>>()?,
+        &members,
+        Vec::new(),
+        asked,
+    )
+    .await
 }
 
 /// Whether somebody has an address in the network of a machine, that machine included.
@@ -181,6 +195,7 @@ pub async fn is_taken(host: &Destination, address: Ipv4Addr) -> Result<bool, Loo
 /// Looks at each machine, after its shell has been told a line of variables.
 async fn look_by(
     looks: Vec<(&Destination, Visit, String)>,
+    members: &[String],
     mut closed: Vec<(String, String)>,
     asked: Asked,
 ) -> Result<Seen, LookError> {
@@ -194,11 +209,16 @@ async fn look_by(
     let open: BTreeSet<_> = machines.iter().flat_map(|one| one.open.clone()).collect();
     let each = machines.iter().zip(&mut visits);
     let lost = join_all(each.map(async |(machine, visit)| {
-        let peers = machines.iter().map(|peer| &*peer.address);
+        let peers = machines
+            .iter()
+            .map(|peer| &peer.address)
+            .chain(members)
+            .map(String::as_str);
         let peers = peers.filter(|peer| !peer.is_empty() && *peer != machine.address);
         let peers: Vec<_> = peers.collect();
         let script = REACH
             .replace("PEERS", &peers.join(" "))
+            .replace("PORTS", &PORTS.join(" "))
             .replace("MTU", &machine.mtu.to_string());
         match peers.is_empty() {
             true => Ok(String::new()),
@@ -219,11 +239,7 @@ async fn look_by(
     for (machine, (said, reached)) in machines.iter_mut().zip(lost.into_iter().zip(reached?)) {
         machine.reached = reached;
         match said {
-            Ok(said) => {
-                machine.lost = unreached(&said, &open);
-                machine.unpinged = values(&said, "unpinged");
-                machine.unpinged.sort_unstable();
-            }
+            Ok(said) => (machine.lost, machine.unpinged) = out_of_reach(&said, &open, members),
             Err(error) => closed.push(error.refusal()?),
         }
     }
@@ -290,6 +306,27 @@ fn read(host: &Destination, said: &str, (begun, ended): (Timestamp, Timestamp)) 
         unpinged: Vec::new(),
         reached: true,
     }
+}
+
+/// Whom a machine has not reached, and who has answered no ping. A member that says nothing at all may be dead, which keeps nobody from joining.
+fn out_of_reach(
+    said: &str,
+    open: &BTreeSet<String>,
+    members: &[String],
+) -> (Vec<Peer>, Vec<String>) {
+    let (mut lost, mut unpinged) = (unreached(said, open), values(said, "unpinged"));
+    let is_dead = |peer: &mut Peer| {
+        members.contains(&peer.address)
+            && unpinged.contains(&peer.address)
+            && peer.ports.len() == PORTS.len()
+    };
+    let dead: Vec<_> = lost
+        .extract_if(.., is_dead)
+        .map(|peer| peer.address)
+        .collect();
+    unpinged.retain(|address| !dead.contains(address));
+    unpinged.sort_unstable();
+    (lost, unpinged)
 }
 
 /// Whom a machine has not reached. That a port refuses is as it should be, unless it is one of the `open`.

@@ -1,11 +1,11 @@
-# Whether this machine reaches the others: one line for what does not work. `PEERS` are their addresses, `MTU` the size of a packet.
+# Whether this machine reaches the others: one line for what does not work. `PEERS` are their addresses, `PORTS` what is tried there, `MTU` the size of a packet.
 export LC_ALL=C
 # Until the first answer.
 asks() { ping -c 1 -i 0.3 -w 2 "$@" >/dev/null 2>&1; }
 for peer in PEERS; do
     # Where small ones get no answer nobody is to be asked that way.
     (if ! asks "$peer"; then echo "unpinged=$peer"; elif ! asks -M do -s $((MTU - 28)) "$peer"; then echo "packet=$peer"; fi) &
-    for port in 6443 2379 2380 10250; do
+    for port in PORTS; do
         # A port that nobody has refuses at once, and so do some firewalls; others say nothing.
         (
             said=$(timeout 2 bash -c "exec 3<>/dev/tcp/$peer/$port" 2>&1) && exit

@@ -14,7 +14,7 @@ use crate::lab::Result;
 use crate::life_scenarios::Cost;
 use crate::migration_scenarios::{MOVED, none_failed, up_amid_clients};
 use crate::process::{refuses, says};
-use crate::program::{APP, FAILED, PODS, USAGE, at, judged, passes};
+use crate::program::{APP, FAILED, LACKING, PODS, USAGE, at, judged, passes};
 use crate::runner::in_full;
 use crate::scenarios::expect;
 use crate::servers::Servers;
@@ -200,6 +200,21 @@ pub(super) fn reach_services(servers: &Servers, nodes: &[&str]) -> Result {
     })
 }
 
+/// A single member of etcd needs no port for others. That is said before anything is put on the new servers.
+fn its_firewall_is_named(servers: &Servers) -> Result {
+    let rule = |verb| {
+        servers.on(
+            0,
+            &format!("iptables {verb} INPUT -i eth0 -p tcp --dport 2380 -j DROP"),
+        )
+    };
+    rule("--insert")?;
+    let closed = refuses(servers.command(&["up"])?, LACKING)?;
+    rule("--delete")?;
+    expect(closed.matches("on port 2380").count() == 2, closed)?;
+    servers.on(1, "test ! -e /var/lib/regent-node").map(drop)
+}
+
 fn becomes_highly_available(servers: &Servers, up: impl FnOnce(&Servers) -> Seen) -> Seen {
     let regent = |args: &[&str]| says(servers.command(args)?);
     let (addresses, _) = servers.addresses();
@@ -218,6 +233,7 @@ fn becomes_highly_available(servers: &Servers, up: impl FnOnce(&Servers) -> Seen
     let before = regent(&PODS)?;
 
     has_two_more(servers)?;
+    its_firewall_is_named(servers)?;
     let took = up(servers)?;
     is_unchanged(servers)?;
     reach_services(servers, &["m1", "m2"])?;

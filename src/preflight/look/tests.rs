@@ -168,3 +168,22 @@ fn an_address_is_taken_that_a_neighbour_has_or_the_machine_itself() {
         assert_eq!(!said.stdout.is_empty(), taken, "{address}: {said:?}");
     }
 }
+
+#[test]
+fn a_member_may_be_dead_but_not_behind_a_firewall() {
+    let members = ["10.0.0.1".to_owned()];
+    let dropped = PORTS
+        .map(|port| format!("dropped=10.0.0.1 {port}\n"))
+        .concat();
+    let dead = format!("{dropped}unpinged=10.0.0.1");
+    for (said, members, told) in [
+        (&*dead, &members[..], (0, 0)),
+        (&dead, &[], (1, 1)),
+        (&dropped, &members, (1, 0)),
+        ("dropped=10.0.0.1 2380\nunpinged=10.0.0.1", &members, (1, 1)),
+        ("packet=10.0.0.1", &members, (1, 0)),
+    ] {
+        let (lost, unpinged) = out_of_reach(said, &BTreeSet::new(), members);
+        assert_eq!((lost.len(), unpinged.len()), told, "{said}");
+    }
+}
