@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use camino::{Utf8Path, Utf8PathBuf};
 use serde_json::{Value, json};
 
 use super::{Kubernetes, KubernetesError};
-use crate::plan::Plan;
+use crate::plan::{Plan, is_kubeadms, is_written};
 use crate::render::kubeadm::configuration;
 use crate::spec::KubernetesVersion;
 use crate::spec::layout::API_PORT;
@@ -121,16 +122,34 @@ fn environment(there: Option<&Value>, planned: Option<&Value>) -> Option<Value> 
     (!kept.is_empty()).then(|| kept.into())
 }
 
-/// What static pods only read of their nodes' disks, beside what kubeadm makes there: a policy for the API server's log, or keys.
+/// What static pods read of their nodes' disks, beside what kubeadm makes there: a policy for the API server's log, or keys. Of a volume that can be
+/// written to, and may have logs, these are the files that flags name.
 fn read_by_servers(configuration: &Value) -> Vec<String> {
-    let volumes = ["apiServer", "controllerManager", "scheduler"]
-        .into_iter()
-        .filter_map(|component| configuration[component]["extraVolumes"].as_array());
-    let read = volumes
-        .flatten()
-        .filter(|volume| volume["readOnly"] == true);
-    let paths = read.filter_map(|volume| volume["hostPath"].as_str());
-    paths.map(str::to_owned).collect()
+    let mut read = Vec::new();
+    for component in ["apiServer", "controllerManager", "scheduler"] {
+        let all = |key| {
+            configuration[component][key]
+                .as_array()
+                .into_iter()
+                .flatten()
+        };
+        for volume in all("extraVolumes") {
+            match volume["readOnly"] == true {
+                true => read.extend(volume["hostPath"].as_str().map(str::to_owned)),
+                false => read.extend(all("extraArgs").filter_map(|flag| read_in(volume, flag))),
+            }
+        }
+    }
+    read
+}
+
+/// Where the node has the file that a flag has read, if that is in this volume.
+fn read_in(volume: &Value, flag: &Value) -> Option<String> {
+    let file = Utf8Path::new(flag["value"].as_str()?);
+    let below = file.strip_prefix(volume["mountPath"].as_str()?).ok()?;
+    let mut path = Utf8PathBuf::from(volume["hostPath"].as_str()?);
+    path.extend(below);
+    (!is_written(flag["name"].as_str()?) && !is_kubeadms(&path)).then(|| path.into_string())
 }
 
 /// Reads the text of a `ClusterConfiguration`; none where it is none.
@@ -254,5 +273,22 @@ proxy: {}
         let place = Told::place(&planned(|_| {})).unwrap();
         place.put_into(&mut configuration);
         assert_eq!(configuration["apiServer"]["extraEnvs"], json!([own]));
+    }
+
+    /// Without `readOnly`, which few guides have, the API servers that joined lacked their policy and did not start.
+    #[test]
+    fn of_a_volume_that_is_written_to_they_read_what_flags_name() {
+        let text = "apiServer:
+  extraArgs:
+  - {name: audit-policy-file, value: /audit/policy.yaml}
+  - {name: audit-log-path, value: /audit/log}
+  - {name: oidc-ca-file, value: /oidc.crt}
+  - {name: tls-cert-file, value: /etc/kubernetes/pki/apiserver.crt}
+  extraVolumes:
+  - {hostPath: /srv/audit, mountPath: /audit/}
+  - {hostPath: /srv/oidc.crt, mountPath: /oidc.crt}
+  - {hostPath: /etc/kubernetes, mountPath: /etc/kubernetes}";
+        let read = read_by_servers(&parsed(text).unwrap());
+        assert_eq!(read, ["/srv/audit/policy.yaml", "/srv/oidc.crt"]);
     }
 }

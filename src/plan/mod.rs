@@ -11,7 +11,7 @@ mod types;
 
 pub use difference::{Change, ENCRYPTION, ENDPOINT, KUBERNETES, Reach, difference};
 pub use identifiers::{MacAddress, Uuid};
-pub use read_by_flags::{Read, is_plain};
+pub use read_by_flags::{Read, is_kubeadms, is_plain, is_written};
 pub(crate) use summary::steps;
 pub use summary::summary;
 pub use types::{

@@ -31,7 +31,6 @@ pub struct Read {
 impl Read {
     /// What a component with these flags reads of `/etc/kubernetes` that kubeadm does not have it see.
     pub fn by(flags: &BTreeMap<String, String>) -> BTreeSet<Self> {
-        let is_written = |flag: &str| flag.ends_with("-dir") || flag.ends_with("log-path");
         let read = flags.iter().filter(|(flag, _)| !is_written(flag));
         read.filter_map(|(_, value)| Self::of(value.as_ref()))
             .collect()
@@ -40,7 +39,7 @@ impl Read {
     fn of(file: &Utf8Path) -> Option<Self> {
         let below = file.strip_prefix(KUBERNETES).ok()?;
         let first = below.iter().next()?;
-        if KUBEADMS.contains(&first) || !is_plain(below) {
+        if is_kubeadms(file) || !is_plain(below) {
             return None;
         }
         // Static pods are no node's but their own.
@@ -51,6 +50,17 @@ impl Read {
         };
         Some(Self { path, is_directory })
     }
+}
+
+/// Whether a flag names a place that its program writes to.
+pub fn is_written(flag: &str) -> bool {
+    flag.ends_with("-dir") || flag.ends_with("log-path")
+}
+
+/// Whether a file is among kubeadm's certificates and kubeconfigs, of which each node has its own.
+pub fn is_kubeadms(file: &Utf8Path) -> bool {
+    let below = file.strip_prefix(KUBERNETES);
+    below.is_ok_and(|below| KUBEADMS.iter().any(|own| below.starts_with(own)))
 }
 
 /// Whether a path leads nowhere but below where it begins.

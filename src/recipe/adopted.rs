@@ -187,8 +187,6 @@ pub(super) async fn bring_what_servers_read(
     let kubernetes = Kubernetes::connect(&site.kubeconfig()).await?;
     let mut paths = patiently(NOTICED, || kubernetes.read_by_servers()).await?;
     paths.extend(beside_certificates(&site.plan.extra_args));
-    // Its volume may be one that can be written to.
-    paths.extend(site.plan.extra_args.own_key().map(str::to_owned));
     if paths.is_empty() {
         return Ok(());
     }
