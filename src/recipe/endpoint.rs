@@ -34,14 +34,26 @@ etcdctl() {
 }
 "#;
 
-/// After [`ETCD`]; `DIRECTORY` stands for where the snapshot is for a moment.
+/// After [`ETCD`]; `DIRECTORY` stands for where the snapshot is for a moment, `MEGABYTES` for the room that it needs: an etcd whose disk is full ends.
 const SNAPSHOT: &str = "
 mkdir -p DIRECTORY
+[ $(df --output=avail --block-size=1M DIRECTORY | tail -n 1) -ge MEGABYTES ] || { echo 'a snapshot of etcd needs MEGABYTES MiB free in DIRECTORY' >&2; exit 1; }
 snapshot=$(mktemp -d DIRECTORY/snapshot.XXXXXX)
 trap 'rm -rf $snapshot' EXIT
 etcd snapshot save $snapshot/etcd.db >/dev/null 2>$snapshot/log || { cat $snapshot/log >&2; exit 1; }
 cat $snapshot/etcd.db
 ";
+
+/// What etcd may need meanwhile, in MiB: two files of its log (`SegmentSizeBytes` in its `server/storage/wal`).
+const FOR_THE_LOG: u64 = 128;
+
+/// That script, for a database of so many bytes.
+fn snapshot(directory: &str, size: u64) -> String {
+    let room = (size >> 20) + FOR_THE_LOG;
+    SNAPSHOT
+        .replace("DIRECTORY", directory)
+        .replace("MEGABYTES", &room.to_string())
+}
 
 /// Keeps what kubeadm made on a node in the lab's directory: `/etc/kubernetes` as a tar file and, of a control-plane node,
 /// a snapshot of etcd beside it.
@@ -59,9 +71,9 @@ pub(super) async fn save(site: &Site, node: &NodeName) -> Result<(), RecipeError
             true => (CONTAINED, "/var/lib/etcd"),
             false => ("", "/var/lib/regent"),
         };
-        let snapshot = SNAPSHOT.replace("DIRECTORY", directory);
         let etcd = look_at_etcd(site, &[]).await;
         let size = etcd.statuses.get(node).map_or(0, |status| status.size);
+        let snapshot = snapshot(directory, size);
         let snapshot = session(site, node)?
             .script(format!("{program}{ETCD}{snapshot}"))
             .deadline(sending(size))
@@ -173,4 +185,23 @@ pub(super) async fn announce(site: &Site, kubernetes: &Kubernetes) -> Result<(),
     patiently(NOTICED, || kubernetes.point_to(&server)).await?;
     let place = Told::place(&site.plan)?;
     Ok(patiently(NOTICED, || kubernetes.tell(&place, &site.plan)).await?)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::process::Command;
+
+    use super::*;
+
+    #[test]
+    fn no_snapshot_fills_the_disk_of_the_only_member() {
+        let scratch = tempfile::tempdir().unwrap();
+        for (size, saved) in [(1, "data\n"), (u64::MAX, "")] {
+            let script = snapshot(scratch.path().to_str().unwrap(), size);
+            let script = format!("etcd() {{ echo data >$3; }}\n{script}");
+            let ran = Command::new("sh").args(["-euc", &script]).output().unwrap();
+            assert_eq!(ran.stdout, saved.as_bytes(), "{ran:?}");
+            assert_eq!(ran.status.success(), !saved.is_empty());
+        }
+    }
 }
