@@ -214,4 +214,18 @@ mod tests {
             assert_eq!(command(wrong), None, "{wrong:?}");
         }
     }
+
+    #[test]
+    fn no_twin_is_made_for_a_fault_that_it_cannot_suffer() {
+        let twin = crate::derive::tests::planned(|_| {});
+        for (fault, possible) in [
+            ("power-cut", true),
+            ("packet-loss", true),
+            ("reset", false),
+            ("clock-ahead", false),
+        ] {
+            let asked = read(&["--fault", fault]).unwrap().fault.unwrap();
+            assert_eq!(asked.in_twin(&twin).is_ok(), possible, "{fault}");
+        }
+    }
 }

@@ -99,7 +99,7 @@ enum FaultArg {
 }
 
 impl FaultArgs {
-    /// The scenario for a twin, whose nodes may be named as the cluster has them; refused where it has nobody to hit.
+    /// The scenario for a twin, whose nodes may be named as the cluster has them; refused where it has nobody to hit, or cannot suffer it.
     pub(in crate::cli) fn in_twin(mut self, twin: &Plan) -> Result<Scenario, Failure> {
         if let Target::Node(name) = &self.target
             && let Ok(name) = twin_name(name.as_str())
@@ -107,6 +107,13 @@ impl FaultArgs {
             self.target = target::named(Target::Node(name), twin);
         }
         let scenario = self.scenario();
+        if let Some(why) = target::missing_in_a_lab(twin, &scenario) {
+            let what = format!(
+                "{} cannot be done to this cluster's twin: {why}",
+                scenario.kind()
+            );
+            return Err(Failure::operation(what));
+        }
         target::nobody(twin, &scenario).map_or(Ok(scenario), Err)
     }
 

@@ -3,11 +3,11 @@
 use crate::cli::failure::Failure;
 use crate::cli::lab::no_such_node;
 use crate::cli::node::NodeArg;
-use crate::fault;
+use crate::fault::{self, Reach};
 use crate::plan::{NodePlan, Plan};
-use crate::provider;
+use crate::provider::{self, Strength};
 use crate::site::Site;
-use crate::spec::Connect;
+use crate::spec::{Connect, Driver};
 use crate::verify::{Fault, Scenario, Target};
 
 /// Whom a fault hits: here, too, `master1` is another word for `m1`.
@@ -112,6 +112,24 @@ pub(super) async fn missing(site: &Site, scenario: &Scenario) -> Option<&'static
         }
     }
     None
+}
+
+/// The same of a lab that is not there yet, as far as its plan tells.
+pub(super) fn missing_in_a_lab(plan: &Plan, scenario: &Scenario) -> Option<&'static str> {
+    let Fault::Node { fault, target } = &scenario.fault else {
+        return None;
+    };
+    like(plan, target).into_iter().find_map(|node| {
+        let strength = match (*fault, plan.driver) {
+            (fault::Fault::Within(it), _) => it.strength(node, Reach::of(plan, node)),
+            (fault::Fault::Outside(it), Driver::Lxc) => provider::strength_in_a_container(it),
+            (fault::Fault::Outside(_), Driver::Qemu) => return None,
+        };
+        match strength {
+            Strength::Missing(why) => Some(why),
+            Strength::Full | Strength::Weaker(_) => None,
+        }
+    })
 }
 
 /// Nodes that stand for whoever a target is when it comes to it: those of a role have the same kernel and the same components.

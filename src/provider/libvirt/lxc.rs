@@ -180,29 +180,34 @@ impl Driver for Lxc {
     }
 
     fn strength(&self, fault: Fault) -> Strength {
-        match fault {
-            Fault::PowerCut => Strength::Weaker(
-                "the node shares the host's kernel: its page cache survives the cut, so data that was written but not synced is not lost",
-            ),
-            Fault::Kill => Strength::Weaker(
-                "the node's processes are killed one by one and its peers are told (FIN, RST); its page cache survives",
-            ),
-            Fault::Stop | Fault::LinkDown => Strength::Full,
-            Fault::Pause => Strength::Weaker(
-                "the node's processes are frozen, while the host's kernel goes on to answer for it: its sockets still acknowledge",
-            ),
-            Fault::Reset => {
-                Strength::Missing("a container has no reset button; cut its power and start it")
-            }
-            Fault::SlowDisk => {
-                Strength::Missing("containers share the host's disk; this needs virtual machines")
-            }
-        }
+        strength(fault)
     }
 
     /// systemd writes to its journal.
     fn console(&self, _: &Guest<'_>) -> Option<Vec<u8>> {
         None
+    }
+}
+
+/// How far a fault does to a container what its name says.
+pub(crate) fn strength(fault: Fault) -> Strength {
+    match fault {
+        Fault::PowerCut => Strength::Weaker(
+            "the node shares the host's kernel: its page cache survives the cut, so data that was written but not synced is not lost",
+        ),
+        Fault::Kill => Strength::Weaker(
+            "the node's processes are killed one by one and its peers are told (FIN, RST); its page cache survives",
+        ),
+        Fault::Stop | Fault::LinkDown => Strength::Full,
+        Fault::Pause => Strength::Weaker(
+            "the node's processes are frozen, while the host's kernel goes on to answer for it: its sockets still acknowledge",
+        ),
+        Fault::Reset => {
+            Strength::Missing("a container has no reset button; cut its power and start it")
+        }
+        Fault::SlowDisk => {
+            Strength::Missing("containers share the host's disk; this needs virtual machines")
+        }
     }
 }
 

@@ -30,4 +30,5 @@ pub(crate) use domains::answers;
 pub(super) use domains::sweep;
 use hypervisor::Hypervisor;
 pub(super) use hypervisor::connect;
+pub(crate) use lxc::strength as strength_in_a_container;
 pub use remote::examine_host;
