@@ -58,12 +58,19 @@ pub(super) fn is_emulated(verdict: &Verdict) -> bool {
     accelerator.is_some_and(|accelerator| *accelerator == Accelerator::Emulated.to_string())
 }
 
+/// With the processors busier than this, 3 of 20 runs of a sound cluster missed a budget.
+const SATURATED: f64 = 0.9;
+
 /// Returns the verdict as a short text: the headline, its reasons, and what was measured.
 pub fn summary(verdict: &Verdict) -> String {
     let mut text = headline(verdict);
     text.push('\n');
     for reason in &verdict.reasons {
         let _ = writeln!(text, "  {reason}");
+    }
+    let busy = verdict.tester.busy_share;
+    if verdict.verdict != Ruling::Pass && busy.is_some_and(|busy| busy > SATURATED) {
+        text.push_str("  note: this machine had no processor to spare, which makes all times longer; it explains no lost data\n");
     }
     probes_seen(&mut text, &verdict.probes, |probe, _| {
         verdict.outage_ms(probe)

@@ -266,3 +266,17 @@ fn emulated_times_are_called_so() {
     assert_eq!(page.matches("(emulated processors)").count(), 7);
     assert!(page.contains(said));
 }
+
+#[test]
+fn a_saturated_machine_is_told_beside_the_reasons() {
+    for (mut run, busy, told) in [
+        (failed(), 0.99, true),
+        (failed(), 0.6, false),
+        (evidence(), 0.99, false),
+    ] {
+        run.run.tester.busy_share = Some(busy);
+        let text = summary(&judge(&run));
+        let (reasons, _) = text.split_once("\n\n").unwrap();
+        assert_eq!(reasons.contains("no processor to spare"), told, "{text}");
+    }
+}
