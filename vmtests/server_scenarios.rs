@@ -146,7 +146,12 @@ pub fn a_replacement_on_servers_is_rehearsed(_: &NodeImage) -> Seen {
     let servers = Servers::start()?;
     says(servers.regent("nu", &["up"])?)?;
     let before = servers.on(1, SERVING)?;
-    let replace = at(&servers.cluster_file()?, "@regent replace m2");
+    // Also for a program that knows nothing of twins a server's address is the twin's node: the server itself would not answer.
+    let asks = format!("timeout 10 ssh-keyscan {}", servers.addresses().0[0]);
+    let replace = at(
+        &servers.cluster_file()?,
+        &format!("{asks} | grep -q ssh- && @regent replace m2"),
+    );
     let rehearse = ["rehearse", "--json", "--budget", "30s", &replace];
     let verdict = servers.while_all_sleep(|| goes_well(|| servers.command(&rehearse)))?;
     let cost = Cost::of(&verdict)?;
