@@ -5,17 +5,60 @@ use std::net::SocketAddrV4;
 use crate::image;
 use crate::kubernetes::{Kubernetes, NodeStatus, certificate_ended, patiently, trusted};
 use crate::name::NodeName;
+use crate::node::NodeFile;
 use crate::plan::{ImageArchive, NodePlan, Plan};
 use crate::recipe::control_plane::{CA, is_foreign};
 use crate::recipe::load_balancer::NOTICED;
-use crate::recipe::lookup::session;
+use crate::recipe::lookup::{known, session};
 use crate::recipe::world::kubeadm::{DERIVED, KEYS};
 use crate::recipe::{Preview, RecipeError, Refusal, RunSoFar, control_plane, labels, preview};
 use crate::site::Site;
 use crate::spec::{ExtraArgs, UpgradeStrategy};
 
-/// Where a node has programs of regent's for as long as a backup or an upgrade takes. What is in `/run` may not be run.
+/// Where a node has programs of regent's for as long as a backup, a restore or an upgrade takes. What is in `/run` may not be run.
 pub(super) const LENT: &str = "/var/lib/regent/lent";
+
+/// Puts programs of the lab's image, which are linked statically, into [`LENT`] on a node. Whoever runs them takes them away.
+pub(super) async fn lend(
+    site: &Site,
+    node: &NodeName,
+    programs: &[&str],
+) -> Result<(), RecipeError> {
+    let none =
+        || RecipeError::Mismatch("no image is on record yet: `regent up` builds it".to_owned());
+    let image = site.lab.record().image.ok_or_else(none)?;
+    let mut files = Vec::new();
+    for name in programs {
+        let path = image.root.join("usr/bin").join(name);
+        let content = std::fs::read(&path).map_err(|source| RecipeError::File { path, source })?;
+        files.push(lent(name, content));
+    }
+    Ok(session(site, node)?.push(&files).await?)
+}
+
+/// A program there.
+pub(super) fn lent(name: &str, content: Vec<u8>) -> NodeFile {
+    NodeFile {
+        path: format!("{LENT}/{name}").into(),
+        mode: 0o700,
+        content,
+    }
+}
+
+/// A script that calls `etcdutl`, as a node can run it: somebody else's is lent that for so long.
+pub(super) async fn with_etcdutl(
+    site: &Site,
+    node: &NodeName,
+    script: &str,
+) -> Result<String, RecipeError> {
+    if !known(site, node)?.adopted {
+        return Ok(script.to_owned());
+    }
+    lend(site, node, &["etcdutl"]).await?;
+    Ok(format!(
+        "trap \"rm -rf {LENT}\" EXIT\nPATH={LENT}:$PATH\n(\n{script})\n"
+    ))
+}
 
 /// Why a cluster cannot become another one: somebody has installed what a node runs, or runs it where another node is to be.
 pub(super) fn refusal(now: &Plan, wanted: &Plan) -> Option<Refusal> {

@@ -4,16 +4,16 @@ mod opened;
 
 use std::time::Duration;
 
-use camino::{Utf8Path, Utf8PathBuf};
+use camino::Utf8PathBuf;
 use serde::{Deserialize, Serialize};
 
 pub use opened::{BackupError, OpenedBackup};
 
 use crate::event::chain;
 use crate::name::{ClusterName, NodeName};
-use crate::node::{Command, NodeFile};
+use crate::node::Command;
 use crate::plan::{NodePlan, Plan};
-use crate::recipe::adopted::LENT;
+use crate::recipe::adopted::{self, LENT};
 use crate::recipe::control_plane;
 use crate::recipe::lookup::{planned, session};
 use crate::recipe::{RecipeError, Refusal};
@@ -90,28 +90,16 @@ async fn make_on(site: &Site, node: &NodeName, record: &[u8]) -> Result<Backup, 
     })
 }
 
-/// Gives a node that somebody else has set up the script and its programs, which are linked statically; the command that makes a backup with them, and
+/// Gives a node that somebody else has set up the script and its programs; the command that makes a backup with them, and
 /// takes them away.
 async fn lent(site: &Site, node: &NodeName) -> Result<Command, RecipeError> {
-    let (Some(image), Some(plan)) = (site.lab.record().image, &site.plan.backup) else {
+    let Some(plan) = &site.plan.backup else {
         return Err(RecipeError::Mismatch("no backup is planned".to_owned()));
     };
-    let program = |name: &str, content| NodeFile {
-        path: Utf8Path::new(LENT).join(name),
-        mode: 0o700,
-        content,
-    };
-    let mut files = vec![program(
-        "backup",
-        script(&site.plan.cluster, &[], plan).into(),
-    )];
-    for name in ["age", "etcdctl", "etcdutl"] {
-        let path = image.root.join("usr/bin").join(name);
-        let content = std::fs::read(&path).map_err(|source| RecipeError::File { path, source })?;
-        files.push(program(name, content));
-    }
+    adopted::lend(site, node, &["age", "etcdctl", "etcdutl"]).await?;
+    let script = adopted::lent("backup", script(&site.plan.cluster, &[], plan).into());
     let session = session(site, node)?;
-    session.push(&files).await?;
+    session.push(&[script]).await?;
     let run = format!("trap 'rm -rf {LENT}' EXIT; PATH={LENT}:$PATH {LENT}/backup now");
     Ok(session.command(["sh", "-c", &run]))
 }

@@ -6,9 +6,9 @@ use crate::etcd::peer_url;
 use crate::event::chain;
 use crate::name::NodeName;
 use crate::plan::{NodePlan, Plan};
-use crate::recipe::RecipeError;
 use crate::recipe::lookup::{kept, session};
 use crate::recipe::world::Etcd;
+use crate::recipe::{RecipeError, adopted};
 use crate::site::Site;
 
 /// What etcd is told whose cluster exists.
@@ -93,7 +93,8 @@ const READ: Duration = Duration::from_secs(300);
 
 /// Reads from the disk of a node up to which revision its data goes; none where there is nothing that etcd would start from.
 pub(super) async fn revision(site: &Site, node: &NodeName) -> Result<Option<u64>, RecipeError> {
-    let read = session(site, node)?.script(REVISION).deadline(READ).run();
+    let script = adopted::with_etcdutl(site, node, REVISION).await?;
+    let read = session(site, node)?.script(script).deadline(READ).run();
     let text = read.await.map_err(|error| {
         let why = chain(&error);
         kept(node, format!("what etcd has there cannot be read: {why}"))

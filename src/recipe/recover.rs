@@ -10,7 +10,7 @@ use crate::recipe::data::WITHOUT_LOG;
 use crate::recipe::lookup::{kept, planned, session};
 use crate::recipe::observe::look_at_etcd;
 use crate::recipe::revive::{KEEP, Survivor, new_cluster};
-use crate::recipe::{RecipeError, control_plane, kubeadm};
+use crate::recipe::{RecipeError, adopted, control_plane, kubeadm};
 use crate::site::Site;
 
 /// Where the snapshot is on the node until etcd's data is made of it.
@@ -50,6 +50,7 @@ pub(super) async fn recover(
          rm -rf restored {SNAPSHOT}\n",
         new_cluster(backup.about.revision)
     );
+    let script = adopted::with_etcdutl(site, node, &script).await?;
     kubeadm::outlive(site, node, "etcdutl snapshot restore", &script).await?;
     Ok(Survivor {
         node: backup.about.node.clone(),

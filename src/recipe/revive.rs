@@ -21,6 +21,7 @@ use crate::site::Site;
 /// Keeps a directory for good, under a name of its own.
 pub(super) const KEEP: &str = r#"
 keep() {
+    mkdir -p /var/lib/regent
     kept=$(mktemp -d "/var/lib/regent/before-restore-$(date -u -Idate)-XXXXXX")
     mv "$1" "$kept"
 }
@@ -56,9 +57,8 @@ fn further(now: Timestamp, revision: u64) -> u64 {
 /// The two directories change places at once, so that there is always one; the old one is kept for good. API servers must not
 /// go on with what they have of the old cluster.
 const REVIVE: &str = r#"
-# Said before anything is ended: somebody else may have set the node up.
-command -v etcdutl || { echo "there is no etcdutl, which comes with etcd" >&2; exit 1; }
-mv --help | grep -q -e --exchange || { echo "its mv has no --exchange: GNU coreutils 9.5 have" >&2; exit 1; }
+# GNU mv can since 9.5. Every Debian and Ubuntu has Perl: renameat2(2) on x86-64, with AT_FDCWD and RENAME_EXCHANGE.
+exchange() { mv --exchange --no-target-directory "$@" 2>/dev/null || perl -e "exit(0 != syscall 316, -100, shift, -100, shift, 2)" "$@"; }
 cd /var/lib/etcd
 [ -s member/snap/db ]
 flag() { sed -n "s/^ *- --$1=//p" /etc/kubernetes/manifests/etcd.yaml | head -n 1; }
@@ -76,7 +76,7 @@ etcdutl snapshot restore member/snap/db --skip-hash-check --data-dir restored --
     --initial-cluster $name=$peer --initial-advertise-peer-urls $peer NEW_CLUSTER
 touch member/before-restore
 sync
-mv --exchange --no-target-directory restored/member member
+exchange restored/member member || { echo "this file system exchanges no directories" >&2; exit 1; }
 keep restored/member
 rm -rf restored
 systemctl start kubelet
@@ -292,6 +292,7 @@ pub(super) async fn revive(site: &Site, node: &NodeName) -> Result<Survivor, Rec
     join_all(sessions.map(|session| session.script(END_SERVERS).run())).await;
     let new_cluster = new_cluster(revision);
     let script = format!("{KEEP}{}", REVIVE.replace("NEW_CLUSTER", &new_cluster));
+    let script = adopted::with_etcdutl(site, node, &script).await?;
     kubeadm::outlive(site, node, "etcdutl snapshot restore", &script).await?;
     Ok(Survivor {
         node: node.clone(),

@@ -1,5 +1,7 @@
 //! Somebody's nodes on their way out of his cluster.
 
+use std::time::Instant;
+
 use regent::image::NodeImage;
 
 use super::{has_nodes, is_adopted, is_unchanged};
@@ -66,6 +68,35 @@ pub fn somebody_s_worker_goes_to_another_cluster(image: &NodeImage) -> Seen {
     expect(now == before, format!("{before} before, then {now}"))?;
     servers.end()?;
     Ok("kept for its volume; then forgotten, and the other cluster untouched".to_owned())
+}
+
+/// Gives a server the `mv` of Debian 12 and Ubuntu 24.04.
+const OLDER_MV: &str = r#"
+printf '%s\n' '#!/bin/sh' '[ "$1" != --exchange ] && exec /usr/bin/mv "$@"' >/usr/local/bin/mv
+chmod +x /usr/local/bin/mv"#;
+
+/// Of two control-plane nodes one's server is gone for good, and with it etcd's quorum. The other has none of etcd's tools, and the cluster goes
+/// on with its data.
+pub fn somebody_s_quorum_is_lost(image: &NodeImage) -> Seen {
+    let (servers, _) = Servers::with_a_load_balancer(image)?;
+    let regent = |args: &[&str]| says(servers.command(args)?);
+    let (addresses, _) = servers.addresses();
+    is_adopted(&servers, &addresses[0])?;
+    regent(&["kubectl", "create", "configmap", "kept"])?;
+    servers.on(0, OLDER_MV)?;
+    servers.lose(1)?;
+    servers.edit(&format!("    server2: \"{}\"\n", addresses[1]), "")?;
+    let begun = Instant::now();
+    regent(&["up", "--lost", "server2"])?;
+    let took = begun.elapsed();
+    has_nodes(&servers, "node/server1\n")?;
+    regent(&["kubectl", "delete", "configmap", "kept"])?;
+    servers.on(
+        0,
+        "cd /var/lib/regent; test ! -e lent; test -s before-restore-*/member/snap/db",
+    )?;
+    servers.end()?;
+    Ok(format!("it serves again after {took:.1?}"))
 }
 
 /// A cluster whose last adopted node has left ends only for who names it.
