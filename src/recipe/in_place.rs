@@ -190,9 +190,9 @@ rm -f CONFIG
 
 const ETCD: &str = "kubeadm init phase etcd local --config CONFIG";
 
-/// Of the only member no other has the data: it is kept as it was.
+/// Of the only member no other has the data: it is kept as it was. Its directory may be a link to another disk.
 const COPY: &str = "
-cp -a /var/lib/etcd /var/lib/regent/etcd-before-upgrade
+cp -a /var/lib/etcd/. /var/lib/regent/etcd-before-upgrade
 sync -f /var/lib/regent
 ";
 
@@ -200,7 +200,7 @@ sync -f /var/lib/regent
 const ROOM: &str = r#"
 rm -rf /var/lib/regent/etcd-before-upgrade
 mkdir -p /var/lib/regent
-needed=$(du -sk /var/lib/etcd | cut -f 1)
+needed=$(du -sk /var/lib/etcd/. | cut -f 1)
 free=$(df -k --output=avail /var/lib/regent | tail -n 1)
 if [ $((needed + 1048576)) -gt $free ]; then
     echo "there is no room for a copy of the data of etcd: it has $((needed / 1024)) MiB, and $((free / 1024)) MiB are free" >&2
