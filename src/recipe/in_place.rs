@@ -65,11 +65,18 @@ pub(super) async fn upgrade(
         others_have_a_quorum(site, node).await?;
     }
     // The API server by whose address everybody knows the cluster is asked until its end.
-    if among_others && node.address != site.plan.network.endpoint {
-        drain::drain(site, kubernetes, name).await?;
-    } else {
-        drain::empty(site, kubernetes, name).await?;
+    let drained = match among_others && node.address != site.plan.network.endpoint {
+        true => drain::drain(site, kubernetes, name).await,
+        false => drain::empty(site, kubernetes, name).await.map(drop),
+    };
+    // A disruption budget keeps one pod, and those that have left may have no other node to go to.
+    if matches!(drained, Err(RecipeError::Drain { .. }))
+        && let Err(error) = kubernetes.stay(name.as_str()).await
+    {
+        site.events
+            .warn(format!("{name} is still cordoned: {}", chain(&error)));
     }
+    drained?;
     begin_anew(site, node, copies, merged).await?;
     is_new(&site.plan, kubernetes, name).await
 }
