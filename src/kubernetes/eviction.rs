@@ -111,10 +111,14 @@ impl Kubernetes {
 
     /// Lists the pods on a node.
     pub async fn hosted(&self, node: &str) -> Result<Vec<Hosted>, KubernetesError> {
+        Ok(self.pods_on(node).await?.iter().map(hosted).collect())
+    }
+
+    pub(super) async fn pods_on(&self, node: &str) -> Result<Vec<Pod>, KubernetesError> {
         let params = ListParams::default().fields(&format!("spec.nodeName={node}"));
         let api: Api<Pod> = Api::all(self.client());
         match api.list(&params).await {
-            Ok(list) => Ok(list.items.iter().map(hosted).collect()),
+            Ok(list) => Ok(list.items),
             Err(error) => Err(failed("list the pods of a node")(error)),
         }
     }
