@@ -122,8 +122,7 @@ fn environment(there: Option<&Value>, planned: Option<&Value>) -> Option<Value> 
     (!kept.is_empty()).then(|| kept.into())
 }
 
-/// What static pods read of their nodes' disks, beside what kubeadm makes there: a policy for the API server's log, or keys. Of a volume that can be
-/// written to, and may have logs, these are the files that flags name.
+/// What static pods read of their nodes' disks, beside what kubeadm makes there: a policy for the API server's log, or keys.
 fn read_by_servers(configuration: &Value) -> Vec<String> {
     let mut read = Vec::new();
     for component in ["apiServer", "controllerManager", "scheduler"] {
@@ -133,23 +132,32 @@ fn read_by_servers(configuration: &Value) -> Vec<String> {
                 .into_iter()
                 .flatten()
         };
-        for volume in all("extraVolumes") {
-            match volume["readOnly"] == true {
-                true => read.extend(volume["hostPath"].as_str().map(str::to_owned)),
-                false => read.extend(all("extraArgs").filter_map(|flag| read_in(volume, flag))),
-            }
-        }
+        let paths = all("extraVolumes").flat_map(|volume| read_in(volume, all("extraArgs")));
+        read.extend(paths.map(Utf8PathBuf::into_string));
     }
     read
 }
 
-/// Where the node has the file that a flag has read, if that is in this volume.
-fn read_in(volume: &Value, flag: &Value) -> Option<String> {
-    let file = Utf8Path::new(flag["value"].as_str()?);
-    let below = file.strip_prefix(volume["mountPath"].as_str()?).ok()?;
-    let mut path = Utf8PathBuf::from(volume["hostPath"].as_str()?);
-    path.extend(below);
-    (!is_written(flag["name"].as_str()?) && !is_kubeadms(&path)).then(|| path.into_string())
+/// What is read of a volume: all of it, since a file may name its neighbours; only the files that flags name where it has logs too, or what is
+/// each node's own.
+fn read_in<'a>(volume: &Value, flags: impl Iterator<Item = &'a Value>) -> Vec<Utf8PathBuf> {
+    let Some(whole) = volume["hostPath"].as_str().map(Utf8Path::new) else {
+        return Vec::new();
+    };
+    let named = flags.filter_map(|flag| {
+        let file = Utf8Path::new(flag["value"].as_str()?);
+        let below = file.strip_prefix(volume["mountPath"].as_str()?).ok()?;
+        Some((flag["name"].as_str()?, whole.join(below)))
+    });
+    let (written, read): (Vec<_>, Vec<_>) = named.partition(|(flag, _)| is_written(flag));
+    let is_the_node_s = ["/etc/kubernetes/manifests", "/etc/kubernetes/pki"]
+        .iter()
+        .any(|own| Utf8Path::new(own).starts_with(whole));
+    if !is_the_node_s && written.is_empty() && (volume["readOnly"] == true || !read.is_empty()) {
+        return vec![whole.to_owned()];
+    }
+    let files = read.into_iter().map(|(_, file)| file);
+    files.filter(|file| !is_kubeadms(file)).collect()
 }
 
 /// Reads the text of a `ClusterConfiguration`; none where it is none.
@@ -282,13 +290,18 @@ proxy: {}
   extraArgs:
   - {name: audit-policy-file, value: /audit/policy.yaml}
   - {name: audit-log-path, value: /audit/log}
+  - {name: admission-control-config-file, value: /admission/all.yaml}
   - {name: oidc-ca-file, value: /oidc.crt}
   - {name: tls-cert-file, value: /etc/kubernetes/pki/apiserver.crt}
   extraVolumes:
   - {hostPath: /srv/audit, mountPath: /audit/}
   - {hostPath: /srv/oidc.crt, mountPath: /oidc.crt}
-  - {hostPath: /etc/kubernetes, mountPath: /etc/kubernetes}";
+  - {hostPath: /etc/kubernetes, mountPath: /etc/kubernetes, readOnly: true}
+  - {hostPath: /srv/admission, mountPath: /admission}";
         let read = read_by_servers(&parsed(text).unwrap());
-        assert_eq!(read, ["/srv/audit/policy.yaml", "/srv/oidc.crt"]);
+        assert_eq!(
+            read,
+            ["/srv/audit/policy.yaml", "/srv/oidc.crt", "/srv/admission"]
+        );
     }
 }
