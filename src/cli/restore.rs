@@ -17,8 +17,9 @@ use super::show::duration;
 use super::up::show;
 use crate::image::NodeImage;
 use crate::kubernetes;
+use crate::lab::Record;
 use crate::name::NodeName;
-use crate::ops::Hold;
+use crate::ops::{self, Hold};
 use crate::plan::Plan;
 use crate::recipe::{self, BackupError, OpenedBackup, Survivor};
 
@@ -138,17 +139,23 @@ const LEFT: &str =
 impl Restore {
     pub(super) fn run(self, context: &Context) -> Result<Outcome, Failure> {
         let begin = Instant::now();
+        let record = Record::read(&context.paths(&context.name(Hold::Look)?))?;
+        // A cluster that was only adopted has no image yet.
+        let plan = record.and_then(|record| record.plan.filter(|_| record.image.is_none()));
+        let built = plan.map(|plan| context.image(&plan)).transpose()?;
         if self.dry_run {
             let preview = context.on_site("nothing was changed", Hold::Look, async |site| {
-                let backup = self
-                    .from
-                    .open(&lab::boots(&site)?, &site.plan, &site.kubeconfig())?;
+                let image = built.map_or_else(|| lab::boots(&site), Ok)?;
+                let backup = self.from.open(&image, &site.plan, &site.kubeconfig())?;
                 let lost = self.lost.names(&site.plan)?;
                 Ok(recipe::preview_restore(&site, lost, backup.is_some()).await?)
             })?;
             return show(context, preview);
         }
         let restored = context.on_site(LEFT, Hold::Change, async |site| {
+            if let Some(image) = &built {
+                ops::retain(&site.lab, &context.global.store, image)?;
+            }
             let image = lab::boots(&site)?;
             let backup = self.from.open(&image, &site.plan, &site.kubeconfig())?;
             let lost = self.lost.names(&site.plan)?;

@@ -83,6 +83,8 @@ pub fn somebody_s_quorum_is_lost(image: &NodeImage) -> Seen {
     let (addresses, _) = servers.addresses();
     is_adopted(&servers, &addresses[0])?;
     regent(&["kubectl", "create", "configmap", "kept"])?;
+    let early = refuses(servers.command(&["restore"])?, FAILED)?;
+    expect(early.contains("etcd has a quorum"), early)?;
     servers.on(0, OLDER_MV)?;
     servers.lose(1)?;
     servers.edit(&format!("    server2: \"{}\"\n", addresses[1]), "")?;
