@@ -14,11 +14,14 @@ pub(super) use secrets_key::{reencrypt, seal};
 pub use service_account_key::{Signed, rotate_service_account_key};
 pub(super) use trust::trust;
 
+use crate::kubernetes::{Kubernetes, patiently};
 use crate::plan::{NodePlan, Plan};
 use crate::recipe::failpoint::{self, Moment};
+use crate::recipe::load_balancer::NOTICED;
 use crate::recipe::lookup::session;
-use crate::recipe::{RecipeError, Refusal};
+use crate::recipe::{RecipeError, Refusal, adopted};
 use crate::site::Site;
+use crate::spec::Connect;
 
 /// What every control-plane node is to have next, by the numbers of the keys that each has, in their order: it writes by the first.
 ///
@@ -70,6 +73,42 @@ pub fn check_whole(site: &Site) -> Result<(), RecipeError> {
                 new.join(", ")
             ),
             "`regent up` first: they need the same keys",
+        )),
+    }
+}
+
+/// On servers people add and move nodes by hand. With other authorities one that the file does not name would be locked out, and one that is of
+/// another cluster now would be locked out of that.
+async fn check_nodes(site: &Site) -> Result<(), RecipeError> {
+    if site.plan.connect != Connect::Machines {
+        return Ok(());
+    }
+    for node in site.plan.adopted() {
+        if adopted::is_elsewhere(site, node).await? {
+            let seen = format!("{} is of another cluster now", node.name);
+            return Err(refused(
+                &seen,
+                "take it out of `adopted`, and `regent up` first",
+            ));
+        }
+    }
+    let kubernetes = Kubernetes::connect(&site.kubeconfig()).await?;
+    let there = patiently(NOTICED, || kubernetes.nodes()).await?;
+    let mut unnamed: Vec<_> = there.into_iter().map(|node| node.name).collect();
+    unnamed.retain(|name| {
+        site.plan
+            .nodes
+            .iter()
+            .all(|node| node.name.as_str() != name)
+    });
+    match unnamed.is_empty() {
+        true => Ok(()),
+        false => Err(refused(
+            &format!(
+                "{} would be locked out: the file does not name every node",
+                unnamed.join(", ")
+            ),
+            "name each below `adopted`, and `regent up` first; or delete the Node of one that is gone",
         )),
     }
 }

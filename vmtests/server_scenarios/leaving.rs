@@ -36,6 +36,10 @@ kubectl wait --for jsonpath={.status.phase}=Bound pv/data";
 const MOVES_ON: &str =
     "kubeadm reset --force >/dev/null 2>&1; /root/tutorial nftables; /root/tutorial init";
 
+/// What the API has of a node that somebody has had join.
+const JOINS_BY_HAND: &str = r#"echo '{"apiVersion": "v1", "kind": "Node", "metadata": {"name": "server3"}}' |
+    kubectl --kubeconfig /etc/kubernetes/admin.conf create --filename -"#;
+
 /// What that cluster is, as long as nobody touches it.
 const OTHER: &str = "find /etc/kubernetes -type f -exec sha256sum {} + | sort; pgrep --exact 'etcd|kube-apiserver|kubelet'";
 
@@ -57,12 +61,17 @@ pub fn somebody_s_worker_goes_to_another_cluster(image: &NodeImage) -> Seen {
     regent(&["kubectl", "delete", "node", "server2"])?;
     servers.on(1, MOVES_ON)?;
     let before = servers.on(1, OTHER)?;
-    let told = refuses(servers.command(&["up"])?, FAILED)?;
-    expect(told.contains("server2 is of another cluster now"), told)?;
+    for command in [&["up"][..], &["rotate", "ca"]] {
+        let told = refuses(servers.command(command)?, FAILED)?;
+        expect(told.contains("server2 is of another cluster now"), told)?;
+    }
     servers.edit(&named, none)?;
     regent(&["up"])?;
     is_unchanged(&servers)?;
     has_nodes(&servers, "node/server1\n")?;
+    servers.on(0, JOINS_BY_HAND)?;
+    let unnamed = refuses(servers.command(&["rotate", "ca"])?, FAILED)?;
+    expect(unnamed.contains("server3 would be locked out"), unnamed)?;
     regent(&["down"])?;
     let now = servers.on(1, OTHER)?;
     expect(now == before, format!("{before} before, then {now}"))?;

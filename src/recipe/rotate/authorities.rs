@@ -10,7 +10,7 @@ use futures::future::try_join_all;
 use serde::Serialize;
 
 use super::trust::trust;
-use super::{passed, refused};
+use super::{check_nodes, passed, refused};
 use crate::certificate;
 use crate::etcd::Identity;
 use crate::name::NodeName;
@@ -188,6 +188,7 @@ pub async fn rotate_authorities(site: &Site) -> Result<Authorities, RecipeError>
         old_trusted,
     };
     if !stages.contains(&Stage::Trusted) {
+        check_nodes(site).await?;
         for signer in &signers {
             draw(site, signer).await?;
             passed("draw authorities", signer);
