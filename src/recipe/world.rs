@@ -87,6 +87,7 @@ impl RunSoFar {
             // Members come, or begin anew.
             Action::Start(_)
             | Action::Restore(_)
+            | Action::Revive(_)
             | Action::Kubelet(_)
             | Action::Init(_)
             | Action::FoundEtcd(_)

@@ -338,4 +338,21 @@ mod tests {
             );
         }
     }
+
+    /// Its etcd had not started yet, and was revived once more.
+    #[test]
+    fn a_revived_member_is_waited_for() {
+        let (plan, mut world) = cluster(1, 0);
+        no_quorum(&mut world);
+        world.etcd = Default::default();
+        (world.run.lost, world.run.waited) = ([name("server2")].into(), true);
+        let revive = Action::Revive(name("m1"));
+        assert_eq!(
+            next(&plan, None, &world).actions,
+            std::slice::from_ref(&revive)
+        );
+        world.run.after(&revive);
+        let then = next(&plan, None, &world).actions;
+        assert!(matches!(*then, [Action::AwaitEtcd(_)]), "{then:?}");
+    }
 }
