@@ -355,4 +355,16 @@ mod tests {
         let then = next(&plan, None, &world).actions;
         assert!(matches!(*then, [Action::AwaitEtcd(_)]), "{then:?}");
     }
+
+    /// `up --lost` failed as it tried to log in there.
+    #[test]
+    fn a_server_that_is_gone_is_not_drained() {
+        let (recorded, mut world) = adopted("w1");
+        let mut plan = recorded.clone();
+        plan.nodes.retain(|node| !node.adopted);
+        let actions = |world: &World| next(&plan, Some(&recorded), world).actions;
+        assert_eq!(actions(&world), [Action::Drain(name("w1"))]);
+        world.domains.remove(&name("w1"));
+        assert_eq!(actions(&world), [Action::DeleteNode(name("w1"))]);
+    }
 }

@@ -38,14 +38,16 @@ pub(super) fn recorded(facts: &Facts<'_>, next: &mut Next) {
         return;
     };
     let (name, known) = (node.name.clone(), api.node(&node.name));
-    let (serves, member) = (known.is_some_and(serves), etcd.member(node));
+    // The Node of a machine that is gone stays Ready for a while, and for as long as etcd had no quorum.
+    let is_there = facts.world.domains.contains_key(&node.name);
+    let (serves, member) = (is_there && known.is_some_and(serves), etcd.member(node));
     // Asked before its API server ends, which may be the only one.
     let needed = |member: &&Member| !serves || etcd.can_lose(member).is_err();
     if let Some(member) = member.filter(needed) {
         control_plane::forget(facts, next, name, member);
     } else if serves {
         next.actions.push(Action::Drain(name));
-    } else if facts.world.domains.contains_key(&node.name) {
+    } else if is_there {
         next.actions.push(Action::Remove(name));
     } else {
         next.actions.push(Action::DeleteNode(name));
