@@ -14,7 +14,7 @@ use crate::scenarios::expect;
 /// Far more kills than there are points: an `up` that dies at one of them for ever must end.
 const KILLS: usize = 200;
 
-/// What no `up` from nothing does without. Each is begun, and so killed right before that.
+/// What no `up` from nothing does without, and the last no `up` after [`WITHOUT_DNS`]. Each is begun, and so killed right before that.
 const ACTIONS: [&str; 9] = [
     "start lb1",
     "start m1",
@@ -25,6 +25,15 @@ const ACTIONS: [&str; 9] = [
     "join control plane m2",
     "join worker w1",
     "settle",
+];
+
+/// Leaves something to settle. A cluster goes on while `up` is dead, and may have become healthy with nobody waiting for it.
+const WITHOUT_DNS: [&str; 5] = [
+    "kubectl",
+    "--namespace=kube-system",
+    "scale",
+    "deployment/coredns",
+    "--replicas=0",
 ];
 
 /// Where the table of [`each_failpoint_from_nothing`] lands.
@@ -48,21 +57,25 @@ pub fn killed_at_every_step(program: &Program) -> Seen {
     let passed = program.directory()?.join("passed");
     let each = format!("each:{passed}");
     let (begun, mut kept, mut kills) = (Instant::now(), Vec::new(), 0);
-    loop {
-        let up = program.with_failpoint(&["up"], &each)?;
-        if up.status.success() {
-            break;
+    let mut up_through_kills = || -> Result {
+        loop {
+            let up = program.with_failpoint(&["up"], &each)?;
+            if up.status.success() {
+                return program.is_healthy();
+            }
+            kills += 1;
+            let dies = killed(&up) && kills < KILLS;
+            expect(dies, format!("killed, not {}", said(&up)))?;
+            let word = format!("kept-{kills}");
+            if program.stores(&word)? {
+                kept.push(word);
+            }
         }
-        kills += 1;
-        let dies = killed(&up) && kills < KILLS;
-        expect(dies, format!("killed, not {}", said(&up)))?;
-        let word = format!("kept-{kills}");
-        if program.stores(&word)? {
-            kept.push(word);
-        }
-    }
+    };
+    up_through_kills()?;
+    program.says(&WITHOUT_DNS)?;
+    up_through_kills()?;
     let took = begun.elapsed();
-    program.is_healthy()?;
     program.keeps(&kept)?;
     let passed = std::fs::read_to_string(passed)?;
     for action in ACTIONS {
