@@ -15,7 +15,7 @@ use crate::lab::{LabPaths, Record};
 use crate::ops::{self, OpsError};
 use crate::plan::{Plan, difference};
 use crate::recipe;
-use crate::spec::{Connect, KubernetesVersion, Limit, Machine};
+use crate::spec::{KubernetesVersion, Limit, Machine};
 
 /// The word in the place of a command that stands for `regent up` with another version of Kubernetes in the file.
 const UPGRADE: &str = "upgrade";
@@ -92,9 +92,7 @@ impl Rehearse {
             .transpose()?;
         self.from.check()?;
         self.from.must_be_of(paths.kubeconfig());
-        // A command has the network of the thread that prepares it.
-        let prepared = || twin::operation(context, &command, self.to, self.timeout);
-        let on_this_machine = prepared()?;
+        let operation = twin::operation(context, &now.connect, &command, self.to, self.timeout)?;
         if fault.is_none() && now.kubernetes != wanted.kubernetes {
             // Under load its build would be part of what is measured.
             context.image(&derive::twin(&wanted)?)?;
@@ -105,11 +103,6 @@ impl Rehearse {
             keep: self.keep,
         };
         twin.work(context, |context, opened| {
-            let operation = match now.connect {
-                Connect::Private => on_this_machine,
-                // From this machine the twin's addresses lead to the cluster itself.
-                Connect::Uri(_) | Connect::Remote(_) | Connect::Machines => prepared()?,
-            };
             context.on_opened(opened, async |site| {
                 if self.from.is_named() {
                     context

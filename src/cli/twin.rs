@@ -14,7 +14,7 @@ use crate::lab::{Lab, LabPaths};
 use crate::ops::{self, Hold, Opened};
 use crate::plan::Plan;
 use crate::recipe::Accepted;
-use crate::spec::{KubernetesVersion, Limit};
+use crate::spec::{Connect, KubernetesVersion, Limit};
 use crate::verify::Operation;
 
 /// What an interrupt leaves.
@@ -79,8 +79,10 @@ pub(super) fn check_is_none(context: &Context) -> Result<(), Failure> {
 }
 
 /// Prepares a command of the user's, in which `regent` is about the twin, and reads its file with this version of Kubernetes, if one is given.
+/// `cluster` is how the cluster itself is reached.
 pub(super) fn operation(
     context: &Context,
+    cluster: &Connect,
     command: &str,
     version: Option<KubernetesVersion>,
     limit: Limit,
@@ -97,7 +99,12 @@ pub(super) fn operation(
         ("KUBECONFIG", "/dev/null".to_owned()),
     ];
     twins.extend(version.map(|version| (TWIN_KUBERNETES, version.to_string())));
-    context.operation(command, &twins, limit)
+    let operation = context.operation(command, &twins, limit)?;
+    Ok(match cluster {
+        Connect::Private => operation,
+        // From this machine the twin's addresses lead to the cluster itself.
+        Connect::Uri(_) | Connect::Remote(_) | Connect::Machines => operation.confined(),
+    })
 }
 
 /// Removes the twin, also after an interrupt: what that left behind may hold it for a while yet, or go on writing.

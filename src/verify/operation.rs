@@ -24,18 +24,21 @@ const WIND_UP: Duration = Duration::from_secs(15);
 const LAST_WORDS: Duration = Duration::from_secs(2);
 
 /// A command that is run as the user's shell would run it, as often as is asked for: in the directory, the environment and the network of the
-/// process that prepared it, whatever network its threads have entered since.
+/// process that prepared it, whatever network its threads have entered since; unless it is [confined](Self::confined).
 #[derive(Debug, Clone)]
 pub struct Operation {
     command: String,
+    environment: Vec<(String, String)>,
     limit: Duration,
     /// What it has to have said before a fault strikes.
     pub(super) cue: Option<String>,
-    go: mpsc::Sender<Order>,
+    /// A thread that has stayed in this machine's network.
+    at_home: Option<mpsc::Sender<Order>>,
 }
 
 /// What the thread that runs it is told.
 struct Order {
+    shell: Command,
     events: Events,
     begun: oneshot::Sender<io::Result<u32>>,
     ended: oneshot::Sender<io::Result<(ExitStatus, String)>>,
@@ -73,24 +76,25 @@ impl Operation {
         environment: &[(&str, String)],
         limit: Duration,
     ) -> io::Result<Self> {
-        let (go, told) = mpsc::channel::<Order>();
-        let mut shell = Command::new("sh");
-        shell
-            .args(["-c", &(machine::callers_umask() + command)])
-            .envs(environment.iter().map(|(name, value)| (name, value)));
-        thread::Builder::new()
-            .name("operation".into())
-            .spawn(move || {
-                for order in told {
-                    perform(&mut shell, order);
-                }
-            })?;
+        let environment = environment.iter().cloned();
         Ok(Self {
             command: command.to_owned(),
+            environment: environment
+                .map(|(name, value)| (name.to_owned(), value))
+                .collect(),
             limit,
             cue: None,
-            go,
+            at_home: Some(performer()?),
         })
+    }
+
+    /// Has it run in the network of the lab that it happens to, and reach nothing else.
+    #[must_use]
+    pub fn confined(self) -> Self {
+        Self {
+            at_home: None,
+            ..self
+        }
     }
 
     /// Has a fault wait until a line of its output has these words, if there are any.
@@ -114,13 +118,18 @@ impl Operation {
         interrupt: &CancellationToken,
     ) -> io::Result<Ended> {
         let ((begun, is_begun), (ended, has_ended)) = (oneshot::channel(), oneshot::channel());
+        let mut shell = Command::new("sh");
+        shell
+            .args(["-c", &(machine::callers_umask() + &self.command)])
+            .envs(self.environment.clone());
         let order = Order {
+            shell,
             events,
             begun,
             ended,
         };
         let start = Instant::now();
-        let sent = self.go.send(order);
+        let sent = self.at_home.clone().map_or_else(performer, Ok)?.send(order);
         sent.map_err(|_| io::Error::other("its thread has ended"))?;
         let group = is_begun.await.map_err(io::Error::other)??;
         let mut has_ended = std::pin::pin!(has_ended);
@@ -198,9 +207,19 @@ pub(super) fn in_brief(command: &str) -> String {
     }
 }
 
+/// A thread that performs what it is sent, in the network that the calling one has now.
+fn performer() -> io::Result<mpsc::Sender<Order>> {
+    let (go, told) = mpsc::channel();
+    thread::Builder::new()
+        .name("operation".into())
+        .spawn(move || told.into_iter().for_each(perform))?;
+    Ok(go)
+}
+
 /// In a group of its own, so that all of it can be ended, and nothing of it gets the terminal's signals.
-fn perform(shell: &mut Command, order: Order) {
+fn perform(order: Order) {
     let Order {
+        shell,
         events,
         begun,
         ended,
@@ -237,7 +256,7 @@ fn perform(shell: &mut Command, order: Order) {
     let _ = ended.send(status.map(|status| (status, last_line)));
 }
 
-fn start(shell: &mut Command) -> io::Result<(std::process::Child, io::PipeReader)> {
+fn start(mut shell: Command) -> io::Result<(std::process::Child, io::PipeReader)> {
     let (reader, writer) = io::pipe()?;
     let child = shell
         .process_group(0)
@@ -245,8 +264,6 @@ fn start(shell: &mut Command) -> io::Result<(std::process::Child, io::PipeReader
         .stdout(writer.try_clone()?)
         .stderr(writer)
         .spawn();
-    // It keeps what it was given, and so the output open.
-    shell.stdout(Stdio::null()).stderr(Stdio::null());
     Ok((child?, reader))
 }
 
@@ -356,6 +373,18 @@ mod tests {
         for _ in 0..2 {
             let ended = operation.run(Events::none(), &never).await.unwrap();
             assert_eq!(ended.record.last_line, "as before");
+        }
+    }
+
+    /// A thread's priority is handed down as its network is, and takes no root to change.
+    #[tokio::test]
+    async fn a_confined_command_is_begun_where_it_is_run() {
+        let (long, never) = (Duration::from_secs(60), CancellationToken::new());
+        let operation = Operation::prepare("nice", &[], long).unwrap();
+        let [before, now] = [0, 1].map(|more| rustix::process::nice(more).unwrap());
+        for (operation, has) in [(operation.clone(), before), (operation.confined(), now)] {
+            let ended = operation.run(Events::none(), &never).await.unwrap();
+            assert_eq!(ended.record.last_line, has.to_string());
         }
     }
 }

@@ -110,7 +110,10 @@ impl Verify {
             return Ok(None);
         };
         let operation = match cell.twin {
-            Some(_) => twin::operation(context, command, None, self.timeout)?,
+            Some(_) => {
+                let cluster = context.file_alone()?.plan.connect;
+                twin::operation(context, &cluster, command, None, self.timeout)?
+            }
             None => context.operation(command, &[], self.timeout)?,
         };
         Ok(Some(operation.with_cue(cell.after.clone())))
