@@ -217,8 +217,9 @@ mod tests {
 
     #[test]
     fn no_twin_is_made_for_a_fault_that_it_cannot_suffer() {
-        let twin = crate::derive::tests::planned(|_| {});
+        let twin = crate::derive::tests::planned(|spec| spec.control_plane.count = 1);
         for (fault, possible) in [
+            ("etcd-partition", false),
             ("power-cut", true),
             ("packet-loss", true),
             ("reset", false),

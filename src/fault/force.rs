@@ -8,7 +8,7 @@ use super::{Fault, Impairment, Reach};
 use crate::lab::{ActiveFault, LabError};
 use crate::name::NodeName;
 use crate::node::{Node, NodeError};
-use crate::plan::NodePlan;
+use crate::plan::{NodePlan, Plan};
 use crate::provider::{self, ProviderError, Strength};
 use crate::site::Site;
 
@@ -64,16 +64,21 @@ fn known<'a>(site: &'a Site, name: &NodeName) -> Result<(&'a Node, NodePlan, Rea
 /// # Errors
 /// When the cluster has no such node.
 pub fn strength(site: &Site, name: &NodeName, fault: Fault) -> Result<Strength, FaultError> {
-    let (_, planned, reach) = known(site, name)?;
+    let (_, planned, _) = known(site, name)?;
     Ok(match fault {
         Fault::Outside(fault) => site.provider.strength(name, fault),
-        Fault::Within(Impairment::EtcdPartition)
-            if planned.has_member() && site.plan.etcd_nodes().count() < 2 =>
-        {
+        Fault::Within(impairment) => strength_within(&site.plan, &planned, impairment),
+    })
+}
+
+/// The same of a fault within a node, which the plan tells: the cluster need not be there.
+pub fn strength_within(plan: &Plan, node: &NodePlan, impairment: Impairment) -> Strength {
+    match impairment {
+        Impairment::EtcdPartition if node.has_member() && plan.etcd_nodes().count() < 2 => {
             Strength::Missing("etcd has no other member")
         }
-        Fault::Within(impairment) => impairment.strength(&planned, reach),
-    })
+        _ => impairment.strength(node, Reach::of(plan, node)),
+    }
 }
 
 /// Why a fault cannot be done to a node; none where it can. What depends on the node's kernel is tried there.

@@ -13,7 +13,7 @@ mod script;
 mod table;
 
 pub use component::Component;
-pub use force::{FaultError, inject, missing, revert, reverted, seen, strength};
+pub use force::{FaultError, inject, missing, revert, reverted, seen, strength, strength_within};
 pub use impairment::{Impairment, set_clock};
 pub use reach::Reach;
 pub use table::Fault;

@@ -3,7 +3,7 @@
 use crate::cli::failure::Failure;
 use crate::cli::lab::no_such_node;
 use crate::cli::node::NodeArg;
-use crate::fault::{self, Reach};
+use crate::fault;
 use crate::plan::{NodePlan, Plan};
 use crate::provider::{self, Strength};
 use crate::site::Site;
@@ -121,7 +121,7 @@ pub(super) fn missing_in_a_lab(plan: &Plan, scenario: &Scenario) -> Option<&'sta
     };
     like(plan, target).into_iter().find_map(|node| {
         let strength = match (*fault, plan.driver) {
-            (fault::Fault::Within(it), _) => it.strength(node, Reach::of(plan, node)),
+            (fault::Fault::Within(it), _) => fault::strength_within(plan, node, it),
             (fault::Fault::Outside(it), Driver::Lxc) => provider::strength_in_a_container(it),
             (fault::Fault::Outside(_), Driver::Qemu) => return None,
         };
