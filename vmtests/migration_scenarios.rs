@@ -102,6 +102,9 @@ fn a_dead_node_is_replaced(program: &Program) -> Seen {
     };
     lose_disks(program, &[dead])?;
     is_missed_by_nobody(program, dead)?;
+    // More than the leader's stream to the dead member holds.
+    let large = format!("--from-literal=large={}", "x".repeat(100_000));
+    program.says(&["kubectl", "create", "configmap", "large", &large])?;
     let (clients, took) = up_amid_clients(program.directory()?, |args| program.command(args))?;
     let told = replaced(program, &clients, took, 0)?;
     program.is_as_planned()?;

@@ -1,6 +1,8 @@
 //! Out of the cluster and into it again: etcd's members and the API's Nodes. Each action looks again before it removes
 //! anything: what was decided from may have changed since.
 
+mod stream;
+
 use std::time::{Duration, Instant};
 
 use crate::etcd;
@@ -39,6 +41,12 @@ pub(super) async fn forget(site: &Site, node: &NodeName, peer: &str) -> Result<(
             return Ok(());
         };
         seen.can_lose(member).map_err(|why| kept(node, why))?;
+        if let Some(going) = going.filter(|_| began.elapsed() < stream::JAMMED)
+            && stream::is_jammed(site, &seen, going).await
+        {
+            tokio::time::sleep(Duration::from_millis(200)).await;
+            continue;
+        }
         // Asked of another: one that is taken out ends.
         let mut others = site.plan.etcd_nodes();
         let other = others.find(|other| {
