@@ -11,7 +11,9 @@ use crate::recipe::control_plane::{CA, is_foreign};
 use crate::recipe::load_balancer::NOTICED;
 use crate::recipe::lookup::{known, session};
 use crate::recipe::world::kubeadm::{DERIVED, KEYS};
-use crate::recipe::{Preview, RecipeError, Refusal, RunSoFar, control_plane, labels, preview};
+use crate::recipe::{
+    Preview, RecipeError, Refusal, RunSoFar, control_plane, in_place, labels, preview,
+};
 use crate::site::Site;
 use crate::spec::{ExtraArgs, UpgradeStrategy};
 
@@ -27,13 +29,10 @@ pub(super) async fn lend(
     let none =
         || RecipeError::Mismatch("no image is on record yet: `regent up` builds it".to_owned());
     let image = site.lab.record().image.ok_or_else(none)?;
-    let mut files = Vec::new();
     for name in programs {
-        let path = image.root.join("usr/bin").join(name);
-        let content = std::fs::read(&path).map_err(|source| RecipeError::File { path, source })?;
-        files.push(lent(name, content));
+        in_place::give(site, &image, node, name, &format!("{LENT}/{name}")).await?;
     }
-    Ok(session(site, node)?.push(&files).await?)
+    Ok(())
 }
 
 /// A program there.

@@ -80,6 +80,7 @@ fi
 const REVISION: &str = r#"
 db=/var/lib/etcd/member/snap/db
 [ -s $db ] || exit 0
+# Below, its failure means that there is no data worth keeping.
 command -v etcdutl >/dev/null || { echo "there is no etcdutl to read it with" >&2; exit 1; }
 mkdir -p /var/lib/regent
 copy=$(mktemp -d /var/lib/regent/data.XXXXXX)

@@ -115,7 +115,7 @@ async fn give_all(
 }
 
 /// Puts a program of the image on a node.
-async fn give(
+pub(super) async fn give(
     site: &Site,
     image: &NodeImage,
     name: &NodeName,
