@@ -10,7 +10,7 @@ use super::failure::{Failure, Kind, Outcome};
 use super::lab::others;
 use super::preflight::take_ways;
 use super::show::duration;
-use crate::lab::{Lab, LabPaths};
+use crate::lab::Lab;
 use crate::name::{ClusterName, NodeName};
 use crate::spec::Connect;
 
@@ -49,7 +49,10 @@ impl Down {
         };
         let begin = Instant::now();
         let paths = context.paths(&name);
-        check_consent(&paths, self.i_know_this_is.as_ref())?;
+        if let Some(other) = self.i_know_this_is.as_ref().filter(|named| **named != name) {
+            let wrong = Failure::usage(format!("this is `{name}`, not `{other}`"));
+            return Err(wrong.hint("nothing was removed"));
+        }
         let events = context.events();
         if let Some(others) = others(&paths) {
             events.warn(others);
@@ -65,7 +68,7 @@ impl Down {
             events.warn(failure.summary());
         }
         context.blocking("`regent down` again goes on", move || {
-            Lab::down_without(&paths, &self.lost, &events)
+            Lab::down_without(&paths, &self.lost, self.i_know_this_is.is_some(), &events)
         })?;
         context.done(
             &format!(
@@ -74,18 +77,5 @@ impl Down {
             ),
             &json!({ "down": name, "seconds": begin.elapsed().as_secs_f64() }),
         )
-    }
-}
-
-/// Whoever has adopted a cluster has learnt that `down` only forgets it.
-fn check_consent(paths: &LabPaths, named: Option<&ClusterName>) -> Result<(), Failure> {
-    let name = paths.cluster();
-    match named {
-        Some(other) if other != name => Err(Failure::usage(format!("this is `{name}`, not `{other}`")).hint("nothing was removed")),
-        None if Lab::down_ends_an_adopted_cluster(paths) => Err(Failure::usage(format!(
-            "`{name}` was adopted, and has only nodes of regent's now: it would end, with etcd's data and the volumes and backups on its nodes"
-        ))
-        .hint(format!("nothing was removed; if you mean it: --i-know-this-is {name}"))),
-        _ => Ok(()),
     }
 }

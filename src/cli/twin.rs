@@ -111,7 +111,7 @@ pub(super) fn operation(
 fn remove(paths: &LabPaths, events: &Events) -> Result<(), Failure> {
     let end = Instant::now() + WIND_UP;
     loop {
-        let removed = Lab::down_without(paths, &[], events);
+        let removed = Lab::down(paths, events);
         if Instant::now() > end || (removed.is_ok() && !paths.root().exists()) {
             return Ok(removed?);
         }

@@ -118,7 +118,7 @@ fn refuse_shared(connection: &Connection) -> Result<(), LabError> {
     }
 }
 
-/// Whether a cluster that somebody else has made has no nodes left but the lab's own, and would end with it.
+/// Whether a cluster that somebody else has made has no nodes left but the lab's own, and would end with it. The caller has the lock.
 pub(super) fn ends_an_adopted_cluster(paths: &LabPaths, host: &Host) -> bool {
     // What keeps it from being known keeps the lab from being taken down.
     let known = known(paths, host, &Events::none()).ok().flatten();

@@ -155,6 +155,11 @@ pub enum LabError {
         /// Somebody else's.
         adopted: String,
     },
+    /// A cluster that somebody else has made would end with the lab.
+    #[error(
+        "`{0}` was adopted, and has only nodes of regent's now: it would end, with etcd's data and the volumes and backups on its nodes"
+    )]
+    Inherited(ClusterName),
     /// The lab's domains and network could not be removed from a libvirt that is not the lab's own.
     #[error("cleaning up in {uri}")]
     Libvirt {

@@ -122,24 +122,24 @@ impl Lab {
 
     /// Takes the lab down, whatever state it is in: from names, not from memory. Nothing of it is left. Idempotent.
     pub fn down(paths: &LabPaths, events: &Events) -> Result<(), LabError> {
-        Self::down_without(paths, &[], events)
+        Self::down_without(paths, &[], false, events)
     }
 
-    /// The same without asking machines that are gone for good to give up their nodes.
+    /// The same without asking machines that are gone for good to give up their nodes. A cluster that regent has not made ends with the lab only
+    /// where that `is_meant`: as long as it had only adopted nodes, it was merely forgotten so.
     pub fn down_without(
         paths: &LabPaths,
         lost: &[NodeName],
+        is_meant: bool,
         events: &Events,
     ) -> Result<(), LabError> {
-        let lock = lock(paths)?;
-        down::down(paths, &lock, &Host::new(), lost, events)?;
+        let (lock, host) = (lock(paths)?, Host::new());
+        if !is_meant && down::ends_an_adopted_cluster(paths, &host) {
+            return Err(LabError::Inherited(paths.cluster().clone()));
+        }
+        down::down(paths, &lock, &host, lost, events)?;
         snapshot::clear(paths)?;
         unlock(paths, lock)
-    }
-
-    /// Whether that would end a cluster which regent has not made: as long as that had only adopted nodes, it was merely forgotten so.
-    pub fn down_ends_an_adopted_cluster(paths: &LabPaths) -> bool {
-        down::ends_an_adopted_cluster(paths, &Host::new())
     }
 
     /// The lab's paths.

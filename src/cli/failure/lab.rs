@@ -110,6 +110,8 @@ impl From<LabError> for Failure {
                 );
                 Self::operation(error).hint(hint)
             }
+            LabError::Inherited(ref name) => Self::usage(error.to_string())
+                .hint(format!("nothing was removed; if you mean it: --i-know-this-is {name}")),
             LabError::SnapshotImage(_) => Self::operation(error).hint(
                 "nothing was changed; `regent store build` makes it again, with the regent, the lock file, the version of Kubernetes and the `--store` of then",
             ),
