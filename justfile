@@ -20,7 +20,7 @@ vmtest *SCENARIOS: (build "--test" "vmtests")
 e2e: (build "--test" "vmtests")
     REGENT_VMTEST=1 cargo test --quiet --locked --test vmtests -- --all
 
-# The long suite, for a machine that does nothing else: the other scenarios, every failpoint from nothing and of every operation, the whole matrix, ten leaders lost in a row, ten minutes of full load; over six hours, or in parts: `just soak one_becomes_three`; leaves a table in docs/long-suite.md (root)
+# The long suite, for a machine that does nothing else: the other scenarios, every failpoint from nothing and of every operation, the whole matrix, ten leaders lost in a row, ten minutes of full load; ten hours, or in parts: `just soak one_becomes_three`, `just soak --since=COMMIT`; leaves a table in docs/long-suite.md (root)
 soak *SCENARIOS: (build "--test" "vmtests")
     REGENT_VMTEST=1 cargo test --quiet --locked --test vmtests -- --soak {{ SCENARIOS }}
 

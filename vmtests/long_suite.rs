@@ -20,11 +20,14 @@ const HEAD: &str = "\
 # The long suite
 
 Made by `just soak`, all of it or in parts (`just soak one_becomes_three`): each scenario as it last ran, and of which commit.
-A `-` means: not since 2026-12-22, when this table was begun.
+A `-` means: not since 2026-12-22, when this table was begun. `just soak --since=COMMIT` goes on with a run of all of it: it leaves out what has
+passed on that commit or a later one.
 
 | scenario | day | commit | took | seen |
 |---|---|---|---|---|
 ";
+
+const FAILED: &str = "**failed**";
 
 /// Sets a scenario's row, if it is of the long suite.
 pub fn note(suite: &[Scenario], name: &str, took: Duration, seen: &Result<String, String>) {
@@ -33,7 +36,7 @@ pub fn note(suite: &[Scenario], name: &str, took: Duration, seen: &Result<String
     }
     let seen = match seen {
         Ok(seen) => seen.clone(),
-        Err(why) => format!("**failed**: {}", gist(why)),
+        Err(why) => format!("{FAILED}: {}", gist(why)),
     };
     let day = jiff::Zoned::now().date();
     let row = format!(
@@ -48,6 +51,19 @@ pub fn note(suite: &[Scenario], name: &str, took: Duration, seen: &Result<String
     }
 }
 
+/// Whether a scenario's row says that it has passed, on this commit or a later one.
+pub fn has_passed_since(name: &str, since: &str) -> bool {
+    let known = std::fs::read_to_string(TABLE).unwrap_or_default();
+    let passed = row_of(&known, name).filter(|row| !row.contains(FAILED));
+    let commit = passed.and_then(|row| row.split(" | ").nth(2));
+    commit.is_some_and(|commit| git(&["merge-base", "--is-ancestor", since, commit]).is_some())
+}
+
+fn row_of<'a>(table: &'a str, name: &str) -> Option<&'a str> {
+    let begins = format!("| `{name}` |");
+    table.lines().find(|line| line.starts_with(&begins))
+}
+
 /// The line of a failure that says why: a command's error, after all that it was at. Where the command ran is no reader's business.
 fn gist(why: &str) -> String {
     let error = why.lines().find(|line| line.starts_with("error: "));
@@ -58,15 +74,13 @@ fn gist(why: &str) -> String {
 
 /// The table with a scenario's new row, in the suite's order.
 fn table(suite: &[Scenario], known: &str, name: &str, row: &str) -> String {
-    let rows = suite.iter().map(|scenario| {
-        let begins = format!("| `{}` |", scenario.name);
-        let old = known.lines().find(|line| line.starts_with(&begins));
-        match old {
+    let rows = suite
+        .iter()
+        .map(|scenario| match row_of(known, scenario.name) {
             _ if scenario.name == name => format!("{row}\n"),
             Some(old) => format!("{old}\n"),
-            None => format!("{begins} - | - | - | - |\n"),
-        }
-    });
+            None => format!("| `{}` | - | - | - | - |\n", scenario.name),
+        });
     std::iter::once(HEAD.to_owned()).chain(rows).collect()
 }
 
@@ -83,16 +97,13 @@ pub fn commit() -> &'static str {
 }
 
 fn checked_out() -> String {
-    let git = Command::new("git")
-        .args([
-            "-C",
-            env!("CARGO_MANIFEST_DIR"),
-            "rev-parse",
-            "--short",
-            "HEAD",
-        ])
-        .output();
-    let said = git.ok().filter(|git| git.status.success());
-    said.and_then(|git| String::from_utf8(git.stdout).ok())
-        .map_or_else(|| "-".to_owned(), |commit| commit.trim().to_owned())
+    git(&["rev-parse", "--short", "HEAD"]).unwrap_or_else(|| "-".to_owned())
+}
+
+/// What git says of this repository, unless it fails.
+fn git(args: &[&str]) -> Option<String> {
+    let mut git = Command::new("git");
+    let git = git.args(["-C", env!("CARGO_MANIFEST_DIR")]).args(args);
+    let said = git.output().ok().filter(|git| git.status.success())?;
+    Some(String::from_utf8_lossy(&said.stdout).trim().to_owned())
 }

@@ -8,7 +8,8 @@
 //! cargo test --test vmtests -- worker soft  those whose names contain a word
 //! cargo test --test vmtests -- --list        their names
 //! cargo test --test vmtests -- --soak        the long suite: the others, ten losses in a row, ten minutes of full load; or those of its
-//!                                            scenarios whose names contain one of the words that follow. What CI has too is longer here
+//!                                            scenarios whose names contain one of the words that follow. What CI has too is longer here.
+//!                                            With `--since=COMMIT` only those that have not passed on it or a later one
 //! cargo test --test vmtests -- --bench 3     no scenario, but the time of every step of `up`, three runs
 //! ```
 //!

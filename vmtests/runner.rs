@@ -88,10 +88,14 @@ pub fn main(all: &'static [Scenario], long: &'static [Scenario]) -> ExitCode {
             }
         };
     }
-    let chosen = choose(all, long, &args);
+    let mut chosen = choose(all, long, &args);
     if chosen.is_empty() {
         eprintln!("no scenario has a name with {args:?}; --list names them");
         return 2.into();
+    }
+    if let Some(since) = args.iter().find_map(|arg| arg.strip_prefix("--since=")) {
+        chosen.retain(|scenario| !long_suite::has_passed_since(scenario.name, since));
+        println!("scenarios yet to pass since {since}: {}", chosen.len());
     }
     long_suite::begin();
     let mut count = Count {
