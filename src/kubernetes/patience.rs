@@ -83,7 +83,10 @@ pub(super) fn again() -> Again {
     }
 }
 
-/// Asks again, for so long, where nobody is there. A refusal is an answer.
+/// How long an API server that has just started may know nobody's rights.
+const LEARNS: Duration = Duration::from_secs(5);
+
+/// Asks again, for so long, where nobody is there, and for some seconds where it is forbidden. Any other refusal is an answer.
 ///
 /// # Errors
 /// What the last try met.
@@ -94,11 +97,11 @@ pub async fn patiently<T>(
     let started = Instant::now();
     loop {
         match ask().await {
-            Err(error) if error.is_nobody_there() && started.elapsed() < limit => {
-                tokio::time::sleep(PAUSE).await;
-            }
+            Err(error) if error.is_nobody_there() && started.elapsed() < limit => {}
+            Err(error) if error.is_forbidden() && started.elapsed() < limit.min(LEARNS) => {}
             told => return told,
         }
+        tokio::time::sleep(PAUSE).await;
     }
 }
 
@@ -160,5 +163,14 @@ mod tests {
             waited += pause.deadline() - tokio::time::Instant::now();
         }
         assert!((25..36).contains(&waited.as_secs()), "{waited:?}");
+    }
+
+    /// A node was back so soon that the load balancer had not missed it, and `up` ended at the first question that went there.
+    #[tokio::test]
+    async fn what_is_forbidden_is_asked_again_but_not_for_long() {
+        let status = kube::core::Status::failure("", "Forbidden").with_code(403);
+        let forbidden = || kube::Error::Api(Box::new(status.clone()));
+        assert_eq!(asked(2, forbidden).await, (3, true));
+        assert!(!asked(50, forbidden).await.1);
     }
 }
