@@ -5,6 +5,7 @@ use std::time::Duration;
 use crate::etcd::peer_url;
 use crate::event::chain;
 use crate::name::NodeName;
+use crate::node::NodeError;
 use crate::plan::{NodePlan, Plan};
 use crate::recipe::lookup::{kept, session};
 use crate::recipe::world::Etcd;
@@ -96,9 +97,12 @@ const READ: Duration = Duration::from_secs(300);
 pub(super) async fn revision(site: &Site, node: &NodeName) -> Result<Option<u64>, RecipeError> {
     let script = adopted::with_etcdutl(site, node, REVISION).await?;
     let read = session(site, node)?.script(script).deadline(READ).run();
-    let text = read.await.map_err(|error| {
-        let why = chain(&error);
-        kept(node, format!("what etcd has there cannot be read: {why}"))
+    let text = read.await.map_err(|error| match error {
+        NodeError::Unreachable { .. } | NodeError::ConnectDeadline { .. } => error.into(),
+        _ => {
+            let why = chain(&error);
+            kept(node, format!("what etcd has there cannot be read: {why}"))
+        }
     })?;
     Ok(text.trim().parse().ok())
 }

@@ -170,11 +170,13 @@ pub(super) async fn remove(
     if let Some(plan) = own.filter(|plan| plan.has_member()) {
         let patience = Patience::to_act(site.plan.driver);
         let look = data::is_outdone(site, node, &seen);
-        // What is on the disk of one that does not answer nobody can say.
-        if let Some(Err(kept @ RecipeError::Kept { .. })) =
-            patience.heard(plan.address, DISK, look).await
-        {
-            return Err(kept);
+        match patience.heard(plan.address, DISK, look).await {
+            Some(Err(kept @ RecipeError::Kept { .. })) => return Err(kept),
+            Some(Err(shut @ RecipeError::Node(_))) if patience.lives(plan.address).await => {
+                return Err(shut);
+            }
+            // What is on the disk of one that does not answer nobody can say.
+            _ => {}
         }
     }
     if was

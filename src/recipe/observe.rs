@@ -76,6 +76,16 @@ impl Patience {
         }
     }
 
+    /// Whether the kernel of the machine at `address` itself answers: that there is no way to it says another one.
+    pub(super) async fn lives(self, address: Ipv4Addr) -> bool {
+        let knock = timeout(self.kernel, TcpStream::connect((address, UNUSED))).await;
+        let knock = knock.map(|knock| knock.map_err(|error| error.kind()));
+        matches!(
+            knock,
+            Ok(Ok(_) | Err(std::io::ErrorKind::ConnectionRefused))
+        )
+    }
+
     /// Awaits the answer of a program on the machine at `address`, for so long if the kernel below it lives. None: silence.
     pub(super) async fn heard<T>(
         self,
