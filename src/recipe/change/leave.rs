@@ -40,7 +40,10 @@ pub(super) fn recorded(facts: &Facts<'_>, next: &mut Next) {
     let (name, known) = (node.name.clone(), api.node(&node.name));
     // The Node of a machine that is gone stays Ready for a while, and for as long as etcd had no quorum.
     let is_there = facts.world.domains.contains_key(&node.name);
-    let (serves, member) = (is_there && known.is_some_and(serves), etcd.member(node));
+    // A server that counts as off may only be slow to answer.
+    let is_off = node.machine.is_none() && facts.world.domain(&name) == DomainState::Off;
+    let serves = is_there && !is_off && known.is_some_and(serves);
+    let member = etcd.member(node);
     // Asked before its API server ends, which may be the only one.
     let needed = |member: &&Member| !serves || etcd.can_lose(member).is_err();
     if let Some(member) = member.filter(needed) {

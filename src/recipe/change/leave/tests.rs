@@ -54,17 +54,19 @@ fn one_after_the_other_pods_first() {
     ];
     assert_eq!(way(|_| {}), all);
     // Who is off serves nobody, and its pods come back when its Node is gone.
-    let off = way(|world| {
-        for node in ["w2", "m3"] {
-            known(world, node).ready = false;
-            world.domains.insert(name(node), DomainState::Off);
-        }
-    });
     let without: Vec<_> = all
         .iter()
         .filter(|step| !step.starts_with("drain"))
         .collect();
-    assert_eq!(off.iter().collect::<Vec<_>>(), without);
+    for still_ready in [false, true] {
+        let off = way(|world| {
+            for node in ["w2", "m3"] {
+                known(world, node).ready = still_ready;
+                world.domains.insert(name(node), DomainState::Off);
+            }
+        });
+        assert_eq!(off.iter().collect::<Vec<_>>(), without);
+    }
 }
 
 /// The load balancer sends nobody there before anything ends.
