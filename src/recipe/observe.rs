@@ -8,6 +8,7 @@ pub(super) mod look;
 mod members;
 
 use std::collections::BTreeMap;
+use std::io::ErrorKind;
 use std::net::Ipv4Addr;
 use std::pin::pin;
 use std::time::Duration;
@@ -76,14 +77,16 @@ impl Patience {
         }
     }
 
+    /// What comes of a connection to a port of that machine where nothing listens. None: silence.
+    async fn knock(self, address: Ipv4Addr) -> Option<Result<(), ErrorKind>> {
+        let knock = timeout(self.kernel, TcpStream::connect((address, UNUSED)));
+        Some(knock.await.ok()?.map(drop).map_err(|error| error.kind()))
+    }
+
     /// Whether the kernel of the machine at `address` itself answers: that there is no way to it says another one.
     pub(super) async fn lives(self, address: Ipv4Addr) -> bool {
-        let knock = timeout(self.kernel, TcpStream::connect((address, UNUSED))).await;
-        let knock = knock.map(|knock| knock.map_err(|error| error.kind()));
-        matches!(
-            knock,
-            Ok(Ok(_) | Err(std::io::ErrorKind::ConnectionRefused))
-        )
+        let answer = self.knock(address).await;
+        matches!(answer, Some(Ok(()) | Err(ErrorKind::ConnectionRefused)))
     }
 
     /// Awaits the answer of a program on the machine at `address`, for so long if the kernel below it lives. None: silence.
@@ -94,8 +97,7 @@ impl Patience {
         answer: impl Future<Output = T>,
     ) -> Option<T> {
         // To be refused is an answer.
-        let knock = TcpStream::connect((address, UNUSED));
-        let kernel = async { timeout(self.kernel, knock).await.is_ok() };
+        let kernel = async { self.knock(address).await.is_some() };
         let answer = pin!(timeout(limit, answer));
         match select(answer, pin!(kernel)).await {
             Either::Left((answer, _)) => answer.ok(),
