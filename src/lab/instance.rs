@@ -121,6 +121,7 @@ impl Lab {
     }
 
     /// Takes the lab down, whatever state it is in: from names, not from memory. Nothing of it is left. Idempotent.
+    /// Refused where an adopted cluster would end with it.
     pub fn down(paths: &LabPaths, events: &Events) -> Result<(), LabError> {
         Self::down_without(paths, &[], false, events)
     }
