@@ -177,10 +177,11 @@ fn verdict(answer: Result<Answer, Outcome>, expected: u16) -> Outcome {
 }
 
 /// Connections that take turns: whoever waited longest goes next. A request that hangs keeps only its own connection.
+///
+/// One that has ended keeps its place in the round, and is made again when that comes. So all that ended unnoticed are found out within one
+/// round: what takes longer would count as the cluster's outage.
 pub(crate) struct Pool {
-    size: usize,
-    idle: RefCell<VecDeque<Connection>>,
-    busy: Cell<usize>,
+    idle: RefCell<VecDeque<Option<Connection>>>,
 }
 
 impl Pool {
@@ -190,11 +191,10 @@ impl Pool {
             let next = open.values_mut().filter_map(Vec::pop);
             next.collect::<Vec<_>>()
         });
-        let idle: VecDeque<_> = turns.collect();
+        let mut idle: VecDeque<_> = turns.map(Some).collect();
+        idle.resize_with(idle.len().max(KEPT), || None);
         Self {
-            size: idle.len().max(KEPT),
             idle: RefCell::new(idle),
-            busy: Cell::default(),
         }
     }
 
@@ -213,38 +213,28 @@ impl Pool {
         request: impl Fn() -> Request<Full<Bytes>>,
         shown: &Shown,
     ) -> Result<Answer, Outcome> {
-        let turn = Turn::of(self);
-        let connection = self.take();
-        let (answer, connection) = exchange(endpoint, connection, request, shown).await;
-        drop(turn);
-        let mut idle = self.idle.borrow_mut();
-        if idle.len() + self.busy.get() < self.size {
-            idle.extend(connection);
-        }
+        let Some(kept) = self.idle.borrow_mut().pop_front() else {
+            return exchange(endpoint, None, request, shown).await.0;
+        };
+        let mut turn = Turn {
+            pool: self,
+            left: None,
+        };
+        let (answer, left) = exchange(endpoint, kept, request, shown).await;
+        turn.left = left;
         answer
-    }
-
-    /// Takes a connection; none while the pool is not yet full, so that it fills.
-    fn take(&self) -> Option<Connection> {
-        let mut idle = self.idle.borrow_mut();
-        idle.retain(Connection::alive);
-        (idle.len() + self.busy.get() > self.size).then(|| idle.pop_front())?
     }
 }
 
-/// Counts a request as busy for as long as it lives, also when its sample is given up.
-struct Turn<'a>(&'a Cell<usize>);
-
-impl<'a> Turn<'a> {
-    fn of(pool: &'a Pool) -> Self {
-        pool.busy.set(pool.busy.get() + 1);
-        Self(&pool.busy)
-    }
+/// A place in the round, which goes to its end with what is left of its connection, also when its sample is given up.
+struct Turn<'a> {
+    pool: &'a Pool,
+    left: Option<Connection>,
 }
 
 impl Drop for Turn<'_> {
     fn drop(&mut self) {
-        self.0.set(self.0.get() - 1);
+        self.pool.idle.borrow_mut().push_back(self.left.take());
     }
 }
 

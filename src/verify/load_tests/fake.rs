@@ -40,6 +40,8 @@ pub(crate) enum Mood {
     Closes,
     /// Has forgotten the past: watches from before end in 410.
     Gone,
+    /// Has taken over the address as the first request comes: connections from before end when something is asked on them.
+    TakesOver,
 }
 
 pub(crate) struct Fake {
@@ -58,6 +60,8 @@ static TURN: tokio::sync::Semaphore = tokio::sync::Semaphore::const_new(3);
 struct Store {
     /// How many connections were made.
     connections: usize,
+    /// How many of them before the first request.
+    early: Option<usize>,
     version: u64,
     objects: Vec<(u64, Value)>,
     /// What a watch delivers, by version.
@@ -132,6 +136,7 @@ async fn serve(
 ) {
     let mut connections = tokio::task::JoinSet::new();
     while let Ok((tcp, _)) = listener.accept().await {
+        let number = store.lock().unwrap().connections;
         store.lock().unwrap().connections += 1;
         let (acceptor, store) = (acceptor.clone(), Arc::clone(&store));
         let mut moods = moods.clone();
@@ -141,8 +146,9 @@ async fn serve(
                 let Ok(tls) = acceptor.accept(tcp).await else {
                     return;
                 };
-                let service =
-                    service_fn(|request| answer(request, state.clone(), Arc::clone(&store)));
+                let service = service_fn(|request| {
+                    answer(request, number, state.clone(), Arc::clone(&store))
+                });
                 let _ = hyper::server::conn::http1::Builder::new()
                     .serve_connection(TokioIo::new(tls), service)
                     .await;
@@ -157,9 +163,10 @@ async fn serve(
 
 async fn answer(
     request: Request<Incoming>,
+    connection: usize,
     mut moods: watch::Receiver<Mood>,
     store: Arc<Mutex<Store>>,
-) -> Result<Response<Body>, Infallible> {
+) -> Result<Response<Body>, &'static str> {
     let mood = *moods.borrow();
     let (method, uri) = (request.method().clone(), request.uri().clone());
     let sent = request.into_body().collect().await.unwrap().to_bytes();
@@ -170,6 +177,7 @@ async fn answer(
             let _ = moods.wait_for(|mood| *mood == Mood::Closes).await;
             status(503)
         }
+        Mood::TakesOver if connection < early(&store) => return Err("no such connection"),
         Mood::Status(code) => status(code),
         Mood::Gone if watching => status(410),
         _ if uri.path() == "/readyz" => status(200),
@@ -215,6 +223,11 @@ async fn answer(
             }
         }
     })
+}
+
+fn early(store: &Mutex<Store>) -> usize {
+    let store = &mut *store.lock().unwrap();
+    *store.early.get_or_insert(store.connections)
 }
 
 fn find(store: &Store, name: &Value) -> Option<usize> {

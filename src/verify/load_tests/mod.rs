@@ -221,6 +221,19 @@ async fn connections_that_end_are_made_again_and_the_watch_goes_on_where_it_was(
     assert!(ledger(&history, &recording.samples).sound());
 }
 
+/// A new one came between any two of them: six took eleven samples, 2.2 s at five a second, however soon the cluster was back.
+#[tokio::test]
+async fn connections_that_ended_unnoticed_are_found_out_in_one_round() {
+    let fake = Fake::start().await;
+    fake.set(Mood::TakesOver);
+    let probes = start(&fake).await;
+    good(&probes, 40).await;
+    let recording = probes.stop().await.unwrap();
+    let found = outcomes(&recording, Probe::ReusedConnection);
+    let since = found.iter().skip_while(|found| **found != Outcome::Good);
+    assert!(found.len() > 1 && since.count() == 1, "{found:?}");
+}
+
 #[tokio::test]
 async fn a_server_error_leaves_a_write_open_and_a_refusal_settles_it() {
     let (fake, probes) = under_load().await;
