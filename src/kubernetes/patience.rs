@@ -95,10 +95,12 @@ pub async fn patiently<T>(
     ask: impl AsyncFn() -> Result<T, KubernetesError>,
 ) -> Result<T, KubernetesError> {
     let started = Instant::now();
+    let mut learns_since = started;
     loop {
         match ask().await {
-            Err(error) if error.is_nobody_there() && started.elapsed() < limit => {}
-            Err(error) if error.is_forbidden() && started.elapsed() < limit.min(LEARNS) => {}
+            told if started.elapsed() >= limit => return told,
+            Err(error) if error.is_nobody_there() => learns_since = Instant::now(),
+            Err(error) if error.is_forbidden() && learns_since.elapsed() < LEARNS => {}
             told => return told,
         }
         tokio::time::sleep(PAUSE).await;
@@ -172,5 +174,16 @@ mod tests {
         let forbidden = || kube::Error::Api(Box::new(status.clone()));
         assert_eq!(asked(2, forbidden).await, (3, true));
         assert!(!asked(50, forbidden).await.1);
+    }
+
+    #[tokio::test]
+    async fn who_comes_late_has_as_long_to_learn() {
+        let status = kube::core::Status::failure("", "Forbidden").with_code(403);
+        let times = Cell::new(0);
+        let why = || match times.replace(times.get() + 1) {
+            ..26 => kube::Error::Service("tls handshake eof".into()),
+            _ => kube::Error::Api(Box::new(status.clone())),
+        };
+        assert_eq!(asked(27, why).await, (28, true));
     }
 }
