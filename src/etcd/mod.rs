@@ -19,6 +19,9 @@ pub use client::{Client, EtcdError, Identity};
 /// etcd's port for clients.
 pub const PORT: u16 = 2379;
 
+/// Where its members hear each other.
+pub const PEER_PORT: u16 = 2380;
+
 /// Returns the range of all keys below a path, which has no slash at its end.
 pub fn below(path: &str) -> [String; 2] {
     // The first key after all that begin so: `0` follows `/`.
@@ -108,7 +111,7 @@ pub enum Consistency {
 
 /// The peer URL that kubeadm gives the member on the node of that address.
 pub fn peer_url(address: Ipv4Addr) -> String {
-    format!("https://{address}:2380")
+    format!("https://{address}:{PEER_PORT}")
 }
 
 /// Where the member on the node of that address answers clients.

@@ -5,6 +5,7 @@ use std::net::Ipv4Addr;
 use std::time::Duration;
 
 use super::{Component, Impairment, Reach};
+use crate::etcd;
 use crate::spec::layout::API_PORT;
 
 /// What the node needs to know to lift what was imposed. It is gone with the next boot, as all of that is.
@@ -22,11 +23,8 @@ const TABLES: [&str; 5] = [
 /// The handle by which queues of regent's are known from others.
 const QUEUE: &str = "7e9e:";
 
-/// Where etcd's members hear each other.
-const PEERS: u16 = 2380;
-
 /// Kubernetes' own ports: etcd's, the API server's, kubelet's.
-const PORTS: [u16; 4] = [2379, PEERS, API_PORT, 10250];
+const PORTS: [u16; 4] = [etcd::PORT, etcd::PEER_PORT, API_PORT, 10250];
 
 /// Sets `data`: a directory on the disk that etcd writes to, or kubelet where etcd does not run.
 const DATA: &str = "data=/var/lib/etcd; [ -d $data ] || data=/var/lib/kubelet\n";
@@ -104,7 +102,7 @@ fn does(what: Impairment, reach: Reach) -> String {
             table(TABLES[1], "output", &spared(reach, true), &lost(percent))
         }
         Impairment::EtcdPartition => {
-            let others = others_than(&PEERS.to_string());
+            let others = others_than(&etcd::PEER_PORT.to_string());
             table(TABLES[3], "input", &others, "counter drop")
                 + &table(TABLES[4], "output", &others, "counter drop")
         }

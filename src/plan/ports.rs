@@ -4,9 +4,6 @@ use super::{NodePlan, NodeRole};
 use crate::etcd;
 use crate::spec::layout::API_PORT;
 
-/// Where etcd's members hear each other.
-const PEERS: u16 = 2380;
-
 /// kubelet: logs, exec, metrics, asked by the API servers.
 const KUBELET: u16 = 10250;
 
@@ -25,7 +22,7 @@ impl NodePlan {
         let ports = [
             (api, API_PORT),
             (etcd, etcd::PORT),
-            (peers, PEERS),
+            (peers, etcd::PEER_PORT),
             (kubelet, KUBELET),
         ];
         ports

@@ -6,6 +6,7 @@
 
 use std::time::Duration;
 
+use crate::etcd::PEER_PORT;
 use crate::plan::NodePlan;
 use crate::recipe::world::Etcd;
 use crate::site::Site;
@@ -27,7 +28,7 @@ pub(super) async fn is_jammed(site: &Site, seen: &Etcd, to: &NodePlan) -> bool {
         return false;
     };
     let sockets = format!(
-        "ss -Htnm state established sport = :2380 dst {}",
+        "ss -Htnm state established sport = :{PEER_PORT} dst {}",
         to.address
     );
     let sockets = leader.script(sockets).deadline(LOOK).run().await;
