@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use crate::etcd::PEER_PORT;
 use crate::plan::NodePlan;
+use crate::recipe::lookup::leaving;
 use crate::recipe::world::Etcd;
 use crate::site::Site;
 
@@ -23,7 +24,8 @@ pub(super) async fn is_jammed(site: &Site, seen: &Etcd, to: &NodePlan) -> bool {
         return false;
     }
     let leads = |node: &&NodePlan| seen.member(node).is_some_and(|member| seen.leads(member));
-    let leader = site.plan.etcd_nodes().find(leads);
+    let leaving = leaving(site);
+    let leader = site.plan.etcd_nodes().chain(&leaving).find(leads);
     let Some(leader) = leader.and_then(|leader| site.node(&leader.name)) else {
         return false;
     };
