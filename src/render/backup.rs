@@ -123,7 +123,9 @@ trap 'exit 130' HUP INT TERM
 cd "$work"
 [ "${{1:-}}" != now ] || cat >{RECORD}
 # The keys first: once a rotation has written every Secret by a new one, the old one goes.
-tar -C /etc -cf {FILES_OF_KUBEADM} kubernetes $(cd /etc && ls -d {REGISTRIES} 2>/dev/null)
+# Of a link, what it leads to. No logs: one that grows meanwhile fails tar.
+(cd /etc && find -L kubernetes $(ls -d {REGISTRIES} 2>/dev/null) ! -type l ! -name '*.log' -print0) |
+    tar -C /etc -cf {FILES_OF_KUBEADM} --dereference --hard-dereference --no-recursion --null -T -
 etcd snapshot save {SNAPSHOT} >log 2>&1 || {{ cat log >&2; exit 1; }}
 rm -f log
 etcdutl snapshot status {SNAPSHOT} -w json >status.json
