@@ -215,6 +215,12 @@ pub(super) async fn come_back(site: &Site) -> Result<(), RecipeError> {
     Ok(())
 }
 
+/// Packs each of its arguments, an archive after the other, as a mount shows it: a link is followed, those in a directory are not.
+const PACK: &str = r#"set -e; cd /
+for path; do
+    if [ -d "$path" ]; then tar -cf - -- "$path/."; else tar -chf - -- "$path"; fi
+done"#;
+
 /// Has a control-plane node that joins somebody's cluster have what the API servers there read of their nodes' disks: kubeadm tells them to,
 /// and does not bring it. What the node has already stays.
 pub(super) async fn bring_what_servers_read(
@@ -233,10 +239,18 @@ pub(super) async fn bring_what_servers_read(
         return Ok(());
     }
     let member = control_plane::member(site).await?;
-    let pack = ["tar", "-C", "/", "-cf", "-", "--"].into_iter();
+    let pack = ["sh", "-c", PACK, "-"].into_iter();
     let pack = pack.chain(paths.iter().map(|path| path.trim_start_matches('/')));
     let packed = session(site, &member)?.command(pack).run_bytes().await?;
-    let unpack = ["tar", "-C", "/", "--skip-old-files", "-xf", "-"];
+    let unpack = [
+        "tar",
+        "-C",
+        "/",
+        "--skip-old-files",
+        "--ignore-zeros",
+        "-xf",
+        "-",
+    ];
     session(site, node)?
         .command(unpack)
         .stdin(packed)
