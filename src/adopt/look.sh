@@ -59,6 +59,6 @@ echo '--- key'
 # Of the keys for Secrets nothing is shown but where they are, and whether a plugin has them.
 key=$(flag encryption-provider-config)
 if [ -f "$key" ]; then
-	readlink -f "$key"
+	realpath --no-symlinks "$key"
 	! grep -Eq '^[^#]*\bkms"?:' "$key" || echo kms
 fi
