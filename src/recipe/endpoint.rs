@@ -16,7 +16,7 @@ use crate::recipe::load_balancer::NOTICED;
 use crate::recipe::lookup::{planned, session};
 use crate::recipe::observe::look_at_etcd;
 use crate::recipe::{RecipeError, renew, wait};
-use crate::render::backup::ETCD;
+use crate::render::backup::{ETCD, pack};
 use crate::render::kubeadm::ASIDE;
 use crate::site::Site;
 use crate::spec::layout::API_PORT;
@@ -81,7 +81,7 @@ pub(super) async fn save(site: &Site, node: &NodeName) -> Result<(), RecipeError
         keep(format!("{node}.db"), snapshot.run_bytes().await?)?;
     }
     // Last: it stands for all of it.
-    let files = session(site, node)?.script("tar -C /etc -cf - kubernetes");
+    let files = session(site, node)?.script(pack());
     keep(format!("{node}.tar"), files.run_bytes().await?)
 }
 

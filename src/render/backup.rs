@@ -24,6 +24,17 @@ etcd() {
 }
 "#;
 
+/// A shell's command that prints a tar file of `/etc/kubernetes` and [`REGISTRIES`]; of a link, what it leads to.
+///
+/// It leaves out logs, since one that grows meanwhile fails tar, and `kubernetes/tmp`, where each `kubeadm upgrade` has left a copy of etcd's data
+/// ("Upgrading kubeadm clusters", "Recovering from a failure state").
+pub fn pack() -> String {
+    format!(
+        "(cd /etc && find -L kubernetes $(ls -d {REGISTRIES} 2>/dev/null) -path kubernetes/tmp -prune -o ! -type l ! -name '*.log' -print0) |
+    tar -C /etc -cf - --dereference --hard-dereference --no-recursion --null -T -"
+    )
+}
+
 /// A shell's line that tells the cluster from an earlier one of the same name, by its CA certificate, however the file is written.
 /// It is in the name of a backup: one that is made anew would else have the last backups of the old rotated away.
 pub const ID: &str = "id=$(sed -n '/BEGIN CERT/,/END CERT/p' /etc/kubernetes/pki/ca.crt 2>/dev/null | sha256sum | cut -c -8)\n";
@@ -69,6 +80,7 @@ pub fn script(cluster: &ClusterName, nodes: &[Ipv4Addr], plan: &BackupPlan) -> S
         every,
     } = plan;
     let patience = 2 * every.duration().as_secs();
+    let pack = pack();
     format!(
         r#"#!/bin/sh
 # Written by regent: `backup` in cluster.yaml.
@@ -123,9 +135,7 @@ trap 'exit 130' HUP INT TERM
 cd "$work"
 [ "${{1:-}}" != now ] || cat >{RECORD}
 # The keys first: once a rotation has written every Secret by a new one, the old one goes.
-# Of a link, what it leads to. No logs: one that grows meanwhile fails tar.
-(cd /etc && find -L kubernetes $(ls -d {REGISTRIES} 2>/dev/null) ! -type l ! -name '*.log' -print0) |
-    tar -C /etc -cf {FILES_OF_KUBEADM} --dereference --hard-dereference --no-recursion --null -T -
+{pack} >{FILES_OF_KUBEADM}
 etcd snapshot save {SNAPSHOT} >log 2>&1 || {{ cat log >&2; exit 1; }}
 rm -f log
 etcdutl snapshot status {SNAPSHOT} -w json >status.json
@@ -262,5 +272,21 @@ sleep() { touch "$pki/healthcheck-client.crt"; }
         // What etcd has is by the key of before.
         let content = fs::read(new).unwrap();
         assert!(String::from_utf8_lossy(&content).contains("the old key"));
+    }
+
+    /// After a few upgrades there was more than is taken from a node, and the endpoint could not be moved.
+    #[test]
+    fn a_linked_key_is_packed_and_what_upgrades_have_left_is_not() {
+        let etc = tempfile::tempdir().unwrap();
+        let lived = "mkdir -p kubernetes/tmp/kubeadm-backup-etcd; cd kubernetes
+            echo data >tmp/kubeadm-backup-etcd/db; echo line >audit.log; echo key >../key; ln -s ../key ../gone .; cd ..";
+        let script = format!("{lived}\n{} | tar -xOf -", pack().replace("/etc", "."));
+        let mut shell = Command::new("sh");
+        let packed = shell
+            .args(["-ec", &script])
+            .current_dir(&etc)
+            .output()
+            .unwrap();
+        assert_eq!(packed.stdout, b"key\n", "{packed:?}");
     }
 }
