@@ -10,12 +10,11 @@ use crate::plan::{ImageArchive, NodePlan, Plan};
 use crate::recipe::control_plane::{CA, is_foreign};
 use crate::recipe::load_balancer::NOTICED;
 use crate::recipe::lookup::{known, session};
-use crate::recipe::world::kubeadm::{DERIVED, KEYS};
 use crate::recipe::{
     Preview, RecipeError, Refusal, RunSoFar, control_plane, in_place, labels, preview,
 };
 use crate::site::Site;
-use crate::spec::{ExtraArgs, UpgradeStrategy};
+use crate::spec::UpgradeStrategy;
 
 /// Where a node has programs of regent's for as long as a backup, a restore or an upgrade takes. What is in `/run` may not be run.
 pub(super) const LENT: &str = "/var/lib/regent/lent";
@@ -215,85 +214,6 @@ pub(super) async fn come_back(site: &Site) -> Result<(), RecipeError> {
     Ok(())
 }
 
-/// Packs each of its arguments, an archive after the other, as a mount shows it: a link is followed, those in a directory are not.
-const PACK: &str = r#"set -e; cd /
-for path; do
-    if [ -d "$path" ]; then tar -cf - -- "$path/."; else tar -chf - -- "$path"; fi
-done"#;
-
-/// Has a control-plane node that joins somebody's cluster have what the API servers there read of their nodes' disks: kubeadm tells them to,
-/// and does not bring it. What the node has already stays.
-pub(super) async fn bring_what_servers_read(
-    site: &Site,
-    node: &NodeName,
-) -> Result<(), RecipeError> {
-    // What they read outlives the node that somebody has set up.
-    let mut flags = site.plan.extra_args.api_server.values();
-    if site.plan.adopted().next().is_none() && !flags.any(|value| value.starts_with('/')) {
-        return Ok(());
-    }
-    let kubernetes = Kubernetes::connect(&site.kubeconfig()).await?;
-    let mut paths = patiently(NOTICED, || kubernetes.read_by_servers()).await?;
-    paths.extend(beside_certificates(&site.plan.extra_args));
-    if paths.is_empty() {
-        return Ok(());
-    }
-    let member = control_plane::member(site).await?;
-    let pack = ["sh", "-c", PACK, "-"].into_iter();
-    let pack = pack.chain(paths.iter().map(|path| path.trim_start_matches('/')));
-    let packed = session(site, &member)?.command(pack).run_bytes().await?;
-    let unpack = [
-        "tar",
-        "-C",
-        "/",
-        "--skip-old-files",
-        "--ignore-zeros",
-        "-xf",
-        "-",
-    ];
-    session(site, node)?
-        .command(unpack)
-        .stdin(packed)
-        .run()
-        .await?;
-    Ok(())
-}
-
-/// Files that flags name beside kubeadm's certificates, a directory that servers see without a volume of its own. kubeadm's stay on their nodes.
-pub(super) fn beside_certificates(flags: &ExtraArgs) -> impl Iterator<Item = String> {
-    let flags = flags
-        .api_server
-        .values()
-        .chain(flags.controller_manager.values());
-    let beside = flags.filter(|value| {
-        let file = value.strip_prefix("/etc/kubernetes/");
-        let file = file.filter(|file| file.starts_with("pki/"));
-        file.is_some_and(|file| !KEYS.contains(&file) && !DERIVED.contains(&file))
-    });
-    beside.cloned()
-}
-
-/// Packs what a node's containerd is told of mirrors and private registries, if it is, with the certificates beside it.
-const PACK_REGISTRIES: &str =
-    "[ ! -d /etc/containerd/certs.d ] || tar -C /etc/containerd -chf - certs.d";
-
-/// Has a node's containerd know the mirrors and private registries that a member's does.
-pub(super) async fn bring_registries(site: &Site, node: &NodeName) -> Result<(), RecipeError> {
-    if !site.plan.may_be_somebodys() {
-        return Ok(());
-    }
-    let member = control_plane::member(site).await?;
-    let pack = session(site, &member)?.script(PACK_REGISTRIES);
-    let packed = pack.run_bytes().await?;
-    if packed.is_empty() {
-        return Ok(());
-    }
-    // It reads them each time that it pulls.
-    let take = session(site, node)?.command(["tar", "-C", "/etc/containerd", "-xf", "-"]);
-    take.stdin(packed).run().await?;
-    Ok(())
-}
-
 /// Whether the cluster's kube-proxy works by nftables. regent's image of it has no more than that needs: without iptables, which is kubeadm's default,
 /// it ends at once, and Services are dead on the node.
 pub(super) async fn takes_own_proxy(site: &Site) -> Result<bool, RecipeError> {
@@ -365,31 +285,6 @@ mod tests {
                 .contains("which is in the cluster")
         );
         assert_eq!(said(&own("192.0.2.12")), None);
-    }
-
-    /// Who joined had an API server that did not start for want of them.
-    #[test]
-    fn files_beside_certificates_are_brought_and_those_of_kubeadm_are_not() {
-        let flag = |name: &str, file: &str| (name.to_owned(), file.to_owned());
-        let flags = ExtraArgs {
-            api_server: [
-                flag("audit-log-path", "/var/log/audit.log"),
-                flag(
-                    "etcd-certfile",
-                    "/etc/kubernetes/pki/apiserver-etcd-client.crt",
-                ),
-                flag(
-                    "kubelet-certificate-authority",
-                    "/etc/kubernetes/pki/ca.crt",
-                ),
-                flag("oidc-ca-file", "/etc/kubernetes/pki/oidc-ca.crt"),
-                flag("v", "2"),
-            ]
-            .into(),
-            ..ExtraArgs::default()
-        };
-        let brought: Vec<_> = beside_certificates(&flags).collect();
-        assert_eq!(brought, ["/etc/kubernetes/pki/oidc-ca.crt"]);
     }
 
     /// Without a registry the file has it, and `kubeadm join` ended where it was forgotten again.

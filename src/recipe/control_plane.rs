@@ -15,7 +15,9 @@ use crate::recipe::kubeadm::{self, Invocation};
 use crate::recipe::lookup::{api_server, holds, kept, keys_and_certificates, planned, session};
 use crate::recipe::membership::served;
 use crate::recipe::world::kubeadm::whole;
-use crate::recipe::{RecipeError, adopted, data, encryption, external_etcd, in_turn, wait};
+use crate::recipe::{
+    RecipeError, adopted, data, encryption, external_etcd, in_turn, owners_files, wait,
+};
 use crate::render;
 use crate::render::kubeadm::{
     CertificateKey, DISCOVERY, InitSecrets, JoinSecrets, Token, discovery,
@@ -267,9 +269,9 @@ pub(super) async fn join(
         copy_certificates(site, node).await?;
     }
     if plan.role == NodeRole::ControlPlane {
-        adopted::bring_what_servers_read(site, node).await?;
+        owners_files::bring_what_servers_read(site, node).await?;
     }
-    adopted::bring_registries(site, node).await?;
+    owners_files::bring_registries(site, node).await?;
     adopted::spare_proxy(site, node).await?;
     external_etcd::admit(site, plan).await?;
     encryption::copy(site, plan).await?;

@@ -32,6 +32,7 @@ mod made;
 mod manifests;
 mod membership;
 mod observe;
+mod owners_files;
 mod preview;
 mod recover;
 mod renew;

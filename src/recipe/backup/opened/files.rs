@@ -4,8 +4,8 @@ use camino::{Utf8Path, Utf8PathBuf};
 
 use crate::node::NodeFile;
 use crate::plan::{Plan, Read, is_plain};
-use crate::recipe::adopted::beside_certificates;
 use crate::recipe::control_plane::key_or_certificate;
+use crate::recipe::owners_files::beside_certificates;
 use crate::recipe::world::kubeadm::{KEYS, SECRETS_KEY, made_on};
 use crate::render::backup::{FILES_OF_KUBEADM, REGISTRIES};
 use crate::spec::SECRETS_FLAG;
