@@ -59,7 +59,7 @@ done
 set -- $(systemctl is-active regent-kubeadm kubelet containerd regent-backup)
 echo "units=$*"
 echo '--- certificates'
-cd /etc/kubernetes/pki 2>/dev/null && sed -sn -e 1F -e '/BEGIN CERT/,/END CERT/p' -e '0,/client-certificate-data/s/^ *client-certificate-data: //p' ca.crt front-proxy-ca.crt etcd/ca.crt apiserver.crt apiserver-*.crt front-proxy-client.crt etcd/healthcheck-client.crt etcd/peer.crt etcd/server.crt $pem ../admin.conf ../super-admin.conf ../controller-manager.conf ../scheduler.conf 2>/dev/null
+cd /etc/kubernetes/pki 2>/dev/null && sed -sn -e 1F -e '/BEGIN CERT/,/END CERT/p' -e '0,/client-certificate-data/s/^ *client-certificate-data: //p' ca.crt front-proxy-ca.crt etcd/ca.crt apiserver.crt apiserver-etcd-client.crt apiserver-kubelet-client.crt front-proxy-client.crt etcd/healthcheck-client.crt etcd/peer.crt etcd/server.crt $pem ../admin.conf ../super-admin.conf ../controller-manager.conf ../scheduler.conf 2>/dev/null
 "#;
 
 /// Costs a program more. Where containerd is down `ctr` would wait for ten seconds, and all of the node count as silent.
@@ -145,7 +145,7 @@ pub(in crate::recipe) async fn at(
         // What that etcd's clients show nobody here renews, nor its CA.
         NodeRole::ControlPlane if plan.existing_etcd.is_some() => {
             script.push_str(ETCD_CLIENT);
-            let own = KUBERNETES.replace("apiserver-*.crt", "apiserver-kubelet-client.crt");
+            let own = KUBERNETES.replace(" apiserver-etcd-client.crt", "");
             script.push_str(&own.replace(" etcd/ca.crt", ""));
         }
         NodeRole::Etcd | NodeRole::ControlPlane | NodeRole::Worker => script.push_str(KUBERNETES),
@@ -204,8 +204,9 @@ fn read(text: &str, node: &NodePlan, clock: Timestamp) -> Guest {
     let server = |line: &str| {
         let (file, named) = line.split_once(':')?;
         let server = named.trim_start().strip_prefix("server: ")?;
-        let own = node.role == NodeRole::ControlPlane && file == "kubelet.conf";
-        (!own).then(|| (file.to_owned(), server.trim().to_owned()))
+        // A control-plane node's kubelet has its own API server, and what else a worker has is somebody's copy.
+        let counts = (node.role == NodeRole::ControlPlane) != (file == "kubelet.conf");
+        counts.then(|| (file.to_owned(), server.trim().to_owned()))
     };
     // `FILE:--initial-cluster-state=existing`.
     let existing = values

@@ -160,3 +160,11 @@ fn a_balancer_tells_its_servers() {
     assert!(guest.balancing.is_some());
     assert_eq!(guest.servers.len(), 1);
 }
+
+/// Its kubelet was started again and again, to have that file name the new endpoint.
+#[test]
+fn a_worker_s_copy_of_admin_conf_does_not_count() {
+    let said = "admin.conf:    server: https://198.18.0.21:6443\nkubelet.conf:  server: https://198.18.0.10:6443\n";
+    let named = read(said, &node("w1"), CLOCK).kubeconfigs;
+    assert_eq!(Vec::from_iter(named.keys()), ["kubelet.conf"]);
+}
