@@ -14,6 +14,7 @@ mod facts;
 mod fixture;
 mod leave;
 mod lost;
+mod peer;
 mod quorum;
 #[cfg(test)]
 mod simulation;
@@ -63,7 +64,7 @@ pub fn next(wanted: &Plan, recorded: Option<&Plan>, world: &World) -> Next {
 fn decide(facts: &Facts<'_>) -> Next {
     let mut next = Next::default();
     // Each rule needs what those before it bring about.
-    let rules: [fn(&Facts<'_>, &mut Next); 18] = [
+    let rules: [fn(&Facts<'_>, &mut Next); 19] = [
         endpoint::no_way_back,
         version::left_behind,
         begin,
@@ -72,6 +73,7 @@ fn decide(facts: &Facts<'_>) -> Next {
         authority::dispute,
         authority::trust,
         adopted::elsewhere,
+        peer::astray,
         members,
         leave::recorded,
         prepare,
