@@ -55,6 +55,8 @@ pub struct Hosted {
     pub namespace: String,
     /// Its name.
     pub name: String,
+    /// What tells it from a later one of that name.
+    pub uid: String,
     /// What becomes of it when it is evicted.
     pub fate: Fate,
 }
@@ -194,6 +196,7 @@ fn hosted(pod: &Pod) -> Hosted {
     Hosted {
         namespace: meta.namespace.clone().unwrap_or_default(),
         name: meta.name.clone().unwrap_or_default(),
+        uid: meta.uid.clone().unwrap_or_default(),
         fate,
     }
 }

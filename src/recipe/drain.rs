@@ -107,11 +107,12 @@ pub(super) async fn evicted(
     })
     .await?;
     let evicting = Kubernetes::connect_to_evict(&site.kubeconfig()).await?;
+    let found = patiently(NOTICED, || kubernetes.hosted(node.as_str())).await?;
     let began = Instant::now();
     let mut unready = None;
     loop {
         // A question that the API did not answer is asked again.
-        let left = match evict(&evicting, node).await {
+        let left = match evict(&evicting, node, &found).await {
             Ok(left) => left,
             Err(error) => vec![chain(&error)],
         };
@@ -150,13 +151,19 @@ async fn heard(kubernetes: &Kubernetes, node: &NodeName, since: Instant) {
     }
 }
 
-/// Asks every pod to leave that is still there; returns those, each with what is known of why.
-async fn evict(kubernetes: &Kubernetes, node: &NodeName) -> Result<Vec<String>, KubernetesError> {
+/// Asks every pod to leave that was `found` on the cordoned node and is still there; returns those, each with what is known of why.
+async fn evict(
+    kubernetes: &Kubernetes,
+    node: &NodeName,
+    found: &[Hosted],
+) -> Result<Vec<String>, KubernetesError> {
     let mut left = Vec::new();
     for pod in kubernetes.hosted(node.as_str()).await? {
         match pod.fate {
             Fate::Stays | Fate::Lingers => {}
             Fate::Leaves => left.push(format!("{pod} has not ended")),
+            // It names the node, or tolerates the cordon as operators of pod networks do; so would the next.
+            Fate::Replaced if found.iter().all(|first| first.uid != pod.uid) => {}
             Fate::Replaced => left.push(asked(kubernetes, &pod).await?),
             // It came after the node was looked at: whoever put it there may take it away.
             Fate::Lost => left.push(format!("{pod} has no controller that would make it again")),
