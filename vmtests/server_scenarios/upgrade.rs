@@ -114,10 +114,15 @@ pub fn somebody_s_nodes_are_upgraded(image: &NodeImage) -> Seen {
     Ok(format!("{new} in {took:.1?}, killed twice on the way"))
 }
 
-/// Nothing ends on a node whose kubelet or etcd would not start again, and the cluster can stay what it is.
+/// Nothing ends on a node whose kubelet or etcd would not start again, or that has a static pod twice, and the cluster can stay what it is.
 fn is_refused_and_taken_back(servers: &Servers, old: KubernetesVersion) -> Result {
     const RUNS: &str = "pgrep --exact 'kubelet|etcd|kube-apiserver'";
     let before = servers.on(0, RUNS)?;
+    let pod = "/etc/kubernetes/manifests/kube-scheduler.yaml";
+    servers.on(0, &format!("cp {pod} {pod}.bak"))?;
+    let refused = refuses(servers.command(&["up"])?, FAILED)?;
+    expect(refused.contains(&format!("{pod}.bak is a copy")), refused)?;
+    servers.on(0, &format!("rm {pod}.bak; touch {pod}"))?;
     for [file, line, words] in ENDED {
         servers.on(0, &format!("echo '{line}' >>{file}"))?;
         let refused = refuses(servers.command(&["up"])?, FAILED)?;

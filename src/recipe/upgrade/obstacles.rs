@@ -11,7 +11,7 @@ use crate::kubernetes::{Kubernetes, NodeStatus, RemovedApi};
 use crate::name::NodeName;
 use crate::plan::{NodePlan, Plan};
 use crate::recipe::control_plane::ASK;
-use crate::recipe::lookup::api_server;
+use crate::recipe::lookup::{api_server, session};
 use crate::recipe::observe::look_at_etcd;
 use crate::recipe::{RecipeError, Refusal, addons, drain, wait};
 use crate::site::Site;
@@ -42,7 +42,8 @@ pub(in crate::recipe) async fn obstacles(
             ));
         }
     }
-    seen_by(&servers, &now.plan, wanted, removed_apis).await
+    let seen = seen_by(&servers, &now.plan, wanted, removed_apis).await?;
+    Ok([seen, copies(now, wanted).await?].concat())
 }
 
 /// The same, either way, as far as anybody answers now: what does not is mended before the version changes, and then everybody is asked.
@@ -72,7 +73,31 @@ pub(in crate::recipe) async fn obstacles_now(
     });
     let servers: Vec<_> = join_all(servers).await.into_iter().flatten().collect();
     let seen = seen_by(&servers, now, wanted, removed_apis).await;
-    seen.unwrap_or_default()
+    let all = [seen, copies(site, wanted).await];
+    all.into_iter()
+        .flat_map(Result::unwrap_or_default)
+        .collect()
+}
+
+/// Prints the files that have one of kubeadm's static pods once more. kubelet reads every one whose name does not begin with a dot.
+const COPIES: &str = r#"
+for pod in etcd kube-apiserver kube-controller-manager kube-scheduler; do
+    grep -lsx "  name: $pod" /etc/kubernetes/manifests/* | grep -v "/$pod\.yaml$" || true
+done
+"#;
+
+/// Why somebody's control-plane nodes might go on with the version that they have, or with flags of long ago.
+async fn copies(site: &Site, wanted: &Plan) -> Result<Vec<Refusal>, RecipeError> {
+    let mut refusals = Vec::new();
+    for node in wanted.control_plane().filter(|node| node.adopted) {
+        let found = session(site, &node.name)?.script(COPIES).deadline(ASK);
+        refusals.extend(found.run().await?.lines().map(|file| Refusal {
+            node: Some(node.name.clone()),
+            seen: format!("{file} is a copy of a static pod, which kubelet may run in the place of the upgraded one"),
+            mend: "move it out of that directory; the pod starts again if it ran by the copy".to_owned(),
+        }));
+    }
+    Ok(refusals)
 }
 
 /// Prints the versions of a node's kubelet and static pods; nothing while an upgrade goes on there.
