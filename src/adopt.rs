@@ -55,6 +55,8 @@ pub struct Cluster {
     key: Vec<String>,
     /// When the certificate of the API server there ends.
     ends: Option<Timestamp>,
+    /// The names and addresses that it is for.
+    certified: BTreeSet<String>,
 }
 
 /// Why a cluster is not adopted.
@@ -210,6 +212,7 @@ impl Cluster {
                 .collect(),
             endpoint: part("endpoint")?.trim().parse().ok(),
             ends: certificate::end(part("certificate")?.as_bytes()),
+            certified: certificate::names(part("certificate")?.as_bytes()),
             key: part("key")?.lines().map(str::to_owned).collect(),
         })
     }

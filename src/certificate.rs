@@ -1,9 +1,14 @@
 //! Certificates, known by what they are and not by how their files are written.
 
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+
 use jiff::Timestamp;
 use rustls::crypto::ring::sign::any_supported_type;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use x509_parser::certificate::X509Certificate;
+use x509_parser::extensions::GeneralName;
 use x509_parser::oid_registry::OID_X509_SERIALNUMBER;
 
 use crate::sha256::Sha256;
@@ -42,6 +47,32 @@ fn first_of(der: &[u8]) -> Option<String> {
     let first = numbers.next()?.as_str().ok()?;
     let digits = |text: &str| text.len() == 64 && text.bytes().all(|byte| byte.is_ascii_hexdigit());
     digits(first).then(|| first.to_owned())
+}
+
+/// The names and addresses that the first certificate of a PEM text is for.
+pub(crate) fn names(pem: &[u8]) -> BTreeSet<String> {
+    let block = x509_parser::pem::parse_x509_pem(pem).ok();
+    let names = block.and_then(|(_, block)| names_of(&block.parse_x509().ok()?));
+    names.unwrap_or_default()
+}
+
+/// Those that a certificate is for, if it says.
+pub(crate) fn names_of(certificate: &X509Certificate<'_>) -> Option<BTreeSet<String>> {
+    let names = certificate.subject_alternative_name().ok()??;
+    Some(names.value.general_names.iter().filter_map(spelt).collect())
+}
+
+/// A name of a certificate as a user writes it.
+fn spelt(name: &GeneralName<'_>) -> Option<String> {
+    match name {
+        GeneralName::DNSName(name) => Some((*name).to_owned()),
+        GeneralName::IPAddress(bytes) => {
+            let v4 = <[u8; 4]>::try_from(*bytes).map(IpAddr::from);
+            let v6 = || <[u8; 16]>::try_from(*bytes).map(IpAddr::from);
+            v4.or_else(|_| v6()).ok().map(|address| address.to_string())
+        }
+        _ => None,
+    }
 }
 
 /// When the first certificate of a PEM text ends; none where there is none.

@@ -81,6 +81,7 @@ impl Cluster {
         let members = self.members(&mut beyond);
         self.settled(&mut beyond);
         let place = self.place(&members, &mut beyond);
+        lacking.extend(self.uncertified(&members, place.as_ref()));
         let network = self.network(through, &members, &mut beyond);
         let flags = self.flags(&mut beyond, &mut lacking);
         beyond.extend(self.key_astray(flags.get("apiServer").and_then(Value::as_object)));

@@ -1,6 +1,8 @@
 //! Where a cluster's nodes and clients find its API servers.
 
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, Ipv4Addr};
+
+use ipnet::IpNet;
 
 use super::Cluster;
 use super::members::Member;
@@ -16,6 +18,33 @@ pub(super) struct Place {
 }
 
 impl Cluster {
+    /// The names of the API server's certificate that those of new nodes would lack: `kubeadm init phase certs` keeps no record of what it is told.
+    pub(super) fn uncertified(&self, members: &[Member], place: Option<&Place>) -> Option<String> {
+        let told = self.configuration["apiServer"]["certSANs"].as_array();
+        let services = self.text("/networking/serviceSubnet").unwrap_or_default();
+        let services = services
+            .split(',')
+            .filter_map(|one| one.parse::<IpNet>().ok());
+        let is_known = |name: &str| {
+            let is_of = |member: &Member| member.name == name || name.parse() == Ok(member.address);
+            let is_a_service = |address: IpAddr| services.clone().any(|all| all.contains(&address));
+            name == "kubernetes"
+                || name.starts_with("kubernetes.default")
+                || name.parse().is_ok_and(is_a_service)
+                || members.iter().any(is_of)
+                || place.is_some_and(|place| place.name.host == name)
+                || told.into_iter().flatten().any(|one| one == name)
+        };
+        let names = self.certified.iter().map(String::as_str);
+        let names: Vec<_> = names.filter(|name| !is_known(name)).collect();
+        (!names.is_empty()).then(|| {
+            format!(
+                "{} in their API servers' certificates (`network.extraSans` here)",
+                names.join(", ")
+            )
+        })
+    }
+
     /// Where the control plane endpoint is; none where nobody has named one.
     pub(super) fn place(&self, members: &[Member], beyond: &mut Vec<String>) -> Option<Place> {
         let control_plane = members.iter().filter(|member| member.control_plane);
@@ -66,5 +95,29 @@ impl Cluster {
             own: owner.is_some(),
             name,
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_name_that_only_the_certificate_has_is_told_from_kubeadm_s() {
+        let names = "kubernetes kubernetes.default.svc.cluster.local 10.96.0.1 server1 192.0.2.11 told.example vpn.example 203.0.113.7";
+        let cluster = Cluster {
+            configuration: json!({ "apiServer": { "certSANs": ["told.example"] }, "networking": { "serviceSubnet": "10.96.0.0/12" } }),
+            certified: names.split(' ').map(str::to_owned).collect(),
+            ..Cluster::default()
+        };
+        let member = Member {
+            name: "server1".to_owned(),
+            address: Ipv4Addr::new(192, 0, 2, 11),
+            control_plane: true,
+        };
+        let said = cluster.uncertified(&[member], None).unwrap();
+        assert!(said.starts_with("203.0.113.7, vpn.example in "), "{said}");
     }
 }

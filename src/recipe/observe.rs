@@ -28,7 +28,6 @@ use crate::site::Site;
 use crate::spec::Driver;
 
 pub(super) use api::is_without_rights;
-pub(super) use certificates::certified_names;
 pub(super) use identity::credentials;
 #[cfg(test)]
 pub(super) use members::{Said, put_together};

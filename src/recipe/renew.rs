@@ -1,5 +1,6 @@
 //! What kubeadm made on a node, made anew there: what is missing, what has ended, what needs another name.
 
+use crate::certificate;
 use crate::kubernetes;
 use crate::name::NodeName;
 use crate::plan::NodeRole;
@@ -9,7 +10,6 @@ use crate::recipe::control_plane::{
 use crate::recipe::external_etcd::Origin;
 use crate::recipe::kubeadm::{self, CUT_SHORT, Invocation};
 use crate::recipe::lookup::{planned, session};
-use crate::recipe::observe::certified_names;
 use crate::recipe::world::kubeadm::{DERIVED, KUBELET, STATIC_PODS, made_on};
 use crate::recipe::{RecipeError, data, external_etcd, membership};
 use crate::render;
@@ -160,8 +160,7 @@ pub(super) async fn certify(site: &Site, node: &NodeName) -> Result<(), RecipeEr
     let (mut plan, own) = (site.plan.clone(), planned(site, node)?);
     if own.adopted {
         let old = session(site, node)?.read(CERTIFICATE).await?;
-        plan.extra_sans
-            .extend(certified_names(&String::from_utf8_lossy(&old)));
+        plan.extra_sans.extend(certificate::names(&old));
     }
     let config = render::kubeadm::aside(&plan, own, &draw()?);
     let moved = format!(

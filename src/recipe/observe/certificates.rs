@@ -1,13 +1,12 @@
 //! The certificates that a node has: what they are for, and when they end.
 
 use std::collections::BTreeSet;
-use std::net::IpAddr;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use jiff::Timestamp;
-use x509_parser::extensions::GeneralName;
 
+use crate::certificate::names_of;
 use crate::plan::NodeRole;
 
 /// What is read of a certificate.
@@ -42,15 +41,6 @@ pub(super) fn certificates(text: &str, role: NodeRole) -> Certificates {
     }
 }
 
-/// The names and addresses that an API server's certificate (PEM) is for.
-pub(in crate::recipe) fn certified_names(pem: &str) -> BTreeSet<String> {
-    let all = certificates(pem, NodeRole::ControlPlane).others;
-    all.into_iter()
-        .filter_map(|one| one.sans)
-        .flatten()
-        .collect()
-}
-
 /// The text with what kubeconfigs have for a certificate: a PEM text in base64, on one line. A worker needs none but kubelet's, and a copy that
 /// somebody has left there is of no importance.
 fn unpacked(text: &str, role: NodeRole) -> String {
@@ -72,9 +62,7 @@ fn unpacked(text: &str, role: NodeRole) -> String {
 fn certificate(block: &x509_parser::pem::Pem) -> Option<Certificate> {
     let certificate = block.parse_x509().ok()?;
     let subject = certificate.subject().to_string();
-    let names = certificate.subject_alternative_name().ok().flatten();
-    let names = names.filter(|_| subject == API_SERVER);
-    let sans = names.map(|names| names.value.general_names.iter().filter_map(spelt).collect());
+    let sans = names_of(&certificate).filter(|_| subject == API_SERVER);
     Some(Certificate {
         end: Timestamp::from_second(certificate.validity().not_after.timestamp()).ok()?,
         signs: certificate.is_ca(),
@@ -85,19 +73,6 @@ fn certificate(block: &x509_parser::pem::Pem) -> Option<Certificate> {
 
 /// The subject that kubeadm gives API servers' certificates.
 const API_SERVER: &str = "CN=kube-apiserver";
-
-/// A name of a certificate as a user writes it.
-fn spelt(name: &GeneralName<'_>) -> Option<String> {
-    match name {
-        GeneralName::DNSName(name) => Some((*name).to_owned()),
-        GeneralName::IPAddress(bytes) => {
-            let v4 = <[u8; 4]>::try_from(*bytes).map(IpAddr::from);
-            let v6 = || <[u8; 16]>::try_from(*bytes).map(IpAddr::from);
-            v4.or_else(|_| v6()).ok().map(|address| address.to_string())
-        }
-        _ => None,
-    }
-}
 
 #[cfg(test)]
 mod tests {
@@ -116,7 +91,7 @@ mod tests {
         let pem = Authority::new().leaf(names, None).certificate.pem();
         let mut read = certificates(&pem, NodeRole::ControlPlane).others;
         let wanted = BTreeSet::from(["demo-api", "198.18.0.11", "fd00::1"].map(str::to_owned));
-        assert_eq!(certified_names(&pem), wanted);
+        assert_eq!(crate::certificate::names(pem.as_bytes()), wanted);
         assert_eq!(read.pop().unwrap().sans, Some(wanted));
         assert!(read.is_empty());
     }
