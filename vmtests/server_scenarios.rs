@@ -1,5 +1,6 @@
 //! Clusters on servers that exist.
 
+mod aged;
 mod balancer;
 mod defects;
 mod hardened;
@@ -28,6 +29,7 @@ use crate::servers::Servers;
 use crate::verdicts::goes_well;
 use crate::version_scenarios::newest;
 
+pub use aged::somebody_s_cluster_has_aged;
 pub use balancer::somebody_s_load_balancer_is_examined;
 pub use defects::{
     a_bad_state_is_named_and_mended, somebody_s_certificates_have_all_ended,

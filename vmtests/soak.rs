@@ -107,6 +107,7 @@ pub const ALL: &[Scenario] = suite![
     Alone(server_scenarios::a_bad_state_is_named_and_mended),
     Alone(server_scenarios::somebody_s_certificates_have_all_ended),
     Alone(server_scenarios::somebody_s_member_has_no_node),
+    Alone(server_scenarios::somebody_s_cluster_has_aged),
     Alone(server_scenarios::somebody_s_worker_goes_to_another_cluster),
     Alone(server_scenarios::somebody_s_quorum_is_lost),
     Alone(server_scenarios::somebody_s_two_nodes_get_a_third),
