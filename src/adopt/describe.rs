@@ -82,6 +82,7 @@ impl Cluster {
         self.settled(&mut beyond);
         let place = self.place(&members, &mut beyond);
         lacking.extend(self.uncertified(&members, place.as_ref()));
+        lacking.extend(place.iter().filter_map(|place| self.virtual_address(place)));
         let network = self.network(through, &members, &mut beyond);
         let flags = self.flags(&mut beyond, &mut lacking);
         beyond.extend(self.key_astray(flags.get("apiServer").and_then(Value::as_object)));

@@ -18,6 +18,22 @@ pub(super) struct Place {
 }
 
 impl Cluster {
+    /// Whether the machine that was looked at has an address.
+    fn has(&self, address: Ipv4Addr) -> bool {
+        let mut own = self.addresses.iter();
+        own.any(|one| one.split('/').next() == Some(&*address.to_string()))
+    }
+
+    /// What new nodes would lack where the endpoint is a further address of that machine.
+    pub(super) fn virtual_address(&self, place: &Place) -> Option<String> {
+        (!place.own && self.has(place.address)).then(|| {
+            format!(
+                "what holds {}, the control plane endpoint, such as kube-vip or keepalived",
+                place.address
+            )
+        })
+    }
+
     /// The names of the API server's certificate that those of new nodes would lack: `kubeadm init phase certs` keeps no record of what it is told.
     pub(super) fn uncertified(&self, members: &[Member], place: Option<&Place>) -> Option<String> {
         let told = self.configuration["apiServer"]["certSANs"].as_array();
@@ -69,10 +85,9 @@ impl Cluster {
             return None;
         };
         // A machine may know its own name by another address than others do, and each may be led to itself, past a load balancer.
-        let own = |one: &String| one.split('/').next() == Some(&*address.to_string());
         let named = name.host.parse::<Ipv4Addr>().is_err();
         let alone = control_plane.len() == 1;
-        let itself = address.is_loopback() || (named && !alone && self.addresses.iter().any(own));
+        let itself = address.is_loopback() || (named && !alone && self.has(address));
         let first = |name: &str| name.split('.').next().map(str::to_owned);
         let mut members = control_plane.iter();
         let owner = members.find(|member| !itself && member.address == address);
@@ -119,5 +134,18 @@ mod tests {
         };
         let said = cluster.uncertified(&[member], None).unwrap();
         assert!(said.starts_with("203.0.113.7, vpn.example in "), "{said}");
+    }
+
+    #[test]
+    fn an_endpoint_that_a_node_holds_is_no_load_balancer_of_its_own() {
+        let cluster = Cluster {
+            addresses: vec!["192.0.2.11/24".to_owned(), "192.0.2.10/32".to_owned()],
+            ..Cluster::default()
+        };
+        for (last, own, held) in [(9, false, false), (10, false, true), (11, true, false)] {
+            let (address, name) = (Ipv4Addr::new(192, 0, 2, last), "api:6443".parse().unwrap());
+            let said = cluster.virtual_address(&Place { address, own, name });
+            assert_eq!(said.is_some(), held, "{address}");
+        }
     }
 }

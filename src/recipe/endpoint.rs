@@ -15,7 +15,7 @@ use crate::plan::NodeRole;
 use crate::recipe::load_balancer::NOTICED;
 use crate::recipe::lookup::{planned, session};
 use crate::recipe::observe::look_at_etcd;
-use crate::recipe::{RecipeError, renew, wait};
+use crate::recipe::{RecipeError, renew, stranded, wait};
 use crate::render::backup::{ETCD, pack};
 use crate::render::kubeadm::ASIDE;
 use crate::site::Site;
@@ -157,6 +157,7 @@ pub(super) async fn repoint(site: &Site, node: &NodeName) -> Result<(), RecipeEr
         leads(site).await?;
     }
     let plan = planned(site, node)?;
+    stranded::by_the_endpoint(site, plan).await?;
     let (first, files, then) = match plan.role {
         NodeRole::Worker => (String::new(), "kubelet.conf", "systemctl restart kubelet\n"),
         _ => {

@@ -42,6 +42,7 @@ mod rolling;
 mod rotate;
 mod setup;
 mod status;
+mod stranded;
 mod twin;
 mod up;
 mod upgrade;

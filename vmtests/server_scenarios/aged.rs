@@ -6,6 +6,7 @@ use regent::image::NodeImage;
 
 use super::{has_nodes, is_unchanged};
 use crate::cluster::Seen;
+use crate::lab::Result;
 use crate::process::{refuses, says};
 use crate::program::{APP, FAILED};
 use crate::scenarios::expect;
@@ -45,6 +46,7 @@ pub fn somebody_s_cluster_has_aged(image: &NodeImage) -> Seen {
     servers.edit("  endpoint: none\n", &third)?;
     let balanced = format!("loadBalancer:\n  on: controlPlane\n  address: {free}\n");
     servers.edit("loadBalancer:\n", &balanced)?;
+    nobody_is_led_astray(&servers)?;
     regent(&["up"])?;
     let named = "openssl x509 -noout -text -in /etc/kubernetes/pki/apiserver.crt | grep -q DNS:vpn.rack.example";
     regent(&["ssh", "m1", named])?;
@@ -52,7 +54,63 @@ pub fn somebody_s_cluster_has_aged(image: &NodeImage) -> Seen {
     let worker = format!("  adopted:\n    server2: \"{}\"\n", addresses[1]);
     servers.edit(&worker, "  count: 0\n")?;
     regent(&["up"])?;
+    the_first_is_needed(&servers)?;
     has_nodes(&servers, "node/m1\nnode/server1\n")?;
     servers.end()?;
-    Ok("two things named, four in nobody's way".to_owned())
+    Ok("five things named, four in nobody's way".to_owned())
+}
+
+/// The worker's firewall drops what it sends to the endpoint, and kube-proxy has the proxy that `kubeadm init` had.
+fn nobody_is_led_astray(servers: &Servers) -> Result {
+    let (addresses, free) = servers.addresses();
+    let kubectl = "kubectl --kubeconfig /etc/kubernetes/admin.conf --namespace kube-system";
+    let excepts = |these: &str| {
+        let told = format!("HTTPS_PROXY=http://user:secret@127.0.0.1:9 NO_PROXY={these}");
+        let script = format!(
+            "{kubectl} set env daemonset/kube-proxy {told}\n{kubectl} rollout status daemonset/kube-proxy --timeout 60s"
+        );
+        servers.on(0, &script).map(drop)
+    };
+    let rule = format!("OUTPUT --destination {free} --jump DROP");
+    servers.on(1, &format!("iptables --insert {rule}"))?;
+    excepts(&addresses[0])?;
+    let refused = refuses(servers.command(&["up"])?, FAILED)?;
+    let named = ["does not get through", "its kube-proxy would ask a proxy"];
+    let is_told = named.iter().all(|words| refused.contains(words));
+    expect(is_told && !refused.contains("user:secret"), refused)?;
+    let proxy = servers.on(0, &format!("{kubectl} get configmap kube-proxy -o yaml"))?;
+    let kubelet = servers.on(1, "grep server: /etc/kubernetes/kubelet.conf")?;
+    let places = proxy + &kubelet;
+    expect(!places.contains(&format!("//{free}:")), places)?;
+    servers.on(1, &format!("iptables --delete {rule}"))?;
+    excepts(&format!("{},{free}", addresses[0]))
+}
+
+/// It does not leave while pods on the new node know no other API server.
+fn the_first_is_needed(servers: &Servers) -> Result {
+    let first = &servers.addresses().0[0];
+    let told = format!(
+        "{{nodeName: m1, containers: [{{env: [{{name: KUBERNETES_SERVICE_HOST, value: {first}}}], "
+    );
+    says(servers.command(&["kubectl", "delete", "deployment/app"])?)?;
+    servers.deploys(&APP.replace("{containers: [{", &told))?;
+    servers.edit(&format!("  adopted:\n    server1: \"{first}\"\n"), "")?;
+    let refused = refuses(servers.command(&["up"])?, FAILED)?;
+    expect(refused.contains("pause on m1 knows no other"), refused)
+}
+
+/// The first server, the only adopted node, has the address of the load balancer as if by kube-vip, and tells no neighbour. It does not leave.
+pub(super) fn the_last_holder_stays(servers: &Servers, endpoint: &str) -> Result {
+    let first = &servers.addresses().0[0];
+    let file = fs::read_to_string(servers.cluster_file()?)?;
+    let holds = format!(
+        "echo 1 >/proc/sys/net/ipv4/conf/all/arp_ignore; ip address add {endpoint}/32 dev lo"
+    );
+    servers.on(0, &holds)?;
+    servers.edit(&format!("  adopted:\n    server1: \"{first}\"\n"), "")?;
+    let refused = refuses(servers.command(&["up"])?, FAILED)?;
+    expect(refused.contains("as by kube-vip"), refused)?;
+    servers.on(0, &format!("ip address delete {endpoint}/32 dev lo"))?;
+    fs::write(servers.cluster_file()?, file)?;
+    says(servers.command(&["up"])?).map(drop)
 }

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use regent::image::NodeImage;
 
+use super::aged::the_last_holder_stays;
 use super::defects::examined;
 use super::leaving::is_ended;
 use super::life::is_backed_up;
@@ -282,6 +283,7 @@ pub fn somebody_s_load_balancer_stays(image: &NodeImage) -> Seen {
         status,
     )?;
     if in_full() {
+        the_last_holder_stays(&servers, &balancer)?;
         another_cluster_begins(&servers, first)?;
     }
     servers.end()?;

@@ -1,0 +1,163 @@
+//! Who in somebody's cluster would be without its API after the next step, for what its owner has set up: a firewall, a proxy, a virtual address, a
+//! network for pods that knows one API server. The nodes are asked, since only they know what their programs were told in the end.
+
+use std::net::IpAddr;
+use std::time::Duration;
+
+use futures::future::join_all;
+use ipnet::IpNet;
+
+use crate::name::NodeName;
+use crate::plan::{NodePlan, NodeRole};
+use crate::recipe::lookup::{holds, known, session};
+use crate::recipe::upgrade::refuse;
+use crate::recipe::{RecipeError, Refusal, control_plane};
+use crate::site::Site;
+use crate::spec::Endpoint;
+
+/// Prints `closed` unless `$place` takes a connection within ten tries, and for each of the `$programs` that has a proxy its name and what it
+/// reaches without. The proxy's URL may have a password.
+const FOLLOWS: &str = r#"
+turns=10
+until timeout 1 bash -c ": </dev/tcp/$place" 2>/dev/null; do
+    turns=$((turns - 1))
+    if [ $turns -eq 0 ]; then echo closed; break; fi
+    sleep 1
+done
+told() { for name; do tr '\0' '\n' <"/proc/$pid/environ" | sed -n "s/^$name=//p"; done | grep -m 1 . || true; }
+for pid in $(pgrep -x --ns $$ --nslist net "$programs"); do
+    [ -z "$(told HTTPS_PROXY https_proxy)" ] || echo "$(cat "/proc/$pid/comm")=$(told NO_PROXY no_proxy)"
+done"#;
+
+/// For those ten tries.
+const ASKED: Duration = Duration::from_secs(40);
+
+/// Refuses to lead a node to a load balancer that it would not get to. For a control-plane node all are asked that answer: it is led first, and then
+/// every kube-proxy at once.
+pub(super) async fn by_the_endpoint(site: &Site, led: &NodePlan) -> Result<(), RecipeError> {
+    if site.plan.endpoint == Endpoint::None {
+        return Ok(());
+    }
+    let asked = site.plan.adopted();
+    let asked = asked.filter(|node| node.name == led.name || led.role == NodeRole::ControlPlane);
+    let said = join_all(asked.map(async |node| match kept_away(site, node).await {
+        Err(_) if node.name != led.name => Ok(Vec::new()),
+        said => said,
+    }));
+    let refusals: Result<Vec<_>, _> = said.await.into_iter().collect();
+    refuse(refusals?.concat())
+}
+
+async fn kept_away(site: &Site, node: &NodePlan) -> Result<Vec<Refusal>, RecipeError> {
+    let endpoint = site.plan.endpoint();
+    let (address, port) = (endpoint.ip().to_string(), endpoint.port());
+    let host = site.plan.called_host().unwrap_or(&address);
+    let programs = match node.role {
+        NodeRole::Worker => "kubelet|kube-proxy",
+        _ => "kube-proxy",
+    };
+    let script = format!("place={address}/{port} programs='{programs}'{FOLLOWS}");
+    let said = session(site, &node.name)?.script(script).deadline(ASKED);
+    let refusal = |line: &str| {
+        let (seen, mend) = match line.split_once('=') {
+            Some((_, exceptions)) if is_excepted(host, port, exceptions) => return None,
+            Some((program, _)) => (
+                format!("its {program} would ask a proxy for the control plane endpoint"),
+                format!("have it run with {host} in its NO_PROXY"),
+            ),
+            None => (
+                format!("it does not get through to the control plane endpoint, {endpoint}"),
+                "have firewalls and the load balancer let it".to_owned(),
+            ),
+        };
+        Some(Refusal {
+            node: Some(node.name.clone()),
+            seen,
+            mend: format!("{mend}, then `regent up` goes on"),
+        })
+    };
+    Ok(said.run().await?.lines().filter_map(refusal).collect())
+}
+
+/// Whether `NO_PROXY` has a place, as Go reads it (`golang.org/x/net/http/httpproxy`).
+fn is_excepted(host: &str, port: u16, exceptions: &str) -> bool {
+    exceptions
+        .to_lowercase()
+        .split(',')
+        .map(str::trim)
+        .any(|one| {
+            let one = one.strip_suffix(&format!(":{port}")).unwrap_or(one);
+            let within = match host.parse::<IpAddr>() {
+                Ok(address) => one
+                    .parse()
+                    .is_ok_and(|range: IpNet| range.contains(&address)),
+                Err(_) => host.ends_with(&format!(".{}", one.trim_start_matches(['*', '.']))),
+            };
+            one == "*" || one == host || within
+        })
+}
+
+/// Prints the programs that were told to find the API at `$address` or `$name`, as Cilium's are by `k8sServiceHost`.
+const TOLD: &str = r#"
+for file in $(grep -lszxF -e "KUBERNETES_SERVICE_HOST=$address" -e "KUBERNETES_SERVICE_HOST=$name" /proc/[0-9]*/environ); do
+    cat "${file%/*}/comm" 2>/dev/null || true
+done | sort -u"#;
+
+/// Refuses to have a control-plane node leave by which alone others get to the API.
+pub(super) async fn without(site: &Site, name: &NodeName) -> Result<(), RecipeError> {
+    let node = known(site, name).ok();
+    let Some(node) = node.filter(|node| node.adopted && node.role == NodeRole::ControlPlane) else {
+        return Ok(());
+    };
+    let (plan, address, endpoint) = (&site.plan, node.address, site.plan.network.endpoint);
+    let stays = |seen, mend| Refusal {
+        node: Some(name.clone()),
+        seen,
+        mend: format!("it stays; {mend}, then `regent up` goes on"),
+    };
+    let mut refusals = Vec::new();
+    let is_last = plan.control_plane().all(|other| !other.adopted);
+    let has = format!("ip -o -4 address show to {endpoint} | grep -q .");
+    let is_somebodys = plan.external_balancer() && endpoint != address;
+    if is_last && is_somebodys && holds(site, name, &has).await.unwrap_or(false) {
+        refusals.push(stays(
+            format!("it has {endpoint}, the control plane endpoint, as by kube-vip or keepalived, which regent has given no other node"),
+            "have another machine take that address".to_owned(),
+        ));
+    }
+    // What runs on every node runs there.
+    let other = control_plane::member(site).await?;
+    let told = session(site, &other)?.script(format!("address={address} name={name}{TOLD}"));
+    refusals.extend(told.run().await?.lines().map(|program| {
+        stays(
+            format!("{program} on {other} knows no other API server than this one"),
+            format!(
+                "have the KUBERNETES_SERVICE_HOST and KUBERNETES_SERVICE_PORT of its pods name {}",
+                plan.called_endpoint()
+            ),
+        )
+    }));
+    refuse(refusals)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn exceptions_from_a_proxy_are_read_as_go_does() {
+        for (host, exceptions, wanted) in [
+            ("192.0.2.10", "", false),
+            ("192.0.2.10", "192.0.2.11,2.10,192.0.2.*", false),
+            ("192.0.2.10", "192.0.2.10:443", false),
+            ("192.0.2.10", "192.0.2.10:6443", true),
+            ("192.0.2.10", "localhost, 192.0.2.0/24", true),
+            ("192.0.2.10", "*", true),
+            ("api.example.org", "ample.org,.api.example.org,", false),
+            ("api.example.org", "Example.org", true),
+            ("api.example.org", "*.example.org", true),
+        ] {
+            assert_eq!(is_excepted(host, 6443, exceptions), wanted, "{exceptions}");
+        }
+    }
+}
