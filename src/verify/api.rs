@@ -150,8 +150,10 @@ impl Api {
         namespace: &str,
         owner: &str,
     ) -> Result<u64, ApiError> {
+        // A cluster's default may be `restricted`, which would admit none of the load's pods.
+        let labels = json!({OWNER: owner, "pod-security.kubernetes.io/enforce": "baseline"});
         let body = json!({
-            "apiVersion": "v1", "kind": "Namespace", "metadata": {"name": namespace, "labels": {OWNER: owner}},
+            "apiVersion": "v1", "kind": "Namespace", "metadata": {"name": namespace, "labels": labels},
         });
         self.create("make the load's namespace", "/api/v1/namespaces", body)
             .await?;
