@@ -4,6 +4,7 @@ use std::fs;
 
 use regent::image::NodeImage;
 
+use super::somebody::has_more;
 use super::{has_nodes, is_unchanged};
 use crate::cluster::Seen;
 use crate::lab::Result;
@@ -28,7 +29,7 @@ etcd member update "$(etcd member list | cut -d , -f 1)" --peer-urls http://loca
 pub fn somebody_s_cluster_has_aged(image: &NodeImage) -> Seen {
     let servers = Servers::with_a_worker(image)?;
     let regent = |args: &[&str]| says(servers.command(args)?);
-    let (addresses, free) = servers.addresses();
+    let (addresses, _) = servers.addresses();
     servers.on(0, YEARS)?;
     servers.on(1, "cd /etc/kubernetes; cp kubelet.conf admin.conf")?;
 
@@ -42,10 +43,7 @@ pub fn somebody_s_cluster_has_aged(image: &NodeImage) -> Seen {
     expect(file.contains("#   - vpn.rack.example in their"), file)?;
     servers.edit("\njoining: refused", "")?;
     servers.edit("\nnetwork:", "\nnetwork:\n  extraSans: [vpn.rack.example]")?;
-    let third = format!("  machines: [{}]\n", addresses[2]);
-    servers.edit("  endpoint: none\n", &third)?;
-    let balanced = format!("loadBalancer:\n  on: controlPlane\n  address: {free}\n");
-    servers.edit("loadBalancer:\n", &balanced)?;
+    has_more(&servers, &addresses[2..3])?;
     nobody_is_led_astray(&servers)?;
     regent(&["up"])?;
     let named = "openssl x509 -noout -text -in /etc/kubernetes/pki/apiserver.crt | grep -q DNS:vpn.rack.example";

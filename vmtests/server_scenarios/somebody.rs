@@ -7,9 +7,10 @@ use regent::image::NodeImage;
 
 use super::aged::the_last_holder_stays;
 use super::defects::examined;
+use super::faults::faults_within_end_by_themselves;
 use super::leaving::is_ended;
 use super::life::is_backed_up;
-use super::{faults_within_end_by_themselves, has_nodes, is_adopted, is_unchanged};
+use super::{has_nodes, is_adopted, is_unchanged};
 use crate::cluster::Seen;
 use crate::lab::Result;
 use crate::life_scenarios::Cost;
@@ -134,14 +135,14 @@ pub fn somebody_s_data_is_rehearsed_on(image: &NodeImage) -> Seen {
 
 /// Has the file say that the second and the third server are control-plane nodes too, and load balancers.
 pub(super) fn has_two_more(servers: &Servers) -> Result {
-    let (addresses, free) = servers.addresses();
-    let [_, second, third, ..] = &*addresses else {
-        return Err(format!("three servers, not {addresses:?}").into());
-    };
-    servers.edit(
-        "  endpoint: none\n",
-        &format!("  machines: [{second}, {third}]\n"),
-    )?;
+    has_more(servers, &servers.addresses().0[1..3])
+}
+
+/// The same of any servers.
+pub(super) fn has_more(servers: &Servers, addresses: &[String]) -> Result {
+    let (_, free) = servers.addresses();
+    let machines = format!("  machines: [{}]\n", addresses.join(", "));
+    servers.edit("  endpoint: none\n", &machines)?;
     let balanced = format!("loadBalancer:\n  on: controlPlane\n  address: {free}\n");
     servers.edit("loadBalancer:\n", &balanced)
 }
