@@ -222,6 +222,14 @@ impl From<LabError> for RecipeError {
     }
 }
 
+/// Refuses what something speaks against.
+pub(super) fn refuse(refusals: Vec<Refusal>) -> Result<(), RecipeError> {
+    match refusals.is_empty() {
+        true => Ok(()),
+        false => Err(RecipeError::Refused(refusals)),
+    }
+}
+
 fn lines<T: ToString>(all: &[T]) -> String {
     let all: Vec<String> = all.iter().map(ToString::to_string).collect();
     all.join("\n")

@@ -21,6 +21,7 @@ use crate::plan::{ImageArchive, NodePlan, NodeRole, Plan};
 use crate::recipe::adopted::LENT;
 use crate::recipe::backup::BACK_UP_SOON;
 use crate::recipe::control_plane::{draw, restored_config};
+use crate::recipe::error::refuse;
 use crate::recipe::kubeadm::{self, CONFIG};
 use crate::recipe::lookup::{holds, kept, planned, session};
 use crate::recipe::observe::look_at_etcd;
@@ -146,7 +147,7 @@ fn starts(site: &Site, node: &NodePlan, what: &str, why: Option<&str>) -> Result
         ),
         mend: "the node runs as it did; mend that there, then `regent up` goes on".to_owned(),
     });
-    upgrade::refuse(refused.into_iter().collect())
+    refuse(refused.into_iter().collect())
 }
 
 /// Looks again before a member ends for a moment: it still counts then, so the others have to be a quorum of all.

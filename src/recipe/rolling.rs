@@ -10,6 +10,7 @@ use crate::name::NodeName;
 use crate::plan::{NodePlan, NodeRole, Plan};
 use crate::provider::Boot;
 use crate::recipe::act::Reconciler;
+use crate::recipe::error::refuse;
 use crate::recipe::load_balancer::NOTICED;
 use crate::recipe::membership::served;
 use crate::recipe::replace::{self, make_anew};
@@ -51,13 +52,13 @@ pub async fn up(
             // Before everything else, too: an API server that is made anew for another flag forgets who has asked it.
             let removed_apis = accepted.removed_apis;
             let seen = upgrade::obstacles_now(site, &now, &site.plan, removed_apis).await;
-            upgrade::refuse(seen)?;
+            refuse(seen)?;
             if forward {
                 let mut as_it_is = site.clone();
                 as_it_is.plan.kubernetes = now.kubernetes;
                 Box::pin(reach(&as_it_is, &before, &std::mem::take(&mut lost))).await?;
                 let seen = upgrade::obstacles(&as_it_is, &site.plan, removed_apis).await?;
-                upgrade::refuse(seen)?;
+                refuse(seen)?;
                 site.lab.begins_from(&as_it_is.plan)?;
             } else if site.plan.adopted().next().is_some() {
                 // Afterwards the later version would be taken for the work of the cluster's owner, which stays.
@@ -97,7 +98,7 @@ async fn renew(site: &Site, image: &NodeImage) -> Result<Outcome, RecipeError> {
     if old.is_empty() {
         return Ok(Outcome::Unchanged);
     }
-    upgrade::refuse(upgrade::rooted(site, &old).await?)?;
+    refuse(upgrade::rooted(site, &old).await?)?;
     if site.lab.record().image.as_ref() != Some(image) {
         upgrade::begin(site, image)?;
     }

@@ -9,8 +9,8 @@ use ipnet::IpNet;
 
 use crate::name::NodeName;
 use crate::plan::{NodePlan, NodeRole};
+use crate::recipe::error::refuse;
 use crate::recipe::lookup::{holds, known, session};
-use crate::recipe::upgrade::refuse;
 use crate::recipe::{RecipeError, Refusal, control_plane};
 use crate::site::Site;
 use crate::spec::Endpoint;

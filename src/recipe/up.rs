@@ -7,6 +7,7 @@ use crate::name::NodeName;
 use crate::plan::{Change, ENCRYPTION, ENDPOINT, KUBERNETES, Plan, Reach, difference};
 use crate::recipe::act::Reconciler;
 use crate::recipe::change::next;
+use crate::recipe::error::refuse;
 use crate::recipe::world::{RunSoFar, World};
 use crate::recipe::{Action, RecipeError, adopted, endpoint, labels, upgrade};
 use crate::site::Site;
@@ -56,7 +57,7 @@ pub fn check_reachable(paths: &LabPaths, wanted: &Plan) -> Result<(), RecipeErro
     let refusal = record
         .plan
         .and_then(|now| adopted::refusal(&now, wanted).or_else(|| upgrade::refusal(&now, wanted)));
-    upgrade::refuse(refusal.into_iter().collect())
+    refuse(refusal.into_iter().collect())
 }
 
 /// Returns what of `wanted` a lab's cluster cannot become. What an `up` that did not end well had changed may be taken back.

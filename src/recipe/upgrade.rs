@@ -7,7 +7,7 @@
 
 mod obstacles;
 
-pub(super) use obstacles::{obstacles, obstacles_now, refuse, rooted};
+pub(super) use obstacles::{obstacles, obstacles_now, rooted};
 
 use std::time::Duration;
 

@@ -17,14 +17,6 @@ use crate::recipe::{RecipeError, Refusal, addons, drain, wait};
 use crate::site::Site;
 use crate::spec::KubernetesVersion;
 
-/// Refuses what something speaks against.
-pub(in crate::recipe) fn refuse(refusals: Vec<Refusal>) -> Result<(), RecipeError> {
-    match refusals.is_empty() {
-        true => Ok(()),
-        false => Err(RecipeError::Refused(refusals)),
-    }
-}
-
 /// What keeps the cluster of a site from the later version that is wanted. With `removed_apis` clients may go on to use what that does not
 /// serve.
 pub(in crate::recipe) async fn obstacles(
