@@ -10,6 +10,7 @@ use crate::plan::{ImageArchive, NodePlan, Plan};
 use crate::recipe::control_plane::{CA, is_foreign};
 use crate::recipe::load_balancer::NOTICED;
 use crate::recipe::lookup::{known, session};
+use crate::recipe::stranded::TRIES;
 use crate::recipe::{
     Preview, RecipeError, Refusal, RunSoFar, control_plane, in_place, labels, preview,
 };
@@ -145,12 +146,6 @@ pub(super) async fn check_gone(
     member: &NodeName,
     peer: &str,
 ) -> Result<(), RecipeError> {
-    const LISTENS: &str = r#"
-        timeout 10 bash -c :
-        for _ in 1 2 3 4 5 6 7 8 9 10; do
-            if timeout 1 bash -c ": </dev/tcp/$place" 2>/dev/null; then echo listens; break; fi
-            sleep 1
-        done"#;
     let stays = |does: &str, mend: &str| {
         RecipeError::Refused(vec![Refusal {
             node: Some(member.clone()),
@@ -168,9 +163,14 @@ pub(super) async fn check_gone(
             "if it is gone, `etcdctl member remove` takes it out",
         )
     })?;
-    let script = format!("place={}/{}{LISTENS}", place.ip(), place.port());
+    let script = format!("place={}/{}{TRIES}", place.ip(), place.port());
     let from = control_plane::member(site).await?;
-    match session(site, &from)?.script(script).run().await?.is_empty() {
+    match session(site, &from)?
+        .script(script)
+        .run()
+        .await?
+        .contains("closed")
+    {
         true => Ok(()),
         false => Err(stays(
             "still listens",

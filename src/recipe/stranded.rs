@@ -15,15 +15,18 @@ use crate::recipe::{RecipeError, Refusal, control_plane};
 use crate::site::Site;
 use crate::spec::Endpoint;
 
-/// Prints `closed` unless `$place` takes a connection within ten tries, and for each of the `$programs` that has a proxy its name and what it
-/// reaches without. The proxy's URL may have a password.
-const FOLLOWS: &str = r#"
+/// Prints `closed` unless `$place` takes a connection within ten tries. Fails on a node that lacks what it tries with.
+pub(super) const TRIES: &str = r#"
+timeout 10 bash -c :
 turns=10
 until timeout 1 bash -c ": </dev/tcp/$place" 2>/dev/null; do
     turns=$((turns - 1))
     if [ $turns -eq 0 ]; then echo closed; break; fi
     sleep 1
-done
+done"#;
+
+/// Prints for each of the `$programs` that has a proxy its name and what it reaches without. The proxy's URL may have a password.
+const PROXIED: &str = r#"
 told() { for name; do tr '\0' '\n' <"/proc/$pid/environ" | sed -n "s/^$name=//p"; done | grep -m 1 . || true; }
 for pid in $(pgrep -x --ns $$ --nslist net "$programs"); do
     [ -z "$(told HTTPS_PROXY https_proxy)" ] || echo "$(cat "/proc/$pid/comm")=$(told NO_PROXY no_proxy)"
@@ -56,7 +59,7 @@ async fn kept_away(site: &Site, node: &NodePlan) -> Result<Vec<Refusal>, RecipeE
         NodeRole::Worker => "kubelet|kube-proxy",
         _ => "kube-proxy",
     };
-    let script = format!("place={address}/{port} programs='{programs}'{FOLLOWS}");
+    let script = format!("place={address}/{port} programs='{programs}'{TRIES}{PROXIED}");
     let said = session(site, &node.name)?.script(script).deadline(ASKED);
     let refusal = |line: &str| {
         let (seen, mend) = match line.split_once('=') {
