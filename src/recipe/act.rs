@@ -19,7 +19,7 @@ use crate::recipe::world::{RunSoFar, World};
 use crate::recipe::{
     Action, RecipeError, addons, connectivity, control_plane, drain, endpoint, external_etcd,
     images, in_place, init, kubeadm, labels, load_balancer, lookup, manifests, membership, recover,
-    renew, revive, rotate, setup, upgrade, wait,
+    renew, revive, rotate, setup, stranded, upgrade, wait,
 };
 use crate::render::kubeadm::JoinSecrets;
 use crate::site::Site;
@@ -132,8 +132,12 @@ impl<'a> Reconciler<'a> {
         }
     }
 
-    /// Refuses to give up a node's disk for volumes that the API knows of; one that does not answer knows none. Somebody else's node keeps its own.
-    async fn spare_volumes(&self, node: &NodeName) -> Result<(), RecipeError> {
+    /// Refuses to give up a node that is others' only way to the API, or its disk for volumes that the API knows of; one that does not answer knows
+    /// none. Somebody else's node keeps its disk.
+    async fn spare(&self, node: &NodeName) -> Result<(), RecipeError> {
+        if !self.lost.contains(node) {
+            stranded::without(self.site, node).await?;
+        }
         let adopted = lookup::known(self.site, node).is_ok_and(|plan| plan.adopted);
         let (false, Ok(kubernetes)) = (adopted, self.kubernetes().await) else {
             return Ok(());
@@ -143,7 +147,7 @@ impl<'a> Reconciler<'a> {
 
     /// Ends a node, with its disk.
     async fn remove(&self, node: &NodeName) -> Result<(), RecipeError> {
-        self.spare_volumes(node).await?;
+        self.spare(node).await?;
         let kubernetes = self.kubernetes().await.ok();
         membership::remove(self.site, kubernetes.as_ref(), node).await
     }
@@ -243,7 +247,7 @@ impl<'a> Reconciler<'a> {
             Action::Forget { node, peer } => {
                 // Of who is to go the disk is next.
                 if site.plan.node(node).is_none() {
-                    self.spare_volumes(node).await?;
+                    self.spare(node).await?;
                 }
                 membership::forget(site, node, peer).await
             }

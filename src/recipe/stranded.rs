@@ -11,7 +11,8 @@ use crate::name::NodeName;
 use crate::plan::{NodePlan, NodeRole};
 use crate::recipe::error::refuse;
 use crate::recipe::lookup::{holds, known, session};
-use crate::recipe::{RecipeError, Refusal, control_plane};
+use crate::recipe::observe::Patience;
+use crate::recipe::{RecipeError, Refusal, adopted, control_plane};
 use crate::site::Site;
 use crate::spec::Endpoint;
 
@@ -106,41 +107,62 @@ for file in $(grep -lszxF -e "KUBERNETES_SERVICE_HOST=$address" -e "KUBERNETES_S
     cat "${file%/*}/comm" 2>/dev/null || true
 done | sort -u"#;
 
-/// Refuses to have a control-plane node leave by which alone others get to the API.
+/// Refuses to have a control-plane node leave by which alone others get to the API, whether it is ready or not. By a server that is dead, or is
+/// another cluster's, nobody does.
 pub(super) async fn without(site: &Site, name: &NodeName) -> Result<(), RecipeError> {
     let node = known(site, name).ok();
     let Some(node) = node.filter(|node| node.adopted && node.role == NodeRole::ControlPlane) else {
         return Ok(());
     };
-    let (plan, address, endpoint) = (&site.plan, node.address, site.plan.network.endpoint);
-    let stays = |seen, mend| Refusal {
-        node: Some(name.clone()),
-        seen,
-        mend: format!("it stays; {mend}, then `regent up` goes on"),
-    };
-    let mut refusals = Vec::new();
-    let is_last = plan.control_plane().all(|other| !other.adopted);
-    let has = format!("ip -o -4 address show to {endpoint} | grep -q .");
-    let is_somebodys = plan.external_balancer() && endpoint != address;
-    if is_last && is_somebodys && holds(site, name, &has).await.unwrap_or(false) {
-        refusals.push(stays(
-            format!("it has {endpoint}, the control plane endpoint, as by kube-vip or keepalived, which regent has given no other node"),
-            "have another machine take that address".to_owned(),
-        ));
+    let lives = Patience::to_act(site.plan.driver).lives(node.address).await;
+    if !lives || adopted::is_elsewhere(site, &node).await? {
+        return Ok(());
+    }
+    let mut refusals = Vec::from_iter(last_holder(site, &node).await?);
+    refusals.extend(only_server(site, &node).await?);
+    refuse(refusals)
+}
+
+async fn last_holder(site: &Site, node: &NodePlan) -> Result<Option<Refusal>, RecipeError> {
+    let endpoint = site.plan.network.endpoint;
+    let is_last = site.plan.control_plane().all(|other| !other.adopted);
+    let is_somebodys = site.plan.external_balancer() && endpoint != node.address;
+    if !is_last || !is_somebodys {
+        return Ok(None);
+    }
+    let has = session(site, &node.name)?.script(format!("ip -o -4 address show to {endpoint}"));
+    let seen = format!(
+        "it has {endpoint}, the control plane endpoint, as by kube-vip or keepalived, which regent has given no other node"
+    );
+    let refusal = stays(node, seen, "have another machine take that address");
+    Ok((!has.run().await?.is_empty()).then_some(refusal))
+}
+
+async fn only_server(site: &Site, node: &NodePlan) -> Result<Vec<Refusal>, RecipeError> {
+    let NodePlan { name, address, .. } = node;
+    if !holds(site, name, "pgrep -x --ns $$ --nslist net kube-apiserver").await? {
+        return Ok(Vec::new());
     }
     // What runs on every node runs there.
     let other = control_plane::member(site).await?;
     let told = session(site, &other)?.script(format!("address={address} name={name}{TOLD}"));
-    refusals.extend(told.run().await?.lines().map(|program| {
-        stays(
-            format!("{program} on {other} knows no other API server than this one"),
-            format!(
-                "have the KUBERNETES_SERVICE_HOST and KUBERNETES_SERVICE_PORT of its pods name {}",
-                plan.called_endpoint()
-            ),
-        )
-    }));
-    refuse(refusals)
+    let mend = format!(
+        "have the KUBERNETES_SERVICE_HOST and KUBERNETES_SERVICE_PORT of its pods name {}",
+        site.plan.called_endpoint()
+    );
+    let refusal = |program| {
+        let seen = format!("{program} on {other} knows no other API server than this one");
+        stays(node, seen, &mend)
+    };
+    Ok(told.run().await?.lines().map(refusal).collect())
+}
+
+fn stays(node: &NodePlan, seen: String, mend: &str) -> Refusal {
+    Refusal {
+        node: Some(node.name.clone()),
+        seen,
+        mend: format!("it stays; {mend}, then `regent up` goes on"),
+    }
 }
 
 #[cfg(test)]

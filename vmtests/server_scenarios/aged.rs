@@ -97,8 +97,12 @@ fn the_first_is_needed(servers: &Servers) -> Result {
     expect(refused.contains("pause on m1 knows no other"), refused)
 }
 
-/// The first server, the only adopted node, has the address of the load balancer as if by kube-vip, and tells no neighbour. It does not leave.
+/// The first server, the only adopted node, has the address of the load balancer as if by kube-vip, and tells no neighbour. It does not leave, ready
+/// or not.
 pub(super) fn the_last_holder_stays(servers: &Servers, endpoint: &str) -> Result {
+    const NOT_READY: &str = r#"systemctl stop kubelet
+        kubectl --kubeconfig /etc/kubernetes/admin.conf --server https://127.0.0.1:6443 --tls-server-name kubernetes patch node/server1 \
+            --subresource status --patch '{"status": {"conditions": [{"type": "Ready", "status": "Unknown"}]}}'"#;
     let first = &servers.addresses().0[0];
     let file = fs::read_to_string(servers.cluster_file()?)?;
     let holds = format!(
@@ -106,8 +110,11 @@ pub(super) fn the_last_holder_stays(servers: &Servers, endpoint: &str) -> Result
     );
     servers.on(0, &holds)?;
     servers.edit(&format!("  adopted:\n    server1: \"{first}\"\n"), "")?;
-    let refused = refuses(servers.command(&["up"])?, FAILED)?;
-    expect(refused.contains("as by kube-vip"), refused)?;
+    for state in ["true", NOT_READY] {
+        servers.on(0, state)?;
+        let refused = refuses(servers.command(&["up"])?, FAILED)?;
+        expect(refused.contains("as by kube-vip"), refused)?;
+    }
     servers.on(0, &format!("ip address delete {endpoint}/32 dev lo"))?;
     fs::write(servers.cluster_file()?, file)?;
     says(servers.command(&["up"])?).map(drop)
