@@ -37,9 +37,10 @@ pub use aged::somebody_s_cluster_has_aged;
 pub use balancer::somebody_s_load_balancer_is_examined;
 pub use defects::{
     a_bad_state_is_named_and_mended, somebody_s_certificates_have_all_ended,
-    somebody_s_coredns_are_on_one_node, somebody_s_coredns_are_pinned,
-    somebody_s_keys_to_join_by_are_gone, somebody_s_member_has_no_node,
-    somebody_s_node_has_no_admin_conf, somebody_s_two_nodes_get_a_third,
+    somebody_s_coredns_are_autoscaled, somebody_s_coredns_are_on_one_node,
+    somebody_s_coredns_are_pinned, somebody_s_keys_to_join_by_are_gone,
+    somebody_s_member_has_no_node, somebody_s_node_has_no_admin_conf,
+    somebody_s_two_nodes_get_a_third,
 };
 pub use hardened::{
     somebody_s_cluster_comes_back_elsewhere, somebody_s_cluster_is_only_described,

@@ -113,6 +113,7 @@ pub const ALL: &[Scenario] = suite![
     Alone(server_scenarios::somebody_s_two_nodes_get_a_third),
     Alone(server_scenarios::somebody_s_coredns_are_on_one_node),
     Alone(server_scenarios::somebody_s_coredns_are_pinned),
+    Alone(server_scenarios::somebody_s_coredns_are_autoscaled),
     Alone(server_scenarios::somebody_s_keys_to_join_by_are_gone),
     Alone(server_scenarios::somebody_s_node_has_no_admin_conf),
     Alone(server_scenarios::servers_are_load_balancers),

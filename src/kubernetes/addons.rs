@@ -1,8 +1,9 @@
 //! What regent changes of the objects that kubeadm made.
 
 use k8s_openapi::api::apps::v1::{DaemonSet, Deployment};
+use k8s_openapi::api::autoscaling::v1::HorizontalPodAutoscaler;
 use k8s_openapi::api::core::v1::{ConfigMap, Node, Service};
-use kube::api::{Api, Patch, PatchParams, Resource};
+use kube::api::{Api, ListParams, Patch, PatchParams, Resource};
 use serde_json::Value;
 
 use super::{Kubernetes, KubernetesError, Rollout, configuration, failed};
@@ -12,6 +13,18 @@ impl Kubernetes {
     pub async fn proxies_by_nftables(&self) -> Result<bool, KubernetesError> {
         let config = self.config_value("kube-system", "kube-proxy", "config.conf");
         Ok(config.await?.as_deref().is_none_or(by_nftables))
+    }
+
+    /// Whether an autoscaler says how many pods a deployment of `kube-system` has: a horizontal one, or a cluster-proportional one beside it.
+    pub async fn is_autoscaled(&self, name: &str) -> Result<bool, KubernetesError> {
+        let horizontal = Api::<HorizontalPodAutoscaler>::namespaced(self.0.clone(), "kube-system");
+        let beside = Api::<Deployment>::namespaced(self.0.clone(), "kube-system");
+        let all = ListParams::default();
+        let (horizontal, beside) = futures::try_join!(horizontal.list(&all), beside.list(&all))
+            .map_err(failed("list autoscalers"))?;
+        let mut horizontal = horizontal.into_iter().filter_map(|one| one.spec);
+        Ok(horizontal.any(|spec| spec.scale_target_ref.name == name)
+            || beside.into_iter().any(|one| scales(one, name)))
     }
 
     /// Changes a deployment of `kube-system`; what the patch says already changes nothing.
@@ -54,6 +67,25 @@ impl Kubernetes {
     }
 }
 
+/// Whether this is a cluster-proportional autoscaler of the deployment `name`, by its flag ("Autoscale the DNS Service in a Cluster", in Kubernetes'
+/// documentation, which has it switched off by having no replicas).
+fn scales(autoscaler: Deployment, name: &str) -> bool {
+    let running = autoscaler.spec.filter(|spec| spec.replicas != Some(0));
+    let pod = running
+        .and_then(|spec| spec.template.spec)
+        .unwrap_or_default();
+    let lines = pod
+        .containers
+        .into_iter()
+        .flat_map(|one| [one.command, one.args]);
+    let target = format!("deployment/{name}");
+    let mut words = lines.flatten().flatten();
+    words.any(|word| {
+        word.trim_start_matches("--target=")
+            .eq_ignore_ascii_case(&target)
+    })
+}
+
 /// Without a mode it takes iptables.
 fn by_nftables(config: &str) -> bool {
     configuration::parsed(config).is_some_and(|config| config["mode"] == "nftables")
@@ -75,7 +107,9 @@ where
 
 #[cfg(test)]
 mod tests {
-    use super::by_nftables;
+    use serde_json::json;
+
+    use super::{by_nftables, scales};
 
     #[test]
     fn kube_proxy_works_by_iptables_unless_it_is_told_otherwise() {
@@ -87,6 +121,21 @@ mod tests {
             ("", false),
         ] {
             assert_eq!(by_nftables(&format!("{kind}{mode}")), nftables, "{mode}");
+        }
+    }
+
+    #[test]
+    fn a_proportional_autoscaler_is_known_by_its_target() {
+        for (replicas, field, words, wanted) in [
+            (1, "command", "/cpa --target=Deployment/coredns", true),
+            (1, "args", "--target deployment/coredns", true),
+            (1, "args", "--target=deployment/coredns-secondary", false),
+            (0, "args", "--target=deployment/coredns", false),
+        ] {
+            let pod = json!({ "containers": [{ field: Vec::from_iter(words.split(' ')) }] });
+            let one = json!({ "spec": { "replicas": replicas, "template": { "spec": pod } } });
+            let one = serde_json::from_value(one).unwrap();
+            assert_eq!(scales(one, "coredns"), wanted, "{words}");
         }
     }
 }

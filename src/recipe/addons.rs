@@ -29,9 +29,11 @@ pub(super) async fn ensure(plan: &Plan, kubernetes: &Kubernetes) -> Result<(), K
     let closed = closed(plan, &nodes).count();
     // Where somebody has said which nodes it runs on, one for every node would find no room.
     if !kubernetes.dns().await?.is_some_and(|dns| dns.pinned) {
-        kubernetes
-            .patch_deployment(COREDNS, deployment(plan, closed))
-            .await?;
+        let patch = match plan.may_be_somebodys() && kubernetes.is_autoscaled(COREDNS).await? {
+            true => autoscaled(plan, closed),
+            false => deployment(plan, closed),
+        };
+        kubernetes.patch_deployment(COREDNS, patch).await?;
     }
     let nearest = json!({ "spec": { "trafficDistribution": NEAREST } });
     kubernetes.patch_service(SERVICE, nearest).await?;
@@ -161,11 +163,44 @@ pub(super) fn replicas(plan: &Plan) -> usize {
 
 /// One CoreDNS on every node, but for the closed ones that have none. kubeadm's deployment stays what it is, a deployment: its own upgrades expect that.
 ///
-/// * A second pod on a node is worth nothing there, so the rule is a hard one; a new pod then finds room only after an
-///   old one has gone (`maxSurge` 0), and those that find none do not hold up the others.
+/// A second pod on a node is worth nothing there, so the rule is a hard one; a new pod then finds room only after an
+/// old one has gone (`maxSurge` 0), and those that find none do not hold up the others.
+fn deployment(plan: &Plan, closed: usize) -> Value {
+    let mut pod = pod(plan);
+    pod["affinity"]["podAntiAffinity"] = json!({ "requiredDuringSchedulingIgnoredDuringExecution": [{
+        "labelSelector": { "matchLabels": { "k8s-app": SERVICE } },
+        "topologyKey": "kubernetes.io/hostname",
+    }] });
+    json!({ "spec": {
+        "replicas": replicas(plan),
+        "strategy": { "rollingUpdate": { "maxSurge": 0, "maxUnavailable": 1 + closed } },
+        "template": { "spec": pod },
+    } })
+}
+
+/// As many CoreDNS as somebody's autoscaler says, evenly on the nodes. With the rules for one on each, more would never find room, and of fewer
+/// a rollout could end all at once.
+///
+/// By `minDomains` the second pod waits for a second node, which may only just be joining.
+fn autoscaled(plan: &Plan, closed: usize) -> Value {
+    let mut pod = pod(plan);
+    pod["topologySpreadConstraints"] = json!([{
+        "labelSelector": { "matchLabels": { "k8s-app": SERVICE } },
+        "matchLabelKeys": ["pod-template-hash"],
+        "topologyKey": "kubernetes.io/hostname",
+        "maxSkew": 1,
+        "minDomains": replicas(plan).saturating_sub(closed).clamp(1, 2),
+        "nodeTaintsPolicy": "Honor",
+        "whenUnsatisfiable": "DoNotSchedule",
+    }]);
+    json!({ "spec": { "template": { "spec": pod } } })
+}
+
+/// A CoreDNS, however many there are.
+///
 /// * It tolerates the taints that the plan gives nodes, beside those that kubeadm has it tolerate; without any its tolerations stay.
 /// * kubeadm looks every 10 s whether one is ready: after a start that is often 10 s too late.
-fn deployment(plan: &Plan, closed: usize) -> Value {
+fn pod(plan: &Plan) -> Value {
     let taints = plan.nodes.iter().flat_map(|node| &node.taints);
     let wished: BTreeSet<_> = taints.map(|taint| (&taint.key, &taint.effect)).collect();
     let mut tolerations = vec![
@@ -177,22 +212,12 @@ fn deployment(plan: &Plan, closed: usize) -> Value {
     tolerations.extend(
         wished.map(|(key, effect)| json!({ "key": key, "operator": "Exists", "effect": effect })),
     );
-    let apart = json!({ "requiredDuringSchedulingIgnoredDuringExecution": [{
-        "labelSelector": { "matchLabels": { "k8s-app": "kube-dns" } },
-        "topologyKey": "kubernetes.io/hostname",
-    }] });
-    let mut patch = json!({ "spec": {
-        "replicas": replicas(plan),
-        "strategy": { "rollingUpdate": { "maxSurge": 0, "maxUnavailable": 1 + closed } },
-        "template": { "spec": {
-            "affinity": { "podAntiAffinity": apart },
-            "containers": [{ "name": "coredns", "readinessProbe": { "periodSeconds": 2 } }],
-        } },
-    } });
+    let container = json!({ "name": COREDNS, "readinessProbe": { "periodSeconds": 2 } });
+    let mut pod = json!({ "containers": [container] });
     if any {
-        patch["spec"]["template"]["spec"]["tolerations"] = json!(tolerations);
+        pod["tolerations"] = json!(tolerations);
     }
-    patch
+    pod
 }
 
 /// Returns kubeadm's Corefile without its way outside; none if it has another one, which is then somebody's wish.
@@ -328,6 +353,15 @@ mod tests {
         let affinity = &patch["spec"]["template"]["spec"]["affinity"]["podAntiAffinity"];
         let rule = &affinity["requiredDuringSchedulingIgnoredDuringExecution"][0];
         assert_eq!(rule["topologyKey"], "kubernetes.io/hostname");
+    }
+
+    #[test]
+    fn autoscaled_pods_wait_for_a_second_node_only_where_there_is_one() {
+        let plan = planned(|_| {});
+        for (closed, nodes) in [(0, 2), (3, 2), (4, 1), (5, 1)] {
+            let pod = &autoscaled(&plan, closed)["spec"]["template"]["spec"];
+            assert_eq!(pod["topologySpreadConstraints"][0]["minDomains"], nodes);
+        }
     }
 
     /// They kept CoreDNS from ever being complete.

@@ -129,6 +129,23 @@ pub fn somebody_s_coredns_are_pinned(image: &NodeImage) -> Seen {
     Ok(format!("a third node in {took:.1?}"))
 }
 
+/// An autoscaler wants more CoreDNS than there will be nodes, and all are on one. They are spread; how many there are, and how many may lack, stays.
+pub fn somebody_s_coredns_are_autoscaled(image: &NodeImage) -> Seen {
+    const SCALES: &str = "kubectl --namespace kube-system scale deployment/coredns --replicas 4
+        kubectl --namespace kube-system autoscale deployment/coredns --min 4 --max 4";
+    let servers = adopted_after(image, &format!("{SCALES}\n{}", CROWDED.by))?;
+    let asked = "kubectl --namespace kube-system get deployment/coredns --output jsonpath={.spec.replicas}{.spec.strategy}";
+    let numbers = || servers.on(0, &format!("{AS_ADMIN}\n{asked}"));
+    let before = numbers()?;
+    names(&servers, &[CROWDED.named])?;
+    let (took, _) = a_third_joins(&servers)?;
+    let (now, mended) = (numbers()?, examined(&servers)?);
+    expect(now == before, format!("{before}, not {now}"))?;
+    expect(!mended.contains("every CoreDNS is on"), mended)?;
+    servers.end()?;
+    Ok(format!("spread in {took:.1?}"))
+}
+
 /// On the first control-plane node: etcd counts a member on a server from which somebody has tried to join in vain.
 const FIRST: &str = "
 cd /etc/kubernetes/pki/etcd
