@@ -114,7 +114,10 @@ pub(super) async fn without(site: &Site, name: &NodeName) -> Result<(), RecipeEr
     let Some(node) = node.filter(|node| node.adopted && node.role == NodeRole::ControlPlane) else {
         return Ok(());
     };
-    let lives = Patience::to_act(site.plan.driver).lives(node.address).await;
+    let patience = Patience::to_act(site.plan.driver);
+    // A firewall may let nothing through but SSH.
+    let asked = session(site, name)?.script("true").deadline(patience.node);
+    let lives = asked.run().await.is_ok() || patience.lives(node.address).await;
     if !lives || adopted::is_elsewhere(site, &node).await? {
         return Ok(());
     }
