@@ -262,6 +262,7 @@ impl<'a> Reconciler<'a> {
                 let kubernetes = self.kubernetes().await?;
                 // Also of somebody else's, which keeps its disk: their pods would run nowhere any more.
                 drain::spare_volumes(&kubernetes, node).await?;
+                stranded::without(site, node).await?;
                 drain::drain(site, &kubernetes, node).await
             }
             Action::Stay(node) => {

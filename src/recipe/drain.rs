@@ -10,7 +10,7 @@ use crate::name::NodeName;
 use crate::plan::NodeRole;
 use crate::recipe::load_balancer::{self, NOTICED};
 use crate::recipe::lookup::{holds, known};
-use crate::recipe::{RecipeError, adopted, stranded};
+use crate::recipe::{RecipeError, adopted};
 use crate::site::Site;
 
 /// A pod has 30 s to end if it says nothing else, and another one must be Ready before a disruption budget lets the next
@@ -32,7 +32,6 @@ pub(super) async fn drain(
     kubernetes: &Kubernetes,
     node: &NodeName,
 ) -> Result<(), RecipeError> {
-    stranded::without(site, node).await?;
     let began = Instant::now();
     if !evicted(site, kubernetes, node, DRAINED).await? {
         return Ok(());
