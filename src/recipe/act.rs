@@ -135,9 +135,7 @@ impl<'a> Reconciler<'a> {
     /// Refuses to give up a node that is others' only way to the API, or its disk for volumes that the API knows of; one that does not answer knows
     /// none. Somebody else's node keeps its disk.
     async fn spare(&self, node: &NodeName) -> Result<(), RecipeError> {
-        if !self.lost.contains(node) {
-            stranded::without(self.site, node).await?;
-        }
+        stranded::without(self.site, node).await?;
         let adopted = lookup::known(self.site, node).is_ok_and(|plan| plan.adopted);
         let (false, Ok(kubernetes)) = (adopted, self.kubernetes().await) else {
             return Ok(());

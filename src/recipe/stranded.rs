@@ -9,9 +9,9 @@ use ipnet::IpNet;
 
 use crate::name::NodeName;
 use crate::plan::{NodePlan, NodeRole};
+use crate::recipe::control_plane::ASK;
 use crate::recipe::error::refuse;
-use crate::recipe::lookup::{holds, known, session};
-use crate::recipe::observe::Patience;
+use crate::recipe::lookup::{api_server, holds, known, session};
 use crate::recipe::{RecipeError, Refusal, adopted, control_plane};
 use crate::site::Site;
 use crate::spec::Endpoint;
@@ -114,16 +114,22 @@ pub(super) async fn without(site: &Site, name: &NodeName) -> Result<(), RecipeEr
     let Some(node) = node.filter(|node| node.adopted && node.role == NodeRole::ControlPlane) else {
         return Ok(());
     };
-    let patience = Patience::to_act(site.plan.driver);
-    // A firewall may let nothing through but SSH.
-    let asked = session(site, name)?.script("true").deadline(patience.node);
-    let lives = asked.run().await.is_ok() || patience.lives(node.address).await;
-    if !lives || adopted::is_elsewhere(site, &node).await? {
+    let is_given_up = node.machine.is_none();
+    if is_given_up || is_dead(site, &node).await? || adopted::is_elsewhere(site, &node).await? {
         return Ok(());
     }
     let mut refusals = Vec::from_iter(last_holder(site, &node).await?);
     refusals.extend(only_server(site, &node).await?);
     refuse(refusals)
+}
+
+/// Fails for a node that serves the API and cannot be asked.
+async fn is_dead(site: &Site, node: &NodePlan) -> Result<bool, RecipeError> {
+    let asked = session(site, &node.name)?.script("true").deadline(ASK);
+    match asked.run().await {
+        Err(shut) if api_server(site, node).await?.ready().await => Err(shut.into()),
+        said => Ok(said.is_err()),
+    }
 }
 
 async fn last_holder(site: &Site, node: &NodePlan) -> Result<Option<Refusal>, RecipeError> {
