@@ -151,9 +151,13 @@ impl Kubernetes {
     }
 
     /// Asks for a pod to leave; returns why it may not now, where a disruption budget forbids it.
-    pub async fn evict(&self, pod: &Hosted) -> Result<Option<String>, KubernetesError> {
-        let api: Api<Pod> = Api::namespaced(self.client(), &pod.namespace);
-        match api.evict(&pod.name, &EvictParams::default()).await {
+    pub async fn evict(
+        &self,
+        namespace: &str,
+        pod: &str,
+    ) -> Result<Option<String>, KubernetesError> {
+        let api: Api<Pod> = Api::namespaced(self.client(), namespace);
+        match api.evict(pod, &EvictParams::default()).await {
             Ok(_) => Ok(None),
             Err(kube::Error::Api(status)) if status.code == 404 => Ok(None),
             // 500 where several budgets are about it, or a webhook does not answer: the others may go all the same.

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use serde_json::{Value, json};
 
 use crate::image;
-use crate::kubernetes::{Kubernetes, KubernetesError, NodeStatus, Rollout, patiently};
+use crate::kubernetes::{Kubernetes, KubernetesError, NodeStatus, PodStatus, Rollout, patiently};
 use crate::plan::{CONTROL_PLANE, Plan};
 use crate::recipe::RecipeError;
 use crate::recipe::load_balancer::NOTICED;
@@ -27,13 +27,21 @@ const NEAREST: &str = "PreferSameNode";
 pub(super) async fn ensure(plan: &Plan, kubernetes: &Kubernetes) -> Result<(), KubernetesError> {
     let nodes = kubernetes.nodes().await?;
     let closed = closed(plan, &nodes).count();
-    // Where somebody has said which nodes it runs on, one for every node would find no room.
-    if !kubernetes.dns().await?.is_some_and(|dns| dns.pinned) {
-        let patch = match plan.may_be_somebodys() && kubernetes.is_autoscaled(COREDNS).await? {
-            true => autoscaled(plan, closed),
-            false => deployment(plan, closed),
-        };
-        kubernetes.patch_deployment(COREDNS, patch).await?;
+    match kubernetes.dns().await? {
+        // Where somebody has said which nodes it runs on, one for every node would find no room.
+        Some(dns) if dns.pinned => {}
+        Some(dns) if plan.may_be_somebodys() && kubernetes.is_autoscaled(COREDNS).await? => {
+            let open = replicas(plan).saturating_sub(closed);
+            let patch = autoscaled(plan, open, dns.wanted);
+            kubernetes.patch_deployment(COREDNS, patch).await?;
+            if open > 1 {
+                part(kubernetes).await?;
+            }
+        }
+        _ => {
+            let patch = deployment(plan, closed);
+            kubernetes.patch_deployment(COREDNS, patch).await?;
+        }
     }
     let nearest = json!({ "spec": { "trafficDistribution": NEAREST } });
     kubernetes.patch_service(SERVICE, nearest).await?;
@@ -51,6 +59,20 @@ pub(super) async fn ensure(plan: &Plan, kubernetes: &Kubernetes) -> Result<(), K
         kubernetes.patch_config(COREDNS, patch).await?;
     }
     give_ranges(plan, kubernetes, &nodes).await
+}
+
+/// Has one CoreDNS leave where several serve, all on one node: who scales down does not mind how they were spread.
+async fn part(kubernetes: &Kubernetes) -> Result<(), KubernetesError> {
+    let is_rolled_out = kubernetes.dns().await?.is_some_and(Rollout::complete);
+    let pods = kubernetes.pods("kube-system", "k8s-app=kube-dns").await?;
+    let [one, _, ..] = &*pods else {
+        return Ok(());
+    };
+    let serves_beside = |pod: &PodStatus| pod.ready && !pod.terminating && pod.node == one.node;
+    if is_rolled_out && pods.iter().all(serves_beside) {
+        kubernetes.evict("kube-system", &one.name).await?;
+    }
+    Ok(())
 }
 
 /// Has the API object of each of these nodes say the range of its pods.
@@ -178,22 +200,29 @@ fn deployment(plan: &Plan, closed: usize) -> Value {
     } })
 }
 
-/// As many CoreDNS as somebody's autoscaler says, evenly on the nodes. With the rules for one on each, more would never find room, and of fewer
+/// As many CoreDNS as somebody's autoscaler says, evenly on the `open` nodes. With the rules for one on each, more would never find room, and of fewer
 /// a rollout could end all at once.
 ///
-/// By `minDomains` the second pod waits for a second node, which may only just be joining.
-fn autoscaled(plan: &Plan, closed: usize) -> Value {
+/// * By `minDomains` the second pod waits for a second node, which may only just be joining.
+/// * One may lack, as kubeadm has it: by rules of his own a new one may find no room beside the old ones.
+/// * A horizontal autoscaler rests while none is `wanted`.
+fn autoscaled(plan: &Plan, open: usize, wanted: i32) -> Value {
     let mut pod = pod(plan);
     pod["topologySpreadConstraints"] = json!([{
         "labelSelector": { "matchLabels": { "k8s-app": SERVICE } },
         "matchLabelKeys": ["pod-template-hash"],
         "topologyKey": "kubernetes.io/hostname",
         "maxSkew": 1,
-        "minDomains": replicas(plan).saturating_sub(closed).clamp(1, 2),
+        "minDomains": open.clamp(1, 2),
         "nodeTaintsPolicy": "Honor",
         "whenUnsatisfiable": "DoNotSchedule",
     }]);
-    json!({ "spec": { "template": { "spec": pod } } })
+    let strategy = json!({ "rollingUpdate": { "maxUnavailable": 1 } });
+    let mut patch = json!({ "spec": { "strategy": strategy, "template": { "spec": pod } } });
+    if wanted == 0 {
+        patch["spec"]["replicas"] = json!(1);
+    }
+    patch
 }
 
 /// A CoreDNS, however many there are.

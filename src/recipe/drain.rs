@@ -173,7 +173,7 @@ async fn evict(
 }
 
 async fn asked(kubernetes: &Kubernetes, pod: &Hosted) -> Result<String, KubernetesError> {
-    Ok(match kubernetes.evict(pod).await? {
+    Ok(match kubernetes.evict(&pod.namespace, &pod.name).await? {
         None => format!("{pod} was asked to leave"),
         Some(why) => format!("{pod} may not leave: {why}"),
     })

@@ -129,10 +129,18 @@ pub fn somebody_s_coredns_are_pinned(image: &NodeImage) -> Seen {
     Ok(format!("a third node in {took:.1?}"))
 }
 
-/// An autoscaler wants more CoreDNS than there will be nodes, and all are on one. They are spread; how many there are, and how many may lack, stays.
+/// An autoscaler wants more CoreDNS than there will be nodes, and all are on one. They are spread, and again when it has left two on one node;
+/// their number stays.
 pub fn somebody_s_coredns_are_autoscaled(image: &NodeImage) -> Seen {
     const SCALES: &str = "kubectl --namespace kube-system scale deployment/coredns --replicas 4
         kubectl --namespace kube-system autoscale deployment/coredns --min 4 --max 4";
+    const SHRINKS: &str = r#"system="kubectl --namespace kube-system" dns="pods --selector k8s-app=kube-dns"
+        $system rollout status deployment/coredns --timeout 60s
+        nodes='{{range .items}}{{if not .metadata.deletionTimestamp}}{{println .spec.nodeName}}{{end}}{{end}}'
+        fullest=$($system get $dns --output go-template="$nodes" | sort | uniq -d | sed -n 1p)
+        $system annotate $dns --field-selector spec.nodeName=$fullest controller.kubernetes.io/pod-deletion-cost=1
+        $system patch hpa/coredns --patch '{"spec": {"minReplicas": 2, "maxReplicas": 2}}'
+        $system wait deployment/coredns --for jsonpath={.status.replicas}=2 --timeout 60s"#;
     let servers = adopted_after(image, &format!("{SCALES}\n{}", CROWDED.by))?;
     let asked = "kubectl --namespace kube-system get deployment/coredns --output jsonpath={.spec.replicas}{.spec.strategy}";
     let numbers = || servers.on(0, &format!("{AS_ADMIN}\n{asked}"));
@@ -141,7 +149,13 @@ pub fn somebody_s_coredns_are_autoscaled(image: &NodeImage) -> Seen {
     let (took, _) = a_third_joins(&servers)?;
     let (now, mended) = (numbers()?, examined(&servers)?);
     expect(now == before, format!("{before}, not {now}"))?;
-    expect(!mended.contains("every CoreDNS is on"), mended)?;
+    let crowded = "every CoreDNS is on";
+    expect(!mended.contains(crowded), mended)?;
+    servers.on(0, &format!("{AS_ADMIN}\n{SHRINKS}"))?;
+    names(&servers, &[crowded])?;
+    says(servers.command(&["up"])?)?;
+    let mended = examined(&servers)?;
+    expect(!mended.contains(crowded), mended)?;
     servers.end()?;
     Ok(format!("spread in {took:.1?}"))
 }

@@ -102,10 +102,16 @@ fn case_dns() {
 #[test]
 fn autoscaled_pods_wait_for_a_second_node_only_where_there_is_one() {
     let plan = planned(|_| {});
-    for (closed, nodes) in [(0, 2), (3, 2), (4, 1), (5, 1)] {
-        let pod = &autoscaled(&plan, closed)["spec"]["template"]["spec"];
+    for (open, nodes) in [(5, 2), (2, 2), (1, 1), (0, 1)] {
+        let pod = &autoscaled(&plan, open, 2)["spec"]["template"]["spec"];
         assert_eq!(pod["topologySpreadConstraints"][0]["minDomains"], nodes);
     }
+}
+
+#[test]
+fn an_autoscaler_s_number_stays_unless_it_is_none() {
+    let replicas = |wanted| autoscaled(&planned(|_| {}), 3, wanted)["spec"]["replicas"].as_i64();
+    assert_eq!([0, 1, 7].map(replicas), [Some(1), None, None]);
 }
 
 /// They kept CoreDNS from ever being complete.
