@@ -18,6 +18,12 @@ use crate::lab::{Part, Result, Running, State, holder, planned};
 use crate::runner::in_full;
 use crate::scenarios::{expect, patiently};
 
+/// Has a node be as at the moment in which runc sets the limits of a container, on version 1 of cgroups.
+pub const LEFT_FROZEN: &str = "
+    [ -d /sys/fs/cgroup/freezer ] || exit 0
+    cd /sys/fs/cgroup/freezer && mkdir container && systemd-run --quiet --unit frozen --service-type exec sleep 1d &&
+        systemctl show --property MainPID --value frozen >container/cgroup.procs && echo FROZEN >container/freezer.state";
+
 /// A node boots as planned, a second `enter` changes nothing, `down` leaves nothing.
 pub fn a_lab_comes_and_goes(image: &NodeImage) -> Seen {
     // What a libvirt that was killed may have left: in some hierarchies of cgroups, and not in others.
@@ -155,10 +161,12 @@ pub fn faults_bite_and_heal(image: &NodeImage) -> Seen {
     counts_on(frozen.trim().parse()?)?;
     assert_eq!(running.boot_identity(node)?, identity);
     // Processes that are frozen cannot even die.
+    running.run(node, LEFT_FROZEN)?;
     running.inject(node, Fault::Pause)?;
     running.inject(node, Fault::PowerCut)?;
     // libvirt may still believe that it runs.
     assert!(running.boot(node)?);
+    running.run(node, LEFT_FROZEN)?;
     running.inject(node, Fault::Pause)?;
 
     let expected = "stopped started stopped started stopped started stopped started \

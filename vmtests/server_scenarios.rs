@@ -24,6 +24,7 @@ use self::faults::{
 };
 use crate::cluster::Seen;
 use crate::lab::Result;
+use crate::lab_scenarios::LEFT_FROZEN;
 use crate::life_scenarios::Cost;
 use crate::process::{finish, killed, refuses, said, says};
 use crate::program::{FAILED, LACKING, USAGE, at, judged, note};
@@ -246,6 +247,7 @@ fn a_begun_cluster_goes(servers: &Servers) -> Result {
 fn m1_is_cut(servers: &Servers) -> Result {
     let regent = |args: &[&str]| says(servers.command(args)?);
     note("before", regent)?;
+    regent(&["ssh", "m1", LEFT_FROZEN])?;
     regent(&["node", "cut", "m1"])?;
     note("meanwhile", regent)
 }

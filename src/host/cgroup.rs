@@ -7,6 +7,7 @@ use std::io::{self, Write as _};
 use std::time::{Duration, Instant};
 
 use camino::{Utf8Path, Utf8PathBuf};
+use rustix::io::Errno;
 
 use super::mounts;
 use super::process::ProcessId;
@@ -127,7 +128,8 @@ pub(crate) fn is_of(directory: &Utf8PathBuf, ancestors: &[ProcessId]) -> bool {
 /// Kills every process in these directories and below.
 pub(crate) fn kill(directories: &[Utf8PathBuf]) -> io::Result<()> {
     let mut processes = directories.iter().flat_map(living);
-    processes.try_for_each(ProcessId::kill)
+    processes.try_for_each(ProcessId::kill)?;
+    thaw(directories)
 }
 
 /// How long the kernel may take to stop every process. Seen: milliseconds.
@@ -164,22 +166,32 @@ pub(crate) fn is_frozen(domain: &str) -> bool {
         .is_some_and(|asked| asked.trim() == "1")
 }
 
-/// Lets suspended processes in these directories run on; none can die before that, not even of a SIGKILL.
+/// Lets suspended processes in these directories run on. On version 1 of cgroups none can die before that, not even of a SIGKILL, and so those
+/// below are thawed as well: runc freezes a container while it sets its limits, and may be killed meanwhile.
 pub(crate) fn thaw(directories: &[Utf8PathBuf]) -> io::Result<()> {
-    for directory in directories {
-        for (file, thawed) in [("freezer.state", "THAWED"), ("cgroup.freeze", "0")] {
-            match fs::OpenOptions::new()
-                .write(true)
-                .open(directory.join(file))
-            {
-                Ok(mut file) => file.write_all(thawed.as_bytes())?,
-                // Of another version of cgroups, another hierarchy, or gone.
-                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-                Err(error) => return Err(error),
-            }
-        }
+    const STATE: &str = "freezer.state";
+    let freezers = directories.iter().filter(|top| top.join(STATE).exists());
+    for directory in freezers.flat_map(tree) {
+        set(&directory.join(STATE), "THAWED")?;
     }
-    Ok(())
+    let mut tops = directories.iter();
+    tops.try_for_each(|top| set(&top.join("cgroup.freeze"), "0"))
+}
+
+/// Writes a file of a cgroup, unless that is of another version or hierarchy, or gone.
+fn set(file: &Utf8Path, value: &str) -> io::Result<()> {
+    let opened = fs::OpenOptions::new().write(true).open(file);
+    let is_gone = |error| {
+        matches!(
+            Errno::from_io_error(error),
+            Some(Errno::NOENT | Errno::NODEV)
+        )
+    };
+    let written = opened.and_then(|mut file| file.write_all(value.as_bytes()));
+    match written.as_ref().is_err_and(is_gone) {
+        true => Ok(()),
+        false => written,
+    }
 }
 
 /// Removes these directories with what is below them, and `machine` itself when it has become empty.

@@ -2,7 +2,7 @@
 
 use std::fs;
 use std::io;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::io::Errno;
@@ -50,6 +50,24 @@ impl ProcessId {
         let timeout = Timespec::try_from(patience).map_err(io::Error::other)?;
         let mut wanted = [PollFd::new(&descriptor, PollFlags::IN)];
         Ok(poll(&mut wanted, Some(&timeout))? > 0)
+    }
+
+    /// The same of one that was killed, with `release` letting go of what keeps it from dying; again and again, since its children work on
+    /// until it has passed the signal on to them.
+    pub(crate) fn wait_released(
+        self,
+        patience: Duration,
+        release: impl Fn() -> io::Result<()>,
+    ) -> io::Result<bool> {
+        const AGAIN: Duration = Duration::from_millis(500);
+        let began = Instant::now();
+        loop {
+            release()?;
+            let gone = self.wait_gone(AGAIN)?;
+            if gone || began.elapsed() > patience {
+                return Ok(gone);
+            }
+        }
     }
 
     /// Returns the value of a variable of its environment, as it was when its program began.

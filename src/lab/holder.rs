@@ -231,11 +231,11 @@ pub(super) fn end(paths: &LabPaths) -> Result<(), LabError> {
         for holder in &holders {
             holder.kill().map_err(failed)?;
         }
-        cgroup::thaw(&nodes).map_err(failed)?;
         // For each: one that is dying shows no environment any more, while what it holds still lives.
         for holder in holders {
             let left = deadline.saturating_duration_since(Instant::now());
-            if !holder.wait_gone(left).map_err(failed)? {
+            let gone = holder.wait_released(left, || cgroup::thaw(&nodes));
+            if !gone.map_err(failed)? {
                 return Err(LabError::Unkillable {
                     root: root.to_owned(),
                     pid: holder.pid,

@@ -148,11 +148,11 @@ pub(super) fn of(driver: spec::Driver, place: &Place) -> Box<dyn Driver> {
 pub(super) fn kill(
     node: &NodeName,
     process: ProcessId,
-    release: impl FnOnce() -> std::io::Result<()>,
+    release: impl Fn() -> std::io::Result<()>,
 ) -> Result<()> {
     let failed = |error| ProviderError::io(node, "killing", Utf8Path::new("its process"))(error);
-    process.kill().and_then(|()| release()).map_err(failed)?;
-    match process.wait_gone(DEATH).map_err(failed)? {
+    process.kill().map_err(failed)?;
+    match process.wait_released(DEATH, release).map_err(failed)? {
         true => Ok(()),
         false => Err(ProviderError::Unkillable {
             node: node.clone(),

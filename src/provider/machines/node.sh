@@ -460,6 +460,8 @@ end() {
 	freeze THAWED 0
 	turns=0
 	while alive; do
+		# runc freezes a container while it sets its limits, and on version 1 of cgroups nobody dies there.
+		echo THAWED | find /sys/fs/cgroup/freezer/machine/$name -name freezer.state -exec tee {} + >/dev/null 2>&1 || true
 		[ $turns -lt 200 ] || {
 			echo 'the node was killed and does not end: a process waits for a disk, or for files of a machine that is gone; a reboot ends it' >&2
 			return 1
