@@ -58,11 +58,15 @@ impl Etcd {
         })
     }
 
-    /// Asks every member; those that do not answer in time say nothing.
+    /// Asks a member; one that does not answer in time says nothing.
+    pub(super) async fn status(&self, node: &NodeName) -> Option<MemberStatus> {
+        self.client.status(*self.addresses.get(node)?).await.ok()
+    }
+
+    /// Asks every member.
     pub(super) async fn view(&self) -> View {
-        let asked = self.addresses.iter();
-        let asked =
-            asked.map(|(node, at)| async { (node.clone(), self.client.status(*at).await.ok()) });
+        let asked = self.addresses.keys();
+        let asked = asked.map(|node| async { (node.clone(), self.status(node).await) });
         View {
             members: futures::future::join_all(asked).await.into_iter().collect(),
         }

@@ -1,6 +1,7 @@
 //! What happens around a fault, seen from several sides at once and noted on the run's time axis.
 
 mod balancer;
+mod members;
 mod recorder;
 mod watchers;
 

@@ -9,6 +9,7 @@ use tokio::sync::broadcast::{Receiver, error::RecvError};
 use tokio::task::JoinSet;
 
 use super::balancer::Journal;
+use super::members;
 use super::recorder::{Known, Recorder};
 use crate::kubernetes::Leaving;
 use crate::name::NodeName;
@@ -21,7 +22,7 @@ use crate::verify::workload;
 
 /// Between two looks at etcd, nodes, leases and pods. Twice a second costs the cluster little and is finer than what
 /// is looked at: elections take a second, leases 15 s.
-const PAUSE: Duration = Duration::from_millis(500);
+pub(super) const PAUSE: Duration = Duration::from_millis(500);
 
 /// The leases that say who acts.
 const LEASES: [&str; 2] = ["kube-scheduler", "kube-controller-manager"];
@@ -57,10 +58,7 @@ impl Observers {
             known: Known::new(),
         };
         tasks.spawn(watch(voters, recorder.clone()));
-        tasks.spawn(watch(
-            Members::new(watched.etcd.keeping()),
-            recorder.clone(),
-        ));
+        tasks.spawn(etcd(watched.etcd.keeping(), recorder.clone()));
         tasks.spawn(watch(Nodes(api.keeping(), Seen::new()), recorder.clone()));
         tasks.spawn(watch(Leases(api.keeping(), Known::new()), recorder.clone()));
         if let Some(namespace) = watched.pods {
@@ -93,6 +91,12 @@ async fn domains(mut changes: Receiver<DomainChange>, recorder: Recorder) {
     }
 }
 
+async fn etcd(etcd: Etcd, recorder: Recorder) {
+    let etcd = &etcd;
+    let ask = |node| async move { etcd.status(&node).await };
+    members::watch(etcd.view().await, ask, recorder).await;
+}
+
 /// Something that can be looked at again and again.
 trait Look: Send {
     /// Returns what changed since the last look; none if nothing could be seen.
@@ -114,42 +118,6 @@ async fn watch(mut subject: impl Look, recorder: Recorder) {
             }
             last = asked;
         }
-    }
-}
-
-struct Members {
-    etcd: Etcd,
-    answering: Known<bool>,
-    leader: Known<(Option<String>, u64)>,
-}
-
-impl Members {
-    fn new(etcd: Etcd) -> Self {
-        Self {
-            etcd,
-            answering: Known::new(),
-            leader: Known::new(),
-        }
-    }
-}
-
-impl Look for Members {
-    async fn look(&mut self) -> Option<Vec<Occurrence>> {
-        let view = self.etcd.view().await;
-        let mut news = Vec::new();
-        for (node, status) in &view.members {
-            let answers = status.is_some();
-            if self.answering.news(node.as_str(), &answers) {
-                let node = node.to_string();
-                news.push(Occurrence::Member { node, answers });
-            }
-        }
-        let (node, term) = (view.leader().map(ToString::to_string), view.term());
-        // With no answer at all there is nothing to say about a leader.
-        if term > 0 && self.leader.news("", &(node.clone(), term)) {
-            news.push(Occurrence::Leader { node, term });
-        }
-        Some(news)
     }
 }
 

@@ -1,0 +1,100 @@
+//! Which of etcd's members answer, and who leads them.
+
+use std::future::Future;
+
+use futures::StreamExt as _;
+use futures::stream::FuturesUnordered;
+
+use super::recorder::{Known, Recorder};
+use super::watchers::PAUSE;
+use crate::etcd::MemberStatus;
+use crate::name::NodeName;
+use crate::verify::clock::Moment;
+use crate::verify::etcd::View;
+use crate::verify::observation::Occurrence;
+
+/// Notes `view`, and from then on what changes in it. Each member is asked by itself: with looks that waited for the lost one, a leader that
+/// served after 1.5 s was told after 3.2 s.
+pub(super) async fn watch<F>(mut view: View, ask: impl Fn(NodeName) -> F, recorder: Recorder)
+where
+    F: Future<Output = Option<MemberStatus>>,
+{
+    let clock = recorder.clock;
+    let (mut answering, mut leading) = (Known::new(), Known::new());
+    let mut note = |view: &View, since: Moment| {
+        let at = clock.now();
+        for (node, status) in &view.members {
+            let (node, answers) = (node.to_string(), status.is_some());
+            if answering.news(&node, &answers) {
+                recorder.note(at, at.since(since), Occurrence::Member { node, answers });
+            }
+        }
+        let (node, term) = (view.leader().map(ToString::to_string), view.term());
+        // With no answer at all there is nothing to say about a leader.
+        if term > 0 && leading.news("", &(node.clone(), term)) {
+            recorder.note(at, at.since(since), Occurrence::Leader { node, term });
+        }
+    };
+    let ask = &ask;
+    let again = |node: NodeName, last: Moment| async move {
+        tokio::time::sleep_until((clock.instant(last) + PAUSE).into()).await;
+        let asked = clock.now();
+        (ask(node.clone()).await, node, last, asked)
+    };
+
+    let begun = clock.now();
+    note(&view, begun);
+    let mut looks = FuturesUnordered::new();
+    for node in view.members.keys() {
+        looks.push(again(node.clone(), begun));
+    }
+    while let Some((status, node, last, asked)) = looks.next().await {
+        view.members.insert(node.clone(), status);
+        note(&view, last);
+        looks.push(again(node, asked));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use tokio::sync::Semaphore;
+
+    use super::*;
+    use crate::event::Events;
+    use crate::verify::clock::Clock;
+
+    #[tokio::test]
+    async fn a_new_leader_is_told_while_the_lost_one_is_waited_for() {
+        let status = |id, leader, term| MemberStatus {
+            id,
+            leader,
+            term,
+            ..MemberStatus::default()
+        };
+        let members = [("m1", 1), ("m2", 2)];
+        let members = members.map(|(node, id)| (node.parse().unwrap(), Some(status(id, 1, 5))));
+        let view = View {
+            members: members.into(),
+        };
+        let answers = &Semaphore::new(0);
+        let ask = |node: NodeName| async move {
+            if node.as_str() == "m1" {
+                return std::future::pending().await;
+            }
+            answers.add_permits(1);
+            Some(status(2, 2, 6))
+        };
+        let recorder = Recorder::new(Clock::start(), Events::none());
+        tokio::select! {
+            () = watch(view, ask, recorder.clone()) => {}
+            _ = tokio::time::timeout(Duration::from_secs(30), answers.acquire_many(2)) => {}
+        }
+        let told = recorder.all().into_iter().map(|seen| seen.what.to_string());
+        assert_eq!(
+            told.collect::<Vec<_>>().join(", "),
+            "member m1 answers, member m2 answers, m1 leads in term 5, m2 leads in term 6"
+        );
+    }
+}
