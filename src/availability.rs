@@ -96,7 +96,7 @@ pub async fn look(kubernetes: &Kubernetes, endpoint: &Endpoint) -> Result<Seen, 
         kubernetes.nodes(),
         kubernetes.founded(),
         kubernetes.servers(),
-        kubernetes.pods("kube-system", "k8s-app=kube-dns"),
+        kubernetes.dns_pods(),
         kubernetes.flags("kube-apiserver"),
         kubernetes.flags("kube-controller-manager"),
     )?;

@@ -228,6 +228,11 @@ impl Kubernetes {
         Ok(found.map(Rollout::of))
     }
 
+    /// Lists CoreDNS's pods.
+    pub async fn dns_pods(&self) -> Result<Vec<PodStatus>, KubernetesError> {
+        self.pods("kube-system", "k8s-app=kube-dns").await
+    }
+
     /// Lists the pods of a namespace that match a label selector.
     pub async fn pods(
         &self,

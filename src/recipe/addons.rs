@@ -64,7 +64,7 @@ pub(super) async fn ensure(plan: &Plan, kubernetes: &Kubernetes) -> Result<(), K
 /// Has one CoreDNS leave where several serve, all on one node: who scales down does not mind how they were spread.
 async fn part(kubernetes: &Kubernetes) -> Result<(), KubernetesError> {
     let is_rolled_out = kubernetes.dns().await?.is_some_and(Rollout::complete);
-    let pods = kubernetes.pods("kube-system", "k8s-app=kube-dns").await?;
+    let pods = kubernetes.dns_pods().await?;
     let [one, _, ..] = &*pods else {
         return Ok(());
     };

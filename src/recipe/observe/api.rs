@@ -72,7 +72,7 @@ async fn ask(site: &Site, kubernetes: &Kubernetes) -> Result<ApiSeen, Kubernetes
         let pods = |labels| kubernetes.pods("kube-system", labels);
         Ok::<_, KubernetesError>(ApiSeen {
             dns: kubernetes.dns().await?,
-            dns_pods: pods("k8s-app=kube-dns").await?,
+            dns_pods: kubernetes.dns_pods().await?,
             controller_pods: pods(CONTROLLERS).await?,
             proxy_pods: pods("k8s-app=kube-proxy").await?,
             ..ApiSeen::default()
