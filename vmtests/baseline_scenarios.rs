@@ -97,7 +97,9 @@ fn worse(program: &Program) -> Seen {
     program.says(&["up"])?;
     let (_, compared) = series(program, COMPARED, &["--against", before.as_str()])?;
     let worse = compared.split_once("worse than the baseline:\n");
-    let (_, worse) = worse.ok_or_else(|| format!("worse, not {compared}"))?;
+    let writes = &read(&before)?["figures"]["write_outage"];
+    let missed = || format!("worse than writes that were out for {writes} ms, not {compared}");
+    let (_, worse) = worse.ok_or_else(missed)?;
     Ok(format!(
         "with elections half a second later: {}",
         worse.lines().next().unwrap_or_default().trim()
@@ -118,9 +120,6 @@ fn series(program: &Program, runs: usize, kept: &[&str]) -> Result<(bool, String
 
 /// The figure that is most clearly worse than the baseline in the runs of all these files, if any is.
 fn drift(before: &Utf8Path, files: &[Utf8PathBuf]) -> Result<Option<Worse>> {
-    let read = |path: &Utf8Path| -> Result<Value> {
-        Ok(serde_json::from_str(&std::fs::read_to_string(path)?)?)
-    };
     let mut all = read(before)?;
     let before: Baseline = serde_json::from_value(all.clone())?;
     let parts = files.iter().map(|file| read(file));
@@ -137,4 +136,8 @@ fn drift(before: &Utf8Path, files: &[Utf8PathBuf]) -> Result<Option<Worse>> {
     let slower = before.slower(&calibrations.collect::<Vec<_>>())?;
     let worse = before.worse(&serde_json::from_value(all)?, slower);
     Ok(worse.into_iter().next())
+}
+
+fn read(baseline: &Utf8Path) -> Result<Value> {
+    Ok(serde_json::from_str(&std::fs::read_to_string(baseline)?)?)
 }
