@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 pub enum Fault {
     /// Power cut: nothing is said to anyone, everything ends at once.
     PowerCut,
-    /// libvirt's destroy. A container's processes are killed one by one, and peers hear FIN or RST; a virtual machine
+    /// A container's processes are killed one by one, and peers hear FIN or RST; a virtual machine
     /// ends with QEMU, which is asked to first.
     Kill,
     /// Orderly shutdown.

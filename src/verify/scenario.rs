@@ -75,7 +75,7 @@ impl Scenario {
         })
     }
 
-    /// A soft kill, by libvirt's destroy: a container's processes are killed one by one and its peers hear of it.
+    /// A soft kill: a container's processes are killed one by one and its peers hear of it.
     pub fn kill(target: Target) -> Self {
         Self::new(Fault::Node {
             fault: fault::Fault::Outside(provider::Fault::Kill),

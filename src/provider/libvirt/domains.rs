@@ -166,11 +166,7 @@ impl Inner {
         let before = Instant::now();
         match fault {
             Fault::PowerCut => return self.driver.cut(&guest, process),
-            Fault::Kill => {
-                self.libvirt.destroy(&domain)?;
-                // libvirt kills what it finds in its own cgroups, and a container has left those.
-                self.driver.kill(node, &domain, process)?;
-            }
+            Fault::Kill => self.driver.destroy(&guest, process)?,
             Fault::Stop => self.driver.stop(&guest, process)?,
             Fault::Pause => self.suspend(node, &domain)?,
             Fault::LinkDown => self.driver.plug(&guest, &self.plan, Plug::Out)?,

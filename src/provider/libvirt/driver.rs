@@ -75,6 +75,12 @@ pub(super) trait Driver: fmt::Debug + Send + Sync {
         Ok(before)
     }
 
+    /// Ends a node with this process while its network is there.
+    fn destroy(&self, guest: &Guest<'_>, process: ProcessId) -> Result<()> {
+        guest.libvirt.destroy(guest.domain)?;
+        self.kill(guest.node, guest.domain, process)
+    }
+
     /// Kills the process, suspended or not, and waits until it is gone.
     fn kill(&self, node: &NodeName, domain: &str, process: ProcessId) -> Result<()>;
 

@@ -26,7 +26,7 @@ impl Hypervisor {
         match fault {
             // Whoever cuts the power wants to know now; libvirt finds out by itself. The others change no state.
             Fault::PowerCut | Fault::LinkDown | Fault::Reset | Fault::SlowDisk => {}
-            Fault::Kill => self.settle(node, DomainState::Off, SETTLE).await?,
+            Fault::Kill => self.bury(node).await?,
             Fault::Stop => {
                 self.settle(node, DomainState::Off, POWER_OFF).await?;
             }

@@ -115,6 +115,11 @@ impl Driver for Lxc {
         .map_err(ProviderError::io(guest.node, "switching", network()))
     }
 
+    /// Not by libvirt, which sends SIGTERM to every process and SIGKILL 1.6 s later (`virCgroupKillPainfully`): two faults, the first of them orderly.
+    fn destroy(&self, guest: &Guest<'_>, process: ProcessId) -> Result<()> {
+        self.kill(guest.node, guest.domain, process)
+    }
+
     /// With PID 1 the kernel ends all others. A suspended node cannot die before it is thawed.
     fn kill(&self, node: &NodeName, domain: &str, process: ProcessId) -> Result<()> {
         driver::kill(node, process, || {
