@@ -52,10 +52,11 @@
   hold: 10s
   expect: survives
   short: true
-# Its API server lives, and answers whoever has an open connection to it with errors until etcd is back, for 6 s.
+# Its API server lives, and answers whoever has an open connection to it with errors until etcd is back, for 6 s, and it has connected again: once that
+# took 3.5 s more. The hold is longer than what is expected, since an outage that ends in its last second counts as `returns`.
 - faults: [component-kill etcd]
   targets: [etcd-leader]
-  hold: 10s
+  hold: 15s
   expect: 10s
   short: true
 - faults: [component-kill kubelet, component-kill containerd]
@@ -172,7 +173,7 @@
   expect: survives
 - faults: [component-kill etcd]
   targets: [etcd-follower]
-  hold: 10s
+  hold: 15s
   expect: 10s
 - faults: [component-kill kubelet, component-kill containerd]
   targets: [etcd-leader]

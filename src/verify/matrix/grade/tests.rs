@@ -4,7 +4,7 @@ use crate::verify::fixture::{FAULT, HEAL, evidence};
 use crate::verify::history::How;
 use crate::verify::inside::Dependency;
 use crate::verify::judge::judge;
-use crate::verify::matrix::{Figures, Matrix};
+use crate::verify::matrix::{DEFAULT, Figures, Matrix, TWINS};
 use crate::verify::observation::{Observation, Occurrence};
 use crate::verify::operation::OperationRecord;
 use crate::verify::report::compare;
@@ -171,4 +171,17 @@ fn a_command_that_never_ends_well_needs_help() {
     assert_eq!(ended(&[0]), Some(Grade::Survives));
     assert_eq!(ended(&[4, 0]), Some(Grade::Survives));
     assert_eq!(ended(&[4, 4]), Some(Grade::NeedsHelp));
+}
+
+/// An outage of 9.6 s was called worse than 10 s, in a cell that was over after 10 s.
+#[test]
+fn faults_that_come_with_regent_outlast_the_outages_that_they_allow() {
+    for text in [DEFAULT, TWINS] {
+        for cell in Matrix::wanted(text, "m.yaml".into()).unwrap().cells {
+            if let (Grade::Outage(longest), Some(hold)) = (cell.expect, cell.hold) {
+                let outlasts = millis(hold.0) > millis(longest.0) + ANY_MOMENT_MS;
+                assert!(outlasts, "{}", cell.words());
+            }
+        }
+    }
 }
