@@ -1,22 +1,26 @@
 //! Which of etcd's members answer, and who leads them.
 
 use std::future::Future;
+use std::time::Duration;
 
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 
 use super::recorder::{Known, Recorder};
-use super::watchers::PAUSE;
 use crate::etcd::MemberStatus;
 use crate::name::NodeName;
 use crate::verify::clock::Moment;
 use crate::verify::etcd::View;
 use crate::verify::observation::Occurrence;
 
-/// Notes `view`, and from then on what changes in it. Each member is asked by itself: with looks that waited for the lost one, a leader that
-/// served after 1.5 s was told after 3.2 s.
-pub(super) async fn watch<F>(mut view: View, ask: impl Fn(NodeName) -> F, recorder: Recorder)
-where
+/// Notes `view`, and from then on what changes in it. Each member is asked by itself, once per `pause`: with looks that waited for the lost one,
+/// a leader that served after 1.5 s was told after 3.2 s.
+pub(super) async fn watch<F>(
+    mut view: View,
+    pause: Duration,
+    ask: impl Fn(NodeName) -> F,
+    recorder: Recorder,
+) where
     F: Future<Output = Option<MemberStatus>>,
 {
     let clock = recorder.clock;
@@ -37,7 +41,7 @@ where
     };
     let ask = &ask;
     let again = |node: NodeName, last: Moment| async move {
-        tokio::time::sleep_until((clock.instant(last) + PAUSE).into()).await;
+        tokio::time::sleep_until((clock.instant(last) + pause).into()).await;
         let asked = clock.now();
         (ask(node.clone()).await, node, last, asked)
     };
@@ -57,8 +61,6 @@ where
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use tokio::sync::Semaphore;
 
     use super::*;
@@ -88,7 +90,7 @@ mod tests {
         };
         let recorder = Recorder::new(Clock::start(), Events::none());
         tokio::select! {
-            () = watch(view, ask, recorder.clone()) => {}
+            () = watch(view, Duration::from_millis(10), ask, recorder.clone()) => {}
             _ = tokio::time::timeout(Duration::from_secs(30), answers.acquire_many(2)) => {}
         }
         let told = recorder.all().into_iter().map(|seen| seen.what.to_string());

@@ -22,7 +22,7 @@ use crate::verify::workload;
 
 /// Between two looks at etcd, nodes, leases and pods. Twice a second costs the cluster little and is finer than what
 /// is looked at: elections take a second, leases 15 s.
-pub(super) const PAUSE: Duration = Duration::from_millis(500);
+const PAUSE: Duration = Duration::from_millis(500);
 
 /// The leases that say who acts.
 const LEASES: [&str; 2] = ["kube-scheduler", "kube-controller-manager"];
@@ -94,7 +94,7 @@ async fn domains(mut changes: Receiver<DomainChange>, recorder: Recorder) {
 async fn etcd(etcd: Etcd, recorder: Recorder) {
     let etcd = &etcd;
     let ask = |node| async move { etcd.status(&node).await };
-    members::watch(etcd.view().await, ask, recorder).await;
+    members::watch(etcd.view().await, PAUSE, ask, recorder).await;
 }
 
 /// Something that can be looked at again and again.
