@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Figures, Grade};
 use crate::spec::{Limit, Overrides};
+use crate::verify::budget::Budget;
 use crate::verify::judge::without_excuse;
 use crate::verify::scenario::{Fault, Scenario, Target, checked_hold};
 use crate::verify::verdict::Verdict;
@@ -109,8 +110,31 @@ impl Cell {
         let is_expected = |run: &Verdict| Grade::of(run).is_some_and(|grade| grade <= self.expect);
         let in_spite = without_excuse(verdict).filter(is_expected);
         let verdict = in_spite.as_ref().unwrap_or(verdict);
-        self.seen = Some(Seen::of(verdict));
+        let mut seen = Seen::of(verdict);
+        if let Seen::Grade {
+            grade: Grade::Returns,
+            reasons,
+            ..
+        } = &mut seen
+        {
+            // A lost worker is held until its pods have moved, whatever the row says.
+            let moves = verdict
+                .budgets
+                .iter()
+                .any(|one| one.budget == Budget::PodsElsewhere);
+            reasons.extend(self.too_short().filter(|_| !moves));
+        }
+        self.seen = Some(seen);
         self.figures = Figures::of(verdict, took);
+    }
+
+    /// What to tell where the fault is over before the outage that is expected has to be. Such a row is not refused: a shorter outage meets it.
+    pub(super) fn too_short(&self) -> Option<String> {
+        let (hold, needed) = (self.scenario().ok()?.hold, self.expect.shown_after()?);
+        (hold <= needed).then(|| {
+            let (hold, needed, expect) = (Limit(hold), Limit(needed), self.expect);
+            format!("a fault of {hold} cannot show that an outage ends by itself within {expect}: give the row a `hold` of more than {needed}")
+        })
     }
 
     /// What happens, in which amount, for how long, during what and where: with the victim it tells one cell from another.

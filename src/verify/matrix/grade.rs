@@ -13,7 +13,7 @@ use crate::verify::judge::{broken_promises, is_of_bystander, over, without};
 use crate::verify::verdict::{Ruling, Verdict};
 
 /// Requests that fail at once leave a gap between the last bad one and the revert.
-const ANY_MOMENT_MS: f64 = 1000.0;
+const ANY_MOMENT: Duration = Duration::from_secs(1);
 
 /// How a cluster gets over a fault, the better the smaller.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -32,6 +32,14 @@ pub enum Grade {
 }
 
 impl Grade {
+    /// What a fault has to outlast for every outage that this allows to be told from [`Self::Returns`]; none where this is no time.
+    pub(super) fn shown_after(self) -> Option<Duration> {
+        match self {
+            Self::Outage(Limit(longest)) => Some(longest.saturating_add(ANY_MOMENT)),
+            _ => None,
+        }
+    }
+
     /// How the cluster of a run got over its fault; none where the run shows nothing.
     pub(super) fn of(verdict: &Verdict) -> Option<Self> {
         let Verdict {
@@ -62,7 +70,7 @@ impl Grade {
         let healed = healed.map(|(fault, heal)| heal.millis_from(fault));
         let is_missed = |budget: Budget| missed.iter().any(|one| one.budget == budget);
         let to_the_revert =
-            |to_ms: f64| healed.is_some_and(|healed| to_ms + ANY_MOMENT_MS >= healed);
+            |to_ms: f64| healed.is_some_and(|healed| to_ms + millis(ANY_MOMENT) >= healed);
         let outside = probes.iter().any(|(probe, report)| {
             is_missed(Budget::of(*probe)) && to_the_revert(report.cleared_ms)
         });

@@ -178,10 +178,35 @@ fn a_command_that_never_ends_well_needs_help() {
 fn faults_that_come_with_regent_outlast_the_outages_that_they_allow() {
     for text in [DEFAULT, TWINS] {
         for cell in Matrix::wanted(text, "m.yaml".into()).unwrap().cells {
-            if let (Grade::Outage(longest), Some(hold)) = (cell.expect, cell.hold) {
-                let outlasts = millis(hold.0) > millis(longest.0) + ANY_MOMENT_MS;
-                assert!(outlasts, "{}", cell.words());
-            }
+            assert_eq!(cell.too_short(), None, "{}", cell.words());
         }
     }
+}
+
+#[test]
+fn a_cell_that_may_have_failed_by_its_hold_says_so() {
+    let mut evidence = evidence();
+    for sample in &mut evidence.samples {
+        if sample.probe == Probe::Read && FAULT <= sample.start && sample.start < HEAL {
+            sample.outcome = Outcome::Closed;
+        }
+    }
+    let verdict = judge(&evidence);
+    let added = |keys: &str| {
+        let row = format!("- {{faults: [pause], targets: [m2], {keys}}}");
+        let mut cell = Matrix::wanted(&row, "m.yaml".into())
+            .unwrap()
+            .cells
+            .remove(0);
+        cell.note(&verdict, Duration::from_secs(60));
+        assert!(cell.word().starts_with("returns, WORSE"), "{}", cell.word());
+        cell.reasons()[verdict.reasons.len()..].concat()
+    };
+    assert_eq!(
+        added("hold: 11s, expect: 10s"),
+        "a fault of 11s cannot show that an outage ends by itself within 10s: give the row a `hold` of more than 11s"
+    );
+    assert_ne!(added("expect: 50s"), "", "the usual hold counts too");
+    assert_eq!(added("hold: 12s, expect: 10s"), "");
+    assert_eq!(added("hold: 1s, expect: survives"), "");
 }
