@@ -30,7 +30,9 @@ pub(super) fn down(
         // All that it leads to goes with it.
         refuse_foreign(paths)?;
     }
-    if let Some(known) = known(paths, host, events)? {
+    let known = known(paths, host, events)?;
+    let recorded = known.as_ref().and_then(|(_, connection)| connection.holder);
+    if let Some(known) = known {
         refuse_copy(paths, host, (&known.0, &known.1))?;
         match sweep(paths, known, lost, events) {
             // That is how a lab is given up whose host is gone for good.
@@ -41,7 +43,7 @@ pub(super) fn down(
             swept => swept?,
         }
     }
-    holder::end(paths)?;
+    holder::end(paths, recorded)?;
     let ours = host.is_ours(paths).unwrap_or_else(|error| {
         events.warn(format!(
             "{error}; so nothing was ended by the cluster's name alone"

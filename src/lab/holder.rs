@@ -3,6 +3,8 @@
 //! Killing it ends every process of the lab, and the namespaces with their mounts and interfaces go with the
 //! last one. It survives regent. In its mount namespace the lab's directory is [`LAB`], the host's root [`HOST`].
 
+mod end;
+
 use std::fs;
 use std::io;
 use std::os::unix::fs::MetadataExt as _;
@@ -13,6 +15,7 @@ use camino::{Utf8Path, Utf8PathBuf};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::fs::{Mode, OFlags, ResolveFlags, open, openat2};
 
+pub(super) use self::end::end;
 use super::{LabError, LabPaths};
 use crate::host::cgroup;
 use crate::host::process::{self, ProcessId};
@@ -64,9 +67,6 @@ const CONFIGURATION: [(&str, &str); 3] = [
 
 /// A dozen mounts, or a daemon. Measured: 30 and 100 ms; the rest is for a machine that is busy.
 pub(super) const START: Duration = Duration::from_secs(10);
-
-/// The kernel kills whatever runs in the lab and waits for it. Measured with six nodes: under 1 s.
-const END: Duration = Duration::from_secs(15);
 
 /// What programs in the lab find in `PATH`, whatever the user has.
 pub(super) const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
@@ -212,37 +212,6 @@ pub(super) fn living(recorded: Option<ProcessId>, root: &Utf8Path) -> Option<Hol
 /// namespace and ours.
 fn counts(users: &[u32], theirs: Option<String>, ours: Option<&str>) -> bool {
     users == [0; 4] && ours.is_some() && theirs.as_deref() == ours
-}
-
-/// Ends every holder of the lab in this directory, and with it everything that runs there.
-pub(super) fn end(paths: &LabPaths) -> Result<(), LabError> {
-    let root = paths.root();
-    let failed = |error| LabError::io("ending the processes of", root)(error);
-    let deadline = Instant::now() + END;
-    // Again until none is left: one may have been about to start another.
-    loop {
-        let holders = marked(root);
-        if holders.is_empty() {
-            return Ok(());
-        }
-        // Before they are killed: who has begun a process is known while both live.
-        let mut nodes = cgroup::of_cluster(paths.cluster()).map_err(failed)?;
-        nodes.retain(|node| cgroup::is_of(node, &holders));
-        for holder in &holders {
-            holder.kill().map_err(failed)?;
-        }
-        // For each: one that is dying shows no environment any more, while what it holds still lives.
-        for holder in holders {
-            let left = deadline.saturating_duration_since(Instant::now());
-            let gone = holder.wait_released(left, || cgroup::thaw(&nodes));
-            if !gone.map_err(failed)? {
-                return Err(LabError::Unkillable {
-                    root: root.to_owned(),
-                    pid: holder.pid,
-                });
-            }
-        }
-    }
 }
 
 /// Writes the daemons' configuration and gathers the drivers that they may load.

@@ -166,13 +166,14 @@ fn ensure_holder(
     let connection = record.map(|record| &record.connection);
     // One that was made for the other kind of nodes, and never had any, is of no use.
     let connection = connection.filter(|connection| connection.driver == driver);
-    let living = connection.and_then(|connection| holder::living(connection.holder, paths.root()));
+    let recorded = connection.and_then(|connection| connection.holder);
+    let living = connection.and_then(|_| holder::living(recorded, paths.root()));
     if let Some(holder) = living {
         return Ok(holder);
     }
     // Started by a `regent` that was killed before it could write its record: it has not come to its end.
-    holder::end(paths)?;
-    if connection.is_some_and(|connection| connection.holder.is_some()) {
+    holder::end(paths, recorded)?;
+    if recorded.is_some() {
         events
             .warn("the lab had ended, by a boot or a kill; its nodes start again from their disks");
     }
