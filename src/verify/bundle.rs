@@ -39,6 +39,15 @@ const KUBERNETES: [(&str, &str); 3] = [
     ),
 ];
 
+/// A member that catches up writes three lines for each request that has waited, hundreds in a second: the end of its log, which `pods.txt` has, then
+/// says nothing of why they did.
+const ETCD: (&str, &str) = (
+    "etcd.txt",
+    r#"for log in /var/log/pods/kube-system_etcd-*/*/*.log; do [ -f "$log" ] || continue; echo "== $log"
+grep -vE '"msg":"(trace|apply request took too long|request stats)' "$log" | tail -n 2000 || true; done
+echo '== metrics'; curl -sS --noproxy '*' --max-time 3 http://127.0.0.1:2381/metrics | grep '^etcd_' || true"#,
+);
+
 const HAPROXY: (&str, &str) = (
     "haproxy.txt",
     "for what in 'show info' 'show servers state' 'show stat'; do echo \"== $what\"; \
@@ -86,6 +95,9 @@ fn commands(node: &NodePlan) -> Vec<(&'static str, &'static str)> {
     }
     if node.role != NodeRole::LoadBalancer {
         commands.extend(KUBERNETES);
+    }
+    if node.has_member() {
+        commands.push(ETCD);
     }
     commands
 }
