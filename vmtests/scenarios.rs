@@ -294,6 +294,10 @@ async fn a_cluster_that_breaks_its_word_fails(cluster: &Cluster) -> Seen {
             format!("`{reason}` among {:?}", verdict.reasons),
         )?;
     }
+    let etcd = std::fs::read_to_string(format!("evidence/{}/bundle/m1/etcd.txt", verdict.run))?;
+    for told in ["\"msg\":", "\netcd_server_has_leader "] {
+        expect(etcd.contains(told), format!("{told:?} in the bundle"))?;
+    }
     Ok(verdict.reasons.join("; "))
 }
 
