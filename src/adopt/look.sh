@@ -10,7 +10,6 @@ has_ended() { [ "$(openssl x509 -noout -checkend 0 2>/dev/null)" = 'Certificate 
 # After a year all of kubeadm's certificates have ended, and an API server that runs goes on all the same. What is said to it does not leave this machine.
 if [ -n "$own" ] && [ -n "$(ip -o address show to "$own")" ] && has_ended <"$(flag tls-cert-file)"; then
 	unchecked=--insecure-skip-tls-verify
-	unset HTTPS_PROXY https_proxy
 fi
 if sed -n 's/^ *client-certificate-data: //p' $KUBECONFIG | base64 --decode | has_ended; then
 	# A file without a name.

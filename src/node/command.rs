@@ -17,6 +17,10 @@ const DEADLINE: Duration = Duration::from_secs(60);
 /// would fill this machine's memory otherwise.
 const MOST: usize = 256 << 20;
 
+/// Runs a program without the variables that a machine's owner gives to every login (`/etc/environment`, `.bashrc`). With his proxy `curl` and
+/// `kubectl` would not reach the node itself, and `etcdctl` refuses a flag whose variable is set.
+pub(crate) const CLEAN_ENV: &str = r#"env -i PATH="$PATH" HOME="$HOME""#;
+
 /// What a command left behind.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Output {
@@ -157,7 +161,7 @@ impl Command {
                 let (mut read, write) = channel.split();
                 // The node's own clock ends what nobody waits for any more, also when regent or the link died.
                 let line = format!(
-                    "exec timeout -k 5 {} {}",
+                    "exec {CLEAN_ENV} timeout -k 5 {} {}",
                     whole_seconds(self.deadline),
                     self.line
                 );

@@ -12,7 +12,7 @@ pub(crate) mod sshd;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use command::quoted;
+pub(crate) use command::{CLEAN_ENV, quoted};
 pub use command::{Command, Output};
 pub use error::{CommandError, CommandFailure, NodeError};
 pub use keys::KeyPair;

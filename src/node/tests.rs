@@ -74,7 +74,7 @@ async fn machine_with(
     let (count, commands) = watch::channel(0);
     let shell = Arc::new(|line: &str| {
         let mut shell = tokio::process::Command::new("sh");
-        shell.args(["-c", line]);
+        shell.args(["-c", line]).env("https_proxy", "his own");
         (!line.contains("vanish")).then_some(Work::Process(Box::new(shell)))
     });
     let sshd = Sshd::serve(server, shown, authorized, shell, Arc::new(count));
@@ -135,6 +135,14 @@ async fn a_script_has_status_and_both_streams() {
         .unwrap_err();
     m.node.script("").run().await.unwrap();
     m.node.script("# only a comment").run().await.unwrap();
+}
+
+#[tokio::test]
+async fn a_command_has_none_of_the_login_s_variables() {
+    let m = machine().await;
+    let said = m.node.command(["env"]).run().await.unwrap();
+    let names = said.lines().map(|line| line.split_once('=').unwrap().0);
+    assert_eq!(Vec::from_iter(names), ["PATH", "HOME"]);
 }
 
 #[tokio::test]

@@ -45,7 +45,7 @@ const ETCD: (&str, &str) = (
     "etcd.txt",
     r#"for log in /var/log/pods/kube-system_etcd-*/*/*.log; do [ -f "$log" ] || continue; echo "== $log"
 grep -vE '"msg":"(trace|apply request took too long|request stats)' "$log" | tail -n 2000 || true; done
-echo '== metrics'; curl -sS --noproxy '*' --max-time 3 http://127.0.0.1:2381/metrics | grep '^etcd_' || true"#,
+echo '== metrics'; curl -sS --max-time 3 http://127.0.0.1:2381/metrics | grep '^etcd_' || true"#,
 );
 
 const HAPROXY: (&str, &str) = (

@@ -217,10 +217,15 @@ fn its_firewall_is_named(servers: &Servers) -> Result {
     servers.on(1, "test ! -e /var/lib/regent-node").map(drop)
 }
 
+/// What its owner has set for every login: a proxy, which leads to no node, and the member that he asks.
+const OWN_VARIABLES: &str = "printf '%s\\n' http_proxy=http://127.0.0.1:9 https_proxy=http://127.0.0.1:9 \
+    ETCDCTL_ENDPOINTS=https://127.0.0.1:2379 >/etc/environment";
+
 fn becomes_highly_available(servers: &Servers, up: impl FnOnce(&Servers) -> Seen) -> Seen {
     let regent = |args: &[&str]| says(servers.command(args)?);
     let (addresses, _) = servers.addresses();
     let first = &addresses[0];
+    servers.on(0, OWN_VARIABLES)?;
     let begun = Instant::now();
     let found = regent(&["adopt", "--ssh", first])?;
     let adopted = begun.elapsed();

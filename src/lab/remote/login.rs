@@ -8,7 +8,7 @@ use std::process::{Child, Command, Stdio};
 use camino::Utf8Path;
 
 use crate::host::network;
-use crate::node::quoted;
+use crate::node::{CLEAN_ENV, quoted};
 use crate::spec::{Destination, MachineAddress, RemoteUri};
 
 /// How `ssh` is told to be: nothing is asked, nobody else's connection is shared or waited for, a silent host is noticed
@@ -261,7 +261,9 @@ pub(crate) fn as_root(command: &str) -> String {
 
 /// A shell of root's, which knows where the login was from and to: `sudo` forgets that.
 pub(crate) fn root_shell() -> String {
-    as_root(r#"sh -c 'export SSH_CONNECTION="$1"; exec sh' sh "$SSH_CONNECTION""#)
+    as_root(&format!(
+        r#"sh -c 'exec {CLEAN_ENV} SSH_CONNECTION="$1" sh' sh "$SSH_CONNECTION""#
+    ))
 }
 
 #[cfg(test)]

@@ -18,6 +18,7 @@ use super::login::Login;
 use super::truth::Truth;
 use crate::lab::{Lab, LabPaths};
 use crate::name::NodeName;
+use crate::node::CLEAN_ENV;
 use crate::node::sshd::{Shell, Sshd, Work};
 use crate::plan::{NodePlan, Plan};
 use crate::program;
@@ -122,7 +123,7 @@ fn shell(anchor: u32, disk: &Utf8Path, node: &NodePlan) -> Shell {
     let login = Arc::new(Login::new(login, disk.join("tmp")));
     Arc::new(move |line: &str| {
         // Whoever is late here is ended by the test.
-        let bounded = line.strip_prefix("exec timeout -k 5 ");
+        let bounded = line.strip_prefix(&format!("exec {CLEAN_ENV} timeout -k 5 "));
         let bounded = bounded.and_then(|line| line.split_once(' '));
         let line = bounded.map_or(line, |(_, line)| line).to_owned();
         let login = Arc::clone(&login);
