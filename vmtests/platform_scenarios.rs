@@ -112,6 +112,48 @@ pub async fn services_survive_a_restart_of_kube_proxy(cluster: &Cluster) -> Seen
     Ok(format!("https://{service} answers in a pod of every node"))
 }
 
+/// A verification's client inside is served again as soon as a dead backend has left its Service. The node's conntrack goes on leading the
+/// source ports of unanswered questions there; left to the kernel, which has few to give here, the next questions would have them again.
+pub async fn a_dead_backend_does_not_outlast_its_endpoint(cluster: &Cluster) -> Seen {
+    const ASKS: &str = r#"
+export KUBECONFIG=/etc/kubernetes/admin.conf
+trap 'kubectl delete --ignore-not-found pod/asks service/asks endpointslice/dead' EXIT
+service=$(kubectl create service clusterip asks --tcp 80:8080 --output 'jsonpath={.spec.clusterIP}')
+kubectl create --filename - <<end
+apiVersion: discovery.k8s.io/v1
+kind: EndpointSlice
+metadata: {name: dead, labels: {kubernetes.io/service-name: asks}}
+addressType: IPv4
+ports: [{name: 80-8080, port: 8080}]
+endpoints: [{addresses: [NOBODY]}]
+---
+apiVersion: v1
+kind: Pod
+metadata: {name: asks, labels: {app: asks}}
+spec:
+  nodeName: w1
+  terminationGracePeriodSeconds: 0
+  securityContext: {sysctls: [{name: net.ipv4.ip_local_port_range, value: 40000 40015}]}
+  containers: [{name: probe, image: "regent.internal/probe:1", args: ["-service=$service:80", -patience=1s]}]
+end
+# Waits until $1 of the last 40 questions have ended with $2: for half as long as conntrack remembers.
+until_told() {
+    end=$(($(date +%s) + 60))
+    until [ "$(kubectl logs asks | grep ^pod-service | tail -n 40 | grep -c " $2$")" -ge "$1" ]; do
+        [ "$(date +%s)" -lt $end ] || { echo "not $1 of the last 40 questions are '$2'" >&2; exit 1; }
+        sleep 0.5
+    done
+}
+until_told 10 timeout
+kubectl delete endpointslice/dead
+until_told 40 good"#;
+    let unused = pod_hosts(cluster).find_map(|node| node.pod_subnet?.hosts().next_back());
+    let asks = ASKS.replace("NOBODY", &unused.ok_or("no pods")?.to_string());
+    let asks = cluster.node("m1")?.script(asks);
+    asks.deadline(RECOVERED).run().await?;
+    Ok("40 good answers in a row".to_owned())
+}
+
 /// A name outside the lab is denied at once, and so is an address: nobody waits for a server that is not there.
 pub async fn case_dns_outside(cluster: &Cluster) -> Seen {
     // Questions for example.com, type A, and 192.0.2.1, type PTR, as they are sent.

@@ -37,6 +37,7 @@ pub const ALL: &[Scenario] = suite![
     Shared(platform_scenarios::case_pod_to_lb),
     Shared(platform_scenarios::case_dns),
     Shared(platform_scenarios::services_survive_a_restart_of_kube_proxy),
+    Shared(platform_scenarios::a_dead_backend_does_not_outlast_its_endpoint),
     Shared(platform_scenarios::case_dns_outside),
     Shared(platform_scenarios::case_propagation),
     Shared(platform_scenarios::case_reboot),

@@ -6,7 +6,7 @@
 //	pod-service         /, of a Service whose backends are these pods
 //
 // A line for each question: what was asked, when it began (nanoseconds of Unix time), how long it took (microseconds),
-// and `good` or why not. Every question is on a connection of its own.
+// and `good` or why not. Every question is on a connection of its own, which inherits nothing from an earlier one.
 package main
 
 import (
@@ -116,8 +116,25 @@ type wrong string
 
 func (w wrong) Error() string { return string(w) }
 
+var turn struct {
+	sync.Mutex
+	last int64
+}
+
+// sourcePort has not been used for over four minutes, also by a client that ran here before: it follows the clock. The kernel
+// would give out again, by chance, the port of a connection that nobody has answered, and for two minutes conntrack leads that
+// to the same backend, whatever the Service has by then (kubernetes/kubernetes#101607).
+func sourcePort() int {
+	const first, count, tick = 10000, 55000, 5 // ms; at most 20 are needed in a second
+	turn.Lock()
+	defer turn.Unlock()
+	turn.last = max(turn.last+1, time.Now().UnixMilli()/tick)
+	return first + int(turn.last%count)
+}
+
 func get(ctx context.Context, url string, config *tls.Config) error {
-	transport := &http.Transport{DisableKeepAlives: true, TLSClientConfig: config}
+	dialer := net.Dialer{LocalAddr: &net.TCPAddr{Port: sourcePort()}}
+	transport := &http.Transport{DialContext: dialer.DialContext, DisableKeepAlives: true, TLSClientConfig: config}
 	defer transport.CloseIdleConnections()
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
 	if err != nil {
