@@ -191,8 +191,8 @@ fn a_cell_that_may_have_failed_by_its_hold_says_so() {
             sample.outcome = Outcome::Closed;
         }
     }
-    let verdict = judge(&evidence);
-    let added = |keys: &str| {
+    let added_to = |evidence: &Evidence, keys: &str| {
+        let verdict = judge(evidence);
         let row = format!("- {{faults: [pause], targets: [m2], {keys}}}");
         let mut cell = Matrix::wanted(&row, "m.yaml".into())
             .unwrap()
@@ -202,6 +202,7 @@ fn a_cell_that_may_have_failed_by_its_hold_says_so() {
         assert!(cell.word().starts_with("returns, WORSE"), "{}", cell.word());
         cell.reasons()[verdict.reasons.len()..].concat()
     };
+    let added = |keys| added_to(&evidence, keys);
     assert_eq!(
         added("hold: 11s, expect: 10s"),
         "a fault of 11s cannot show that an outage ends by itself within 10s: give the row a `hold` of more than 11s"
@@ -209,4 +210,7 @@ fn a_cell_that_may_have_failed_by_its_hold_says_so() {
     assert_ne!(added("expect: 50s"), "", "the usual hold counts too");
     assert_eq!(added("hold: 12s, expect: 10s"), "");
     assert_eq!(added("hold: 1s, expect: survives"), "");
+    // No row says how long a lost worker is held.
+    evidence.run.workload = Some(Workload { replicas: 2 });
+    assert_eq!(added_to(&evidence, "hold: 11s, expect: 10s"), "");
 }
