@@ -29,7 +29,7 @@ pub(super) struct Visit {
 impl Visit {
     /// Begins to log in; `config` is in the place of the user's `~/.ssh/config`. Whether that went well the first script tells.
     pub(super) fn begin(host: &Destination, config: Option<&Utf8Path>) -> Result<Self, LookError> {
-        let command = Login::to(host, config).command(&[], &root_shell());
+        let command = Login::to(host, config).command(&[], &root_shell(""));
         Self::by(command.into(), &host.to_string())
     }
 

@@ -221,11 +221,15 @@ fn its_firewall_is_named(servers: &Servers) -> Result {
 const OWN_VARIABLES: &str = "printf '%s\\n' http_proxy=http://127.0.0.1:9 https_proxy=http://127.0.0.1:9 \
     ETCDCTL_ENDPOINTS=https://127.0.0.1:2379 >/etc/environment";
 
+/// The same on a server that is to get a node, whose image would be unpacked without its programs.
+const OWN_TAR: &str = "echo TAR_OPTIONS=--exclude=bin >/etc/environment";
+
 fn becomes_highly_available(servers: &Servers, up: impl FnOnce(&Servers) -> Seen) -> Seen {
     let regent = |args: &[&str]| says(servers.command(args)?);
     let (addresses, _) = servers.addresses();
     let first = &addresses[0];
     servers.on(0, OWN_VARIABLES)?;
+    servers.on(2, OWN_TAR)?;
     let begun = Instant::now();
     let found = regent(&["adopt", "--ssh", first])?;
     let adopted = begun.elapsed();

@@ -259,10 +259,11 @@ pub(crate) fn as_root(command: &str) -> String {
     format!("if [ \"$(id -u)\" = 0 ]; then exec {command}; else exec sudo -n {command}; fi")
 }
 
-/// A shell of root's, which knows where the login was from and to: `sudo` forgets that.
-pub(crate) fn root_shell() -> String {
+/// A shell of root's with these arguments, which are quoted already; without any it reads its commands. Of the login's variables it knows only where
+/// that was from and to, which `sudo` forgets.
+pub(crate) fn root_shell(arguments: &str) -> String {
     as_root(&format!(
-        r#"sh -c 'exec {CLEAN_ENV} SSH_CONNECTION="$1" sh' sh "$SSH_CONNECTION""#
+        r#"sh -c 'exec {CLEAN_ENV} SSH_CONNECTION="$0" sh "$@"' "$SSH_CONNECTION" {arguments}"#
     ))
 }
 

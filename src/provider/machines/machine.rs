@@ -121,7 +121,7 @@ impl Machine {
         let (login, beside) = self.login.shared(path);
         let order = Order {
             login,
-            shell: Some(root_shell()),
+            shell: Some(root_shell("")),
             forwards: Vec::new(),
             log: path.join("log"),
         };
@@ -139,7 +139,7 @@ impl Machine {
         function: &[&str],
         input: impl FnOnce(ChildStdin) -> io::Result<()>,
     ) -> Result<()> {
-        let call = as_root(&format!(r#"sh -c "$script" sh {}"#, quoted(function)));
+        let call = root_shell(&format!(r#"-c "$script" sh {}"#, quoted(function)));
         let there = format!("script={}; {call}", quoted([SCRIPT]));
         let failed = |said: String| {
             let host = self.login.host().to_owned();
