@@ -48,7 +48,10 @@ pub use hardened::{
     somebody_s_secrets_are_read_everywhere,
 };
 pub use killed_tester::a_server_outlives_its_tester;
-pub use leaving::{somebody_s_quorum_is_lost, somebody_s_worker_goes_to_another_cluster};
+pub use leaving::{
+    somebody_s_last_member_is_silent, somebody_s_quorum_is_lost,
+    somebody_s_worker_goes_to_another_cluster,
+};
 pub use life::{somebody_s_cluster_outlives_its_first_node, somebody_s_upgrade_is_rehearsed};
 pub use other_systems::{servers_have_an_older_debian, servers_have_ubuntu_s_programs};
 pub use somebody::{

@@ -110,6 +110,7 @@ pub const ALL: &[Scenario] = suite![
     Alone(server_scenarios::somebody_s_cluster_has_aged),
     Alone(server_scenarios::somebody_s_worker_goes_to_another_cluster),
     Alone(server_scenarios::somebody_s_quorum_is_lost),
+    Alone(server_scenarios::somebody_s_last_member_is_silent),
     Alone(server_scenarios::somebody_s_two_nodes_get_a_third),
     Alone(server_scenarios::somebody_s_coredns_are_on_one_node),
     Alone(server_scenarios::somebody_s_coredns_are_pinned),

@@ -6,6 +6,7 @@ use futures::future::join_all;
 use jiff::Timestamp;
 use serde::Serialize;
 
+use crate::etcd;
 use crate::image::NodeImage;
 use crate::name::NodeName;
 use crate::recipe::act::Reconciler;
@@ -194,8 +195,29 @@ async fn refusal(site: &Site, backup: bool) -> Option<Refusal> {
     })
 }
 
-/// Asks a member on its own node whether it has a quorum, which it tells anybody there.
-const HAS_QUORUM: &str = "curl -sf -o /dev/null --max-time 3 http://127.0.0.1:2381/readyz";
+/// The statuses of curl(1) for a member that is not ready: nobody listens, it says so, it says nothing in time, or it ends meanwhile (the last three).
+const NOT_READY: [u32; 6] = [7, 22, 28, 52, 55, 56];
+
+/// Asks a member on its own node; why it has a quorum, or may have one. A question that could not be put is no answer. None of a node that is
+/// silent: to give that up is what the user has asked for.
+async fn sign_of_quorum(site: &Site, node: &NodeName) -> Option<String> {
+    let asked = session(site, node)
+        .ok()?
+        .script(etcd::ask_on_node("/readyz"));
+    let patience = Patience::to_act(site.plan.driver).node;
+    let told = asked.deadline(patience).output().await.ok()?;
+    let complaint = String::from_utf8_lossy(&told.stderr);
+    match told.status {
+        0 => Some(format!(
+            "etcd on {node} has a quorum, and does not answer regent"
+        )),
+        status if NOT_READY.contains(&status) => None,
+        _ => Some(format!(
+            "etcd on {node} may have a quorum: to ask it takes `curl` there, and an `http://` address among its --listen-metrics-urls ({})",
+            complaint.lines().next().unwrap_or_default()
+        )),
+    }
+}
 
 /// Looks at etcd before anything of it is given up. Where no member answers there may be a quorum all the same, to which regent has no
 /// certificate.
@@ -204,17 +226,10 @@ async fn look(site: &Site, node: &NodeName) -> Result<Etcd, RecipeError> {
     if seen.members.is_some() {
         return Ok(seen);
     }
-    let asked = site.plan.etcd_nodes().map(async |other| {
-        let patience = Patience::to_act(site.plan.driver).node;
-        let asked = session(site, &other.name).ok()?.script(HAS_QUORUM);
-        let told = asked.deadline(patience).run().await;
-        told.is_ok().then(|| other.name.clone())
-    });
+    let members = site.plan.etcd_nodes();
+    let asked = members.map(|other| sign_of_quorum(site, &other.name));
     match join_all(asked).await.into_iter().flatten().next() {
-        Some(other) => Err(kept(
-            node,
-            format!("etcd on {other} has a quorum, and does not answer regent"),
-        )),
+        Some(sign) => Err(kept(node, sign)),
         None => Ok(seen),
     }
 }

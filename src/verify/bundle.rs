@@ -7,6 +7,7 @@ use camino::Utf8Path;
 
 use super::etcd::Etcd;
 use super::evidence::{EvidenceError, pretty, write_file};
+use crate::etcd::ask_on_node;
 use crate::node::Node;
 use crate::plan::{NodePlan, NodeRole};
 use crate::site::Site;
@@ -41,12 +42,8 @@ const KUBERNETES: [(&str, &str); 3] = [
 
 /// A member that catches up writes three lines for each request that has waited, hundreds in a second: the end of its log, which `pods.txt` has, then
 /// says nothing of why they did.
-const ETCD: (&str, &str) = (
-    "etcd.txt",
-    r#"for log in /var/log/pods/kube-system_etcd-*/*/*.log; do [ -f "$log" ] || continue; echo "== $log"
-grep -vE '"msg":"(trace|apply request took too long|request stats)' "$log" | tail -n 2000 || true; done
-echo '== metrics'; curl -sS --max-time 3 http://127.0.0.1:2381/metrics | grep '^etcd_' || true"#,
-);
+const ETCD_LOG: &str = r#"for log in /var/log/pods/kube-system_etcd-*/*/*.log; do [ -f "$log" ] || continue; echo "== $log"
+grep -vE '"msg":"(trace|apply request took too long|request stats)' "$log" | tail -n 2000 || true; done"#;
 
 const HAPROXY: (&str, &str) = (
     "haproxy.txt",
@@ -66,7 +63,7 @@ pub(super) async fn collect(site: &Site, etcd: &Etcd, out: &Utf8Path) -> Result<
                 write_file(&directory, "console.txt", &redact(&console))?;
             }
             for (file, script) in commands(planned) {
-                let Some(text) = fetch(node, script).await else {
+                let Some(text) = fetch(node, &script).await else {
                     return write_file(&directory, "silent.txt", "the node did not answer\n");
                 };
                 write_file(&directory, file, &text)?;
@@ -88,7 +85,7 @@ pub(super) async fn collect(site: &Site, etcd: &Etcd, out: &Utf8Path) -> Result<
     write_file(&bundle, "etcd.json", &pretty(&members))
 }
 
-fn commands(node: &NodePlan) -> Vec<(&'static str, &'static str)> {
+fn commands(node: &NodePlan) -> Vec<(&'static str, String)> {
     let mut commands = vec![JOURNAL];
     if node.balances() {
         commands.push(HAPROXY);
@@ -96,10 +93,15 @@ fn commands(node: &NodePlan) -> Vec<(&'static str, &'static str)> {
     if node.role != NodeRole::LoadBalancer {
         commands.extend(KUBERNETES);
     }
-    if node.has_member() {
-        commands.push(ETCD);
-    }
-    commands
+    let etcd = node.has_member().then(|| {
+        let metrics = ask_on_node("/metrics");
+        let script = format!("{ETCD_LOG}\necho '== metrics'; {metrics} | grep '^etcd_' || true");
+        ("etcd.txt", script)
+    });
+    let commands = commands
+        .into_iter()
+        .map(|(file, script)| (file, script.to_owned()));
+    commands.chain(etcd).collect()
 }
 
 async fn fetch(node: &Node, script: &str) -> Option<String> {

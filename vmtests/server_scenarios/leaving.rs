@@ -87,6 +87,30 @@ chmod +x /usr/local/bin/mv"#;
 /// Of two control-plane nodes one's server is gone for good, and with it etcd's quorum. The other has none of etcd's tools, and the cluster goes
 /// on with its data.
 pub fn somebody_s_quorum_is_lost(image: &NodeImage) -> Seen {
+    goes_on_alone(image, |_| Ok(()))
+}
+
+/// etcd starts again, to show its metrics at the server's address as Prometheus wants them. Then the server has no `curl`.
+const CANNOT_BE_ASKED: &str = r#"
+pod=/etc/kubernetes/manifests/etcd.yaml
+sed -i -e '/--listen-metrics-urls=/s/127.0.0.1/ADDRESS/' -e 's/host: 127.0.0.1/host: ADDRESS/' $pod
+curl -sSf -o /dev/null --max-time 2 --retry 120 --retry-delay 1 --retry-all-errors http://ADDRESS:2381/metrics
+mv /usr/bin/curl /usr/bin/curl.away"#;
+
+/// The same where the member that is left has started since, and so answers no client. Nothing is given up before it has said itself that it has no quorum.
+pub fn somebody_s_last_member_is_silent(image: &NodeImage) -> Seen {
+    goes_on_alone(image, |servers| {
+        let (addresses, _) = servers.addresses();
+        servers.on(0, &CANNOT_BE_ASKED.replace("ADDRESS", &addresses[0]))?;
+        let told = refuses(servers.command(&["up", "--lost", "server2"])?, FAILED)?;
+        expect(told.contains("etcd on server1 may have a quorum"), told)?;
+        servers
+            .on(0, "mv /usr/bin/curl.away /usr/bin/curl")
+            .map(drop)
+    })
+}
+
+fn goes_on_alone(image: &NodeImage, after_the_loss: impl FnOnce(&Servers) -> Result) -> Seen {
     let (servers, _) = Servers::with_a_load_balancer(image)?;
     let regent = |args: &[&str]| says(servers.command(args)?);
     let (addresses, _) = servers.addresses();
@@ -97,6 +121,7 @@ pub fn somebody_s_quorum_is_lost(image: &NodeImage) -> Seen {
     servers.on(0, OLDER_MV)?;
     servers.lose(1)?;
     servers.edit(&format!("    server2: \"{}\"\n", addresses[1]), "")?;
+    after_the_loss(&servers)?;
     let begun = Instant::now();
     regent(&["up", "--lost", "server2"])?;
     let took = begun.elapsed();

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use super::{refused, written};
+use crate::etcd;
 use crate::event::chain;
 use crate::plan::NodePlan;
 use crate::recipe::defrag::caught_up;
@@ -63,9 +64,9 @@ pub(super) async fn start_again(
 }
 
 /// Prints when the node's etcd started: Unix time by the node's clock, in seconds.
-const MEMBER_STARTED: &str = "
-curl -sf --max-time 5 http://127.0.0.1:2381/metrics | sed -n 's/^process_start_time_seconds //p'
-";
+fn member_started() -> String {
+    etcd::ask_on_node("/metrics") + " | sed -n 's/^process_start_time_seconds //p'"
+}
 
 /// Has a member of an external etcd start again where it has not since the file was written, while the others have a quorum,
 /// and waits until it has what they have. It gives up its lead before.
@@ -77,7 +78,7 @@ pub(super) async fn member_starts_again(
     let written = written(site, node, file).await? - ROUNDED;
     let session = session(site, &node.name)?;
     let started = async || {
-        let said = session.script(MEMBER_STARTED).run().await;
+        let said = session.script(member_started()).run().await;
         let said = said.map_err(|error| chain(&error))?;
         match said.trim().parse::<f64>() {
             Ok(started) if started >= written => Ok(()),

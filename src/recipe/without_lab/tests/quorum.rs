@@ -82,22 +82,59 @@ fn what_is_left_of_a_lost_quorum_is_restored() {
     });
 }
 
-/// All lose power, and one of three has its disk: etcd has started there since, and serves nobody without a quorum. What it has is on the disk.
+/// All have lost power, and of three only m1 has its disk: etcd has started there since, and does not answer regent.
+async fn with_a_silent_member() -> Bench {
+    let bench = Bench::new(3, 0).founded().await;
+    let nodes = ["m1", "m2", "m3"];
+    for node in nodes {
+        bench.cut(node).await;
+        if node != "m1" {
+            wipe(&bench.disk(node));
+        }
+    }
+    for node in nodes {
+        let start = Action::Start(node.parse().unwrap());
+        bench.act(start).await.unwrap();
+    }
+    bench
+}
+
+/// Whatever kept the question from a member was taken for its word that it had no quorum.
+#[test]
+fn nothing_is_given_up_for_a_question_that_reached_nobody() {
+    on_threads(async || {
+        let bench = with_a_silent_member().await;
+        for node in ["m2", "m3"] {
+            bench.cut(node).await;
+        }
+        let is_refused = async |why: &str| {
+            let told = bench.act(Action::Revive("m1".parse().unwrap())).await;
+            let told = told.unwrap_err().to_string();
+            assert!(told.contains(why), "{told}");
+        };
+        let write = |file: &str, text: &str| fs::write(bench.disk("m1").join(file), text).unwrap();
+        let manifest = "etc/kubernetes/manifests/etcd.yaml";
+        write("run/metrics", "http://192.0.2.1:2381");
+        for flag in [
+            "- --listen-metrics-urls=http://192.0.2.1:2381",
+            "- '--listen-metrics-urls=https://10.0.0.1:2381,http://192.0.2.1:2381' # since 2024",
+            "#- --listen-metrics-urls=http://127.0.0.1:2381\n- --listen-metrics-urls=http://192.0.2.1:2381",
+        ] {
+            write(manifest, flag);
+            is_refused("etcd on m1 has a quorum").await;
+        }
+        write("run/no-curl", "");
+        is_refused("curl: not found").await;
+        write(manifest, "- --listen-metrics-urls=https://192.0.2.1:2381");
+        is_refused("etcd on m1 may have a quorum").await;
+    });
+}
+
+/// Without a quorum such a member serves nobody. What it has is on the disk.
 #[test]
 fn who_is_left_goes_on_though_it_has_booted() {
     on_threads(async || {
-        let bench = Bench::new(3, 0).founded().await;
-        let nodes = ["m1", "m2", "m3"];
-        for node in nodes {
-            bench.cut(node).await;
-            if node != "m1" {
-                wipe(&bench.disk(node));
-            }
-        }
-        for node in nodes {
-            let start = Action::Start(node.parse().unwrap());
-            bench.act(start).await.unwrap();
-        }
+        let bench = with_a_silent_member().await;
         let revive = || bench.act(Action::Revive("m1".parse().unwrap()));
         // As where no node has a certificate that etcd takes.
         let told = revive().await.unwrap_err().to_string();
