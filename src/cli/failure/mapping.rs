@@ -333,7 +333,7 @@ impl From<RecipeError> for Failure {
                 Self::operation(error).hint(hint)
             }
             RecipeError::Kept { .. } => Self::operation(error)
-                .hint("nothing was removed; start the other control-plane nodes (`regent status` shows them), then `regent up` again"),
+                .hint("nothing was removed; mend that, or start the control-plane nodes that are off (`regent status` shows them), then `regent up` again"),
             RecipeError::Unbalanced { endpoint, ref servers } => {
                 let hint = format!(
                     "have it lead port {}, on layer 4, to port 6443 of {servers}, as far as they answer; then `regent up` goes on",
