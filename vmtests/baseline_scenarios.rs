@@ -1,18 +1,20 @@
 //! `regent verify --against`: whether it tells a cluster that has become worse from one that is as it was.
 
+use std::fs::File;
 use std::time::Duration;
 
 use camino::{Utf8Path, Utf8PathBuf};
 use regent::image::NodeImage;
-use regent::verify::{Baseline, Worse};
-use serde_json::Value;
+use regent::verify::{Baseline, Worse, calibration_ms};
+use serde_json::{Value, json};
 
 use crate::cluster::Seen;
 use crate::lab::Result;
 use crate::operations::file;
-use crate::process::{finish_within, said};
+use crate::process::{finish_within, said, wait};
 use crate::program::Program;
-use crate::scenarios::expect;
+use crate::scenarios::{expect, patiently};
+use crate::spinners::Spinners;
 
 /// Runs of a baseline, as `docs/ci.md` has it.
 const RUNS: usize = 30;
@@ -51,6 +53,46 @@ pub fn a_worse_cluster_is_told_from_another_run(_: &NodeImage) -> Seen {
     program.down_after(worse(&program))
 }
 
+/// A machine that is busy as a gate begins is waited for. One that stays unlike the baseline's is refused.
+pub fn a_gate_waits_for_its_machine(_: &NodeImage) -> Seen {
+    let program = Program::with(&file(""))?;
+    program.down_after(busy(&program))
+}
+
+fn busy(program: &Program) -> Seen {
+    program.says(&["up"])?;
+    let directory = program.directory()?;
+    let (before, log) = (directory.join("before.json"), directory.join("log"));
+    // Nothing is worse than outages without an end, and a hundred of them can be compared with one run.
+    let made_up = |calibration_ms: f64| {
+        let baseline = json!({
+            "schema": "regent/baseline/v1",
+            "scenario": "link-down (4s) etcd-leader",
+            "calibration_ms": calibration_ms,
+            "figures": {"write_outage": vec![Value::Null; 100]},
+        });
+        std::fs::write(&before, baseline.to_string())
+    };
+    let args = [&FAULT[..], &["--against", before.as_str()]].concat();
+    made_up(calibration_ms())?;
+    let spinners = Spinners::start();
+    let (mut gate, told) = (program.command(&args)?, File::create(&log)?);
+    let mut gate = gate.stdout(told.try_clone()?).stderr(told).spawn()?;
+    let has_said = |words: &str| {
+        let told = std::fs::read_to_string(&log)?;
+        expect(told.contains(words), format!("`{words}` in {told}"))
+    };
+    let noticed = patiently(|| has_said("cannot be compared"));
+    drop(spinners);
+    let status = wait(&mut gate)?;
+    noticed.and(has_said("no worse than the baseline"))?;
+    expect(status.success(), format!("a pass, not {status}"))?;
+    made_up(calibration_ms() / 3.0)?;
+    let told = program.refuses(&args, 3)?;
+    expect(told.contains("make a baseline on this machine"), told)?;
+    Ok("waited for while it was busy; refused as another one".to_owned())
+}
+
 /// Makes the cluster, and its baseline.
 fn baseline(program: &Program) -> Result<Utf8PathBuf> {
     program.says(&["up"])?;
@@ -68,10 +110,10 @@ fn unchanged(program: &Program) -> Seen {
         let both = [&against[..], &["--save", file.as_str()]].concat();
         // Whatever stops a pipeline counts: a run that is no pass, and a machine that is called another one.
         match series(program, FEWEST, &both)? {
-            (true, _) => println!("gate {gate} of {GATES} passes"),
-            (false, told) => {
+            (0, _) => println!("gate {gate} of {GATES} passes"),
+            (code, told) => {
                 println!("gate {gate} of {GATES} does not pass:\n{told}");
-                alarms.push(gate);
+                alarms.push(format!("{gate}: exit code {code}"));
             }
         }
         kept.extend(file.exists().then_some(file));
@@ -106,14 +148,14 @@ fn worse(program: &Program) -> Seen {
     ))
 }
 
-/// So many runs of the fault, whatever they are worth: whether the command passed, and what it said.
-fn series(program: &Program, runs: usize, kept: &[&str]) -> Result<(bool, String)> {
+/// So many runs of the fault, whatever they are worth: the command's exit code, and what it said.
+fn series(program: &Program, runs: usize, kept: &[&str]) -> Result<(i32, String)> {
     let runs = runs.to_string();
     let args = [&FAULT[..], &["--times", &runs], kept].concat();
     let ended = finish_within(program.command(&args)?, SERIES)?;
     let told = said(&ended);
     match ended.status.code() {
-        Some(code @ (0 | 1 | 3)) => Ok((code == 0, told)),
+        Some(code @ (0 | 1 | 3)) => Ok((code, told)),
         _ => Err(told.into()),
     }
 }

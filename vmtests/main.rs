@@ -63,6 +63,7 @@ mod settings_scenarios;
 mod snapshot_scenarios;
 mod soak;
 mod space_scenarios;
+mod spinners;
 mod verdicts;
 mod version_scenarios;
 

@@ -8,9 +8,6 @@
 //! - A lab on another host: its nodes are machines, which take minutes to boot where processors are emulated.
 //! - Another key for Secrets: API servers look for one once a minute, and it takes four.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::thread;
 use std::time::{Duration, Instant};
 
 use regent::fault::{self, Impairment};
@@ -42,6 +39,7 @@ use crate::server_scenarios;
 use crate::settings_scenarios;
 use crate::snapshot_scenarios;
 use crate::space_scenarios;
+use crate::spinners::Spinners;
 use crate::version_scenarios;
 
 /// Every long scenario.
@@ -53,6 +51,7 @@ pub const ALL: &[Scenario] = suite![
     Alone(matrix_scenarios::the_short_matrix),
     Alone(matrix_scenarios::the_matrix_of_twins),
     Alone(baseline_scenarios::a_worse_cluster_is_told_from_another_run),
+    Alone(baseline_scenarios::a_gate_waits_for_its_machine),
     Alone(baseline_scenarios::forty_gates_pass_what_is_unchanged),
     Alone(operations::an_upgrade_in_place_is_killed_with_the_leader),
     Alone(operations::a_rotation_is_killed_with_the_leader),
@@ -147,9 +146,6 @@ const LOSSES: usize = 10;
 /// How long the processors are kept busy.
 const BUSY: Duration = Duration::from_secs(600);
 
-/// Spinning threads for each processor: as many again as the machine can run beside the cluster's own work.
-const SPINNERS: usize = 2;
-
 /// A worker loses power: its pods must become Ready on the other one.
 async fn a_worker_is_lost(cluster: &Cluster) -> Seen {
     let lost = verify::Scenario::power_cut(Target::AnyWorker);
@@ -242,38 +238,5 @@ async fn no_false_alarm_under_full_load(cluster: &Cluster) -> Seen {
             BUSY.as_secs()
         )),
         Some(first) => Err(format!("{} false alarms, the first: {first}", alarms.len()).into()),
-    }
-}
-
-/// Threads that keep every processor busy until this is dropped.
-struct Spinners {
-    stop: Arc<AtomicBool>,
-    threads: Vec<thread::JoinHandle<()>>,
-}
-
-impl Spinners {
-    fn start() -> Self {
-        let processors = thread::available_parallelism().map_or(1, usize::from);
-        let stop = Arc::new(AtomicBool::new(false));
-        let spin = |_| {
-            let stop = Arc::clone(&stop);
-            thread::spawn(move || {
-                while !stop.load(Ordering::Relaxed) {
-                    std::hint::spin_loop();
-                }
-            })
-        };
-        let threads = (0..processors * SPINNERS).map(spin).collect();
-        Self { stop, threads }
-    }
-}
-
-impl Drop for Spinners {
-    fn drop(&mut self) {
-        self.stop.store(true, Ordering::Relaxed);
-        for thread in self.threads.drain(..) {
-            // A thread that only spins does not panic.
-            let _ = thread.join();
-        }
     }
 }

@@ -5,6 +5,7 @@ mod calibration;
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::io;
+use std::time::Duration;
 
 use camino::{Utf8Path, Utf8PathBuf};
 use serde::{Deserialize, Serialize};
@@ -30,6 +31,12 @@ const FALSE_ALARMS: f64 = 0.01;
 /// How many times as long a machine may take for the same work as another one, for figures of both to be compared. What is near its
 /// limits becomes slower out of proportion, and a much faster machine hides what has become worse.
 const OTHER_MACHINE: f64 = 1.5;
+
+/// How long a machine that is not as it was for the baseline may take to become so again. A virtual one's speed changes with what its host does.
+pub const SETTLING: Duration = Duration::from_secs(120);
+
+/// Of so many calibrations in a row the median shows that it has: a lucky one comes on a busy machine too.
+const SETTLED: usize = 5;
 
 /// What several runs of one scenario measured, as it is kept in a file.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -209,6 +216,14 @@ impl Baseline {
             true => Ok(slower.max(1.0)),
             false => Err(BaselineError::Machine { before_ms, now_ms }),
         }
+    }
+
+    /// Returns the calibration that counts for the next run, of those that were `taken` for it in the time `waited`; none if it takes another.
+    /// That is the first, unless it is of [another machine](Self::slower). Then the machine has [`SETTLING`] to be as it was.
+    pub fn settled(&self, taken: &[f64], waited: Duration) -> Option<f64> {
+        let latest = &taken[taken.len().saturating_sub(SETTLED)..];
+        let as_before = matches!(latest.len(), 1 | SETTLED) && self.slower(latest).is_ok();
+        median(latest.iter().copied()).filter(|_| as_before || waited >= SETTLING)
     }
 
     /// Returns what is worse in `now`, the most striking first, where the machine is so many times [slower](Self::slower).

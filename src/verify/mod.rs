@@ -45,7 +45,7 @@ mod workload;
 
 pub use api::ApiError;
 pub use balancing::Balancing;
-pub use baseline::{Baseline, BaselineError, Worse, calibration_ms, compared};
+pub use baseline::{Baseline, BaselineError, SETTLING, Worse, calibration_ms, compared};
 pub use budget::{Budget, BudgetCheck};
 pub use error::VerifyError;
 pub use etcd::EtcdError;

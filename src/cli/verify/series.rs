@@ -1,8 +1,10 @@
 //! `regent verify` of one fault: once, or several times in a row, and compared with earlier runs.
 
+use std::time::{Duration, Instant};
+
 use jiff::Timestamp;
 
-use super::{Verify, at_rest, conclude, healed_at_interrupt, target};
+use super::{UNTOUCHED, Verify, at_rest, conclude, healed_at_interrupt, target};
 use crate::cli::context::Context;
 use crate::cli::failure::{Failure, Outcome};
 use crate::ops::Opened;
@@ -33,7 +35,7 @@ impl Verify {
                     scenario.rate_hz = Some(verify::lasting_rate_hz().await);
                 }
                 if measures && here {
-                    calibrations.push(verify::calibration_ms());
+                    calibrations.push(calibrate(context, before.as_ref()).await?);
                 }
                 if let Some(before) = &before {
                     slower = before.slower(&calibrations).map_err(other_machine)?;
@@ -91,6 +93,29 @@ impl Verify {
         let worse = before.worse(now, slower);
         context.print(&verify::compared(&worse, slower), &worse)?;
         Ok(worse.is_empty())
+    }
+}
+
+/// Measures how fast this machine is: every second, for as long as it has not [settled](Baseline::settled).
+async fn calibrate(context: &Context, before: Option<&Baseline>) -> Result<f64, Failure> {
+    let Some(before) = before else {
+        return Ok(verify::calibration_ms());
+    };
+    let (begun, mut taken) = (Instant::now(), Vec::new());
+    loop {
+        taken.push(verify::calibration_ms());
+        if let Some(settled) = before.settled(&taken, begun.elapsed()) {
+            return Ok(settled);
+        }
+        if let ([_first], Err(other)) = (taken.as_slice(), before.slower(&taken)) {
+            let most = verify::SETTLING.as_secs();
+            let waiting = format!("{other}; waiting up to {most} s for that to pass");
+            context.events().warn(waiting);
+        }
+        tokio::select! {
+            () = tokio::time::sleep(Duration::from_secs(1)) => {}
+            () = context.interrupt.cancelled() => return Err(Failure::interrupted(UNTOUCHED)),
+        }
     }
 }
 

@@ -198,6 +198,30 @@ fn what_a_slower_machine_explains_is_not_the_clusters() {
     }
 }
 
+/// A single calibration, a quarter of a second, ended a gate before its first run.
+#[test]
+fn a_machine_has_time_to_be_as_it_was() {
+    let before = Baseline {
+        calibration_ms: Some(20.0),
+        ..runs(&mut Noise(5), 30, 0.0)
+    };
+    for (taken, counts, at_last) in [
+        (&[26.0][..], Some(26.0), 26.0),
+        (&[40.0], None, 40.0),
+        (&[10.0], None, 10.0),
+        (&[40.0, 20.0, 20.0], None, 20.0),
+        (&[40.0, 41.0, 42.0, 43.0, 20.0, 21.0], None, 41.0),
+        (
+            &[40.0, 41.0, 42.0, 43.0, 20.0, 22.0, 21.0],
+            Some(22.0),
+            22.0,
+        ),
+    ] {
+        assert_eq!(before.settled(taken, SETTLING / 2), counts, "{taken:?}");
+        assert_eq!(before.settled(taken, SETTLING), Some(at_last), "{taken:?}");
+    }
+}
+
 #[test]
 fn what_cannot_be_compared_is_refused() {
     let directory = tempfile::tempdir().unwrap();
