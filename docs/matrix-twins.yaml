@@ -1,9 +1,8 @@
-# `regent verify --matrix twins`: what cannot be tried on a cluster as it is, for the cluster of `regent init`. Rows are those of matrix.yaml, and
-# `twin` has them done to a lab that is what the cluster's file says, but for these keys. It is made for them and removed then; the cluster itself is
-# not touched, and need not run. `regent` in a command is about the twin, so `regent up` makes of it what the file says. With `after: WORDS` the fault
-# strikes a second after the command has said these.
+# The matrix of `regent verify --matrix twins`, for the default cluster. Each row runs on a temporary lab, created from
+# cluster.yaml with the keys under `twin` overridden. `regent up` in a row brings that lab to the real file. The real
+# cluster is not touched and need not run. docs/reference/matrices-and-baselines.md describes the keys.
 
-# The timers of kubeadm's guide, and Kubernetes' own (docs/failure-model.md). What `tuning: fast` makes of the same is in the other matrix.
+# The timers of kubeadm's guide and Kubernetes' defaults. matrix.yaml has the same faults with `tuning: fast`.
 - faults: [power-cut, kill]
   targets: [etcd-leader]
   twin: {loadBalancer.tuning: kubeadm-docs}
@@ -13,7 +12,7 @@
   twin: {loadBalancer.tuning: kubeadm-docs}
   expect: returns
 
-# A third control-plane node joins. Of two members of etcd neither may be lost.
+# A third control-plane node joins. Until it has, etcd needs both of its members.
 - faults: [power-cut]
   targets: [etcd-leader]
   hold: 10s
@@ -22,7 +21,7 @@
   after: join control plane
   expect: returns
 
-# One control-plane node by plain `kubeadm init` becomes three, and is lost as the others join it.
+# One control-plane node becomes three, and fails while the others join.
 - faults: [power-cut]
   targets: [etcd-leader]
   hold: 10s
@@ -31,7 +30,7 @@
   after: join control plane
   expect: returns
 
-# The next version of Kubernetes comes, and the first node has just left etcd for it.
+# An upgrade, just after the first node has left etcd.
 - faults: [power-cut]
   targets: [etcd-leader]
   hold: 10s
@@ -40,7 +39,7 @@
   after: join control plane
   expect: returns
 
-# A backup that nobody can read: the key is the SHA-256 of `nobody`.
+# A backup. No private key exists for this recipient, which is the SHA-256 of `nobody`.
 - faults: [power-cut]
   targets: [etcd-leader]
   hold: 10s

@@ -1,11 +1,8 @@
-# `regent verify --matrix`: what happens to whom, and what is expected of the cluster of `regent init` then. Every fault is done to every
-# target. Alone it does the rows with `short: true`; `--matrix all` does them all; `--matrix FILE` does
-# those of another file. `expect` is `survives` (every budget of the cluster's file is held), the longest outage (`12s`), `returns` (when the
-# fault is over), or `needs-help`. Faults have the names of `--fault`, but for `restart`, the load balancer's; some an amount: `packet-loss 30%`,
-# `packet-delay 500ms`, `clock-ahead 60s`, `component-kill etcd`. `hold: 60s` has one last so long. What cannot be done to a cluster is listed as
-# such, and costs nothing. With `during: COMMAND` the fault strikes while that is under way (at the end of this file).
+# The built-in fault matrix, with the results expected of the default cluster. `regent verify --matrix` runs the rows
+# marked `short: true`, and `--matrix all` runs every row. Each fault in a row is injected on each of its targets.
+# docs/reference/matrices-and-baselines.md describes the keys.
 
-# The short part. The first is held for 30 s, longer than any timer that the loss of a control-plane node sets off; most others end sooner. A lost
+# The short matrix. The default hold of 30 s outlasts every timer that the loss of a control-plane node starts. A lost
 # worker is held until its pods are Ready elsewhere.
 - faults: [power-cut]
   targets: [etcd-leader, any-worker]
@@ -21,39 +18,38 @@
   hold: 10s
   expect: survives
   short: true
-# What is left has no quorum, so nothing works until the nodes are back; then all of it does, and nothing is lost. And there is one load balancer:
-# nothing reaches the API without it.
+# Without quorum, or without the only load balancer, the API is down until the nodes return. No data is lost.
 - faults: [power-cut]
   targets: [etcd-quorum, virtual-ip-holder]
   hold: 10s
   expect: returns
   short: true
-# Over before the load balancer has taken it out: whoever was asking it has his answer then.
+# The pause ends before the load balancer drops the node, so pending requests are answered then.
 - faults: [pause]
   targets: [etcd-leader]
   hold: 5s
   expect: returns
   short: true
-# It lives, alone, and all nodes share this machine's processors: some requests are slow as long as it does (docs/failure-model.md).
+# The isolated node keeps running and shares this machine's CPUs, so some requests are slow during the fault.
 - faults: [link-down, packet-loss 30%, outbound-loss 100%]
   targets: [etcd-leader]
   hold: 10s
   expect: returns
   short: true
-# It is heard, and hears nobody.
+# The node can send but not receive.
 - faults: [packet-loss 100%]
   targets: [etcd-follower]
   hold: 10s
   expect: survives
   short: true
-# Only a part of it is gone, and is started again: by kubelet, or by systemd.
+# kubelet or systemd restarts the killed component.
 - faults: [component-kill kube-apiserver]
   targets: [etcd-leader]
   hold: 10s
   expect: survives
   short: true
-# Its API server lives, and answers whoever has an open connection to it with errors until etcd is back, for 6 s, and it has connected again: once that
-# took 3.5 s more. The hold is longer than what is expected, since an outage that ends in its last second counts as `returns`.
+# The API server stays up, and returns errors on open connections until it has reconnected to the restarted etcd.
+# The hold is longer than the expected outage, because an outage that ends in the hold's last second counts as `returns`.
 - faults: [component-kill etcd]
   targets: [etcd-leader]
   hold: 15s
@@ -73,26 +69,26 @@
   targets: [lb1]
   expect: survives
   short: true
-# What it runs goes on without it.
+# Pods keep running without kubelet.
 - faults: [component-stop kubelet]
   targets: [etcd-leader]
   hold: 10s
   expect: survives
   short: true
-# It is there and says nothing: who was asking it waits until his own patience ends, which is 10 s.
+# Pending requests wait for the clients' 10 s timeout.
 - faults: [component-pause kube-apiserver]
   targets: [etcd-leader]
   hold: 20s
   expect: 12s
   short: true
-# Its API server lives, and without etcd answers with errors only: to those whose connections to it are open, until they open others.
+# The API server stays up, and returns errors on open connections.
 - faults: [component-pause etcd]
   targets: [etcd-leader]
   hold: 10s
   expect: returns
   short: true
 
-# The rest: the same to others, and for longer. Whose leases are lost is held until they have moved.
+# The full matrix: other targets and longer holds. A node that holds leases stays down until they have moved.
 - faults: [power-cut]
   targets: [controller-manager-leader, busiest-api-server]
   hold: 20s
@@ -153,12 +149,12 @@
   targets: [any-worker]
   hold: 10s
   expect: returns
-# It has clients and no quorum: the other members do not hear it, and the load balancer does, until its API server says that it is not ready.
+# The member has no quorum, but its API server gets clients until it reports that it is not ready.
 - faults: [etcd-partition]
   targets: [etcd-leader, etcd-follower]
   hold: 10s
   expect: returns
-# Its etcd ends, and starts in vain until it can write again.
+# etcd exits, and cannot start until the directory is writable again.
 - faults: [disk-read-only]
   targets: [etcd-leader]
   hold: 10s
@@ -195,7 +191,7 @@
   targets: [any-worker]
   hold: 10s
   expect: survives
-# Its node is not Ready after 20 s, and its pods are out of their Services.
+# The node is NotReady after 20 s, and its pods leave their Services.
 - faults: [component-stop kubelet]
   targets: [any-worker]
   expect: survives
@@ -203,8 +199,8 @@
   targets: [virtual-ip-holder]
   hold: 5s
   expect: returns
-# Late packets take netem in the kernel. The others take virtual machines, or adopted servers, which these hit as a whole: containers share their
-# machine's disk and clock.
+# Packet delay needs netem in the kernel. The faults after it need virtual machines or adopted servers, because
+# containers share the host's disk and clock.
 - faults: [packet-delay]
   targets: [etcd-leader, etcd-follower]
   expect: returns
@@ -212,8 +208,7 @@
   targets: [etcd-leader]
   expect: returns
 
-# Faults in the middle of something else. Any command will do, and `regent` in it is about this cluster. Where it fails it is run again after the
-# fault, and has to end well then.
+# Faults during a command. A command that fails is run again after the fault, and must then succeed.
 - faults: [power-cut]
   targets: [etcd-leader]
   hold: 10s
@@ -229,4 +224,4 @@
   hold: 10s
   during: regent replace w1
   expect: returns
-# A join, a migration, an upgrade, a backup and another tuning take another cluster than this one: they are in matrix-twins.yaml.
+# Faults during a join, migration, upgrade or backup need a different cluster: see matrix-twins.yaml.

@@ -16,7 +16,7 @@ use crate::program::Program;
 use crate::scenarios::{expect, patiently};
 use crate::spinners::Spinners;
 
-/// Runs of a baseline, as `docs/ci.md` has it.
+/// Runs of a baseline, as `docs/guides/ci-gate.md` has it.
 const RUNS: usize = 30;
 
 /// Runs in which what is worse has to be found.
@@ -47,7 +47,7 @@ pub fn forty_gates_pass_what_is_unchanged(_: &NodeImage) -> Seen {
     program.down_after(unchanged(&program))
 }
 
-/// It is called worse where every election costs half a second more. In nine of ten tries: `docs/evidence.md`.
+/// It is called worse where every election costs half a second more. In nine of ten tries: `docs/reference/figures.md`.
 pub fn a_worse_cluster_is_told_from_another_run(_: &NodeImage) -> Seen {
     let program = Program::with(&file(""))?;
     program.down_after(worse(&program))

@@ -29,7 +29,7 @@ Examples:
   regent node partition m1         its etcd is alone, and clients reach its API server
   regent node heal m1              undo all of it
 
-What a driver cannot do it says; docs/failure-model.md has the table.")]
+Not every kind of node supports every fault; see docs/reference/faults.md.")]
 pub struct Node {
     #[command(subcommand)]
     verb: Verb,

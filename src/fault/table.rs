@@ -274,11 +274,11 @@ mod tests {
             .iter()
             .filter(|fault| matches!(fault, Fault::Outside(_)));
         assert_eq!(outside.count(), provider::Fault::ALL.len());
-        let model = include_str!("../../docs/failure-model.md");
+        let page = include_str!("../../docs/reference/faults.md");
         for name in names {
             assert!(
-                model.contains(&format!("`{name}`")),
-                "the failure model has no {name}"
+                page.contains(&format!("`{name}`")),
+                "docs/reference/faults.md does not list {name}"
             );
         }
     }

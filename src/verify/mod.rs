@@ -2,7 +2,7 @@
 //!
 //! [`run`] does a [`Scenario`] to a [`crate::site::Site`] and leaves its [`Evidence`] in a directory; [`judge`] turns
 //! evidence into a [`Verdict`] and is pure, so [`evaluate`] comes to the same verdict from the files at any later
-//! time. What is measured and how it is defined stands in `docs/failure-model.md`, the files in `docs/evidence.md`.
+//! time. What is measured and how it is defined stands in `docs/failure-model.md`, the files in `docs/reference/evidence.md`.
 
 mod api;
 mod balancing;

@@ -32,7 +32,7 @@ pub enum Ruling {
     Void,
 }
 
-/// A run's verdict, with what it rests on. Its JSON form is `verdict.json`, described in `docs/evidence.md`.
+/// A run's verdict, with what it rests on. Its JSON form is `verdict.json`, described in `docs/reference/evidence.md`.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub struct Verdict {
