@@ -16,15 +16,15 @@ build *TARGETS:
 vmtest *SCENARIOS: (build "--test" "vmtests")
     REGENT_VMTEST=1 cargo test --quiet --locked --test vmtests -- {{ SCENARIOS }}
 
-# The scenarios of CI, which has 90 minutes: the main one, and what is not judged by the clock (root)
+# The scenarios of CI: the main one alone, then one for each capability, two at a time (root)
 e2e: (build "--test" "vmtests")
-    REGENT_VMTEST=1 cargo test --quiet --locked --test vmtests -- --all
+    REGENT_VMTEST=1 cargo test --quiet --locked --test vmtests -- --all --parallel
 
-# The long suite, for a machine that does nothing else: the other scenarios, every failpoint from nothing and of every operation, the whole matrix, ten leaders lost in a row, ten minutes of full load; ten hours, or in parts: `just soak one_becomes_three`, `just soak --since=COMMIT`; leaves a table in docs/long-suite.md (root)
+# The long suite, for a machine that does nothing else: the other scenarios, every failpoint from nothing and of every operation, the whole matrix, ten leaders lost in a row, ten minutes of full load; ten hours, or in parts: `just soak one_becomes_three`, `just soak --since=COMMIT`; writes tables to target/reports/ (root)
 soak *SCENARIOS: (build "--test" "vmtests")
     REGENT_VMTEST=1 cargo test --quiet --locked --test vmtests -- --soak {{ SCENARIOS }}
 
-# Every version of Kubernetes built, brought up, without its etcd leader, and upgraded to the next; leaves a table in docs/versions.md and the README (root; some: `just versions 1.36 1.37`)
+# Every version of Kubernetes built, brought up, without its etcd leader, and upgraded to the next; writes target/reports/versions.md (root; some: `just versions 1.36 1.37`)
 versions *VERSIONS: (build "--test" "vmtests")
     {{ if VERSIONS == "" { "" } else { "REGENT_VERSIONS='" + VERSIONS + "'" } }} REGENT_VMTEST=1 cargo test --quiet --locked --test vmtests -- --soak every_version_of_kubernetes
 
@@ -36,13 +36,14 @@ test: build
 sabotage:
     cargo test --quiet --locked --lib -- verify::judge::sabotage
 
-# Mutants of what decides a verdict: its tests must notice each (docs/mutants.md; cargo-mutants, hours; a part: `--shard 0/8`)
+# Mutants of what decides a verdict: its tests must notice each (cargo-mutants, hours; a part: `--shard 0/8`)
 mutants *ARGS:
     cargo mutants {{ ARGS }} -- --locked --lib -- verify::judge verify::ledger verify::matrix verify::outage verify::probe verify::registers
 
-# Format and lints
+# Format and lints: Rust, shell and Go
 check:
     cargo fmt --check
+    .ci/lint
     cargo clippy --locked --all-targets -- -D warnings
 
 # The search for an order of calls beside porcupine's, on the same histories: generated ones, and those of evidence directories

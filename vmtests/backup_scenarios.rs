@@ -40,6 +40,45 @@ pub fn a_backup_brings_everything_back(image: &NodeImage) -> Seen {
     program.down_after(brought_back(&program, &key, &other))
 }
 
+/// The short form, on the cluster of the `Commands` scenarios: after `down`, a backup brings back the CA and the stored objects.
+pub fn a_backup_recreates_the_cluster(program: &Program) -> Seen {
+    program.is_as_planned()?;
+    let directory = program.directory()?;
+    let [key, backup] = ["key.txt", "backup.age"].map(|name| directory.join(name));
+    let identity = program.says(&["ssh", "m1", "age-keygen"])?;
+    std::fs::write(&key, &identity)?;
+    let recipient = identity
+        .split_whitespace()
+        .find(|word| word.starts_with("age1"));
+    let recipient = recipient.ok_or("age-keygen printed no public key")?;
+    let plain = std::fs::read_to_string(program.file()?)?;
+    program.write(&format!("{plain}backup: {{ recipient: {recipient} }}\n"))?;
+    let restored = back_up_and_recreate(program, &backup, &key);
+    program.write(&plain)?;
+    let took = restored?;
+    program.says(&["up"])?;
+    Ok(format!("recreated from the backup in {took:.1?}"))
+}
+
+fn back_up_and_recreate(program: &Program, backup: &Utf8Path, key: &Utf8Path) -> Result<Duration> {
+    let authority = || program.says(&["ssh", "m1", "cat /etc/kubernetes/pki/ca.crt"]);
+    let before = authority()?;
+    program.says(&["up"])?;
+    program.note("in-the-backup")?;
+    made(program, backup)?;
+    program.note("not-backed-up")?;
+    program.says(&["down"])?;
+    let begun = Instant::now();
+    program.says(&by("up", backup, key))?;
+    let took = begun.elapsed();
+    program.is_healthy()?;
+    expect(authority()? == before, "the same CA")?;
+    let stored = program.says(&["kubectl", "get", "configmaps", "--output=name"])?;
+    let as_backed_up = stored.contains("in-the-backup") && !stored.contains("not-backed-up");
+    expect(as_backed_up, stored)?;
+    Ok(took)
+}
+
 /// Makes a key in a directory; its file, and the recipient that it is for.
 pub fn age_key(
     directory: &Utf8Path,

@@ -23,8 +23,7 @@ use regent::spec::Driver;
 use regent::verify::{self, Ruling, Scenario, Verdict};
 
 use crate::place::{FILE, Place};
-use crate::runner::in_full;
-use crate::verdicts::is_only_late;
+use crate::retry::Retries;
 
 /// What became of a scenario: a line that says what was seen, or why it went wrong.
 pub type Seen = Result<String, Box<dyn Error>>;
@@ -101,15 +100,9 @@ impl Cluster {
         Ok(verify::headline(&self.passes(scenario).await?))
     }
 
-    /// The same; returns the whole verdict. Where it was only late there is another run, and only one: CI's machine is shared, and whoever has its
-    /// processors or its disk for a few seconds takes more than a budget allows for. In full nobody else does anything, and once has to be enough.
+    /// Like [`Self::survives`], but returns the whole verdict.
     pub async fn passes(&self, scenario: Scenario) -> Result<Verdict, Box<dyn Error>> {
-        let mut verdict = self.verdict(&scenario).await?;
-        if !in_full() && is_only_late(&verdict) {
-            println!("        LATE, once more: {}", verdict.reasons.join("; "));
-            self.healthy(RECOVERED).await?;
-            verdict = self.verdict(&scenario).await?;
-        }
+        let verdict = self.verdict(&scenario).await?;
         if verdict.verdict != Ruling::Pass {
             return Err(verify::summary(&verdict).into());
         }
@@ -117,16 +110,16 @@ impl Cluster {
         Ok(verdict)
     }
 
-    /// Does a scenario under load; whatever the verdict is. A run that is void proves nothing either way, as on a machine that
-    /// stalled: there is another one, and only one.
+    /// Runs a scenario under load and returns its verdict. A void run is retried.
     pub async fn verdict(&self, scenario: &Scenario) -> Result<Verdict, Box<dyn Error>> {
-        let verdict = self.run(scenario).await?;
-        if verdict.verdict != Ruling::Void {
-            return Ok(verdict);
+        let mut retries = Retries::default();
+        loop {
+            let verdict = self.run(scenario).await?;
+            if !retries.again(verdict.verdict, verdict.reasons.join("; ")) {
+                return Ok(verdict);
+            }
+            self.healthy(RECOVERED).await?;
         }
-        println!("        once more: {}", verdict.reasons.join("; "));
-        self.healthy(RECOVERED).await?;
-        self.run(scenario).await
     }
 
     async fn run(&self, scenario: &Scenario) -> Result<Verdict, Box<dyn Error>> {

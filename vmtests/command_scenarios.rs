@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use camino::{Utf8Path, Utf8PathBuf};
 use regent::name::NodeName;
+use regent::verify::Ruling;
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::cluster::Seen;
@@ -13,6 +14,7 @@ use crate::lab::Result;
 use crate::own_cluster::{LATER, WIDGET};
 use crate::process::{finish, killed, refuses, said, says, under_umask, wait};
 use crate::program::{FAILED, Program, USAGE};
+use crate::retry::Retries;
 use crate::runner::in_full;
 use crate::scenarios::{expect, patiently};
 use crate::verdicts::goes_well;
@@ -208,11 +210,11 @@ pub fn a_killed_verification_leaves_a_known_fault(program: &Program) -> Seen {
     Ok("named by status, in the way of verify, gone with the start".to_owned())
 }
 
-/// Begins a verification, and waits until it has cut w1. One that finds clients badly served, as on a machine that stalled, is void
-/// and ends without a fault: there is another one, and only one. Any other end is a failure.
+/// Starts a verification and waits until it has cut w1. A run that ends void before its fault is retried.
 fn until_cut(program: &Program, w1: &NodeName) -> Result<Ended> {
     let told = program.directory()?.join("verify.log");
-    for last in [false, true] {
+    let mut retries = Retries::default();
+    loop {
         let mut verify = verification(program, &told)?;
         let begun = Instant::now();
         while domain(program, w1)? != "off" && verify.0.try_wait()?.is_none() {
@@ -224,11 +226,9 @@ fn until_cut(program: &Program, w1: &NodeName) -> Result<Ended> {
             return Ok(verify);
         }
         let told = std::fs::read_to_string(&told)?;
-        let again = !last && told.contains("VOID");
+        let again = told.contains("VOID") && retries.again(Ruling::Void, &told);
         expect(again, format!("w1 is cut by `verify`, which says: {told}"))?;
-        println!("        once more: {told}");
     }
-    Err("w1 was not cut".into())
 }
 
 /// `regent verify` of w1's power, by a file that asks for another tuning. It writes what it says into a file.

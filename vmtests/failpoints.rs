@@ -9,6 +9,7 @@ use crate::cluster::Seen;
 use crate::lab::Result;
 use crate::process::{killed, said};
 use crate::program::Program;
+use crate::reports;
 use crate::scenarios::expect;
 
 /// Far more kills than there are points: an `up` that dies at one of them for ever must end.
@@ -36,8 +37,8 @@ const WITHOUT_DNS: [&str; 5] = [
     "--replicas=0",
 ];
 
-/// Where the table of [`each_failpoint_from_nothing`] lands.
-const TABLE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/failpoints.md");
+/// The report of [`each_failpoint_from_nothing`].
+const TABLE: &str = "failpoints.md";
 
 /// What stands above it.
 const HEAD: &str = "\
@@ -90,11 +91,11 @@ pub fn killed_at_every_step(program: &Program) -> Seen {
     ))
 }
 
-/// The same point by point, each from nothing; leaves a table in `docs/`. With `REGENT_FAILPOINTS=TEXT` only the points whose names
+/// The same point by point, each from nothing; writes a report. With `REGENT_FAILPOINTS=TEXT` only the points whose names
 /// contain the text are done again, and those that the table has not got.
 pub fn each_failpoint_from_nothing(_: &NodeImage) -> Seen {
     let only = std::env::var("REGENT_FAILPOINTS").ok();
-    let known = std::fs::read_to_string(TABLE).unwrap_or_default();
+    let known = reports::read(TABLE);
     let mut table = HEAD.to_owned();
     let (mut count, mut failed) = (0, Vec::new());
     let points = all()?;
@@ -115,7 +116,7 @@ pub fn each_failpoint_from_nothing(_: &NodeImage) -> Seen {
         }
         let _ = writeln!(table, "| `{name}` | {row} |");
     }
-    std::fs::write(TABLE, table)?;
+    reports::write(TABLE, &table)?;
     expect(failed.is_empty(), format!("healthy after each: {failed:?}"))?;
     Ok(format!("{count} of {reached} points, healthy after each"))
 }

@@ -11,13 +11,11 @@ use crate::cluster::Seen;
 use crate::lab::Result;
 use crate::operations::{FEWER, FROM_BACKUP, ONE, THREE, backup, file, lose_what_is_restored};
 use crate::program::{FAILED, Program};
+use crate::reports;
 use crate::scenarios::expect;
 
-/// Where the table lands.
-const TABLE: &str = concat!(
-    env!("CARGO_MANIFEST_DIR"),
-    "/docs/operations-leader-lost.md"
-);
+/// The name of the report.
+const TABLE: &str = "operations-leader-lost.md";
 
 /// What stands above it.
 const HEAD: &str = "\
@@ -122,7 +120,7 @@ const MOMENTS: [Moment; 9] = [
     },
 ];
 
-/// One cluster goes through all of them; leaves a table in `docs/`.
+/// One cluster goes through all of them; writes a report.
 pub fn the_leader_is_lost_amid_operations(image: &NodeImage) -> Seen {
     let program = Program::new()?;
     let backup = backup(&program, image)?;
@@ -152,7 +150,7 @@ pub fn the_leader_is_lost_amid_operations(image: &NodeImage) -> Seen {
         );
     }
     program.down()?;
-    std::fs::write(TABLE, table)?;
+    reports::write(TABLE, &table)?;
     Ok(format!("{} times, healthy after each", MOMENTS.len()))
 }
 

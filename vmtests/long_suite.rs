@@ -7,20 +7,18 @@ use std::time::Duration;
 
 use regent::cli::show::duration;
 
+use crate::reports;
 use crate::runner::Scenario;
 
-/// Where it lands.
-const TABLE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/long-suite.md");
-
-/// Some of its scenarios leave tables here, too.
-pub const README: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/README.md");
+/// The name of its report.
+const TABLE: &str = "long-suite.md";
 
 /// What stands above its own.
 const HEAD: &str = "\
 # The long suite
 
 Made by `just soak`, all of it or in parts (`just soak one_becomes_three`): each scenario as it last ran, and of which commit.
-A `-` means: not since 2026-12-22, when this table was begun. `just soak --since=COMMIT` goes on with a run of all of it: it leaves out what has
+A `-` means that it has not run in this checkout. `just soak --since=COMMIT` goes on with a run of all of it: it leaves out what has
 passed on that commit or a later one.
 
 | scenario | day | commit | took | seen |
@@ -45,15 +43,15 @@ pub fn note(suite: &[Scenario], name: &str, took: Duration, seen: &Result<String
         duration(took),
         seen.replace('|', "\\|").replace('\n', " ")
     );
-    let known = std::fs::read_to_string(TABLE).unwrap_or_default();
-    if let Err(error) = std::fs::write(TABLE, table(suite, &known, name, &row)) {
+    let known = reports::read(TABLE);
+    if let Err(error) = reports::write(TABLE, &table(suite, &known, name, &row)) {
         println!("{TABLE}: {error}");
     }
 }
 
 /// Whether a scenario's row says that it has passed, on this commit or a later one.
 pub fn has_passed_since(name: &str, since: &str) -> bool {
-    let known = std::fs::read_to_string(TABLE).unwrap_or_default();
+    let known = reports::read(TABLE);
     let passed = row_of(&known, name).filter(|row| !row.contains(FAILED));
     let commit = passed.and_then(|row| row.split(" | ").nth(2));
     commit.is_some_and(|commit| git(&["merge-base", "--is-ancestor", since, commit]).is_some())

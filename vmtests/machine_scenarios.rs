@@ -33,6 +33,30 @@ pub fn a_machine_suffers_as_a_server(image: &NodeImage) -> Seen {
     Ok("clock, full disk and late packets are proven and reverted; SysRq boots it".to_owned())
 }
 
+/// One virtual machine boots its own kernel with its planned identity, and keeps synced data through a power cut.
+pub fn a_vm_boots_and_survives_a_power_cut(image: &NodeImage) -> Seen {
+    let (state, plan) = (State::new()?, planned_machines("theta", 1)?);
+    let node = &plan.nodes[0];
+    let running = Running::start(state.path(), &plan, image)?;
+    let begun = Instant::now();
+    running.boot(node)?;
+    let booted = begun.elapsed();
+    let write = "echo kept >/etc/proof; sync; echo gone >/run/proof; uname -r";
+    let kernel = running.run(node, write)?;
+    let host_kernel = std::fs::read_to_string("/proc/sys/kernel/osrelease")?;
+    expect(kernel != host_kernel, "a kernel of its own")?;
+    running.inject(node, Fault::PowerCut)?;
+    expect(running.boot_identity(node)?.is_none(), "QEMU has ended")?;
+    running.heal(node)?;
+    let read = "hostname; cat /etc/proof; cat /run/proof 2>/dev/null || echo -";
+    let kept = running.run(node, read)?;
+    expect(kept == format!("{}\nkept\n-\n", node.name), kept)?;
+    drop(running);
+    state.down(&plan)?;
+    state.nothing_is_left()?;
+    Ok(format!("it answered after {booted:.1?}"))
+}
+
 /// Two machines boot with the identity that was planned for them, lose power, stand still, are shut down, and go; one comes back from a snapshot.
 pub fn machines_boot_and_lose_power(image: &NodeImage) -> Seen {
     let (state, plan) = (State::new()?, planned_machines("theta", 1)?);

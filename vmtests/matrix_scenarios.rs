@@ -5,16 +5,18 @@ use std::time::{Duration, Instant};
 use camino::Utf8PathBuf;
 use regent::cli::show::duration;
 use regent::image::NodeImage;
-use regent::verify::{self, Cell, Grade, Matrix};
+use regent::verify::{self, Cell, Grade, Matrix, Ruling};
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::cluster::Seen;
 use crate::command_scenarios::Ended;
 use crate::lab::Result;
-use crate::long_suite::{README, commit};
+use crate::long_suite::commit;
 use crate::operations::file;
 use crate::process::{finish_within, said, wait};
 use crate::program::{FAILED, Program};
+use crate::reports;
+use crate::retry::Retries;
 use crate::runner::in_full;
 use crate::scenarios::expect;
 
@@ -31,20 +33,24 @@ const DURING: &str = "pause (5s) of m2 during regent etcd defrag";
 /// Looking at a healthy cluster takes a second or two, and pods for the load come to its nodes: on a machine that others use, minutes.
 const BEGUN: Duration = Duration::from_secs(240);
 
-/// Where the table of the whole one lands.
-const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/matrix.md");
-
-/// And that of the one that is done to twins.
-const TWINS_PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/matrix-twins.md");
-
-/// That of the short one lands in the README, between these lines.
-const MARKS: [&str; 2] = [
-    "<!-- from here made by `just soak the_short_matrix` -->\n",
-    "<!-- until here -->\n",
-];
-
 /// It is to take an hour, and the bound is for a busy machine.
 const WHOLE: Duration = Duration::from_secs(3 * 3600);
+
+/// A matrix of one cell is graded without data loss and written as JUnit. Timing is not judged.
+pub fn a_matrix_runs_one_cell(program: &Program) -> Seen {
+    program.is_as_planned()?;
+    let file = program.directory()?.join("matrix.yaml");
+    let cell = "- {faults: [pause], targets: [w1], hold: 5s, expect: returns}\n";
+    std::fs::write(&file, cell)?;
+    let matrix = filled(program, &["verify", "--matrix", file.as_str()])?;
+    let graded = |cell: &Cell| matches!(cell.seen, Some(verify::Seen::Grade { .. }));
+    let sound = matches!(&matrix.cells[..], [cell] if graded(cell) && !breaks(cell));
+    expect(sound, matrix.text())?;
+    let junit = std::fs::read_to_string(newest(program)?.join("junit.xml"))?;
+    expect(junit.contains(r#"tests="1""#), junit)?;
+    program.is_healthy()?;
+    Ok(matrix.headline())
+}
 
 /// A matrix that is ended in its first run says how it goes on, and does: one cell, whose fault strikes during a command, loses no data and is in full as
 /// expected, the second cannot be done to containers, the third is done to a twin. A node that there is not is refused before anything is done.
@@ -131,25 +137,25 @@ pub fn a_matrix_goes_on_from_a_snapshot(program: &Program) -> Seen {
     ))
 }
 
-/// All of the matrix that comes with regent, on the cluster of `regent init`; leaves a table in `docs/`, and that of its short part in the README.
+/// All of the matrix that comes with regent, on the cluster of `regent init`; writes a report of it, and one of its short part.
 pub fn the_whole_matrix(_: &NodeImage) -> Seen {
     let program = Program::with(&file(""))?;
     let write = |all: &Matrix| {
         write_page(all)?;
         let mut short = all.clone();
         short.cells.retain(|cell| cell.short);
-        write_readme(&short)
+        write_short(&short)
     };
     program.down_after(matrix(&program, &["verify", "--matrix", "all"], write))
 }
 
-/// Its short part; leaves a table in the README.
+/// Its short part; writes a report.
 pub fn the_short_matrix(_: &NodeImage) -> Seen {
     let program = Program::with(&file(""))?;
-    program.down_after(matrix(&program, &["verify", "--matrix"], write_readme))
+    program.down_after(matrix(&program, &["verify", "--matrix"], write_short))
 }
 
-/// The one that is done to twins, of a cluster that does not run; leaves a table in `docs/`, and no lab.
+/// The one that is done to twins, of a cluster that does not run; writes a report, and leaves no lab.
 pub fn the_matrix_of_twins(_: &NodeImage) -> Seen {
     let program = Program::with(&file(""))?;
     let seen = as_expected(&program, &["verify", "--matrix", "twins"], write_twins)?;
@@ -171,17 +177,19 @@ fn as_expected(program: &Program, args: &[&str], write: impl Fn(&Matrix) -> Resu
     Ok(format!("{headline}, in {took}"))
 }
 
-/// Does what is open of the newest matrix, and once more what shows nothing, as on a machine that stalled.
+/// Runs the open cells of a matrix. Void cells stay open and are retried; `--resume` never repeats a graded cell.
 fn filled(program: &Program, args: &[&str]) -> Result<Matrix> {
     fill(program, args)?;
     let directory = newest(program)?;
-    let matrix = Matrix::begun(&directory)?;
-    if !matrix.cells.iter().any(Cell::is_open) {
-        return Ok(matrix);
+    let mut retries = Retries::default();
+    loop {
+        let matrix = Matrix::begun(&directory)?;
+        let void = matrix.cells.iter().any(Cell::is_open);
+        if !(void && retries.again(Ruling::Void, matrix.text())) {
+            return Ok(matrix);
+        }
+        fill(program, &["verify", "--resume", directory.as_str()])?;
     }
-    println!("        once more: {}", matrix.text());
-    fill(program, &["verify", "--resume", directory.as_str()])?;
-    Ok(Matrix::begun(&directory)?)
 }
 
 /// Whether the cluster broke its word about data.
@@ -242,11 +250,11 @@ Made by `just soak the_whole_matrix` on {day}, of commit {commit}: `regent verif
 *Survives*: every budget of the cluster's file was held. A time is the longest figure that was over its budget. *Returns*: all was well once the fault
 was over. The longest outage is that of any kind of request from outside; a watch may have been silent for longer. Half of the requests (P50) and 95 of 100 (P95) waited at most so long for an
 answer while the fault lasted, which is 30 s where no other time stands in brackets, but 10 s for
-`restart`, and for a lost worker until its pods are Ready elsewhere ([definitions](failure-model.md#definitions)). What is expected of each is in [matrix.yaml](matrix.yaml).
+`restart`, and for a lost worker until its pods are Ready elsewhere. The expectations are in `docs/matrix.yaml`.
 
 {table}"
     );
-    Ok(std::fs::write(PAGE, page)?)
+    reports::write("matrix.md", &page)
 }
 
 fn write_twins(matrix: &Matrix) -> Result {
@@ -260,33 +268,23 @@ Made by `just soak the_matrix_of_twins` on {day}, of commit {commit}: `regent ve
 {machine}. {headline}; the runs took {all}, without making the twins.
 
 The columns are those of [the other matrix](matrix.md). The file names no budgets, so a twin has those of its tuning.
-What is expected of each is in [matrix-twins.yaml](matrix-twins.yaml).
+What is expected of each is in `docs/matrix-twins.yaml`.
 
 {table}"
     );
-    Ok(std::fs::write(TWINS_PAGE, page)?)
+    reports::write("matrix-twins.md", &page)
 }
 
-fn write_readme(matrix: &Matrix) -> Result {
+fn write_short(matrix: &Matrix) -> Result {
     let (day, machine) = (jiff::Zoned::now().date(), machine());
     let (count, took, table) = (matrix.cells.len(), took(matrix), matrix.markdown());
-    let block = format!(
-        "
-<details><summary>What {count} faults cost clients, one after the other (<code>regent verify --matrix</code>, {took})</summary>
+    let page = format!(
+        "\
+# The short matrix
 
-{table}
-Made on {day}, {machine}. The longest outage is that of any kind of request from outside; a watch may have been silent for longer. Half of the requests (P50)
-and 95 of 100 (P95) waited at most so long for an answer while the fault lasted ([definitions](docs/failure-model.md#definitions)). `regent verify --matrix all` does over fifty more.
+`regent verify --matrix` on {day}, {machine}: {count} faults in {took}. The columns are those of [the whole matrix](matrix.md).
 
-</details>
-
-"
+{table}"
     );
-    let readme = std::fs::read_to_string(README)?;
-    let [from, to] = MARKS;
-    let parts = readme.split_once(from);
-    let parts = parts.and_then(|(above, rest)| Some((above, rest.split_once(to)?.1)));
-    let (above, below) = parts.ok_or("the README has no place for the table")?;
-    std::fs::write(README, format!("{above}{from}{block}{to}{below}"))?;
-    Ok(())
+    reports::write("matrix-short.md", &page)
 }

@@ -11,11 +11,12 @@ use crate::lab::Result;
 use crate::leader_lost::leads;
 use crate::process::{killed, said};
 use crate::program::Program;
+use crate::reports;
 use crate::scenarios::expect;
 use crate::version_scenarios::{build, in_place, newest};
 
-/// Where the table lands.
-const TABLE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/operations.md");
+/// The name of the report.
+const TABLE: &str = "operations.md";
 
 /// What stands above it.
 const HEAD: &str = "\
@@ -76,7 +77,7 @@ const IN_PLACE: &str = "an upgrade in place while the leader is lost";
 const AUTHORITIES: &str = "other authorities while the leader is lost";
 const NEW_NODES: &str = "an upgrade by new nodes while the leader is lost";
 
-/// One cluster goes through all of them; leaves a table in `docs/`.
+/// One cluster goes through all of them; writes a report.
 pub fn operations_killed_at_every_point(image: &NodeImage) -> Seen {
     let program = Program::new()?;
     let backup = backup(&program, image)?;
@@ -128,7 +129,7 @@ fn with_the_leader(name: &str, [before, after]: [&str; 2], begin: &[&str]) -> Se
 
 /// Writes the row of an operation; the others stay.
 fn note(name: &str, row: &str) -> Result {
-    let known = std::fs::read_to_string(TABLE)?;
+    let known = reports::read(TABLE);
     let names = OPERATIONS.map(|(name, ..)| name).into_iter();
     let rows = names.chain([IN_PLACE, AUTHORITIES, NEW_NODES]);
     let rows = rows.filter_map(|operation| {
@@ -142,7 +143,7 @@ fn note(name: &str, row: &str) -> Result {
         }
     });
     let table: String = std::iter::once(HEAD.to_owned()).chain(rows).collect();
-    Ok(std::fs::write(TABLE, table)?)
+    reports::write(TABLE, &table)
 }
 
 /// A cluster's file with these nodes.

@@ -11,6 +11,7 @@ use crate::cluster::Seen;
 use crate::lab::{Result, State};
 use crate::place;
 use crate::process::{finish, finish_within, killed, refuses, said, says};
+use crate::retry::Retries;
 use crate::runner::in_full;
 use crate::scenarios::{expect, patiently};
 
@@ -326,21 +327,21 @@ pub fn passes(command: impl Fn() -> Result<Command>) -> Result<serde_json::Value
     Ok(verdict)
 }
 
-/// Runs a verification. The verdict, whatever it is. On a machine that stalled a run may end before anything was done: there is another one,
-/// and only one.
+/// Runs a verification and returns its verdict. A void run is retried, unless its command has already changed the cluster:
+/// a second run would find nothing to do, and prove nothing.
 pub fn judged(command: impl Fn() -> Result<Command>) -> Result<serde_json::Value> {
-    let run = || -> Result<serde_json::Value> {
+    let mut retries = Retries::default();
+    loop {
         let verify = finish_within(command()?, LIMIT_UNDER_LOAD)?;
         let said = String::from_utf8_lossy(&verify.stdout);
-        match said.lines().last().map(str::parse::<serde_json::Value>) {
-            Some(Ok(verdict)) if verdict["verdict"].is_string() => Ok(verdict),
-            _ => Err(format!("no verdict: {}", self::said(&verify)).into()),
+        let verdict = match said.lines().last().map(str::parse::<serde_json::Value>) {
+            Some(Ok(verdict)) if verdict["verdict"].is_string() => verdict,
+            _ => return Err(format!("no verdict: {}", self::said(&verify)).into()),
+        };
+        let ruling = serde_json::from_value(verdict["verdict"].clone())?;
+        let repeatable = verdict["phases"]["fault_us"].is_null() || verdict["operation"].is_null();
+        if !(repeatable && retries.again(ruling, &verdict["reasons"])) {
+            return Ok(verdict);
         }
-    };
-    let verdict = run()?;
-    if verdict["verdict"] == "void" && verdict["phases"]["fault_us"].is_null() {
-        println!("        once more: {}", verdict["reasons"]);
-        return run();
     }
-    Ok(verdict)
 }

@@ -1,14 +1,13 @@
-//! Runs scenarios one after the other on one cluster, and counts.
+//! Selects scenarios, sets up the clusters that they share, and runs them.
 
 use std::error::Error;
 use std::process::ExitCode;
-use std::sync::Arc;
-use std::time::Instant;
+use std::sync::{Arc, mpsc};
 
 use futures::future::LocalBoxFuture;
 use regent::cli::interrupt;
-use regent::cli::show::{Face, Show, duration};
-use regent::event::chain;
+use regent::cli::show::{Face, Show};
+use regent::event::{Events, chain};
 use regent::image::NodeImage;
 use regent::lab::Lab;
 use regent::machine::{self, Finding, State};
@@ -17,10 +16,13 @@ use tokio_util::sync::CancellationToken;
 
 use crate::bench;
 use crate::cluster::{Cluster, RECOVERED, Seen};
+use crate::lanes::{self, Anchor, MACHINE};
 use crate::long_suite;
 use crate::place::{self, Place};
 use crate::program::Program;
+use crate::runner_tests;
 use crate::snapshot_scenarios::{the_cluster_is_kept, the_cluster_is_put_back};
+use crate::tally::Tally;
 
 /// A scenario: its name, and how it runs.
 pub struct Scenario {
@@ -30,9 +32,12 @@ pub struct Scenario {
 
 /// How a scenario runs.
 pub enum How {
-    /// On labs of containers of its own, while the shared cluster is not there.
+    /// On container labs of its own, while no other scenario runs.
     Alone(fn(&NodeImage) -> Seen),
-    /// The same with virtual machines. Skipped where what they need is not installed.
+    /// Like `Alone`, but `--parallel` runs it next to another scenario. It must not judge timing, and its labs need names
+    /// that no other scenario uses. That rules out a `Program`, whose cluster always has the same name.
+    Parallel(fn(&NodeImage) -> Seen),
+    /// Like `Parallel`, on virtual machines. Skipped if QEMU is not installed.
     Machines(fn(&NodeImage) -> Seen),
     /// By the program's commands, on a cluster of their own that the first of them brings up.
     Commands(fn(&Program) -> Seen),
@@ -65,7 +70,11 @@ pub(crate) use suite;
 
 /// Whether this is the long suite. What CI has as well, the long suite does in full: again and again, or in every way.
 pub fn in_full() -> bool {
-    std::env::args().any(|arg| arg == "--soak")
+    has_flag("--soak")
+}
+
+fn has_flag(flag: &str) -> bool {
+    std::env::args().any(|arg| arg == flag)
 }
 
 /// Runs the scenarios that the arguments ask for; the long ones only by name or with `--soak`.
@@ -98,31 +107,20 @@ pub fn main(all: &'static [Scenario], long: &'static [Scenario]) -> ExitCode {
         println!("scenarios yet to pass since {since}: {}", chosen.len());
     }
     long_suite::begin();
-    let mut count = Count {
-        long,
-        ..Count::default()
-    };
+    let tally = Tally::new(long);
     if !switched_on("REGENT_VMTEST") {
+        runner_tests::run(&tally);
         println!("SKIPPED, every scenario: they make a lab, which takes minutes and needs root");
         println!("`just vmtest` runs the main one, `just e2e` all; both set REGENT_VMTEST=1");
-        count.skipped = chosen.len();
+        tally.not_requested(chosen.len());
     } else if let Some(lacking) = lacking(needs()) {
         for scenario in &chosen {
-            count.skip(scenario.name, &lacking);
+            tally.skip(scenario.name, &lacking);
         }
-    } else if let Err(error) = run_all(&chosen, &mut count) {
-        println!("FAILED  {}", chain(&*error));
-        count.failed += 1;
+    } else if let Err(error) = run_all(&chosen, &tally) {
+        tally.error(&*error);
     }
-    println!(
-        "\n{} passed, {} failed, {} skipped",
-        count.passed, count.failed, count.skipped
-    );
-    if count.failed == 0 {
-        ExitCode::SUCCESS
-    } else {
-        ExitCode::FAILURE
-    }
+    tally.finish()
 }
 
 /// How many runs `--bench` asks for.
@@ -133,16 +131,6 @@ fn bench_runs(args: &[String]) -> Option<usize> {
             .and_then(|runs| runs.parse().ok())
             .unwrap_or(3),
     )
-}
-
-/// What became of the scenarios.
-#[derive(Default)]
-struct Count {
-    /// Those that have a table.
-    long: &'static [Scenario],
-    passed: usize,
-    failed: usize,
-    skipped: usize,
 }
 
 /// The scenarios of both suites, each once.
@@ -194,70 +182,188 @@ fn lacking(findings: Vec<Finding>) -> Option<String> {
     (!lacking.is_empty()).then(|| format!("lacks what a lab needs: {}", lacking.join("; ")))
 }
 
-/// Runs the scenarios that need no cluster, then those that share one.
-fn run_all(scenarios: &[&'static Scenario], count: &mut Count) -> Result<(), Box<dyn Error>> {
+/// A scenario that creates its own labs, and the kind of their nodes.
+type OwnLab = (&'static str, fn(&NodeImage) -> Seen, Driver);
+
+/// Work that one lane does from start to end.
+enum Job {
+    OwnLab(OwnLab),
+    Commands(Vec<ByCommand>),
+    /// The sender is dropped once the main scenario, which judges timing, has ended.
+    Shared(Vec<OnCluster>, mpsc::Sender<()>),
+}
+
+/// What all jobs of a run use.
+struct Run<'a> {
+    place: Place,
+    show: Show,
+    interrupted: CancellationToken,
+    tally: &'a Tally,
+}
+
+/// Runs the `Alone` scenarios, then the others: one at a time, or in two lanes with `--parallel`.
+fn run_all(scenarios: &[&'static Scenario], tally: &Tally) -> Result<(), Box<dyn Error>> {
     let interrupted = interrupt::listen(false)?;
     let show = Show::start(Face::choose(false))?;
     let place = Place::open(&show.events())?;
     // What an earlier run kept is not what this run makes.
     Lab::down(&place.paths, &show.events())?;
+    let run = Run {
+        place,
+        show,
+        interrupted,
+        tally,
+    };
+    let (mut alone, mut jobs) = (Vec::new(), Vec::new());
     let (mut shared, mut commands) = (Vec::new(), Vec::new());
-    for scenario in scenarios {
-        match scenario.run {
-            How::Alone(run) => {
-                run_alone(scenario.name, run, Driver::Lxc, &place, &show, count);
-            }
+    for Scenario { name, run } in scenarios {
+        match *run {
+            How::Alone(run) => alone.push(Job::OwnLab((name, run, Driver::Lxc))),
+            How::Parallel(run) => jobs.push(Job::OwnLab((name, run, Driver::Lxc))),
             How::Machines(run) => match lacking(machine::for_machines()) {
-                Some(lacking) => count.skip(scenario.name, &lacking),
-                None => run_alone(scenario.name, run, Driver::Qemu, &place, &show, count),
+                Some(lacking) => tally.skip(name, &lacking),
+                None => jobs.push(Job::OwnLab((name, run, Driver::Qemu))),
             },
-            How::Commands(run) => commands.push((scenario.name, run)),
-            How::Shared(run) => shared.push((scenario.name, run)),
-        }
-        if interrupted.is_cancelled() {
-            return Err("interrupted".into());
+            How::Commands(run) => commands.push((*name, run)),
+            How::Shared(run) => shared.push((*name, run)),
         }
     }
-    if !commands.is_empty() {
-        by_command(&commands, &interrupted, &show, count)?;
+    let (timed, timed_ended) = mpsc::channel();
+    let commands = (!commands.is_empty()).then_some(Job::Commands(commands));
+    let shared = (!shared.is_empty()).then_some(Job::Shared(shared, timed));
+    let work = |job| run.job(job);
+    lanes::run(alone, None, work)?;
+    if has_flag("--parallel") && !in_full() && !run.interrupted.is_cancelled() {
+        let anchor = Anchor::start(&run.place.image)?;
+        // The longest jobs start first, so that both lanes end at about the same time.
+        let jobs = shared.into_iter().chain(commands).chain(jobs);
+        lanes::run(jobs.collect(), Some(timed_ended), work)?;
+        run.scenario("the_host_is_unchanged", || anchor.end());
+    } else {
+        jobs.extend(commands.into_iter().chain(shared));
+        lanes::run(jobs, None, work)?;
     }
-    if interrupted.is_cancelled() {
-        return Err("interrupted".into());
+    match run.interrupted.is_cancelled() {
+        true => Err("interrupted".into()),
+        false => Ok(()),
     }
-    if shared.is_empty() {
-        return Ok(());
-    }
-    let failed_before = count.failed;
-    if let Err(error) = on_cluster(&place, &show, &interrupted, &shared, count) {
-        println!("FAILED  {}", chain(&*error));
-        count.failed += 1;
-    }
-    if count.failed > failed_before && keep() {
-        println!("{}", way_in());
-        return Ok(());
-    }
-    let begin = begin("nothing_is_left");
-    let down = Lab::down(&place.paths, &show.events());
-    let result = down
-        .map(|()| "the lab is down".to_owned())
-        .map_err(Into::into);
-    count.end("nothing_is_left", &show, begin, result);
-    Ok(())
 }
 
-/// Runs a scenario that makes labs of its own, with what their nodes boot.
-fn run_alone(
-    name: &'static str,
-    run: fn(&NodeImage) -> Seen,
-    driver: Driver,
-    place: &Place,
-    show: &Show,
-    count: &mut Count,
-) {
-    let begin = begin(name);
-    let image = place.image_of(driver, &show.events());
-    let result = image.and_then(|image| guarded(run, &image));
-    count.end(name, show, begin, result);
+impl Run<'_> {
+    fn events(&self) -> Events {
+        self.show.events()
+    }
+
+    fn job(&self, job: Job) {
+        if self.interrupted.is_cancelled() {
+            return;
+        }
+        match job {
+            Job::OwnLab((name, run, driver)) => {
+                self.scenario(name, || {
+                    guarded(run, &self.place.image_of(driver, &self.events())?)
+                });
+            }
+            Job::Commands(scenarios) => {
+                if let Err(error) = self.by_command(&scenarios) {
+                    self.tally.error(&*error);
+                }
+            }
+            Job::Shared(scenarios, timed) => self.shared(&scenarios, timed),
+        }
+    }
+
+    /// Runs one scenario and records its result. Returns true if it passed.
+    fn scenario(&self, name: &str, run: impl FnOnce() -> Seen) -> bool {
+        let _running = MACHINE.share();
+        self.tally.record(name, || {
+            let result = run();
+            self.show.flush();
+            result
+        })
+    }
+
+    /// Runs the `Commands` scenarios, then deletes their cluster. After a failure the next scenario gets the cluster as it
+    /// was after the first one that passed, or creates a new one if none has.
+    fn by_command(&self, scenarios: &[ByCommand]) -> Result<(), Box<dyn Error>> {
+        let program = Program::new()?;
+        let passes = |(name, run): ByCommand| self.scenario(name, || run(&program));
+        let (mut passed, mut kept) = (None, false);
+        for scenario in scenarios {
+            match passed {
+                _ if self.interrupted.is_cancelled() => {}
+                Some(true) if !kept => kept = passes(KEPT),
+                Some(false) => {
+                    passes(if kept { PUT_BACK } else { DOWN });
+                }
+                _ => {}
+            }
+            if self.interrupted.is_cancelled() {
+                break;
+            }
+            passed = Some(passes(*scenario));
+        }
+        passes(DOWN);
+        Ok(())
+    }
+
+    /// Runs the `Shared` scenarios, then deletes their cluster unless it is kept for debugging.
+    fn shared(&self, scenarios: &[OnCluster], timed: mpsc::Sender<()>) {
+        let passed = self.on_cluster(scenarios, timed).unwrap_or_else(|error| {
+            self.tally.error(&*error);
+            false
+        });
+        if !passed && keep() {
+            println!("{}", way_in());
+            return;
+        }
+        self.scenario("nothing_is_left", || {
+            Lab::down(&self.place.paths, &self.events())?;
+            Ok("the lab is down".to_owned())
+        });
+    }
+
+    /// Creates the shared cluster, which counts as a scenario, and runs the others on it. Returns true if all passed.
+    fn on_cluster(
+        &self,
+        scenarios: &[OnCluster],
+        timed: mpsc::Sender<()>,
+    ) -> Result<bool, Box<dyn Error>> {
+        let (place, interrupted) = (&self.place, &self.interrupted);
+        let lab = Arc::new(Lab::enter(&place.paths, &place.plan, &self.events())?);
+        let runtime = lab.runtime()?;
+        lab.enter_network()?;
+        let cluster = runtime.block_on(Cluster::new(place, lab, &self.events()));
+        let result = cluster.map(|cluster| {
+            let created = self.scenario("from_one_file_to_a_cluster", || {
+                runtime.block_on(unless(interrupted, cluster.up()))?;
+                let nodes = place.plan.nodes.len();
+                Ok(format!("{nodes} nodes, every check holds"))
+            });
+            let (mut passed, mut timed) = (created, Some(timed));
+            for (name, run) in scenarios {
+                if !created || interrupted.is_cancelled() || (!passed && keep()) {
+                    break;
+                }
+                passed &= self.scenario(name, || {
+                    runtime.block_on(unless(interrupted, async {
+                        cluster.is_as_planned().await?;
+                        let seen = run(&cluster).await?;
+                        // A scenario that leaves the cluster unhealthy fails, not the next one.
+                        cluster.healthy(RECOVERED).await?;
+                        Ok(seen)
+                    }))
+                });
+                drop(timed.take());
+            }
+            // Connections may spawn tasks as they close.
+            runtime.block_on(async { drop(cluster) });
+            passed
+        });
+        // A libvirt call that hangs must not keep the process from going on.
+        runtime.shutdown_background();
+        result
+    }
 }
 
 /// Runs a scenario to its end; one whose assertion fails has failed, and the others run all the same.
@@ -274,127 +380,11 @@ const KEPT: ByCommand = ("the_cluster_is_kept", the_cluster_is_kept);
 const PUT_BACK: ByCommand = ("the_cluster_is_put_back", the_cluster_is_put_back);
 const DOWN: ByCommand = ("case_down_time", Program::down_at_once);
 
-/// Runs scenarios by the program's commands; the last is the end of their cluster. What one that fails leaves of it is not the next one's: that gets
-/// the cluster as it was after the first that passed, or makes it from nothing where none has.
-fn by_command(
-    scenarios: &[ByCommand],
-    interrupted: &CancellationToken,
-    show: &Show,
-    count: &mut Count,
-) -> Result<(), Box<dyn Error>> {
-    let program = Program::new()?;
-    let mut passes = |(name, run): ByCommand| {
-        let begun = begin(name);
-        count.end(name, show, begun, run(&program))
-    };
-    let (mut passed, mut kept) = (None, false);
-    for scenario in scenarios {
-        match passed {
-            _ if interrupted.is_cancelled() => {}
-            Some(true) if !kept => kept = passes(KEPT),
-            Some(false) => {
-                passes(if kept { PUT_BACK } else { DOWN });
-            }
-            _ => {}
-        }
-        if interrupted.is_cancelled() {
-            break;
-        }
-        passed = Some(passes(*scenario));
-    }
-    passes(DOWN);
-    Ok(())
-}
-
 /// A scenario on the shared cluster.
 type OnCluster = (
     &'static str,
     for<'a> fn(&'a Cluster) -> LocalBoxFuture<'a, Seen>,
 );
-
-/// Makes the cluster, which is a scenario of its own, and runs the others on it.
-fn on_cluster(
-    place: &Place,
-    show: &Show,
-    interrupted: &CancellationToken,
-    scenarios: &[OnCluster],
-    count: &mut Count,
-) -> Result<(), Box<dyn Error>> {
-    let first = "from_one_file_to_a_cluster";
-    let begun = begin(first);
-    let lab = Arc::new(Lab::enter(&place.paths, &place.plan, &show.events())?);
-    let runtime = lab.runtime()?;
-    lab.enter_network()?;
-    let result = runtime.block_on(async {
-        let cluster = Cluster::new(place, lab, &show.events()).await?;
-        let up = unless(interrupted, cluster.up()).await;
-        let nodes = place.plan.nodes.len();
-        let result = up.map(|_| format!("{nodes} nodes, every check holds"));
-        if !count.end(first, show, begun, result) {
-            return Ok(());
-        }
-        for (name, run) in scenarios {
-            let begun = begin(name);
-            let result = unless(interrupted, async {
-                cluster.is_as_planned().await?;
-                let seen = run(&cluster).await?;
-                // What it leaves unwell is its own failure, not the next one's.
-                cluster.healthy(RECOVERED).await?;
-                Ok(seen)
-            });
-            let passed = count.end(name, show, begun, result.await);
-            if interrupted.is_cancelled() || (!passed && keep()) {
-                break;
-            }
-        }
-        Ok(())
-    });
-    // A libvirt call that hangs must not keep the process from going on.
-    runtime.shutdown_background();
-    result
-}
-
-fn begin(name: &str) -> Instant {
-    println!("running {name}");
-    Instant::now()
-}
-
-impl Count {
-    /// Says that a scenario does not run, and counts it: where the scenarios are what counts, as a failure.
-    fn skip(&mut self, name: &str, lacking: &str) {
-        println!("SKIPPED {name}: this machine {lacking}");
-        if std::env::var("CI").is_ok_and(|ci| ci == "true") {
-            println!("with CI=true that is a failure");
-            self.failed += 1;
-        } else {
-            self.skipped += 1;
-        }
-    }
-
-    /// Says what became of a scenario, and counts it; true if it passed.
-    fn end(&mut self, name: &str, show: &Show, begun: Instant, result: Seen) -> bool {
-        show.flush();
-        let took = begun.elapsed();
-        let result = result.map_err(|error| chain(&*error));
-        // Otherwise it is not judged by all that its row stands for.
-        if in_full() {
-            long_suite::note(self.long, name, took, &result);
-        }
-        let took = duration(took);
-        match result {
-            Ok(seen) => {
-                println!("ok      {name} ({took}): {seen}");
-                self.passed += 1;
-                true
-            }
-            Err(why) => {
-                println!("FAILED  {name} ({took}): {why}");
-                self.failed += 1;
-                false
-            }
-        }
-    }
-}
 
 /// Awaits `work` unless the user interrupts.
 async fn unless<T>(

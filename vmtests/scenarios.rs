@@ -25,64 +25,36 @@ use crate::server_scenarios;
 use crate::settings_scenarios;
 use crate::snapshot_scenarios;
 use crate::space_scenarios;
-use crate::version_scenarios;
 
-/// Every scenario of CI, in the order in which they run. The first is the main one. Some repeat in the long suite what they do once here.
+/// The scenarios of CI: one for each capability. The first is the main one.
+///
+/// CI may take twice as long as `./setup vmtest`, so repetitions and slow variants belong in [`crate::soak`].
 pub const ALL: &[Scenario] = suite![
     Shared(failover_of_the_etcd_leader),
     Shared(up_again_changes_nothing),
     Shared(the_commands_see_the_cluster),
-    Shared(a_cluster_that_breaks_its_word_fails),
     Shared(platform_scenarios::case_e2e),
     Shared(platform_scenarios::case_pod_to_lb),
     Shared(platform_scenarios::case_dns),
-    Shared(platform_scenarios::services_survive_a_restart_of_kube_proxy),
-    Shared(platform_scenarios::a_dead_backend_does_not_outlast_its_endpoint),
     Shared(platform_scenarios::case_dns_outside),
-    Shared(platform_scenarios::case_propagation),
-    Shared(platform_scenarios::case_reboot),
-    Shared(recovery_scenarios::case_mark),
-    Shared(recovery_scenarios::case_readd),
     Shared(recovery_scenarios::damage_on_every_node_is_mended),
-    Shared(recovery_scenarios::deleted_dns_comes_back),
-    Shared(recovery_scenarios::ended_certificates_are_renewed),
     Shared(key_scenarios::tokens_get_another_key),
-    Shared(key_scenarios::authorities_are_replaced),
-    Shared(recovery_scenarios::case_lost_disk),
-    Shared(recovery_scenarios::case_stale),
-    Alone(lab_scenarios::a_lab_comes_and_goes),
-    Alone(lab_scenarios::faults_bite_and_heal),
-    Alone(lab_scenarios::labs_do_not_see_each_other),
-    Alone(lab_scenarios::dead_daemons_are_started_again),
-    Alone(lab_scenarios::case_foreign),
-    Alone(lab_scenarios::killed_at_any_moment),
     Commands(failpoints::killed_at_every_step),
     Commands(command_scenarios::case_secrets),
-    Commands(command_scenarios::case_added_node),
-    Commands(settings_scenarios::labels_and_names_reach_a_running_cluster),
     Commands(command_scenarios::case_other_file),
     Commands(command_scenarios::a_change_is_rehearsed),
-    Commands(command_scenarios::case_sighup),
-    Commands(command_scenarios::two_operators_at_once),
-    Commands(command_scenarios::a_killed_verification_leaves_a_known_fault),
-    Commands(matrix_scenarios::a_matrix_is_gone_on_with),
-    Commands(command_scenarios::case_exit_hang),
-    Commands(command_scenarios::case_proxy),
-    Commands(command_scenarios::case_umask),
-    Commands(command_scenarios::kubectl_needs_a_kubeconfig),
-    Commands(command_scenarios::case_crd),
+    Commands(matrix_scenarios::a_matrix_runs_one_cell),
     Commands(space_scenarios::etcd_is_out_of_space),
     Commands(snapshot_scenarios::a_snapshot_brings_the_lab_back),
     Commands(quorum_scenarios::one_of_two_members_is_lost),
-    Alone(external_scenarios::a_load_balancer_and_a_node_of_etcd_are_lost),
-    Alone(backup_scenarios::a_backup_brings_everything_back),
-    Alone(server_scenarios::six_servers_are_looked_at),
-    Alone(server_scenarios::unlike_servers_become_a_cluster),
-    Alone(server_scenarios::servers_become_a_cluster),
-    Alone(server_scenarios::somebody_s_cluster_becomes_highly_available),
-    Alone(server_scenarios::somebody_s_load_balancer_stays),
-    Alone(version_scenarios::one_node_stays_as_kubernetes_changes),
-    Machines(machine_scenarios::machines_boot_and_lose_power),
+    Commands(backup_scenarios::a_backup_recreates_the_cluster),
+    Commands(settings_scenarios::a_changed_flag_recreates_the_control_plane),
+    Alone(lab_scenarios::a_lab_comes_and_goes),
+    Parallel(server_scenarios::adopted_cluster_gets_two_more_nodes),
+    Parallel(external_scenarios::a_load_balancer_and_a_node_of_etcd_are_lost),
+    Machines(machine_scenarios::a_vm_boots_and_survives_a_power_cut),
+    Parallel(server_scenarios::servers_are_load_balancers),
+    Parallel(lab_scenarios::faults_bite_and_heal),
 ];
 
 /// The power of the node with the etcd leader is cut while clients read, write and watch. Others are elected, the
@@ -249,7 +221,7 @@ fn examined_as_machines(
 /// While a worker loses one packet in a hundred, which alone passes and is proven however few it gets, somebody deletes an acknowledged write and takes CoreDNS away: the
 /// verdict is a failure, and says so of both. Nobody does before the fault, however long a busy machine takes to come so far:
 /// clients that are badly served hold it up.
-async fn a_cluster_that_breaks_its_word_fails(cluster: &Cluster) -> Seen {
+pub async fn a_cluster_that_breaks_its_word_fails(cluster: &Cluster) -> Seen {
     const NAMESPACES: &str =
         "kubectl --kubeconfig /etc/kubernetes/admin.conf get namespaces --output name";
     // Namespaces of runs before may still be there, and that of a load which was too much.

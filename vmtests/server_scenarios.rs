@@ -55,10 +55,10 @@ pub use leaving::{
 pub use life::{somebody_s_cluster_outlives_its_first_node, somebody_s_upgrade_is_rehearsed};
 pub use other_systems::{servers_have_an_older_debian, servers_have_ubuntu_s_programs};
 pub use somebody::{
-    somebody_s_cluster_becomes_highly_available, somebody_s_cluster_behind_a_jump_host,
-    somebody_s_cluster_is_rehearsed_on, somebody_s_data_is_rehearsed_on,
-    somebody_s_endpoint_is_no_single_node, somebody_s_etcd_is_external,
-    somebody_s_first_node_is_replaced, somebody_s_load_balancer_stays,
+    adopted_cluster_gets_two_more_nodes, somebody_s_cluster_becomes_highly_available,
+    somebody_s_cluster_behind_a_jump_host, somebody_s_cluster_is_rehearsed_on,
+    somebody_s_data_is_rehearsed_on, somebody_s_endpoint_is_no_single_node,
+    somebody_s_etcd_is_external, somebody_s_first_node_is_replaced, somebody_s_load_balancer_stays,
     somebody_s_loss_of_a_node_is_rehearsed,
 };
 pub use speed::five_servers_become_a_cluster;

@@ -44,6 +44,25 @@ pub fn labels_and_names_reach_a_running_cluster(program: &Program) -> Seen {
     Ok(format!("{took:.1} s"))
 }
 
+/// A rolling change without load: the control-plane nodes are recreated one by one, as in an upgrade by new nodes.
+/// The cluster keeps the flag, so this has to be the last `Commands` scenario.
+pub fn a_changed_flag_recreates_the_control_plane(program: &Program) -> Seen {
+    const HAS_FLAG: &str =
+        "grep -q -e --profiling=false /etc/kubernetes/manifests/kube-apiserver.yaml";
+    program.is_as_planned()?;
+    program.note("before-the-flag")?;
+    let flagged = program.other_file(WORKER, FLAGGED)?;
+    let begun = Instant::now();
+    says(program.command_with(&flagged, &["up"])?)?;
+    let took = begun.elapsed();
+    for node in ["m1", "m2"] {
+        program.says(&["ssh", node, HAS_FLAG])?;
+    }
+    program.is_healthy()?;
+    program.keeps(&["before-the-flag".to_owned()])?;
+    Ok(format!("both API servers have it after {took:.1?}"))
+}
+
 /// A flag of API servers comes with new control-plane nodes, one after the other, under load, and goes the same way. One that they do not know
 /// is refused at once.
 pub fn a_flag_reaches_a_running_cluster(program: &Program) -> Seen {

@@ -1,12 +1,11 @@
-//! The long suite, `just soak`: what one failover does not show, and what CI has no time for. But for the
-//! main scenario, what is judged by the clock stands here: it needs a machine that does nothing else. What CI does stands here as well where there is
-//! more of it, or a figure to judge: then it is done in full (`in_full`).
+//! The long suite, `just soak`: repetitions, slow variants, and scenarios that judge timing and so need an idle machine.
+//! A scenario that CI runs too does more work here (see `in_full`).
 //!
-//! Of these CI sees nothing but tests without a lab:
+//! CI covers these only with tests that need no lab:
 //!
-//! - Upgrades of Kubernetes with several control-plane nodes: what clients go through is judged by the clock.
-//! - A lab on another host: its nodes are machines, which take minutes to boot where processors are emulated.
-//! - Another key for Secrets: API servers look for one once a minute, and it takes four.
+//! - Upgrades of Kubernetes: building a second version takes over half as long as the whole first run.
+//! - A lab on another host: its nodes are virtual machines, which boot slowly under emulation.
+//! - Rotation of the Secrets key: API servers reload it once a minute, so it takes four minutes.
 
 use std::time::{Duration, Instant};
 
@@ -30,11 +29,12 @@ use crate::matrix_scenarios;
 use crate::migration_scenarios;
 use crate::operations;
 use crate::own_cluster;
+use crate::platform_scenarios;
 use crate::quorum_scenarios;
 use crate::recovery_scenarios;
 use crate::remote_scenarios;
 use crate::runner::{Scenario, suite};
-use crate::scenarios::expect;
+use crate::scenarios::{self, expect};
 use crate::server_scenarios;
 use crate::settings_scenarios;
 use crate::snapshot_scenarios;
@@ -129,6 +129,30 @@ pub const ALL: &[Scenario] = suite![
     Alone(server_scenarios::servers_go_on_to_the_next_kubernetes),
     Alone(backup_scenarios::a_backup_brings_everything_back),
     Alone(lab_scenarios::killed_at_any_moment),
+    Shared(scenarios::a_cluster_that_breaks_its_word_fails),
+    Shared(platform_scenarios::services_survive_a_restart_of_kube_proxy),
+    Shared(platform_scenarios::a_dead_backend_does_not_outlast_its_endpoint),
+    Shared(platform_scenarios::case_propagation),
+    Shared(platform_scenarios::case_reboot),
+    Shared(recovery_scenarios::case_mark),
+    Shared(recovery_scenarios::deleted_dns_comes_back),
+    Shared(recovery_scenarios::ended_certificates_are_renewed),
+    Shared(key_scenarios::authorities_are_replaced),
+    Shared(recovery_scenarios::case_lost_disk),
+    Shared(recovery_scenarios::case_stale),
+    Alone(lab_scenarios::labs_do_not_see_each_other),
+    Alone(lab_scenarios::dead_daemons_are_started_again),
+    Alone(lab_scenarios::case_foreign),
+    Commands(command_scenarios::case_added_node),
+    Commands(settings_scenarios::labels_and_names_reach_a_running_cluster),
+    Commands(command_scenarios::two_operators_at_once),
+    Commands(command_scenarios::a_killed_verification_leaves_a_known_fault),
+    Commands(command_scenarios::case_exit_hang),
+    Commands(command_scenarios::case_proxy),
+    Commands(command_scenarios::case_umask),
+    Commands(command_scenarios::kubectl_needs_a_kubeconfig),
+    Commands(command_scenarios::case_crd),
+    Alone(version_scenarios::one_node_stays_as_kubernetes_changes),
     Machines(machine_scenarios::machines_boot_and_lose_power),
     Machines(machine_scenarios::a_machine_suffers_as_a_server),
     Commands(command_scenarios::a_change_is_rehearsed),

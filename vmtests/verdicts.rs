@@ -3,7 +3,7 @@
 
 use std::process::Command;
 
-use regent::verify::{self, Grade, Ledger, RegistersReport, Verdict, WatchReport};
+use regent::verify::{Ledger, RegistersReport, WatchReport};
 use serde_json::Value;
 
 use crate::lab::Result;
@@ -36,15 +36,4 @@ fn keeps_data(verdict: &Value) -> Result<bool> {
         ..watch
     };
     Ok(ledger.sound() && watch.sound() && registers.sound())
-}
-
-/// Whether a cluster has come back by itself and kept its word about data, and only took longer than it may.
-pub fn is_only_late(verdict: &Verdict) -> bool {
-    matches!(
-        verify::Seen::of(verdict),
-        verify::Seen::Grade {
-            grade: Grade::Outage(_),
-            ..
-        }
-    )
 }

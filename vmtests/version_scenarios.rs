@@ -9,17 +9,14 @@ use regent::spec::{KubernetesVersion, Versions};
 use crate::cluster::Seen;
 use crate::lab::Result;
 use crate::life_scenarios::{Cost, during};
-use crate::long_suite::README;
 use crate::operations::{ONE, THREE, file};
 use crate::process::said;
 use crate::program::Program;
+use crate::reports;
 use crate::scenarios::expect;
 
-/// Where the scenario of all versions leaves its table.
-const PAGES: [&str; 2] = [
-    concat!(env!("CARGO_MANIFEST_DIR"), "/docs/versions.md"),
-    README,
-];
+/// The report of [`every_version_of_kubernetes`].
+const TABLE: &str = "versions.md";
 
 /// The nodes of a cluster that goes from one version to the next: its workers go together.
 const FIVE: &str = "controlPlane: { count: 3 }\nworkers: { count: 2, maxUnavailable: 2 }\n";
@@ -31,7 +28,7 @@ const HEAD: &str = "\
 ";
 
 /// Every version is built, some ten minutes each the first time, comes up and survives the loss of etcd's leader. Then a cluster goes from
-/// the first to the last, one after the other, while clients ask, store and watch. Leaves a table in `docs/` and the README. With `REGENT_VERSIONS=TEXT` only
+/// the first to the last, one after the other, while clients ask, store and watch. Writes a report. With `REGENT_VERSIONS=TEXT` only
 /// the versions that begin with one of its words; the others' rows stay.
 pub fn every_version_of_kubernetes(_: &NodeImage) -> Seen {
     let only = std::env::var("REGENT_VERSIONS").ok();
@@ -46,20 +43,16 @@ pub fn every_version_of_kubernetes(_: &NodeImage) -> Seen {
         rows.insert(*version, survives(*version)?);
     }
     let upgraded = from_each_to_the_next(&versions, &mut rows);
-    for page in PAGES {
-        write_rows(page, &rows)?;
-    }
+    write_rows(&rows)?;
     upgraded?;
-    Ok(format!("{} versions, see docs/versions.md", versions.len()))
+    let report = reports::path(TABLE);
+    Ok(format!("{} versions, see {report}", versions.len()))
 }
 
-/// Sets the rows of some versions in a page's table.
-fn write_rows(path: &str, rows: &BTreeMap<KubernetesVersion, String>) -> Result {
-    let page = std::fs::read_to_string(path)?;
-    let parts = page.split_once(HEAD);
-    let parts = parts.and_then(|(above, rest)| Some((above, rest.split_once("\n\n")?)));
-    let (above, (before, below)) = parts.ok_or_else(|| format!("{path} has no table"))?;
-    let mut table = String::new();
+/// Replaces the rows of these versions in the report.
+fn write_rows(rows: &BTreeMap<KubernetesVersion, String>) -> Result {
+    let before = reports::read(TABLE);
+    let mut table = HEAD.to_owned();
     for version in Versions::known().built.keys() {
         let begins = format!("| {version} | ");
         let old = before.lines().find(|line| line.starts_with(&begins));
@@ -70,10 +63,7 @@ fn write_rows(path: &str, rows: &BTreeMap<KubernetesVersion, String>) -> Result 
         });
         table.extend(row.or_else(|| old.map(str::to_owned)).map(|row| row + "\n"));
     }
-    Ok(std::fs::write(
-        path,
-        format!("{above}{HEAD}{table}\n{below}"),
-    )?)
+    reports::write(TABLE, &table)
 }
 
 /// How a cluster comes to the next version: regent dies right after an action, with nodes of both, and goes on.
@@ -198,7 +188,7 @@ pub fn nodes_stay_as_kubernetes_changes(_: &NodeImage) -> Seen {
     ))
 }
 
-/// The same with a single control-plane node, which has no other way, and without the clients: CI has it, and so builds the last version but one, too.
+/// The same with a single control-plane node, which has no other way, and without the clients.
 pub fn one_node_stays_as_kubernetes_changes(_: &NodeImage) -> Seen {
     let [old, new] = newest()?;
     let program = Program::with(&in_place(ONE, old))?;

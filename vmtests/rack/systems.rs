@@ -3,6 +3,7 @@
 use std::fs;
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::process::Command;
+use std::sync::{Mutex, PoisonError};
 
 use camino::{Utf8Path, Utf8PathBuf};
 use regent::store::Mirrors;
@@ -59,6 +60,9 @@ echo DNS=198.18.0.1 >>etc/systemd/resolved.conf
 impl System {
     /// Its tree, which is installed once and kept with what cargo builds.
     pub(super) fn installed(&self) -> Result<Utf8PathBuf> {
+        // Two lanes may need the same tree.
+        static INSTALLING: Mutex<()> = Mutex::new(());
+        let _installing = INSTALLING.lock().unwrap_or_else(PoisonError::into_inner);
         let made_of = (self, include_str!("install"));
         let hash = BuildHasherDefault::<DefaultHasher>::default().hash_one(made_of);
         let kept = Utf8Path::new(env!("CARGO_TARGET_TMPDIR"));

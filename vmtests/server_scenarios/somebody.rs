@@ -35,6 +35,18 @@ pub fn somebody_s_cluster_becomes_highly_available(image: &NodeImage) -> Seen {
     Ok(seen)
 }
 
+/// The short form: the same adoption and migration, without load and without faults.
+pub fn adopted_cluster_gets_two_more_nodes(image: &NodeImage) -> Seen {
+    without_load(Servers::with_a_cluster(image)?)
+}
+
+fn without_load(servers: Servers) -> Seen {
+    let seen =
+        becomes_highly_available(&servers, |servers| Ok(format!("{:.1?}", timed(servers)?)))?;
+    servers.end()?;
+    Ok(seen)
+}
+
 /// The first node of such a cluster leaves, and its server becomes one of regent's own.
 pub fn somebody_s_first_node_is_replaced(image: &NodeImage) -> Seen {
     let servers = Servers::with_a_cluster(image)?;
@@ -396,9 +408,5 @@ fn adopting_is_killed(servers: &Servers, through: &str) -> Result {
 
 /// Somebody's cluster behind a jump host is described, and becomes highly available, as any other, however long it takes that way.
 pub fn somebody_s_cluster_behind_a_jump_host(image: &NodeImage) -> Seen {
-    let servers = Servers::with_a_cluster(image)?.behind_a_jump_host()?;
-    let seen =
-        becomes_highly_available(&servers, |servers| Ok(format!("{:.1?}", timed(servers)?)))?;
-    servers.end()?;
-    Ok(seen)
+    without_load(Servers::with_a_cluster(image)?.behind_a_jump_host()?)
 }
