@@ -13,6 +13,9 @@ kubernetes: 1.37.2
 upgrade:
   strategy: replace
 
+# How long the drain of one node may take. Without it each pod gets its own termination grace period plus three minutes.
+# drainTimeout: 10m
+
 # `regent adopt` writes this where nodes that join would lack something that the others have.
 # joining: refused
 # And this where it can describe a cluster, but would look after it wrongly.

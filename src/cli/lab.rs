@@ -52,7 +52,7 @@ impl Context {
             // That the file refuses changes may be why there is none.
             self.name(Hold::Change)?;
         }
-        let opened = ops::open(&paths, hold).map_err(|error| match others(&paths) {
+        let mut opened = ops::open(&paths, hold).map_err(|error| match others(&paths) {
             Some(others) => Failure::from(error).hint(others),
             None => error.into(),
         })?;
@@ -63,7 +63,11 @@ impl Context {
             })
         };
         let differs = match ClusterFile::read_alone(path, &Machine::default(), auto) {
-            Ok(file) => opened.differs(&self.meant(file)?.plan),
+            Ok(file) => {
+                let wanted = self.meant(file)?.plan;
+                opened.plan.take_command_options(&wanted);
+                opened.differs(&wanted)
+            }
             Err(error) => Some(format!(
                 "{error}, so only its name counts: this is about what runs"
             )),

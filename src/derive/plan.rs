@@ -132,6 +132,7 @@ pub fn plan(spec: &ClusterSpec, driver: Driver, beside: Beside) -> Plan {
         backup: backup(spec),
         manifests: beside.manifests,
         workers_at_once: spec.workers.max_unavailable,
+        drain_timeout: spec.drain_timeout,
         budgets: spec.budgets,
     };
     for node in &mut plan.nodes {

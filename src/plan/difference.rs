@@ -62,6 +62,7 @@ pub fn difference(now: &Plan, wanted: &Plan) -> Vec<Change> {
         // How a cluster changes, not what it is.
         upgrade: _,
         workers_at_once: _,
+        drain_timeout: _,
         // Where it is, and what it is shown.
         existing_etcd: _,
         extra_sans,

@@ -13,8 +13,8 @@ use crate::name::{ClusterName, NodeName};
 use crate::spec::layout::{API_PORT, DNS_DOMAIN};
 use crate::spec::{
     Budgets, CertificateMode, Connect, Driver, Endpoint, EndpointName, EtcdEndpoint, ExtraArgs,
-    KubernetesVersion, MachineAddress, Memory, Period, PodNetwork, Recipient, SecretsCipher, Taint,
-    Tuning, UpgradeStrategy,
+    KubernetesVersion, Limit, MachineAddress, Memory, Period, PodNetwork, Recipient, SecretsCipher,
+    Taint, Tuning, UpgradeStrategy,
 };
 
 /// Where kubeadm's patches are on a node: not below `/etc/kubernetes`, which `kubeadm reset` empties.
@@ -52,6 +52,9 @@ pub struct Plan {
     /// How many workers are made anew at once.
     #[serde(default = "one")]
     pub workers_at_once: u8,
+    /// How long the drain of one node may take in all. None: each pod gets its termination grace period plus three minutes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub drain_timeout: Option<Limit>,
     /// The etcd that existed before the cluster, where it uses one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub existing_etcd: Option<ExistingEtcd>,
@@ -117,6 +120,11 @@ pub struct BackupPlan {
 }
 
 impl Plan {
+    /// Copies the keys that configure regent's commands and not the cluster. They apply as soon as `cluster.yaml` has them, without `up`.
+    pub(crate) fn take_command_options(&mut self, file: &Self) {
+        self.drain_timeout = file.drain_timeout;
+    }
+
     /// Returns the nodes of a role, in order.
     pub fn nodes_with(&self, role: NodeRole) -> impl Iterator<Item = &NodePlan> {
         self.nodes.iter().filter(move |node| node.role == role)

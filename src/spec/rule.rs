@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use super::diagnostic::ValueError;
 use super::reader::{Entries, Reader};
 use super::section::{Key, Section};
-use super::units::Memory;
+use super::units::{Limit, Memory};
 use crate::name::{self, ClusterName, NameError};
 use crate::yaml::{self, Node};
 
@@ -164,6 +164,17 @@ pub(super) fn at_least(least: Memory) -> Rule<Memory> {
     });
     rule.what.limit = Some(format!("at least {least}"));
     rule
+}
+
+/// An optional timeout. Zero is refused: kubectl reads it as "no limit", and regent has no unbounded wait.
+pub(super) fn timeout() -> Rule<Option<Limit>> {
+    let mut schema = Limit::schema();
+    schema["examples"] = json!(["10m", "1h"]);
+    Rule::scalar(schema, |scalar| match scalar.text.parse()? {
+        Limit(time) if time.is_zero() => Err(ValueError::new("a timeout cannot be zero")
+            .hint("write up to `24h`, or remove the key for the default")),
+        limit => Ok(Some(limit)),
+    })
 }
 
 /// A whole number.

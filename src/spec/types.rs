@@ -19,10 +19,10 @@ use super::external_etcd::{EtcdEndpoint, credential, endpoints, members};
 use super::flags::{ExtraArgs, extra_args};
 use super::lists::{Taint, archives, domain, labels, sans, taints};
 use super::reader::path;
-use super::rule::{at_least, cluster_name, directory, ipv4_range, nested, whole, word};
+use super::rule::{at_least, cluster_name, directory, ipv4_range, nested, timeout, whole, word};
 use super::section::{Key, Section, section};
 use super::ssh::SshSpec;
-use super::units::Memory;
+use super::units::{Limit, Memory};
 use super::version::KubernetesVersion;
 use crate::name::{ClusterName, NodeName};
 
@@ -44,6 +44,9 @@ section! {
         kubernetes "kubernetes": KubernetesVersion = KubernetesVersion::default(), word();
         /// How a cluster that runs comes to another version.
         upgrade "upgrade": UpgradeSpec = UpgradeSpec::defaults(), nested();
+        /// How long the drain of one node may take in all: a Go duration, a day at most. Without it each pod gets its own termination grace
+        /// period plus three minutes. Changing it recreates no node.
+        drain_timeout "drainTimeout": Option<Limit> = None, timeout(), omit "Option::is_none";
         /// `refused`: the file may have no node but those below `adopted`. `regent adopt` writes it where nodes that join would lack something
         /// that the others have, and a comment that says what.
         joining "joining": Consent = Consent::default(), word(), omit "Consent::is_allowed";
