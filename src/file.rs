@@ -1,12 +1,16 @@
 //! Files of ours: written whole or not at all, and a damaged one is an error that names it, never an empty value.
 
+pub(crate) mod format;
+
 use std::fs::{self, File, Permissions};
 use std::io::{self, Write as _};
 use std::os::unix::fs::PermissionsExt as _;
 
 use camino::{Utf8Path, Utf8PathBuf};
+use serde::Serialize;
 use serde::de::DeserializeOwned;
-use serde::{Deserialize, Serialize};
+
+use self::format::{Format, FormatError};
 
 /// Why a file of ours could not be read.
 #[derive(Debug, thiserror::Error)]
@@ -73,30 +77,22 @@ pub(crate) fn read_json<T: DeserializeOwned>(path: &Utf8Path) -> Result<Option<T
         .map_err(damaged(path))
 }
 
-/// The same of a file whose format has a `version`.
+/// Reads a JSON file of a versioned format and migrates it to the current version. Returns `None` if the file does not exist.
 pub(crate) fn read_versioned<T: DeserializeOwned>(
     path: &Utf8Path,
-    known: u32,
+    format: &Format,
 ) -> Result<Option<T>, ReadError> {
-    #[derive(Deserialize)]
-    struct Version {
-        version: u64,
-    }
     let Some(text) = read(path)? else {
         return Ok(None);
     };
-    // The version first: the fields of a later one are unknown. All is read for it, so a file that was cut short has none to speak of.
-    let Version { version } = serde_json::from_slice(&text).map_err(damaged(path))?;
-    if version > known.into() {
-        return Err(ReadError::Later {
+    format.parse(&text).map(Some).map_err(|error| match error {
+        FormatError::Newer { version, known, .. } => ReadError::Later {
             path: path.to_owned(),
             found: version,
             known,
-        });
-    }
-    serde_json::from_slice(&text)
-        .map(Some)
-        .map_err(damaged(path))
+        },
+        other => damaged(path)(other.into()),
+    })
 }
 
 fn read(path: &Utf8Path) -> Result<Option<Vec<u8>>, ReadError> {
@@ -219,6 +215,9 @@ mod tests {
     use std::os::unix::fs::symlink;
     use std::os::unix::net::UnixListener;
 
+    use serde::Deserialize;
+
+    use super::format::VersionField;
     use super::*;
 
     #[test]
@@ -249,6 +248,12 @@ mod tests {
         }
     }
 
+    const FORMAT: Format = Format {
+        field: VersionField::Number,
+        oldest: 1,
+        migrations: &[],
+    };
+
     #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
     struct Known {
         version: u32,
@@ -259,23 +264,23 @@ mod tests {
     fn what_is_cut_short_or_of_a_later_version_is_an_error_that_names_the_file() {
         let scratch = tempfile::tempdir().unwrap();
         let path = Utf8Path::from_path(scratch.path()).unwrap().join("x.json");
-        assert_eq!(read_versioned::<Known>(&path, 1).unwrap(), None);
+        assert_eq!(read_versioned::<Known>(&path, &FORMAT).unwrap(), None);
         let value = Known {
             version: 1,
             word: "a".to_owned(),
         };
         write_json(&path, &value).unwrap();
-        assert_eq!(read_versioned(&path, 1).unwrap(), Some(value));
+        assert_eq!(read_versioned(&path, &FORMAT).unwrap(), Some(value));
         let whole = fs::read(&path).unwrap();
         for cut in 0..whole.len() {
             fs::write(&path, &whole[..cut]).unwrap();
-            let error = read_versioned::<Known>(&path, 1).unwrap_err();
+            let error = read_versioned::<Known>(&path, &FORMAT).unwrap_err();
             assert!(matches!(error, ReadError::Damaged { .. }), "{cut}");
             assert!(error.to_string().contains(path.as_str()));
             read_json::<Known>(&path).unwrap_err();
         }
         fs::write(&path, r#"{"version": 2, "other": 1}"#).unwrap();
-        let error = read_versioned::<Known>(&path, 1).unwrap_err();
+        let error = read_versioned::<Known>(&path, &FORMAT).unwrap_err();
         assert!(matches!(
             error,
             ReadError::Later {
@@ -285,7 +290,7 @@ mod tests {
             }
         ));
         fs::write(&path, r#"{"word": "a"}"#).unwrap();
-        let error = read_versioned::<Known>(&path, 1).unwrap_err();
+        let error = read_versioned::<Known>(&path, &FORMAT).unwrap_err();
         assert!(error.to_string().contains("version"), "{error}");
     }
 

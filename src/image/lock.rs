@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::embedded;
 use super::recipe::DebianRecipe;
+use crate::file::format::{Format, VersionField};
 use crate::store::{FileError, Sha256, at, write_atomically};
 
 /// `regent.lock`: what the builders may fetch. It names no mirror, so that any will do. The Go modules are locked
@@ -115,14 +116,12 @@ pub enum Problem {
     },
 }
 
-/// The format that this regent reads and writes.
-const FORMAT: u32 = 2;
-
-/// The one field that every format has.
-#[derive(Deserialize)]
-struct Format {
-    version: u32,
-}
+/// The versions of `regent.lock` that can be read.
+const FORMAT: Format = Format {
+    field: VersionField::Number,
+    oldest: 2,
+    migrations: &[],
+};
 
 /// How the name of the kernel's package begins; the release follows.
 const KERNEL: &str = "linux-image-";
@@ -172,19 +171,12 @@ impl Lock {
     /// # Errors
     /// When it is not a lock file, or of a later format.
     pub fn parse(text: &str, path: &Utf8Path) -> Result<Self, LockError> {
-        let wrong = |source| LockError::Parse {
-            path: path.to_owned(),
-            source,
-        };
-        // The format first: another one's fields are no better known than its packages.
-        let Format { version } = serde_json::from_str(text).map_err(wrong)?;
-        if version != FORMAT {
-            return Err(wrong(serde::de::Error::custom(format!(
-                "version {version}, not {FORMAT}"
-            ))));
-        }
-        let lock: Self = serde_json::from_str(text).map_err(wrong)?;
-        Ok(lock)
+        FORMAT
+            .parse(text.as_bytes())
+            .map_err(|error| LockError::Parse {
+                path: path.to_owned(),
+                source: error.into(),
+            })
     }
 
     /// Writes it to `regent.lock` in the current directory.
@@ -294,7 +286,7 @@ mod tests {
             sum: "h1:x=".into(),
         };
         Lock {
-            version: FORMAT,
+            version: FORMAT.current(),
             go,
             suite: "trixie".into(),
             packages: vec![package("a"), package("b")],

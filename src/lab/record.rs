@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::instance::check_complete;
 use super::{LabError, LabPaths, Secrets, lock};
 use crate::file;
+use crate::file::format::{Format, VersionField, unchanged};
 use crate::host::process::ProcessId;
 use crate::image::{Lock, LockError, NodeImage};
 use crate::kubernetes::Borne;
@@ -17,8 +18,15 @@ use crate::name::{ClusterName, LabId, NodeName};
 use crate::plan::{NodePlan, Plan};
 use crate::spec::{Driver, MachineAddress};
 
+/// The format of `lab.json`. It embeds the [`Plan`], so renaming or removing a field there needs a migration here.
+const FORMAT: Format = Format {
+    field: VersionField::Number,
+    oldest: 1,
+    migrations: &[unchanged, unchanged],
+};
+
 /// The version of the file's format that this regent writes.
-const VERSION: u32 = 3;
+const VERSION: u32 = FORMAT.current();
 
 /// What is recorded of a lab. One that cannot be read is an error: nothing counts as absent because of it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -200,7 +208,7 @@ impl Record {
     /// # Errors
     /// When it is damaged, of a later regent, of another lab, or cannot be read; or gone, while something else of the lab is there.
     pub fn read(paths: &LabPaths) -> Result<Option<Self>, LabError> {
-        let record: Option<Self> = file::read_versioned(&paths.record(), VERSION)?;
+        let record: Option<Self> = file::read_versioned(&paths.record(), &FORMAT)?;
         match &record {
             Some(record) => check_own(paths, &record.cluster)?,
             None => check_complete(paths, None, Secrets::load(paths)?.as_ref())?,
@@ -219,7 +227,9 @@ impl Record {
             id: LabId,
             connection: Connection,
         }
-        let Ok(Some(known)) = file::read_json::<Identity>(&paths.record()) else {
+        // `regent down` must also find the lab of a record that cannot be migrated.
+        let migrated = file::read_versioned::<Identity>(&paths.record(), &FORMAT);
+        let Ok(Some(known)) = migrated.or_else(|_| file::read_json(&paths.record())) else {
             return Ok(None);
         };
         check_own(paths, &known.cluster)?;

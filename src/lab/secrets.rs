@@ -6,8 +6,16 @@ use serde::{Deserialize, Serialize};
 
 use super::{LabError, LabPaths};
 use crate::file;
+use crate::file::format::{Format, VersionField};
 use crate::name::NodeName;
 use crate::node::KeyPair;
+
+/// The format of `secrets.json`. Version 1 has no version field; later versions must write one.
+const FORMAT: Format = Format {
+    field: VersionField::OptionalNumber,
+    oldest: 1,
+    migrations: &[],
+};
 
 /// The lab's secrets. `Debug` shows nothing of them.
 #[derive(Clone, Serialize, Deserialize)]
@@ -50,7 +58,7 @@ impl Secrets {
 
     /// Reads the lab's secrets, if there are any.
     pub(super) fn load(paths: &LabPaths) -> Result<Option<Self>, LabError> {
-        Ok(file::read_json(&paths.secrets())?)
+        Ok(file::read_versioned(&paths.secrets(), &FORMAT)?)
     }
 }
 

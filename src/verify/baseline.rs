@@ -13,10 +13,21 @@ use serde::{Deserialize, Serialize};
 use super::budget::Budget;
 use super::summary::seconds;
 use super::verdict::{Ruling, Verdict};
+use crate::file::format::{Format, VersionField};
 use crate::store::write_atomically;
 pub use calibration::calibration_ms;
 
-/// The format of a baseline's file; of another one nothing is read.
+/// The versions of a baseline file that can be read.
+const FORMAT: Format = Format {
+    field: VersionField::Schema {
+        pointer: "/schema",
+        prefix: "regent/baseline/v",
+    },
+    oldest: 1,
+    migrations: &[],
+};
+
+/// The current version of [`FORMAT`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 enum Schema {
     #[serde(rename = "regent/baseline/v1")]
@@ -156,10 +167,12 @@ impl Baseline {
             path: path.to_owned(),
             source,
         })?;
-        let found: Self = serde_json::from_str(&text).map_err(|source| BaselineError::Format {
-            path: path.to_owned(),
-            source,
-        })?;
+        let found: Self = FORMAT
+            .parse(text.as_bytes())
+            .map_err(|error| BaselineError::Format {
+                path: path.to_owned(),
+                source: error.into(),
+            })?;
         // Earlier ones do not name the usual component.
         let earlier = scenario.replacen(" kubelet", "", 1);
         if found.scenario != scenario && found.scenario != earlier {

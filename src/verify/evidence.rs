@@ -16,11 +16,22 @@ use super::observation::Observation;
 use super::sample::Sample;
 use super::subject::digest;
 use crate::file;
+use crate::file::format::{Format, FormatError, VersionField};
 
 pub use record::{FaultRecord, Phases, Proof, RunRecord, Subject, Tester, Workload};
 
 /// The format of `run.json`.
 pub(super) const RUN_SCHEMA: &str = "regent/run/v5";
+
+/// The versions of `run.json` that can be read. The newest is [`RUN_SCHEMA`].
+const FORMAT: Format = Format {
+    field: VersionField::Schema {
+        pointer: "/run/schema",
+        prefix: "regent/run/v",
+    },
+    oldest: 5,
+    migrations: &[],
+};
 
 const SAMPLES: &str = "samples.jsonl";
 const EVENTS: &str = "events.jsonl";
@@ -48,17 +59,6 @@ pub struct Evidence {
 struct RunFile {
     run: RunRecord,
     files: BTreeMap<String, String>,
-}
-
-/// Of `run.json` what says how to read it.
-#[derive(Deserialize)]
-struct Written {
-    run: Schema,
-}
-
-#[derive(Deserialize)]
-struct Schema {
-    schema: String,
 }
 
 /// Why evidence could not be written or read.
@@ -137,18 +137,17 @@ impl Evidence {
     pub fn read(directory: &Utf8Path) -> Result<Self, EvidenceError> {
         let path = directory.join("run.json");
         let text = read_file(&path)?;
-        let format = |source: serde_json::Error| EvidenceError::Format {
-            path: path.clone(),
-            line: source.line(),
-            source,
-        };
-        // Before the rest, which another format may have otherwise.
-        let written: Written = serde_json::from_str(&text).map_err(format)?;
-        if written.run.schema != RUN_SCHEMA {
-            let found = written.run.schema;
-            return Err(EvidenceError::Schema { path, found });
-        }
-        let RunFile { run, files } = serde_json::from_str(&text).map_err(format)?;
+        let RunFile { run, files } =
+            FORMAT.parse(text.as_bytes()).map_err(|error| match error {
+                FormatError::Newer { found, .. } | FormatError::Unsupported { found } => {
+                    EvidenceError::Schema { path, found }
+                }
+                other => {
+                    let source = serde_json::Error::from(other);
+                    let line = source.line().max(1);
+                    EvidenceError::Format { path, line, source }
+                }
+            })?;
         let read = |name: &str| {
             let path = directory.join(name);
             let text = read_file(&path)?;

@@ -19,6 +19,7 @@ pub use self::grade::Grade;
 pub use self::shard::Shard;
 use super::report;
 use super::scenario::Target;
+use crate::file::format::{Format, VersionField};
 use crate::file::{self, ReadError};
 use crate::name::ClusterName;
 use crate::spec::{Limit, Overrides};
@@ -30,7 +31,20 @@ pub const DEFAULT: &str = include_str!("../../docs/matrix.yaml");
 /// The one of other tunings and of what changes a cluster for good, which is done to twins.
 pub const TWINS: &str = include_str!("../../docs/matrix-twins.yaml");
 
-/// The format of a matrix that was begun; of another one nothing is read.
+/// The text before the version number in `matrix.json`.
+const SCHEMA_PREFIX: &str = "regent/matrix/v";
+
+/// The versions of `matrix.json` that can be read.
+const FORMAT: Format = Format {
+    field: VersionField::Schema {
+        pointer: "/schema",
+        prefix: SCHEMA_PREFIX,
+    },
+    oldest: 1,
+    migrations: &[],
+};
+
+/// The current version of [`FORMAT`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 enum Schema {
     #[serde(rename = "regent/matrix/v1")]
@@ -174,10 +188,15 @@ impl Matrix {
     /// When there is none, or it is damaged.
     pub fn begun(directory: &Utf8Path) -> Result<Self, MatrixError> {
         let path = Self::path(directory);
-        file::read_json(&path)?.ok_or_else(|| MatrixError::Unknown {
-            path,
-            why: "there is no such file".to_owned(),
-        })
+        let why = match file::read_versioned(&path, &FORMAT) {
+            Ok(Some(matrix)) => return Ok(matrix),
+            Ok(None) => "there is no such file".to_owned(),
+            Err(ReadError::Later { found, .. }) => format!(
+                "its format is `{SCHEMA_PREFIX}{found}`: use the regent that wrote it, or a newer one"
+            ),
+            Err(error) => return Err(error.into()),
+        };
+        Err(MatrixError::Unknown { path, why })
     }
 
     /// Writes down how far it is, in its directory.
