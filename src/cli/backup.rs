@@ -7,6 +7,7 @@ use serde_json::json;
 use super::args::output;
 use super::context::Context;
 use super::failure::{Failure, Outcome};
+use super::restore::steps::buildable;
 use crate::event::mebibytes;
 use crate::file;
 use crate::ops::Hold;
@@ -35,7 +36,7 @@ const LEFT: &str = "a backup that was not finished is none; `regent backup` begi
 
 impl Backup {
     pub(super) fn run(self, context: &Context) -> Result<Outcome, Failure> {
-        let (node, made, content) = context.on_site(LEFT, Hold::Change, async |site| {
+        let ((node, made, content), planned) = context.on_site(LEFT, Hold::Change, async |site| {
             if site.plan.backup.is_none() {
                 return Err(Failure::usage(
                     "nobody is named to whom a backup is encrypted",
@@ -44,7 +45,7 @@ impl Backup {
                     "`age-keygen -o key.txt` (Debian's package `age`) makes a key and prints its recipient: write `backup: {recipient: age1…}`, then `regent up`",
                 ));
             }
-            Ok(recipe::back_up(&site).await?)
+            Ok((recipe::back_up(&site).await?, site.plan.kubernetes))
         })?;
         let out = match (&self.out, made.path.file_name()) {
             (Some(out), _) => out.clone(),
@@ -52,6 +53,18 @@ impl Backup {
         };
         file::write_whole(&out, &content, 0o600)
             .map_err(|error| Failure::operation(format!("cannot write {out}: {error}")))?;
+        let version = buildable(&made.kubernetes).map_err(|hint| {
+            let version = &made.kubernetes;
+            Failure::operation(format!(
+                "wrote {out}, but this regent cannot restore it: {node} runs Kubernetes {version}"
+            ))
+            .hint(hint)
+        })?;
+        if version != planned {
+            context.events().warn(format!(
+                "{node} runs Kubernetes {version}, not {planned}: restoring {out} needs `kubernetes: {version}` in cluster.yaml"
+            ));
+        }
         context.done(
             &format!(
                 "{out}: etcd up to revision {}, {}; {node} keeps it too, in {}\n",
@@ -62,6 +75,7 @@ impl Backup {
             &json!({
                 "file": out,
                 "revision": made.revision,
+                "kubernetes": made.kubernetes,
                 "sha256": made.sha256,
                 "bytes": content.len(),
                 "node": node,

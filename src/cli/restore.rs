@@ -1,5 +1,7 @@
 //! `regent restore`
 
+pub(super) mod steps;
+
 use std::collections::BTreeSet;
 use std::fs;
 use std::io::ErrorKind;
@@ -124,11 +126,24 @@ impl FromBackup {
     ) -> Result<Option<OpenedBackup>, Failure> {
         let files = self.from.as_ref().zip(self.identity.as_ref());
         let open = |(from, identity): (&Utf8PathBuf, &Utf8PathBuf)| {
-            let kubeconfig = self.known_by.as_deref().unwrap_or(kubeconfig);
-            let trusted = kubernetes::authority(kubeconfig);
-            OpenedBackup::open(from, identity, image, plan, trusted.as_deref())
+            let trusted = kubernetes::authority(self.known_by.as_deref().unwrap_or(kubeconfig));
+            // The version is checked last: its hints must not advise removing a cluster for a backup that is of no use.
+            let backup =
+                OpenedBackup::open_any_version(from, identity, image, plan, trusted.as_deref())?;
+            let Err(error) = backup.check_version(from, plan) else {
+                return Ok(backup);
+            };
+            let refused = steps::Refused {
+                version: &backup.about.kubernetes,
+                from,
+                identity,
+                plan,
+                lab_exists: kubeconfig.parent().is_some_and(Utf8Path::exists),
+            };
+            let hints = refused.hints().into_iter();
+            Err(hints.fold(Failure::operation(error), Failure::hint))
         };
-        Ok(files.map(open).transpose()?)
+        files.map(open).transpose()
     }
 }
 

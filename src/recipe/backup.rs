@@ -10,14 +10,15 @@ use serde::{Deserialize, Serialize};
 pub use opened::{BackupError, OpenedBackup};
 
 use crate::event::chain;
+use crate::kubernetes;
 use crate::name::{ClusterName, NodeName};
 use crate::node::Command;
-use crate::plan::{NodePlan, Plan};
+use crate::plan::{BackupPlan, NodePlan, Plan};
 use crate::recipe::adopted::{self, LENT};
 use crate::recipe::control_plane;
 use crate::recipe::lookup::{planned, session};
 use crate::recipe::{RecipeError, Refusal};
-use crate::render::backup::{FILES, script};
+use crate::render::backup::{prune, rejected, script};
 use crate::sha256::Sha256;
 use crate::site::Site;
 
@@ -40,12 +41,15 @@ pub struct Backup {
     pub sha256: String,
     /// The revision of etcd's that it has.
     pub revision: u64,
+    /// The version of Kubernetes at which it can be restored, such as `v1.35.4`.
+    #[serde(default)]
+    pub kubernetes: String,
 }
 
 /// Has a control-plane node make a backup now; which node, what it made, and the file. The lab's record is in it.
 ///
 /// # Errors
-/// When no control-plane node is whole, or it cannot be made or read.
+/// When no control-plane node is whole, it cannot be made or read, or a restore would refuse its contents.
 pub async fn back_up(site: &Site) -> Result<(NodeName, Backup, Vec<u8>), RecipeError> {
     let (node, backup) = make(site, None).await?;
     let read = session(site, &node)?.command(["cat", backup.path.as_str()]);
@@ -77,31 +81,75 @@ async fn make(site: &Site, but: Option<&NodeName>) -> Result<(NodeName, Backup),
     }
 }
 
+/// Makes a backup on one node and runs the restore's checks on it. Older backups are deleted only after it has passed.
 async fn make_on(site: &Site, node: &NodeName, record: &[u8]) -> Result<Backup, RecipeError> {
-    let made = match planned(site, node)?.adopted {
-        true => lent(site, node).await?,
-        false => session(site, node)?.command([FILES[0], "now"]),
-    };
-    let said = made.stdin(record).deadline(MADE).run().await?;
-    described(&said, &site.plan.cluster).map_err(|why| {
-        RecipeError::Mismatch(format!(
-            "the backup that {node} made is not described: {why}"
-        ))
-    })
-}
-
-/// Gives a node that somebody else has set up the script and its programs; the command that makes a backup with them, and
-/// takes them away.
-async fn lent(site: &Site, node: &NodeName) -> Result<Command, RecipeError> {
     let Some(plan) = &site.plan.backup else {
         return Err(RecipeError::Mismatch("no backup is planned".to_owned()));
     };
-    adopted::lend(site, node, &["age", "etcdctl", "etcdutl"]).await?;
+    let cluster = &site.plan.cluster;
+    let made = command(site, node, plan).await?.stdin(record);
+    // The output contains the cluster's keys; `run_bytes` keeps it out of errors.
+    let output = made.deadline(MADE).at_most(usize::MAX).run_bytes().await?;
+    let (archive, last_line) = split(&output);
+    let mut backup = described(&String::from_utf8_lossy(last_line), cluster).map_err(|why| {
+        RecipeError::Mismatch(format!(
+            "the backup that {node} made is not described: {why}"
+        ))
+    })?;
+    let name = backup.path.file_name().unwrap_or_default();
+    let session = session(site, node)?;
+    match check(site, name, archive) {
+        Ok(kubernetes) => {
+            session.script(prune(cluster, plan, name)).run().await?;
+            backup.kubernetes = kubernetes;
+            Ok(backup)
+        }
+        Err(error) => {
+            let (made, kept) = (plan.to.join(name), plan.to.join(rejected(cluster)));
+            let set_aside = session.command(["mv", made.as_str(), kept.as_str()]);
+            let path = set_aside.run().await.map_or(made, |_| kept);
+            Err(RecipeError::Mismatch(format!(
+                "the backup that {node} made cannot be restored, and is kept there as {path}: {}",
+                chain(&error)
+            )))
+        }
+    }
+}
+
+/// Copies the script to a node, and returns the command that runs and then removes it. An adopted node also gets the script's binaries.
+///
+/// The timer's copy is not used: an older regent may have installed it.
+async fn command(site: &Site, node: &NodeName, plan: &BackupPlan) -> Result<Command, RecipeError> {
+    if planned(site, node)?.adopted {
+        adopted::lend(site, node, &["age", "etcdctl", "etcdutl"]).await?;
+    }
     let script = adopted::lent("backup", script(&site.plan.cluster, &[], plan).into());
     let session = session(site, node)?;
     session.push(&[script]).await?;
-    let run = format!("trap 'rm -rf {LENT}' EXIT; PATH={LENT}:$PATH {LENT}/backup now");
+    let run = format!("trap 'rm -rf {LENT}' EXIT; PATH={LENT}:$PATH {LENT}/backup now check");
     Ok(session.command(["sh", "-c", &run]))
+}
+
+/// Splits the script's output into the archive and the last line. A tar archive ends with zero bytes.
+fn split(output: &[u8]) -> (&[u8], &[u8]) {
+    let end = output.iter().rposition(|byte| *byte == 0);
+    output.split_at(end.map_or(0, |last| last + 1))
+}
+
+/// Runs the restore's checks on an unencrypted backup, and returns its Kubernetes version.
+///
+/// During an `up` the node may still match the earlier plan or already the new one. A backup that fits either can be restored.
+fn check(site: &Site, name: &str, archive: &[u8]) -> Result<String, BackupError> {
+    let trusted = kubernetes::authority(&site.kubeconfig());
+    let read = |plan: &Plan| {
+        let opened = OpenedBackup::read_any_version(name.into(), archive, plan, trusted.as_deref());
+        opened.map(|opened| opened.about.kubernetes)
+    };
+    read(&site.plan).or_else(|error| {
+        let record = site.lab.record();
+        let mut others = record.before().into_iter().chain(record.target());
+        others.find_map(|plan| read(plan).ok()).ok_or(error)
+    })
 }
 
 /// Reads the last line of the script. The backup has its name on this machine too, so it must be one that the script gives: whoever has taken the

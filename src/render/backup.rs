@@ -60,6 +60,34 @@ pub const RECORD: &str = "record.json";
 /// SHA-256 of everything else in it, as `sha256sum` writes it.
 pub const SUMS: &str = "SHA256SUMS";
 
+/// The keys without which a backup cannot be restored, below `/etc/kubernetes`. The script finds the key for Secrets by itself.
+pub(crate) const REQUIRED_KEYS: [&str; 7] = [
+    "pki/ca.crt",
+    "pki/ca.key",
+    "pki/etcd/ca.crt",
+    "pki/etcd/ca.key",
+    "pki/front-proxy-ca.crt",
+    "pki/front-proxy-ca.key",
+    "pki/sa.key",
+];
+
+/// Shell functions that inspect [`FILES_OF_KUBEADM`].
+const INSPECT: &str = include_str!("backup/inspect.sh");
+
+/// Deletes this cluster's oldest backups. It always keeps `$name`, even if the clock was ahead when the others were made.
+const PRUNE: &str = r#"ls -1 "$to" | grep "^$cluster-$id-[0-9TZ]*\.age$" | grep -v -x "$name" | sort -r | tail -n +$keep | while read -r old; do rm -f "$to/$old"; done"#;
+
+/// The file name of the last backup that failed its checks. It is kept for its etcd snapshot, and does not count as a backup.
+pub(crate) fn rejected(cluster: &ClusterName) -> String {
+    format!("{cluster}.rejected.age")
+}
+
+/// A script that deletes old backups after regent has accepted the backup `name`.
+pub(crate) fn prune(cluster: &ClusterName, plan: &BackupPlan, name: &str) -> String {
+    let BackupPlan { to, keep, .. } = plan;
+    format!("cluster={cluster} to={to} keep={keep} name={name}\n{ID}{PRUNE}\n")
+}
+
 /// Writes the script. Without an argument it makes a backup on the first of the `nodes` whose etcd answers, and nothing elsewhere: with one timer
 /// on each of them there is one backup at a time, and where one is lost the next makes the next. So it does where none was made for two
 /// periods, as by a node whose disk is full: a key of etcd's says when the last one was. With `now` it makes one in any case, and with the lab's record on
@@ -70,6 +98,9 @@ pub const SUMS: &str = "SHA256SUMS";
 /// A backup is a tar file encrypted with age: what it says of itself, etcd's snapshot, `/etc/kubernetes`, and the hashes of
 /// all of it. The snapshot is read again before it is taken for one (`etcdutl snapshot status`), the file is synced before it
 /// has its name, and what is not encrypted yet is root's alone and gone at the end. Its last line says what was made.
+///
+/// A backup that lacks something that a restore needs fails the script and replaces no older backup. With `now check` the script prints the
+/// unencrypted archive before its last line, so that regent can run the restore's checks, and it deletes no older backup.
 pub fn script(cluster: &ClusterName, nodes: &[Ipv4Addr], plan: &BackupPlan) -> String {
     let nodes: Vec<_> = nodes.iter().map(ToString::to_string).collect();
     let nodes = nodes.join(" ");
@@ -81,6 +112,10 @@ pub fn script(cluster: &ClusterName, nodes: &[Ipv4Addr], plan: &BackupPlan) -> S
     } = plan;
     let patience = 2 * every.duration().as_secs();
     let pack = pack();
+    let keys = REQUIRED_KEYS
+        .map(|key| format!("kubernetes/{key}"))
+        .join(" ");
+    let rejected = rejected(cluster);
     format!(
         r#"#!/bin/sh
 # Written by regent: `backup` in cluster.yaml.
@@ -91,7 +126,7 @@ recipient={recipient}
 to={to}
 keep={keep}
 {ETCD}number() {{ sed -n "s/.*\"$1\":\([0-9]*\).*/\1/p"; }}
-
+{INSPECT}
 # A node has this before it is in a cluster, and etcd takes its time after a power cut. The next try is a whole period later.
 turns=20
 [ "${{1:-}}" = now ] || until [ -e $pki/healthcheck-client.crt ] && etcd get regent --keys-only --command-timeout 5s >/dev/null 2>&1; do
@@ -142,8 +177,12 @@ etcdutl snapshot status {SNAPSHOT} -w json >status.json
 revision=$(number revision <status.json)
 at=$(date -u +%Y%m%dT%H%M%SZ)
 ca=$(sha256sum /etc/kubernetes/pki/ca.crt | cut -d ' ' -f 1)
+version=$(cluster_version {FILES_OF_KUBEADM})
+missing=$(missing_keys {FILES_OF_KUBEADM} {keys})
+[ -n "$version" ] || missing="$missing (the version of Kubernetes)"
+[ -n "$revision" ] || missing="$missing (etcd's revision)"
 cat >{ABOUT} <<ABOUT
-{{"version":1,"cluster":"$cluster","node":"$(hostname)","at":"$at","kubernetes":"$(kubeadm version -o short)","revision":$revision,"ca":"$ca"}}
+{{"version":1,"cluster":"$cluster","node":"$(node_name)","at":"$at","kubernetes":"$version","revision":$revision,"ca":"$ca"}}
 ABOUT
 rm -f status.json
 sha256sum * >{SUMS}
@@ -152,11 +191,19 @@ part=$to/.$name.$(hostname)
 tar --remove-files -cf backup.tar {ABOUT} {SUMS} $(ls | grep -v -e {ABOUT} -e {SUMS})
 age -r $recipient -o "$part" backup.tar
 sync "$part"
+if [ -n "$missing" ]; then
+    mv "$part" "$to/{rejected}"
+    echo "the backup cannot be restored, and is kept as $to/{rejected}; it lacks:$missing" >&2
+    exit 1
+fi
 mv "$part" "$to/$name"
 sync "$to"
 etcd put {MADE} $(date +%s) >/dev/null || true
-# The oldest of this cluster go, and not the new one, whatever the clock said when the others were made.
-ls -1 "$to" | grep "^$cluster-$id-[0-9TZ]*\.age$" | grep -v -x "$name" | sort -r | tail -n +$keep | while read -r old; do rm -f "$to/$old"; done
+if [ "${{2:-}}" = check ]; then
+    cat backup.tar
+else
+    {PRUNE}
+fi
 echo "{{\"path\":\"$to/$name\",\"sha256\":\"$(sha256sum "$to/$name" | cut -d ' ' -f 1)\",\"revision\":$revision}}"
 "#
     )
@@ -199,94 +246,4 @@ WantedBy=timers.target
 }
 
 #[cfg(test)]
-mod tests {
-    use std::fs;
-    use std::process::{Command, Output};
-
-    use camino::Utf8Path;
-
-    use super::*;
-
-    /// What stands for a node's programs. It joins a cluster while the script waits, and a rotation of the key for Secrets ends while etcd is saved.
-    const PROGRAMS: &str = r#"
-age() { cp "$5" "$4"; }
-df() { echo "$FREE"; }
-etcdctl() {
-    case "$*" in *" snapshot save "*) echo saved >etcd.db; echo "the new key" >"$pki/../secrets.key" ;; esac
-}
-etcdutl() { echo '{"revision":7}'; }
-ip() { echo "its own"; }
-kubeadm() { echo v1.35.4; }
-sleep() { touch "$pki/healthcheck-client.crt"; }
-"#;
-
-    /// Runs the script as the timer does on a node whose disk is at `root`, with so many KiB free.
-    fn run(root: &Utf8Path, free: &str) -> Output {
-        let recipient = "age1ql3z7hjy54pw3hyww5ayyfg7zqgvc7w3j2elw8zmrj2kg5sfn9aqmcac8p";
-        let plan = BackupPlan {
-            recipient: recipient.parse().unwrap(),
-            every: "1h".parse().unwrap(),
-            keep: 2,
-            to: root.join("backups"),
-        };
-        let mut text = script(&"demo".parse().unwrap(), &[Ipv4Addr::LOCALHOST], &plan);
-        for directory in ["/etc/kubernetes", "/etc ", "/var/lib/", "/run/regent"] {
-            text = text.replace(directory, &format!("{root}{directory}"));
-        }
-        let mut shell = Command::new("timeout");
-        shell.args(["60", "sh", "-c"]);
-        shell.arg(format!("{PROGRAMS}{text}")).env("FREE", free);
-        shell.output().unwrap()
-    }
-
-    #[test]
-    fn a_backup_can_be_read_and_stays() {
-        let scratch = tempfile::tempdir().unwrap();
-        let root = Utf8Path::from_path(scratch.path()).unwrap();
-        let (pki, data) = ("etc/kubernetes/pki", "var/lib/etcd/member/snap");
-        for directory in [&*format!("{pki}/etcd"), data, "var/lib/regent", "backups"] {
-            fs::create_dir_all(root.join(directory)).unwrap();
-        }
-        fs::write(root.join(pki).join("secrets.key"), "the old key\n").unwrap();
-        // Made while the clock was wrong.
-        for day in ["21000101", "21000102"] {
-            let name = format!("demo-e3b0c442-{day}T000000Z.age");
-            fs::write(root.join("backups").join(name), "").unwrap();
-        }
-        let kept = || -> Vec<_> {
-            let entries = root.join("backups").read_dir_utf8().unwrap();
-            entries.map(|entry| entry.unwrap().into_path()).collect()
-        };
-        let is_new = |path: &Utf8Path| !path.as_str().contains("-2100");
-        // A disk that it filled would end etcd.
-        let refused = run(root, "1024");
-        let said = String::from_utf8_lossy(&refused.stderr);
-        assert!(said.contains("no room"), "{said}");
-        assert!(!kept().iter().any(|path| is_new(path)));
-
-        let made = run(root, "1048576");
-        assert!(made.status.success(), "{made:?}");
-        let kept = kept();
-        assert_eq!(kept.len(), 2, "{kept:?}");
-        let new = kept.iter().find(|path| is_new(path)).unwrap();
-        // What etcd has is by the key of before.
-        let content = fs::read(new).unwrap();
-        assert!(String::from_utf8_lossy(&content).contains("the old key"));
-    }
-
-    /// After a few upgrades there was more than is taken from a node, and the endpoint could not be moved.
-    #[test]
-    fn a_linked_key_is_packed_and_what_upgrades_have_left_is_not() {
-        let etc = tempfile::tempdir().unwrap();
-        let lived = "mkdir -p kubernetes/tmp/kubeadm-backup-etcd; cd kubernetes
-            echo data >tmp/kubeadm-backup-etcd/db; echo line >audit.log; echo key >../key; ln -s ../key ../gone .; cd ..";
-        let script = format!("{lived}\n{} | tar -xOf -", pack().replace("/etc", "."));
-        let mut shell = Command::new("sh");
-        let packed = shell
-            .args(["-ec", &script])
-            .current_dir(&etc)
-            .output()
-            .unwrap();
-        assert_eq!(packed.stdout, b"key\n", "{packed:?}");
-    }
-}
+mod tests;

@@ -1,5 +1,6 @@
 //! A backup on this machine: decrypted, checked, and held against the cluster that it is to bring back.
 
+mod about;
 mod files;
 
 use std::io::{self, Read as _, Write as _};
@@ -8,46 +9,25 @@ use std::process::{Command, Stdio};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use camino::{Utf8Path, Utf8PathBuf};
-use serde::{Deserialize, Serialize};
 use serde_json::json;
 
+use self::about::{About, FORMAT};
 use self::files::Files;
 use crate::certificate;
 use crate::file;
+use crate::file::format::FormatError;
 use crate::image::NodeImage;
-use crate::name::{ClusterName, NodeName};
+use crate::name::ClusterName;
 use crate::node::NodeFile;
 use crate::plan::Plan;
 use crate::recipe::RecipeError;
 use crate::recipe::control_plane::CA;
 use crate::render::backup::{ABOUT, FILES_OF_KUBEADM, SNAPSHOT, SUMS};
-use crate::sha256::Sha256;
+use crate::sha256::{Sha256, hex};
 use crate::site::Site;
 
 /// Where the key of the cluster's CA is.
 const CA_KEY: &str = "/etc/kubernetes/pki/ca.key";
-
-/// The version of what a backup says of itself that this regent reads.
-const VERSION: u32 = 1;
-
-/// What a backup says of itself.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct About {
-    /// The version of this description.
-    pub version: u32,
-    /// The cluster.
-    pub cluster: ClusterName,
-    /// The node that made it.
-    pub node: NodeName,
-    /// When, in the form `20261127T120000Z`.
-    pub at: String,
-    /// The version of Kubernetes, `v1.35.4`.
-    pub kubernetes: String,
-    /// The revision of etcd's that it has: what was acknowledged since is not in it.
-    pub revision: u64,
-    /// SHA-256 of the cluster's CA certificate.
-    pub ca: String,
-}
 
 /// A backup, decrypted and checked. It has the cluster's keys: it stays in memory.
 #[derive(Clone, PartialEq, Eq)]
@@ -125,6 +105,29 @@ impl OpenedBackup {
         Self::read(path, &decrypted(path, identity, image)?, plan, trusted)
     }
 
+    /// Like [`open`](Self::open), without [`check_version`](Self::check_version).
+    pub(crate) fn open_any_version(
+        path: &Utf8Path,
+        identity: &Utf8Path,
+        image: &NodeImage,
+        plan: &Plan,
+        trusted: Option<&[u8]>,
+    ) -> Result<Self, BackupError> {
+        Self::read_any_version(path, &decrypted(path, identity, image)?, plan, trusted)
+    }
+
+    /// Refuses a backup of another Kubernetes version than the plan's.
+    pub(crate) fn check_version(&self, path: &Utf8Path, plan: &Plan) -> Result<(), BackupError> {
+        let (own, planned) = (&self.about.kubernetes, plan.kubernetes.tag());
+        match *own == planned {
+            true => Ok(()),
+            false => Err(BackupError::Other {
+                path: path.to_owned(),
+                what: format!("Kubernetes {own}, not {planned}"),
+            }),
+        }
+    }
+
     /// Has the lab remember whose cluster it has, where it knows none yet: if this process ends before etcd has begun, no empty one is founded in its
     /// place.
     pub(in crate::recipe) fn claim(&self, site: &Site) -> Result<(), RecipeError> {
@@ -149,7 +152,7 @@ impl OpenedBackup {
         let files = held.map(|name| (format!("kubernetes/{name}"), key(name)));
         Self {
             about: About {
-                version: VERSION,
+                version: FORMAT.current(),
                 cluster: plan.cluster.clone(),
                 node: plan.control_plane().next().unwrap().name.clone(),
                 at: "20261127T120000Z".to_owned(),
@@ -164,6 +167,18 @@ impl OpenedBackup {
 
     /// Reads what was decrypted.
     fn read(
+        path: &Utf8Path,
+        archive: &[u8],
+        plan: &Plan,
+        trusted: Option<&[u8]>,
+    ) -> Result<Self, BackupError> {
+        let backup = Self::read_any_version(path, archive, plan, trusted)?;
+        backup.check_version(path, plan)?;
+        Ok(backup)
+    }
+
+    /// Checks a decrypted backup, except for its Kubernetes version. Both `restore` and `backup` run this.
+    pub(super) fn read_any_version(
         path: &Utf8Path,
         archive: &[u8],
         plan: &Plan,
@@ -197,18 +212,31 @@ impl OpenedBackup {
                 return Err(damaged(format!("nothing says what {name} was")));
             }
         }
-        let about: About = serde_json::from_slice(file(ABOUT)?)
-            .map_err(|error| damaged(format!("{ABOUT}: {error}")))?;
+        if !has_valid_checksum(file(SNAPSHOT)?) {
+            return Err(damaged(format!(
+                "{SNAPSHOT} does not match etcd's checksum"
+            )));
+        }
         let other = |what| BackupError::Other {
             path: path.to_owned(),
             what,
         };
+        let mut about: About = FORMAT.parse(file(ABOUT)?).map_err(|error| match error {
+            FormatError::Newer { version, .. } => {
+                other(format!("format {version}: a later regent made it"))
+            }
+            error => damaged(format!("{ABOUT}: {error}")),
+        })?;
         if let Some(what) = another(&about, plan) {
             return Err(other(what));
         }
         let kubeadm = unpacked(file(FILES_OF_KUBEADM)?)
             .map_err(|error| damaged(format!("{FILES_OF_KUBEADM}: {error}")))?;
         let kubeadm = Files(kubeadm);
+        // Version 0.1.0 labelled backups with the version of the kubeadm binary, which may differ from the cluster's.
+        if let Some(version) = kubeadm.kubernetes() {
+            about.kubernetes = version.tag();
+        }
         if let Some(what) = kubeadm.undecrypted(plan) {
             return Err(other(what));
         }
@@ -238,20 +266,18 @@ impl OpenedBackup {
 
 /// Of what a backup is, if not of the plan's cluster.
 fn another(about: &About, plan: &Plan) -> Option<String> {
-    let version = plan.kubernetes.tag();
-    let is_twin = about.cluster.twin() == plan.cluster;
-    if about.version != VERSION {
-        Some(format!("format {}: a later regent made it", about.version))
-    } else if about.cluster != plan.cluster && !is_twin {
-        Some(format!(
-            "the cluster {}, not {}",
-            about.cluster, plan.cluster
-        ))
-    } else if about.kubernetes != version {
-        Some(format!("Kubernetes {}, not {version}", about.kubernetes))
-    } else {
-        None
+    let is_own = about.cluster == plan.cluster || about.cluster.twin() == plan.cluster;
+    (!is_own).then(|| format!("the cluster {}, not {}", about.cluster, plan.cluster))
+}
+
+/// False if a snapshot ends with a SHA-256 that is not that of its database: `etcdutl snapshot restore` would refuse it.
+fn has_valid_checksum(snapshot: &[u8]) -> bool {
+    // etcd appends 32 bytes to a database whose size is a multiple of 512.
+    if snapshot.len() % 512 != 32 {
+        return true;
     }
+    let (database, sum) = snapshot.split_at(snapshot.len() - 32);
+    Sha256::of(database).to_string() == hex(sum)
 }
 
 fn decrypted(

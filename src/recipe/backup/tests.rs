@@ -39,3 +39,12 @@ fn somebody_else_s_node_is_the_last_that_is_asked_for_a_backup() {
     let refused = makers(&plan, Some(&m1)).unwrap_err().to_string();
     assert!(refused.contains("there is none to do it"), "{refused}");
 }
+
+#[test]
+fn the_last_line_is_split_from_the_archive() {
+    assert_eq!(
+        split(b"a\0key\n\0\0{}\n"),
+        (&b"a\0key\n\0\0"[..], &b"{}\n"[..])
+    );
+    assert_eq!(split(b"{}\n"), (&b""[..], &b"{}\n"[..]));
+}

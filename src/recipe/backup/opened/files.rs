@@ -8,7 +8,7 @@ use crate::recipe::control_plane::key_or_certificate;
 use crate::recipe::owners_files::beside_certificates;
 use crate::recipe::world::kubeadm::{KEYS, SECRETS_KEY, made_on};
 use crate::render::backup::{FILES_OF_KUBEADM, REGISTRIES};
-use crate::spec::SECRETS_FLAG;
+use crate::spec::{KubernetesVersion, SECRETS_FLAG};
 
 /// What a backup has of `/etc`, by paths below that.
 pub(super) struct Files(pub(super) Vec<(String, Vec<u8>)>);
@@ -30,6 +30,22 @@ impl Files {
     fn get(&self, path: &str) -> Option<&Vec<u8>> {
         let mut all = self.all();
         all.find_map(|(known, content)| (known == path).then_some(content))
+    }
+
+    /// The cluster's version, by the image tags in the control plane's static pod manifests.
+    pub(super) fn kubernetes(&self) -> Option<KubernetesVersion> {
+        let components = [
+            "kube-apiserver",
+            "kube-controller-manager",
+            "kube-scheduler",
+        ];
+        components.into_iter().find_map(|component| {
+            let manifest = self.get(&format!("/etc/kubernetes/manifests/{component}.yaml"))?;
+            let manifest = String::from_utf8_lossy(manifest);
+            manifest
+                .lines()
+                .find_map(|line| image_version(line, component))
+        })
     }
 
     /// Where the key for Secrets was, if they are encrypted.
@@ -96,6 +112,19 @@ impl Files {
             })
         })
     }
+}
+
+/// The version in a manifest line such as `image: registry.k8s.io/kube-apiserver:v1.36.3`. The tag may have a vendor's suffix or a digest.
+fn image_version(line: &str, component: &str) -> Option<KubernetesVersion> {
+    let image = line.trim_start_matches([' ', '-']).strip_prefix("image:")?;
+    let image = image.split_whitespace().next()?.trim_matches(['"', '\'']);
+    let name = image.split('@').next()?.rsplit('/').next()?;
+    let (_, tag) = name.strip_prefix(component)?.split_once(':')?;
+    let tag = tag.strip_prefix('v').unwrap_or(tag);
+    let mut parts = tag.split(|c: char| !c.is_ascii_digit() && c != '.');
+    let version = KubernetesVersion::any(parts.next()?)?;
+    // A custom image may have a version of its own, such as `v1.0.0`.
+    (version.major == 1 && version.minor >= 10).then_some(version)
 }
 
 #[cfg(test)]
@@ -167,6 +196,23 @@ mod tests {
         let key = files("").keys(&twin).unwrap().pop().unwrap();
         assert!(key.path.ends_with(SECRETS_KEY));
         assert_eq!(key.content, b"kubernetes/enc/enc.yaml");
+    }
+
+    #[test]
+    fn the_version_is_read_from_any_form_of_image_reference() {
+        for (image, expected) in [
+            ("registry.k8s.io/kube-apiserver:v1.35.4", true),
+            ("'r.test:5000/kube-apiserver:v1.35.4@sha256:00'", true),
+            ("r.test/kube-apiserver-amd64:1.35.4_vendor.1 # a/b", true),
+            ("r.test/kube-apiserver@sha256:00", false),
+            ("r.test/kube-apiserver:v1.0.0", false),
+            ("r.test/sidecar:v1.35.4", false),
+            ("", false),
+        ] {
+            let version = image_version(&format!("  - image: {image}"), "kube-apiserver");
+            let expected = expected.then(|| "1.35.4".parse().unwrap());
+            assert_eq!(version, expected, "{image}");
+        }
     }
 
     #[test]

@@ -152,3 +152,41 @@ fn what_is_damaged_or_anothers_is_refused() {
     let cut = backup(&own(), OWN, |_| {});
     assert!(read(&cut[..cut.len() / 2]).is_err());
 }
+
+#[test]
+fn case_uppercase_backup_opens_whatever_the_host_name() {
+    for (host, node) in [
+        ("M1", "m1"),
+        ("CP-1.Example.ORG", "cp-1.example.org"),
+        ("k8s_master", "unknown"),
+        ("(none)", "unknown"),
+        ("", "unknown"),
+    ] {
+        let about = about("demo", "v1.35.4").replace("m2", host);
+        let opened = read(&backup(&about, OWN, |_| {})).unwrap();
+        assert_eq!(opened.about.node.as_str(), node);
+    }
+}
+
+#[test]
+fn the_script_requires_the_keys_that_a_restore_does() {
+    assert_eq!(crate::render::backup::REQUIRED_KEYS, OWN);
+}
+
+#[test]
+fn a_snapshot_that_etcdutl_would_refuse_is_damaged() {
+    let with = |snapshot: Vec<u8>| {
+        read(&backup(&about("demo", "v1.35.4"), OWN, |files| {
+            let [old, new] = [&files[1].1, &snapshot].map(|one| Sha256::of(one).to_string());
+            let sums = String::from_utf8_lossy(&files[3].1).replace(&old, &new);
+            (files[1].1, files[3].1) = (snapshot, sums.into());
+        }))
+    };
+    let database = [7; 4096];
+    let sum = ring::digest::digest(&ring::digest::SHA256, &database);
+    assert!(with([&database[..], sum.as_ref()].concat()).is_ok());
+    assert_eq!(
+        with(vec![7; 4096 + 32]).err().as_deref(),
+        Some("b.age is damaged: etcd.db does not match etcd's checksum")
+    );
+}

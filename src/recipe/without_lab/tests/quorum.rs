@@ -3,11 +3,14 @@
 use std::fs;
 
 use super::{assert_healthy, on_threads};
+use crate::kubernetes::authority::Authority;
+use crate::name::NodeName;
+use crate::plan::BackupPlan;
 use crate::program;
+use crate::recipe::adopted::LENT;
 use crate::recipe::without_lab::bench::Bench;
 use crate::recipe::without_lab::power::wipe;
-use crate::recipe::{Action, Outcome, back_up, defragment};
-use crate::sha256::Sha256;
+use crate::recipe::{Action, Backup, Outcome, RecipeError, back_up, defragment};
 
 /// m1 has lost its disk, and the file has no other node any more: all data was said to be lost, while the others served.
 #[test]
@@ -195,28 +198,68 @@ fn a_backup_brings_back_what_nobody_has() {
     });
 }
 
+/// Runs `regent backup` with `keep: 1`. The real script runs; stand-ins for age and etcdctl wait where it looks first.
+async fn back_up_now(bench: &Bench) -> Result<(NodeName, Backup, Vec<u8>), RecipeError> {
+    const AGE: &str = "#!/bin/sh\necho age-encryption.org/v1 >\"$4\"\n";
+    const ETCDCTL: &str = "#!/bin/sh\ncase $* in *' save '*) echo snapshot >etcd.db ;; esac\n";
+    let mut site = bench.site();
+    for node in site.plan.control_plane() {
+        let disk = bench.disk(node.name.as_str());
+        let lent = disk.join(&LENT[1..]);
+        fs::create_dir_all(&lent).unwrap();
+        program::make(&[(lent.join("age"), AGE), (lent.join("etcdctl"), ETCDCTL)]);
+        fs::create_dir_all(disk.join("var/lib/etcd/member/snap")).unwrap();
+        let manifest = disk.join("etc/kubernetes/manifests/kube-apiserver.yaml");
+        fs::write(manifest, "image: kube-apiserver:v1.35.4\n").unwrap();
+    }
+    let recipient = "age1ql3z7hjy54pw3hyww5ayyfg7zqgvc7w3j2elw8zmrj2kg5sfn9aqmcac8p";
+    site.plan.backup = Some(BackupPlan {
+        recipient: recipient.parse().unwrap(),
+        every: "1h".parse().unwrap(),
+        keep: 1,
+        to: "/var/lib/regent/backups".into(),
+    });
+    back_up(&site).await
+}
+
 /// The first node has no room for a backup, and is told of where nobody else can make one.
 #[test]
 fn who_cannot_make_a_backup_keeps_nobody_from_it() {
     on_threads(async || {
         let bench = Bench::new(2, 0).founded().await;
-        let script = |node: &str, text: &str| {
-            let directory = bench.disk(node).join("etc/regent");
-            fs::create_dir_all(&directory).unwrap();
-            let text = format!("#!/bin/sh\ncat >/dev/null\n{text}\n");
-            program::make(&[(directory.join("backup"), text)]);
-        };
-        script("m1", "echo no room >&2; exit 1");
-        let (path, content) = ("/var/lib/regent/bench-made.age", "age-encryption.org/v1\n");
-        fs::write(bench.disk("m2").join(&path[1..]), content).unwrap();
-        let sum = Sha256::of(content.as_bytes());
-        let told = format!(r#"{{"path":"{path}","sha256":"{sum}","revision":7}}"#);
-        script("m2", &format!("echo '{told}'"));
-        let (node, made, _) = back_up(&bench.site()).await.unwrap();
+        fs::write(bench.disk("m1").join("var/lib/regent/full"), "").unwrap();
+        let (node, made, _) = back_up_now(&bench).await.unwrap();
         assert_eq!((node.as_str(), made.revision), ("m2", 7));
-        script("m2", "exit 1");
-        let told = back_up(&bench.site()).await.unwrap_err().to_string();
+        fs::write(bench.disk("m2").join("etc/kubernetes/pki/sa.key"), "").unwrap();
+        let told = back_up_now(&bench).await.unwrap_err().to_string();
         assert!(told.contains("no room"), "{told}");
+    });
+}
+
+/// A CA key that does not match its certificate passes the script's checks, but not the restore's.
+#[test]
+fn only_a_backup_that_a_restore_accepts_replaces_older_ones() {
+    on_threads(async || {
+        let bench = Bench::new(1, 0).founded().await;
+        let disk = bench.disk("m1");
+        let (_, made, _) = back_up_now(&bench).await.unwrap();
+        assert_eq!(made.kubernetes, "v1.35.4");
+        let made = disk.join(&made.path.as_str()[1..]);
+        let (name, _) = made.as_str().rsplit_once('-').unwrap();
+        let older = format!("{name}-20200101T000000Z.age");
+        fs::rename(&made, &older).unwrap();
+
+        let key = disk.join("etc/kubernetes/pki/ca.key");
+        let right = fs::read(&key).unwrap();
+        fs::write(&key, Authority::new().key()).unwrap();
+        let told = back_up_now(&bench).await.unwrap_err().to_string();
+        assert!(told.contains("cannot be restored"), "{told}");
+        assert!(made.with_file_name("bench.rejected.age").exists());
+        assert!(fs::exists(&older).unwrap());
+
+        fs::write(&key, right).unwrap();
+        back_up_now(&bench).await.unwrap();
+        assert!(!fs::exists(&older).unwrap());
     });
 }
 

@@ -1,0 +1,143 @@
+//! The steps that restore a backup of another Kubernetes version than the cluster's.
+
+use camino::Utf8Path;
+
+use crate::node::quoted;
+use crate::plan::Plan;
+use crate::spec::{KubernetesVersion, Versions};
+
+/// A restore that was refused because of its version.
+pub(super) struct Refused<'a> {
+    /// The backup's version, such as `v1.36.3`.
+    pub(super) version: &'a str,
+    pub(super) from: &'a Utf8Path,
+    pub(super) identity: &'a Utf8Path,
+    pub(super) plan: &'a Plan,
+    /// Whether the plan's lab exists. It cannot be downgraded, so it must be removed first.
+    pub(super) lab_exists: bool,
+}
+
+impl Refused<'_> {
+    /// The hints to print, in order.
+    pub(super) fn hints(&self) -> Vec<String> {
+        let version = match buildable(self.version) {
+            Ok(version) => version,
+            Err(hint) => return vec!["nothing was changed".to_owned(), hint],
+        };
+        let first = format!(
+            "nothing was changed; a backup is restored at its own version. To recreate the cluster at {version}:"
+        );
+        let steps = (1..).zip(self.steps(version));
+        let steps = steps.map(|(number, step)| format!("{number}. {step}"));
+        std::iter::once(first).chain(steps).collect()
+    }
+
+    fn steps(&self, version: KubernetesVersion) -> Vec<String> {
+        let mut steps = Vec::new();
+        if self.lab_exists {
+            let consent = match self.plan.may_be_somebodys() {
+                true => format!(" --i-know-this-is {}", self.plan.cluster),
+                false => String::new(),
+            };
+            steps.push(format!(
+                "run `regent down{consent}`; this deletes the nodes that regent made, with their volumes and the backups stored on them"
+            ));
+        }
+        let adopted: Vec<_> = self.plan.adopted().map(|node| node.name.as_str()).collect();
+        if !adopted.is_empty() {
+            steps.push(format!(
+                "regent cannot change the version of {} for a restore: run `kubeadm reset` there, remove the entries under `adopted` from \
+                 cluster.yaml, and list servers for the new nodes under `machines`",
+                adopted.join(", ")
+            ));
+        }
+        steps.push(format!("set `kubernetes: {version}` in cluster.yaml"));
+        let (from, identity) = (self.from.as_str(), self.identity.as_str());
+        let flags = quoted(["--from", from, "--identity", identity]);
+        steps.push(format!("run `regent up {flags}`"));
+        let upgrades = upgrades(version, self.plan.kubernetes).into_iter();
+        steps.extend(
+            upgrades
+                .map(|next| format!("to upgrade, set `kubernetes: {next}` and run `regent up`")),
+        );
+        steps
+    }
+}
+
+/// The version that a backup is labelled with, if this regent can build it; otherwise a hint.
+pub(in crate::cli) fn buildable(label: &str) -> Result<KubernetesVersion, String> {
+    match KubernetesVersion::any(label) {
+        Some(version) if Versions::known().built.contains_key(&version) => Ok(version),
+        Some(version) => Err(format!(
+            "restoring it needs a regent that builds Kubernetes {version}: in a checkout of regent, `regent lock --update --kubernetes {version}` adds it"
+        )),
+        None => Err(
+            "the backup names no Kubernetes version: decrypt it with age, and restore etcd.db with `etcdutl snapshot restore`".to_owned(),
+        ),
+    }
+}
+
+/// The versions that lead from `from` to `to`, one minor version at a time. Empty if `to` is not later.
+fn upgrades(from: KubernetesVersion, to: KubernetesVersion) -> Vec<KubernetesVersion> {
+    let newest = |minor| {
+        let mut built = Versions::known().built.keys().copied();
+        built.rfind(|version| version.minor == minor)
+    };
+    let between = (from.minor.saturating_add(1)..to.minor).filter_map(newest);
+    between.chain((from < to).then_some(to)).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::derive::tests::planned;
+
+    fn hints(version: &str, plan: &Plan, lab_exists: bool) -> Vec<String> {
+        let refused = Refused {
+            version,
+            from: "my backup.age".into(),
+            identity: "key.txt".into(),
+            plan,
+            lab_exists,
+        };
+        refused.hints().split_off(1)
+    }
+
+    fn plan(version: &str) -> Plan {
+        planned(|spec| spec.kubernetes = version.parse().unwrap())
+    }
+
+    #[test]
+    fn case_backup_version_steps_lead_back_to_the_current_version() {
+        let hints = hints("v1.35.4", &plan("1.37.2"), true);
+        assert!(hints[0].starts_with("1. run `regent down`; this deletes"));
+        assert_eq!(
+            hints[1..],
+            [
+                "2. set `kubernetes: 1.35.4` in cluster.yaml",
+                "3. run `regent up --from 'my backup.age' --identity key.txt`",
+                "4. to upgrade, set `kubernetes: 1.36.3` and run `regent up`",
+                "5. to upgrade, set `kubernetes: 1.37.2` and run `regent up`",
+            ]
+        );
+    }
+
+    #[test]
+    fn only_the_steps_that_apply_are_printed() {
+        let mut plan = plan("1.35.4");
+        let newer = hints("v1.36.3", &plan, false);
+        assert_eq!(newer.len(), 2, "{newer:?}");
+        assert_eq!(newer[0], "1. set `kubernetes: 1.36.3` in cluster.yaml");
+
+        // Removing the cluster would not help.
+        for version in ["v1.35.99", ""] {
+            let hints = hints(version, &plan, true).join("\n");
+            assert!(!hints.contains("regent down"), "{hints}");
+        }
+
+        plan.nodes[1].adopted = true;
+        let adopted = hints("v1.34.4", &plan, true);
+        assert!(adopted[1].contains(plan.nodes[1].name.as_str()));
+        assert!(adopted[1].contains("`kubeadm reset`"), "{adopted:?}");
+    }
+}

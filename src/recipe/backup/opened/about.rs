@@ -1,0 +1,41 @@
+//! `about.json`, the description inside a backup.
+
+use serde::{Deserialize, Deserializer, Serialize};
+
+use crate::file::format::{Format, VersionField};
+use crate::name::{ClusterName, NodeName};
+
+/// The format of `about.json`. Its version is that of the whole backup.
+pub(super) const FORMAT: Format = Format {
+    field: VersionField::Number,
+    oldest: 1,
+    migrations: &[],
+};
+
+/// What a backup says of itself.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct About {
+    /// The version of this description.
+    pub version: u32,
+    /// The cluster.
+    pub cluster: ClusterName,
+    /// The node that made it, or `unknown` if its host name is not a valid Node name.
+    #[serde(deserialize_with = "node_name")]
+    pub node: NodeName,
+    /// When, in the form `20261127T120000Z`.
+    pub at: String,
+    /// The version of the cluster's control plane, such as `v1.35.4`.
+    pub kubernetes: String,
+    /// The revision of etcd's that it has: what was acknowledged since is not in it.
+    pub revision: u64,
+    /// SHA-256 of the cluster's CA certificate.
+    pub ca: String,
+}
+
+/// Version 0.1.0 wrote the raw host name here. The name is only shown to the user, so it must never prevent a restore.
+fn node_name<'de, D: Deserializer<'de>>(deserializer: D) -> Result<NodeName, D::Error> {
+    let host = String::deserialize(deserializer)?;
+    let name = host.trim().to_ascii_lowercase().parse();
+    name.or_else(|_| "unknown".parse())
+        .map_err(serde::de::Error::custom)
+}

@@ -1,0 +1,205 @@
+use std::fs;
+use std::process::{Command, Output};
+
+use camino::{Utf8Path, Utf8PathBuf};
+
+use super::*;
+
+/// What stands for a node's programs. It joins a cluster while the script waits, and a rotation of the key for Secrets ends while etcd is saved.
+const PROGRAMS: &str = r#"
+age() { cp "$5" "$4"; }
+df() { echo "$FREE"; }
+etcdctl() {
+    case "$*" in *" snapshot save "*) echo saved >etcd.db; echo "the new key" >"$pki/../secrets.key" ;; esac
+}
+etcdutl() { echo '{"revision":7}'; }
+ip() { echo "its own"; }
+kubeadm() { echo v1.36.3; }
+kubelet() { echo Kubernetes v1.34.4; }
+hostname() { echo "${HOST:-m1}"; }
+sleep() { touch "$pki/healthcheck-client.crt"; }
+"#;
+
+/// The name of a backup that was made while the clock was wrong.
+const OLD: &str = "demo-e3b0c442-21000101T000000Z.age";
+
+/// A node's disk with every key, and a backup.
+fn disk() -> (tempfile::TempDir, Utf8PathBuf) {
+    let scratch = tempfile::tempdir().unwrap();
+    let root = Utf8Path::from_path(scratch.path()).unwrap().to_owned();
+    for directory in [
+        "etc/kubernetes/pki/etcd",
+        "etc/kubernetes/manifests",
+        "var/lib/etcd/member/snap",
+        "var/lib/regent",
+        "backups",
+    ] {
+        fs::create_dir_all(root.join(directory)).unwrap();
+    }
+    for key in REQUIRED_KEYS {
+        fs::write(root.join("etc/kubernetes").join(key), "key\n").unwrap();
+    }
+    fs::write(root.join("backups").join(OLD), "").unwrap();
+    (scratch, root)
+}
+
+fn write_api_server(root: &Utf8Path, line: &str) {
+    let path = root.join("etc/kubernetes/manifests/kube-apiserver.yaml");
+    fs::write(path, format!("spec:\n  containers:\n{line}\n")).unwrap();
+}
+
+/// Makes a backup and returns its `about.json`.
+fn about(root: &Utf8Path, host: &str) -> serde_json::Value {
+    let made = shell(root, 2).env("HOST", host).output().unwrap();
+    assert!(made.status.success(), "{made:?}");
+    let made: serde_json::Value = serde_json::from_slice(&made.stdout).unwrap();
+    let mut tar = Command::new("tar");
+    tar.args(["-xOf", made["path"].as_str().unwrap(), ABOUT]);
+    serde_json::from_slice(&tar.output().unwrap().stdout).unwrap()
+}
+
+/// Runs the script as the timer does on a node whose disk is at `root`, with so many KiB free.
+fn run(root: &Utf8Path, free: &str) -> Output {
+    shell(root, 2).env("FREE", free).output().unwrap()
+}
+
+fn shell(root: &Utf8Path, keep: u8) -> Command {
+    let recipient = "age1ql3z7hjy54pw3hyww5ayyfg7zqgvc7w3j2elw8zmrj2kg5sfn9aqmcac8p";
+    let plan = BackupPlan {
+        recipient: recipient.parse().unwrap(),
+        every: "1h".parse().unwrap(),
+        keep,
+        to: root.join("backups"),
+    };
+    let mut text = script(&"demo".parse().unwrap(), &[Ipv4Addr::LOCALHOST], &plan);
+    for directory in ["/etc/kubernetes", "/etc ", "/var/lib/", "/run/regent"] {
+        text = text.replace(directory, &format!("{root}{directory}"));
+    }
+    let mut shell = Command::new("timeout");
+    shell.args(["60", "sh", "-c"]);
+    shell
+        .arg(format!("{PROGRAMS}{text}"))
+        .env("FREE", "1048576");
+    shell
+}
+
+#[test]
+fn case_uppercase_backup_is_labelled_with_a_node_name() {
+    let (_scratch, root) = disk();
+    for (host, node) in [
+        ("M1", "m1"),
+        ("CP-1.Example.ORG", "cp-1.example.org"),
+        ("k8s_master", "unknown"),
+        (r#"a"b"#, "unknown"),
+        (&"a".repeat(64), "unknown"),
+    ] {
+        assert_eq!(about(&root, host)["node"], node);
+    }
+}
+
+#[test]
+fn case_backup_version_is_the_control_plane_s() {
+    let (_scratch, root) = disk();
+    for (image, version) in [
+        ("registry.k8s.io/kube-apiserver:v1.35.4", "v1.35.4"),
+        ("'r.test:5000/kube-apiserver:v1.35.4@sha256:00'", "v1.35.4"),
+        ("r.test/kube-apiserver-amd64:1.35.4_vendor.1", "v1.35.4"),
+        ("r.test/kube-apiserver@sha256:00", "v1.34.4"),
+    ] {
+        write_api_server(&root, &format!("    image: {image}"));
+        assert_eq!(about(&root, "m1")["kubernetes"], version, "{image}");
+    }
+}
+
+#[test]
+fn a_backup_that_cannot_be_restored_fails_and_replaces_no_other() {
+    let fails = |root: &Utf8Path, lacking: &str| {
+        let made = shell(root, 1).output().unwrap();
+        let said = String::from_utf8_lossy(&made.stderr);
+        assert!(!made.status.success() && said.contains(lacking), "{said}");
+        let kept = root.join("backups").read_dir_utf8().unwrap();
+        let mut kept: Vec<_> = kept
+            .map(|one| one.unwrap().file_name().to_owned())
+            .collect();
+        kept.sort();
+        assert_eq!(kept, [OLD, "demo.rejected.age"]);
+    };
+    let (_scratch, root) = disk();
+    fs::write(root.join("etc/kubernetes/pki/sa.key"), "").unwrap();
+    fails(&root, "pki/sa.key");
+
+    let (_scratch, root) = disk();
+    write_api_server(&root, "    - --encryption-provider-config=/srv/enc.yaml");
+    fails(&root, "/srv/enc.yaml");
+
+    write_api_server(
+        &root,
+        "    - --encryption-provider-config=/etc/kubernetes/enc.yaml",
+    );
+    fs::write(root.join("etc/kubernetes/enc.yaml"), "key").unwrap();
+    // The stand-in for etcdctl wrote this, and it would take precedence.
+    fs::remove_file(root.join("etc/kubernetes/pki/secrets.key")).unwrap();
+    assert_eq!(about(&root, "m1")["revision"], 7);
+}
+
+#[test]
+fn a_backup_for_regent_to_check_is_printed_and_replaces_no_other() {
+    let (_scratch, root) = disk();
+    let made = shell(&root, 1)
+        .args(["-", "now", "check"])
+        .output()
+        .unwrap();
+    assert!(
+        made.stdout.starts_with(ABOUT.as_bytes()),
+        "{:?}",
+        made.status
+    );
+    assert!(root.join("backups").join(OLD).exists());
+}
+
+#[test]
+fn a_backup_can_be_read_and_stays() {
+    let (_scratch, root) = &disk();
+    let pki = "etc/kubernetes/pki";
+    fs::write(root.join(pki).join("secrets.key"), "the old key\n").unwrap();
+    // Made while the clock was wrong.
+    for day in ["21000101", "21000102"] {
+        let name = format!("demo-e3b0c442-{day}T000000Z.age");
+        fs::write(root.join("backups").join(name), "").unwrap();
+    }
+    let kept = || -> Vec<_> {
+        let entries = root.join("backups").read_dir_utf8().unwrap();
+        entries.map(|entry| entry.unwrap().into_path()).collect()
+    };
+    let is_new = |path: &Utf8Path| !path.as_str().contains("-2100");
+    // A disk that it filled would end etcd.
+    let refused = run(root, "1024");
+    let said = String::from_utf8_lossy(&refused.stderr);
+    assert!(said.contains("no room"), "{said}");
+    assert!(!kept().iter().any(|path| is_new(path)));
+
+    let made = run(root, "1048576");
+    assert!(made.status.success(), "{made:?}");
+    let kept = kept();
+    assert_eq!(kept.len(), 2, "{kept:?}");
+    let new = kept.iter().find(|path| is_new(path)).unwrap();
+    // What etcd has is by the key of before.
+    let content = fs::read(new).unwrap();
+    assert!(String::from_utf8_lossy(&content).contains("the old key"));
+}
+
+/// After a few upgrades there was more than is taken from a node, and the endpoint could not be moved.
+#[test]
+fn a_linked_key_is_packed_and_what_upgrades_have_left_is_not() {
+    let etc = tempfile::tempdir().unwrap();
+    let lived = "mkdir -p kubernetes/tmp/kubeadm-backup-etcd; cd kubernetes
+            echo data >tmp/kubeadm-backup-etcd/db; echo line >audit.log; echo key >../key; ln -s ../key ../gone .; cd ..";
+    let script = format!("{lived}\n{} | tar -xOf -", pack().replace("/etc", "."));
+    let mut shell = Command::new("sh");
+    let packed = shell
+        .args(["-ec", &script])
+        .current_dir(&etc)
+        .output()
+        .unwrap();
+    assert_eq!(packed.stdout, b"key\n", "{packed:?}");
+}
