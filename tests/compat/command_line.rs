@@ -1,0 +1,162 @@
+//! Released commands, flags, values, variables and `cluster.yaml` keys.
+
+use std::collections::BTreeSet;
+
+use clap::{Arg, Command, CommandFactory};
+use regent::cli::args::Cli;
+use serde_json::Value;
+
+use crate::json_output::regent;
+use crate::{Scratch, text};
+
+/// Marks a line that restricts users. For these lines removals pass and additions fail.
+const REQUIRED: &str = " is required";
+
+/// One line for each thing that a script can rely on. An alias counts as a name, so a rename that keeps the old name passes.
+fn interface() -> BTreeSet<String> {
+    let mut command = Cli::command();
+    command.build();
+    let mut lines = BTreeSet::new();
+    list(&command, "regent", &mut lines);
+    lines
+}
+
+fn list(command: &Command, path: &str, lines: &mut BTreeSet<String>) {
+    lines.insert(path.to_owned());
+    for arg in command.get_arguments() {
+        if path == "regent" || !arg.is_global_set() {
+            for name in names(arg) {
+                let facts = facts(arg).into_iter();
+                lines.extend(facts.map(|fact| format!("{path} {name}{fact}")));
+            }
+        }
+    }
+    for sub in command
+        .get_subcommands()
+        .filter(|sub| sub.get_name() != "help")
+    {
+        for name in sub.get_all_aliases().chain([sub.get_name()]) {
+            list(sub, &format!("{path} {name}"), lines);
+        }
+    }
+}
+
+fn names(arg: &Arg) -> Vec<String> {
+    let long = arg
+        .get_all_aliases()
+        .into_iter()
+        .flatten()
+        .chain(arg.get_long());
+    let short = arg
+        .get_all_short_aliases()
+        .into_iter()
+        .flatten()
+        .chain(arg.get_short());
+    long.map(|name| format!("--{name}"))
+        .chain(short.map(|name| format!("-{name}")))
+        .chain(arg.get_index().map(|index| format!("<{index}>")))
+        .collect()
+}
+
+fn facts(arg: &Arg) -> Vec<String> {
+    let count = arg.get_num_args().unwrap_or_default();
+    let repeats = matches!(arg.get_action(), clap::ArgAction::Append);
+    let properties = [
+        (count.min_values() == 0, " works without a value"),
+        (count.max_values() >= 1, " takes a value"),
+        (count.max_values() >= 2, " takes several values"),
+        (repeats, " can be repeated"),
+        (arg.is_global_set(), " is global"),
+        (arg.is_required_set(), REQUIRED),
+    ];
+    let properties = properties.into_iter().filter(|(holds, _)| *holds);
+    let mut facts: Vec<_> = properties.map(|(_, fact)| fact.to_owned()).collect();
+    facts.extend(arg.get_value_delimiter().map(|c| format!(" splits at {c}")));
+    facts.extend(
+        arg.get_env()
+            .map(|name| format!(" reads ${}", name.display())),
+    );
+    if count.takes_values() {
+        let defaults = arg.get_default_values().iter();
+        facts.extend(defaults.map(|value| format!(" defaults to {}", value.display())));
+        for value in arg.get_possible_values() {
+            facts.extend(
+                value
+                    .get_name_and_aliases()
+                    .map(|name| format!(" accepts {name}")),
+            );
+        }
+    }
+    facts
+}
+
+#[test]
+fn released_commands_and_flags_exist() {
+    let (released, current) = (text("command-line.txt"), interface());
+    let released: BTreeSet<_> = released.lines().map(str::to_owned).collect();
+    assert!(released.contains("regent -f reads $REGENT_FILE"));
+
+    let removed = released.difference(&current);
+    let removed: Vec<_> = removed.filter(|line| !line.ends_with(REQUIRED)).collect();
+    assert!(removed.is_empty(), "no longer true: {removed:#?}");
+
+    let of_released_command = |line: &&String| {
+        let flag = line
+            .strip_suffix(REQUIRED)
+            .and_then(|flag| flag.rsplit_once(' '));
+        flag.is_some_and(|(command, _)| released.contains(command))
+    };
+    let required: Vec<_> = current
+        .difference(&released)
+        .filter(of_released_command)
+        .collect();
+    assert!(required.is_empty(), "newly required: {required:#?}");
+}
+
+/// These have no flag, and take effect only with a cluster or a mirror. So the test looks for them in the source.
+#[test]
+fn released_variables_without_a_flag_are_read() {
+    for name in [
+        "REGENT_DEBIAN_MIRRORS",
+        "REGENT_FAILPOINT",
+        "REGENT_FAULT_LIMIT",
+        "REGENT_LOG",
+    ] {
+        let mut grep = std::process::Command::new("grep");
+        grep.args(["-rqF", &format!("\"{name}\""), "src"]);
+        let found = grep.current_dir(env!("CARGO_MANIFEST_DIR")).status();
+        assert!(found.unwrap().success(), "{name}");
+    }
+}
+
+/// Lists the keys and enum values of a JSON Schema, however its definitions and alternatives are arranged.
+fn schema_keys(root: &Value, schema: &Value, path: &str, keys: &mut BTreeSet<String>) {
+    let list = |name: &str| schema[name].as_array().into_iter().flatten();
+    let referenced = schema["$ref"]
+        .as_str()
+        .and_then(|to| root.pointer(&to[1..]));
+    let alternatives = ["anyOf", "oneOf", "allOf"].into_iter().flat_map(list);
+    for same in alternatives.chain(referenced).chain(schema.get("items")) {
+        schema_keys(root, same, path, keys);
+    }
+    let values = list("enum").chain(schema.get("const"));
+    keys.extend(values.map(|value| format!("{path}: {value}")));
+    for (name, property) in schema["properties"].as_object().into_iter().flatten() {
+        keys.insert(format!("{path}.{name}"));
+        schema_keys(root, property, &format!("{path}.{name}"), keys);
+    }
+}
+
+#[test]
+fn released_cluster_yaml_keys_exist() {
+    let current = regent(&Scratch::new(), &["schema"]).stdout;
+    let [released, current] = [text("cluster.schema.json").into_bytes(), current].map(|text| {
+        let schema: Value = serde_json::from_slice(&text).unwrap();
+        let mut keys = BTreeSet::new();
+        schema_keys(&schema, &schema, "", &mut keys);
+        keys
+    });
+    assert!(released.contains(".controlPlane.machines.address"));
+    let removed: Vec<_> = released.difference(&current).collect();
+    assert!(removed.is_empty(), "removed: {removed:#?}");
+}

@@ -1,0 +1,79 @@
+//! What the released version offers keeps working: its files open, and its commands, JSON keys and library items exist.
+//!
+//! Additions pass and removals fail. The files are described in `tests/fixtures/released/README.md`.
+
+#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+mod command_line;
+mod json_keys;
+mod json_output;
+mod library;
+mod public_items;
+mod stored;
+
+use std::fs;
+use std::process::Command;
+
+use camino::{Utf8Path, Utf8PathBuf};
+use regent::cluster_file::ClusterFile;
+use regent::lab::LabPaths;
+use regent::plan::Plan;
+use regent::spec::{Driver, DriverDecision, Machine};
+
+fn fixture(name: &str) -> Utf8PathBuf {
+    Utf8Path::new(concat!(
+        env!("CARGO_MANIFEST_DIR"),
+        "/tests/fixtures/released"
+    ))
+    .join(name)
+}
+
+fn text(name: &str) -> String {
+    fs::read_to_string(fixture(name)).unwrap()
+}
+
+/// The plan that the current code derives from a released `cluster.yaml`.
+fn plan(name: &str) -> Plan {
+    let containers = |_: &_| {
+        Ok(DriverDecision {
+            driver: Driver::Lxc,
+            reason: "the test asks for it".to_owned(),
+        })
+    };
+    let file = ClusterFile::read(&fixture(name), &Machine::default(), containers);
+    file.unwrap().plan
+}
+
+/// A temporary directory.
+struct Scratch(tempfile::TempDir);
+
+impl Scratch {
+    fn new() -> Self {
+        Self(tempfile::tempdir().unwrap())
+    }
+
+    fn path(&self) -> &Utf8Path {
+        Utf8Path::from_path(self.0.path()).unwrap()
+    }
+
+    /// Copies a released lab's files into the state directory `state`.
+    fn lab(&self, state: &str, kind: &str) -> LabPaths {
+        let cluster = plan(&format!("{kind}/cluster.yaml")).cluster;
+        let paths = LabPaths::new(&self.path().join(state), &cluster);
+        fs::create_dir_all(paths.root()).unwrap();
+        for name in ["lab.json", "secrets.json"] {
+            fs::copy(fixture(kind).join(name), paths.root().join(name)).unwrap();
+        }
+        paths
+    }
+
+    /// Unpacks the released evidence.
+    fn evidence(&self) -> Utf8PathBuf {
+        let directory = self.path().join("run");
+        fs::create_dir(&directory).unwrap();
+        let mut tar = Command::new("tar");
+        tar.arg("-xzf").arg(fixture("evidence.tar.gz"));
+        assert!(tar.current_dir(&directory).status().unwrap().success());
+        directory
+    }
+}
