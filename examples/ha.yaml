@@ -57,7 +57,7 @@ workers:
   maxUnavailable: 1
   # machines: [root@192.0.2.21]
   # adopted: {server2: root@192.0.2.21}
-  # labels: {disk: ssd}
+  # labels: {disk: ssd, node-role.kubernetes.io/worker: ""}
   # taints: [dedicated=batch:NoSchedule]
 
 # haproxy, layer 4, in front of the API servers. Of 2, one takes the other's place within a second.
@@ -123,6 +123,10 @@ backup:
   # A directory on the control-plane nodes, on their own disks: a server's mounts are not seen there. `regent backup --out FILE`
   # brings one elsewhere.
   # to: /var/lib/regent/backups
+
+# Labels on every object that `regent verify` creates, where an admission policy requires them.
+verify:
+  # labels: {owner: platform}
 
 # What the loss of a node may cost before `regent verify` fails. These are the defaults of `tuning: fast`.
 budgets:

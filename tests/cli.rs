@@ -418,3 +418,23 @@ fn a_command_under_load_is_no_fault() {
         );
     }
 }
+
+/// Each command gets past its flags, and stops at the missing `cluster.yaml`.
+#[test]
+fn flags_take_go_durations() {
+    let scratch = scratch();
+    for args in [
+        &["verify", "--hold", "1m30s"][..],
+        &["verify", "--hold", "90"],
+        &[
+            "verify",
+            "--during=true",
+            "--budget=1.5s",
+            "--timeout=1h30m",
+        ],
+        &["kubeconfig", "--user", "ada", "--ttl", "24h0m0s"],
+    ] {
+        let error = stderr(&regent(scratch.path(), args)).to_owned();
+        assert!(error.contains("`regent init`"), "{args:?}: {error}");
+    }
+}

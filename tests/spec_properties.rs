@@ -158,7 +158,7 @@ const MISTAKES: [(&str, usize); 10] = [
     ("apiVersion: v1", 1),
     ("name: My Cluster", 1),
     ("kubernetes: 1.2.3", 1),
-    ("controlPlane: {count: 12, memory: 2Gi, cpu: many}", 4),
+    ("controlPlane: {count: 12, memory: 2GB, cpu: many}", 4),
     ("worker:\n  count: [2]\n  count: 3", 3),
     ("loadBalancer: {count: 3, tuning: slow}", 2),
     ("network: {cidr: 10.0.0.1/24, podSubnet: 127.0.0.0/16}", 2),

@@ -133,6 +133,7 @@ pub fn plan(spec: &ClusterSpec, driver: Driver, beside: Beside) -> Plan {
         manifests: beside.manifests,
         workers_at_once: spec.workers.max_unavailable,
         drain_timeout: spec.drain_timeout,
+        verify_labels: spec.verify.labels.clone(),
         budgets: spec.budgets,
     };
     for node in &mut plan.nodes {

@@ -63,6 +63,7 @@ pub fn difference(now: &Plan, wanted: &Plan) -> Vec<Change> {
         upgrade: _,
         workers_at_once: _,
         drain_timeout: _,
+        verify_labels: _,
         // Where it is, and what it is shown.
         existing_etcd: _,
         extra_sans,

@@ -14,7 +14,7 @@ use crate::spec::layout::{API_PORT, DNS_DOMAIN};
 use crate::spec::{
     Budgets, CertificateMode, Connect, Driver, Endpoint, EndpointName, EtcdEndpoint, ExtraArgs,
     KubernetesVersion, Limit, MachineAddress, Memory, Period, PodNetwork, Recipient, SecretsCipher,
-    Taint, Tuning, UpgradeStrategy,
+    Taint, Tuning, UpgradeStrategy, kubelet_may_set,
 };
 
 /// Where kubeadm's patches are on a node: not below `/etc/kubernetes`, which `kubeadm reset` empties.
@@ -75,6 +75,9 @@ pub struct Plan {
     pub backup: Option<BackupPlan>,
     /// The manifests to apply last, in order: file name and text.
     pub manifests: Vec<(String, String)>,
+    /// Labels on every object that a verification creates.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub verify_labels: BTreeMap<String, String>,
     /// What a verification may cost.
     pub budgets: Budgets,
 }
@@ -123,6 +126,7 @@ impl Plan {
     /// Copies the keys that configure regent's commands and not the cluster. They apply as soon as `cluster.yaml` has them, without `up`.
     pub(crate) fn take_command_options(&mut self, file: &Self) {
         self.drain_timeout = file.drain_timeout;
+        self.verify_labels.clone_from(&file.verify_labels);
     }
 
     /// Returns the nodes of a role, in order.
@@ -383,6 +387,13 @@ pub struct NodePlan {
 }
 
 impl NodePlan {
+    /// Returns the labels that its kubelet registers it with. The planner's `labels` step sets the others through the API.
+    pub(crate) fn kubelet_labels(&self) -> BTreeMap<String, String> {
+        let mut labels = self.labels.clone();
+        labels.retain(|key, _| kubelet_may_set(key));
+        labels
+    }
+
     /// Whether it has a member of etcd.
     pub fn has_member(&self) -> bool {
         match self.role {

@@ -8,6 +8,7 @@ use camino::{Utf8Component, Utf8Path, Utf8PathBuf};
 use serde_json::{Value, json};
 
 use super::diagnostic::ValueError;
+use super::quantity::{SECOND, duration_pattern, nanoseconds};
 use super::rule::{Rule, Spelling, serde_as_spelt};
 
 /// Whom backups are encrypted to: the public half of an age key (X25519).
@@ -50,31 +51,35 @@ impl Spelling for Recipient {
 
 serde_as_spelt!(Recipient, "an age recipient");
 
-/// How often something happens, in whole minutes; written `30m`, `6h`, `1d`.
+/// How often something happens, rounded up to whole seconds; written as a Go duration that may also have days: `30m`, `1.5h`, `1d`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Period(u64);
+
+/// In seconds.
+const DAY: u64 = 24 * 3600;
 
 impl Period {
     /// Every so many hours.
     pub(super) const fn hours(hours: u64) -> Self {
-        Self(hours * 60)
+        Self(hours * 3600)
     }
 
     /// How long it is.
     pub const fn duration(self) -> Duration {
-        Duration::from_secs(self.0 * 60)
+        Duration::from_secs(self.0)
     }
 
     /// More seldom than monthly is no schedule.
-    const MAX: u64 = 31 * 24 * 60;
+    const MAX: u64 = 31 * DAY;
 }
 
 impl fmt::Display for Period {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.0 {
-            minutes if minutes % (24 * 60) == 0 => write!(f, "{}d", minutes / (24 * 60)),
-            minutes if minutes % 60 == 0 => write!(f, "{}h", minutes / 60),
-            minutes => write!(f, "{minutes}m"),
+            seconds if seconds % DAY == 0 => write!(f, "{}d", seconds / DAY),
+            seconds if seconds % 3600 == 0 => write!(f, "{}h", seconds / 3600),
+            seconds if seconds % 60 == 0 => write!(f, "{}m", seconds / 60),
+            seconds => write!(f, "{seconds}s"),
         }
     }
 }
@@ -82,30 +87,21 @@ impl fmt::Display for Period {
 impl FromStr for Period {
     type Err = ValueError;
     fn from_str(text: &str) -> Result<Self, ValueError> {
-        let wrong = || {
-            ValueError::new(format!("`{text}` is no length of time"))
-                .hint("write a whole number and `m`, `h` or `d`, such as `30m`, `6h` or `1d`: a minute to 31 days")
+        let wrong = |what: &str| {
+            ValueError::new(format!("`{text}` is {what}"))
+                .hint("write a duration from a minute to 31 days, such as `30m`, `1h30m` or `1d`")
         };
-        let number = text.trim_end_matches(['m', 'h', 'd']);
-        let factor = match text.strip_prefix(number) {
-            Some("m") => 1,
-            Some("h") => 60,
-            Some("d") => 24 * 60,
-            _ => return Err(wrong()),
-        };
-        let digits = number.bytes().all(|byte| byte.is_ascii_digit());
-        let minutes = number.parse::<u64>().ok().filter(|_| digits);
-        minutes
-            .and_then(|number| number.checked_mul(factor))
-            .filter(|minutes| (1..=Self::MAX).contains(minutes))
-            .map(Self)
-            .ok_or_else(wrong)
+        let time = nanoseconds(text, &[("d", DAY * SECOND)]);
+        match time.map_err(|_| wrong("not a duration"))?.div_ceil(SECOND) {
+            seconds @ 60..=Self::MAX => Ok(Self(seconds)),
+            _ => Err(wrong("out of range")),
+        }
     }
 }
 
 impl Spelling for Period {
     fn schema() -> Value {
-        json!({"type": "string", "pattern": "^[0-9]+(m|h|d)$", "examples": ["30m", "6h", "1d"]})
+        json!({"type": "string", "pattern": duration_pattern("|d"), "examples": ["30m", "1h30m", "1d"]})
     }
 }
 
@@ -220,7 +216,7 @@ mod tests {
             "1w",
             "32d",
             "-1h",
-            "1.5h",
+            "59s",
             "6hh",
             "h",
             "99999999999999999999m",

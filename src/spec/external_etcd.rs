@@ -59,7 +59,7 @@ serde_as_spelt!(EtcdEndpoint, "where an etcd answers");
 /// How many members etcd has on nodes of its own. An even number survives no more losses than the odd one below it.
 pub(super) fn members() -> Rule<Option<u8>> {
     const COUNTS: [u8; 4] = [1, 3, 5, 7];
-    let schema = json!({"type": "integer", "minimum": 1, "maximum": 7, "enum": COUNTS});
+    let schema = json!({"minimum": 1, "maximum": 7, "enum": [1, 3, 5, 7, "1", "3", "5", "7"]});
     Rule::scalar(schema, |scalar| {
         let count = scalar.text.parse().ok();
         match count.filter(|count| COUNTS.contains(count)) {

@@ -7,11 +7,13 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use super::diagnostic::{Mark, ValueError};
-use super::lists::{entries, pairs_schema, read_pairs, text, twice};
+use super::lists::{
+    entries, fields, pairs_schema, read_items, read_pairs, required, scalar_schema, text, twice,
+};
 use super::reader::{Positions, is_null};
 use super::rule::{Rule, Wrong};
 use super::{ClusterSpec, Tuning};
-use crate::yaml::Node;
+use crate::yaml::{Node, Value};
 
 /// Flags by component: name without the leading `--`, and value.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -179,6 +181,27 @@ const COMPONENTS: [Component; 5] = [
 ];
 
 impl Component {
+    /// Reads its flags from a map, or from the list of `name` and `value` that kubeadm's v1beta4 configuration has.
+    fn read(&self, node: &Node) -> Result<BTreeMap<String, String>, Wrong> {
+        const EXAMPLE: &str = "[{name: v, value: 2}]";
+        if !matches!(node.value, Value::Sequence(_)) {
+            return read_pairs(node, |flag, value| self.check(flag, value));
+        }
+        let mut flags = BTreeMap::new();
+        read_items(node, EXAMPLE, |item| {
+            let Value::Mapping(entries) = &item.value else {
+                let error = ValueError::new("every item has a `name` and a `value`");
+                return Err(error.hint(format!("such as `{EXAMPLE}`")));
+            };
+            let [flag, value] = fields(entries, ["name", "value"])?;
+            let (flag, value) = (required(flag, "name")?, required(value, "value")?);
+            self.check(flag, value)?;
+            let earlier = flags.insert(flag.to_owned(), value.to_owned());
+            earlier.map_or(Ok(()), |_| Err(twice(flag)))
+        })?;
+        Ok(flags)
+    }
+
     /// Whether a flag is one, and the user's to set, and arrives with this value.
     fn check(&self, flag: &str, value: &str) -> Result<(), ValueError> {
         let is_flag = flag.starts_with(|c: char| c.is_ascii_lowercase())
@@ -246,7 +269,13 @@ pub(super) fn extra_args() -> Rule<ExtraArgs> {
         .iter()
         .map(|component| {
             let mut schema = pairs_schema();
-            schema["type"] = json!(["object", "null"]);
+            schema["type"] = json!(["object", "array", "null"]);
+            schema["items"] = json!({
+                "type": "object",
+                "properties": {"name": {"type": "string"}, "value": scalar_schema()},
+                "required": ["name", "value"],
+                "additionalProperties": false,
+            });
             schema["description"] = component.doc.into();
             schema["default"] = json!({});
             (component.name.to_owned(), schema)
@@ -282,7 +311,7 @@ fn read_extra_args(node: &Node) -> Result<ExtraArgs, Wrong> {
         if is_null(&flags.value) {
             continue;
         }
-        match read_pairs(flags, |flag, value| component.check(flag, value)) {
+        match component.read(flags) {
             Ok(found) => *(component.of)(&mut args) = found,
             Err(more) => wrong.extend(more),
         }

@@ -8,8 +8,10 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use super::diagnostic::ValueError;
+use super::labels::check_syntax;
 use super::reader::is_null;
 use super::rule::{Rule, Scalar, Wrong};
+use super::suggest::list;
 use crate::yaml::{Node, Value};
 
 /// Archives of images.
@@ -25,8 +27,15 @@ pub(super) fn sans() -> Rule<Vec<String>> {
 /// Taints of a Node.
 pub(super) fn taints() -> Rule<Vec<Taint>> {
     let example = "[dedicated=batch:NoSchedule]";
-    Rule::new(words_schema(example), move |node| {
-        let taints = read_words(node, example, taint)?;
+    let mut schema = words_schema(example);
+    schema["items"] = json!({
+        "type": ["string", "object"],
+        "properties": {"key": {"type": "string"}, "value": scalar_schema(), "effect": {"enum": EFFECTS}},
+        "required": ["key", "effect"],
+        "additionalProperties": false,
+    });
+    Rule::new(schema, move |node| {
+        let taints = read_items(node, example, read_taint)?;
         let mut seen = BTreeSet::new();
         let is_new = |taint: &Taint| seen.insert((taint.key.clone(), taint.effect.clone()));
         if taints.iter().all(is_new) {
@@ -37,17 +46,14 @@ pub(super) fn taints() -> Rule<Vec<Taint>> {
     })
 }
 
-/// Labels of a Node.
-pub(super) fn labels() -> Rule<BTreeMap<String, String>> {
-    let mut schema = pairs_schema();
-    schema["examples"] = json!(["{disk: ssd}"]);
-    Rule::new(schema, |node| read_pairs(node, label))
-}
-
 /// The schema of a map of words to words. What YAML takes for a number or a boolean is a word here.
 pub(super) fn pairs_schema() -> serde_json::Value {
-    let word = json!({"type": ["string", "number", "boolean"]});
-    json!({"type": "object", "additionalProperties": word})
+    json!({"type": "object", "additionalProperties": scalar_schema()})
+}
+
+/// The schema of a word, quoted or not.
+pub(super) fn scalar_schema() -> serde_json::Value {
+    json!({"type": ["string", "number", "boolean"]})
 }
 
 /// A list of which each item is a word that `parse` takes.
@@ -56,7 +62,10 @@ pub(super) fn words<T: 'static>(
     example: &'static str,
 ) -> Rule<Vec<T>> {
     Rule::new(words_schema(example), move |node| {
-        read_words(node, example, parse)
+        read_items(node, example, |item| match &item.value {
+            Value::Scalar { .. } => parse(text(item)?),
+            _ => Err(ValueError::new("every item is a single word").hint(such_as(example))),
+        })
     })
 }
 
@@ -64,24 +73,23 @@ fn words_schema(example: &str) -> serde_json::Value {
     json!({"type": "array", "items": {"type": "string"}, "examples": [example]})
 }
 
-fn read_words<T>(
+fn such_as(example: &str) -> String {
+    format!("such as `{example}`")
+}
+
+/// Reads a list, and reports each wrong item at its place.
+pub(super) fn read_items<T>(
     node: &Node,
     example: &str,
-    parse: impl Fn(&str) -> Result<T, ValueError>,
+    mut read: impl FnMut(&Node) -> Result<T, ValueError>,
 ) -> Result<Vec<T>, Wrong> {
-    let such = || format!("such as `{example}`");
     let Value::Sequence(items) = &node.value else {
-        let error = ValueError::new("must be a list").hint(such());
+        let error = ValueError::new("must be a list").hint(such_as(example));
         return Err(vec![(error, node.span.clone())]);
     };
     let (mut found, mut wrong) = (Vec::new(), Vec::new());
     for item in items {
-        let word = match &item.value {
-            Value::Scalar { .. } => text(item),
-            // As Kubernetes writes a taint.
-            _ => Err(ValueError::new("every item is a single word").hint(such())),
-        };
-        match word.and_then(&parse) {
+        match read(item) {
             Ok(value) => found.push(value),
             Err(error) => wrong.push((error, item.span.clone())),
         }
@@ -115,6 +123,30 @@ pub(super) fn read_pairs(
     } else {
         Err(wrong)
     }
+}
+
+/// Returns the values of these keys in a map that has no other key.
+pub(super) fn fields<'t, const N: usize>(
+    entries: &'t [(Node, Node)],
+    names: [&str; N],
+) -> Result<[Option<&'t str>; N], ValueError> {
+    let mut found = [None; N];
+    for (key, value) in entries {
+        let key = text(key)?;
+        let Some(place) = names.iter().position(|name| *name == key) else {
+            let hint = format!("the keys here are {}", list(names.into_iter(), "and"));
+            return Err(ValueError::new(format!("unknown key `{key}`")).hint(hint));
+        };
+        if found[place].replace(text(value)?).is_some() {
+            return Err(twice(key));
+        }
+    }
+    Ok(found)
+}
+
+/// Unwraps one of the [`fields`].
+pub(super) fn required<'t>(field: Option<&'t str>, name: &str) -> Result<&'t str, ValueError> {
+    field.ok_or_else(|| ValueError::new(format!("`{name}` is missing")))
 }
 
 /// What is wrong with the second of two equal keys.
@@ -181,7 +213,7 @@ pub(super) fn domain() -> Rule<Option<String>> {
     })
 }
 
-fn is_host_name(name: &str) -> bool {
+pub(super) fn is_host_name(name: &str) -> bool {
     let label = |label: &str| {
         !label.is_empty()
             && label.len() <= 63
@@ -192,64 +224,6 @@ fn is_host_name(name: &str) -> bool {
                 .all(|b| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'-')
     };
     name.len() <= 253 && name.split('.').all(label)
-}
-
-/// Labels with Kubernetes' prefixes that a kubelet may give its own Node beside those of `node.kubernetes.io` (`kubeletLabels` in its
-/// `well_known_labels.go`), and that nothing else gives it.
-const PLACES: [&str; 2] = [
-    "topology.kubernetes.io/region",
-    "topology.kubernetes.io/zone",
-];
-
-/// The key of a label or a taint: a name, perhaps with a domain before it.
-fn split_key(key: &str) -> Result<&str, ValueError> {
-    let (prefix, name) = key
-        .split_once('/')
-        .map_or((None, key), |(prefix, name)| (Some(prefix), name));
-    qualified(name, key)?;
-    match prefix {
-        Some(prefix) if !is_host_name(prefix) => {
-            Err(ValueError::new(format!("`{key}` is no label"))
-                .hint("what stands before the `/` is a domain, such as `example.com/disk`"))
-        }
-        prefix => Ok(prefix.unwrap_or_default()),
-    }
-}
-
-/// Whether a key and value may be a label that a kubelet sets of its own node.
-fn label(key: &str, value: &str) -> Result<(), ValueError> {
-    let prefix = split_key(key)?;
-    let theirs = ["kubernetes.io", "k8s.io"]
-        .iter()
-        .any(|domain| prefix == *domain || prefix.ends_with(&format!(".{domain}")));
-    let allowed = prefix == "node.kubernetes.io"
-        || prefix == "kubelet.kubernetes.io"
-        || PLACES.contains(&key);
-    if theirs && !allowed {
-        return Err(
-            ValueError::new(format!("a kubelet may not give its node the label `{key}`")).hint(
-                "take a prefix of your own; or set it afterwards: `regent kubectl label node NODE …`",
-            ),
-        );
-    }
-    if value.is_empty() {
-        return Ok(());
-    }
-    qualified(value, value)
-}
-
-/// The form of a label's name and of its value: 63 characters, letters and digits at both ends.
-fn qualified(name: &str, shown: &str) -> Result<(), ValueError> {
-    let ends = |text: &str| {
-        text.starts_with(|c: char| c.is_ascii_alphanumeric())
-            && text.ends_with(|c: char| c.is_ascii_alphanumeric())
-    };
-    let inner = |b: u8| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'_' | b'.');
-    match name.len() <= 63 && ends(name) && name.bytes().all(inner) {
-        true => Ok(()),
-        false => Err(ValueError::new(format!("`{shown}` is no label"))
-            .hint("letters, digits, `-`, `_` and `.`, at most 63, beginning and ending with a letter or digit")),
-    }
 }
 
 /// A taint of a Node. Displays as it is written, `key=value:Effect`.
@@ -275,6 +249,18 @@ impl fmt::Display for Taint {
     }
 }
 
+const EFFECTS: [&str; 3] = ["NoSchedule", "PreferNoSchedule", "NoExecute"];
+
+/// Reads a taint as kubectl takes it, or as a Node and kubeadm's configuration have it.
+fn read_taint(item: &Node) -> Result<Taint, ValueError> {
+    let Value::Mapping(entries) = &item.value else {
+        return taint(text(item)?);
+    };
+    let [key, value, effect] = fields(entries, ["key", "value", "effect"])?;
+    let (key, effect) = (required(key, "key")?, required(effect, "effect")?);
+    taint(&format!("{key}={}:{effect}", value.unwrap_or_default()))
+}
+
 /// Reads `key=value:Effect` or `key:Effect`.
 fn taint(text: &str) -> Result<Taint, ValueError> {
     let wrong = || {
@@ -282,14 +268,17 @@ fn taint(text: &str) -> Result<Taint, ValueError> {
             .hint("such as `dedicated=batch:NoSchedule`; effects are NoSchedule, PreferNoSchedule, NoExecute")
     };
     let (what, effect) = text.rsplit_once(':').ok_or_else(wrong)?;
-    if !matches!(effect, "NoSchedule" | "PreferNoSchedule" | "NoExecute") {
+    if effect.ends_with('-') {
+        let error = ValueError::new(format!(
+            "`{text}` removes a taint, and this list only adds them"
+        ));
+        return Err(error.hint(format!("delete the entry; for a taint that regent did not set, run `regent kubectl taint node NODE {text}`")));
+    }
+    if !EFFECTS.contains(&effect) {
         return Err(wrong());
     }
     let (key, value) = what.split_once('=').unwrap_or((what, ""));
-    split_key(key).map_err(|_| wrong())?;
-    if !value.is_empty() {
-        qualified(value, value).map_err(|_| wrong())?;
-    }
+    check_syntax(key, value).map_err(|_| wrong())?;
     Ok(Taint {
         key: key.to_owned(),
         value: value.to_owned(),
@@ -302,7 +291,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_labels_and_taints_are_kubernetes_own() {
+    fn names_and_taints_are_kubernetes_own() {
         for good in [
             "api.example.com",
             "*.example.com",
@@ -322,21 +311,6 @@ mod tests {
             "x y",
         ] {
             san(bad).unwrap_err();
-        }
-        for (key, value) in [("disk", "ssd"), ("example.com/zone", "a.1"), ("empty", "")] {
-            label(key, value).unwrap();
-        }
-        label("topology.kubernetes.io/zone", "a").unwrap();
-        for (key, value) in [
-            ("node-role.kubernetes.io/x", ""),
-            ("-a", "b"),
-            ("a", "b c"),
-            ("", "x"),
-            ("/x", "y"),
-            ("a/b/c", "y"),
-            ("Bad Prefix!/x", "y"),
-        ] {
-            label(key, value).unwrap_err();
         }
         let batch = taint("dedicated=batch:NoSchedule").unwrap();
         assert_eq!(batch.to_string(), "dedicated=batch:NoSchedule");

@@ -11,10 +11,12 @@ mod diagnostic;
 mod existing_machines;
 mod external_etcd;
 mod flags;
+mod labels;
 pub mod layout;
 mod lists;
 mod load;
 mod machine;
+mod quantity;
 mod ranges;
 mod reader;
 mod remote;
@@ -26,6 +28,8 @@ mod ssh;
 mod suggest;
 mod types;
 mod units;
+#[cfg(test)]
+mod value_tests;
 mod version;
 
 pub use backup::{Period, Recipient};
@@ -39,15 +43,18 @@ pub use existing_machines::{EndpointName, MachineAddress, MachineSpec};
 pub use external_etcd::EtcdEndpoint;
 pub(crate) use flags::is_settled;
 pub use flags::{ExtraArgs, RELOAD_FLAG, SECRETS_FLAG};
+pub(crate) use labels::{kubelet_may_set, parse_label};
 pub use lists::Taint;
 pub use load::{Loaded, MAX_BYTES, Overrides, load, load_with, text};
 pub use machine::Machine;
 pub use remote::RemoteUri;
+pub(crate) use rule::boolean;
 pub use schema::{TEMPLATE, json_schema, reference_markdown};
 pub use ssh::{Destination, Jump, SshSpec};
 pub use types::{
     BackupSpec, ClusterSpec, ControlPlaneSpec, EncryptionSpec, EtcdSpec, ExternalEtcdSpec,
-    HypervisorSpec, KubeadmSpec, LoadBalancerSpec, NetworkSpec, UpgradeSpec, WorkerSpec,
+    HypervisorSpec, KubeadmSpec, LoadBalancerSpec, NetworkSpec, UpgradeSpec, VerifySpec,
+    WorkerSpec,
 };
 pub use units::{Limit, Memory};
 pub use version::{KubernetesVersion, Versions};

@@ -5,9 +5,11 @@ use std::str::FromStr;
 
 use camino::{Utf8Component, Utf8Path, Utf8PathBuf};
 use ipnet::Ipv4Net;
+use serde::{Deserialize as _, Deserializer, de};
 use serde_json::{Value, json};
 
 use super::diagnostic::ValueError;
+use super::quantity::{quantity_pattern, split_quantity};
 use super::reader::{Entries, Reader};
 use super::section::{Key, Section};
 use super::units::{Limit, Memory};
@@ -139,7 +141,13 @@ macro_rules! serde_as_spelt {
         impl<'de> serde::Deserialize<'de> for $type {
             fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
                 let text = String::deserialize(deserializer)?;
-                let wrong = |_| serde::de::Error::custom(format_args!("`{text}` is not {}", $what));
+                let wrong = |error: $crate::spec::ValueError| {
+                    serde::de::Error::custom(format_args!(
+                        "expected {}: {}",
+                        $what,
+                        error.in_full()
+                    ))
+                };
                 text.parse().map_err(wrong)
             }
         }
@@ -157,7 +165,11 @@ pub(super) fn at_least(least: Memory) -> Rule<Memory> {
     let mut rule = Rule::scalar(Memory::schema(), move |scalar| {
         let memory: Memory = scalar.text.parse()?;
         if memory < least {
-            let error = ValueError::new(format!("{memory} is too little for such a node"));
+            let amount = match memory.to_string() {
+                same if same == scalar.text => same,
+                amount => format!("{} ({amount})", scalar.text),
+            };
+            let error = ValueError::new(format!("{amount} is too little for such a node"));
             return Err(error.hint(format!("write at least `{least}`")));
         }
         Ok(memory)
@@ -177,36 +189,63 @@ pub(super) fn timeout() -> Rule<Option<Limit>> {
     })
 }
 
-/// A whole number.
+/// A whole number, quoted or not.
 pub(super) fn whole(allowed: RangeInclusive<u8>) -> Rule<u8> {
-    Rule::scalar(number_schema(&allowed), move |scalar| {
-        number(scalar, &allowed)
+    let schema = number_schema(&allowed, "^(0|[1-9][0-9]*)$");
+    Rule::scalar(schema, move |Scalar { text, .. }| {
+        let digits = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
+        let number = digits.then(|| text.parse().unwrap_or(u64::MAX));
+        in_range(text, number, "a whole number", &allowed)
     })
 }
 
-fn number_schema(allowed: &RangeInclusive<u8>) -> Value {
-    json!({"type": "integer", "format": "uint8", "minimum": allowed.start(), "maximum": allowed.end()})
+/// A number of CPUs as a Kubernetes quantity: `2`, `"2"` or `2000m`. Nodes have whole CPUs only.
+pub(super) fn cpus(allowed: RangeInclusive<u8>) -> Rule<u8> {
+    let schema = number_schema(&allowed, &quantity_pattern(""));
+    Rule::scalar(schema, move |Scalar { text, .. }| {
+        let amount = split_quantity(text).and_then(|(number, suffix)| number.with_suffix(suffix));
+        let number = amount
+            .filter(|cpus| cpus.is_whole())
+            .map(|cpus| cpus.ceil());
+        in_range(text, number, "a whole number of CPUs", &allowed)
+    })
 }
 
-fn number(scalar: Scalar<'_>, allowed: &RangeInclusive<u8>) -> Result<u8, ValueError> {
-    let Scalar { text, plain } = scalar;
-    let digits = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
-    let hint = format!(
-        "write a whole number from {} to {}",
-        allowed.start(),
-        allowed.end()
-    );
-    if !digits || (text.len() > 1 && text.starts_with('0')) {
-        return Err(ValueError::new(format!("`{text}` is not a whole number")).hint(hint));
-    }
-    if !plain {
-        return Err(ValueError::new(format!("`{text}` in quotes is text"))
-            .hint(format!("write {text} without quotes")));
-    }
-    text.parse()
+/// The schema of an integer that may also be a string of this pattern.
+fn number_schema(allowed: &RangeInclusive<u8>, pattern: &str) -> Value {
+    json!({"type": ["integer", "string"], "pattern": pattern, "minimum": allowed.start(), "maximum": allowed.end()})
+}
+
+/// Checks the `number` that was read from `text`; none means that the text is not `expected`.
+fn in_range(
+    text: &str,
+    number: Option<u64>,
+    expected: &str,
+    allowed: &RangeInclusive<u8>,
+) -> Result<u8, ValueError> {
+    let (least, most) = (allowed.start(), allowed.end());
+    let hint = format!("write a whole number from {least} to {most}");
+    // YAML 1.1 reads `010` as 8, YAML 1.2 as 10.
+    let is_octal = matches!(text.as_bytes(), [b'0', b'0'..=b'9', ..]);
+    let Some(number) = number.filter(|_| !is_octal) else {
+        return Err(ValueError::new(format!("`{text}` is not {expected}")).hint(hint));
+    };
+    u8::try_from(number)
         .ok()
         .filter(|number| allowed.contains(number))
         .ok_or_else(|| ValueError::new(format!("{text} is out of range")).hint(hint))
+}
+
+/// Deserializes a boolean of a user's YAML file, quoted or not. Like kubectl, it accepts YAML 1.1's `yes` and `on`.
+pub(crate) fn boolean<'de, D: Deserializer<'de>>(deserializer: D) -> Result<bool, D::Error> {
+    let text = String::deserialize(deserializer)?;
+    match text.to_ascii_lowercase().as_str() {
+        "true" | "yes" | "on" => Ok(true),
+        "false" | "no" | "off" => Ok(false),
+        _ => Err(de::Error::custom(format!(
+            "`{text}` is not `true` or `false`"
+        ))),
+    }
 }
 
 /// A cluster's name.

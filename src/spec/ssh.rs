@@ -179,7 +179,7 @@ pub(super) fn user() -> Rule<Option<String>> {
 }
 
 pub(super) fn port() -> Rule<Option<u16>> {
-    let schema = json!({"type": "integer", "minimum": 1, "maximum": u16::MAX});
+    let schema = json!({"type": ["integer", "string"], "pattern": "^[0-9]+$", "minimum": 1, "maximum": u16::MAX});
     Rule::scalar(schema, |scalar| match scalar.text.parse() {
         Ok(port @ 1..) => Ok(Some(port)),
         _ => Err(ValueError::new(format!("`{}` is not a port", scalar.text))

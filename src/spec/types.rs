@@ -17,9 +17,12 @@ use super::existing_machines::{
 };
 use super::external_etcd::{EtcdEndpoint, credential, endpoints, members};
 use super::flags::{ExtraArgs, extra_args};
-use super::lists::{Taint, archives, domain, labels, sans, taints};
+use super::labels::{node_labels, object_labels};
+use super::lists::{Taint, archives, domain, sans, taints};
 use super::reader::path;
-use super::rule::{at_least, cluster_name, directory, ipv4_range, nested, timeout, whole, word};
+use super::rule::{
+    at_least, cluster_name, cpus, directory, ipv4_range, nested, timeout, whole, word,
+};
 use super::section::{Key, Section, section};
 use super::ssh::SshSpec;
 use super::units::{Limit, Memory};
@@ -80,7 +83,9 @@ section! {
         manifests "manifests": Option<Utf8PathBuf> = None, directory("manifests"), omit "Option::is_none";
         /// Backups of etcd and of the cluster's keys, encrypted.
         backup "backup": BackupSpec = BackupSpec::defaults(), nested(), omit "BackupSpec::is_none";
-        /// What a verification may cost before its verdict is `fail`; written `500ms`, `2s` or `1m`, a day at most.
+        /// Settings of `regent verify`. They apply at once, without `regent up`.
+        verify "verify": VerifySpec = VerifySpec::defaults(), nested(), omit "VerifySpec::is_default";
+        /// What a verification may cost before its verdict is `fail`; Go durations such as `500ms`, `1.5s` or `1m30s`, a day at most.
         /// The defaults here are those of `tuning: fast`.
         budgets "budgets": Budgets = Budgets::of(Tuning::default()), nested(),
             from |spec| Budgets::of(spec.load_balancer.tuning);
@@ -113,15 +118,15 @@ section! {
         /// `loadBalancer.address` names. Without `none` `up` later gives a running cluster its load balancer, and further
         /// control-plane nodes, in place.
         endpoint "endpoint": Endpoint = Endpoint::default(), word();
-        /// Memory of each.
+        /// Memory of each: a Kubernetes quantity, rounded up to whole MiB.
         // kubeadm refuses less (`ControlPlaneMem`).
         memory "memory": Memory = Memory::gib(2), at_least(Memory::mib(1700));
-        /// Processors of each.
+        /// CPUs of each: a whole number, also as a Kubernetes quantity such as `2000m`.
         // Two are kubeadm's own limit (`ControlPlaneNumCPU`).
-        cpus "cpus": u8 = 2, whole(2..=64);
-        /// Labels of their Nodes. Those of `kubernetes.io` are Kubernetes' own.
-        labels "labels": BTreeMap<String, String> = BTreeMap::new(), labels(), omit "BTreeMap::is_empty";
-        /// Taints of their Nodes, beside kubeadm's own for control-plane nodes.
+        cpus "cpus": u8 = 2, cpus(2..=64);
+        /// Labels of their Nodes. Those that a kubelet may not set, such as `node-role.kubernetes.io/worker`, are set through the API after the join.
+        labels "labels": BTreeMap<String, String> = BTreeMap::new(), node_labels(), omit "BTreeMap::is_empty";
+        /// Taints of their Nodes, in addition to kubeadm's control-plane taint: `key=value:Effect`, or a map with `key`, `value` and `effect`.
         taints "taints": Vec<Taint> = Vec::new(), taints(), omit "Vec::is_empty";
     }
 }
@@ -147,11 +152,11 @@ section! {
     ExternalEtcdSpec::defaults() {
         /// How many nodes: 1, 3, 5 or 7.
         count "count": Option<u8> = None, members(), omit "Option::is_none";
-        /// Memory of each.
+        /// Memory of each: a Kubernetes quantity, rounded up to whole MiB.
         // etcd, kubelet and containerd; etcd's own database is in the page cache.
         memory "memory": Memory = Memory::gib(1), at_least(Memory::mib(512));
-        /// Processors of each.
-        cpus "cpus": u8 = 2, whole(1..=64);
+        /// CPUs of each: a whole number, also as a Kubernetes quantity such as `2000m`.
+        cpus "cpus": u8 = 2, cpus(1..=64);
         /// Where the members of an etcd that exists answer clients. Nodes must reach these addresses.
         endpoints "endpoints": Vec<EtcdEndpoint> = Vec::new(), endpoints(), omit "Vec::is_empty";
         /// The certificate of its CA, relative to the file. A cluster that runs on servers needs none of these three: its control-plane nodes have them.
@@ -173,16 +178,16 @@ section! {
         /// How many; as many as `network` has room for, or as machines are named.
         // As many as a /24 has addresses for.
         count "count": u8 = 2, whole(0..=MAX_WORKERS), from |spec| counted(spec.machines.len() + spec.adopted.len(), spec.count);
-        /// Memory of each.
+        /// Memory of each: a Kubernetes quantity, rounded up to whole MiB.
         // kubelet, containerd and the cluster's own pods, with room for a few more.
         memory "memory": Memory = Memory::gib(2), at_least(Memory::mib(512));
-        /// Processors of each.
-        cpus "cpus": u8 = 2, whole(1..=64);
+        /// CPUs of each: a whole number, also as a Kubernetes quantity such as `2000m`.
+        cpus "cpus": u8 = 2, cpus(1..=64);
         /// How many of them are drained and made anew at once, for another version of Kubernetes or another size.
         max_unavailable "maxUnavailable": u8 = 1, whole(1..=MAX_WORKERS);
-        /// Labels of their Nodes. Those of `kubernetes.io` are Kubernetes' own.
-        labels "labels": BTreeMap<String, String> = BTreeMap::new(), labels(), omit "BTreeMap::is_empty";
-        /// Taints of their Nodes.
+        /// Labels of their Nodes. Those that a kubelet may not set, such as `node-role.kubernetes.io/worker`, are set through the API after the join.
+        labels "labels": BTreeMap<String, String> = BTreeMap::new(), node_labels(), omit "BTreeMap::is_empty";
+        /// Taints of their Nodes: `key=value:Effect`, or a map with `key`, `value` and `effect`.
         taints "taints": Vec<Taint> = Vec::new(), taints(), omit "Vec::is_empty";
     }
 }
@@ -207,11 +212,11 @@ section! {
         /// The control plane endpoint's address where nodes are on machines that exist: a free one of their network, which a load balancer
         /// takes. With `endpoint: none` it is that of one of several control-plane nodes. In a lab it is the 10th of `network.cidr`.
         address "address": Option<Ipv4Addr> = None, address(), omit "Option::is_none";
-        /// Memory of each.
+        /// Memory of each: a Kubernetes quantity, rounded up to whole MiB.
         // haproxy and an SSH server, with room.
         memory "memory": Memory = Memory::mib(256), at_least(Memory::mib(128));
-        /// Processors of each.
-        cpus "cpus": u8 = 1, whole(1..=64);
+        /// CPUs of each: a whole number, also as a Kubernetes quantity such as `2000m`.
+        cpus "cpus": u8 = 1, cpus(1..=64);
         /// How fast a dead node is noticed, everywhere where that is set. `fast`: regent's settings, measured.
         /// `kubeadm-docs`: the sample of kubeadm's high availability guide, and stock Kubernetes timers.
         tuning "tuning": Tuning = Tuning::default(), word();
@@ -286,7 +291,7 @@ section! {
 section! {
     /// What kubeadm is told besides.
     KubeadmSpec::defaults() {
-        /// Flags of `apiServer`, `controllerManager`, `scheduler`, `etcd` and `kubelet`, each a map without the leading `--`.
+        /// Flags of `apiServer`, `controllerManager`, `scheduler`, `etcd` and `kubelet`, without the leading `--`: each a map, or kubeadm's list of `name` and `value`.
         /// What regent depends on is refused, and what a component does not know.
         extra_args "extraArgs": ExtraArgs = ExtraArgs::default(), extra_args(), omit "ExtraArgs::is_empty";
         /// Directory of kubeadm's patches, relative to the file: files named `TARGET[SUFFIX][+TYPE].yaml` or `.json`, as `kubeadm
@@ -314,6 +319,21 @@ impl BackupSpec {
     /// Whether there are no backups. What else is said of them is refused then.
     fn is_none(&self) -> bool {
         self.recipient.is_none()
+    }
+}
+
+section! {
+    /// Settings of `regent verify`.
+    VerifySpec::defaults() {
+        /// Labels on every object that the verifier creates, pods included, for clusters whose admission policies require them. The verifier's
+        /// own labels, such as `app` on its pods, take precedence.
+        labels "labels": BTreeMap<String, String> = BTreeMap::new(), object_labels(), omit "BTreeMap::is_empty";
+    }
+}
+
+impl VerifySpec {
+    fn is_default(&self) -> bool {
+        *self == Self::defaults()
     }
 }
 

@@ -7,9 +7,12 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use super::diagnostic::ValueError;
+use super::quantity::{
+    Decimal, DurationError, duration_pattern, nanoseconds, quantity_pattern, split_quantity,
+};
 use super::rule::{Spelling, serde_as_spelt};
 
-/// An amount of memory in bytes; written `2GiB`, `512MiB`.
+/// An amount of memory in bytes; written as a Kubernetes quantity (`2Gi`, `1.5Gi`, `4G`) or as `2GiB`, and rounded up to whole MiB.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Memory(pub u64);
 
@@ -27,22 +30,25 @@ impl Memory {
         Self(gib << 30)
     }
 
-    /// What an amount with a unit that the file does not have is meant to be, in whole MiB.
-    fn meant(amount: u64, unit: &str) -> Option<Self> {
+    /// Rounds up to whole MiB, the unit of stored plans. None above [`Self::MAX`].
+    fn of_bytes(bytes: Decimal) -> Option<Self> {
+        let bytes = bytes.ceil();
+        (bytes <= Self::MAX.0).then(|| Self::mib(bytes.div_ceil(1 << 20)))
+    }
+
+    /// Guesses the amount that a wrong or missing unit was meant to give, for a hint.
+    fn meant(amount: Decimal, unit: &str) -> Option<Self> {
         let shift = match unit.trim().to_ascii_lowercase().as_str() {
             "k" | "kb" | "ki" | "kib" => 10,
             "m" | "mb" | "mi" | "mib" => 20,
             "g" | "gb" | "gi" | "gib" => 30,
             "t" | "tb" | "ti" | "tib" => 40,
-            // Bytes, as `free -b` and Kubernetes have them.
-            "" | "b" if amount >= 1 << 20 => 0,
+            "b" if amount.ceil() >= 1 << 20 => 0,
             // No node has 64 MiB, and few have 64 GiB.
-            _ if amount < 64 => 30,
+            _ if amount.ceil() < 64 => 30,
             _ => 20,
         };
-        let bytes = amount.checked_mul(1 << shift);
-        let bytes = bytes.filter(|bytes| *bytes <= Self::MAX.0)?;
-        Some(Self::mib(bytes.div_ceil(1 << 20)))
+        Self::of_bytes(amount.times(1 << shift))
     }
 }
 
@@ -62,43 +68,41 @@ const SOME: &str = "a node has some GiB";
 impl FromStr for Memory {
     type Err = ValueError;
     fn from_str(text: &str) -> Result<Self, ValueError> {
-        let Some((amount, unit)) = split_unit(text) else {
+        let split = split_quantity(text).filter(|(_, unit)| !unit.starts_with(['.', ',']));
+        let Some((amount, unit)) = split else {
             let error = ValueError::new(format!("`{text}` is not an amount of memory"));
-            return Err(error.hint("write a whole number and a unit, such as `2GiB` or `1536MiB`"));
+            return Err(
+                error.hint("write a Kubernetes quantity, such as `2Gi`, `1.5Gi` or `512Mi`")
+            );
         };
-        let bytes = match unit {
-            "GiB" => amount.checked_mul(1 << 30),
-            "MiB" => amount.checked_mul(1 << 20),
-            _ => {
-                let message = match unit {
-                    "" => format!("`{text}` has no unit"),
-                    _ => format!("`{unit}` is not a unit of memory"),
-                };
-                let hint = match Self::meant(amount, unit) {
-                    Some(meant) => format!("write `{meant}`"),
-                    None => SOME.to_owned(),
-                };
-                return Err(ValueError::new(message).hint(hint));
-            }
+        let misspelt = |message: String| {
+            let hint = Self::meant(amount, unit).map(|meant| format!("write `{meant}`"));
+            ValueError::new(message).hint(hint.unwrap_or_else(|| SOME.to_owned()))
         };
-        bytes
-            .map(Self)
-            .filter(|memory| *memory <= Self::MAX)
-            .ok_or_else(|| {
+        let suffix = unit.strip_suffix('B').filter(|rest| rest.ends_with('i'));
+        let Some(bytes) = amount.with_suffix(suffix.unwrap_or(unit)) else {
+            return Err(misspelt(format!("`{unit}` is not a unit of memory")));
+        };
+        match (unit, bytes.ceil()) {
+            ("", 1..0x10_0000) => Err(misspelt(format!("`{text}` has no unit, so it means bytes"))),
+            ("m", 1..0x10_0000) => Err(misspelt(format!("`{text}` means thousandths of a byte"))),
+            _ => Self::of_bytes(bytes).ok_or_else(|| {
                 ValueError::new(format!("`{text}` is more than any machine has")).hint(SOME)
-            })
+            }),
+        }
     }
 }
 
 impl Spelling for Memory {
     fn schema() -> Value {
-        json!({"type": "string", "pattern": "^[0-9]+(MiB|GiB)$", "examples": ["2GiB", "512MiB"]})
+        let pattern = quantity_pattern("|[KMGTPE]iB");
+        json!({"type": ["string", "number"], "pattern": pattern, "examples": ["2Gi", "1.5Gi", "512MiB"]})
     }
 }
 
 serde_as_spelt!(Memory, "an amount of memory");
 
-/// How long something may take, to the millisecond; written `500ms`, `2s`, `1m`, `3h`.
+/// How long something may take; written as a Go duration (`500ms`, `1.5s`, `1m30s`) and rounded up to whole milliseconds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Limit(pub Duration);
 
@@ -127,65 +131,50 @@ impl fmt::Display for Limit {
 impl FromStr for Limit {
     type Err = ValueError;
     fn from_str(text: &str) -> Result<Self, ValueError> {
-        let hint = "write a whole number and `ms`, `s`, `m` or `h`, such as `1500ms` or `2s`";
-        let Some((amount, unit)) = split_unit(text) else {
-            return Err(ValueError::new(format!("`{text}` is not a duration")).hint(hint));
-        };
-        let milliseconds = match unit {
-            "ms" => Some(amount),
-            "s" => amount.checked_mul(1000),
-            "m" => amount.checked_mul(60_000),
-            "h" => amount.checked_mul(3_600_000),
-            "" => {
-                return Err(ValueError::new(format!("`{text}` has no unit"))
-                    .hint(format!("write `{text}s` or `{text}ms`")));
+        let hint = "write a Go duration, such as `500ms`, `1.5s`, `1m30s` or `1h`";
+        let time = nanoseconds(text, &[]).map_err(|error| match error {
+            DurationError::NoUnit => ValueError::new(format!("`{text}` has no unit"))
+                .hint(format!("write `{text}s` or `{text}ms`")),
+            DurationError::Unit(unit) => {
+                ValueError::new(format!("`{unit}` is not a unit of time")).hint(hint)
             }
-            _ => return Err(ValueError::new(format!("`{unit}` is not a unit of time")).hint(hint)),
-        };
-        milliseconds
-            .map(|milliseconds| Self(Duration::from_millis(milliseconds)))
-            .filter(|limit| *limit <= Self::MAX)
-            .ok_or_else(|| {
-                ValueError::new(format!("`{text}` is longer than a day"))
-                    .hint("write at most `24h`")
-            })
+            DurationError::Syntax => {
+                ValueError::new(format!("`{text}` is not a duration")).hint(hint)
+            }
+        })?;
+        let limit = Self(Duration::from_millis(time.div_ceil(1_000_000)));
+        if limit > Self::MAX {
+            let error = ValueError::new(format!("`{text}` is longer than a day"));
+            return Err(error.hint("write at most `24h`"));
+        }
+        Ok(limit)
     }
 }
 
 impl Spelling for Limit {
     fn schema() -> Value {
-        json!({"type": "string", "pattern": "^[0-9]+(ms|s|m|h)$", "examples": ["500ms", "2s", "1m"]})
+        json!({"type": "string", "pattern": duration_pattern(""), "examples": ["500ms", "1.5s", "1m30s"]})
     }
 }
 
 serde_as_spelt!(Limit, "a duration");
-
-/// Splits `2GiB` into 2 and `GiB`; a blank before the unit stays with it, and a fraction is no number.
-fn split_unit(text: &str) -> Option<(u64, &str)> {
-    let (number, unit) = text.split_at(
-        text.find(|c: char| !c.is_ascii_digit())
-            .unwrap_or(text.len()),
-    );
-    let amount = number.parse().ok()?;
-    (!unit.starts_with(['.', ','])).then_some((amount, unit))
-}
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn memory_has_one_spelling() {
+    fn malformed_memory_is_refused() {
         assert_eq!("2GiB".parse(), Ok(Memory::gib(2)));
         assert_eq!("1700MiB".parse(), Ok(Memory::mib(1700)));
         for bad in [
             "",
             "2",
-            "2Gi",
-            "2G",
+            "2Gie3",
+            "2e",
             "2GB",
             "2gib",
-            "1.5GiB",
+            "1,5GiB",
             "-2GiB",
             "2 GiB",
             "GiB",
@@ -202,12 +191,12 @@ mod tests {
         for (text, meant) in [
             ("2", Memory::gib(2)),
             ("2048", Memory::gib(2)),
-            ("2Gi", Memory::gib(2)),
-            ("1536M", Memory::mib(1536)),
-            ("2147483648", Memory::gib(2)),
-            ("2097152Ki", Memory::gib(2)),
-            ("2000000Ki", Memory::mib(1954)),
-            ("2TiB", Memory::gib(2048)),
+            ("2gi", Memory::gib(2)),
+            ("1536MB", Memory::mib(1536)),
+            ("2147483648B", Memory::gib(2)),
+            ("2097152K", Memory::gib(2)),
+            ("2000000KB", Memory::mib(1954)),
+            ("2TB", Memory::gib(2048)),
         ] {
             let said = text.parse::<Memory>().unwrap_err().in_full();
             let hint = said.rsplit('`').nth(1).unwrap();
@@ -237,7 +226,10 @@ mod tests {
             "2",
             "2d",
             "25h",
-            "1.5s",
+            "1,5s",
+            "1..5s",
+            ".s",
+            "1m-1s",
             "-1s",
             "2 s",
             "1441m",

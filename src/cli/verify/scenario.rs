@@ -1,16 +1,17 @@
 //! What `--fault` can say, and the scenario that it makes.
 
-use std::num::ParseIntError;
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 
 use super::target;
+use crate::cli::args::spelt;
 use crate::cli::failure::Failure;
 use crate::derive::twin_name;
 use crate::fault::{self, Component, Impairment};
 use crate::plan::Plan;
 use crate::provider;
+use crate::spec::Limit;
 use crate::verify::{self, Fault, Scenario, Target};
 
 /// A fault, and whom it hits.
@@ -39,18 +40,18 @@ pub(in crate::cli) struct FaultArgs {
     /// first two are no services, and cannot be stopped
     #[arg(long, default_value_t = Component::Kubelet)]
     component: Component,
-    /// Seconds from the fault to its reversal; without, long enough for the fault's effects. A lost
+    /// Time from the fault to its reversal, in seconds or as a duration such as `1m30s`; without, long enough for the fault's effects. A lost
     /// worker is held until its pods run elsewhere, whatever is asked for
-    #[arg(long, value_name = "SECONDS", value_parser = held)]
+    #[arg(long, value_name = "DURATION", value_parser = held)]
     hold: Option<Duration>,
 }
 
-/// Reads how many seconds a fault is held.
+/// Reads how long a fault is held: whole seconds, or a Go duration.
 fn held(text: &str) -> Result<Duration, String> {
-    let seconds: u64 = text
-        .parse()
-        .map_err(|error: ParseIntError| error.to_string())?;
-    verify::checked_hold(Duration::from_secs(seconds))
+    verify::checked_hold(match text.parse() {
+        Ok(seconds) => Duration::from_secs(seconds),
+        Err(_) => spelt::<Limit>(text)?.0,
+    })
 }
 
 /// What can happen.

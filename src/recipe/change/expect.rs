@@ -369,6 +369,7 @@ impl World {
         };
         if let Some(planned) = planned {
             known.bear(planned);
+            known.labels = planned.kubelet_labels();
         }
         api.nodes.push(known);
     }

@@ -6,6 +6,7 @@ mod faults;
 mod nodes;
 mod quorum;
 mod replacement;
+mod role_labels;
 mod secrets;
 mod settings;
 mod tokens;

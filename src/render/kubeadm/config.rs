@@ -208,9 +208,10 @@ fn kubelet_args(plan: &Plan, node: &NodePlan) -> Vec<Arg> {
         // Else a node whose host name somebody changes asks for another Node when it starts again, and never comes back.
         Arg::new("hostname-override", &node.name),
     ];
-    if !node.labels.is_empty() {
-        let labels = node.labels.iter();
+    let labels = node.kubelet_labels();
+    if !labels.is_empty() {
         let labels: Vec<_> = labels
+            .iter()
             .map(|(key, value)| format!("{key}={value}"))
             .collect();
         flags.push(Arg::new("node-labels", labels.join(",")));

@@ -11,7 +11,8 @@ use serde_json::json;
 
 use crate::name::{NameError, NodeName};
 use crate::spec::diagnostic::ValueError;
-use crate::spec::lists::{entries, labels, text, twice};
+use crate::spec::labels::node_labels;
+use crate::spec::lists::{entries, text, twice};
 use crate::spec::reader::Reader;
 use crate::spec::rule::{Rule, nested};
 use crate::spec::section::{Key, Section, section};
@@ -35,7 +36,7 @@ section! {
         /// In the place of `ssh.jump`.
         jump "jump": Option<Jump> = None, ssh::jump(), omit "Option::is_none";
         /// Labels of its Node, beside its role's, and before them where both have a key.
-        labels "labels": BTreeMap<String, String> = BTreeMap::new(), labels(), omit "BTreeMap::is_empty";
+        labels "labels": BTreeMap<String, String> = BTreeMap::new(), node_labels(), omit "BTreeMap::is_empty";
     }
 }
 

@@ -359,3 +359,21 @@ fn a_matrix_of_another_format_is_not_gone_on_with() {
     let told = crate::event::chain(&Matrix::begun(directory).unwrap_err());
     assert!(told.contains("regent/matrix/v2"), "{told}");
 }
+
+#[test]
+fn values_are_read_as_in_cluster_yaml() {
+    let row = |rest: &str| matrix(&format!("- {{targets: [m2], {rest}}}"));
+    let typed = row(
+        r#"faults: [packet-delay 0.5s], expect: 1.5s, hold: 1m30s, short: "true", twin: {workers.count: 1}"#,
+    );
+    let released = row(
+        r#"faults: [packet-delay 500ms], expect: 1500ms, hold: 90s, short: true, twin: {workers.count: "1"}"#,
+    );
+    let read = |matrix: Result<Matrix, String>| {
+        let cell = matrix.unwrap().cells.remove(0);
+        (cell.words(), cell.expect, cell.hold, cell.short)
+    };
+    assert_eq!(read(typed), read(released));
+    let error = row("faults: [pause], expect: returns, hold: 30").unwrap_err();
+    assert!(error.contains("write `30s`"), "{error}");
+}
