@@ -7,7 +7,9 @@ mod addons;
 pub(crate) mod authority;
 mod configuration;
 mod endpoint;
+mod error;
 mod eviction;
+mod expiry;
 mod foreign;
 mod kubeconfig;
 mod labels;
@@ -24,8 +26,13 @@ pub use access::Access;
 pub use configuration::Told;
 use endpoint::lead;
 pub use endpoint::{Founded, Named, addressed, server};
+pub use error::KubernetesError;
+use error::failed;
+pub(crate) use error::server_message;
 pub(crate) use eviction::VERIFICATION;
 pub use eviction::{Fate, Hosted, Leaving};
+use expiry::Expiry;
+pub(crate) use expiry::check_admin_kubeconfig;
 pub use foreign::brings_network;
 pub use kubeconfig::{authority, certificate_ended, examine, trusted, whole};
 pub use labels::Borne;
@@ -38,15 +45,15 @@ use std::collections::BTreeMap;
 use std::net::SocketAddrV4;
 use std::time::Duration;
 
-use camino::{Utf8Path, Utf8PathBuf};
+use camino::Utf8Path;
 use k8s_openapi::api::apps::v1::Deployment;
 use k8s_openapi::api::core::v1::{ConfigMap, Node, Pod};
 use kube::api::{Api, DeleteParams, ListParams, LogParams, Patch, PatchParams, Resource};
 use kube::client::{Body, ClientBuilder};
 use kube::config::{KubeConfigOptions, Kubeconfig};
-use regent_load::EndpointError;
 use tower::buffer::BufferLayer;
 use tower::retry::RetryLayer;
+use tower::util::MapResultLayer;
 
 use crate::plan::Plan;
 
@@ -56,84 +63,6 @@ const ANSWER: Duration = Duration::from_secs(5);
 
 /// Requests of a client that may wait for their turn, as in kube's own.
 const QUEUE: usize = 1024;
-
-/// Why the API did not answer as hoped.
-#[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
-pub enum KubernetesError {
-    /// The kubeconfig cannot be used.
-    #[error("cannot use the kubeconfig {path}")]
-    Kubeconfig {
-        /// The file.
-        path: Utf8PathBuf,
-        /// Why.
-        #[source]
-        source: Box<kube::config::KubeconfigError>,
-    },
-    /// Its user has no certificate, and the clients of a load show nothing else.
-    #[error("the kubeconfig's user has a token, and this needs one with a client certificate")]
-    Token,
-    /// It names a proxy, whose doings would be measured with the cluster's.
-    #[error(
-        "the kubeconfig leads through the proxy {0}, and the clients of a load connect directly"
-    )]
-    Proxy(String),
-    /// Nobody knows where the API server is.
-    #[error("cannot find {host}")]
-    Unresolved {
-        /// Its name.
-        host: String,
-        /// Why.
-        #[source]
-        source: std::io::Error,
-    },
-    /// There can be no connection to it.
-    #[error(transparent)]
-    Endpoint(#[from] EndpointError),
-    /// A request failed.
-    #[error("the API server did not {what}")]
-    Request {
-        /// What was asked of it.
-        what: &'static str,
-        /// Why not.
-        #[source]
-        source: Box<kube::Error>,
-    },
-}
-
-impl KubernetesError {
-    /// Whether nobody answered: a load balancer that has no server yet ends connections, and one that sees its first is asked
-    /// in vain for a second.
-    pub fn is_nobody_there(&self) -> bool {
-        match self {
-            Self::Request { source, .. } => {
-                matches!(
-                    &**source,
-                    kube::Error::Service(_) | kube::Error::HyperError(_)
-                )
-            }
-            _ => false,
-        }
-    }
-
-    /// Whether the API server knows who asks, and does not let them.
-    pub fn is_forbidden(&self) -> bool {
-        match self {
-            Self::Request { source, .. } => {
-                matches!(&**source, kube::Error::Api(status) if status.code == 403)
-            }
-            _ => false,
-        }
-    }
-}
-
-/// The error for something that was asked of the API server.
-fn failed(what: &'static str) -> impl Fn(kube::Error) -> KubernetesError + Copy {
-    move |source| KubernetesError::Request {
-        what,
-        source: Box::new(source),
-    }
-}
 
 /// A client of the cluster's API, through the load balancer. Must be used on the lab's runtime. Cheap to clone.
 #[derive(Clone)]
@@ -191,10 +120,13 @@ impl Kubernetes {
         let config = access::loaded(file, &KubeConfigOptions::default()).await;
         let mut config = config.map_err(error)?;
         config.default_retry = again;
-        Self::of(config)
+        Self::of(config, true)
     }
 
-    fn of(mut config: kube::Config) -> Result<Self, KubernetesError> {
+    /// `admin`: whether the configuration is a lab's admin kubeconfig.
+    fn of(mut config: kube::Config, admin: bool) -> Result<Self, KubernetesError> {
+        let expiry = Expiry::of(&config.auth_info, admin);
+        let explain_expiry = MapResultLayer::new(move |answer| expiry.explain(answer));
         config.connect_timeout = Some(ANSWER);
         config.read_timeout = Some(ANSWER);
         config.write_timeout = Some(ANSWER);
@@ -202,10 +134,11 @@ impl Kubernetes {
         let asks_again = std::mem::take(&mut config.default_retry);
         let client = ClientBuilder::try_from(config).map_err(failed("take a client"))?;
         Ok(Self(match asks_again {
-            false => client.build(),
+            false => client.with_layer(&explain_expiry).build(),
             true => client
                 .with_layer(&BufferLayer::<hyper::Request<Body>>::new(QUEUE))
                 .with_layer(&RetryLayer::new(patience::again()))
+                .with_layer(&explain_expiry)
                 .build(),
         }))
     }

@@ -12,7 +12,7 @@ use super::failure::{Failure, Kind, Outcome};
 use super::login::LoginFlags;
 use super::preflight::tell_interfaces;
 use crate::availability;
-use crate::kubernetes::Access;
+use crate::kubernetes::{Access, check_admin_kubeconfig};
 use crate::machine::{self, Finding, State};
 use crate::ops::Hold;
 use crate::preflight;
@@ -110,6 +110,8 @@ impl Doctor {
                 };
                 // Its nodes may show why it does not answer.
                 let mut findings = examine_api(access).await.unwrap_or_else(|failure| {
+                    let expired = check_admin_kubeconfig(&kubeconfig).err();
+                    let failure = expired.map_or(failure, Failure::from);
                     let mend = "`regent up --dry-run` shows what would bring it back";
                     vec![machine::finding(
                         "API",

@@ -37,6 +37,7 @@ pub struct Exec {
 impl Exec {
     pub(super) fn run(self, context: &Context) -> Result<Outcome, Failure> {
         let lab = context.opened(Hold::Look)?.lab;
+        context.warn_of_expiry(lab.paths());
         let mut words = self.command.into_iter();
         let program = words.next().unwrap_or_default();
         become_program(&lab, lab.command(&program), words)

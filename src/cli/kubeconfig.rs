@@ -51,6 +51,7 @@ impl Kubeconfig {
         }
         let paths = context.paths(&context.name(Hold::Look)?);
         let path = paths.kubeconfig();
+        context.warn_of_expiry(&paths);
         if self.path {
             return context.done(&format!("{path}\n"), &json!({ "path": path }));
         }

@@ -37,6 +37,7 @@ impl Kubectl {
             return Err(missing.hint("install one, or wait for the first `regent up` that makes a node: it builds one, with all else that nodes are made of"));
         };
         lab::kubeconfig(opened.lab.paths())?;
+        context.warn_of_expiry(opened.lab.paths());
         let kubectl = opened.lab.command(kubectl.as_str());
         become_program(&opened.lab, kubectl, self.args)
     }

@@ -44,6 +44,16 @@ impl Context {
         Ok(opened)
     }
 
+    /// Warns of an expired admin kubeconfig before another program uses it: kubectl would only say "Unauthorized".
+    pub(super) fn warn_of_expiry(&self, paths: &LabPaths) {
+        if let Err(expired) = kubernetes::check_admin_kubeconfig(&paths.kubeconfig())
+            && !self.global.json
+        {
+            self.events().warn(expired.to_string());
+            self.show.flush();
+        }
+    }
+
     /// The same for a command that says by itself where the file differs.
     pub(super) fn opened_quietly(&self, hold: Hold) -> Result<(Opened, Option<String>), Failure> {
         let path = &self.global.file;

@@ -19,6 +19,7 @@ use super::args::{output, spelt};
 use super::context::Context;
 use super::failure::{Failure, Outcome};
 use crate::fault;
+use crate::kubernetes::check_admin_kubeconfig;
 use crate::lab;
 use crate::name::{ClusterName, NodeName, SnapshotName};
 use crate::ops::{Hold, Opened};
@@ -182,6 +183,7 @@ impl Verify {
             ))
             .hint(format!("`{revert}` reverts it")));
         }
+        check_admin_kubeconfig(&opened.lab.paths().kubeconfig())?;
         context.with_image(opened)?;
         context.show.record(&opened.lab.paths().events());
         Ok(())

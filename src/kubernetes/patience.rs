@@ -54,7 +54,7 @@ impl<T> Policy<Request<Body>, Response<T>, BoxError> for Again {
 }
 
 /// Whether there is no connection because the server's certificate has ended.
-fn has_ended(error: &(dyn Error + 'static)) -> bool {
+pub(super) fn has_ended(error: &(dyn Error + 'static)) -> bool {
     if let Some(error) = error.downcast_ref() {
         return matches!(
             error,
