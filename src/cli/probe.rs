@@ -7,7 +7,7 @@ use super::any_cluster::AnyCluster;
 use super::args::spelt;
 use super::context::Context;
 use super::failure::{Failure, Outcome};
-use crate::spec::Limit;
+use crate::spec::{Limit, parse_label};
 use crate::verify::{self, Operation, Watched};
 
 /// Watch what clients of any cluster go through
@@ -45,6 +45,13 @@ pub struct Probe {
     /// How long any kind of client may be without the cluster
     #[arg(long, value_name = "DURATION", value_parser = spelt::<Limit>)]
     budget: Option<Limit>,
+    /// Label for every object that the probes create, where an admission policy requires one; repeatable, or comma-separated
+    #[arg(long = "label", value_name = "KEY=VALUE", value_delimiter = ',', value_parser = label)]
+    labels: Vec<(String, String)>,
+}
+
+fn label(text: &str) -> Result<(String, String), String> {
+    parse_label(text).map_err(|error| error.in_full())
 }
 
 /// In no time clients see nothing, and so nothing wrong.
@@ -66,6 +73,7 @@ impl Probe {
         let endpoint = context.wait("no client had begun", async {
             Ok(self.cluster.access().endpoint_for_load().await?)
         })?;
+        let endpoint = endpoint.with_labels(self.labels.into_iter().collect());
         let mut runtime = tokio::runtime::Builder::new_current_thread();
         let events = context.events();
         let probed = verify::probe(&endpoint, &watched, budget, &events, &context.interrupt);

@@ -1,6 +1,8 @@
 //! The cluster's API as a verification needs it besides the probes: each request but an observer's on a connection of its own, so that
 //! a lost control-plane node costs at most one of them.
 
+mod error;
+
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::{Duration, Instant};
@@ -8,13 +10,14 @@ use std::time::{Duration, Instant};
 use hyper::Method;
 use k8s_openapi::List;
 use k8s_openapi::api::coordination::v1::Lease;
-use k8s_openapi::api::core::v1::{Namespace, Node, Pod, Service};
+use k8s_openapi::api::core::v1::{Event, Namespace, Node, Pod, Service};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use serde::Deserialize;
-use serde::de::DeserializeOwned;
+use serde::de::{DeserializeOwned, IgnoredAny};
 use serde_json::{Value, json};
 use tokio_util::sync::CancellationToken;
 
+pub use self::error::ApiError;
 use super::clock::Clock;
 use super::history::Stored;
 use super::sample::Outcome;
@@ -40,17 +43,15 @@ const PAGE: u32 = 500;
 /// The cluster has this long to answer the final quorum read: writes are back within seconds after a fault.
 const FINAL_READ: Duration = Duration::from_secs(60);
 
+/// The least timeout of a request that creates an object. By default the API server waits 10 s for an admission webhook, and only then names it.
+const CREATE_TIMEOUT: Duration = Duration::from_secs(12);
+
+/// How often [`Api::await_pods`] lists the events.
+const EVENT_POLL: Duration = Duration::from_secs(1);
+
 /// What the namespace of a load is called that begins now. Another one may begin within the same second.
 pub(super) fn namespace(clock: &Clock) -> String {
     format!("{VERIFICATION}{}", clock.wall().as_microsecond())
-}
-
-/// Why the API did not do something.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("cannot {what}: {outcome}")]
-pub struct ApiError {
-    what: &'static str,
-    outcome: Outcome,
 }
 
 /// The API behind an endpoint. Cheap to clone.
@@ -144,32 +145,31 @@ impl Api {
         Ok(list.items)
     }
 
-    /// Makes the load's namespace with its anchor; returns the resource version from which everything later follows.
+    /// Creates the load's namespace.
     pub(super) async fn make_namespace(
         &self,
         namespace: &str,
         owner: &str,
-    ) -> Result<u64, ApiError> {
+    ) -> Result<(), ApiError> {
         // A cluster's default may be `restricted`, which would admit none of the load's pods.
         let labels = json!({OWNER: owner, "pod-security.kubernetes.io/enforce": "baseline"});
         let body = json!({
             "apiVersion": "v1", "kind": "Namespace", "metadata": {"name": namespace, "labels": labels},
         });
-        self.create("make the load's namespace", "/api/v1/namespaces", body)
+        self.create::<IgnoredAny>("/api/v1/namespaces", "", body)
             .await?;
+        Ok(())
+    }
+
+    /// Creates the [`ANCHOR`]; returns the resource version from which the load's watches start.
+    pub(super) async fn make_anchor(&self, namespace: &str) -> Result<u64, ApiError> {
         let body = json!({
             "apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": ANCHOR}, "data": {"content": ANCHOR},
         });
-        let what = "make the load's anchor";
         let path = format!("/api/v1/namespaces/{namespace}/configmaps");
-        let made = self.create(what, &path, body).await?;
-        let version = serde_json::from_slice::<Object>(&made.body)
-            .ok()
-            .and_then(|o| o.version());
-        version.ok_or(ApiError {
-            what,
-            outcome: Outcome::Body,
-        })
+        let made: Object = self.create(&path, namespace, body).await?;
+        let version = made.version();
+        version.ok_or_else(|| ApiError::new("read the anchor's resource version", Outcome::Body))
     }
 
     /// Removes the load's namespace and everything in it; Kubernetes goes on with that by itself.
@@ -198,7 +198,7 @@ impl Api {
         replicas: u32,
     ) -> Result<(), ApiError> {
         let path = format!("/apis/apps/v1/namespaces/{namespace}/deployments");
-        self.create("make the workload", &path, workload(replicas))
+        self.create::<IgnoredAny>(&path, namespace, workload(replicas))
             .await?;
         Ok(())
     }
@@ -209,15 +209,10 @@ impl Api {
         namespace: &str,
         body: Value,
     ) -> Result<Ipv4Addr, ApiError> {
-        let what = "make a Service";
         let path = format!("/api/v1/namespaces/{namespace}/services");
-        let made = self.create(what, &path, body).await?;
-        let made: Option<Service> = serde_json::from_slice(&made.body).ok();
-        let address = made.and_then(|made| made.spec?.cluster_ip?.parse().ok());
-        address.ok_or(ApiError {
-            what,
-            outcome: Outcome::Body,
-        })
+        let made: Service = self.create(&path, namespace, body).await?;
+        let address = made.spec.and_then(|spec| spec.cluster_ip?.parse().ok());
+        address.ok_or_else(|| ApiError::new("read the Service's cluster IP", Outcome::Body))
     }
 
     /// Makes a DaemonSet.
@@ -227,8 +222,42 @@ impl Api {
         body: Value,
     ) -> Result<(), ApiError> {
         let path = format!("/apis/apps/v1/namespaces/{namespace}/daemonsets");
-        self.create("make a DaemonSet", &path, body).await?;
+        self.create::<IgnoredAny>(&path, namespace, body).await?;
         Ok(())
+    }
+
+    /// Runs `wait`, which waits for the pods of a controller. The API server rejects those pods to the controller and not to regent, so this
+    /// watches the `FailedCreate` events. A denial ends the wait at once; any other such event explains a wait that failed.
+    pub(super) async fn await_pods<E: From<ApiError>>(
+        &self,
+        namespace: &str,
+        wait: impl Future<Output = Result<(), E>>,
+    ) -> Result<(), E> {
+        let denied = async {
+            loop {
+                tokio::time::sleep(EVENT_POLL).await;
+                let mut failures = self.pod_failures(namespace).await.into_iter();
+                if let Some(denial) = failures.find(ApiError::is_denial) {
+                    return denial;
+                }
+            }
+        };
+        let waited = tokio::select! {
+            waited = wait => waited,
+            denial = denied => return Err(denial.into()),
+        };
+        let Err(error) = waited else { return Ok(()) };
+        let failure = self.pod_failures(namespace).await.pop();
+        Err(failure.map_or(error, E::from))
+    }
+
+    /// Returns why controllers could not create pods in a namespace, as far as its events can be listed.
+    async fn pod_failures(&self, namespace: &str) -> Vec<ApiError> {
+        let path =
+            format!("/api/v1/namespaces/{namespace}/events?fieldSelector=reason%3DFailedCreate");
+        let events = self.list::<List<Event>>("list the events", &path).await;
+        let events = events.map(|list| list.items).unwrap_or_default();
+        events.iter().filter_map(ApiError::of_event).collect()
     }
 
     /// Reads everything that the load has stored, through etcd's quorum: no resource version is asked for.
@@ -241,10 +270,9 @@ impl Api {
                 format!("/api/v1/namespaces/{namespace}/configmaps?limit={PAGE}&continue={next}");
             let page: Page = self.list(what, &path).await?;
             for object in page.items {
-                let version = object.version().ok_or(ApiError {
-                    what,
-                    outcome: Outcome::Body,
-                })?;
+                let version = object
+                    .version()
+                    .ok_or_else(|| ApiError::new(what, Outcome::Body))?;
                 stored.push(Stored {
                     name: object.metadata.name,
                     version,
@@ -285,44 +313,51 @@ impl Api {
             .is_ok()
     }
 
-    async fn list<T: DeserializeOwned>(
-        &self,
-        what: &'static str,
-        path: &str,
-    ) -> Result<T, ApiError> {
-        let answer = self
-            .bounded(what, &[200], get(&self.endpoint, path))
-            .await?;
-        serde_json::from_slice(&answer.body).map_err(|_| ApiError {
-            what,
-            outcome: Outcome::Body,
-        })
+    async fn list<T: DeserializeOwned>(&self, what: &str, path: &str) -> Result<T, ApiError> {
+        let request = get(&self.endpoint, path);
+        parsed(what, &self.bounded(what, &[200], request).await?)
     }
 
-    async fn create(
+    /// Creates an object with the user's labels, and returns it as stored. `namespace` is empty for a cluster-scoped object.
+    async fn create<T: DeserializeOwned>(
         &self,
-        what: &'static str,
         path: &str,
+        namespace: &str,
         body: Value,
-    ) -> Result<Answer, ApiError> {
-        let request = send(&self.endpoint, Method::POST, path, body);
-        self.bounded(what, &[201], request).await
+    ) -> Result<T, ApiError> {
+        let [kind, name] = [&body["kind"], &body["metadata"]["name"]]
+            .map(|text| text.as_str().unwrap_or_default());
+        let what = match namespace {
+            "" => format!("create {kind} {name}"),
+            _ => format!("create {kind} {namespace}/{name}"),
+        };
+        let request = send(
+            &self.endpoint,
+            Method::POST,
+            path,
+            self.endpoint.labelled(body),
+        );
+        let api = Self::new(self.endpoint.clone(), self.patience.max(CREATE_TIMEOUT));
+        parsed(&what, &api.bounded(&what, &[201], request).await?)
     }
 
     async fn bounded(
         &self,
-        what: &'static str,
+        what: &str,
         expected: &[u16],
         request: impl Future<Output = Result<Answer, Outcome>>,
     ) -> Result<Answer, ApiError> {
-        let outcome = match tokio::time::timeout(self.patience, request).await {
-            Err(_) => Outcome::Timeout,
-            Ok(Err(outcome)) => outcome,
-            Ok(Ok(answer)) if expected.contains(&answer.status.as_u16()) => return Ok(answer),
-            Ok(Ok(answer)) => Outcome::Status(answer.status.as_u16()),
-        };
-        Err(ApiError { what, outcome })
+        match tokio::time::timeout(self.patience, request).await {
+            Err(_) => Err(ApiError::new(what, Outcome::Timeout)),
+            Ok(Err(outcome)) => Err(ApiError::new(what, outcome)),
+            Ok(Ok(answer)) if expected.contains(&answer.status.as_u16()) => Ok(answer),
+            Ok(Ok(answer)) => Err(ApiError::of_response(what, &answer)),
+        }
     }
+}
+
+fn parsed<T: DeserializeOwned>(what: &str, answer: &Answer) -> Result<T, ApiError> {
+    serde_json::from_slice(&answer.body).map_err(|_| ApiError::new(what, Outcome::Body))
 }
 
 fn workload(replicas: u32) -> Value {

@@ -96,8 +96,9 @@ pub async fn probe(
     let clock = Clock::start();
     let api = Api::new(endpoint.clone(), PATIENCE);
     let namespace = namespace(&clock);
-    let from = api.make_namespace(&namespace, "probe").await?;
+    api.make_namespace(&namespace, "probe").await?;
     let probed = async {
+        let from = api.make_anchor(&namespace).await?;
         let order = Order {
             servers: servers(&api, endpoint).await,
             endpoint: endpoint.clone(),

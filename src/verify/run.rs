@@ -35,7 +35,7 @@ use super::scenario::Scenario;
 use super::subject::subject;
 use super::verdict::Verdict;
 use super::{kubeconfig, left, workload};
-use crate::event::Event;
+use crate::event::{Event, chain};
 use crate::plan::Plan;
 use crate::recipe;
 use crate::site::Site;
@@ -163,6 +163,7 @@ impl<'a> Run<'a> {
         })?;
         let planned = SocketAddr::from(site.plan.endpoint());
         let endpoint = kubeconfig::endpoint(&text, planned)?;
+        let endpoint = endpoint.with_labels(site.plan.verify_labels.clone());
         let member = recipe::member(site).await?;
         let node = site.node(&member).ok_or(ProbesError::Died)?;
         let etcd = Etcd::connect(&site.plan, node).await?;
@@ -190,17 +191,14 @@ impl<'a> Run<'a> {
         self.record.sick = precondition::sick(self.site).await;
         self.record.subject = subject(self.site, &self.api, &self.etcd).await;
         self.fit(lowered_hz).await;
-        let from = match self.stage().await {
-            Ok(from) => from,
-            Err(error) => {
-                self.record.sick.push(error.to_string());
-                0
-            }
-        };
-        self.done("check", began);
-        if !self.record.sick.is_empty() {
-            return Ok((Recording::default(), Held::default()));
+        let staged = self.stage().await;
+        if let Err(error) = &staged {
+            self.record_stage_failure(error);
         }
+        self.done("check", began);
+        let Some(from) = staged.ok().filter(|_| self.record.sick.is_empty()) else {
+            return Ok((Recording::default(), Held::default()));
+        };
 
         let observers = Observers::start(self.watched().await?, &self.recorder).await;
         self.note_servers().await;
@@ -223,6 +221,23 @@ impl<'a> Run<'a> {
         }
 
         self.conclude(probes, observers, before).await
+    }
+
+    /// Records why the run cannot start. A cluster that rejects the verifier's objects is not unhealthy.
+    fn record_stage_failure(&mut self, error: &StageError) {
+        match error {
+            StageError::Api(error)
+            | StageError::Workload(workload::WorkloadError::Api(error))
+            | StageError::Clients(ClientsError::Api(error))
+                if error.is_rejection() =>
+            {
+                self.record.void(error.to_string());
+                if error.is_policy_denial() {
+                    self.record.void("if the policy requires labels, set them under `verify.labels` in cluster.yaml");
+                }
+            }
+            error => self.record.sick.push(chain(error)),
+        }
     }
 
     /// Ends the load, which began with the processors' times at `before`, and reads what the cluster holds.

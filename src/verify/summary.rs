@@ -65,8 +65,14 @@ const SATURATED: f64 = 0.9;
 pub fn summary(verdict: &Verdict) -> String {
     let mut text = headline(verdict);
     text.push('\n');
-    for reason in &verdict.reasons {
+    // Without load there is nothing to tabulate, and the headline has the first reason.
+    let never_started =
+        verdict.verdict == Ruling::Void && verdict.probes.values().all(|probe| probe.samples == 0);
+    for reason in verdict.reasons.iter().skip(never_started.into()) {
         let _ = writeln!(text, "  {reason}");
+    }
+    if never_started {
+        return text;
     }
     let busy = verdict.tester.busy_share;
     if verdict.verdict != Ruling::Pass && busy.is_some_and(|busy| busy > SATURATED) {

@@ -39,6 +39,11 @@ pub(super) fn replicas(plan: &Plan) -> u32 {
 /// Makes the workload and waits until all of it is Ready.
 pub(super) async fn make(api: &Api, namespace: &str, replicas: u32) -> Result<(), WorkloadError> {
     api.make_workload(namespace, replicas).await?;
+    api.await_pods(namespace, await_ready(api, namespace, replicas))
+        .await
+}
+
+async fn await_ready(api: &Api, namespace: &str, replicas: u32) -> Result<(), WorkloadError> {
     let mut ready = 0;
     let all_ready = async {
         while ready < replicas as usize {

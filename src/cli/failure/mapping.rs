@@ -158,6 +158,9 @@ impl From<VerifyError> for Failure {
             VerifyError::Kubeconfig { .. } | VerifyError::Endpoint(_) => {
                 Self::operation(error).hint("`regent up` fetches another kubeconfig")
             }
+            VerifyError::Api(ref denied) if denied.is_policy_denial() => Self::operation(error)
+                .hint("if the policy requires labels, pass them with `--label KEY=VALUE`"),
+            VerifyError::Api(ref denied) if denied.is_denial() => Self::operation(error),
             VerifyError::Api(_) => Self::operation(error).hint(
                 "the kubeconfig's user has to be allowed to make namespaces, and to reach the API server from here",
             ),

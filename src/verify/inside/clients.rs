@@ -102,8 +102,11 @@ impl<'a> Clients<'a> {
         let service = api.make_service(self.namespace, service()).await?;
         let clients = clients(&self.site.plan, service, load);
         api.make_daemon_set(self.namespace, clients).await?;
-        let begun = join_all(self.nodes().map(|node| self.served(node, LAST))).await;
-        begun.into_iter().collect()
+        let all_served = async {
+            let begun = join_all(self.nodes().map(|node| self.served(node, LAST))).await;
+            begun.into_iter().collect::<Result<(), ClientsError>>()
+        };
+        api.await_pods(self.namespace, all_served).await
     }
 
     /// Waits until the clients on nodes that are back get good answers again, wherever their pods come from; says which do not.

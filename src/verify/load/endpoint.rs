@@ -1,5 +1,6 @@
 //! Where requests go and who sends them.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -8,6 +9,7 @@ use rustls::client::Resumption;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use rustls::{ClientConfig, RootCertStore};
+use serde_json::Value;
 use tokio::sync::Mutex;
 
 use crate::connection::Connection;
@@ -21,6 +23,8 @@ pub struct Endpoint {
     pub(crate) tls: Arc<ClientConfig>,
     /// Where it is [`keeping`](Self::keeping): the connection that has answered last.
     pub(crate) kept: Option<Arc<Mutex<Option<Connection>>>>,
+    /// Labels for every object that is written through it.
+    labels: Arc<BTreeMap<String, String>>,
 }
 
 impl fmt::Debug for Endpoint {
@@ -107,6 +111,7 @@ impl Endpoint {
             name,
             tls: Arc::new(tls),
             kept: None,
+            labels: Arc::default(),
         }
     }
 
@@ -124,8 +129,8 @@ impl Endpoint {
         Self {
             address,
             name: by_address(address),
-            tls: Arc::clone(&self.tls),
             kept: None,
+            ..self.clone()
         }
     }
 
@@ -137,6 +142,29 @@ impl Endpoint {
             kept: Some(Arc::default()),
             ..self.clone()
         }
+    }
+
+    /// Returns the same endpoint with labels for every object that is written through it.
+    #[must_use]
+    pub fn with_labels(self, labels: BTreeMap<String, String>) -> Self {
+        let labels = Arc::new(labels);
+        Self { labels, ..self }
+    }
+
+    /// Adds those labels to a Kubernetes object and to its pod template. Labels that it already has stay: selectors depend on them.
+    pub fn labelled(&self, mut object: Value) -> Value {
+        for path in ["/metadata", "/spec/template/metadata"] {
+            let Some(metadata) = object.pointer_mut(path) else {
+                continue;
+            };
+            for (key, value) in self.labels.iter() {
+                let label = &mut metadata["labels"][key];
+                if label.is_null() {
+                    *label = value.as_str().into();
+                }
+            }
+        }
+        object
     }
 
     pub(crate) fn server_name(&self) -> ServerName<'static> {

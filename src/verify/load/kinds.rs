@@ -145,7 +145,7 @@ impl Clients {
             "metadata": {"name": name},
             "data": {"content": content},
         });
-        let body = body.to_string().into_bytes();
+        let body = self.endpoint.labelled(body).to_string().into_bytes();
         let write = || request(Method::POST, &self.collection, body.clone());
         let answer = self.writers.ask(&self.endpoint, write, shown).await;
         let version = answer.as_ref().ok().and_then(|answer| {

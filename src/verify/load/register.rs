@@ -278,12 +278,12 @@ impl Registers {
             if let Some(version) = &version {
                 metadata["resourceVersion"] = Value::from(version.as_str());
             }
-            json!({
+            self.endpoint.labelled(json!({
                 "apiVersion": "v1",
                 "kind": "ConfigMap",
                 "metadata": metadata,
                 "data": {"content": format!("{} {value}", self.run)},
-            })
+            }))
         };
         let (method, path, body) = match ask {
             Ask::Read => (Method::GET, &own, None),

@@ -42,7 +42,13 @@ pub(crate) enum Mood {
     Gone,
     /// Has taken over the address as the first request comes: connections from before end when something is asked on them.
     TakesOver,
+    /// An admission policy denies `ConfigMaps` and pods without an `owner` label.
+    RequiresOwner,
 }
+
+/// The message of [`Mood::RequiresOwner`].
+pub(crate) const DENIED: &str =
+    "ValidatingAdmissionPolicy 'owner' with binding 'owner' denied request: needs an owner label";
 
 pub(crate) struct Fake {
     pub(crate) address: SocketAddr,
@@ -119,6 +125,13 @@ impl Fake {
             .collect()
     }
 
+    /// Returns the stored objects of a kind.
+    pub(crate) fn objects(&self, kind: &str) -> Vec<Value> {
+        let store = self.store.lock().unwrap();
+        let all = store.objects.iter().map(|(_, object)| object);
+        all.filter(|one| one["kind"] == kind).cloned().collect()
+    }
+
     /// Stores a `ConfigMap` as if it had always been there.
     pub(crate) fn put(&self, name: &str) {
         create(
@@ -179,6 +192,10 @@ async fn answer(
         }
         Mood::TakesOver if connection < early(&store) => return Err("no such connection"),
         Mood::Status(code) => status(code),
+        Mood::RequiresOwner if lacks_owner(&sent) => {
+            reply(422, json!({"kind": "Status", "message": DENIED}))
+        }
+        Mood::RequiresOwner if uri.path().ends_with("/events") => reply(200, denied_pods()),
         Mood::Gone if watching => status(410),
         _ if uri.path() == "/readyz" => status(200),
         _ if watching => {
@@ -189,7 +206,8 @@ async fn answer(
         }
         _ if method == Method::PUT || method == Method::DELETE => {
             let name = uri.path().rsplit('/').next().unwrap();
-            change(&store, name, serde_json::from_slice(&sent).ok())
+            let object = serde_json::from_slice(&sent).ok();
+            change(&store, name, object.filter(|_| method == Method::PUT))
         }
         _ if method == Method::POST => {
             let object: Value = serde_json::from_slice(&sent).unwrap();
@@ -223,6 +241,23 @@ async fn answer(
             }
         }
     })
+}
+
+/// The events of a DaemonSet whose pods are denied, after the usual wait for the namespace's ServiceAccount.
+fn denied_pods() -> Value {
+    let events = ["error looking up service account test/default", DENIED].map(|message| {
+        json!({
+            "metadata": {},
+            "involvedObject": {"kind": "DaemonSet", "namespace": "test", "name": "inside"},
+            "message": format!("Error creating: {message}"),
+        })
+    });
+    json!({"metadata": {}, "items": events})
+}
+
+fn lacks_owner(sent: &[u8]) -> bool {
+    let object: Value = serde_json::from_slice(sent).unwrap_or_default();
+    object["kind"] == "ConfigMap" && object["metadata"]["labels"]["owner"].is_null()
 }
 
 fn early(store: &Mutex<Store>) -> usize {

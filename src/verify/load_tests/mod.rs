@@ -1,6 +1,7 @@
 //! The load against a server that misbehaves on purpose.
 
 mod fake;
+mod policy;
 
 use std::time::Duration;
 

@@ -77,7 +77,8 @@ impl Run<'_> {
         if !self.site.lab.paths().lock_below().exists() {
             self.api.remove_namespaces_of(OWNER).await?;
         }
-        let from = self.api.make_namespace(&self.namespace, OWNER).await?;
+        self.api.make_namespace(&self.namespace, OWNER).await?;
+        let from = self.api.make_anchor(&self.namespace).await?;
         let clients = Clients::of(self.site, &self.namespace);
         clients.start(&self.api, self.record.load).await?;
         self.record.inside = clients.nodes().cloned().collect();
