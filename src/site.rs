@@ -84,7 +84,7 @@ impl Site {
                 Some(machine) => {
                     let way = match adopted {
                         true => provider::way_to_host(machine, host, &secrets.client),
-                        false => (provider::way_in(machine), Vec::new()),
+                        false => provider::way_in(machine),
                     };
                     Node::through(way, name, *address, &secrets.client, host)?
                 }

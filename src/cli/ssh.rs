@@ -12,7 +12,6 @@ use super::failure::{Failure, Outcome};
 use super::lab::no_such_node;
 use crate::file::write_whole;
 use crate::lab::Lab;
-use crate::node::quoted;
 use crate::ops::Hold;
 use crate::plan::NodePlan;
 use crate::provider;
@@ -88,15 +87,13 @@ fn options(lab: &Lab, node: &NodePlan) -> Result<Vec<String>, Failure> {
     ];
     if let Some(machine) = &node.machine {
         let way = match node.adopted {
-            false => quoted(provider::way_in(machine)),
+            false => provider::way_in(machine).proxy_command(None),
             true => {
-                let (words, told) = provider::way_to_host(machine, host, &secrets.client);
+                let transport = provider::way_to_host(machine, host, &secrets.client);
                 let path = of_node("ssh_told");
-                write_whole(&path, &told, 0o600)
+                write_whole(&path, &transport.preamble, 0o600)
                     .map_err(|error| Failure::operation(format!("cannot write {path}: {error}")))?;
-                let told_first = format!("{{ cat {}; cat; }} | {}", quoted([&path]), quoted(words));
-                // `ssh` puts an `exec` before it, which takes one program.
-                quoted(["sh", "-c", &told_first])
+                transport.proxy_command(Some(&path))
             }
         };
         options.push(format!("-oProxyCommand={}", plain(&way)));

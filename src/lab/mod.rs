@@ -26,6 +26,8 @@ pub use paths::LabPaths;
 pub(crate) use place::Place;
 pub use record::{ActiveFault, LockFile, Operation, Record};
 pub use remote::RemoteError;
-pub(crate) use remote::{Login, Order, RemoteHost, Ssh, as_root, heard, jump_host, root_shell};
+#[cfg(test)]
+pub(crate) use remote::test_server;
+pub(crate) use remote::{Login, Order, RemoteHost, Session, Shell, Ssh, heard, jump_host};
 pub use secrets::{NodeKeys, Secrets};
 pub use snapshot::Snapshot;

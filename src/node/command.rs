@@ -8,6 +8,7 @@ use tokio::io::AsyncReadExt as _;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::error::{CommandError, CommandFailure, NodeError, tail};
+use super::script::{Capture, Frame, for_login_shell};
 use super::session::Node;
 
 /// Enough for anything that does not wait for something else.
@@ -17,14 +18,24 @@ const DEADLINE: Duration = Duration::from_secs(60);
 /// would fill this machine's memory otherwise.
 const MOST: usize = 256 << 20;
 
-/// Runs a program without the variables that a machine's owner gives to every login (`/etc/environment`, `.bashrc`). With his proxy `curl` and
-/// `kubectl` would not reach the node itself, and `etcdctl` refuses a flag whose variable is set.
-pub(crate) const CLEAN_ENV: &str = r#"env -i PATH="$PATH" HOME="$HOME""#;
+macro_rules! kube_env {
+    () => {
+        "KUBECONFIG=/etc/kubernetes/admin.conf KUBERC=off"
+    };
+}
+
+/// Points kubeadm and kubectl at the node's own cluster. Without it they read root's `~/.kube/config`, which may name another cluster,
+/// and kubectl takes default flags from `~/.kube/kuberc`. Every command gets these variables; a systemd unit must export them itself.
+pub(crate) const KUBE_ENV: &str = kube_env!();
+
+/// Runs a program with [`KUBE_ENV`], and without the variables that a machine's owner sets for every login (`/etc/environment`,
+/// `.bashrc`). With a proxy, `curl` and `kubectl` would not reach the node itself, and `etcdctl` refuses a flag whose variable is set.
+pub(crate) const CLEAN_ENV: &str = concat!(r#"env -i PATH="$PATH" HOME="$HOME" "#, kube_env!());
 
 /// What a command left behind.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Output {
-    /// Exit status; a death by signal is an error of its own.
+    /// Exit status. Death by a signal is an error of its own; on an adopted node it is the status 128 plus the signal's number.
     pub status: u32,
     /// Standard output.
     pub stdout: Vec<u8>,
@@ -153,7 +164,11 @@ impl Command {
     /// Runs it and returns whatever the status is.
     pub async fn output(self) -> Result<Output, NodeError> {
         let end = Instant::now() + self.deadline;
-        let mut got = Received::default();
+        let frame = self.node.has_foreign_shell().then(Frame::new);
+        let mut got = Received {
+            output: frame.as_ref().map(Frame::capture).unwrap_or_default(),
+            ending: None,
+        };
         let failure = match timeout_at(end, self.node.channel()).await {
             Err(_) => CommandFailure::Deadline(self.deadline),
             Ok(Err(error)) => return Err(error),
@@ -165,18 +180,15 @@ impl Command {
                     whole_seconds(self.deadline),
                     self.line
                 );
+                let line = match &frame {
+                    Some(frame) => for_login_shell(&frame.wrap(&line)),
+                    None => line,
+                };
                 let said = (&mut got, self.most);
                 match timeout_at(end, exchange(&mut read, &write, line, self.stdin, said)).await {
-                    Ok(None) => match got.ending {
-                        Some(Ending::Status(status)) => {
-                            return Ok(Output {
-                                status,
-                                stdout: got.stdout,
-                                stderr: got.stderr,
-                            });
-                        }
-                        Some(Ending::Signal(name)) => CommandFailure::Signal(name),
-                        None => CommandFailure::LinkLost,
+                    Ok(None) => match got.status(frame.is_some()) {
+                        Ok(status) => return Ok(got.output.into_output(status)),
+                        Err(failure) => failure,
                     },
                     Ok(Some(failure)) => failure,
                     Err(_) => {
@@ -190,17 +202,35 @@ impl Command {
             node: self.node.name().clone(),
             command: self.title,
             failure,
-            stdout: tail(&got.stdout),
-            stderr: tail(&got.stderr),
+            stdout: tail(got.output.stdout.bytes()),
+            stderr: tail(got.output.stderr.bytes()),
         })))
     }
 }
 
-#[derive(Default)]
 struct Received {
-    stdout: Vec<u8>,
-    stderr: Vec<u8>,
+    output: Capture,
     ending: Option<Ending>,
+}
+
+impl Received {
+    /// The command's exit status. If its output is `framed`, the status of the SSH session may be that of the login shell, and does not count.
+    fn status(&self, framed: bool) -> Result<u32, CommandFailure> {
+        let stdout = &self.output.stdout;
+        match (stdout.status(), &self.ending) {
+            (Some(status), _) => Ok(status),
+            (None, Some(Ending::Signal(name))) => Err(CommandFailure::Signal(name.clone())),
+            (None, Some(Ending::Status(status))) if !framed => Ok(*status),
+            (None, Some(_)) if !stdout.has_started() => Err(CommandFailure::NotStarted),
+            (None, _) => Err(CommandFailure::LinkLost),
+        }
+    }
+
+    /// Whether the session's status and both end markers have arrived.
+    fn is_complete(&self) -> bool {
+        let Capture { stdout, stderr } = &self.output;
+        self.ending.is_some() && stdout.status().is_some() && stderr.status().is_some()
+    }
 }
 
 enum Ending {
@@ -248,9 +278,9 @@ async fn exchange(
         match message {
             None | Some(ChannelMsg::Close) => return None,
             Some(ChannelMsg::Failure) => return Some(CommandFailure::NotStarted),
-            Some(ChannelMsg::Data { data }) => got.stdout.extend_from_slice(&data),
+            Some(ChannelMsg::Data { data }) => got.output.stdout.feed(&data),
             // 1 is standard error, the only extended stream there is.
-            Some(ChannelMsg::ExtendedData { data, ext: 1 }) => got.stderr.extend_from_slice(&data),
+            Some(ChannelMsg::ExtendedData { data, ext: 1 }) => got.output.stderr.feed(&data),
             Some(ChannelMsg::ExitStatus { exit_status }) => {
                 got.ending = Some(Ending::Status(exit_status));
             }
@@ -262,7 +292,12 @@ async fn exchange(
             }
             Some(_) => {}
         }
-        if got.stdout.len() + got.stderr.len() > most {
+        if got.is_complete() {
+            // A background job of root's profile may keep the channel open.
+            close(write).await;
+            return None;
+        }
+        if got.output.size() > most {
             close(write).await;
             return Some(CommandFailure::TooMuch(most));
         }

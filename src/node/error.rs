@@ -110,7 +110,7 @@ pub enum CommandFailure {
     TooMuch(usize),
     /// The connection died first: nobody knows how, or whether.
     LinkLost,
-    /// The node's SSH server refused to start it.
+    /// The node's SSH server refused to start it, or root's login shell exited first.
     NotStarted,
 }
 
@@ -122,7 +122,9 @@ impl fmt::Display for CommandFailure {
             Self::Deadline(limit) => write!(f, "did not end within {limit:?}"),
             Self::TooMuch(most) => write!(f, "said more than {} MiB", most >> 20),
             Self::LinkLost => f.write_str("was cut off, the connection died"),
-            Self::NotStarted => f.write_str("was not started by the SSH server"),
+            Self::NotStarted => {
+                f.write_str("was not started by the SSH server or by root's login shell")
+            }
         }
     }
 }

@@ -1,9 +1,7 @@
 //! One SSH connection: made with a pinned host key, tried for life before each use.
 
 use std::borrow::Cow;
-use std::io::ErrorKind;
 use std::net::SocketAddrV4;
-use std::process::Stdio;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,12 +9,11 @@ use russh::cipher;
 use russh::client::{self, Handle};
 use russh::keys::key::PrivateKeyWithHashAlg;
 use russh::keys::{Algorithm, HashAlg, PrivateKey, PublicKey, PublicKeyOrCertificate};
-use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
-use tokio::process::Command;
 use tokio::time::timeout;
 
-use crate::host::network;
+use super::Transport;
 
 /// A silent link is dead after three unanswered keepalives: 20 s after the last packet, well above a stall of a
 /// busy machine and well below the deadlines of long commands.
@@ -97,12 +94,7 @@ pub(super) enum Way {
     /// TCP.
     Address(SocketAddrV4),
     /// A command whose standard input and output are the connection.
-    Command {
-        /// Its words.
-        words: Vec<String>,
-        /// What it reads before the connection begins.
-        told: Vec<u8>,
-    },
+    Command(Transport),
 }
 
 /// Somebody else's login may look for names that nobody knows, and `sudo` once more.
@@ -120,8 +112,8 @@ pub(super) async fn connect(
             let stream = dial(*address, limit).await?;
             timeout(HANDSHAKE, greet(stream, client, host)).await
         }
-        Way::Command { words, told } => {
-            let greeted = async { greet(begin(words, told).await?, client, host).await };
+        Way::Command(transport) => {
+            let greeted = async { greet(transport.connect().await?, client, host).await };
             timeout(LOGIN + HANDSHAKE, greeted).await
         }
     };
@@ -138,30 +130,6 @@ async fn dial(address: SocketAddrV4, limit: Duration) -> Result<TcpStream, LinkE
     let millis = USER_TIMEOUT.as_millis() as u32;
     rustix::net::sockopt::set_tcp_user_timeout(&stream, millis).map_err(std::io::Error::from)?;
     Ok(stream)
-}
-
-/// Begins a command that is a connection. It ends with that: both its pipes are closed then.
-async fn begin(
-    words: &[String],
-    told: &[u8],
-) -> std::io::Result<impl AsyncRead + AsyncWrite + Send + Unpin + 'static> {
-    let (program, arguments) = words.split_first().ok_or(ErrorKind::InvalidInput)?;
-    let mut command = Command::new(program);
-    command
-        .args(arguments)
-        // Ctrl-C is for regent.
-        .process_group(0)
-        .stdin(Stdio::piped())
-        .stdout(Stdio::piped())
-        .stderr(Stdio::null())
-        .kill_on_drop(true);
-    // It finds its own way, which need not lead through the lab's network.
-    let mut child = network::outside(|| command.spawn())?;
-    let pipes = child.stdout.take().zip(child.stdin.take());
-    let (output, mut input) = pipes.ok_or(ErrorKind::BrokenPipe)?;
-    input.write_all(told).await?;
-    tokio::spawn(async move { child.wait().await });
-    Ok(tokio::io::join(output, input))
 }
 
 async fn greet(

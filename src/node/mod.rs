@@ -5,16 +5,19 @@ mod error;
 mod keys;
 mod link;
 mod push;
+pub(crate) mod script;
 mod session;
+mod transport;
 
 #[cfg(test)]
 pub(crate) mod sshd;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use command::{CLEAN_ENV, quoted};
+pub(crate) use command::{CLEAN_ENV, KUBE_ENV, quoted};
 pub use command::{Command, Output};
 pub use error::{CommandError, CommandFailure, NodeError};
 pub use keys::KeyPair;
 pub use push::{NodeFile, sending};
 pub use session::Node;
+pub(crate) use transport::Transport;

@@ -11,7 +11,7 @@ use tokio::sync::{Mutex, Semaphore, SemaphorePermit};
 use tokio::time::{sleep, timeout};
 
 use super::link::{Link, LinkError, Way, connect};
-use super::{Command, KeyPair, NodeError};
+use super::{Command, KeyPair, NodeError, Transport};
 use crate::name::NodeName;
 
 /// For TCP's handshake: one repeated SYN (after 1 s) and its answer fit, on any network that nodes share.
@@ -62,18 +62,16 @@ impl Node {
         Self::by(Way::Address(address), name, address, client, host)
     }
 
-    /// The same of a node whose SSH server is at the other end of a command: its standard input and output are the connection, once it has
-    /// read what it is told.
+    /// [`Node::new`] for a node whose SSH server is at the other end of a command.
     pub(crate) fn through(
-        (words, told): (Vec<String>, Vec<u8>),
+        transport: Transport,
         name: &NodeName,
         address: Ipv4Addr,
         client: &KeyPair,
         host: &KeyPair,
     ) -> Result<Self, NodeError> {
         let address = SocketAddrV4::new(address, 22);
-        let way = Way::Command { words, told };
-        Self::by(way, name, address, client, host)
+        Self::by(Way::Command(transport), name, address, client, host)
     }
 
     fn by(
@@ -97,6 +95,11 @@ impl Node {
     /// The node's name.
     pub fn name(&self) -> &NodeName {
         &self.0.name
+    }
+
+    /// Whether root's login shell and profile are outside regent's control.
+    pub(super) fn has_foreign_shell(&self) -> bool {
+        matches!(&self.0.way, Way::Command(transport) if transport.foreign_shell)
     }
 
     /// Waits until the node answers a command, at most `deadline`; the error says what the last try met.

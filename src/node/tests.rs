@@ -142,7 +142,10 @@ async fn a_command_has_none_of_the_login_s_variables() {
     let m = machine().await;
     let said = m.node.command(["env"]).run().await.unwrap();
     let names = said.lines().map(|line| line.split_once('=').unwrap().0);
-    assert_eq!(Vec::from_iter(names), ["PATH", "HOME"]);
+    assert_eq!(
+        Vec::from_iter(names),
+        ["PATH", "HOME", "KUBECONFIG", "KUBERC"]
+    );
 }
 
 #[tokio::test]

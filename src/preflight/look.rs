@@ -189,7 +189,7 @@ pub async fn look_at_nodes(nodes: &[&NodePlan], members: &[&NodePlan]) -> Result
 pub async fn is_taken(host: &Destination, address: Ipv4Addr) -> Result<bool, LookError> {
     let ask = format!("address={address}\n{TAKEN}");
     let said = run(host, None, &ask).await?;
-    Ok(!said.trim().is_empty())
+    Ok(said.contains(&address.to_string()))
 }
 
 /// Looks at each machine, after its shell has been told a line of variables.

@@ -1,110 +1,92 @@
 //! One login for several scripts, which costs more than most of them do.
 
-use std::process::Stdio;
 use std::time::Duration;
 
 use camino::Utf8Path;
-use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
-use tokio::process::{Child, ChildStdin, ChildStdout, Command};
-use tokio::time::timeout;
+use tokio::task::spawn_blocking;
 
 use super::LookError;
-use crate::lab::{Login, root_shell};
+use crate::host::process::ProcessId;
+use crate::lab::{Login, RemoteError, Session, Shell};
+use crate::node::script::reason;
 use crate::spec::Destination;
 
 /// The look takes a second; writes to a slow disk, ten.
 const PATIENCE: Duration = Duration::from_secs(40);
 
-/// What the shell says behind a script that has ended well.
-const DONE: &str = "\nregent: done\n";
-
-/// A shell of root's on a machine. It ends where a script fails, and is killed when it is dropped.
+/// A root [`Shell`] for async callers. It ends when a script fails, and is killed on drop.
 pub(super) struct Visit {
     host: String,
-    ssh: Child,
-    input: ChildStdin,
-    output: BufReader<ChildStdout>,
+    /// The shell, or why it has ended.
+    shell: Result<Shell, String>,
+    /// Killed on drop, which also frees the thread that waits for a script.
+    ssh: Option<ProcessId>,
 }
 
 impl Visit {
-    /// Begins to log in; `config` is in the place of the user's `~/.ssh/config`. Whether that went well the first script tells.
+    /// Starts to log in; `config` replaces the user's `~/.ssh/config`. The first script reports a failed login.
     pub(super) fn begin(host: &Destination, config: Option<&Utf8Path>) -> Result<Self, LookError> {
-        let command = Login::to(host, config).command(&[], &root_shell(""));
-        Self::by(command.into(), &host.to_string())
+        let shell = Shell::start(&Login::to(host, config), Session::Root);
+        Ok(Self::new(shell.map_err(std::io::Error::other)?, host))
     }
 
-    fn by(mut command: Command, host: &str) -> Result<Self, LookError> {
-        let mut ssh = command
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            .stderr(Stdio::piped())
-            .kill_on_drop(true)
-            .spawn()?;
-        let pipes = ssh.stdin.take().zip(ssh.stdout.take());
-        let (input, output) = pipes.ok_or_else(|| std::io::Error::other("it has no pipes"))?;
-        Ok(Self {
-            host: host.to_owned(),
-            ssh,
-            input,
-            output: BufReader::new(output),
-        })
+    fn new(shell: Shell, host: &Destination) -> Self {
+        Self {
+            host: host.to_string(),
+            ssh: shell.process(),
+            shell: Ok(shell),
+        }
     }
 
-    /// Runs a script; what it printed.
+    /// Runs a script and returns its standard output.
     pub(super) async fn run(&mut self, script: &str) -> Result<String, LookError> {
-        let late = || Err(format!("no answer within {} s", PATIENCE.as_secs()));
-        let answer = timeout(PATIENCE, self.ask(script)).await;
-        answer
-            .unwrap_or_else(|_| late())
-            .map_err(|said| LookError::Refused {
-                host: self.host.clone(),
-                said,
-            })
-    }
-
-    /// The same, or else the last complaint.
-    async fn ask(&mut self, script: &str) -> Result<String, String> {
-        // With nothing to read, or it would eat the next one. Before a `||` its `set -e` would count for nothing.
-        let text = format!("(\n{script}\n) </dev/null\n[ $? = 0 ] || exit\nprintf '{DONE}'\n");
-        // What refuses to read says why.
-        let _ = self.input.write_all(text.as_bytes()).await;
-        let mut said = Vec::new();
-        while let Ok(1..) = self.output.read_until(b'\n', &mut said).await {
-            if let Some(said) = said.strip_suffix(DONE.as_bytes()) {
-                return Ok(String::from_utf8_lossy(said).into_owned());
+        let (shell, script) = (self.take(), script.to_owned());
+        let result = spawn_blocking(move || run_in(shell?, &script)).await;
+        match result.map_err(std::io::Error::other)? {
+            Ok((shell, stdout)) => {
+                self.shell = Ok(shell);
+                Ok(stdout)
+            }
+            Err(said) => {
+                self.shell = Err(said.clone());
+                let host = self.host.clone();
+                Err(LookError::Refused { host, said })
             }
         }
-        let mut complaints = Vec::new();
-        if let Some(stderr) = &mut self.ssh.stderr {
-            let _ = stderr.read_to_end(&mut complaints).await;
-        }
-        let complaints = String::from_utf8_lossy(&complaints);
-        Err(why(&complaints))
     }
 
     /// Logs out.
     pub(super) async fn end(mut self) {
-        drop(self.input);
-        let _ = timeout(PATIENCE, self.ssh.wait()).await;
+        if let Ok(shell) = self.take() {
+            let _ = spawn_blocking(move || shell.close()).await;
+        }
+    }
+
+    fn take(&mut self) -> Result<Shell, String> {
+        std::mem::replace(&mut self.shell, Err("a script was interrupted".to_owned()))
     }
 }
 
-/// The last of some complaints, and those before it of which it is only the consequence: a key that is of no use, a jump host that lets nobody through.
-fn why(complaints: &str) -> String {
-    const CAUSES: [&str; 6] = [
-        "Identity file",
-        "Load key",
-        "Permission denied (",
-        "Host key verification",
-        "ssh: ",
-        "forwarding failed",
-    ];
-    let mut lines: Vec<_> = complaints.trim().lines().collect();
-    let last = lines.pop().unwrap_or("ssh said nothing");
-    lines.retain(|line| CAUSES.iter().any(|cause| line.contains(cause)));
-    lines.push(last);
-    lines.dedup();
-    lines.join(" ")
+impl Drop for Visit {
+    fn drop(&mut self) {
+        if let Some(ssh) = self.ssh {
+            let _ = ssh.kill();
+        }
+    }
+}
+
+/// Runs a script. Returns the shell with the script's standard output, or the reason for a failure.
+fn run_in(mut shell: Shell, script: &str) -> Result<(Shell, String), String> {
+    let output = shell.run(script, PATIENCE).map_err(|error| match error {
+        RemoteError::Login { said, .. } | RemoteError::Lost { said, .. } => said,
+        RemoteError::Silent { waited, .. } => format!("no answer within {} s", waited.as_secs()),
+        other => other.to_string(),
+    })?;
+    match output.status {
+        0 => Ok((shell, String::from_utf8_lossy(&output.stdout).into_owned())),
+        status => Err(reason(&output.stderr)
+            .unwrap_or_else(|| format!("a script exited with status {status}"))),
+    }
 }
 
 /// Runs a script on a machine, as root; what it printed.
@@ -128,7 +110,8 @@ mod tests {
 
     #[tokio::test]
     async fn scripts_have_one_shell_until_one_of_them_fails() {
-        let mut visit = Visit::by(Command::new("sh"), "m1").unwrap();
+        let host = "m1".parse().unwrap();
+        let mut visit = Visit::new(Shell::local(&Login::to(&host, None)), &host);
         let shell = visit.run("echo $$").await.unwrap();
         // None ends it, reads the next one, or leaves it something.
         let said = visit.run("left=1; cat; printf a; exit 0").await;

@@ -5,7 +5,7 @@ use std::net::Ipv4Addr;
 use std::time::Duration;
 
 use crate::name::NodeName;
-use crate::node::{Output, quoted};
+use crate::node::{KUBE_ENV, Output, quoted};
 use crate::recipe::RecipeError;
 use crate::recipe::data::WITHOUT_LOG;
 use crate::recipe::lookup::{holds, session};
@@ -112,7 +112,7 @@ async fn in_unit(
          : >/var/log/regent/kubeadm.log\n\
          {first}\
          systemctl reset-failed regent-kubeadm 2>/dev/null || true\n\
-         systemd-run --quiet --wait --collect --unit=regent-kubeadm -p Environment=HOME=/root sh -c '{OWN}{unit}'\n"
+         systemd-run --quiet --wait --collect --unit=regent-kubeadm -p Environment=HOME=/root sh -c 'export {KUBE_ENV}; {OWN}{unit}'\n"
     );
     let script = session(site, node)?.script(script).deadline(KUBEADM);
     check(site, node, what, &script.output().await?).await

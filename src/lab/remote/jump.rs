@@ -12,6 +12,7 @@ use std::time::Duration;
 use super::RemoteError;
 use super::login::Login;
 use super::relay::Relay;
+use super::shell::Session;
 use super::tunnel::Tunnel;
 use crate::spec::MachineAddress;
 
@@ -47,7 +48,7 @@ impl JumpHost {
         reachable: &[SocketAddrV4],
         directory: &Path,
     ) -> Result<Self, RemoteError> {
-        let tunnel = Tunnel::start(login, None, reachable, None, directory)?;
+        let tunnel = Tunnel::start(login, Session::None, reachable, None, directory)?;
         Ok(Self {
             relay: Relay::start(tunnel.nodes.clone())?,
             _tunnel: tunnel,
@@ -79,7 +80,7 @@ pub(crate) fn heard(
     addresses: &[SocketAddrV4],
     patience: Duration,
 ) -> Result<BTreeSet<SocketAddrV4>, RemoteError> {
-    let tunnel = Tunnel::start(jump, None, addresses, None, &std::env::temp_dir())?;
+    let tunnel = Tunnel::start(jump, Session::None, addresses, None, &std::env::temp_dir())?;
     Ok(std::thread::scope(|scope| {
         let asked = tunnel.nodes.iter().map(|(address, socket)| {
             let answer = scope.spawn(move || speaks(socket.as_std_path(), patience));

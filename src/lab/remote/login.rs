@@ -4,29 +4,51 @@ use std::io;
 use std::net::Ipv4Addr;
 use std::os::unix::process::CommandExt as _;
 use std::process::{Child, Command, Stdio};
+use std::sync::LazyLock;
 
-use camino::Utf8Path;
+use camino::{Utf8Path, Utf8PathBuf};
 
+use super::RemoteError;
 use crate::host::network;
-use crate::node::{CLEAN_ENV, quoted};
+use crate::node::script::{Frame, for_login_shell, reason};
+use crate::node::{CLEAN_ENV, Transport, quoted};
 use crate::spec::{Destination, MachineAddress, RemoteUri};
 
-/// How `ssh` is told to be: nothing is asked, nobody else's connection is shared or waited for, a silent host is noticed
-/// after 15 s, and every refused forwarding is not a line of its log. Whether a host's key is the right one is the
-/// business of the user's configuration, as is all else but the choice of ciphers.
-const OPTIONS: [&str; 9] = [
+/// The options that override the user's configuration. `ssh` asks no questions, shares no connection of the user's, notices a silent host
+/// after 15 s, and sets up nothing that is meant for the user's own sessions. The configuration decides all else, including host keys.
+const OPTIONS: [&str; 13] = [
     "BatchMode=yes",
     // Before the others that would do: images are sent in two thirds of the time (1 GB: 4.3 s, not 6.0 s).
     "Ciphers=^aes128-gcm@openssh.com",
+    // The user's forwards would take ports and sockets from the user's own sessions, or fail because those have them.
+    "ClearAllForwardings=yes",
     "ConnectTimeout=10",
     "ControlMaster=no",
     "ControlPath=none",
+    "ControlPersist=no",
     "LogLevel=ERROR",
+    "PermitLocalCommand=no",
+    "RemoteCommand=none",
     "ServerAliveCountMax=3",
     "ServerAliveInterval=5",
     // A socket that an earlier `ssh` of this process made is in the way of the next.
     "StreamLocalBindUnlink=yes",
 ];
+
+/// The same for the options that OpenSSH 8.7 added.
+const NEWER_OPTIONS: [&str; 3] = [
+    "ForkAfterAuthentication=no",
+    "SessionType=default",
+    "StdinNull=no",
+];
+
+/// Whether this machine's `ssh` knows [`NEWER_OPTIONS`]. An older one rejects them, and `IgnoreUnknown` would replace the user's own list.
+static HAS_NEWER_OPTIONS: LazyLock<bool> = LazyLock::new(|| {
+    let probe = Command::new("ssh")
+        .args(["-o", "StdinNull=no", "-V"])
+        .output();
+    probe.is_ok_and(|probe| probe.status.success())
+});
 
 /// A socket's path has 107 bytes at most, and `ssh` adds 17 while it makes one.
 const SOCKET: usize = 90;
@@ -116,9 +138,14 @@ impl Login {
 
     /// The option by which another `ssh` goes through this host. With `-J` it would not be shown the key, and might ask questions.
     fn as_proxy(&self) -> String {
-        let options = quoted(&self.options).replace('%', "%%");
+        let options: Vec<_> = self
+            .options
+            .iter()
+            .map(|word| quote_for_any_shell(word))
+            .collect();
+        let options = options.join(" ").replace('%', "%%");
         format!(
-            "ProxyCommand=ssh -o BatchMode=yes -o LogLevel=ERROR {options} -W \"[%h]:%p\" {}",
+            "ProxyCommand=ssh -o BatchMode=yes -o LogLevel=ERROR -o PermitLocalCommand=no {options} -W \"[%h]:%p\" {}",
             self.host
         )
     }
@@ -150,7 +177,6 @@ impl Login {
             sharing: vec![
                 format!("ControlMaster={master}"),
                 format!("ControlPath={socket}"),
-                "ControlPersist=no".to_owned(),
             ],
             ..self.clone()
         };
@@ -158,27 +184,83 @@ impl Login {
         (with("auto"), with("no"))
     }
 
-    /// The words of a command that logs in and runs something there; `more` options stand before the host.
-    pub(crate) fn words(&self, more: &[String], there: &str) -> Vec<String> {
+    /// Returns the `ssh` command line up to the host. Of two values for an option `ssh` takes the first, so `overrides` win.
+    fn ssh(&self, overrides: &[&str]) -> Vec<String> {
         // Killed with us, also where we are killed: `ssh` alone would wait for connections that nobody uses any more.
         let killed = ["setpriv", "--pdeathsig", "KILL", "--"];
         let program = [&*self.program, "-T", "-a", "-x", "-e", "none"];
-        let told = self.sharing.iter().map(String::as_str).chain(OPTIONS);
-        let told = told.flat_map(|option| ["-o", option]);
-        let words = killed.into_iter().chain(program).chain(told);
-        let words = words.map(str::to_owned).chain(self.options.clone());
-        let there = ["--".to_owned(), self.host.clone(), self.only_there(there)];
-        words.chain(more.iter().cloned()).chain(there).collect()
+        let newer = NEWER_OPTIONS.into_iter().filter(|_| *HAS_NEWER_OPTIONS);
+        let options = self
+            .sharing
+            .iter()
+            .map(String::as_str)
+            .chain(OPTIONS)
+            .chain(newer);
+        let options = options.flat_map(|option| ["-o", option]);
+        let words = killed
+            .into_iter()
+            .chain(program)
+            .chain(overrides.iter().copied())
+            .chain(options);
+        let words = words.chain(self.options.iter().map(String::as_str));
+        words.chain(["--", &self.host]).map(str::to_owned).collect()
     }
 
-    /// The same, to be run.
-    pub(crate) fn command(&self, more: &[String], there: &str) -> Command {
-        let words = self.words(more, there);
-        let (program, arguments) = words.split_first().unwrap_or((&self.program, &[]));
-        let mut command = Command::new(program);
-        // Ctrl-C is for regent, which may have something to put right there before it ends.
-        command.args(arguments).process_group(0);
-        command
+    /// Returns the command line that logs in and runs a POSIX script, whatever the account's login shell is.
+    fn words(&self, script: &str) -> Vec<String> {
+        let mut words = self.ssh(&[]);
+        // The empty line separates an error of `sudo` from a profile's unfinished line.
+        words.push(for_login_shell(&format!(
+            "echo >&2; {}",
+            self.only_there(script)
+        )));
+        words
+    }
+
+    /// [`Self::words`] as a command.
+    pub(super) fn command(&self, script: &str) -> Command {
+        command(&self.words(script))
+    }
+
+    /// Returns the command that logs in, runs nothing there, and prints the line `ready` itself.
+    pub(super) fn command_without_session(&self, ready: &str) -> Command {
+        let print = format!("LocalCommand=echo; echo {ready}");
+        command(&self.ssh(&["-N", "-o", "PermitLocalCommand=yes", "-o", &print]))
+    }
+
+    /// Returns the connection to an SSH server that `script` starts as root on its standard input and output.
+    pub(crate) fn transport(&self, script: &str) -> Transport {
+        let frame = Frame::new();
+        Transport {
+            words: self.words(&as_root(&frame.open(script))),
+            frame,
+            preamble: Vec::new(),
+            foreign_shell: false,
+        }
+    }
+
+    /// Makes the running `ssh` of a [shared](Self::shared) login forward local sockets to these addresses or sockets.
+    ///
+    /// The request goes through the control socket, because `ClearAllForwardings` also clears the forwards of the command line.
+    pub(super) fn forward(&self, forwards: &[(String, Utf8PathBuf)]) -> Result<(), RemoteError> {
+        let mut command = Command::new("timeout");
+        command.args(["10", &self.program, "-F", "/dev/null", "-O", "forward"]);
+        for option in &self.sharing {
+            command.args(["-o", option]);
+        }
+        for (to, socket) in forwards {
+            command.arg("-L").arg(format!("{socket}:{to}"));
+        }
+        let output = command.args(["--", &self.host]).process_group(0).output();
+        let output = output.map_err(RemoteError::relay("asking ssh to forward connections"))?;
+        if output.status.success() {
+            return Ok(());
+        }
+        Err(RemoteError::Refused {
+            host: self.host.clone(),
+            doing: "forwarding connections",
+            said: reason(&output.stderr).unwrap_or_else(|| output.status.to_string()),
+        })
     }
 
     /// A command that ends at once on another machine than is meant. A name that is mistyped, or leads elsewhere by now, would have a node be found
@@ -254,17 +336,37 @@ impl Login {
     }
 }
 
-/// What has a command be run by root, whoever logs in: root, or somebody who has `sudo` without a password.
-pub(crate) fn as_root(command: &str) -> String {
-    format!("if [ \"$(id -u)\" = 0 ]; then exec {command}; else exec sudo -n {command}; fi")
+fn command(words: &[String]) -> Command {
+    let mut words = words.iter();
+    let mut command = Command::new(words.next().map_or("", String::as_str));
+    // Ctrl-C is for regent, which may have to clean up on the host before it exits.
+    command.args(words).process_group(0);
+    command
 }
 
-/// A shell of root's with these arguments, which are quoted already; without any it reads its commands. Of the login's variables it knows only where
-/// that was from and to, which `sudo` forgets.
-pub(crate) fn root_shell(arguments: &str) -> String {
-    as_root(&format!(
-        r#"sh -c 'exec {CLEAN_ENV} SSH_CONNECTION="$0" sh "$@"' "$SSH_CONNECTION" {arguments}"#
-    ))
+/// Quotes a word without line breaks for a `ProxyCommand`, which `ssh` runs with the user's own shell. fish and csh treat `\` and `!`
+/// specially even inside single quotes.
+fn quote_for_any_shell(word: &str) -> String {
+    if !word.contains(['\'', '\\', '!']) {
+        return quoted([word]);
+    }
+    let escape = |c: char| match c {
+        '\'' | '\\' | '!' => format!("'\\{c}'"),
+        other => other.to_string(),
+    };
+    let escaped: String = word.chars().map(escape).collect();
+    format!("'{escaped}'")
+}
+
+/// Returns a script that runs `script` as root, through `sudo` unless root has logged in. Of the login's variables it keeps `SSH_CONNECTION`,
+/// which `sudo` drops.
+pub(super) fn as_root(script: &str) -> String {
+    let clean = format!(r#"umask 022; exec {CLEAN_ENV} SSH_CONNECTION="$0" sh -c "$1""#);
+    format!(
+        r#"set -- sh -c {} "$SSH_CONNECTION" {}; [ "$(id -u)" = 0 ] || set -- sudo -n "$@"; exec "$@""#,
+        quoted([clean]),
+        quoted([script])
+    )
 }
 
 #[cfg(test)]
@@ -318,7 +420,7 @@ mod tests {
         for (address, runs) in [("127.0.0.1", true), ("198.51.100.77", false)] {
             // The user's configuration may lead elsewhere, whatever the file says.
             let machine: MachineAddress = address.parse().unwrap();
-            let mut words = Login::from(&machine).words(&[], "echo ran");
+            let mut words = Login::from(&machine).words("echo ran");
             let there = Command::new("sh").arg("-c").args(words.pop()).output();
             assert_eq!(there.unwrap().stdout == b"ran\n", runs, "{address}");
         }
@@ -329,7 +431,7 @@ mod tests {
     fn a_connection_is_shared_where_ssh_can_be_told_so() {
         let login = Login::from(&"192.0.2.11".parse::<MachineAddress>().unwrap());
         let first = |login: &Login| {
-            let words = login.words(&[], "true");
+            let words = login.words("true");
             ["ControlMaster=", "ControlPath="].map(|option| {
                 let mut values = words.iter().filter_map(|word| word.strip_prefix(option));
                 values.next().unwrap().to_owned()

@@ -6,6 +6,8 @@ mod login;
 mod relay;
 mod shell;
 mod ssh;
+#[cfg(test)]
+pub(crate) mod test_server;
 mod tunnel;
 
 use std::collections::BTreeSet;
@@ -23,9 +25,9 @@ use crate::spec::RemoteUri;
 use crate::spec::layout::API_PORT;
 pub use error::RemoteError;
 pub(crate) use jump::{JumpHost, heard, jump_host};
-pub(crate) use login::{Login, as_root, root_shell};
+pub(crate) use login::Login;
 use relay::Relay;
-use ssh::SHELL;
+pub(crate) use shell::{Session, Shell};
 pub(crate) use ssh::{Order, Ssh};
 use tunnel::Tunnel;
 
@@ -109,7 +111,7 @@ impl RemoteHost {
     ) -> Result<Self, RemoteError> {
         let libvirt = uri.socket().to_string();
         let (login, directory) = (Login::from(uri), directory.as_std_path());
-        let tunnel = Tunnel::start(login, Some(SHELL), reachable, Some(libvirt), directory)?;
+        let tunnel = Tunnel::start(login, Session::User, reachable, Some(libvirt), directory)?;
         let who = tunnel.ssh.run("asking who is logged in", "id -u")?;
         if who.trim() != "0" {
             let host = uri.host().to_owned();

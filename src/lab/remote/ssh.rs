@@ -1,8 +1,6 @@
 //! The one `ssh` of a process that works on another host: it carries the connections to libvirt and to the nodes, and a
 //! shell there.
 
-use std::fs::File;
-use std::process::Stdio;
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
@@ -12,12 +10,9 @@ use camino::Utf8PathBuf;
 
 use super::RemoteError;
 use super::login::Login;
-use super::shell::{Shell, lost, mark};
+use super::shell::{Session, Shell};
 use crate::host::network;
 use crate::host::process::ProcessId;
-
-/// `ConnectTimeout` bounds the first packets only; then come the handshake, the login and a shell.
-const LOGIN: Duration = Duration::from_secs(30);
 
 /// A script there takes some ms, or waits some seconds for a process to die. SSH notices a silent host before that.
 const ANSWER: Duration = Duration::from_secs(25);
@@ -48,16 +43,12 @@ struct Ask {
 pub(crate) struct Order {
     /// Where to.
     pub(crate) login: Login,
-    /// The command that becomes a shell there, such as [`SHELL`]; none where connections are all that is wanted.
-    pub(crate) shell: Option<String>,
-    /// What is connected to there, an address with its port or a socket, and the Unix sockets here that lead to it.
+    /// What is started there.
+    pub(crate) session: Session,
+    /// What is connected to there, an address with its port or a socket, and the Unix sockets here that lead to it. Needs a login
+    /// that [shares](Login::shared) its connection.
     pub(crate) forwards: Vec<(String, Utf8PathBuf)>,
-    /// Where `ssh` may complain.
-    pub(crate) log: Utf8PathBuf,
 }
-
-/// A shell of whoever logs in.
-pub(super) const SHELL: &str = "exec sh";
 
 impl Ssh {
     /// Logs in, from the network in which this process began.
@@ -68,6 +59,7 @@ impl Ssh {
         let host = order.login.host().to_owned();
         let mut worker = Worker {
             order,
+            last_error: String::new(),
             alive: Arc::clone(&alive),
         };
         // `ssh` is told to die with the thread that started it, so all are started by one that lives as long as this.
@@ -136,6 +128,8 @@ impl Drop for Ssh {
 /// The thread that starts `ssh` and speaks with the shell.
 struct Worker {
     order: Order,
+    /// The message of the last `ssh` that failed.
+    last_error: String,
     alive: Arc<Mutex<Option<ProcessId>>>,
 }
 
@@ -150,7 +144,8 @@ impl Worker {
                 Err(RecvTimeoutError::Timeout) => None,
                 Err(RecvTimeoutError::Disconnected) => return,
             };
-            if shell.as_mut().is_some_and(|shell| !shell.is_alive()) {
+            if let Some(message) = shell.as_mut().and_then(Shell::exit_message) {
+                self.last_error = message;
                 shell = None;
             }
             let mut trouble = None;
@@ -159,6 +154,7 @@ impl Worker {
                     Ok(again) => (shell, wait) = (Some(again), RETRY.0),
                     Err(error) => {
                         wait = (wait * 2).min(RETRY.1);
+                        self.remember(&error);
                         trouble = Some(error);
                     }
                 }
@@ -166,18 +162,21 @@ impl Worker {
             }
             let Some(ask) = ask else { continue };
             let answer = match &mut shell {
-                Some(shell) => shell.ask(&ask.script, ANSWER),
+                Some(shell) => shell.run(&format!("exec 2>&1\n{}", ask.script), ANSWER),
                 None => Err(trouble.unwrap_or_else(|| self.lost())),
             };
             let answer = match answer {
-                Ok((0, said)) => Ok(said),
-                Ok((_, said)) => Err(RemoteError::Refused {
+                Ok(output) if output.status == 0 => {
+                    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+                }
+                Ok(output) => Err(RemoteError::Refused {
                     host: self.order.login.host().to_owned(),
                     doing: ask.doing,
-                    said: said.trim().to_owned(),
+                    said: String::from_utf8_lossy(&output.stdout).trim().to_owned(),
                 }),
                 Err(error) => {
                     // What it says next would be the answer to an earlier question.
+                    self.remember(&error);
                     shell = None;
                     Err(error)
                 }
@@ -186,50 +185,34 @@ impl Worker {
         }
     }
 
-    /// Starts `ssh` and waits until its shell answers, or `ssh` itself where there is none: by then it listens on every socket.
+    /// Logs in and sets up the forwards.
     fn log_in(&mut self) -> Result<Shell, RemoteError> {
-        let login = &self.order.login;
-        let log = File::create(&self.order.log).map_err(RemoteError::relay("making SSH's log"))?;
-        let forwards = self.order.forwards.iter();
-        let forwards =
-            forwards.flat_map(|(to, socket)| ["-L".to_owned(), format!("{socket}:{to}")]);
-        let mut options: Vec<_> = forwards.collect();
-        if self.order.shell.is_none() {
-            let answer = format!("LocalCommand=echo; echo {} 0", mark());
-            options
-                .extend(["-N", "-o", "PermitLocalCommand=yes", "-o", &answer].map(str::to_owned));
+        let Order {
+            login,
+            session,
+            forwards,
+        } = &self.order;
+        let mut shell = Shell::start(login, *session)?;
+        *self.alive.lock().unwrap_or_else(PoisonError::into_inner) = shell.process();
+        shell.wait_for_login()?;
+        if !forwards.is_empty() {
+            login.forward(forwards)?;
         }
-        let child = login
-            .command(&options, self.order.shell.as_deref().unwrap_or_default())
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            .stderr(log)
-            .spawn()
-            .map_err(|source| RemoteError::Program {
-                program: "setpriv".to_owned(),
-                source,
-            })?;
-        *self.alive.lock().unwrap_or_else(PoisonError::into_inner) = ProcessId::of(child.id());
-        let shell = Shell::of(child, login.host(), &self.order.log);
-        let mut shell = shell.ok_or_else(|| self.lost())?;
-        let begun = match self.order.shell {
-            // What a login says of itself comes before the first answer.
-            Some(_) => shell.ask("exec true", LOGIN),
-            None => shell.answer(LOGIN),
+        Ok(shell)
+    }
+
+    fn remember(&mut self, error: &RemoteError) {
+        self.last_error = match error {
+            RemoteError::Login { said, .. } | RemoteError::Lost { said, .. } => said.clone(),
+            other => other.to_string(),
         };
-        match begun {
-            Ok(_) => Ok(shell),
-            Err(RemoteError::Lost { host, said }) => Err(RemoteError::Login {
-                host,
-                said,
-                attempt: login.attempt(),
-            }),
-            Err(other) => Err(other),
-        }
     }
 
     fn lost(&self) -> RemoteError {
-        lost(self.order.login.host(), &self.order.log)
+        RemoteError::Lost {
+            host: self.order.login.host().to_owned(),
+            said: self.last_error.clone(),
+        }
     }
 }
 
@@ -241,16 +224,21 @@ mod tests {
     use camino::Utf8Path;
     use std::fs;
 
+    /// Runs the last argument, as an SSH server does with the command.
+    const RUN: &str = r#"for command; do :; done; exec sh -c "$command""#;
+
     /// In place of `ssh`: the shell is this machine's.
     fn order(directory: &Utf8Path, script: &str) -> Order {
         let program = directory.join("ssh");
-        program::make(&[(&program, format!("#!/bin/sh\n{script}\n"))]);
+        let forward = format!(
+            r#"case "$*" in *"-O forward"*) echo "$@" >{directory}/forwards; exit ;; esac"#
+        );
+        program::make(&[(&program, format!("#!/bin/sh\n{forward}\n{script}\n"))]);
         let uri = format!("qemu+ssh://root@host:2222/system?command={program}&keyfile=/key");
         Order {
             login: Login::from(&uri.parse::<RemoteUri>().unwrap()),
-            shell: Some(SHELL.to_owned()),
+            session: Session::User,
             forwards: vec![("198.18.0.21:22".to_owned(), "/run/a".into())],
-            log: directory.join("log"),
         }
     }
 
@@ -258,12 +246,17 @@ mod tests {
     fn ssh_is_told_all_that_the_uri_says() {
         let directory = tempfile::tempdir().unwrap();
         let directory = Utf8Path::from_path(directory.path()).unwrap();
-        let script = format!("echo \"$@\" >{directory}/arguments; echo Welcome; exec sh");
+        let script = format!("echo \"$@\" >{directory}/arguments; echo Welcome; {RUN}");
         let ssh = Ssh::start(order(directory, &script)).unwrap();
         assert_eq!(ssh.run("asking", "echo a; echo b >&2").unwrap(), "a\nb\n");
         let arguments = fs::read_to_string(directory.join("arguments")).unwrap();
-        let end = "-p 2222 -l root -i /key -L /run/a:198.18.0.21:22 -- host exec sh\n";
-        assert!(arguments.ends_with(end), "{arguments}");
+        let end = "-p 2222 -l root -i /key -- host exec /bin/sh -c ";
+        assert!(arguments.contains(end), "{arguments}");
+        let forwards = fs::read_to_string(directory.join("forwards")).unwrap();
+        assert!(
+            forwards.ends_with("-L /run/a:198.18.0.21:22 -- host\n"),
+            "{forwards}"
+        );
         assert!(arguments.contains("-o BatchMode=yes"));
         match ssh.run("asking", "echo no; exit 3") {
             Err(RemoteError::Refused { said, .. }) => assert_eq!(said, "no"),
@@ -283,7 +276,7 @@ mod tests {
         let directory = Utf8Path::from_path(directory.path()).unwrap();
         let script = "for option; do case $option in LocalCommand=*) eval \"${option#*=}\" ;; esac; done; exec sleep 60";
         let ssh = Ssh::start(Order {
-            shell: None,
+            session: Session::None,
             ..order(directory, script)
         });
         ssh.unwrap();
@@ -307,7 +300,7 @@ mod tests {
     fn a_shell_that_died_is_opened_again_and_ends_with_its_owner() {
         let directory = tempfile::tempdir().unwrap();
         let directory = Utf8Path::from_path(directory.path()).unwrap();
-        let ssh = Ssh::start(order(directory, "exec sh")).unwrap();
+        let ssh = Ssh::start(order(directory, RUN)).unwrap();
         let first = ssh.run("asking", "echo $PPID; kill $$ && sleep 1");
         assert!(matches!(first, Err(RemoteError::Lost { .. })), "{first:?}");
         let deadline = Instant::now() + Duration::from_secs(10);

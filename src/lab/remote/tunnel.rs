@@ -7,6 +7,7 @@ use std::path::Path;
 use camino::Utf8PathBuf;
 
 use super::login::Login;
+use super::shell::Session;
 use super::ssh::{Order, Ssh};
 use super::{RemoteError, descriptor};
 
@@ -17,7 +18,7 @@ pub(super) struct Tunnel {
     pub(super) nodes: Vec<(SocketAddrV4, Utf8PathBuf)>,
     /// The socket that leads to a libvirt there.
     pub(super) libvirt: Utf8PathBuf,
-    /// The sockets and `ssh`'s log; open, since their paths lead through it.
+    /// The sockets' directory; open, since their paths lead through it.
     _opened: File,
     _sockets: tempfile::TempDir,
 }
@@ -27,7 +28,7 @@ impl Tunnel {
     /// path of a socket there.
     pub(super) fn start(
         login: Login,
-        shell: Option<&str>,
+        session: Session,
         reachable: &[SocketAddrV4],
         libvirt: Option<String>,
         directory: &Path,
@@ -50,12 +51,11 @@ impl Tunnel {
             .iter()
             .map(|(to, socket)| (to.to_string(), socket.clone()));
         let ssh = Ssh::start(Order {
-            login,
-            shell: shell.map(str::to_owned),
+            login: login.shared(&short).0,
+            session,
             forwards: forwards
                 .chain(libvirt.map(|there| (there, to_libvirt.clone())))
                 .collect(),
-            log: short.join("log"),
         })?;
         Ok(Self {
             ssh,

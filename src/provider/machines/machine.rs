@@ -3,7 +3,7 @@
 use std::fs::Permissions;
 use std::io::{self, BufRead as _, BufReader, Read};
 use std::os::unix::fs::PermissionsExt as _;
-use std::process::{ChildStdin, Stdio};
+use std::process::ChildStdin;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
@@ -11,10 +11,9 @@ use std::time::{Duration, Instant};
 use camino::Utf8Path;
 
 use super::{DomainState, ProviderError};
-use crate::host::network;
-use crate::lab::{Login, Order, RemoteError, Ssh, as_root, root_shell};
+use crate::lab::{self, Login, Order, RemoteError, Session, Ssh};
 use crate::name::LabId;
-use crate::node::{KeyPair, quoted};
+use crate::node::{KeyPair, Transport, quoted};
 use crate::sha256::Sha256;
 use crate::spec::MachineAddress;
 
@@ -45,7 +44,7 @@ enum Shell {
         ssh: Ssh,
         /// Who goes by its connection: a login costs both ends a sixth of a second, and one `up` would need four for each machine.
         beside: Box<Login>,
-        /// Where it complains, and is found by those.
+        /// Holds the control socket.
         _directory: tempfile::TempDir,
     },
     /// Since when, and why not.
@@ -121,9 +120,8 @@ impl Machine {
         let (login, beside) = self.login.shared(path);
         let order = Order {
             login,
-            shell: Some(root_shell("")),
+            session: Session::Root,
             forwards: Vec::new(),
-            log: path.join("log"),
         };
         Ok(Shell::Open {
             ssh: Ssh::start(order)?,
@@ -139,35 +137,20 @@ impl Machine {
         function: &[&str],
         input: impl FnOnce(ChildStdin) -> io::Result<()>,
     ) -> Result<()> {
-        let call = root_shell(&format!(r#"-c "$script" sh {}"#, quoted(function)));
-        let there = format!("script={}; {call}", quoted([SCRIPT]));
+        let script = format!("exec >/dev/null\nset -- {}\n{SCRIPT}", quoted(function));
         let failed = |said: String| {
             let host = self.login.host().to_owned();
             ProviderError::from(RemoteError::Refused { host, doing, said })
         };
-        let mut command = match &*self.shell.lock().unwrap_or_else(PoisonError::into_inner) {
-            Shell::Open { beside, .. } => beside.command(&[], &there),
-            Shell::None | Shell::Unreached(..) => self.login.command(&[], &there),
+        let login = match &*self.shell.lock().unwrap_or_else(PoisonError::into_inner) {
+            Shell::Open { beside, .. } => (**beside).clone(),
+            Shell::None | Shell::Unreached(..) => self.login.clone(),
         };
-        command
-            .stdin(Stdio::piped())
-            .stdout(Stdio::null())
-            .stderr(Stdio::piped());
-        // In the lab's network its machine may be reached, but no jump host.
-        let begun = network::outside(|| command.spawn());
-        let mut child = begun.map_err(|error| failed(error.to_string()))?;
-        let (stdin, stderr) = (child.stdin.take(), child.stderr.take());
-        let (fed, said) = std::thread::scope(|scope| {
-            // Meanwhile: who is not heard reads no more.
-            let said = scope.spawn(|| stderr.map(complaint).unwrap_or_default());
-            let fed = stdin.map_or(Ok(()), input);
-            (fed, said.join().unwrap_or_default())
-        });
-        let ended = child.wait().map_err(|error| failed(error.to_string()))?;
-        match (ended.success(), fed) {
-            (true, Ok(())) => Ok(()),
-            (true, Err(error)) => Err(failed(error.to_string())),
-            (false, _) => Err(failed(said.trim().to_owned())),
+        let (output, written) = lab::Shell::upload(&login, &script, input)?;
+        match (output.status, written) {
+            (0, Ok(())) => Ok(()),
+            (0, Err(error)) => Err(failed(error.to_string())),
+            _ => Err(failed(complaint(&output.stderr[..]).trim().to_owned())),
         }
     }
 
@@ -212,47 +195,28 @@ pub(super) fn owner(lab: &LabId, node: &crate::name::NodeName) -> String {
     format!("{}/{node}", lab.as_str())
 }
 
-/// The words of a command whose standard input and output are an SSH server's in the node on a machine.
-pub(crate) fn way_in(machine: &MachineAddress) -> Vec<String> {
-    let there = as_root("sh /var/lib/regent-node/node/node.sh enter");
-    Login::from(machine).words(&[], &there)
+/// The connection to the SSH server of the node that regent runs on a machine.
+pub(crate) fn way_in(machine: &MachineAddress) -> Transport {
+    Login::from(machine).transport("exec sh /var/lib/regent-node/node/node.sh enter")
 }
 
-/// What begins an SSH server for one connection on a machine, with keys that are told it first, which are gone with the next boot.
-const SERVE: &str = r#"umask 077
-keys=/run/regent/ssh-$1
-mkdir -p $keys /run/sshd
-new=$(mktemp -d $keys/XXXXXX)
-head -c "$2" >$new/host
-head -c "$3" >$new/authorized
-mv -f $new/host $new/authorized $keys
-rmdir $new
-exec /usr/sbin/sshd -i -f /dev/null -h $keys/host -o AuthorizedKeysFile=$keys/authorized -o StrictModes=no -o PermitRootLogin=yes \
-    -o UsePAM=yes -o UseDNS=no -o PidFile=none"#;
+/// Starts the SSH server for one connection to an adopted node.
+const SERVE: &str = include_str!("serve.sh");
 
-/// The same of a machine that somebody else has set up as the node, and what that command is told before the connection begins: the key by
-/// which it is known, and whom it lets in.
-pub(crate) fn way_to_host(
-    machine: &MachineAddress,
-    host: &KeyPair,
-    client: &KeyPair,
-) -> (Vec<String>, Vec<u8>) {
+/// The connection to an adopted node. Its preamble holds the host key and the client key that the SSH server is started with.
+pub(crate) fn way_to_host(machine: &MachineAddress, host: &KeyPair, client: &KeyPair) -> Transport {
     let [private, public] = [&host.private, &client.public].map(|key| format!("{}\n", key.trim()));
     // Whoever else works on this cluster has other keys.
     let whose = &Sha256::of(public.as_bytes()).to_string()[..16];
-    let (private_length, public_length) = (private.len().to_string(), public.len().to_string());
-    let words = [
-        "sh",
-        "-c",
-        SERVE,
-        "sh",
-        whose,
-        &private_length,
-        &public_length,
-    ];
-    let words = Login::from(machine).words(&[], &as_root(&quoted(words)));
-    (words, [private, public].concat().into_bytes())
+    let script = format!("set -- {whose} {} {}\n{SERVE}", private.len(), public.len());
+    Transport {
+        preamble: [private, public].concat().into_bytes(),
+        foreign_shell: true,
+        ..Login::from(machine).transport(&script)
+    }
 }
 
+#[cfg(test)]
+mod login_tests;
 #[cfg(test)]
 mod tests;

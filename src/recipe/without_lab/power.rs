@@ -18,8 +18,8 @@ use super::login::Login;
 use super::truth::Truth;
 use crate::lab::{Lab, LabPaths};
 use crate::name::NodeName;
-use crate::node::CLEAN_ENV;
 use crate::node::sshd::{Shell, Sshd, Work};
+use crate::node::{CLEAN_ENV, KUBE_ENV};
 use crate::plan::{NodePlan, Plan};
 use crate::program;
 use crate::provider::memory::Fate;
@@ -118,6 +118,7 @@ fn shell(anchor: u32, disk: &Utf8Path, node: &NodePlan) -> Shell {
         .args(["sh", "/opt/login"])
         .env_clear()
         .env("PATH", "/opt:/usr/sbin:/usr/bin")
+        .envs(KUBE_ENV.split(' ').filter_map(|pair| pair.split_once('=')))
         .env("NODE", node.name.as_str())
         .env("ADDRESS", node.address.to_string());
     let login = Arc::new(Login::new(login, disk.join("tmp")));

@@ -1,6 +1,6 @@
 use std::fs;
 use std::io::Write as _;
-use std::process::{Child, Command};
+use std::process::{Child, Command, Stdio};
 
 use super::*;
 use crate::node::NodeFile;
