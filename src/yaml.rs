@@ -10,9 +10,10 @@ use std::collections::BTreeMap;
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use serde_saphyr::DuplicateKeyPolicy;
+use serde_saphyr::{DuplicateKeyPolicy, Options, UserMessageFormatter};
 
 pub use self::documents::{Document, NotYaml, documents};
+pub(crate) use self::tree::RETYPE_SPACE;
 pub use self::tree::{Node, SyntaxError, Value, parse};
 
 /// The most nodes (scalars, sequences, mappings) that a document may have. The largest that regent reads, a cluster's
@@ -66,13 +67,36 @@ pub fn join<S: AsRef<str>>(documents: impl IntoIterator<Item = S>) -> String {
 /// Reads one YAML document of a known type: duplicate keys are errors, only `true` and `false` are booleans, and the
 /// number of nodes is bounded. An error names the place, and repeats none of the lines there: they may hold a key.
 pub fn from_str<T: DeserializeOwned>(text: &str) -> Result<T, Error> {
-    let options = serde_saphyr::options! {
+    serde_saphyr::from_str_with_options(text, strict())
+        .map_err(|error| Error::Read(Box::new(error)))
+}
+
+/// Like [`from_str`], for a file that a user has written: empty documents are skipped, and errors name no Rust type. None if the file is empty.
+pub(crate) fn from_user_file<T: DeserializeOwned>(text: &str) -> Result<Option<T>, Error> {
+    let documents = serde_saphyr::from_multiple_with_options(text, strict());
+    let mut documents: Vec<T> = documents.map_err(|error| {
+        let message = match tree::paste_mistake(text) {
+            Some(mistake) => {
+                let line = text[..mistake.span.start].matches('\n').count() + 1;
+                format!("line {line}: {mistake}: {}", mistake.hint)
+            }
+            None => error.render_with_formatter(&UserMessageFormatter),
+        };
+        Error::Read(message.into())
+    })?;
+    match documents.len() {
+        0 | 1 => Ok(documents.pop()),
+        _ => Err(Error::Read("the file has more than one document".into())),
+    }
+}
+
+fn strict() -> Options {
+    serde_saphyr::options! {
         budget: serde_saphyr::budget! { max_nodes: MAX_NODES },
         duplicate_keys: DuplicateKeyPolicy::Error,
         strict_booleans: true,
         with_snippet: false,
-    };
-    serde_saphyr::from_str_with_options(text, options).map_err(|error| Error::Read(Box::new(error)))
+    }
 }
 
 /// The same for an error of another crate that reads YAML so.

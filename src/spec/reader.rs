@@ -9,7 +9,7 @@ use super::rule::{Read, Reading, Rule};
 use super::section::{Key, Section};
 use super::suggest::{closest, list};
 use super::types::{ROOT, sections};
-use crate::yaml::{Node, Value};
+use crate::yaml::{Node, RETYPE_SPACE, Value};
 
 /// What the file has of a section, by key; empty if it does not have the section.
 #[derive(Debug)]
@@ -205,7 +205,9 @@ impl Reader {
             };
             let mut error = ValueError::new(format!("unknown key `{text}`{place}"));
             let meant = closest(text, known.iter().copied());
-            if let Some(meant) = meant {
+            if text.contains('\u{a0}') {
+                error = error.hint(RETYPE_SPACE);
+            } else if let Some(meant) = meant {
                 error = error.hint(format!("did you mean `{meant}`?"));
             } else if let Some(place) = belongs_elsewhere(text) {
                 error = error.hint(place);

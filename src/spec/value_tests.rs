@@ -187,6 +187,11 @@ fn labels_that_identify_a_node_are_refused() {
     }
 }
 
+#[test]
+fn indentation_by_no_break_spaces_is_named() {
+    assert_refused("workers:\n\u{a0}\u{a0}count: 2", "no-break space");
+}
+
 proptest! {
     #![proptest_config(ProptestConfig {
         rng_seed: RngSeed::Fixed(1),

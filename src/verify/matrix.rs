@@ -131,11 +131,12 @@ impl Matrix {
     /// # Errors
     /// When it is not one, or asks for a fault that there is not.
     pub fn wanted(text: &str, path: &Utf8Path) -> Result<Self, MatrixError> {
-        let rows: Vec<Row> = yaml::from_str(text).map_err(|source| MatrixError::Yaml {
-            path: path.to_owned(),
-            source,
-        })?;
-        let cells = rows.into_iter().flat_map(|row| {
+        let rows: Option<Vec<Row>> =
+            yaml::from_user_file(text).map_err(|source| MatrixError::Yaml {
+                path: path.to_owned(),
+                source,
+            })?;
+        let cells = rows.into_iter().flatten().flat_map(|row| {
             let pairs = row.faults.into_iter().flat_map(move |fault| {
                 let targets = row.targets.clone().into_iter();
                 targets.map(move |target| (fault.clone(), target))

@@ -89,7 +89,38 @@ pub fn parse(text: &str) -> Result<Option<Node>, SyntaxError> {
         text,
         nodes: 0,
     };
-    builder.stream()
+    let root = builder.stream();
+    root.map_err(|error| paste_mistake(text).unwrap_or(error))
+}
+
+/// The hint for a no-break space, which looks like a space and is none to YAML.
+pub(crate) const RETYPE_SPACE: &str = "replace the no-break space (U+00A0) with a normal space; it comes with text copied from web pages";
+
+/// Finds what copying from a web page leaves behind: a Markdown code fence, or a no-break space where YAML needs a space. The parser's own
+/// error names neither, and may point at another line.
+pub(super) fn paste_mistake(text: &str) -> Option<SyntaxError> {
+    let mut start = 0;
+    for line in text.split_inclusive('\n') {
+        if line.starts_with("```") {
+            let hint = "delete the lines that begin with ```";
+            return Some(wrong(
+                "a Markdown code fence is not YAML",
+                Some(start..start + 3),
+                hint,
+            ));
+        }
+        let code = line.split('#').next().unwrap_or_default();
+        let space = code.match_indices('\u{a0}').find(|(at, _)| {
+            let before = code[..*at].trim_start();
+            matches!(before, "" | "-") || before.ends_with(':')
+        });
+        if let Some((at, space)) = space {
+            let span = start + at..start + at + space.len();
+            return Some(wrong("YAML needs a space here", Some(span), RETYPE_SPACE));
+        }
+        start += line.len();
+    }
+    None
 }
 
 struct Builder<'t, P> {
@@ -103,20 +134,17 @@ where
     P: Iterator<Item = Result<(Event<'t>, Span), granit_parser::ScanError>>,
 {
     fn stream(&mut self) -> Result<Option<Node>, SyntaxError> {
-        let mut root = None;
+        let (mut root, mut document) = (None, None);
         while let Some((event, span)) = self.next()? {
             match event {
-                Event::DocumentStart(..) if root.is_some() => {
-                    return Err(wrong(
-                        "a second document begins here",
-                        span.byte_range(),
-                        "one file is one document",
-                    ));
+                Event::DocumentStart(..) => document = span.byte_range(),
+                Event::StreamStart | Event::StreamEnd | Event::DocumentEnd => {}
+                // An empty document, as after a last `---`. kubectl skips it too.
+                Event::Scalar(text, ScalarStyle::Plain, ..) if matches!(&*text, "" | "~") => {}
+                _ if root.is_some() => {
+                    let hint = "one file is one document";
+                    return Err(wrong("a second document begins here", document, hint));
                 }
-                Event::StreamStart
-                | Event::StreamEnd
-                | Event::DocumentStart(..)
-                | Event::DocumentEnd => {}
                 event => root = Some(self.node(event, &span)?),
             }
         }
@@ -293,6 +321,26 @@ mod tests {
         }
         parse(&"[".repeat(MAX_DEPTH + 1)).unwrap_err();
         parse(&format!("[{}]", "a,".repeat(MAX_NODES))).unwrap_err();
+    }
+
+    #[test]
+    fn empty_documents_are_skipped() {
+        for text in ["a: 1\n---\n", "---\n---\na: 1\n", "a: 1\n---\n# end\n"] {
+            let root = parse(text).unwrap().unwrap();
+            assert!(matches!(root.value, Value::Mapping(_)), "{text}");
+        }
+    }
+
+    #[test]
+    fn mistakes_from_copying_a_web_page_are_named() {
+        for (text, culprit, word) in [
+            ("```yaml\na: 1\n```\n", "```", "delete the lines"),
+            ("# a:\u{a0}\na:\u{a0}1\nb: 2\n", "\u{a0}", "no-break space"),
+        ] {
+            let error = parse(text).unwrap_err();
+            assert_eq!(&text[error.span], culprit);
+            assert!(error.hint.contains(word), "{}", error.hint);
+        }
     }
 
     #[test]

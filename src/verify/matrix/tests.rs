@@ -377,3 +377,24 @@ fn values_are_read_as_in_cluster_yaml() {
     let error = row("faults: [pause], expect: returns, hold: 30").unwrap_err();
     assert!(error.contains("write `30s`"), "{error}");
 }
+
+#[test]
+fn a_pasted_matrix_is_read_or_its_mistake_is_named() {
+    let row = "- faults: [kill]\n  targets: [m1]\n  expect: survives\n";
+    assert_eq!(matrix(&format!("---\n{row}---\n")), matrix(row));
+    for (text, cause) in [
+        (
+            format!("```yaml\n{row}```\n"),
+            "line 1: a Markdown code fence",
+        ),
+        (
+            row.replace("s: [m", "s:\u{a0}[m"),
+            "line 2: YAML needs a space",
+        ),
+        (row.replace("survives", ""), "null is not allowed here"),
+        (format!("{row}---\n{row}"), "more than one document"),
+    ] {
+        let error = matrix(&text).unwrap_err();
+        assert!(error.contains(cause), "{error}");
+    }
+}
