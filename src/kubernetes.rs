@@ -3,6 +3,7 @@
 
 mod access;
 mod addons;
+mod admission;
 #[cfg(test)]
 pub(crate) mod authority;
 mod configuration;
@@ -11,10 +12,12 @@ mod error;
 mod eviction;
 mod expiry;
 mod foreign;
+mod inventory;
 mod kubeconfig;
 mod labels;
 mod lease;
 mod object;
+mod pages;
 mod patience;
 mod removed;
 mod secrets;
@@ -23,6 +26,7 @@ mod tokens;
 mod volumes;
 
 pub use access::Access;
+pub(crate) use admission::{DryRun, Rejection};
 pub use configuration::Told;
 use endpoint::lead;
 pub use endpoint::{Founded, Named, addressed, server};
@@ -34,6 +38,7 @@ pub use eviction::{Fate, Hosted, Leaving};
 use expiry::Expiry;
 pub(crate) use expiry::check_admin_kubeconfig;
 pub use foreign::brings_network;
+pub(crate) use inventory::{BlockedDrain, Confidence, DataKind, Inventory, LocalData, Outlook};
 pub use kubeconfig::{authority, certificate_ended, examine, trusted, whole};
 pub use labels::Borne;
 pub use lease::Lease;
@@ -109,6 +114,16 @@ impl Kubernetes {
         again: bool,
         server: Option<(SocketAddrV4, Option<&str>)>,
     ) -> Result<Self, KubernetesError> {
+        Self::connected_within(path, again, server, ANSWER).await
+    }
+
+    /// Makes a client that waits for up to `answer` for each response.
+    async fn connected_within(
+        path: &Utf8Path,
+        again: bool,
+        server: Option<(SocketAddrV4, Option<&str>)>,
+        answer: Duration,
+    ) -> Result<Self, KubernetesError> {
         let error = |source| KubernetesError::Kubeconfig {
             path: path.to_owned(),
             source: Box::new(kubeconfig::without_lines(source)),
@@ -120,15 +135,19 @@ impl Kubernetes {
         let config = access::loaded(file, &KubeConfigOptions::default()).await;
         let mut config = config.map_err(error)?;
         config.default_retry = again;
-        Self::of(config, true)
+        Self::of(config, true, answer)
     }
 
     /// `admin`: whether the configuration is a lab's admin kubeconfig.
-    fn of(mut config: kube::Config, admin: bool) -> Result<Self, KubernetesError> {
+    fn of(
+        mut config: kube::Config,
+        admin: bool,
+        answer: Duration,
+    ) -> Result<Self, KubernetesError> {
         let expiry = Expiry::of(&config.auth_info, admin);
         let explain_expiry = MapResultLayer::new(move |answer| expiry.explain(answer));
         config.connect_timeout = Some(ANSWER);
-        config.read_timeout = Some(ANSWER);
+        config.read_timeout = Some(answer);
         config.write_timeout = Some(ANSWER);
         config.reset_reader_on_write = true;
         let asks_again = std::mem::take(&mut config.default_retry);

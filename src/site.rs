@@ -1,6 +1,6 @@
 //! What the recipe and a verification work on: a plan, and the running parts that stand for it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use camino::Utf8PathBuf;
@@ -30,6 +30,31 @@ pub struct Site {
     pub events: Events,
     /// Cancelled when somebody wants what is being done to end early, and cleanly.
     pub interrupt: CancellationToken,
+    /// What the user allows this operation in spite of the preflight.
+    pub overrides: Overrides,
+}
+
+/// The user's overrides of the preflight. By default there are none.
+#[derive(Debug, Clone, Default)]
+pub struct Overrides {
+    /// Data that may be deleted with its node: `NODE:/PATH`, `pv/NAME` or `pod/NAMESPACE/NAME`.
+    pub discard: BTreeSet<String>,
+    /// Checks whose findings are ignored.
+    pub skip: BTreeSet<SkippableCheck>,
+}
+
+/// A preflight check that the user can skip. The data check is not one of them.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub enum SkippableCheck {
+    /// PodDisruptionBudgets that block a drain.
+    Budgets,
+    /// Admission webhooks and policies.
+    Admission,
+    /// Files and addresses that flags name.
+    Flags,
+    /// Programs that adopted nodes need.
+    Tools,
 }
 
 /// Why a site could not be opened.
@@ -99,6 +124,7 @@ impl Site {
             parts,
             events,
             interrupt: CancellationToken::new(),
+            overrides: Overrides::default(),
         })
     }
 

@@ -61,6 +61,7 @@ mod reports;
 mod retry;
 mod runner;
 mod runner_tests;
+mod safety_scenarios;
 mod scenarios;
 mod server_scenarios;
 mod servers;

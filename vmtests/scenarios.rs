@@ -21,6 +21,7 @@ use crate::platform_scenarios;
 use crate::quorum_scenarios;
 use crate::recovery_scenarios;
 use crate::runner::{Scenario, suite};
+use crate::safety_scenarios;
 use crate::server_scenarios;
 use crate::settings_scenarios;
 use crate::snapshot_scenarios;
@@ -42,6 +43,7 @@ pub const ALL: &[Scenario] = suite![
     Commands(failpoints::killed_at_every_step),
     Commands(command_scenarios::case_secrets),
     Commands(command_scenarios::case_other_file),
+    Commands(safety_scenarios::preflight_protects_workloads),
     Commands(command_scenarios::a_change_is_rehearsed),
     Commands(matrix_scenarios::a_matrix_runs_one_cell),
     Commands(space_scenarios::etcd_is_out_of_space),

@@ -34,6 +34,7 @@ use crate::quorum_scenarios;
 use crate::recovery_scenarios;
 use crate::remote_scenarios;
 use crate::runner::{Scenario, suite};
+use crate::safety_scenarios;
 use crate::scenarios::{self, expect};
 use crate::server_scenarios;
 use crate::settings_scenarios;
@@ -57,6 +58,8 @@ pub const ALL: &[Scenario] = suite![
     Alone(operations::a_rotation_is_killed_with_the_leader),
     Alone(operations::an_upgrade_by_new_nodes_is_killed_with_the_leader),
     Commands(life_scenarios::a_learner_never_starts),
+    Commands(safety_scenarios::drain_waits_for_a_slow_pod),
+    Alone(safety_scenarios::preflight_time_by_cluster_size),
     Shared(no_false_alarm_under_full_load),
     Shared(ten_leaders_lost_in_a_row),
     Shared(failover_of_an_etcd_follower),

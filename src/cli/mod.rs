@@ -27,6 +27,7 @@ mod lock;
 mod login;
 mod logs;
 mod node;
+mod overrides;
 mod plan;
 mod preflight;
 mod probe;

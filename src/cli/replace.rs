@@ -9,22 +9,33 @@ use super::context::Context;
 use super::failure::{Failure, Outcome};
 use super::lab;
 use super::node::NodeArg;
+use super::overrides::OverrideArgs;
 use super::show::duration;
+use super::up;
 use crate::ops::Hold;
 use crate::recipe;
 
-/// Make a sick node anew: its pods move, it leaves the cluster with its disk, a new one joins
+/// Recreate a node: drain it, delete it with its disk, and join a new one of the same name
 ///
-/// A control-plane node goes only if etcd has a quorum without it. A node that is merely off, or whose disk is gone, needs
-/// no more than `regent up`.
+/// The preflight runs first, and refuses if the node holds user data or could not be drained or rejoined. A control-plane
+/// node is deleted only if etcd has a quorum without it. For a node that is only off, or has lost its disk, `regent up` is enough.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
   regent replace m2                any control-plane node, also the first
-  regent replace w1                a worker")]
+  regent replace w1 --dry-run      run the preflight and show the steps
+  regent replace w1 --discard-data w1:/srv/cache
+                                   delete this hostPath volume's files with the node")]
 pub struct Replace {
     /// The node: `m1`, `w2`; `master1` means `m1`
     node: NodeArg,
+
+    /// Run the preflight and show the steps, without changing anything
+    #[arg(long)]
+    dry_run: bool,
+
+    #[command(flatten)]
+    preflight: OverrideArgs,
 }
 
 /// What an interrupted replacement leaves.
@@ -33,15 +44,27 @@ const LEFT: &str = "what was begun is kept: `regent up` brings the node back";
 impl Replace {
     pub(super) fn run(self, context: &Context) -> Result<Outcome, Failure> {
         let begin = Instant::now();
-        let name = context.on_site(LEFT, Hold::Change, async |site| {
+        let (left, hold) = match self.dry_run {
+            true => ("nothing was changed", Hold::Look),
+            false => (LEFT, Hold::Change),
+        };
+        let (name, preview) = context.on_site(left, hold, async |mut site| {
             let name = self.node.of(|name| site.plan.node(name).is_some());
             if site.plan.node(&name).is_none() {
                 return Err(lab::no_such_node(&site.plan, &name));
             }
+            site.overrides = self.preflight.overrides();
             let image = lab::boots(&site)?;
+            if self.dry_run {
+                let preview = recipe::preview_replace(&site, &image, &name).await?;
+                return Ok((name, Some(preview)));
+            }
             recipe::replace(&site, &image, &name).await?;
-            Ok(name)
+            Ok((name, None))
         })?;
+        if let Some(preview) = preview {
+            return up::show(context, preview);
+        }
         let elapsed = begin.elapsed();
         context.done(
             &format!("{name} is a new node ({})\n", duration(elapsed)),

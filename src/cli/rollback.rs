@@ -8,6 +8,7 @@ use serde_json::json;
 use super::context::Context;
 use super::failure::{Failure, Outcome};
 use super::lab;
+use super::overrides::OverrideArgs;
 use super::show::duration;
 use crate::lab::Record;
 use crate::ops::{Hold, Opened};
@@ -24,7 +25,10 @@ use crate::recipe::{self, Accepted};
 Examples:
   regent up                        killed, or failed, half-way
   regent rollback                  back to what the last `up` that ended well made")]
-pub struct Rollback {}
+pub struct Rollback {
+    #[command(flatten)]
+    preflight: OverrideArgs,
+}
 
 /// What an interrupted one leaves.
 const LEFT: &str = "what was begun is kept: `regent rollback` goes on, `regent up` goes forward";
@@ -38,7 +42,8 @@ impl Rollback {
             plan: before,
             ..opened
         };
-        context.on_opened(opened, async |site| {
+        context.on_opened(opened, async |mut site| {
+            site.overrides = self.preflight.overrides();
             let record = site.lab.record();
             let image = record.image_for(&site.plan);
             let image = image.ok_or_else(lab::no_image)?.clone();

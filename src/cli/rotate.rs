@@ -7,6 +7,7 @@ use super::context::Context;
 use super::failure::{Failure, Outcome};
 use crate::ops::Hold;
 use crate::recipe;
+use crate::recipe::preflight::{Rotation, require_for_rotation};
 
 /// Put a new key in the place of one that the cluster has
 ///
@@ -49,6 +50,7 @@ fn authorities(context: &Context) -> Result<Outcome, Failure> {
     let left = "every certificate is good; `regent rotate ca` goes on";
     let authorities = context.on_site(left, Hold::Change, async |site| {
         recipe::check_whole(&site)?;
+        require_for_rotation(&site, Rotation::Authorities).await?;
         Ok(recipe::rotate_authorities(&site).await?)
     })?;
     let old = match authorities.old_trusted {
@@ -66,6 +68,7 @@ fn secrets_key(context: &Context) -> Result<Outcome, Failure> {
     let left = "every Secret can be read; `regent rotate secrets-key` goes on";
     let rotated = context.on_site(left, Hold::Change, async |site| {
         recipe::check_whole(&site)?;
+        require_for_rotation(&site, Rotation::SecretsKey).await?;
         Ok(recipe::rotate_secrets_key(&site).await?)
     })?;
     context.done(

@@ -55,8 +55,8 @@ impl Twin<'_> {
         twins.global.twin = true;
         let made_and_worked = || {
             twins.events().note("making the cluster's twin");
-            let accepted = Accepted::default();
-            up::bring(&twins, &paths, self.plan, &accepted, self.from, LEFT)?;
+            let defaults = (&Accepted::default(), Default::default());
+            up::bring(&twins, &paths, self.plan, defaults, self.from, LEFT)?;
             work(&twins, ops::open(&paths, Hold::Change)?)
         };
         // Whoever works in a lab stays in its network; and the twin goes whatever becomes of him.

@@ -7,17 +7,20 @@ use clap::Args;
 use serde_json::json;
 
 use super::context::Context;
-use super::failure::{Failure, Outcome};
+use super::failure::{Failure, Kind, Outcome};
 use super::gone::Gone;
+use super::lab;
+use super::overrides::OverrideArgs;
 use super::preflight::{look_at_machines, take_ways};
 use super::restore::{FromBackup, Lost};
 use super::show::duration;
 use crate::lab::{LabPaths, Record};
 use crate::machine::{self, Finding, State};
 use crate::ops::{self, Hold, OpsError};
-use crate::plan::Plan;
+use crate::plan::{Plan, difference};
 use crate::provider::examine_host;
 use crate::recipe::{self, Accepted, Preview, RecipeError, RunSoFar};
+use crate::site::{Overrides, SkippableCheck};
 use crate::spec::{Connect, Driver, DriverChoice, KubernetesVersion, Machine};
 
 /// Make the cluster exist and be healthy
@@ -62,6 +65,9 @@ pub struct Up {
 
     #[command(flatten)]
     from: FromBackup,
+
+    #[command(flatten)]
+    preflight: OverrideArgs,
 }
 
 /// What an interrupted `up` leaves.
@@ -114,6 +120,7 @@ impl Up {
             "nodes are {} ({})",
             file.driver.driver, file.driver.reason
         ));
+        let overrides = self.preflight.overrides();
         if self.dry_run {
             let run = RunSoFar {
                 lost,
@@ -121,7 +128,7 @@ impl Up {
                 removed_apis: self.accept_removed_apis,
                 ..RunSoFar::default()
             };
-            return preview(context, &paths, &plan, run);
+            return preview(context, &paths, &plan, run, overrides);
         }
         let accepted = Accepted {
             lost,
@@ -132,7 +139,17 @@ impl Up {
             true => LEFT_FROM,
             false => LEFT,
         };
-        let outcome = bring(context, &paths, plan, &accepted, &self.from, left);
+        if !self.from.is_named() {
+            screen(context, &paths, &plan, &accepted, &overrides)?;
+        }
+        let outcome = bring(
+            context,
+            &paths,
+            plan,
+            (&accepted, overrides),
+            &self.from,
+            left,
+        );
         let outcome = outcome.map_err(|failure| match before(&paths) {
             Some(version) => failure.hint(format!(
                 "what is of Kubernetes {version} serves on, and `regent rollback` leads back to it"
@@ -154,13 +171,58 @@ impl Up {
     }
 }
 
+/// Runs the preflight of a changed plan before an image is built for it, which can take minutes.
+fn screen(
+    context: &Context,
+    paths: &LabPaths,
+    wanted: &Plan,
+    accepted: &Accepted,
+    overrides: &Overrides,
+) -> Result<(), Failure> {
+    let Some(record) = Record::read(paths)? else {
+        let mut refusals = recipe::preflight::check_new_cluster(wanted);
+        refusals.retain(|_| !overrides.skip.contains(&SkippableCheck::Flags));
+        return match refusals.is_empty() {
+            true => Ok(()),
+            false => Err(RecipeError::Refused(refusals).into()),
+        };
+    };
+    if record
+        .plan
+        .is_none_or(|now| difference(&now, wanted).is_empty())
+    {
+        return Ok(());
+    }
+    lab::apart(|| {
+        // A lab that is stopped or busy is for `bring` to start or to report.
+        let Ok(opened) = ops::open(paths, Hold::Change) else {
+            return Ok(());
+        };
+        let (known, parts) = (opened.known(wanted), opened.parts());
+        let screened = context.on_lab(opened.lab, known, parts, async |mut site| {
+            site.overrides = overrides.clone();
+            let screened =
+                async { Ok::<_, Failure>(recipe::screen(&site, wanted, accepted).await) };
+            context.or_interrupt("nothing was changed", screened).await
+        });
+        match screened {
+            Ok(Err(error @ (RecipeError::Refused(_) | RecipeError::DataAtRisk(_)))) => {
+                Err(error.into())
+            }
+            Err(failure) if failure.kind() == Kind::Interrupted => Err(failure),
+            // The lab's libvirt may be dead. `bring` starts it again, and then runs the preflight itself.
+            _ => Ok(()),
+        }
+    })
+}
+
 /// Brings the cluster at `paths` to a plan, of a backup where one is named and nobody has data. An interrupt leaves what `left` says. This thread
 /// is in the lab's network from then on.
 pub(super) fn bring(
     context: &Context,
     paths: &LabPaths,
     plan: Plan,
-    accepted: &Accepted,
+    (accepted, overrides): (&Accepted, Overrides),
     from: &FromBackup,
     left: &str,
 ) -> Result<recipe::Outcome, Failure> {
@@ -181,18 +243,24 @@ pub(super) fn bring(
             ops::enter(&paths, &store, &plan, &image, &events)
         })?
     };
-    context.on_lab(Arc::new(lab), plan, image.parts.clone(), async |site| {
-        let up = async {
-            match backup {
-                None => recipe::up(&site, &image, accepted).await,
-                backup => {
-                    let restored = recipe::restore(&site, &image, &accepted.lost, backup).await;
-                    restored.map(|restored| restored.outcome)
+    context.on_lab(
+        Arc::new(lab),
+        plan,
+        image.parts.clone(),
+        async |mut site| {
+            site.overrides = overrides;
+            let up = async {
+                match backup {
+                    None => recipe::up(&site, &image, accepted).await,
+                    backup => {
+                        let restored = recipe::restore(&site, &image, &accepted.lost, backup).await;
+                        restored.map(|restored| restored.outcome)
+                    }
                 }
-            }
-        };
-        context.or_interrupt(left, up).await
-    })
+            };
+            context.or_interrupt(left, up).await
+        },
+    )
 }
 
 /// The version of Kubernetes that a cluster is on its way from.
@@ -209,12 +277,14 @@ fn preview(
     paths: &LabPaths,
     wanted: &Plan,
     run: RunSoFar,
+    overrides: Overrides,
 ) -> Result<Outcome, Failure> {
     let preview = match ops::open(paths, Hold::Look) {
         Ok(opened) => {
             let known = opened.known(wanted);
             let parts = opened.parts();
-            context.on_lab(opened.lab, known, parts, async |site| {
+            context.on_lab(opened.lab, known, parts, async |mut site| {
+                site.overrides = overrides;
                 let preview = recipe::preview(&site, wanted, run);
                 context.or_interrupt("nothing was changed", preview).await
             })?

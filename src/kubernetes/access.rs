@@ -8,7 +8,7 @@ use kube::config::{KubeConfigOptions, Kubeconfig, KubeconfigError};
 use regent_load::Endpoint;
 
 use super::kubeconfig::without_lines;
-use super::{Expiry, Kubernetes, KubernetesError, failed};
+use super::{ANSWER, Expiry, Kubernetes, KubernetesError, failed};
 
 /// Which cluster, as kubectl's flags of these names say it.
 #[derive(Debug, Clone, Copy)]
@@ -57,7 +57,7 @@ impl Access<'_> {
     /// # Errors
     /// When there is no such kubeconfig.
     pub async fn connect(self) -> Result<Kubernetes, KubernetesError> {
-        Kubernetes::of(self.config().await?, false)
+        Kubernetes::of(self.config().await?, false, ANSWER)
     }
 
     async fn config(self) -> Result<kube::Config, KubernetesError> {

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::fmt;
+use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{Node, Pod};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
@@ -59,6 +60,8 @@ pub struct Hosted {
     pub uid: String,
     /// What becomes of it when it is evicted.
     pub fate: Fate,
+    /// How long it may take to terminate.
+    pub grace_period: Duration,
 }
 
 impl fmt::Display for Hosted {
@@ -113,14 +116,10 @@ impl Kubernetes {
 
     /// Lists the pods on a node.
     pub async fn hosted(&self, node: &str) -> Result<Vec<Hosted>, KubernetesError> {
-        Ok(self.pods_on(node).await?.iter().map(hosted).collect())
-    }
-
-    pub(super) async fn pods_on(&self, node: &str) -> Result<Vec<Pod>, KubernetesError> {
         let params = ListParams::default().fields(&format!("spec.nodeName={node}"));
         let api: Api<Pod> = Api::all(self.client());
         match api.list(&params).await {
-            Ok(list) => Ok(list.items),
+            Ok(list) => Ok(list.items.iter().map(hosted).collect()),
             Err(error) => Err(failed("list the pods of a node")(error)),
         }
     }
@@ -169,7 +168,7 @@ impl Kubernetes {
     }
 }
 
-fn hosted(pod: &Pod) -> Hosted {
+pub(super) fn hosted(pod: &Pod) -> Hosted {
     let meta = &pod.metadata;
     let phase = pod
         .status
@@ -197,7 +196,10 @@ fn hosted(pod: &Pod) -> Hosted {
         Some(_) => Fate::Replaced,
         None => Fate::Lost,
     };
+    let grace = pod.spec.as_ref();
+    let grace = grace.and_then(|spec| u64::try_from(spec.termination_grace_period_seconds?).ok());
     Hosted {
+        grace_period: Duration::from_secs(grace.unwrap_or_default()),
         namespace: meta.namespace.clone().unwrap_or_default(),
         name: meta.name.clone().unwrap_or_default(),
         uid: meta.uid.clone().unwrap_or_default(),

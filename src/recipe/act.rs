@@ -7,7 +7,7 @@ use tokio::sync::{Mutex, OnceCell};
 
 use crate::event::{Event, chain};
 use crate::image::NodeImage;
-use crate::kubernetes::{Kubernetes, Told, patiently};
+use crate::kubernetes::{Kubernetes, KubernetesError, Told, patiently};
 use crate::name::NodeName;
 use crate::recipe::backup::OpenedBackup;
 use crate::recipe::failpoint::{self, Moment};
@@ -18,8 +18,8 @@ use crate::recipe::up::{Outcome, Worked, recorded};
 use crate::recipe::world::{RunSoFar, World};
 use crate::recipe::{
     Action, RecipeError, addons, connectivity, control_plane, drain, endpoint, external_etcd,
-    images, in_place, init, kubeadm, labels, load_balancer, lookup, manifests, membership, recover,
-    renew, revive, rotate, setup, stranded, upgrade, wait,
+    images, in_place, init, kubeadm, labels, load_balancer, lookup, manifests, membership,
+    preflight, recover, renew, revive, rotate, setup, stranded, upgrade, wait,
 };
 use crate::render::kubeadm::JoinSecrets;
 use crate::site::Site;
@@ -70,6 +70,15 @@ pub(super) async fn look(site: &Site) -> Result<World, RecipeError> {
     let kubernetes = Kubernetes::connect(&site.kubeconfig()).await.ok();
     let patience = Patience::to_act(site.plan.driver);
     observe(site, kubernetes.as_ref(), patience).await
+}
+
+/// Lets a check pass that could not reach the API. Only for steps that delete no data themselves.
+fn unless_api_is_down(checked: Result<(), RecipeError>) -> Result<(), RecipeError> {
+    match checked {
+        Err(RecipeError::Kubernetes(KubernetesError::Kubeconfig { .. })) => Ok(()),
+        Err(RecipeError::Kubernetes(error)) if error.is_nobody_there() => Ok(()),
+        checked => checked,
+    }
 }
 
 impl Worked for Reconciler<'_> {
@@ -132,20 +141,23 @@ impl<'a> Reconciler<'a> {
         }
     }
 
-    /// Refuses to give up a node that is others' only way to the API, or its disk for volumes that the API knows of; one that does not answer knows
-    /// none. Somebody else's node keeps its disk.
+    /// Refuses to give up a node that is the only way to the API for others, or that holds user data. An adopted node keeps its disk.
     async fn spare(&self, node: &NodeName) -> Result<(), RecipeError> {
         stranded::without(self.site, node).await?;
         let adopted = lookup::known(self.site, node).is_ok_and(|plan| plan.adopted);
-        let (false, Ok(kubernetes)) = (adopted, self.kubernetes().await) else {
-            return Ok(());
-        };
-        drain::spare_volumes(&kubernetes, node).await
+        match adopted {
+            true => Ok(()),
+            false => preflight::guard_disk(self.site, &self.kubernetes().await?, node).await,
+        }
     }
 
     /// Ends a node, with its disk.
     async fn remove(&self, node: &NodeName) -> Result<(), RecipeError> {
-        self.spare(node).await?;
+        match self.site.lab.record().plan {
+            Some(_) => self.spare(node).await?,
+            // Until the first `up` has finished there may be no API yet.
+            None => unless_api_is_down(self.spare(node).await)?,
+        }
         let kubernetes = self.kubernetes().await.ok();
         membership::remove(self.site, kubernetes.as_ref(), node).await
     }
@@ -245,7 +257,7 @@ impl<'a> Reconciler<'a> {
             Action::Forget { node, peer } => {
                 // Of who is to go the disk is next.
                 if site.plan.node(node).is_none() {
-                    self.spare(node).await?;
+                    unless_api_is_down(self.spare(node).await)?;
                 }
                 membership::forget(site, node, peer).await
             }
@@ -259,7 +271,7 @@ impl<'a> Reconciler<'a> {
             Action::Drain(node) => {
                 let kubernetes = self.kubernetes().await?;
                 // Also of somebody else's, which keeps its disk: their pods would run nowhere any more.
-                drain::spare_volumes(&kubernetes, node).await?;
+                unless_api_is_down(preflight::guard_disk(site, &kubernetes, node).await)?;
                 stranded::without(site, node).await?;
                 drain::drain(site, &kubernetes, node).await
             }

@@ -7,15 +7,15 @@ use crate::kubernetes::{
     Fate, Hosted, Kubernetes, KubernetesError, Leaving, NodeStatus, patiently,
 };
 use crate::name::NodeName;
-use crate::plan::NodeRole;
+use crate::plan::{NodeRole, Plan};
 use crate::recipe::load_balancer::{self, NOTICED};
 use crate::recipe::lookup::{holds, known};
 use crate::recipe::{RecipeError, adopted};
 use crate::site::Site;
 
-/// A pod has 30 s to end if it says nothing else, and another one must be Ready before a disruption budget lets the next
-/// go.
-const DRAINED: Duration = Duration::from_secs(180);
+/// How long a drain may go without progress, beyond its pods' grace periods. A disruption budget lets the next pod go
+/// only when the previous one's replacement is Ready.
+pub(super) const STALL: Duration = Duration::from_secs(180);
 
 const PAUSE: Duration = Duration::from_millis(500);
 
@@ -33,7 +33,7 @@ pub(super) async fn drain(
     node: &NodeName,
 ) -> Result<(), RecipeError> {
     let began = Instant::now();
-    if !evicted(site, kubernetes, node, DRAINED).await? {
+    if !evicted(site, kubernetes, node, configured_timeout(&site.plan)).await? {
         return Ok(());
     }
     // Who lingers does so meanwhile.
@@ -49,26 +49,50 @@ pub(super) async fn drain(
 /// measured). Requests that were under way as it was told to end have another second.
 const CUT: &str = "sleep 1; pkill -KILL -x --ns $$ --nslist net kube-apiserver || true";
 
-/// Refuses to give up a node's disk while it has the only copy of volumes in use. Where nobody answers none is known; a refusal is no such answer.
-pub(super) async fn spare_volumes(
-    kubernetes: &Kubernetes,
-    node: &NodeName,
-) -> Result<(), RecipeError> {
-    let volumes = match patiently(NOTICED, || kubernetes.volumes_on(node.as_str())).await {
-        Err(error) if error.is_nobody_there() => Vec::new(),
-        told => told?,
-    };
-    match volumes.is_empty() {
-        true => Ok(()),
-        false => Err(RecipeError::Volumes {
-            node: node.clone(),
-            volumes,
-        }),
+/// The `drainTimeout` of cluster.yaml.
+pub(super) fn configured_timeout(plan: &Plan) -> Option<Duration> {
+    plan.drain_timeout.map(|limit| limit.0)
+}
+
+/// Decides when a drain is given up.
+struct Deadline {
+    /// The limit for the whole drain, if the user set one.
+    timeout: Option<Duration>,
+    /// The longest grace period of the pods to evict.
+    grace_period: Duration,
+    /// The fewest pods that were left so far, and how long into the drain that was reached.
+    progress: (usize, Duration),
+}
+
+impl Deadline {
+    fn new(timeout: Option<Duration>, pods: &[Hosted]) -> Self {
+        let evicted = pods.iter().filter(|pod| pod.fate != Fate::Stays);
+        Self {
+            timeout,
+            grace_period: evicted
+                .map(|pod| pod.grace_period)
+                .max()
+                .unwrap_or_default(),
+            progress: (usize::MAX, Duration::ZERO),
+        }
+    }
+
+    /// Whether time is up, now that so many pods are `left`. Without a timeout, each pod that leaves restarts the clock.
+    fn has_passed(&mut self, elapsed: Duration, left: usize) -> bool {
+        if left < self.progress.0 {
+            self.progress = (left, elapsed);
+        }
+        match self.timeout {
+            Some(timeout) => elapsed > timeout,
+            None => {
+                elapsed.saturating_sub(self.progress.1) > self.grace_period.saturating_add(STALL)
+            }
+        }
     }
 }
 
 /// The pods that would be gone for good.
-pub(super) fn lost(pods: &[Hosted]) -> Vec<String> {
+fn lost(pods: &[Hosted]) -> Vec<String> {
     let lost = pods.iter().filter(|pod| pod.fate == Fate::Lost);
     lost.map(ToString::to_string).collect()
 }
@@ -81,7 +105,7 @@ pub(super) async fn empty(
     node: &NodeName,
 ) -> Result<bool, RecipeError> {
     let began = Instant::now();
-    let emptied = evicted(site, kubernetes, node, DRAINED).await?;
+    let emptied = evicted(site, kubernetes, node, configured_timeout(&site.plan)).await?;
     if emptied {
         heard(kubernetes, node, began).await;
     }
@@ -93,7 +117,7 @@ pub(super) async fn evicted(
     site: &Site,
     kubernetes: &Kubernetes,
     node: &NodeName,
-    limit: Duration,
+    timeout: Option<Duration>,
 ) -> Result<bool, RecipeError> {
     let lost = lost(&patiently(NOTICED, || kubernetes.hosted(node.as_str())).await?);
     if !lost.is_empty() {
@@ -109,6 +133,7 @@ pub(super) async fn evicted(
     let evicting = Kubernetes::connect_to_evict(&site.kubeconfig()).await?;
     let found = patiently(NOTICED, || kubernetes.hosted(node.as_str())).await?;
     let began = Instant::now();
+    let mut deadline = Deadline::new(timeout, &found);
     let mut unready = None;
     loop {
         // A question that the API did not answer is asked again.
@@ -129,7 +154,7 @@ pub(super) async fn evicted(
                 return Ok(false);
             }
         }
-        if began.elapsed() > limit {
+        if deadline.has_passed(began.elapsed(), left.len()) {
             return Err(RecipeError::Drain {
                 node: node.clone(),
                 after: began.elapsed(),
@@ -238,4 +263,43 @@ async fn withdraw(
     // What fails here ends with the node.
     let _ = session.script(CUT).run().await;
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_pod_gets_its_grace_period_unless_the_user_sets_a_limit() {
+        let seconds = Duration::from_secs;
+        let pod = |fate, grace| Hosted {
+            namespace: "shop".into(),
+            name: "db".into(),
+            uid: "1".into(),
+            fate,
+            grace_period: seconds(grace),
+        };
+        let pods = [
+            pod(Fate::Replaced, 300),
+            pod(Fate::Replaced, 300),
+            pod(Fate::Stays, 9000),
+        ];
+        let mut deadline = Deadline::new(None, &pods);
+        for (elapsed, left, passed) in [
+            (0, 2, false),
+            (470, 2, false),
+            (475, 1, false),
+            (950, 1, false),
+            (960, 1, true),
+        ] {
+            assert_eq!(
+                deadline.has_passed(seconds(elapsed), left),
+                passed,
+                "at {elapsed} s"
+            );
+        }
+        let mut deadline = Deadline::new(Some(seconds(60)), &pods);
+        assert!(!deadline.has_passed(seconds(59), 2));
+        assert!(deadline.has_passed(seconds(61), 1));
+    }
 }

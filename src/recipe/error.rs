@@ -32,6 +32,9 @@ pub enum RecipeError {
     /// What regent will not do by itself.
     #[error("{}", lines(.0))]
     Refused(Vec<Refusal>),
+    /// The operation would delete user data or pods that nothing recreates. Other reasons to refuse it are listed too.
+    #[error("{}", lines(.0))]
+    DataAtRisk(Vec<Refusal>),
     /// Several things failed, each on its own.
     #[error("{}", lines(&.0.iter().map(|error| chain(error)).collect::<Vec<_>>()))]
     Several(Vec<Self>),
@@ -125,7 +128,7 @@ pub enum RecipeError {
         /// The pods, `namespace/name`.
         pods: Vec<String>,
     },
-    /// A node that is to go has volumes on its disk.
+    /// A node that is to be deleted has volumes on its disk. Kept for compatibility: regent reports this as [`Self::DataAtRisk`].
     #[error("{node} is to go with its disk, which has the only copy of volumes in use: {}", .volumes.join(", "))]
     Volumes {
         /// The node.

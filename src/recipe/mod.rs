@@ -5,6 +5,7 @@
 mod act;
 mod addons;
 mod adopted;
+mod after_failure;
 mod backup;
 mod change;
 mod connectivity;
@@ -33,6 +34,7 @@ mod manifests;
 mod membership;
 mod observe;
 mod owners_files;
+pub(crate) mod preflight;
 mod preview;
 mod recover;
 mod renew;
@@ -66,8 +68,10 @@ pub use images::give_image;
 pub use load_balancer::{busiest_server, endpoint_holders, servers_up};
 pub use observe::{Patience, observe};
 pub use preview::{Preview, preview};
+pub(crate) use replace::preview_replace;
 pub use replace::replace;
 pub use revive::{Restored, Survivor, preview_restore, restore};
+pub(crate) use rolling::screen;
 pub use rolling::{Accepted, up};
 pub use rotate::{
     Authorities, Rotated, Signed, check_whole, rotate_authorities, rotate_secrets_key,

@@ -5,9 +5,11 @@ use std::fmt;
 use serde::Serialize;
 use serde::ser::{SerializeMap, SerializeSeq, Serializer};
 
+use crate::name::NodeName;
 use crate::plan::{NodePlan, Plan};
 use crate::recipe::act;
 use crate::recipe::change::{self, Refusal, next};
+use crate::recipe::preflight::{self, Operation};
 use crate::recipe::up::{check_reachable, recorded};
 use crate::recipe::world::{RunSoFar, World};
 use crate::recipe::{Action, RecipeError, made, upgrade};
@@ -31,7 +33,24 @@ impl Preview {
             run,
             ..change::before_up(wanted)
         };
-        Self::from(wanted, None, &world)
+        let mut preview = Self::from(wanted, None, &world);
+        // A backup brings the files that flags name.
+        if !world.run.backup {
+            preview
+                .refusals
+                .extend(preflight::check_new_cluster(wanted));
+        }
+        preview
+    }
+
+    /// The replacement of one node of a running cluster.
+    pub(super) fn of_replacement(plan: &Plan, node: &NodeName, mut world: World) -> Self {
+        let mut without = plan.clone();
+        without.nodes.retain(|kept| kept.name != *node);
+        let refusals = next(&without, Some(plan), &world).refusals;
+        let mut rounds = change::foresee(&without, Some(plan), &mut world);
+        rounds.extend(change::foresee(plan, Some(plan), &mut world));
+        Self { rounds, refusals }
     }
 
     /// From a cluster none of whose nodes runs, as after a boot of the host: what else there is to do is seen once they do.
@@ -91,6 +110,12 @@ pub async fn preview(site: &Site, wanted: &Plan, run: RunSoFar) -> Result<Previe
         let obstacles = upgrade::obstacles_now(site, now, wanted, world.run.removed_apis).await;
         preview.refusals.extend(obstacles);
     }
+    let operation = Operation {
+        lost: world.run.lost,
+        ..Operation::to(wanted)
+    };
+    let report = Box::pin(preflight::check(site, &operation)).await?;
+    preview.refusals.extend(report.conclude(site));
     Ok(preview)
 }
 

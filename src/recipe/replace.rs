@@ -3,12 +3,14 @@
 use crate::image::NodeImage;
 use crate::name::NodeName;
 use crate::plan::{NodePlan, NodeRole, Plan};
-use crate::recipe::act::Reconciler;
+use crate::recipe::act::{self, Reconciler};
+use crate::recipe::after_failure::wind_up;
 use crate::recipe::load_balancer::NOTICED;
 use crate::recipe::lookup::planned;
+use crate::recipe::preflight::{self, Operation};
 use crate::recipe::up::{Outcome, Worked, bring, drive, recorded};
 use crate::recipe::world::World;
-use crate::recipe::{Action, RecipeError, Refusal, adopted, images, upgrade};
+use crate::recipe::{Action, Preview, RecipeError, Refusal, adopted, images, upgrade};
 use crate::site::Site;
 use crate::spec::{Connect, UpgradeStrategy};
 
@@ -37,21 +39,46 @@ impl Worked for Without<'_> {
 /// When the node is needed: by its pods' disruption budgets, by etcd's quorum, as the only load balancer; or what the new one would boot, or
 /// an archive of images that it needs, cannot be had; or others would go with it.
 pub async fn replace(site: &Site, image: &NodeImage, node: &NodeName) -> Result<(), RecipeError> {
+    let nodes = std::slice::from_ref(node);
+    check_replaceable(site, image, nodes)?;
     spare_others(site).await?;
+    Box::pin(preflight::require(site, &operation(site, node), Vec::new())).await?;
     let mut step = site.clone();
     let images = upgrade::images_of_addons(site, NOTICED).await?;
     step.plan.images.extend(images);
-    make_anew(&step, image, std::slice::from_ref(node)).await?;
+    wind_up(site, Box::pin(make_anew(&step, image, nodes)).await).await?;
     // An upgrade that is under way still is, and has its way back.
     Ok(site.lab.came_to(&site.plan)?)
 }
 
-/// The same on the way to another plan, with nodes that go and come together.
-pub(super) async fn make_anew(
+/// What [`replace`] would do and refuse. Changes nothing.
+pub(crate) async fn preview_replace(
+    site: &Site,
+    image: &NodeImage,
+    node: &NodeName,
+) -> Result<Preview, RecipeError> {
+    check_replaceable(site, image, std::slice::from_ref(node))?;
+    spare_others(site).await?;
+    let world = act::look(site).await?;
+    let mut preview = Preview::of_replacement(&site.plan, node, world);
+    let report = Box::pin(preflight::check(site, &operation(site, node))).await?;
+    preview.refusals.extend(report.conclude(site));
+    Ok(preview)
+}
+
+fn operation<'a>(site: &'a Site, node: &NodeName) -> Operation<'a> {
+    Operation {
+        recreate: vec![node.clone()],
+        ..Operation::to(&site.plan)
+    }
+}
+
+/// Refuses nodes that the cluster cannot do without, or whose successors could not be created. Returns whether any is a Node.
+fn check_replaceable(
     site: &Site,
     image: &NodeImage,
     nodes: &[NodeName],
-) -> Result<(), RecipeError> {
+) -> Result<bool, RecipeError> {
     need(image, &site.plan, &site.lab.record().earlier)?;
     let mut joins = false;
     for node in nodes {
@@ -64,6 +91,17 @@ pub(super) async fn make_anew(
     if joins {
         images::check(&site.plan.images)?;
     }
+    Ok(joins)
+}
+
+/// Recreates nodes on the way to another plan. They leave and come back together.
+pub(super) async fn make_anew(
+    site: &Site,
+    image: &NodeImage,
+    nodes: &[NodeName],
+) -> Result<(), RecipeError> {
+    let joins = check_replaceable(site, image, nodes)?;
+    preflight::require_rejoin(site, nodes).await?;
     let mut without = site.without(nodes);
     // Meanwhile nobody is upgraded in place: etcd would miss two members.
     without.plan.upgrade = UpgradeStrategy::Replace;

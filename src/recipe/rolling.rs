@@ -10,12 +10,13 @@ use crate::name::NodeName;
 use crate::plan::{NodePlan, NodeRole, Plan};
 use crate::provider::Boot;
 use crate::recipe::act::Reconciler;
-use crate::recipe::error::refuse;
+use crate::recipe::after_failure::wind_up;
 use crate::recipe::load_balancer::NOTICED;
 use crate::recipe::membership::served;
+use crate::recipe::preflight::{self, Operation};
 use crate::recipe::replace::{self, make_anew};
 use crate::recipe::up::{Outcome, Worked, bring, check_reachable, recorded, until_it_answers};
-use crate::recipe::{Action, RecipeError, made, rotate, upgrade};
+use crate::recipe::{Action, RecipeError, Refusal, made, rotate, upgrade};
 use crate::site::Site;
 
 /// What a user gives up, or takes upon himself, to have a cluster as planned.
@@ -40,6 +41,60 @@ pub async fn up(
     accepted: &Accepted,
 ) -> Result<Outcome, RecipeError> {
     check_reachable(site.lab.paths(), &site.plan)?;
+    let mut operation = accepted.operation(&site.plan);
+    if accepted.renewal {
+        let (_, replaceable) = on_other_images(site, image).await?;
+        operation.recreate = replaceable.iter().map(|node| node.name.clone()).collect();
+    }
+    // This comes before any repair: an API server that is recreated forgets which removed APIs clients asked for.
+    let obstacles = obstacles(site, &site.plan, accepted).await;
+    Box::pin(preflight::require(site, &operation, obstacles)).await?;
+    let result = Box::pin(carry_out(site, image, accepted, &operation)).await;
+    wind_up(site, result).await
+}
+
+/// Refuses what [`up`] would refuse for the `wanted` plan until the user acts. Needs no image, and changes nothing.
+pub(crate) async fn screen(
+    site: &Site,
+    wanted: &Plan,
+    accepted: &Accepted,
+) -> Result<(), RecipeError> {
+    let obstacles = obstacles(site, wanted, accepted).await;
+    Box::pin(preflight::screen(
+        site,
+        &accepted.operation(wanted),
+        obstacles,
+    ))
+    .await
+}
+
+impl Accepted {
+    fn operation<'a>(&self, wanted: &'a Plan) -> Operation<'a> {
+        Operation {
+            renewal: self.renewal,
+            lost: self.lost.clone(),
+            ..Operation::to(wanted)
+        }
+    }
+}
+
+/// What speaks against the wanted plan itself, whatever runs in the cluster's pods.
+async fn obstacles(site: &Site, wanted: &Plan, accepted: &Accepted) -> Vec<Refusal> {
+    let Some(now) = site.lab.record().plan else {
+        return Vec::new();
+    };
+    let mut obstacles = upgrade::obstacles_now(site, &now, wanted, accepted.removed_apis).await;
+    obstacles.extend(made::only_copy(&made::others(Some(&now), wanted), wanted));
+    obstacles
+}
+
+/// [`up`] after its preflight.
+async fn carry_out(
+    site: &Site,
+    image: &NodeImage,
+    accepted: &Accepted,
+    operation: &Operation<'_>,
+) -> Result<Outcome, RecipeError> {
     let record = site.lab.record();
     let now = record
         .plan
@@ -49,16 +104,13 @@ pub async fn up(
             // The way back is taken where the way forward fails.
             let forward = now.kubernetes < site.plan.kubernetes;
             let mut lost = accepted.lost.clone();
-            // Before everything else, too: an API server that is made anew for another flag forgets who has asked it.
-            let removed_apis = accepted.removed_apis;
-            let seen = upgrade::obstacles_now(site, &now, &site.plan, removed_apis).await;
-            refuse(seen)?;
             if forward {
                 let mut as_it_is = site.clone();
                 as_it_is.plan.kubernetes = now.kubernetes;
                 Box::pin(reach(&as_it_is, &before, &std::mem::take(&mut lost))).await?;
-                let seen = upgrade::obstacles(&as_it_is, &site.plan, removed_apis).await?;
-                refuse(seen)?;
+                let seen = upgrade::obstacles(&as_it_is, &site.plan, accepted.removed_apis).await?;
+                // The repairs may have brought back an API that the first preflight could not ask.
+                Box::pin(preflight::require(site, operation, seen)).await?;
                 site.lab.begins_from(&as_it_is.plan)?;
             } else if site.plan.adopted().next().is_some() {
                 // Afterwards the later version would be taken for the work of the cluster's owner, which stays.
@@ -77,9 +129,11 @@ pub async fn up(
     Ok(outcome)
 }
 
-/// Has every node boot this image, one after the other. What each boots is asked of the provider, so that a run that was killed is gone on
-/// with by the next. The only one of a role cannot leave to come back.
-async fn renew(site: &Site, image: &NodeImage) -> Result<Outcome, RecipeError> {
+/// The nodes that boot another image than this one: those that cannot be replaced, and those that can.
+async fn on_other_images<'a>(
+    site: &'a Site,
+    image: &NodeImage,
+) -> Result<(Vec<&'a NodePlan>, Vec<&'a NodePlan>), RecipeError> {
     let mut old = Vec::new();
     for node in &site.plan.nodes {
         let boots = site.provider.boots(&node.name).await?;
@@ -88,7 +142,13 @@ async fn renew(site: &Site, image: &NodeImage) -> Result<Outcome, RecipeError> {
         }
     }
     let only = |node: &&NodePlan| replace::refusal(&site.plan, node).is_some();
-    let (only, old): (Vec<_>, Vec<_>) = old.into_iter().partition(only);
+    Ok(old.into_iter().partition(only))
+}
+
+/// Has every node boot this image, one after the other. What each boots is asked of the provider, so that a run that was killed is gone on
+/// with by the next. The only one of a role cannot leave to come back.
+async fn renew(site: &Site, image: &NodeImage) -> Result<Outcome, RecipeError> {
+    let (only, old) = on_other_images(site, image).await?;
     for node in only {
         site.events.warn(format!(
             "{} goes on with the image that it has: no other node could do its work while it is made anew",
@@ -98,7 +158,6 @@ async fn renew(site: &Site, image: &NodeImage) -> Result<Outcome, RecipeError> {
     if old.is_empty() {
         return Ok(Outcome::Unchanged);
     }
-    refuse(upgrade::rooted(site, &old).await?)?;
     if site.lab.record().image.as_ref() != Some(image) {
         upgrade::begin(site, image)?;
     }
@@ -117,10 +176,6 @@ async fn reach(
     lost: &BTreeSet<NodeName>,
 ) -> Result<Outcome, RecipeError> {
     let before = recorded(site)?;
-    let others = made::others(before.as_ref(), &site.plan);
-    if let Some(refusal) = made::only_copy(&others, &site.plan) {
-        return Err(RecipeError::Refused(vec![refusal]));
-    }
     let mut step = site.clone();
     if let Some(now) = &before {
         step.plan = made::as_they_are(now, &site.plan);

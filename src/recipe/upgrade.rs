@@ -7,7 +7,7 @@
 
 mod obstacles;
 
-pub(super) use obstacles::{obstacles, obstacles_now, rooted};
+pub(super) use obstacles::{obstacles, obstacles_now};
 
 use std::time::Duration;
 

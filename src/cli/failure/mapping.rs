@@ -353,14 +353,12 @@ impl From<RecipeError> for Failure {
             RecipeError::WouldLose { .. } => Self::usage(error).hint(
                 "the node is as it was; delete them if they are not needed, then run the same again; a node that the file has no more can also be put back into it",
             ),
-            RecipeError::Volumes { .. } => Self::usage(error).hint(
-                "the node is as it was; move the data, and delete the claims; or give a volume up: `regent kubectl annotate pv VOLUME regent/given-up=yes`",
-            ),
+            RecipeError::DataAtRisk(_) | RecipeError::Volumes { .. } => Self::usage(error),
             RecipeError::Finalizers { .. } => Self::operation(error).hint(
                 "its controller takes its finalizer away when it has done its work; if that is gone for good: `regent kubectl edit node NODE`",
             ),
             RecipeError::Drain { .. } => Self::operation(error).hint(
-                "the node still serves what is left; `regent up` goes on where this ended, and with the node back in the file takes it back",
+                "run the same command to resume, or `regent up` with the node in cluster.yaml to keep it; `drainTimeout` there sets the limit",
             ),
             RecipeError::Unhealthy { ref checks, .. }
                 if checks.iter().any(|check| check.contains(SICK_MEMBER)) =>

@@ -84,8 +84,8 @@ fn a_late_drain_names_the_pods_and_the_ways_on() {
         Failure::from(error).text(),
         format!(
             "error: w2 is not drained after 181s: {why}; default/slow has not ended\n\
-             hint: the node still serves what is left; `regent up` goes on where this ended, and with the node back in the file \
-                 takes it back\n"
+             hint: run the same command to resume, or `regent up` with the node in cluster.yaml to keep it; `drainTimeout` \
+                 there sets the limit\n"
         )
     );
 }

@@ -73,7 +73,7 @@ release() {
 	systemctl stop kubelet
 	for program in kubeadm kubectl kubelet; do
 		path=$(command -v $program) && [ -e "$path.before-regent" ] || continue
-		dpkg-divert --quiet --local --no-rename --divert "$path.before-regent" --remove "$path"
+		! command -v dpkg-divert >/dev/null || dpkg-divert --quiet --local --no-rename --divert "$path.before-regent" --remove "$path"
 		mv -f "$path.before-regent" "$path"
 	done
 }

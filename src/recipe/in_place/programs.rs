@@ -1,4 +1,4 @@
-//! Kubernetes' programs on a node that somebody else has set up. They are his packages' as a rule: dpkg is told to keep those beside regent's, so
+//! Kubernetes' programs on a node that somebody else has set up. They usually come from packages: dpkg, where there is one, is told to keep those beside regent's, so
 //! that none of its upgrades brings an older kubelet back. A node that leaves the cluster gets them again (`release` in `node.sh`).
 
 use super::{give, needed, starts};
@@ -41,7 +41,9 @@ for program in kubeadm kubectl kubelet; do
         cp -a $path $path.new
         mv $path.new $path.before-regent
     fi
-    dpkg-divert --quiet --local --no-rename --divert $path.before-regent --add $path
+    if command -v dpkg-divert >/dev/null; then
+        dpkg-divert --quiet --local --no-rename --divert $path.before-regent --add $path
+    fi
     cp LENT/$program $path.new
     sync $path.new $path.before-regent
 done
@@ -92,7 +94,45 @@ fn ended_early(said: &str) -> Option<&str> {
 
 #[cfg(test)]
 mod tests {
-    use super::ended_early;
+    use std::fs;
+    use std::os::unix::fs::symlink;
+    use std::process::Command;
+
+    use camino::Utf8Path;
+
+    use super::{REPLACE, STAGE, ended_early};
+    use crate::program;
+
+    /// Runs the real scripts with a `PATH` that has coreutils and no dpkg, as on the RHEL family.
+    #[test]
+    fn case_no_dpkg() {
+        let scratch = tempfile::tempdir().unwrap();
+        let [bin, lent] =
+            ["bin", "lent"].map(|it| Utf8Path::from_path(scratch.path()).unwrap().join(it));
+        for (directory, version) in [(&bin, "old"), (&lent, "new")] {
+            fs::create_dir(directory).unwrap();
+            program::make(
+                &["kubeadm", "kubectl", "kubelet"]
+                    .map(|it| (directory.join(it), version.to_owned())),
+            );
+        }
+        for tool in ["cp", "mv", "sync"] {
+            symlink(program::find(tool).unwrap(), bin.join(tool)).unwrap();
+        }
+        let script = format!("{STAGE}{REPLACE}").replace("LENT", lent.as_str());
+        let mut shell = Command::new("/bin/sh");
+        let output = shell
+            .args(["-euc", &script])
+            .env("PATH", &bin)
+            .output()
+            .unwrap();
+        assert!(output.status.success(), "{output:?}");
+        let read = |name| fs::read_to_string(bin.join(name)).unwrap();
+        assert_eq!(
+            [read("kubelet"), read("kubelet.before-regent")],
+            ["new", "old"]
+        );
+    }
 
     #[test]
     fn a_kubelet_is_well_that_misses_nothing_but_its_kubeconfig() {

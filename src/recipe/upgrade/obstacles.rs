@@ -5,15 +5,13 @@ use std::time::Duration;
 
 use futures::future::{join_all, try_join_all};
 
-use super::is_in_place;
 use crate::image;
 use crate::kubernetes::{Kubernetes, NodeStatus, RemovedApi};
-use crate::name::NodeName;
 use crate::plan::{NodePlan, Plan};
 use crate::recipe::control_plane::ASK;
 use crate::recipe::lookup::{api_server, session};
 use crate::recipe::observe::look_at_etcd;
-use crate::recipe::{RecipeError, Refusal, addons, drain, wait};
+use crate::recipe::{RecipeError, Refusal, addons, wait};
 use crate::site::Site;
 use crate::spec::KubernetesVersion;
 
@@ -34,7 +32,7 @@ pub(in crate::recipe) async fn obstacles(
             ));
         }
     }
-    let seen = seen_by(&servers, &now.plan, wanted, removed_apis).await?;
+    let seen = seen_by(&servers, wanted, removed_apis).await?;
     Ok([seen, copies(now, wanted).await?].concat())
 }
 
@@ -64,7 +62,7 @@ pub(in crate::recipe) async fn obstacles_now(
         server.ready().await.then_some(server)
     });
     let servers: Vec<_> = join_all(servers).await.into_iter().flatten().collect();
-    let seen = seen_by(&servers, now, wanted, removed_apis).await;
+    let seen = seen_by(&servers, wanted, removed_apis).await;
     let all = [seen, copies(site, wanted).await];
     all.into_iter()
         .flat_map(Result::unwrap_or_default)
@@ -131,7 +129,6 @@ async fn is_later(site: &Site, node: &NodePlan, wanted: &Plan, back: bool) -> Op
 /// What these API servers know of it.
 async fn seen_by(
     servers: &[Kubernetes],
-    now: &Plan,
     wanted: &Plan,
     removed_apis: bool,
 ) -> Result<Vec<Refusal>, RecipeError> {
@@ -150,8 +147,6 @@ async fn seen_by(
         }
     }
     refusals.extend(too_old(&kubernetes.nodes().await?, wanted.kubernetes));
-    let stays = is_in_place(wanted, now.kubernetes);
-    refusals.extend(bound(kubernetes, now.nodes.iter(), stays).await?);
     Ok(refusals)
 }
 
@@ -175,62 +170,6 @@ fn too_old(nodes: &[NodeStatus], wanted: KubernetesVersion) -> Vec<Refusal> {
         ),
     });
     refused.collect()
-}
-
-/// What keeps nodes from being made anew.
-pub(in crate::recipe) async fn rooted(
-    site: &Site,
-    nodes: &[&NodePlan],
-) -> Result<Vec<Refusal>, RecipeError> {
-    let kubernetes = Kubernetes::connect(&site.kubeconfig()).await?;
-    bound(&kubernetes, nodes.iter().copied(), false).await
-}
-
-/// What would be lost with nodes: pods that nobody makes again, and, unless disks stay, volumes.
-async fn bound(
-    kubernetes: &Kubernetes,
-    nodes: impl Iterator<Item = &NodePlan>,
-    disks_stay: bool,
-) -> Result<Vec<Refusal>, RecipeError> {
-    let mut refusals = Vec::new();
-    for node in nodes.filter(|node| node.joins()) {
-        let pods = drain::lost(&kubernetes.hosted(node.name.as_str()).await?);
-        if !pods.is_empty() {
-            refusals.push(would_lose(&node.name, &pods));
-        }
-        if disks_stay {
-            continue;
-        }
-        let volumes = kubernetes.volumes_on(node.name.as_str()).await?;
-        if !volumes.is_empty() {
-            refusals.push(has_volumes(&node.name, &volumes));
-        }
-    }
-    Ok(refusals)
-}
-
-fn would_lose(node: &NodeName, pods: &[String]) -> Refusal {
-    Refusal {
-        node: Some(node.clone()),
-        seen: format!(
-            "its pods would have to leave it, and nothing would make these again: {}",
-            pods.join(", ")
-        ),
-        mend: "delete them if they are not needed, or have a Deployment make them".to_owned(),
-    }
-}
-
-fn has_volumes(node: &NodeName, volumes: &[String]) -> Refusal {
-    Refusal {
-        node: Some(node.clone()),
-        seen: format!(
-            "it would be made anew, and its disk has the only copy of {}",
-            volumes.join(", ")
-        ),
-        mend: "move the data, and delete the claims; or give a volume up: `regent kubectl annotate pv VOLUME regent/given-up=yes`; or, for another \
-               version of Kubernetes, leave disks where they are: `upgrade: {strategy: in-place}` in the file"
-            .to_owned(),
-    }
 }
 
 /// How many objects a refusal names.
@@ -323,14 +262,6 @@ mod tests {
         assert_eq!(said(2), format!("{used}; written through it: c0, c1"));
         assert!(said(5).ends_with("c3, c4"));
         assert!(said(7).ends_with("c4 and 2 more"));
-    }
-
-    /// Flags of the lab are only put into what stands so: pasted without them, it gave up another cluster's volume.
-    #[test]
-    fn how_to_give_a_volume_up_is_told_as_a_command() {
-        let refusal = has_volumes(&"w1".parse().unwrap(), &["data".to_owned()]);
-        let command = "`regent kubectl annotate pv VOLUME regent/given-up=yes`";
-        assert!(refusal.mend.contains(command), "{refusal}");
     }
 
     #[test]

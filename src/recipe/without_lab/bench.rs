@@ -155,6 +155,7 @@ impl Bench {
             parts: Vec::new(),
             events: self.events(),
             interrupt: CancellationToken::new(),
+            overrides: Default::default(),
         }
     }
 

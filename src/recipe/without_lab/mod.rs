@@ -3,6 +3,7 @@
 
 mod bench;
 mod login;
+mod objects;
 mod power;
 mod servers;
 mod tests;

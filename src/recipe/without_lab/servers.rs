@@ -237,6 +237,9 @@ fn etcd(truth: &Truth, node: &NodeName, path: &str, sent: &Value) -> (u16, Value
 }
 
 fn api(truth: &Truth, method: &Method, path: &str, query: &str, sent: Value) -> (u16, Value) {
+    if let Some(answer) = truth.answer_from_objects(path, query) {
+        return answer;
+    }
     if *method == Method::PATCH {
         return (200, truth.patch(path, sent));
     }

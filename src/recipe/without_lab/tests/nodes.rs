@@ -333,7 +333,7 @@ fn a_drain_that_is_forbidden_is_taken_back() {
         let site = bench.site();
         let kubernetes = Kubernetes::connect(&site.kubeconfig()).await.unwrap();
         let w2 = "w2".parse().unwrap();
-        let late = evicted(&site, &kubernetes, &w2, Duration::ZERO).await;
+        let late = evicted(&site, &kubernetes, &w2, Some(Duration::ZERO)).await;
         let late = late.unwrap_err().to_string();
         let why = "s: default/app-w2 may not leave: Cannot evict pod as it would violate the pod's disruption budget";
         assert!(

@@ -1,0 +1,85 @@
+//! The part of the stand-in API that a test fills: objects in paged lists, and the answers to dry runs.
+
+use std::fs;
+use std::io::Write as _;
+
+use serde_json::{Value, json};
+
+use super::truth::Truth;
+
+/// The resources that are listed from what a test has set. They are empty by default.
+const LISTED: [&str; 7] = [
+    "cronjobs",
+    "csidrivers",
+    "deployments",
+    "persistentvolumes",
+    "poddisruptionbudgets",
+    "pods",
+    "statefulsets",
+];
+
+impl Truth {
+    /// Sets the objects that the API lists for a resource, across all namespaces.
+    pub(super) fn set_objects(&self, resource: &str, objects: &[Value]) {
+        self.write_shared(&format!("objects-{resource}"), &json!(objects));
+    }
+
+    /// Makes admission control answer dry runs on a resource with this message, or let them through again.
+    pub(super) fn reject(&self, resource: &str, message: Option<&str>) {
+        self.write_shared(&format!("reject-{resource}"), &json!(message));
+    }
+
+    /// How many pages of a resource were served.
+    pub(super) fn pages_served(&self, resource: &str) -> usize {
+        self.read_shared(&format!("pages-of-{resource}")).len()
+    }
+
+    fn write_shared(&self, name: &str, value: &Value) {
+        let [new, path] = ["next", name].map(|it| self.root.join("cluster").join(it));
+        fs::write(&new, value.to_string()).unwrap();
+        fs::rename(new, path).unwrap();
+    }
+
+    fn read_json(&self, name: &str) -> Value {
+        serde_json::from_str(&self.read_shared(name)).unwrap_or_default()
+    }
+
+    /// Answers a dry run or a request for a page. None for any other request.
+    pub(super) fn answer_from_objects(&self, path: &str, query: &str) -> Option<(u16, Value)> {
+        let resource = path.rsplit('/').next()?;
+        let parameter = |name| query.split('&').find_map(|it| it.strip_prefix(name));
+        if parameter("dryRun=").is_some() {
+            return Some(match self.read_json(&format!("reject-{resource}")) {
+                Value::Null => (200, json!({})),
+                message => (
+                    500,
+                    json!({ "kind": "Status", "status": "Failure", "code": 500, "message": message }),
+                ),
+            });
+        }
+        let limit: usize = parameter("limit=")?.parse().unwrap();
+        if !LISTED.contains(&resource) || self.shared("forbidden") {
+            return None;
+        }
+        let mut objects = match self.read_json(&format!("objects-{resource}")) {
+            Value::Array(objects) => objects,
+            _ => Vec::new(),
+        };
+        if resource == "pods" && self.shared("alone") {
+            let spec = json!({ "nodeName": self.read_shared("alone"), "containers": [] });
+            objects.push(
+                json!({ "metadata": { "name": "alone", "namespace": "default" }, "spec": spec }),
+            );
+        }
+        let served = self.root.join(format!("cluster/pages-of-{resource}"));
+        let served = fs::File::options().append(true).create(true).open(served);
+        served.unwrap().write_all(b".").unwrap();
+        let first = parameter("continue=").map_or(0, |it| it.parse().unwrap());
+        let end = objects.len().min(first + limit);
+        let next = (end < objects.len()).then(|| end.to_string());
+        Some((
+            200,
+            json!({ "metadata": { "continue": next }, "items": objects[first..end] }),
+        ))
+    }
+}
