@@ -16,11 +16,14 @@ mod inventory;
 mod kubeconfig;
 mod labels;
 mod lease;
+mod node_metadata;
 mod object;
 mod pages;
 mod patience;
+mod peers;
 mod removed;
 mod secrets;
+mod serving;
 mod status;
 mod tokens;
 mod volumes;
@@ -43,7 +46,10 @@ pub use kubeconfig::{authority, certificate_ended, examine, trusted, whole};
 pub use labels::Borne;
 pub use lease::Lease;
 pub use patience::patiently;
+pub(crate) use peers::Peers;
 pub use removed::RemovedApi;
+#[cfg(test)]
+pub(crate) use serving::tests::request as serving_request;
 pub use status::{NodeStatus, PodStatus, Rollout};
 
 use std::collections::BTreeMap;

@@ -1,12 +1,15 @@
 //! Labels and taints of Nodes, as the file has them. What somebody else gave a Node stays.
 
 use std::collections::BTreeMap;
+use std::net::Ipv4Addr;
+use std::ops::Not;
 
 use k8s_openapi::api::core::v1::{self as api, Node};
 use kube::api::Api;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
+use super::node_metadata::{is_bound_to, is_controller_taint};
 use super::status::taint_in_words;
 use super::{Kubernetes, KubernetesError, NodeStatus, failed};
 use crate::name::NodeName;
@@ -18,14 +21,17 @@ fn written(taint: &Taint) -> String {
 }
 
 /// A label that kubeadm gives control-plane nodes, and the file may name too: by it a cloud's load balancers leave them out.
-const UNBALANCED: &str = "node.kubernetes.io/exclude-from-external-load-balancers";
+pub(super) const UNBALANCED: &str = "node.kubernetes.io/exclude-from-external-load-balancers";
 
 /// How the keys of Kubernetes' own taints begin, which say how a node is.
 const CONDITIONS: &str = "node.kubernetes.io/";
 
+/// How often a patch is retried after a conflict. Several controllers write to a Node in its first seconds.
+const CONFLICT_RETRIES: u32 = 10;
+
 /// A node as the file alone has it. What kubeadm gives control-plane nodes is not the file's to take away: without their taint they
 /// would take all pods.
-fn by_file(node: &NodePlan) -> NodePlan {
+pub(super) fn by_file(node: &NodePlan) -> NodePlan {
     let mut node = node.clone();
     if node.role == NodeRole::ControlPlane {
         node.labels.remove(UNBALANCED);
@@ -35,7 +41,7 @@ fn by_file(node: &NodePlan) -> NodePlan {
     node
 }
 
-/// What a Node bears, whoever gave it that.
+/// The settings of a Node that a recreated or added node should get.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Borne {
@@ -43,15 +49,83 @@ pub struct Borne {
     pub labels: BTreeMap<String, String>,
     /// Its taints, as `key=value:effect`.
     pub taints: Vec<String>,
+    /// Its annotations, without the state that controllers keep there.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub annotations: BTreeMap<String, String>,
+    /// kubeadm's default labels that a user has removed.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub removed_labels: Vec<String>,
+    /// Whether a user has cordoned it.
+    #[serde(default, skip_serializing_if = "Not::not")]
+    pub cordoned: bool,
+    /// The `InternalIP` of the Node that had these settings.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub address: Option<String>,
+    /// True if the settings come from the node's peers, because it has no predecessor.
+    #[serde(default, skip_serializing_if = "Not::not")]
+    pub added: bool,
+    /// True once the new Node has the settings, and only the final checks remain.
+    #[serde(default, skip_serializing_if = "Not::not")]
+    pub applied: bool,
 }
 
 impl From<NodeStatus> for Borne {
-    fn from(NodeStatus { labels, taints, .. }: NodeStatus) -> Self {
-        Self { labels, taints }
+    fn from(node: NodeStatus) -> Self {
+        let removed = node.control_plane && !node.labels.contains_key(UNBALANCED);
+        Self {
+            labels: node.labels,
+            taints: node.taints,
+            annotations: node.annotations,
+            removed_labels: Vec::from_iter(removed.then(|| UNBALANCED.to_owned())),
+            cordoned: node.cordoned_by_user,
+            address: node.address,
+            added: false,
+            applied: false,
+        }
     }
 }
 
 impl Borne {
+    /// Returns the part that can be applied while the node still joins, or none if nothing is urgent. kubeadm's defaults stay until it has
+    /// marked the node.
+    pub(crate) fn before_marking(mut self) -> Option<Self> {
+        self.labels.remove(CONTROL_PLANE);
+        self.removed_labels.clear();
+        (self.cordoned || !self.customisations().is_empty()).then_some(self)
+    }
+
+    /// Names the labels, annotations and taints that neither kubeadm nor Kubernetes sets by default.
+    pub(crate) fn customisations(&self) -> Vec<String> {
+        let is_default = |key: &&String| {
+            let key = key.trim_start_matches("beta.");
+            key == CONTROL_PLANE || key == UNBALANCED || key.starts_with("kubernetes.io/")
+        };
+        let labels = self.labels.keys().filter(|key| !is_default(key));
+        let taints = self.taints.iter().filter(|words| {
+            taint_of(words).is_some_and(|taint| {
+                !is_controller_taint(&taint.key) && !is_kubeadms(&taint.key, &taint.effect)
+            })
+        });
+        let (removed, annotations) = (self.removed_labels.iter(), self.annotations.keys());
+        labels
+            .map(|key| format!("label {key}"))
+            .chain(removed.map(|key| format!("no label {key}")))
+            .chain(annotations.map(|key| format!("annotation {key}")))
+            .chain(taints.map(|taint| format!("taint {taint}")))
+            .collect()
+    }
+
+    /// Returns the keys of the annotations that are tied to the old machine, if the node now has another `address`.
+    pub(crate) fn invalid_at(&self, address: Ipv4Addr) -> Vec<String> {
+        let old = self.address.as_ref();
+        let Some(old) = old.filter(|old| **old != address.to_string()) else {
+            return Vec::new();
+        };
+        let annotations = self.annotations.iter();
+        let bound = annotations.filter(|(key, value)| is_bound_to(old, key, value));
+        bound.map(|(key, _)| key.clone()).collect()
+    }
+
     /// What a control-plane node takes over that comes to Nodes which bear this: where somebody has let pods onto every one of the control plane, they
     /// may have no other, and would have nowhere to go when one is lost. None where it stays as kubeadm makes it.
     pub fn of_newcomer<'a>(others: impl IntoIterator<Item = &'a Self>) -> Option<Self> {
@@ -63,7 +137,7 @@ impl Borne {
         let closed = taints.any(|taint| !taint.starts_with(CONDITIONS));
         (!closed).then(|| Self {
             labels: [(CONTROL_PLANE.to_owned(), String::new())].into(),
-            taints: Vec::new(),
+            ..Self::default()
         })
     }
 }
@@ -131,11 +205,10 @@ impl Kubernetes {
         self.patch_node(node.name.as_str(), patch).await
     }
 
-    /// Gives a Node that was made anew the labels and taints that somebody had given the `old` one by hand: those that no node is `planned` to
-    /// have. One of the control plane that took pods does so again. Returns whether there is such a Node.
+    /// Applies the `old` settings to a new Node, except for the labels and taints that `planned` decides. Returns whether the Node exists.
     ///
     /// # Errors
-    /// As for [`label`](Self::label).
+    /// When the API does not answer, or rejects the change.
     pub async fn give_back(
         &self,
         node: &NodeName,
@@ -143,64 +216,109 @@ impl Kubernetes {
         planned: &[&NodePlan],
     ) -> Result<bool, KubernetesError> {
         let api: Api<Node> = Api::all(self.client());
-        let known = api.get_opt(node.as_str()).await;
-        let Some(known) = known.map_err(failed("show a node"))? else {
-            return Ok(false);
-        };
-        if let Some(patch) = missing(old, &known, planned) {
-            self.patch_node(node.as_str(), patch).await?;
+        let mut retries = CONFLICT_RETRIES;
+        loop {
+            let known = api.get_opt(node.as_str()).await;
+            let Some(known) = known.map_err(failed("show a node"))? else {
+                return Ok(false);
+            };
+            let Some(patch) = missing(old, &known, planned) else {
+                return Ok(true);
+            };
+            match self.patch_node(node.as_str(), patch).await {
+                Err(error) if retries > 0 && is_conflict(&error) => retries -= 1,
+                patched => return patched.map(|()| true),
+            }
         }
-        Ok(true)
     }
 }
 
-/// What has to change of a Node for it to be like the old one, as far as people made that.
-fn missing(old: &Borne, known: &Node, planned: &[&NodePlan]) -> Option<Value> {
-    let has = known.metadata.labels.clone().unwrap_or_default();
-    let is_planned = |key: &str| planned.iter().any(|node| node.labels.contains_key(key));
-    let mut labels = old.labels.clone();
-    labels.retain(|key, _| !has.contains_key(key) && !is_planned(key));
+fn is_conflict(error: &KubernetesError) -> bool {
+    matches!(error, KubernetesError::Request { source, .. }
+        if matches!(&**source, kube::Error::Api(status) if status.code == 409))
+}
 
-    let taints = known.spec.as_ref().and_then(|spec| spec.taints.clone());
-    let mut taints = taints.unwrap_or_default();
-    let count = taints.len();
-    let is_planned = |key: &str| {
+/// True for kubeadm's taint of control-plane nodes.
+fn is_kubeadms(key: &str, effect: &str) -> bool {
+    key == CONTROL_PLANE && effect == "NoSchedule"
+}
+
+/// Returns the patch that gives a Node the `old` settings, or none if it has them.
+fn missing(old: &Borne, known: &Node, planned: &[&NodePlan]) -> Option<Value> {
+    let labels = label_changes(old, known, planned);
+    let mut annotations = old.annotations.clone();
+    let present = known.metadata.annotations.as_ref();
+    annotations.retain(|key, _| present.is_none_or(|present| !present.contains_key(key)));
+    let spec = known.spec.clone().unwrap_or_default();
+    let present = spec.taints.unwrap_or_default();
+    let taints = merged_taints(old, present.clone(), planned);
+    let cordon = old.cordoned && spec.unschedulable != Some(true);
+    if labels.is_empty() && annotations.is_empty() && taints == present && !cordon {
+        return None;
+    }
+    // Taints are replaced as a whole, so the patch applies only to the version that was read.
+    let mut patch = json!({
+        "metadata": { "labels": labels, "resourceVersion": known.metadata.resource_version },
+        "spec": { "taints": taints },
+    });
+    if !annotations.is_empty() {
+        patch["metadata"]["annotations"] = json!(annotations);
+    }
+    if cordon {
+        patch["spec"]["unschedulable"] = json!(true);
+    }
+    Some(patch)
+}
+
+/// Returns the labels to set, and with no value those to remove. Of the new Node's own labels, only kubeadm's are overwritten.
+fn label_changes<'a>(
+    old: &'a Borne,
+    known: &Node,
+    planned: &[&NodePlan],
+) -> BTreeMap<&'a String, Option<&'a String>> {
+    let present = |key: &str| known.metadata.labels.as_ref()?.get(key);
+    let set = old.labels.iter().filter(|(key, value)| {
+        let by_kubeadm = [CONTROL_PLANE, UNBALANCED].contains(&key.as_str());
+        present(key).is_none_or(|present| by_kubeadm && present != *value)
+    });
+    let removed = old.removed_labels.iter();
+    let removed = removed.filter(|key| present(key).is_some());
+    set.map(|(key, value)| (key, Some(value)))
+        .chain(removed.map(|key| (key, None)))
+        .filter(|(key, _)| !planned.iter().any(|node| node.labels.contains_key(*key)))
+        .collect()
+}
+
+/// Adds the `old` taints to a Node's, and removes kubeadm's if a user had removed it.
+fn merged_taints(
+    old: &Borne,
+    mut taints: Vec<api::Taint>,
+    planned: &[&NodePlan],
+) -> Vec<api::Taint> {
+    let is_planned = |taint: &api::Taint| {
         let mut all = planned.iter().flat_map(|node| &node.taints);
-        all.any(|taint| taint.key == key)
+        all.any(|one| one.key == taint.key && one.effect == taint.effect)
     };
     let had = |taint: &api::Taint| {
         let value = taint.value.as_deref().unwrap_or_default();
         old.taints
             .contains(&taint_in_words(&taint.key, value, &taint.effect))
     };
-    if old.labels.contains_key(CONTROL_PLANE) && !is_planned(CONTROL_PLANE) {
-        taints.retain(|taint| taint.key != CONTROL_PLANE || had(taint));
+    if old.labels.contains_key(CONTROL_PLANE) {
+        taints.retain(|one| !is_kubeadms(&one.key, &one.effect) || had(one) || is_planned(one));
     }
-    let mut changed = taints.len() != count;
-    for words in &old.taints {
-        let Some(taint) = taint_of(words) else {
-            continue;
-        };
-        let own = taint.key.starts_with(CONDITIONS) || taint.key == CONTROL_PLANE;
-        let there = taints
-            .iter()
-            .any(|one| one.key == taint.key && one.effect == taint.effect);
-        if !own && !there && !is_planned(&taint.key) {
+    for taint in old.taints.iter().filter_map(|words| taint_of(words)) {
+        let mut present = taints.iter();
+        let present = present.any(|one| one.key == taint.key && one.effect == taint.effect);
+        if !present && !is_controller_taint(&taint.key) && !is_planned(&taint) {
             taints.push(taint);
-            changed = true;
         }
     }
-    (changed || !labels.is_empty()).then(|| {
-        // Taints are written as a whole: only over those that were read.
-        json!({
-            "metadata": { "labels": labels, "resourceVersion": known.metadata.resource_version },
-            "spec": { "taints": taints },
-        })
-    })
+    taints
 }
 
 /// Reads `key=value:effect`.
-fn taint_of(words: &str) -> Option<api::Taint> {
+pub(super) fn taint_of(words: &str) -> Option<api::Taint> {
     let (what, effect) = words.rsplit_once(':')?;
     let (key, value) = what.split_once('=').unwrap_or((what, ""));
     Some(api::Taint {
@@ -212,138 +330,4 @@ fn taint_of(words: &str) -> Option<api::Taint> {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::derive::tests::planned;
-
-    /// A tutorial's only node ran the application, the two that joined took none of it, and when the first was lost it ran nowhere.
-    #[test]
-    fn who_joins_a_control_plane_that_takes_pods_takes_them_too() {
-        let node = |label: &str, taint: &str| Borne {
-            labels: [(label.to_owned(), String::new())].into(),
-            taints: vec![taint.to_owned()],
-        };
-        let own = format!("{CONTROL_PLANE}=:NoSchedule");
-        let open = node(CONTROL_PLANE, "node.kubernetes.io/unreachable=:NoExecute");
-        let worker = node("disk", "gpu=yes:NoSchedule");
-        assert_eq!(Borne::of_newcomer([&worker]), None);
-        // Else it would be the only one that takes any pod.
-        for closed in [&own, "CriticalAddonsOnly=true:NoSchedule"] {
-            assert_eq!(
-                Borne::of_newcomer([&open, &node(CONTROL_PLANE, closed)]),
-                None
-            );
-        }
-
-        let taken = Borne::of_newcomer([&open, &worker]).unwrap();
-        let joined = json!({
-            "metadata": { "labels": { CONTROL_PLANE: "" } },
-            "spec": { "taints": [taint_of(&own)] },
-        });
-        let patch = missing(&taken, &serde_json::from_value(joined).unwrap(), &[]).unwrap();
-        assert_eq!(patch["spec"]["taints"], json!([]));
-    }
-
-    #[test]
-    fn what_people_gave_a_node_its_successor_gets() {
-        let node = |labels: Value, taints: &[&str]| -> Node {
-            let taints: Vec<_> = taints.iter().filter_map(|words| taint_of(words)).collect();
-            let spec = json!({ "taints": taints });
-            serde_json::from_value(json!({ "metadata": { "labels": labels }, "spec": spec }))
-                .unwrap()
-        };
-        let own = "node-role.kubernetes.io/control-plane=:NoSchedule";
-        let new = node(
-            json!({ "kubernetes.io/hostname": "m1", CONTROL_PLANE: "" }),
-            &[own],
-        );
-        let pairs = [
-            ("kubernetes.io/hostname", "m1"),
-            (CONTROL_PLANE, ""),
-            ("disk", "ssd"),
-            ("planned", "no more"),
-        ];
-        let old = Borne {
-            labels: pairs
-                .map(|(key, value)| (key.to_owned(), value.to_owned()))
-                .into(),
-            taints: [
-                "gpu=yes:NoSchedule",
-                "node.kubernetes.io/unschedulable:NoSchedule",
-            ]
-            .map(str::to_owned)
-            .into(),
-        };
-        let mut plan = planned(|_| {});
-        plan.nodes[0]
-            .labels
-            .insert("planned".to_owned(), "yes".to_owned());
-        let planned: Vec<_> = plan.nodes.iter().collect();
-        let patch = missing(&old, &new, &planned).unwrap();
-        assert_eq!(patch["metadata"]["labels"], json!({ "disk": "ssd" }));
-        let taint = json!({ "key": "gpu", "value": "yes", "effect": "NoSchedule" });
-        assert_eq!(patch["spec"]["taints"], json!([taint]));
-        let old = Borne {
-            labels: [(CONTROL_PLANE.to_owned(), String::new())].into(),
-            taints: vec![own.to_owned()],
-        };
-        assert_eq!(missing(&old, &new, &planned), None);
-    }
-
-    #[test]
-    fn what_is_planned_is_there_and_what_was_is_gone() {
-        let node = |labels: &[(&str, &str)], taints: &[&str]| {
-            let label = |(key, value): &(&str, &str)| ((*key).to_owned(), (*value).to_owned());
-            let taint = |key: &&str| Taint {
-                key: (*key).to_owned(),
-                value: String::new(),
-                effect: "NoSchedule".to_owned(),
-            };
-            let plan = planned(|spec| {
-                spec.workers.labels = labels.iter().map(label).collect();
-                spec.workers.taints = taints.iter().map(taint).collect();
-            });
-            plan.workers().next().unwrap().clone()
-        };
-        let (plain, disk) = (node(&[], &[]), node(&[("disk", "ssd")], &["batch"]));
-        let mut known = NodeStatus::default();
-        known.labels.insert("somebody".to_owned(), "s".to_owned());
-        assert!(known.bears(&plain, None) && !known.bears(&disk, None));
-        assert!(known.bears(&plain, Some(&disk)));
-        known.bear(&disk);
-        assert!(known.bears(&disk, Some(&plain)) && known.bears(&plain, None));
-        assert!(!known.bears(&plain, Some(&disk)));
-        assert!(!known.bears(&node(&[("disk", "hdd")], &[]), Some(&disk)));
-        // Another one has it by hand.
-        known.labels.insert("disk".to_owned(), "tape".to_owned());
-        known.taints.clear();
-        assert!(known.bears(&plain, Some(&disk)));
-    }
-
-    /// Their taint, copied into the file and taken out again, opened them to all pods.
-    #[test]
-    fn control_plane_nodes_keep_what_kubeadm_gives_them() {
-        let taint = |effect: &str| Taint {
-            key: CONTROL_PLANE.to_owned(),
-            value: String::new(),
-            effect: effect.to_owned(),
-        };
-        let node = |taints: &[Taint]| {
-            let plan = planned(|spec| {
-                let labels = taints
-                    .iter()
-                    .map(|_| (UNBALANCED.to_owned(), String::new()));
-                spec.control_plane.labels = labels.collect();
-                spec.control_plane.taints = taints.to_vec();
-            });
-            plan.control_plane().next().unwrap().clone()
-        };
-        let (plain, copied) = (node(&[]), node(&[taint("NoSchedule")]));
-        let more = node(&[taint("NoSchedule"), taint("NoExecute")]);
-        let mut known = NodeStatus::default();
-        known.bear(&copied);
-        assert!(known.bears(&plain, Some(&copied)));
-        known.bear(&more);
-        assert!(!known.bears(&copied, Some(&more)));
-    }
-}
+mod tests;

@@ -6,6 +6,7 @@ use k8s_openapi::api::apps::v1::{DaemonSet, Deployment};
 use k8s_openapi::api::core::v1::{ContainerStatus, Node, Pod, PodSpec, Taint};
 
 use super::Leaving;
+use super::node_metadata::{is_cordoned_by_user, user_annotations};
 use crate::plan::CONTROL_PLANE;
 
 /// A node as the API shows it.
@@ -39,6 +40,10 @@ pub struct NodeStatus {
     pub conditions: Vec<String>,
     /// How far regent has brought it on its way out of the cluster.
     pub leaving: Option<Leaving>,
+    /// Its annotations, without the state that controllers keep there.
+    pub annotations: BTreeMap<String, String>,
+    /// Whether it is cordoned for another reason than regent's own drain.
+    pub cordoned_by_user: bool,
 }
 
 /// As [`NodeStatus::taints`] has one.
@@ -49,6 +54,7 @@ pub(super) fn taint_in_words(key: &str, value: &str, effect: &str) -> String {
 impl NodeStatus {
     pub(super) fn of(node: Node) -> Self {
         let leaving = Leaving::of(&node);
+        let (annotations, cordoned_by_user) = (user_annotations(&node), is_cordoned_by_user(&node));
         let labels = node.metadata.labels.unwrap_or_default();
         let spec = node.spec.unwrap_or_default();
         let taint = |taint: &Taint| {
@@ -96,6 +102,8 @@ impl NodeStatus {
             pod_cidr: spec.pod_cidr,
             conditions,
             leaving,
+            annotations,
+            cordoned_by_user,
         }
     }
 }

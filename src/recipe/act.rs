@@ -14,12 +14,12 @@ use crate::recipe::failpoint::{self, Moment};
 use crate::recipe::load_balancer::NOTICED;
 use crate::recipe::observe::{Patience, observe};
 use crate::recipe::revive::Survivor;
-use crate::recipe::up::{Outcome, Worked, recorded};
+use crate::recipe::up::{Outcome, Worked};
 use crate::recipe::world::{RunSoFar, World};
 use crate::recipe::{
     Action, RecipeError, addons, connectivity, control_plane, drain, endpoint, external_etcd,
     images, in_place, init, kubeadm, labels, load_balancer, lookup, manifests, membership,
-    preflight, recover, renew, revive, rotate, setup, stranded, upgrade, wait,
+    node_settings, preflight, recover, renew, revive, rotate, setup, stranded, upgrade, wait,
 };
 use crate::render::kubeadm::JoinSecrets;
 use crate::site::Site;
@@ -175,10 +175,9 @@ impl<'a> Reconciler<'a> {
             return Reconciler::new(&without, self.image).remove(node).await;
         }
         let secrets = self.join_secrets(site).await?;
-        labels::take_over(site, node).await?;
-        control_plane::join(site, node, secrets).await?;
-        // What fails here is done as the cluster settles.
-        let _ = labels::give(site, recorded(site)?.as_ref(), node).await;
+        node_settings::inherit(site, node).await?;
+        let join = Box::pin(control_plane::join(site, node, secrets));
+        node_settings::while_joining(site, node, join).await?;
         if let Ok(kubernetes) = self.kubernetes().await
             && let Ok(nodes) = kubernetes.nodes().await
         {
@@ -264,7 +263,7 @@ impl<'a> Reconciler<'a> {
             Action::Reset(node) => membership::reset(site, node).await,
             Action::DeleteNode(node) => {
                 let kubernetes = self.kubernetes().await?;
-                labels::remember(site, &kubernetes, node).await?;
+                node_settings::remember(site, &kubernetes, node).await?;
                 membership::delete_node(site, &kubernetes, node).await
             }
             Action::Remove(node) => self.remove(node).await,
@@ -283,6 +282,7 @@ impl<'a> Reconciler<'a> {
             Action::Authority(node) => control_plane::make_authority(site, node).await,
             Action::Balance(node) => load_balancer::balance(site, node).await,
             Action::Init(node) => {
+                node_settings::remember_before_init(site, node).await?;
                 let secrets = init::init(site, node).await?;
                 // Already set only if this run has minted before, and then those are as good.
                 let _ = self.secrets.set(secrets);
@@ -308,9 +308,13 @@ impl<'a> Reconciler<'a> {
             Action::JoinControlPlane(node) | Action::JoinWorker(node) => self.join(node).await,
             Action::Kubelet(node) => membership::start_kubelet(site, node).await,
             Action::Register(node) => {
+                node_settings::inherit(site, node).await?;
                 membership::register(site, &self.kubernetes().await?, node).await
             }
-            Action::Mark(node) => membership::mark(site, node).await,
+            Action::Mark(node) => {
+                node_settings::inherit(site, node).await?;
+                membership::mark(site, node).await
+            }
             Action::Label(node) => labels::label(site, &self.kubernetes().await?, node).await,
             Action::Settle => self.settle().await,
             Action::Manifests => manifests::apply(site, &self.kubernetes().await?).await,

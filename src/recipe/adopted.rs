@@ -12,7 +12,7 @@ use crate::recipe::load_balancer::NOTICED;
 use crate::recipe::lookup::{known, session};
 use crate::recipe::stranded::TRIES;
 use crate::recipe::{
-    Preview, RecipeError, Refusal, RunSoFar, control_plane, in_place, labels, preview,
+    Preview, RecipeError, Refusal, RunSoFar, control_plane, in_place, node_settings, preview,
 };
 use crate::site::Site;
 use crate::spec::UpgradeStrategy;
@@ -204,7 +204,7 @@ pub(super) async fn come_back(site: &Site) -> Result<(), RecipeError> {
     };
     gone.retain(|node| node.control_plane && !is_planned(&node.name));
     if !gone.is_empty() {
-        labels::take_over(site, &first).await?;
+        node_settings::inherit(site, &first).await?;
     }
     for NodeStatus { name, .. } in &gone {
         patiently(NOTICED, || kubernetes.delete_node(name)).await?;

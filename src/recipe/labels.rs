@@ -1,13 +1,10 @@
-//! Labels and taints of nodes that are in the cluster already, or come back.
+//! Labels and taints of nodes that are in the cluster already.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::event::chain;
-use crate::kubernetes::{Borne, Kubernetes, Rollout, patiently};
+use crate::kubernetes::{Kubernetes, Rollout};
 use crate::name::NodeName;
-use crate::plan::{NodeRole, Plan};
-use crate::recipe::load_balancer::NOTICED;
 use crate::recipe::lookup::planned;
 use crate::recipe::up::recorded;
 use crate::recipe::{RecipeError, addons, wait};
@@ -59,75 +56,4 @@ pub(super) async fn label(
             late.last
         ))
     })
-}
-
-/// Notes what a Node bears that is about to be deleted: whichever run makes the next one, it gets what people had given this one.
-pub(super) async fn remember(
-    site: &Site,
-    kubernetes: &Kubernetes,
-    node: &NodeName,
-) -> Result<(), RecipeError> {
-    let nodes = patiently(NOTICED, || kubernetes.nodes()).await?;
-    let old = nodes.into_iter().find(|known| known.name == node.as_str());
-    if let Some(old) = old {
-        site.lab.will_bear(node, old.into())?;
-    }
-    Ok(())
-}
-
-/// Notes, before a control-plane node joins, whether it is to take pods as the others do. Where the API does not say it joins all the same, and takes none.
-pub(super) async fn take_over(site: &Site, node: &NodeName) -> Result<(), RecipeError> {
-    if planned(site, node)?.role != NodeRole::ControlPlane {
-        return Ok(());
-    }
-    let kubernetes = Kubernetes::connect(&site.kubeconfig()).await?;
-    let nodes = match patiently(NOTICED, || kubernetes.nodes()).await {
-        Ok(nodes) => nodes.into_iter(),
-        Err(error) => {
-            let why = chain(&error);
-            site.events.warn(format!(
-                "{node} gets kubeadm's taint, whether the others have it or not: {why}"
-            ));
-            return Ok(());
-        }
-    };
-    let borne = nodes.map(|known| (known.name.clone(), Borne::from(known)));
-    let mut others: BTreeMap<_, _> = borne.collect();
-    // Of those that are coming themselves counts what they are to bear.
-    let coming = site.lab.record().to_bear.into_iter();
-    others.extend(coming.map(|(name, borne)| (name.to_string(), borne)));
-    others.remove(node.as_str());
-    match Borne::of_newcomer(others.values()) {
-        Some(borne) => Ok(site.lab.will_bear(node, borne)?),
-        None => Ok(()),
-    }
-}
-
-/// Gives Nodes that have come what is noted for them. Who has yet to come gets it later.
-pub(super) async fn give_back(site: &Site, recorded: Option<&Plan>) -> Result<(), RecipeError> {
-    for node in site.lab.record().to_bear.keys() {
-        match site.plan.node(node) {
-            Some(_) => give(site, recorded, node).await?,
-            None => site.lab.given_back(node)?,
-        }
-    }
-    Ok(())
-}
-
-/// The same for one of them.
-pub(super) async fn give(
-    site: &Site,
-    recorded: Option<&Plan>,
-    node: &NodeName,
-) -> Result<(), RecipeError> {
-    let Some(borne) = site.lab.record().to_bear.remove(node) else {
-        return Ok(());
-    };
-    let plans = [Some(&site.plan), recorded].into_iter().flatten();
-    let planned: Vec<_> = plans.flat_map(|plan| &plan.nodes).collect();
-    let kubernetes = Kubernetes::connect(&site.kubeconfig()).await?;
-    if patiently(NOTICED, || kubernetes.give_back(node, &borne, &planned)).await? {
-        site.lab.given_back(node)?;
-    }
-    Ok(())
 }

@@ -9,7 +9,7 @@ use crate::recipe::act::Reconciler;
 use crate::recipe::change::next;
 use crate::recipe::error::refuse;
 use crate::recipe::world::{RunSoFar, World};
-use crate::recipe::{Action, RecipeError, adopted, endpoint, labels, upgrade};
+use crate::recipe::{Action, RecipeError, adopted, endpoint, node_settings, upgrade};
 use crate::site::Site;
 use crate::spec::Endpoint;
 
@@ -119,8 +119,11 @@ pub(super) async fn bring(run: &Reconciler<'_>) -> Result<Outcome, RecipeError> 
     let recorded = recorded(site)?;
     let outcome = drive(&site.plan, recorded.as_ref(), run).await;
     // Also where something else is wrong: whoever has come is used.
-    let given = labels::give_back(site, recorded.as_ref()).await;
-    let outcome = outcome.and_then(|outcome| given.map(|()| outcome))?;
+    let given = Box::pin(node_settings::finish(site)).await;
+    let outcome = match (outcome?, given?) {
+        (Outcome::Unchanged, given) => given,
+        (changed, _) => changed,
+    };
     if site.plan.endpoint == Endpoint::None {
         endpoint::forget_saved(site)?;
     }

@@ -168,6 +168,15 @@ impl Lab {
         })
     }
 
+    /// Records the settings for the next Node of a name, replacing any earlier entry.
+    pub(crate) fn replace_settings(
+        &self,
+        node: &NodeName,
+        settings: Borne,
+    ) -> Result<(), LabError> {
+        self.change(|record| drop(record.to_bear.insert(node.clone(), settings)))
+    }
+
     /// Records that the Node in its place has that again, or that none comes.
     ///
     /// # Errors

@@ -44,6 +44,7 @@ pub(super) struct Bench {
     /// How many commands the nodes have been given.
     commands: Arc<watch::Sender<usize>>,
     steps: Arc<Mutex<BTreeSet<String>>>,
+    warnings: Arc<Mutex<Vec<String>>>,
     paths: LabPaths,
     /// What its plan is of.
     spec: ClusterSpec,
@@ -129,6 +130,7 @@ impl Bench {
             truth,
             commands,
             steps: Arc::default(),
+            warnings: Arc::default(),
             paths,
             spec,
             _servers: servers,
@@ -160,12 +162,17 @@ impl Bench {
     }
 
     fn events(&self) -> Events {
-        let steps = Arc::clone(&self.steps);
-        Events::new(move |event| {
-            if let Event::StepFinished { step, .. } = event {
-                steps.lock().unwrap().insert(step);
-            }
+        let (steps, warnings) = (Arc::clone(&self.steps), Arc::clone(&self.warnings));
+        Events::new(move |event| match event {
+            Event::StepFinished { step, .. } => drop(steps.lock().unwrap().insert(step)),
+            Event::Warning { text } => warnings.lock().unwrap().push(text),
+            _ => {}
         })
+    }
+
+    /// The warnings since the last call.
+    pub(super) fn warnings(&self) -> Vec<String> {
+        std::mem::take(&mut self.warnings.lock().unwrap())
     }
 
     /// The names of the actions that were carried out since this was asked last.

@@ -2,6 +2,7 @@
 //! a cluster takes seconds. What is not regent's is stood in for: kubeadm, systemd, etcd, the API.
 
 mod bench;
+mod kubelets;
 mod login;
 mod objects;
 mod power;

@@ -23,6 +23,7 @@ use tokio::net::TcpListener;
 use tokio_rustls::TlsAcceptor;
 use tokio_util::task::AbortOnDropHandle;
 
+use super::kubelets;
 use super::truth::{Member, Truth};
 use crate::kubernetes::authority::{Authority, acceptor};
 use crate::name::NodeName;
@@ -145,9 +146,8 @@ async fn answer(
         Voice::Api(node) if truth.shared(&format!("starting-{node}")) => (403, json!({})),
         Voice::Balanced | Voice::Api(_) if uri.path() == "/readyz" => (200, Value::Null),
         Voice::Api(node) if uri.path() == "/metrics" => (200, json!(metrics(truth, node))),
-        Voice::Balanced | Voice::Api(_) => {
-            api(truth, &method, uri.path(), uri.query().unwrap_or(""), sent)
-        }
+        Voice::Balanced | Voice::Api(_) => kubelets::answer(truth, uri.path(), &sent)
+            .unwrap_or_else(|| api(truth, &method, uri.path(), uri.query().unwrap_or(""), sent)),
     };
     let text = match &said {
         Value::Null => "ok".to_owned(),
@@ -371,6 +371,7 @@ fn api(truth: &Truth, method: &Method, path: &str, query: &str, sent: Value) -> 
 }
 
 fn api_node(truth: &Truth, node: &NodeName) -> Value {
+    kubelets::mark(truth, node);
     let mut object = truth.object(&format!("/api/v1/nodes/{node}"));
     let ready = if truth.kubelet_lives(node) {
         "True"

@@ -4,6 +4,7 @@ mod authorities;
 mod damage;
 mod faults;
 mod nodes;
+mod peers;
 mod preflight;
 mod quorum;
 mod replacement;
