@@ -49,6 +49,7 @@ mod migration_scenarios;
 mod operations;
 mod other_host;
 mod own_cluster;
+mod peer_scenarios;
 mod place;
 mod platform_scenarios;
 mod process;

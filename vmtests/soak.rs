@@ -29,6 +29,7 @@ use crate::matrix_scenarios;
 use crate::migration_scenarios;
 use crate::operations;
 use crate::own_cluster;
+use crate::peer_scenarios;
 use crate::platform_scenarios;
 use crate::quorum_scenarios;
 use crate::recovery_scenarios;
@@ -87,6 +88,7 @@ pub const ALL: &[Scenario] = suite![
     Alone(key_scenarios::certificates_change_under_load),
     Commands(quorum_scenarios::the_whole_control_plane_loses_power),
     Alone(migration_scenarios::one_becomes_three),
+    Alone(peer_scenarios::new_nodes_work_like_their_peers),
     Alone(server_scenarios::a_server_is_gone_for_good),
     Alone(server_scenarios::a_server_outlives_its_tester),
     Alone(server_scenarios::servers_behind_a_jump_host),
