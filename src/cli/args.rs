@@ -4,6 +4,7 @@ use std::io;
 use std::str::FromStr;
 
 use camino::{Utf8Path, Utf8PathBuf};
+use clap::builder::FalseyValueParser;
 use clap::{Args, Parser, Subcommand};
 
 use super::{
@@ -12,6 +13,7 @@ use super::{
     status, store, up, verify,
 };
 use crate::file;
+use crate::image::LOCKED_VARIABLE;
 use crate::node::quoted;
 use crate::spec::{KubernetesVersion, ValueError};
 
@@ -123,6 +125,16 @@ pub struct Global {
         help_heading = "Global options"
     )]
     pub store: Utf8PathBuf,
+    /// Fail if a pinned Debian package cannot be downloaded, instead of using current versions
+    #[arg(
+        long,
+        global = true,
+        env = LOCKED_VARIABLE,
+        value_parser = FalseyValueParser::new(),
+        hide_env_values = true,
+        help_heading = "Global options"
+    )]
+    pub locked: bool,
 }
 
 impl Global {

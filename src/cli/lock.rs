@@ -40,7 +40,8 @@ impl Lock {
         if let Some(version) = self.kubernetes {
             return add(context, version);
         }
-        let (lock, path) = image::Lock::current()?;
+        let selected = image::Selector::new(&context.global.store).select()?;
+        let (lock, path) = (selected.lock, selected.path);
         if self.update {
             let events = context.events();
             let path = context.blocking("regent.lock is as it was", move || {

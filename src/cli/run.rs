@@ -10,6 +10,7 @@ use super::context::Context;
 use super::failure::{Failure, Outcome};
 use super::interrupt;
 use super::show::{Face, Show};
+use crate::image::LOCKED_VARIABLE;
 use crate::program;
 
 /// Parses `args`, runs the command, shows what went wrong, and returns the process's exit code.
@@ -55,6 +56,10 @@ fn context(global: Global, same_lab: &str) -> Result<Context, Failure> {
     if global.twin {
         // Whatever is begun is about the twin too. There is no other thread yet.
         program::pass_on(TWIN, "true");
+    }
+    if global.locked {
+        // The library reads the variable, and so do the commands that regent starts.
+        program::pass_on(LOCKED_VARIABLE, "true");
     }
     Ok(Context {
         global: Global {

@@ -7,7 +7,7 @@ use clap::{Args, Subcommand};
 use super::context::Context;
 use super::failure::{Failure, Outcome};
 use crate::event::{Events, mebibytes};
-use crate::image::{self, Lock};
+use crate::image::{self, Lock, Selector};
 use crate::spec::{Driver, Versions};
 use crate::store::{self, Checked};
 
@@ -75,7 +75,7 @@ fn build(context: &Context) -> Result<Outcome, Failure> {
 fn check(context: &Context) -> Result<Outcome, Failure> {
     let plan = context.plan()?;
     let checked = on_store(context, move |store, events| {
-        let (lock, _) = Lock::current()?;
+        let lock = Selector::new(store.root()).select()?.lock;
         let all = image::parts(&lock, plan.kubernetes, plan.driver)?.closure();
         Ok(store.check(&all, events)?)
     })?;
@@ -138,12 +138,20 @@ fn verify(context: &Context) -> Result<Outcome, Failure> {
 
 fn collect(context: &Context) -> Result<Outcome, Failure> {
     let collected = on_store(context, |store, events| {
-        let (lock, _) = Lock::current()?;
+        // Both stay: `--locked` needs the pinned packages, which may be on no mirror any more.
+        let (pinned, _) = Lock::current()?;
+        let resolved = Selector::new(store.root()).resolved()?;
         let mut keep = Vec::new();
-        for version in Versions::known().built.keys() {
-            for driver in [Driver::Lxc, Driver::Qemu] {
-                let all = image::parts(&lock, *version, driver)?.closure();
-                keep.extend(all.iter().map(|derivation| derivation.path().clone()));
+        for lock in resolved
+            .map(|resolved| resolved.lock)
+            .iter()
+            .chain([&pinned])
+        {
+            for version in Versions::known().built.keys() {
+                for driver in [Driver::Lxc, Driver::Qemu] {
+                    let all = image::parts(lock, *version, driver)?.closure();
+                    keep.extend(all.iter().map(|derivation| derivation.path().clone()));
+                }
             }
         }
         Ok(store.collect(&keep, events)?)

@@ -127,11 +127,11 @@ const FORMAT: Format = Format {
 const KERNEL: &str = "linux-image-";
 
 /// The lock file's name, in the current directory.
-const NAME: &str = "regent.lock";
+pub(super) const NAME: &str = "regent.lock";
 
 impl Lock {
     /// Returns the lock file in force, and where it is: `regent.lock` in the current directory if there is one,
-    /// else the one that was compiled in.
+    /// else the one that was compiled in. A store may replace the latter with versions of its own: see [`realise`](super::realise).
     ///
     /// # Errors
     /// When the file cannot be read or understood.
@@ -184,7 +184,12 @@ impl Lock {
     /// # Errors
     /// When it cannot be written.
     pub fn save(&self) -> Result<Utf8PathBuf, LockError> {
-        let path = Utf8Path::new(NAME);
+        self.save_to(Utf8Path::new(NAME))?;
+        Ok(NAME.into())
+    }
+
+    /// Writes it to `path`, whole or not at all.
+    pub(super) fn save_to(&self, path: &Utf8Path) -> Result<(), LockError> {
         write_atomically(
             path,
             self.to_text()
@@ -194,7 +199,7 @@ impl Lock {
                 })?
                 .as_bytes(),
         )?;
-        Ok(path.to_owned())
+        Ok(())
     }
 
     /// Writes it as JSON, one package a line, so that a diff shows packages.

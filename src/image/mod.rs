@@ -25,6 +25,7 @@ mod oci;
 mod parts;
 mod recipe;
 mod resolve;
+mod selection;
 #[cfg(test)]
 mod stub;
 
@@ -40,3 +41,4 @@ pub use node_image::{
 pub(crate) use parts::archive_name;
 pub use parts::{Parts, parts};
 pub use resolve::{ResolveError, resolve};
+pub(crate) use selection::{LOCKED_VARIABLE, Selector};

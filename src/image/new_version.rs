@@ -55,7 +55,7 @@ pub enum NewVersionError {
 }
 
 /// Every version that regent builds, in a checkout of regent.
-const VERSIONS: &str = "images/versions.json";
+pub(super) const VERSIONS: &str = "images/versions.json";
 
 /// Where kubeadm's sources name the images that it asks for, and how.
 const CONSTANTS: &str = "cmd/kubeadm/app/constants/constants.go";

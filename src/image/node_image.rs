@@ -6,9 +6,10 @@ use camino::{Utf8Path, Utf8PathBuf};
 use serde::{Deserialize, Serialize};
 
 use super::boot::Boot;
-use super::lock::{Lock, LockError, Problem};
+use super::lock::{LockError, Problem};
 use super::parts::{archive_name, parts};
 use super::recipe;
+use super::selection::Selector;
 use crate::event::Events;
 use crate::spec::{Driver, KubernetesVersion};
 use crate::store::{Store, StoreError, StorePathError};
@@ -89,6 +90,9 @@ pub enum ImageError {
 
 /// Realises the node image for `version` and a kind of node in the store at `store`, building what is missing.
 ///
+/// A package that the mirrors have dropped comes from Debian's snapshot archive. If that fails too and the lock file is the built-in one, the
+/// mirrors' current versions are recorded in the store and used from then on, unless `REGENT_LOCKED` is set.
+///
 /// # Errors
 /// When the lock file does not fit, or something cannot be fetched or built.
 pub fn realise(
@@ -97,11 +101,13 @@ pub fn realise(
     driver: Driver,
     events: &Events,
 ) -> Result<NodeImage, ImageError> {
-    let (lock, _) = Lock::current()?;
-    let parts = parts(&lock, version, driver)?;
-    let store = Store::open(store)?;
-    // More than nodes need: an evidence names these paths, so whoever reads it must find them.
-    store.realise_all(&parts.named(), events)?;
+    let (store, parts) = Selector::new(store).build(events, |lock| {
+        let parts = parts(lock, version, driver)?;
+        let store = Store::open(store)?;
+        // More than nodes need: an evidence names these paths, so whoever reads it must find them.
+        store.realise_all(&parts.named(), events)?;
+        Ok((store, parts))
+    })?;
     let machine = parts.machine.as_ref().map(|machine| MachineImage {
         kernel: store.output(machine.kernel.path()),
         initrd: store.output(machine.initrd.path()),
@@ -128,13 +134,14 @@ pub fn realise_kernel(
     store: &Utf8Path,
     events: &Events,
 ) -> Result<(Utf8PathBuf, Utf8PathBuf), ImageError> {
-    let (lock, _) = Lock::current()?;
-    let boot = Boot::derive(&lock, &recipe::debian()?)?;
-    let store = Store::open(store)?;
-    let tops = [boot.kernel, boot.initrd];
-    store.realise_all(&tops, events)?;
-    let [kernel, initrd] = tops.map(|top| store.output(top.path()));
-    Ok((kernel, initrd))
+    Selector::new(store).build(events, |lock| {
+        let boot = Boot::derive(lock, &recipe::debian()?)?;
+        let store = Store::open(store)?;
+        let tops = [boot.kernel, boot.initrd];
+        store.realise_all(&tops, events)?;
+        let [kernel, initrd] = tops.map(|top| store.output(top.path()));
+        Ok((kernel, initrd))
+    })
 }
 
 /// Says what an image for `version` and a kind of node would be made of, in the store at `store`: name and path of every
@@ -147,7 +154,7 @@ pub fn names(
     version: KubernetesVersion,
     driver: Driver,
 ) -> Result<Vec<(String, Utf8PathBuf)>, ImageError> {
-    let (lock, _) = Lock::current()?;
+    let lock = Selector::new(store).select()?.lock;
     let names = parts(&lock, version, driver)?.names().into_iter();
     Ok(names
         .map(|(name, path)| (name, store.join(path.as_str())))

@@ -8,6 +8,7 @@ pub(crate) mod holder;
 mod host;
 mod instance;
 mod lock;
+mod lock_file;
 mod own;
 mod paths;
 mod place;

@@ -33,7 +33,7 @@ pub fn kept_image(
         ));
         return Ok(Some(image));
     }
-    let [recorded, current] = makers(&record)?;
+    let [recorded, current] = makers(&record, store)?;
     events.note(format!(
         "nodes go on with what {recorded} made, until they go to another version of Kubernetes or `regent up --renew`; {current} makes other ones of {}",
         parts.join(", ")
@@ -82,7 +82,7 @@ pub fn check(paths: &LabPaths, store: &Utf8Path, plan: &Plan) -> Result<(), OpsE
             current: store.to_owned(),
         });
     }
-    let [recorded, current] = makers(&record)?;
+    let [recorded, current] = makers(&record, store)?;
     Err(OpsError::OtherImage {
         parts,
         recorded,
@@ -91,8 +91,8 @@ pub fn check(paths: &LabPaths, store: &Utf8Path, plan: &Plan) -> Result<(), OpsE
 }
 
 /// Who made the image that a lab's nodes boot, and who would make it now.
-fn makers(record: &Record) -> Result<[String; 2], OpsError> {
-    let lock_file = LockFile::current().map_err(ImageError::from)?;
+fn makers(record: &Record, store: &Utf8Path) -> Result<[String; 2], OpsError> {
+    let lock_file = LockFile::of_store(store).map_err(ImageError::from)?;
     Ok([
         maker(&record.regent, record.lock_file.as_ref()),
         maker(env!("CARGO_PKG_VERSION"), Some(&lock_file)),
@@ -149,7 +149,7 @@ fn before(
 /// When this process does not hold the lab, or the store cannot be written.
 pub fn retain(lab: &Lab, store: &Utf8Path, image: &NodeImage) -> Result<(), OpsError> {
     if lab.record().image.is_none() {
-        let lock_file = LockFile::current().map_err(ImageError::from)?;
+        let lock_file = LockFile::of_store(store).map_err(ImageError::from)?;
         lab.boots(image, Some(&lock_file))?;
     }
     let record = lab.record();

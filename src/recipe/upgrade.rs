@@ -33,7 +33,7 @@ const PAUSE: Duration = Duration::from_millis(500);
 
 /// From now on the cluster is of the version that the site's plan says.
 pub(super) fn begin(site: &Site, image: &NodeImage) -> Result<(), RecipeError> {
-    let lock_file = LockFile::current()?;
+    let lock_file = LockFile::of_store(image.root.parent().unwrap_or(&image.root))?;
     let version = site.plan.kubernetes;
     Ok(site.lab.upgraded(version, image, &lock_file)?)
 }

@@ -22,6 +22,9 @@ const RETRY: Duration = Duration::from_millis(100);
 /// What is in a store beside its paths. The first is made first: it tells a store from a directory that has another one of these by chance.
 const DIRECTORIES: [&str; 6] = [".registry", ".locks", ".tmp", ".logs", ".cache", ".roots"];
 
+/// The directory for lock files that regent resolved itself. Created on first use.
+pub(crate) const RESOLVED: &str = ".resolved";
+
 /// A store on disk. Any number of processes may use it at once.
 #[derive(Debug, Clone)]
 pub struct Store {
@@ -69,7 +72,9 @@ impl Store {
             return Ok(());
         }
         let known = |name: &String| {
-            DIRECTORIES.contains(&name.as_str()) || name.parse::<StorePath>().is_ok()
+            DIRECTORIES.contains(&name.as_str())
+                || name == RESOLVED
+                || name.parse::<StorePath>().is_ok()
         };
         if names(&self.root)?.iter().all(known) {
             permissions.set_mode(0o700);

@@ -192,15 +192,17 @@ pub enum FetchError {
     /// There is no mirror to ask.
     #[error("no Debian mirror is known: name one in REGENT_DEBIAN_MIRRORS")]
     NoMirror,
-    /// Every mirror answers that it does not have the file.
+    /// Every mirror answers that it does not have the file, and the snapshot archive did not supply it.
     #[error(
-        "{file} has left every mirror ({mirrors}): lock what they have now with `regent lock --update`, or name a mirror that keeps it, such as a snapshot service, in REGENT_DEBIAN_MIRRORS"
+        "{file} has left every mirror ({mirrors}), and {snapshot}: lock what they have now with `regent lock --update`, or name a mirror that keeps it, such as a snapshot service, in REGENT_DEBIAN_MIRRORS"
     )]
     Gone {
         /// The file's path on a mirror.
         file: String,
         /// The mirrors asked, separated by spaces.
         mirrors: String,
+        /// Why the snapshot archive did not supply it, as a clause.
+        snapshot: String,
     },
     /// No mirror gave the file, and not all because they do not have it.
     #[error("cannot download {file}: {last}")]

@@ -10,6 +10,7 @@ use camino::Utf8Path;
 use ureq::tls::{PemItem, RootCerts, TlsConfig, parse_pem};
 
 use super::error::{FetchError, at};
+use super::snapshot::SnapshotArchive;
 use super::{Mirrors, Sha256, Sha256Writer};
 use crate::event::{Event, Events};
 
@@ -39,11 +40,40 @@ const SILENCE: Duration = Duration::from_secs(20);
 /// How much to read before progress is reported: about a hundred reports for a whole set of packages.
 const CHUNK: usize = 1 << 20;
 
+/// The largest answer that is read from the snapshot archive's JSON interface, in bytes.
+const DOCUMENT_LIMIT: u64 = 8 << 20;
+
+/// Where locked files are downloaded from.
+#[derive(Debug)]
+pub(crate) struct Sources {
+    pub(crate) mirrors: Mirrors,
+    pub(crate) snapshot: Option<SnapshotArchive>,
+}
+
+impl Sources {
+    pub(super) fn of_this_machine() -> Result<Self, FetchError> {
+        Ok(Self {
+            mirrors: Mirrors::of_this_machine()?,
+            snapshot: SnapshotArchive::from_environment(),
+        })
+    }
+}
+
 /// Downloads from the first mirror that has a file.
 #[derive(Debug)]
 pub(super) struct Fetcher {
     agent: ureq::Agent,
     mirrors: Mirrors,
+    snapshot: Option<SnapshotArchive>,
+}
+
+/// Why none of several URLs supplied a file.
+#[derive(Default)]
+struct Unavailable {
+    /// Whether a server answered that it does not have the file.
+    absent: bool,
+    /// The last other failure, with its URL.
+    trouble: Option<String>,
 }
 
 /// Why one attempt at one mirror failed.
@@ -72,43 +102,119 @@ impl Fetcher {
         Ok(Self {
             agent: config.into(),
             mirrors,
+            snapshot: None,
         })
     }
 
-    /// Downloads to `out`, which does not exist yet, and checks length and hash.
+    /// A fetcher that turns to the snapshot archive for files that the mirrors have dropped.
+    pub(super) fn with(Sources { mirrors, snapshot }: Sources) -> Result<Self, FetchError> {
+        Ok(Self {
+            snapshot,
+            ..Self::new(mirrors)?
+        })
+    }
+
+    /// Downloads to `out`, which does not exist yet, and checks length and hash. A wrong hash from a mirror is an error even if the snapshot
+    /// archive has the file.
     pub(super) fn fetch(
         &self,
         download: &Download,
         out: &Utf8Path,
         progress: &Progress<'_>,
     ) -> Result<(), FetchError> {
-        let mut worst = None;
-        for base in self.mirrors.bases() {
-            let url = format!("{base}/{}", download.file);
-            match self.ask(&url, download, out, progress) {
-                Ok(()) => return Ok(()),
-                Err(Miss::Absent) => {}
+        let urls = self.mirrors.bases();
+        let urls = urls.map(|base| format!("{base}/{}", download.file));
+        let Some(mirrors) = self.try_each(urls, download, out, progress)? else {
+            return Ok(());
+        };
+        let mut snapshot = String::new();
+        if mirrors.absent {
+            match self.try_snapshot(download, out, progress)? {
+                None => return Ok(()),
+                Some(why) => snapshot = why,
+            }
+        }
+        let file = download.file.clone();
+        Err(match mirrors.trouble {
+            Some(last) => FetchError::Unreachable { file, last },
+            None => FetchError::Gone {
+                file,
+                mirrors: Vec::from_iter(self.mirrors.bases().map(Mirrors::told)).join(" "),
+                snapshot,
+            },
+        })
+    }
+
+    /// Tries URLs in order. Returns none once one has supplied the file, and an error if none did and one had other content.
+    fn try_each(
+        &self,
+        urls: impl IntoIterator<Item = String>,
+        download: &Download,
+        out: &Utf8Path,
+        progress: &Progress<'_>,
+    ) -> Result<Option<Unavailable>, FetchError> {
+        let (mut unavailable, mut mismatch) = (Unavailable::default(), None);
+        for url in urls {
+            let told = Mirrors::told(&url);
+            match retried(|| self.ask_once(&url, download, out, progress)) {
+                Ok(()) => return Ok(None),
+                Err(Miss::Absent) => unavailable.absent = true,
+                Err(Miss::Trouble(last)) => unavailable.trouble = Some(format!("{told}: {last}")),
                 Err(Miss::File(error)) => return Err(error.into()),
                 Err(Miss::Mismatch(found)) => {
-                    worst = Some(FetchError::Mismatch {
-                        url: Mirrors::told(&url),
+                    mismatch = Some(FetchError::Mismatch {
+                        url: told,
                         expected: download.sha256,
                         found,
                     });
                 }
-                Err(Miss::Trouble(last)) => {
-                    worst = Some(FetchError::Unreachable {
-                        file: download.file.clone(),
-                        last: format!("{}: {last}", Mirrors::told(&url)),
-                    });
-                }
             }
         }
-        let mirrors: Vec<_> = self.mirrors.bases().map(Mirrors::told).collect();
-        Err(worst.unwrap_or_else(|| FetchError::Gone {
-            file: download.file.clone(),
-            mirrors: mirrors.join(" "),
+        mismatch.map_or(Ok(Some(unavailable)), Err)
+    }
+
+    /// Downloads from the snapshot archive. Returns none on success, else why the archive did not supply the file.
+    fn try_snapshot(
+        &self,
+        download: &Download,
+        out: &Utf8Path,
+        progress: &Progress<'_>,
+    ) -> Result<Option<String>, FetchError> {
+        let Some(archive) = &self.snapshot else {
+            return Ok(Some("the snapshot archive is turned off".to_owned()));
+        };
+        let name = format!("the snapshot archive {}", Mirrors::told(archive.base()));
+        let trouble = match archive.locate(&download.file, &|url| self.document(url)) {
+            Err(trouble) => Some(trouble),
+            Ok(urls) => match self.try_each(urls, download, out, progress)? {
+                Some(unavailable) => unavailable.trouble,
+                None => {
+                    let file = &download.file;
+                    let note = format!("{file} has left the mirrors; fetched it from {name}");
+                    progress.events.note(note);
+                    return Ok(None);
+                }
+            },
+        };
+        Ok(Some(match trouble {
+            Some(trouble) => format!("{name} cannot be reached ({trouble})"),
+            None => format!("{name} does not have it"),
         }))
+    }
+
+    /// Downloads a small document; none if the server does not have it.
+    fn document(&self, url: &str) -> Result<Option<Vec<u8>>, String> {
+        let read = retried(|| {
+            let mut response = self.request(url, true)?;
+            let body = response.body_mut().with_config().limit(DOCUMENT_LIMIT);
+            body.read_to_vec()
+                .map_err(|error| Miss::Trouble(error.to_string()))
+        });
+        match read {
+            Ok(body) => Ok(Some(body)),
+            Err(Miss::Trouble(trouble)) => Err(trouble),
+            Err(_) => Ok(None),
+        }
     }
 
     /// Whether some mirror has the file, as far as its headers say.
@@ -155,23 +261,6 @@ impl Fetcher {
         }
     }
 
-    fn ask(
-        &self,
-        url: &str,
-        download: &Download,
-        out: &Utf8Path,
-        progress: &Progress<'_>,
-    ) -> Result<(), Miss> {
-        let mut attempt = 1;
-        loop {
-            match self.ask_once(url, download, out, progress) {
-                Err(Miss::Trouble(_)) if attempt < ATTEMPTS => thread::sleep(PAUSE * attempt),
-                end => return end,
-            }
-            attempt += 1;
-        }
-    }
-
     fn ask_once(
         &self,
         url: &str,
@@ -180,6 +269,7 @@ impl Fetcher {
         progress: &Progress<'_>,
     ) -> Result<(), Miss> {
         let mut response = self.request(url, true)?;
+        let announced = response.body().content_length();
         let file = File::create(out).map_err(|error| Miss::File(at(out)(error)))?;
         let mut writer = Sha256Writer::new(file);
         // One byte more than expected is enough to see that it is too long.
@@ -199,7 +289,8 @@ impl Fetcher {
             Err(Half::Write(error)) => return Err(Miss::File(at(out)(error))),
         }
         let (file, found, length) = writer.finish();
-        if length < download.size {
+        // A short answer that is complete is another file, not an interrupted download.
+        if length < download.size && announced != Some(length) {
             return Err(forget(Miss::Trouble(format!(
                 "the answer ended after {length} of {} bytes",
                 download.size
@@ -209,6 +300,18 @@ impl Fetcher {
             return Err(forget(Miss::Mismatch(found)));
         }
         file.sync_all().map_err(|error| Miss::File(at(out)(error)))
+    }
+}
+
+/// Repeats a request that may succeed on another try.
+fn retried<T>(request: impl Fn() -> Result<T, Miss>) -> Result<T, Miss> {
+    let mut attempt = 1;
+    loop {
+        match request() {
+            Err(Miss::Trouble(_)) if attempt < ATTEMPTS => thread::sleep(PAUSE * attempt),
+            end => return end,
+        }
+        attempt += 1;
     }
 }
 

@@ -8,6 +8,7 @@
 //! STORE/<hash>-<name>              an output: a file or a tree, never changed again
 //! STORE/.registry/<hash>-<name>    what was registered about it: tree hash, fingerprint, references
 //! STORE/.locks/ .tmp/ .logs/ .cache/ .roots/
+//! STORE/.resolved/<hash>.lock      package versions that replace those of a built-in lock file
 //! ```
 
 mod builder;
@@ -24,6 +25,9 @@ mod registry;
 mod sandbox;
 mod schedule;
 mod sent;
+mod snapshot;
+#[cfg(test)]
+pub(crate) mod test_server;
 mod tree;
 mod verify;
 
@@ -32,10 +36,12 @@ pub use builder::{Build, Builder, Tool};
 pub use collect::Collected;
 pub use derivation::Derivation;
 pub use door::Store;
-pub(crate) use door::remove;
+pub(crate) use door::{RESOLVED, remove};
 pub use encoding::Encoding;
 pub(crate) use error::at;
 pub use error::{BuildError, FetchError, FileError, StoreError};
+#[cfg(test)]
+pub(crate) use fetch::Sources;
 pub use fetch::{Download, is_offered};
 pub use mirror::Mirrors;
 pub use path::{StorePath, StorePathError};
@@ -44,5 +50,7 @@ pub(crate) use registry::write_atomically;
 pub use sandbox::Sandboxed;
 pub use schedule::Lane;
 pub(crate) use sent::{archive, packed};
+#[cfg(test)]
+pub(crate) use snapshot::SnapshotArchive;
 pub use tree::{Tree, normalise};
 pub use verify::{Checked, Finding};

@@ -11,10 +11,10 @@ use camino::{Utf8Path, Utf8PathBuf};
 
 use super::builder::Build;
 use super::derivation::How;
-use super::error::{BuildError, FileError, StoreError, at};
-use super::fetch::{Fetcher, Progress};
+use super::error::{BuildError, FetchError, FileError, StoreError, at};
+use super::fetch::{Fetcher, Progress, Sources};
 use super::sandbox::begin_log;
-use super::{Derivation, Download, Mirrors, Registration, Store, StorePath, Tree, schedule, tree};
+use super::{Derivation, Download, Registration, Store, StorePath, Tree, schedule, tree};
 use crate::event::{Event, Events};
 
 /// The part of a derivation's temporary directory that becomes the output.
@@ -42,6 +42,16 @@ impl Store {
     /// # Errors
     /// As for [`realise`](Self::realise).
     pub fn realise_all(&self, tops: &[Arc<Derivation>], events: &Events) -> Result<(), StoreError> {
+        self.realise_from(tops, Sources::of_this_machine, events)
+    }
+
+    /// Like [`realise_all`](Self::realise_all). `sources` is called only if something has to be downloaded.
+    pub(crate) fn realise_from(
+        &self,
+        tops: &[Arc<Derivation>],
+        sources: impl FnOnce() -> Result<Sources, FetchError>,
+        events: &Events,
+    ) -> Result<(), StoreError> {
         let _no_collection = self.hold(false, events)?;
         self.sweep()?;
         let missing = self.missing(tops);
@@ -55,7 +65,7 @@ impl Store {
         let bytes = downloads.map(|download| download.size).sum();
         // A machine that has everything but a binary needs no mirror.
         let fetcher = if bytes > 0 {
-            Some(Fetcher::new(Mirrors::of_this_machine()?)?)
+            Some(Fetcher::with(sources()?)?)
         } else {
             None
         };
