@@ -157,7 +157,10 @@ impl Kubernetes {
         config.write_timeout = Some(ANSWER);
         config.reset_reader_on_write = true;
         let asks_again = std::mem::take(&mut config.default_retry);
-        let client = ClientBuilder::try_from(config).map_err(failed("take a client"))?;
+        let client = ClientBuilder::try_from(config).or_else(|error| {
+            expiry.check()?;
+            Err(failed("take a client")(error))
+        })?;
         Ok(Self(match asks_again {
             false => client.with_layer(&explain_expiry).build(),
             true => client

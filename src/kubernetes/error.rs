@@ -7,6 +7,7 @@ use camino::Utf8PathBuf;
 use hyper::StatusCode;
 use jiff::Timestamp;
 use kube::client::AuthError;
+use kube::config::KubeconfigError;
 use regent_load::EndpointError;
 
 /// The most characters of a message that are shown. A proxy may answer with a whole web page.
@@ -22,7 +23,7 @@ pub enum KubernetesError {
         /// The file.
         path: Utf8PathBuf,
         /// Why.
-        source: Box<kube::config::KubeconfigError>,
+        source: Box<KubeconfigError>,
     },
     /// The kubeconfig's user has no client certificate, which the probes need.
     Token,
@@ -56,7 +57,12 @@ pub enum KubernetesError {
 impl fmt::Display for KubernetesError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Kubeconfig { path, .. } => write!(f, "cannot use the kubeconfig {path}"),
+            Self::Kubeconfig { path, source } => match &**source {
+                KubeconfigError::ReadConfig(_, file) => {
+                    write!(f, "cannot read the kubeconfig {}", file.display())
+                }
+                _ => write!(f, "cannot use the kubeconfig {path}"),
+            },
             Self::Token => f.write_str(
                 "the kubeconfig's user has a token, and this needs one with a client certificate",
             ),
@@ -66,7 +72,7 @@ impl fmt::Display for KubernetesError {
             ),
             Self::Unresolved { host, .. } => write!(f, "cannot find {host}"),
             Self::Endpoint(error) => write!(f, "{error}"),
-            Self::Request { what, source } => match (&**source, plugin_failure(source)) {
+            Self::Request { what, source } => match (&**source, credential_failure(source)) {
                 (_, Some(failure)) => f.write_str(&failure),
                 (kube::Error::Api(status), _) => {
                     let message = server_message(status.code, &status.message);
@@ -88,13 +94,16 @@ impl fmt::Display for KubernetesError {
 impl Error for KubernetesError {
     fn source(&self) -> Option<&(dyn Error + 'static)> {
         match self {
-            Self::Kubeconfig { source, .. } => Some(&**source),
+            Self::Kubeconfig { source, .. } => match &**source {
+                KubeconfigError::ReadConfig(cause, _) => Some(cause),
+                other => Some(other),
+            },
             Self::Unresolved { source, .. } => Some(source),
             Self::Endpoint(error) => error.source(),
             Self::Request { source, .. } => match &**source {
                 // `Display` has shown these.
                 kube::Error::Api(_) => None,
-                error if plugin_failure(error).is_some() => None,
+                error if credential_failure(error).is_some() => None,
                 // kube's own text only puts a type name before its cause.
                 error => error.source().or(Some(error)),
             },
@@ -172,8 +181,18 @@ fn one_line(text: &str) -> String {
     }
 }
 
-/// Describes a credential plugin that exited with an error. kube's text dumps its standard output, which may hold a token.
-fn plugin_failure(error: &kube::Error) -> Option<String> {
+/// Describes credentials that cannot be used, where kube's text is a `Debug` dump: of a certificate error, or of a credential plugin's
+/// standard output, which may hold a token.
+fn credential_failure(error: &kube::Error) -> Option<String> {
+    if let kube::Error::RustlsTls(error) = error {
+        let text = error.to_string();
+        // rustls keeps the type of this error private. `openssl x509 -req` before 3.2 issues version 1 unless it is given an extension.
+        let why = match text.contains("UnsupportedCertVersion") {
+            true => "its client certificate is not X.509 version 3",
+            false => &text,
+        };
+        return Some(format!("cannot use the kubeconfig's certificates: {why}"));
+    }
     let first: &(dyn Error + 'static) = error;
     let mut causes = std::iter::successors(Some(first), |&error| error.source());
     causes.find_map(|cause| match cause.downcast_ref::<AuthError>()? {

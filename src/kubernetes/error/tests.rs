@@ -2,6 +2,8 @@
 
 use std::convert::Infallible;
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use camino::Utf8Path;
 use http_body_util::Full;
 use hyper::body::Bytes;
@@ -163,4 +165,34 @@ users:
     let expected = "credential plugin failed (exit status: 3): please log in";
     assert!(error.ends_with(expected), "{error}");
     assert!(!error.contains("42token"), "{error}");
+}
+
+#[tokio::test]
+async fn an_unusable_kubeconfig_is_described_in_words() {
+    let authority = Authority::new();
+    let file = NamedTempFile::new().unwrap();
+    let path = Utf8Path::from_path(file.path()).unwrap();
+    for (until, expected) in [
+        (None, "its client certificate is not X.509 version 3"),
+        (EXPIRED, "expired on 2020-03-04; run `regent up`"),
+    ] {
+        let client = authority.leaf(Vec::new(), until);
+        let mut der = client.certificate.der().to_vec();
+        let version = der.windows(5).position(|bytes| bytes == [0xa0, 3, 2, 1, 2]);
+        der[version.unwrap() + 4] = 0;
+        let version_1 = format!(
+            "-----BEGIN CERTIFICATE-----\n{}\n-----END CERTIFICATE-----\n",
+            STANDARD.encode(der)
+        );
+        let [old, new] = [client.certificate.pem(), version_1].map(|pem| STANDARD.encode(pem));
+        let text = authority.kubeconfig("127.0.0.1:1", &client);
+        std::fs::write(path, text.replace(&old, &new)).unwrap();
+        let error = chain(&Kubernetes::connect(path).await.unwrap_err());
+        assert!(error.ends_with(expected), "{error}");
+    }
+    let missing = path.with_extension("missing");
+    assert_eq!(
+        chain(&Kubernetes::connect(&missing).await.unwrap_err()),
+        format!("cannot read the kubeconfig {missing}: No such file or directory (os error 2)")
+    );
 }
