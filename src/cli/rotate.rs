@@ -1,6 +1,7 @@
 //! `regent rotate`
 
 use clap::{Args, ValueEnum};
+use jiff::SignedDuration;
 use serde_json::json;
 
 use super::context::Context;
@@ -8,6 +9,7 @@ use super::failure::{Failure, Outcome};
 use crate::ops::Hold;
 use crate::recipe;
 use crate::recipe::preflight::{Rotation, require_for_rotation};
+use crate::spec::long_duration;
 
 /// Put a new key in the place of one that the cluster has
 ///
@@ -17,11 +19,21 @@ use crate::recipe::preflight::{Rotation, require_for_rotation};
 Examples:
   regent rotate ca                     new certificate authorities; run again, it takes the old ones away
   regent rotate secrets-key            a new key for Secrets in etcd; three to four minutes
-  regent rotate service-account-key    a new key for service accounts' tokens; the old one goes an hour later")]
+  regent rotate service-account-key    a new key for service accounts' tokens; run again a day later, it removes the old one")]
 pub struct Rotate {
     /// Which
     #[arg(value_name = "WHAT")]
     what: What,
+    /// For `service-account-key`: keep the old key for this long, such as `48h` or `30d`
+    ///
+    /// The default is the longest token lifetime in the cluster, and at least 24 hours. Set a longer one if you have issued tokens with
+    /// `kubectl create token --duration`. A shorter one makes API servers reject tokens that are still in use.
+    #[arg(long, value_name = "DURATION", value_parser = lifetime)]
+    token_lifetime: Option<SignedDuration>,
+}
+
+fn lifetime(text: &str) -> Result<SignedDuration, &'static str> {
+    long_duration(text).ok_or("expected a duration, such as 48h, 1h30m or 30d")
 }
 
 #[derive(Debug, Clone, Copy, ValueEnum)]
@@ -31,17 +43,20 @@ enum What {
     Ca,
     /// What API servers encrypt Secrets with (`encryption.secrets`): they get a new key, write every Secret by it, and forget the old one
     SecretsKey,
-    /// What service accounts' tokens are signed with: API servers start again with a new key, one after the other. The old one is good for the
-    /// tokens that there are until they have ended, an hour later; then the same command takes it away
+    /// What service accounts' tokens are signed with: API servers start again with a new key, one after the other. The old key stays valid
+    /// until its tokens have expired, for at least 24 hours; then the same command removes it
     ServiceAccountKey,
 }
 
 impl Rotate {
     pub(super) fn run(self, context: &Context) -> Result<Outcome, Failure> {
         match self.what {
+            What::Ca | What::SecretsKey if self.token_lifetime.is_some() => Err(Failure::usage(
+                "--token-lifetime applies only to `regent rotate service-account-key`",
+            )),
             What::Ca => authorities(context),
             What::SecretsKey => secrets_key(context),
-            What::ServiceAccountKey => service_account_key(context),
+            What::ServiceAccountKey => service_account_key(context, self.token_lifetime),
         }
     }
 }
@@ -80,15 +95,18 @@ fn secrets_key(context: &Context) -> Result<Outcome, Failure> {
     )
 }
 
-fn service_account_key(context: &Context) -> Result<Outcome, Failure> {
+fn service_account_key(
+    context: &Context,
+    token_lifetime: Option<SignedDuration>,
+) -> Result<Outcome, Failure> {
     let left = "every token is good; `regent rotate service-account-key` goes on";
     let signed = context.on_site(left, Hold::Change, async |site| {
         recipe::check_whole(&site)?;
-        Ok(recipe::rotate_service_account_key(&site).await?)
+        Ok(recipe::rotate_service_account_key_with(&site, token_lifetime).await?)
     })?;
     let old = match signed.old_until {
         Some(until) => format!(
-            "the old key is good for tokens that pods have until {until}: then `regent rotate service-account-key` takes it away"
+            "the old key stays valid until {until}; run `regent rotate service-account-key` again after that to remove it"
         ),
         None => "the old key is gone".to_owned(),
     };

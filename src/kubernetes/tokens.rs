@@ -1,14 +1,29 @@
-//! Service accounts' tokens that stand in Secrets (`kubernetes.io/service-account-token`): they never end.
+//! Service account tokens: those that objects request, and those in Secrets (`kubernetes.io/service-account-token`), which never expire.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use k8s_openapi::api::core::v1::Secret;
-use kube::api::{Api, ListParams, Patch, PatchParams};
+use k8s_openapi::api::core::v1::{Pod, Secret};
+use k8s_openapi::api::storage::v1::CSIDriver;
+use kube::api::{Api, ListParams, Patch, PatchParams, ResourceExt as _};
 use serde_json::{Value, json};
 
 use super::{Kubernetes, KubernetesError, failed};
 
 impl Kubernetes {
+    /// Returns the longest token lifetime, in seconds, that a live pod or a CSI driver requests, and the name of that object.
+    pub(crate) async fn longest_requested_token(
+        &self,
+    ) -> Result<Option<(i64, String)>, KubernetesError> {
+        let pods: Vec<Pod> = self.list_in_pages("/api/v1/pods", "list pods").await?;
+        let drivers = self.list_in_pages("/apis/storage.k8s.io/v1/csidrivers", "list CSI drivers");
+        let drivers = drivers.await?.into_iter().filter_map(requested_by_driver);
+        Ok(pods
+            .into_iter()
+            .filter_map(requested_by_pod)
+            .chain(drivers)
+            .max())
+    }
+
     /// Takes away each that is not signed by the key with this name: the controller manager makes another one. Returns how many there were, and
     /// those that it has not made yet.
     pub async fn renew_tokens_of_secrets(&self, key: &str) -> Result<usize, KubernetesError> {
@@ -36,6 +51,30 @@ impl Kubernetes {
         }
         Ok(others)
     }
+}
+
+fn requested_by_pod(pod: Pod) -> Option<(i64, String)> {
+    let phase = pod
+        .status
+        .as_ref()
+        .and_then(|status| status.phase.as_deref());
+    if matches!(phase, Some("Succeeded" | "Failed")) {
+        return None;
+    }
+    let name = format!("pod {}/{}", pod.namespace()?, pod.name_any());
+    let volumes = pod.spec?.volumes?.into_iter();
+    let sources = volumes
+        .filter_map(|volume| volume.projected?.sources)
+        .flatten();
+    let seconds = sources.filter_map(|source| source.service_account_token?.expiration_seconds);
+    Some((seconds.max()?, name))
+}
+
+fn requested_by_driver(driver: CSIDriver) -> Option<(i64, String)> {
+    let name = format!("CSI driver {}", driver.name_any());
+    let requests = driver.spec.token_requests?.into_iter();
+    let seconds = requests.filter_map(|request| request.expiration_seconds);
+    Some((seconds.max()?, name))
 }
 
 /// The name of the key that a token says it is signed by.

@@ -75,6 +75,7 @@ pub use replace::replace;
 pub use revive::{Restored, Survivor, preview_restore, restore};
 pub(crate) use rolling::screen;
 pub use rolling::{Accepted, up};
+pub(crate) use rotate::rotate_service_account_key_with;
 pub use rotate::{
     Authorities, Rotated, Signed, check_whole, rotate_authorities, rotate_secrets_key,
     rotate_service_account_key,

@@ -6,11 +6,13 @@ mod restart;
 mod secrets_key;
 mod service_account_key;
 mod signing;
+mod token_lifetime;
 mod trust;
 
 pub use authorities::{Authorities, rotate_authorities};
 pub use secrets_key::{Rotated, rotate_secrets_key};
 pub(super) use secrets_key::{reencrypt, seal};
+pub(crate) use service_account_key::rotate_service_account_key_with;
 pub use service_account_key::{Signed, rotate_service_account_key};
 pub(super) use trust::trust;
 

@@ -47,6 +47,7 @@ pub(crate) use labels::{kubelet_may_set, parse_label};
 pub use lists::Taint;
 pub use load::{Loaded, MAX_BYTES, Overrides, load, load_with, text};
 pub use machine::Machine;
+pub(crate) use quantity::long_duration;
 pub use remote::RemoteUri;
 pub(crate) use rule::boolean;
 pub use schema::{TEMPLATE, json_schema, reference_markdown};

@@ -144,6 +144,13 @@ pub(super) fn nanoseconds<'t>(
     }
 }
 
+/// Reads a non-negative Go duration of any length, which may also use days (`d`).
+pub(crate) fn long_duration(text: &str) -> Option<jiff::SignedDuration> {
+    const DAY: u64 = 86_400_000_000_000;
+    let time = nanoseconds(text, &[("d", DAY)]).ok()?;
+    std::time::Duration::from_nanos(time).try_into().ok()
+}
+
 /// The JSON Schema pattern of a Go duration with these further units, such as `|d`.
 pub(super) fn duration_pattern(extra_units: &str) -> String {
     format!(r"^\+?(0|({NUMBER_PATTERN}(ns|us|µs|μs|ms|s|m|h{extra_units}))+)$")

@@ -7,6 +7,7 @@ use serde::Serialize;
 
 use super::restart::{PAUSE, RESTARTED, start_again};
 use super::signing::{self, SigningKey};
+use super::token_lifetime::{self, Lifetime};
 use super::{next, written};
 use crate::event::chain;
 use crate::kubernetes::Kubernetes;
@@ -20,9 +21,11 @@ use crate::site::Site;
 const PRIVATE: &str = "/etc/kubernetes/pki/sa.key";
 const PUBLIC: &str = "/etc/kubernetes/pki/sa.pub";
 
-/// A pod's token is good for so long (`WarnOnlyBoundTokenExpirationPeriod` in Kubernetes' `pkg/serviceaccount`), and kubelet has
-/// another one long before. API servers take the rest to start again, one after the other.
-const TOKENS: SignedDuration = SignedDuration::from_secs(3607 + 600);
+/// Added to the longest token lifetime, for clocks that differ and clients that refresh late.
+const MARGIN: SignedDuration = SignedDuration::from_mins(10);
+
+/// Its modification time is a moment at which the node's API server was signing with the keys in [`PRIVATE`].
+const SIGNING: &str = "/var/lib/regent/signing-since";
 
 /// An API server that ends in peace keeps its port for up to a minute; a controller manager gives up its lease. Others of these names are in
 /// somebody's containers on the same server, with a network of their own.
@@ -44,12 +47,20 @@ pub struct Signed {
     pub old_until: Option<Timestamp>,
 }
 
-/// Gives the control plane a new key for service accounts' tokens. The old one is still good for those that pods have, until all of them
-/// have others: the same command takes it away then.
+/// Gives the control plane a new key for service accounts' tokens. The old key stays valid for the longest token lifetime in the cluster, and
+/// for at least 24 hours. A call after that removes it.
 ///
 /// # Errors
 /// When a control-plane node does not answer, or its API server does not come back.
 pub async fn rotate_service_account_key(site: &Site) -> Result<Signed, RecipeError> {
+    rotate_service_account_key_with(site, None).await
+}
+
+/// Like [`rotate_service_account_key`]. A `token_lifetime` replaces the longest one that is found in the cluster.
+pub(crate) async fn rotate_service_account_key_with(
+    site: &Site,
+    token_lifetime: Option<SignedDuration>,
+) -> Result<Signed, RecipeError> {
     let nodes: Vec<_> = site.plan.control_plane().collect();
     let mut begun = false;
     loop {
@@ -76,7 +87,9 @@ pub async fn rotate_service_account_key(site: &Site) -> Result<Signed, RecipeErr
             });
         }
         if let ([key], true) = (&keys[..], orders.iter().all(|order| order.len() > 1)) {
-            let old_until = needed_until(site, &nodes).await?;
+            let api = Kubernetes::connect(&site.kubeconfig()).await?;
+            let lifetime = lifetime(site, &api, token_lifetime).await?;
+            let old_until = needed_until(site, &nodes, lifetime.saturating_add(MARGIN)).await?;
             if old_until > Timestamp::now() {
                 let (key, old_until) = (key.number, Some(old_until));
                 return Ok(Signed { key, old_until });
@@ -118,19 +131,53 @@ async fn draw(site: &Site, node: &NodePlan, number: u32) -> Result<SigningKey, R
     Ok(SigningKey { number, pem })
 }
 
-/// When no pod has a token any more that was signed before every API server signed with the key that it has: since it started. How long ago that
-/// was is said by the node's clock alone: with one that differs from this machine's, the old key would go too soon.
-async fn needed_until(site: &Site, nodes: &[&NodePlan]) -> Result<Timestamp, RecipeError> {
+/// The token lifetime to wait for: the user's, or else the longest in the cluster.
+async fn lifetime(
+    site: &Site,
+    api: &Kubernetes,
+    chosen: Option<SignedDuration>,
+) -> Result<SignedDuration, RecipeError> {
+    let found = token_lifetime::longest(site, api).await;
+    let Some(chosen) = chosen else {
+        let Lifetime { duration, source } = found?;
+        site.events.note(format!(
+            "the longest token lifetime is {duration:#} ({source}); `--token-lifetime` overrides it"
+        ));
+        return Ok(duration);
+    };
+    if let Ok(Lifetime { duration, source }) = found
+        && duration > chosen
+    {
+        site.events.warn(format!(
+            "tokens may be valid for {duration:#} ({source}): those of the old key are rejected once it is removed"
+        ));
+    }
+    Ok(chosen)
+}
+
+/// When the last token of the old key expires. Ages are measured by each node's own clock, which may differ from this machine's.
+async fn needed_until(
+    site: &Site,
+    nodes: &[&NodePlan],
+    lifetime: SignedDuration,
+) -> Result<Timestamp, RecipeError> {
     let ages = try_join_all(nodes.iter().map(async |node| {
+        let session = session(site, &node.name)?;
         let started = api_server(site, node).await?.started().await?;
-        let since = started.max(written(site, node, PRIVATE).await?);
-        let now = session(site, &node.name)?.command(["date", "+%s"]);
-        let now = now.run().await?.trim().parse().unwrap_or(since);
-        Ok::<f64, RecipeError>(now - since)
+        // A later restart of the API server must not restart the wait.
+        let remember = format!(
+            "mkdir -p /var/lib/regent\n[ -e {SIGNING} ] && [ {SIGNING} -nt {PRIVATE} ] && [ $(stat -c %Y {SIGNING}) -le {started:.0} ] || \
+             touch -d @{started:.6} {SIGNING}"
+        );
+        session.script(remember).run().await?;
+        let signing = written(site, node, SIGNING).await?;
+        let since = signing.max(written(site, node, PRIVATE).await?);
+        let now = session.command(["date", "+%s"]).run().await?;
+        Ok::<f64, RecipeError>(now.trim().parse().unwrap_or(since) - since)
     }));
     let least = ages.await?.into_iter().fold(f64::MAX, f64::min);
     // Whole seconds fit.
-    let left = TOKENS.as_secs().saturating_sub(least as i64);
+    let left = lifetime.as_secs().saturating_sub(least as i64);
     let until = Timestamp::now().as_second().saturating_add(left);
     Ok(Timestamp::from_second(until).unwrap_or(Timestamp::MAX))
 }

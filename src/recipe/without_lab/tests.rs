@@ -11,6 +11,7 @@ mod replacement;
 mod role_labels;
 mod secrets;
 mod settings;
+mod token_lifetime;
 mod tokens;
 mod versions;
 

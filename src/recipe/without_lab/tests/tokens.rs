@@ -57,12 +57,12 @@ fn tokens_get_another_key() {
         for node in ["m1", "m2"] {
             let started = bench.disk(node).join("run/started");
             assert!(started.exists(), "{node} has not started again");
-            age(started, 2);
-            age(key(node), 2);
+            age(started, 25);
+            age(key(node), 25);
         }
         // By the nodes' clocks, which are behind this machine's, they have just started.
         let clock = bench.truth.root.join("programs/date");
-        let behind = "#!/bin/sh\nexec /usr/bin/date --date='2 hours ago' \"$@\"\n";
+        let behind = "#!/bin/sh\nexec /usr/bin/date --date='25 hours ago' \"$@\"\n";
         program::make(&[(&clock, behind)]);
         let signed = rotate_service_account_key(&bench.site()).await.unwrap();
         assert!(signed.old_until.is_some(), "{signed:?}");
