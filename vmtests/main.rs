@@ -29,6 +29,7 @@ mod backup_scenarios;
 mod balancer_scenarios;
 mod baseline_scenarios;
 mod bench;
+mod certificate_scenarios;
 mod cluster;
 mod command_scenarios;
 mod etcd_scenarios;

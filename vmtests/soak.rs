@@ -15,6 +15,7 @@ use regent::verify::{self, Fault, Target};
 use crate::backup_scenarios;
 use crate::balancer_scenarios;
 use crate::baseline_scenarios;
+use crate::certificate_scenarios;
 use crate::cluster::{Cluster, Seen};
 use crate::command_scenarios;
 use crate::etcd_scenarios;
@@ -148,6 +149,7 @@ pub const ALL: &[Scenario] = suite![
     Alone(lab_scenarios::labs_do_not_see_each_other),
     Alone(lab_scenarios::dead_daemons_are_started_again),
     Alone(lab_scenarios::case_foreign),
+    Alone(certificate_scenarios::rewritten_certificates_keep_the_cross_certificate),
     Commands(command_scenarios::case_added_node),
     Commands(settings_scenarios::labels_and_names_reach_a_running_cluster),
     Commands(command_scenarios::two_operators_at_once),

@@ -191,6 +191,12 @@ impl Kubernetes {
             .unwrap_or_default())
     }
 
+    /// Returns kubeadm's `ClusterConfiguration`, or null if the cluster has none that can be parsed.
+    pub(crate) async fn cluster_configuration(&self) -> Result<Value, KubernetesError> {
+        let text = self.config_value("kube-system", MAP, KEY).await?;
+        Ok(text.as_deref().and_then(parsed).unwrap_or_default())
+    }
+
     /// Has whoever joins from now on be told this. The rest of kubeadm's configuration stays; where it cannot be read it is the plan's.
     ///
     /// # Errors

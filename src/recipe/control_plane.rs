@@ -16,7 +16,7 @@ use crate::recipe::lookup::{api_server, holds, kept, keys_and_certificates, plan
 use crate::recipe::membership::served;
 use crate::recipe::world::kubeadm::whole;
 use crate::recipe::{
-    RecipeError, adopted, data, encryption, external_etcd, in_turn, owners_files, wait,
+    RecipeError, adopted, data, encryption, external_etcd, in_turn, owners_files, renew, wait,
 };
 use crate::render;
 use crate::render::kubeadm::{
@@ -198,14 +198,7 @@ pub(super) async fn fetch_kubeconfig(site: &Site, node: &NodeName) -> Result<(),
     let read = || session.read(ADMIN);
     let mut text = read().await?;
     if kubernetes::certificate_ended(&text) {
-        let run = Invocation {
-            what: "kubeadm certs renew admin.conf",
-            arguments: "certs renew admin.conf --config CONFIG",
-            then: None,
-            config: init_config(site, node, &draw()?)?,
-            api: None,
-        };
-        kubeadm::run(site, node, run).await?;
+        renew::admin_kubeconfig(site, node).await?;
         text = read().await?;
     }
     keep_kubeconfig(site, node, &text)
@@ -288,13 +281,16 @@ pub(super) async fn join(
         }
         false => None,
     };
+    let attach = renew::cross::keep(site, plan, &secrets.ca, renew::CERTIFICATE).await?;
+    let then = attach.into_iter().chain(turn.clone());
+    let then = then.reduce(|attach, turn| format!("{attach} && {turn}"));
     let run = Invocation {
         what: "kubeadm join",
         arguments: &match turn {
             Some(_) => in_turn::before(),
             None => "join --config CONFIG".to_owned(),
         },
-        then: turn.as_deref(),
+        then: then.as_deref(),
         config,
         api: (plan.role == NodeRole::ControlPlane && !ahead).then_some(plan.address),
     };

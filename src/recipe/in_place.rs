@@ -25,7 +25,7 @@ use crate::recipe::error::refuse;
 use crate::recipe::kubeadm::{self, CONFIG};
 use crate::recipe::lookup::{holds, kept, planned, session};
 use crate::recipe::observe::look_at_etcd;
-use crate::recipe::{RecipeError, Refusal, adopted, drain, images, upgrade, wait};
+use crate::recipe::{RecipeError, Refusal, adopted, drain, images, renew, upgrade, wait};
 use crate::render::kubeadm::upgrade_arguments;
 use crate::site::Site;
 use crate::spec::Driver;
@@ -61,6 +61,10 @@ pub(super) async fn upgrade(
         }
         _ => None,
     };
+    // Before the drain, which stops the control plane: a failure here leaves the node serving.
+    if node.role == NodeRole::ControlPlane {
+        renew::for_upgrade(site, kubernetes, name).await?;
+    }
     let among_others = node.role == NodeRole::ControlPlane && !alone;
     if among_others {
         others_have_a_quorum(site, node).await?;

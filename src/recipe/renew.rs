@@ -1,15 +1,19 @@
 //! What kubeadm made on a node, made anew there: what is missing, what has ended, what needs another name.
 
+pub(super) mod cross;
+mod settings;
+
+use self::settings::Settings;
 use crate::certificate;
-use crate::kubernetes;
+use crate::kubernetes::{self, Kubernetes};
 use crate::name::NodeName;
 use crate::plan::NodeRole;
 use crate::recipe::control_plane::{
-    CA, draw, fetch_kubeconfig, init_config, is_foreign, restored_config,
+    ADMIN, CA, draw, fetch_kubeconfig, init_config, is_foreign, restored_config,
 };
 use crate::recipe::external_etcd::Origin;
-use crate::recipe::kubeadm::{self, CUT_SHORT, Invocation};
-use crate::recipe::lookup::{planned, session};
+use crate::recipe::kubeadm::{self, CONFIG, CUT_SHORT, Invocation};
+use crate::recipe::lookup::{holds, planned, session};
 use crate::recipe::world::kubeadm::{DERIVED, KUBELET, STATIC_PODS, made_on};
 use crate::recipe::{RecipeError, data, external_etcd, membership};
 use crate::render;
@@ -17,7 +21,14 @@ use crate::render::kubeadm::ASIDE;
 use crate::site::Site;
 
 /// The API server's.
-const CERTIFICATE: &str = "/etc/kubernetes/pki/apiserver.crt";
+pub(super) const CERTIFICATE: &str = "/etc/kubernetes/pki/apiserver.crt";
+
+/// Where [`install_script`] writes `certificates.sh` on a node.
+const SCRIPT: &str = "/run/regent/certificates.sh";
+
+fn install_script() -> String {
+    kubeadm::write(SCRIPT, include_str!("renew/certificates.sh"))
+}
 
 /// Follows [`CUT_SHORT`]. kubeadm takes an empty file, or one half of a pair, for a damaged one, and stops. It makes what is missing altogether.
 /// `CERTIFICATES` have a key beside them. Prints `ended` for each that has, and the files of the static pods that are left, and kubelet's.
@@ -99,14 +110,17 @@ pub(super) async fn restore(site: &Site, node: &NodeName) -> Result<(), RecipeEr
             preflight,upload-config,upload-certs,mark-control-plane,bootstrap-token,kubelet-finalize,addon,\
             show-join-command,wait-control-plane{written}"
     );
+    let ca = session(site, node)?.read(CA).await?;
+    let attach = cross::keep(site, plan, &ca, CERTIFICATE).await?;
+    let settings = Settings::read_or_default(site).await;
     kubeadm::run(
         site,
         node,
         Invocation {
             what: "kubeadm init phase",
             arguments: &arguments,
-            then: None,
-            config: restored_config(site, node, &draw()?)?,
+            then: attach.as_deref(),
+            config: settings.apply(restored_config(site, node, &draw()?)?)?,
             api: None,
         },
     )
@@ -130,7 +144,11 @@ pub(super) async fn renew(site: &Site, node: &NodeName) -> Result<(), RecipeErro
     if planned(site, node)?.role != NodeRole::ControlPlane {
         return Ok(());
     }
-    // The lab's own is a copy. Somebody may have founded another cluster on this node.
+    refresh_kubeconfig(site, node).await
+}
+
+/// Updates regent's copy of the admin kubeconfig, unless the node belongs to another cluster by now.
+async fn refresh_kubeconfig(site: &Site, node: &NodeName) -> Result<(), RecipeError> {
     let ca = session(site, node)?.read(CA).await?;
     match is_foreign(kubernetes::trusted(&site.kubeconfig()).as_deref(), &ca) {
         true => Ok(()),
@@ -142,16 +160,64 @@ async fn renew_all(site: &Site, node: &NodeName) -> Result<(), RecipeError> {
     let plan = planned(site, node)?;
     session(site, node)?.script(FORGET_ENDED).run().await?;
     external_etcd::admit(site, plan).await?;
-    let then = "kubeadm init phase kubeconfig kubelet --config CONFIG; \
-        pkill -KILL -x $own \"kube-(apiserver|controller|scheduler)\"; systemctl restart kubelet";
-    let run = Invocation {
-        what: "kubeadm certs renew",
-        arguments: "certs renew all --config CONFIG",
-        then: (plan.role == NodeRole::ControlPlane).then_some(then),
-        config: init_config(site, node, &draw()?)?,
-        api: None,
+    let then = match plan.role {
+        NodeRole::ControlPlane => RESTART.replace("CONFIG", CONFIG),
+        _ => String::new(),
     };
-    kubeadm::run(site, node, run).await
+    let settings = Settings::read_or_default(site).await;
+    run_renewal(site, node, "all", &settings, &then).await
+}
+
+/// Restarts the control plane's components after a renewal. Recreates the kubeconfig that [`FORGET_ENDED`] may have removed.
+const RESTART: &str = r#"
+kubeadm init phase kubeconfig kubelet --config CONFIG || true
+pkill -KILL -x $own "kube-(apiserver|controller|scheduler)" || true
+systemctl restart kubelet
+"#;
+
+/// Renews a control-plane node's certificates during an in-place upgrade, as `kubeadm upgrade` does. The upgrade restarts the components.
+pub(super) async fn for_upgrade(
+    site: &Site,
+    api: &Kubernetes,
+    node: &NodeName,
+) -> Result<(), RecipeError> {
+    run_renewal(site, node, "all", &Settings::read(api).await?, "").await?;
+    if !holds(site, node, "test -s /etc/kubernetes/pki/ca.key").await? {
+        site.events.warn(format!(
+            "{node}: the cluster's CA is external, so the certificates that it signed were not renewed"
+        ));
+    }
+    // Its owner may have put a token or a credential plugin there, which regent cannot use.
+    let has_certificate = format!("grep -q client-certificate-data: {ADMIN}");
+    match holds(site, node, has_certificate).await? {
+        true => refresh_kubeconfig(site, node).await,
+        false => Ok(()),
+    }
+}
+
+/// Renews the certificate in a node's `admin.conf`.
+pub(super) async fn admin_kubeconfig(site: &Site, node: &NodeName) -> Result<(), RecipeError> {
+    let settings = Settings::read_or_default(site).await;
+    run_renewal(site, node, "admin.conf", &settings, "").await
+}
+
+/// Runs `kubeadm certs renew NAME`, and then a script. The cross certificate is kept, and root's copy of `admin.conf` is updated.
+async fn run_renewal(
+    site: &Site,
+    node: &NodeName,
+    name: &str,
+    settings: &Settings,
+    then: &str,
+) -> Result<(), RecipeError> {
+    let (plan, session) = (planned(site, node)?, session(site, node)?);
+    if plan.role == NodeRole::ControlPlane {
+        cross::provide(site, plan, &session.read(CA).await?).await?;
+    }
+    let config = settings.apply(init_config(site, node, &draw()?)?)?;
+    let files = install_script() + &kubeadm::write(CONFIG, &config);
+    session.script(files).run().await?;
+    let script = format!("trap \"rm -f {CONFIG}\" EXIT\nsh {SCRIPT} renew {CONFIG} {name}\n{then}");
+    kubeadm::outlive(site, node, "kubeadm certs renew", &script).await
 }
 
 /// Has kubeadm make the API server's certificate with every planned name where [`ASIDE`] has the CA, and
@@ -162,16 +228,19 @@ pub(super) async fn certify(site: &Site, node: &NodeName) -> Result<(), RecipeEr
         let old = session(site, node)?.read(CERTIFICATE).await?;
         plan.extra_sans.extend(certificate::names(&old));
     }
-    let config = render::kubeadm::aside(&plan, own, &draw()?);
+    let config = render::kubeadm::aside(&plan, own, &draw()?)?;
+    let ca = session(site, node)?.read(CA).await?;
+    let attach = cross::keep(site, own, &ca, &format!("{ASIDE}/apiserver.crt")).await?;
+    let attach = attach.as_deref().unwrap_or("true");
     let moved = format!(
-        "cd {ASIDE} && mv -f apiserver.key /etc/kubernetes/pki && \
+        "{attach} && cd {ASIDE} && mv -f apiserver.key /etc/kubernetes/pki && \
          mv -f apiserver.crt /etc/kubernetes/pki && rm -rf {ASIDE}"
     );
     let run = Invocation {
         what: "kubeadm init phase certs apiserver",
         arguments: "init phase certs apiserver --config CONFIG",
         then: Some(&moved),
-        config: config?,
+        config: Settings::read_or_default(site).await.apply(config)?,
         api: None,
     };
     kubeadm::run(site, node, run).await

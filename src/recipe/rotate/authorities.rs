@@ -20,6 +20,7 @@ use crate::recipe::RecipeError;
 use crate::recipe::control_plane::{fetch_kubeconfig, key_or_certificate};
 use crate::recipe::endpoint::FOLLOW;
 use crate::recipe::lookup::{keys_and_certificates, session};
+use crate::recipe::renew::cross;
 use crate::site::Site;
 
 /// Where nodes have the next authorities until every node trusts them; beside each `.crt` and `.key` its cross certificate.
@@ -77,6 +78,7 @@ for ca in AUTHORITIES; do
     openssl pkey -in $new.key -pubout >next.new/public
     openssl x509 -new -subj $subject -key $new.key -extfile next.new/extensions -days 3650 >$new.crt
     openssl x509 -new -subj $subject -force_pubkey next.new/public -extfile next.new/extensions -days 3650 -CA $ca.crt -CAkey $ca.key >$new.cross
+    [ ! -s $ca.cross ] || cat $ca.cross >>$new.cross
 done
 rm -rf next next.new/public next.new/extensions
 mv next.new next
@@ -245,7 +247,10 @@ async fn stage(site: &Site, node: &NodePlan) -> Result<Stage, RecipeError> {
 async fn draw(site: &Site, node: &NodePlan) -> Result<(), RecipeError> {
     let (session, last) = (session(site, &node.name)?, last(node));
     let ca = format!("/etc/kubernetes/pki/{last}.crt");
-    let first = certificate::fingerprint(&session.read(&ca).await?);
+    let current = session.read(&ca).await?;
+    // Clients may still trust only the CA from before the previous rotation.
+    cross::provide(site, node, &current).await?;
+    let first = certificate::fingerprint(&current);
     let first =
         first.ok_or_else(|| RecipeError::Mismatch(format!("{}: {ca} is none", node.name)))?;
     let script = DRAW

@@ -20,6 +20,7 @@ const TRUST_NEXT: &str = "
 cd /etc/kubernetes/pki
 for ca in etcd/ca front-proxy-ca ca; do
     if [ ! -s next/$ca.crt ] || cmp -s next/$ca.crt $ca.crt; then continue; fi
+    [ $ca != ca ] || [ ! -s next/ca.cross ] || cp next/ca.cross ca.cross
     for kind in key crt; do
         [ -s next/$ca.$kind ] || continue
         cp next/$ca.$kind $ca.next

@@ -1,6 +1,7 @@
 //! From nothing, and killed on the way.
 
 mod authorities;
+mod certificates;
 mod damage;
 mod faults;
 mod nodes;

@@ -2,10 +2,12 @@
 
 use camino::{Utf8Path, Utf8PathBuf};
 
+use crate::certificate;
 use crate::node::NodeFile;
 use crate::plan::{Plan, Read, is_plain};
-use crate::recipe::control_plane::key_or_certificate;
+use crate::recipe::control_plane::{CA, key_or_certificate};
 use crate::recipe::owners_files::beside_certificates;
+use crate::recipe::renew::{CERTIFICATE, cross::CROSS};
 use crate::recipe::world::kubeadm::{KEYS, SECRETS_KEY, made_on};
 use crate::render::backup::{FILES_OF_KUBEADM, REGISTRIES};
 use crate::spec::{KubernetesVersion, SECRETS_FLAG};
@@ -89,7 +91,18 @@ impl Files {
             Ok(key_or_certificate(path.into(), content.clone()))
         };
         let keys = held(plan).into_iter().map(key);
-        keys.chain(self.owners(plan).map(Ok)).collect()
+        let others = self
+            .cross_certificate()
+            .into_iter()
+            .chain(self.owners(plan));
+        keys.chain(others.map(Ok)).collect()
+    }
+
+    /// The cross certificate of a rotated CA. Older backups have it only behind the API server's certificate, from which the repair extracts it.
+    fn cross_certificate(&self) -> Option<NodeFile> {
+        self.get(CA).filter(|ca| certificate::is_rotated(ca))?;
+        let content = self.get(CROSS).or_else(|| self.get(CERTIFICATE))?;
+        Some(key_or_certificate(CROSS.into(), content.clone()))
     }
 
     /// What the plan's flags name, and on servers where images come from.
@@ -196,6 +209,29 @@ mod tests {
         let key = files("").keys(&twin).unwrap().pop().unwrap();
         assert!(key.path.ends_with(SECRETS_KEY));
         assert_eq!(key.content, b"kubernetes/enc/enc.yaml");
+    }
+
+    #[test]
+    fn the_cross_certificate_of_a_rotated_ca_comes_back() {
+        let mut ca = rcgen::CertificateParams::new(Vec::new()).unwrap();
+        let serial_number = rcgen::DnType::CustomDnType(vec![2, 5, 4, 5]);
+        ca.distinguished_name.push(serial_number, "a".repeat(64));
+        let ca = ca
+            .self_signed(&rcgen::KeyPair::generate().unwrap())
+            .unwrap();
+        let mut files = files("kubernetes/pki/ca.crt");
+        for (name, content, expected) in [
+            ("ca.crt", ca.pem(), None),
+            ("apiserver.crt", "chain".to_owned(), Some("chain")),
+            ("ca.cross", "cross".to_owned(), Some("cross")),
+        ] {
+            files
+                .0
+                .push((format!("kubernetes/pki/{name}"), content.into()));
+            let mut keys = files.keys(&plan(&[])).unwrap().into_iter();
+            let cross = keys.find(|file| file.path == CROSS);
+            assert_eq!(cross.map(|file| file.content), expected.map(Vec::from));
+        }
     }
 
     #[test]
