@@ -154,6 +154,10 @@ fn collect(context: &Context) -> Result<Outcome, Failure> {
                 }
             }
         }
+        for patch in image::PatchImage::all() {
+            let all = store::Derivation::closure(&[patch.derivation(&pinned)?]);
+            keep.extend(all.iter().map(|derivation| derivation.path().clone()));
+        }
         Ok(store.collect(&keep, events)?)
     })?;
     context.done(

@@ -14,6 +14,7 @@ mod containerd;
 mod cpio;
 mod debian;
 mod embedded;
+mod etcd_path;
 mod golang;
 mod link;
 mod lock;
@@ -30,6 +31,7 @@ mod selection;
 mod stub;
 
 pub use containerd::DATABASES;
+pub(crate) use etcd_path::{EtcdVersion, PatchImage, UpgradePath};
 pub use link::link_tree;
 pub use lock::{Lock, LockError, LockedGo, LockedPackage, Problem, Purpose};
 pub use machine::MachineParts;

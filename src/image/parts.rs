@@ -12,7 +12,7 @@ use super::node_image::ImageError;
 use super::node_root::NodeRoot;
 use super::oci::OciImage;
 use super::recipe::{self, DebianRecipe, ImageRecipe, KubernetesRecipe};
-use crate::spec::{Driver, KubernetesVersion};
+use crate::spec::{Driver, KubernetesVersion, Versions};
 use crate::store::{Derivation, Download, StorePath};
 
 /// Everything that a node image is made of. Pure: known before anything is fetched or built.
@@ -122,6 +122,32 @@ pub fn parts(lock: &Lock, version: KubernetesVersion, driver: Driver) -> Result<
         machine,
         built_from,
     })
+}
+
+/// Derives the image of an etcd release that no Kubernetes version deploys. It is built like the others, under another name.
+pub(super) fn etcd_image(
+    lock: &Lock,
+    release: &str,
+    reference: String,
+) -> Result<Arc<Derivation>, ImageError> {
+    let version = KubernetesVersion::default();
+    let others = Versions::known().built.get(&version);
+    let mut others = others.ok_or(ImageError::Version { version })?.clone();
+    others.insert("etcd".to_owned(), release.to_owned());
+    let kubernetes = recipe::with(version, &others)?;
+    let binaries = binaries(lock, &kubernetes)?;
+    let unbuilt = |name: &str| ImageError::Unbuilt {
+        binary: name.to_owned(),
+    };
+    let binary = |name: &str| binaries.get(name).cloned().ok_or_else(|| unbuilt(name));
+    let mut images = kubernetes.images.into_iter();
+    let etcd = images.find(|image| image.reference.contains("/etcd:"));
+    let recipe = ImageRecipe {
+        reference,
+        ..etcd.ok_or_else(|| unbuilt("etcd"))?
+    };
+    let trees = Trees::derive(lock, &recipe::debian()?)?;
+    image(&recipe, &binary, &trees.base)
 }
 
 /// The packages for a purpose, as downloads.

@@ -117,6 +117,9 @@ pub fn enter(
     if let Some((version, image)) = &before {
         check_flags(image, plan, *version)?;
     }
+    if let Some(record) = Record::read(paths)? {
+        recipe::build_etcd_patch(&record, plan, image, events)?;
+    }
     let lab = Lab::enter(paths, plan, events)?;
     // Who held it until now may have changed what was looked at before.
     check(paths, store, plan)?;

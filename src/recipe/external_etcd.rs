@@ -14,7 +14,7 @@ use crate::plan::NodePlan;
 use crate::recipe::kubeadm::{self, Invocation};
 use crate::recipe::lookup::{kept, planned, session};
 use crate::recipe::observe::{Patience, client, credentials, etcd_below, look_at_etcd};
-use crate::recipe::{RecipeError, control_plane, data, wait};
+use crate::recipe::{RecipeError, control_plane, data, etcd_patch, wait};
 use crate::render::kubeadm::etcd_member;
 use crate::site::Site;
 
@@ -53,6 +53,7 @@ pub(super) async fn found(site: &Site, node: &NodeName) -> Result<(), RecipeErro
 /// Makes a further member, with the CA of the others: first as a learner, which costs them nothing while it catches up.
 pub(super) async fn join(site: &Site, node: &NodeName) -> Result<(), RecipeError> {
     let plan = planned(site, node)?;
+    Box::pin(etcd_patch::before_join(site, node)).await?;
     copy_authority(site, node).await?;
     let client = client(site, Patience::to_act(site.plan.driver).api).await?;
     let peer = etcd::peer_url(plan.address);

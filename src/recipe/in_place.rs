@@ -8,6 +8,8 @@ mod merge;
 mod programs;
 mod static_pods;
 
+pub(super) use static_pods::static_pod_image;
+
 use std::time::Duration;
 
 use tokio::sync::Mutex;

@@ -109,6 +109,7 @@ pub async fn preview(site: &Site, wanted: &Plan, run: RunSoFar) -> Result<Previe
     if let Some(now) = &recorded {
         let obstacles = upgrade::obstacles_now(site, now, wanted, world.run.removed_apis).await;
         preview.refusals.extend(obstacles);
+        super::etcd_patch::announce(site, now, wanted).await;
     }
     let operation = Operation {
         lost: world.run.lost,

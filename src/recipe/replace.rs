@@ -10,7 +10,7 @@ use crate::recipe::lookup::planned;
 use crate::recipe::preflight::{self, Operation};
 use crate::recipe::up::{Outcome, Worked, bring, drive, recorded};
 use crate::recipe::world::World;
-use crate::recipe::{Action, Preview, RecipeError, Refusal, adopted, images, upgrade};
+use crate::recipe::{Action, Preview, RecipeError, Refusal, adopted, etcd_patch, images, upgrade};
 use crate::site::Site;
 use crate::spec::{Connect, UpgradeStrategy};
 
@@ -102,6 +102,7 @@ pub(super) async fn make_anew(
 ) -> Result<(), RecipeError> {
     let joins = check_replaceable(site, image, nodes)?;
     preflight::require_rejoin(site, nodes).await?;
+    Box::pin(etcd_patch::before_replacement(site, nodes)).await?;
     let mut without = site.without(nodes);
     // Meanwhile nobody is upgraded in place: etcd would miss two members.
     without.plan.upgrade = UpgradeStrategy::Replace;

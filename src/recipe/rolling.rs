@@ -16,7 +16,7 @@ use crate::recipe::membership::served;
 use crate::recipe::preflight::{self, Operation};
 use crate::recipe::replace::{self, make_anew};
 use crate::recipe::up::{Outcome, Worked, bring, check_reachable, recorded, until_it_answers};
-use crate::recipe::{Action, RecipeError, Refusal, made, rotate, upgrade};
+use crate::recipe::{Action, RecipeError, Refusal, etcd_patch, made, rotate, upgrade};
 use crate::site::Site;
 
 /// What a user gives up, or takes upon himself, to have a cluster as planned.
@@ -111,6 +111,7 @@ async fn carry_out(
                 let seen = upgrade::obstacles(&as_it_is, &site.plan, accepted.removed_apis).await?;
                 // The repairs may have brought back an API that the first preflight could not ask.
                 Box::pin(preflight::require(site, operation, seen)).await?;
+                Box::pin(etcd_patch::before_upgrade(&as_it_is, &site.plan, image)).await?;
                 site.lab.begins_from(&as_it_is.plan)?;
             } else if site.plan.adopted().next().is_some() {
                 // Afterwards the later version would be taken for the work of the cluster's owner, which stays.

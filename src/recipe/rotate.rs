@@ -10,6 +10,7 @@ mod token_lifetime;
 mod trust;
 
 pub use authorities::{Authorities, rotate_authorities};
+pub(super) use restart::await_api_server;
 pub use secrets_key::{Rotated, rotate_secrets_key};
 pub(super) use secrets_key::{reencrypt, seal};
 pub(crate) use service_account_key::rotate_service_account_key_with;

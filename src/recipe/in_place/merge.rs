@@ -5,6 +5,8 @@
 
 use serde_json::{Map, Value};
 
+use crate::image::PatchImage;
+
 const IMAGE: &str = "/spec/containers/0/image";
 
 /// One static pod, three times.
@@ -32,9 +34,10 @@ impl Versions<'_> {
         pod
     }
 
-    /// Whether the owner has chosen a version of his own, which neither kubeadm has.
+    /// Whether the owner has chosen a version of his own, which neither kubeadm has. The etcd to which regent patched a member is no such choice.
     pub(super) fn is_pinned(self) -> bool {
-        ![tag(self.before), tag(self.after)].contains(&tag(self.own))
+        let is_patched = PatchImage::all().any(|patch| patch.reference() == image(self.own));
+        !is_patched && ![tag(self.before), tag(self.after)].contains(&tag(self.own))
     }
 }
 
@@ -169,6 +172,7 @@ mod tests {
             ("mirror/etcd:1", "etcd:1", "mirror/etcd:1", false),
             ("mirror/etcd:2", "etcd:2", "mirror/etcd:2", false),
             ("etcd:3", "etcd:2", "etcd:2", true),
+            ("regent.internal/etcd:3.6.18", "etcd:2", "etcd:2", false),
         ] {
             let (before, own, after) = (&of("etcd:1"), &of(own), &of(after));
             assert_eq!(image(&merged(before, own, after)), wanted);

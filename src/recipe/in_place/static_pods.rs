@@ -100,6 +100,16 @@ async fn write_aside(site: &Site, image: &NodeImage, node: &NodePlan) -> Result<
     kubeadm::outlive(site, name, "kubeadm init phase", &script).await
 }
 
+/// Returns the text of a static pod's manifest, and the image of its first container.
+pub(in crate::recipe) async fn static_pod_image(
+    site: &Site,
+    node: &NodePlan,
+    path: &str,
+) -> Result<(String, String), RecipeError> {
+    let (text, pod) = read(site, node, path).await?;
+    Ok((text, merge::image(&pod).to_owned()))
+}
+
 /// A static pod's file, and what it says.
 async fn read(site: &Site, node: &NodePlan, path: &str) -> Result<(String, Value), RecipeError> {
     let text = session(site, &node.name)?.read(path).await?;

@@ -9,6 +9,7 @@ use crate::plan::NodePlan;
 use crate::recipe::defrag::caught_up;
 use crate::recipe::load_balancer::{NOTICED, servers_up};
 use crate::recipe::lookup::{api_server, session};
+use crate::recipe::membership::served;
 use crate::recipe::observe::{Patience, client, look_at_etcd};
 use crate::recipe::{RecipeError, wait};
 use crate::site::Site;
@@ -35,7 +36,19 @@ pub(super) async fn start_again(
         return Ok(false);
     }
     session(site, &node.name)?.script(restart).run().await?;
-    let started = wait::until(RESTARTED, PAUSE, async || match api.started().await {
+    await_api_server(site, node, written).await?;
+    Ok(true)
+}
+
+/// Waits until a node's API server is ready and the load balancers use it. One that started before `written`, a Unix time, does not count.
+pub(in crate::recipe) async fn await_api_server(
+    site: &Site,
+    node: &NodePlan,
+    written: f64,
+) -> Result<(), RecipeError> {
+    let api = api_server(site, node).await?;
+    let limit = RESTARTED.max(served(site.plan.driver));
+    let started = wait::until(limit, PAUSE, async || match api.started().await {
         Ok(started) if started < written => Err("it is the one of before".to_owned()),
         Ok(_) if !api.ready().await => Err("it is not ready".to_owned()),
         Ok(_) => Ok(()),
@@ -60,7 +73,7 @@ pub(super) async fn start_again(
         });
         noticed.await.map_err(late)?;
     }
-    Ok(true)
+    Ok(())
 }
 
 /// Prints when the node's etcd started: Unix time by the node's clock, in seconds.

@@ -11,7 +11,7 @@ use crate::plan::{NodePlan, Plan};
 use crate::recipe::control_plane::ASK;
 use crate::recipe::lookup::{api_server, session};
 use crate::recipe::observe::look_at_etcd;
-use crate::recipe::{RecipeError, Refusal, addons, wait};
+use crate::recipe::{RecipeError, Refusal, addons, etcd_patch, wait};
 use crate::site::Site;
 use crate::spec::KubernetesVersion;
 
@@ -63,7 +63,8 @@ pub(in crate::recipe) async fn obstacles_now(
     });
     let servers: Vec<_> = join_all(servers).await.into_iter().flatten().collect();
     let seen = seen_by(&servers, wanted, removed_apis).await;
-    let all = [seen, copies(site, wanted).await];
+    let etcd = etcd_patch::refusals(site, now, wanted).await;
+    let all = [seen, copies(site, wanted).await, Ok(etcd)];
     all.into_iter()
         .flat_map(Result::unwrap_or_default)
         .collect()

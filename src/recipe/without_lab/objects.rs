@@ -1,4 +1,4 @@
-//! The part of the stand-in API that a test fills: objects in paged lists, and the answers to dry runs.
+//! The parts of the stand-in servers that a test fills: objects in paged lists, the answers to dry runs, and etcd's versions.
 
 use std::fs;
 use std::io::Write as _;
@@ -6,6 +6,7 @@ use std::io::Write as _;
 use serde_json::{Value, json};
 
 use super::truth::Truth;
+use crate::name::NodeName;
 
 /// The resources that are listed from what a test has set. They are empty by default.
 const LISTED: [&str; 7] = [
@@ -27,6 +28,15 @@ impl Truth {
     /// Makes admission control answer dry runs on a resource with this message, or let them through again.
     pub(super) fn reject(&self, resource: &str, message: Option<&str>) {
         self.write_shared(&format!("reject-{resource}"), &json!(message));
+    }
+
+    /// The tag of the image in a member's static pod. Without one it is a release that needs no patch before an upgrade.
+    pub(super) fn etcd_version(&self, node: &NodeName) -> String {
+        let manifest = self.disk(node).join("etc/kubernetes/manifests/etcd.yaml");
+        let manifest = fs::read_to_string(manifest).unwrap_or_default();
+        let tag = manifest.lines().find_map(|line| line.split_once("/etcd:"));
+        let tag = tag.map_or("3.6.11", |(_, tag)| tag);
+        tag.trim_end_matches("-0").to_owned()
     }
 
     /// How many pages of a resource were served.

@@ -188,7 +188,7 @@ fn etcd(truth: &Truth, node: &NodeName, path: &str, sent: &Value) -> (u16, Value
             let leader = truth.leader().filter(|_| quorum);
             let leader = leader.map_or("0".to_owned(), |leader| leader.id);
             let status = json!({
-                "header": header, "version": "3.6.6", "leader": leader, "raftIndex": "9", "raftTerm": "2",
+                "header": header, "version": truth.etcd_version(node), "leader": leader, "raftIndex": "9", "raftTerm": "2",
                 "isLearner": own.learner,
             });
             (200, status)

@@ -3,6 +3,7 @@
 mod authorities;
 mod certificates;
 mod damage;
+mod etcd_path;
 mod faults;
 mod nodes;
 mod peers;
