@@ -25,7 +25,8 @@ impl Refused<'_> {
             Err(hint) => return vec!["nothing was changed".to_owned(), hint],
         };
         let first = format!(
-            "nothing was changed; a backup is restored at its own version. To recreate the cluster at {version}:"
+            "nothing was changed; a backup is restored at its own version. To recreate `{}` at {version}:",
+            self.plan.cluster
         );
         let steps = (1..).zip(self.steps(version));
         let steps = steps.map(|(number, step)| format!("{number}. {step}"));
