@@ -58,6 +58,7 @@ mod program;
 mod quorum_scenarios;
 mod rack;
 mod recovery_scenarios;
+mod released_scenarios;
 mod remote_scenarios;
 mod reports;
 mod retry;

@@ -34,6 +34,7 @@ use crate::peer_scenarios;
 use crate::platform_scenarios;
 use crate::quorum_scenarios;
 use crate::recovery_scenarios;
+use crate::released_scenarios;
 use crate::remote_scenarios;
 use crate::runner::{Scenario, suite};
 use crate::safety_scenarios;
@@ -134,6 +135,7 @@ pub const ALL: &[Scenario] = suite![
     Alone(server_scenarios::servers_have_ubuntu_s_programs),
     Alone(server_scenarios::servers_go_on_to_the_next_kubernetes),
     Alone(backup_scenarios::a_backup_brings_everything_back),
+    Alone(released_scenarios::a_released_lab_keeps_working),
     Alone(lab_scenarios::killed_at_any_moment),
     Shared(scenarios::a_cluster_that_breaks_its_word_fails),
     Shared(platform_scenarios::services_survive_a_restart_of_kube_proxy),
