@@ -41,6 +41,7 @@ pub fn a_vm_boots_and_survives_a_power_cut(image: &NodeImage) -> Seen {
     let begun = Instant::now();
     running.boot(node)?;
     let booted = begun.elapsed();
+    running.run(node, "systemctl is-system-running --wait")?;
     let write = "echo kept >/etc/proof; sync; echo gone >/run/proof; uname -r";
     let kernel = running.run(node, write)?;
     let host_kernel = std::fs::read_to_string("/proc/sys/kernel/osrelease")?;
