@@ -43,6 +43,7 @@ mod lab_scenarios;
 mod lanes;
 mod leader_lost;
 mod life_scenarios;
+mod login_scenarios;
 mod long_suite;
 mod machine_scenarios;
 mod matrix_scenarios;

@@ -25,6 +25,7 @@ use crate::key_scenarios;
 use crate::lab_scenarios;
 use crate::leader_lost;
 use crate::life_scenarios;
+use crate::login_scenarios;
 use crate::machine_scenarios;
 use crate::matrix_scenarios;
 use crate::migration_scenarios;
@@ -127,6 +128,7 @@ pub const ALL: &[Scenario] = suite![
     Alone(server_scenarios::somebody_s_endpoint_is_no_single_node),
     Alone(server_scenarios::somebody_s_etcd_is_external),
     Alone(server_scenarios::somebody_s_inventory_leads_to_his_nodes),
+    Alone(login_scenarios::adopted_with_fish_noise_and_another_kubeconfig),
     Alone(server_scenarios::six_servers_are_looked_at),
     Alone(server_scenarios::unlike_servers_become_a_cluster),
     Alone(server_scenarios::servers_become_a_cluster),

@@ -37,6 +37,13 @@ pub const WITH_CONTAINERD: System = System {
     script: "",
 };
 
+/// The same with other login shells.
+pub const WITH_SHELLS: System = System {
+    suite: "trixie",
+    more: "conntrack containerd containernetworking-plugins fish openssl tcsh",
+    script: "",
+};
+
 /// The release of Debian before the one that nodes have.
 pub const OLDER_DEBIAN: System = System {
     suite: "bookworm",

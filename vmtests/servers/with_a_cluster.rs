@@ -9,7 +9,7 @@ use regent::spec::{Driver, KubernetesVersion};
 use super::Servers;
 use crate::lab::Result;
 use crate::place;
-use crate::rack::systems::{DEBIAN, WITH_CONTAINERD};
+use crate::rack::systems::{DEBIAN, System, WITH_CONTAINERD};
 use crate::rack::{FILES, Server};
 
 /// What a cluster may call its endpoint.
@@ -93,17 +93,28 @@ impl Servers {
         Self::with_a_cluster_by(image, &["init"])
     }
 
+    /// The same on three servers with this system, which must have containerd.
+    pub fn with_a_cluster_on(image: &NodeImage, system: &System) -> Result<Self> {
+        let servers = Self::of(&[system; 3])?;
+        servers.prepare(&servers.all[0], image, KubernetesVersion::default())?;
+        servers.begin_by(&["init"])
+    }
+
     /// The same, with more of its owner's: a key for its Secrets, another domain, less patience with its nodes, patches.
     pub fn with_a_hardened_cluster(image: &NodeImage) -> Result<Self> {
         Self::with_a_cluster_by(image, &["harden", "patch", "init"])
     }
 
     fn with_a_cluster_by(image: &NodeImage, steps: &[&str]) -> Result<Self> {
-        let servers = Self::for_kubeadm(image, 1)?;
-        let first = &servers.all[0];
+        Self::for_kubeadm(image, 1)?.begin_by(steps)
+    }
+
+    /// Runs these steps of the tutorial on the first server, which serves its own images.
+    fn begin_by(self, steps: &[&str]) -> Result<Self> {
+        let first = &self.all[0];
         let pulls = format!("pull_from {}", first.address());
-        servers.tutorial(first, &[&["serve_images", &pulls], steps].concat())?;
-        Ok(servers)
+        self.tutorial(first, &[&["serve_images", &pulls], steps].concat())?;
+        Ok(self)
     }
 
     /// The same, whose nodes know the first of them, the only control-plane node, by a name besides.
