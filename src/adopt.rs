@@ -19,10 +19,10 @@ use jiff::Timestamp;
 use serde_json::Value;
 
 use crate::certificate;
-use crate::kubernetes::{Kubernetes, KubernetesError};
-use crate::preflight::{self, LookError};
-use crate::spec::{Destination, SshSpec};
-use crate::yaml;
+use crate::clients::kubernetes::{Kubernetes, KubernetesError};
+use crate::config::yaml;
+use crate::config::{Destination, SshSpec};
+use crate::infra::server_checks::{self, LookError};
 
 pub use describe::Description;
 pub use inventory::{Inventory, InventoryError};
@@ -100,10 +100,10 @@ pub enum AdoptError {
 /// When the machine cannot be logged in to as root, or as somebody who has `sudo` without a password, or is no such node.
 pub async fn look(machine: &Destination) -> Result<Cluster, AdoptError> {
     let host = machine.to_string();
-    let said = match preflight::run(machine, None, LOOK).await {
+    let said = match server_checks::run(machine, None, LOOK).await {
         Ok(said) => said,
         Err(error) => {
-            let lets_in = preflight::run(machine, None, "true").await.is_ok();
+            let lets_in = server_checks::run(machine, None, "true").await.is_ok();
             return Err(match lets_in {
                 true => AdoptError::Silent(error),
                 false => error.into(),

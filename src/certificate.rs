@@ -145,7 +145,7 @@ mod tests {
     use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
 
     use super::{cross_chain, fingerprint};
-    use crate::kubernetes::authority::Authority;
+    use crate::clients::kubernetes::authority::Authority;
 
     #[test]
     fn cross_certificates_are_kept_for_a_year() {

@@ -5,7 +5,7 @@ use std::fs;
 use std::path::Path;
 
 use insta::{Settings, assert_snapshot, glob};
-use regent::spec::{self, ClusterSpec, Loaded, Machine, Memory};
+use regent::config::{self, ClusterSpec, Loaded, Machine, Memory};
 use serde_json::{Value, json};
 
 /// 8 GiB: the smallest machine that the default cluster is meant for.
@@ -34,7 +34,7 @@ fn in_snapshots(test: impl FnOnce()) {
 fn every_bad_file_is_explained() {
     in_snapshots(|| {
         glob!("fixtures/bad/*.yaml", |path| {
-            let said = match spec::load(&read(path), "cluster.yaml", &MACHINE) {
+            let said = match config::load(&read(path), "cluster.yaml", &MACHINE) {
                 Err(diagnostics) => diagnostics,
                 Ok(Loaded { warnings, .. }) => {
                     let name = path
@@ -54,7 +54,7 @@ fn every_bad_file_is_explained() {
 #[test]
 fn every_good_file_is_accepted_in_silence() {
     glob!("fixtures/good/*.yaml", |path| {
-        let loaded = spec::load(&read(path), "cluster.yaml", &MACHINE)
+        let loaded = config::load(&read(path), "cluster.yaml", &MACHINE)
             .unwrap_or_else(|error| panic!("{error}"));
         assert!(loaded.warnings.is_empty(), "{}", loaded.warnings);
     });
@@ -67,7 +67,7 @@ fn the_examples_are_good() {
         if path.is_dir() {
             continue;
         }
-        let loaded = spec::load(&read(&path), "cluster.yaml", &MACHINE)
+        let loaded = config::load(&read(&path), "cluster.yaml", &MACHINE)
             .unwrap_or_else(|error| panic!("{error}"));
         assert!(loaded.warnings.is_empty(), "{}", loaded.warnings);
     }
@@ -75,7 +75,7 @@ fn the_examples_are_good() {
 
 #[test]
 fn the_template_says_the_defaults() {
-    let loaded = spec::load(spec::TEMPLATE, "cluster.yaml", &MACHINE).unwrap();
+    let loaded = config::load(config::TEMPLATE, "cluster.yaml", &MACHINE).unwrap();
     assert_eq!(loaded.spec, ClusterSpec::new("demo".parse().unwrap()));
 }
 
@@ -83,7 +83,7 @@ fn the_template_says_the_defaults() {
 /// schema, since it accepts the template.
 #[test]
 fn the_template_mentions_every_key() {
-    let schema = spec::json_schema();
+    let schema = config::json_schema();
     let mut keys = Vec::new();
     for (key, property) in schema["properties"].as_object().unwrap() {
         keys.push(key.clone());
@@ -95,7 +95,7 @@ fn the_template_mentions_every_key() {
                 .map(|(key, _)| key.clone()),
         );
     }
-    let mut mentioned: Vec<_> = spec::TEMPLATE
+    let mut mentioned: Vec<_> = config::TEMPLATE
         .lines()
         .filter_map(|line| line.trim_start().trim_start_matches("# ").split_once(':'))
         .map(|(key, _)| key.to_owned())
@@ -110,7 +110,7 @@ fn the_template_mentions_every_key() {
 
 /// The values of a document, sections taken apart: `workers.count` and what is there.
 fn values(document: &Value) -> BTreeMap<String, Value> {
-    let sections = spec::json_schema();
+    let sections = config::json_schema();
     let mut found = BTreeMap::new();
     for (key, value) in document.as_object().into_iter().flatten() {
         match value.as_object() {
@@ -126,7 +126,7 @@ fn values(document: &Value) -> BTreeMap<String, Value> {
 
 /// Every key that takes a value, with its section, sorted.
 fn every_key() -> Vec<String> {
-    let schema = spec::json_schema();
+    let schema = config::json_schema();
     let mut keys = Vec::new();
     for (key, property) in schema["properties"].as_object().into_iter().flatten() {
         match property["properties"].as_object() {
@@ -140,7 +140,7 @@ fn every_key() -> Vec<String> {
 
 /// The values of the spec that a file is read as.
 fn read_as(document: &Value) -> BTreeMap<String, Value> {
-    let loaded = spec::load(&document.to_string(), "cluster.yaml", &MACHINE)
+    let loaded = config::load(&document.to_string(), "cluster.yaml", &MACHINE)
         .unwrap_or_else(|error| panic!("{error}"));
     values(&json!(loaded.spec))
 }
@@ -151,7 +151,8 @@ fn every_key_has_a_place_of_its_own() {
     let least = json!({"apiVersion": "regent/v1", "name": "demo"});
     let by_default = read_as(&least);
     let others: Value =
-        regent::yaml::from_str(&read(&root().join("tests/fixtures/every-key.yaml"))).unwrap();
+        regent::config::yaml::from_str(&read(&root().join("tests/fixtures/every-key.yaml")))
+            .unwrap();
     let others = values(&others);
     for (path, other) in &others {
         let mut document = least.clone();
@@ -214,7 +215,7 @@ fn every_key_has_a_place_of_its_own() {
 /// What the reference says of `kubeadm-docs` is what a file has that asks for it; a budget that is given stays.
 #[test]
 fn the_budgets_that_are_not_given_are_the_tuning_s() {
-    let page = spec::reference_markdown();
+    let page = config::reference_markdown();
     let (_, stock) = page
         .split_once("With `tuning: kubeadm-docs` the defaults are ")
         .unwrap();
@@ -240,10 +241,10 @@ fn the_budgets_that_are_not_given_are_the_tuning_s() {
 /// `just schema` writes both files anew: it runs this test with `REGENT_BLESS=1`.
 #[test]
 fn schema_and_reference_are_committed() {
-    let schema = serde_json::to_string_pretty(&spec::json_schema()).unwrap() + "\n";
+    let schema = serde_json::to_string_pretty(&config::json_schema()).unwrap() + "\n";
     for (file, generated) in [
         ("docs/cluster.schema.json", schema),
-        ("docs/cluster-yaml.md", spec::reference_markdown()),
+        ("docs/cluster-yaml.md", config::reference_markdown()),
     ] {
         let path = root().join(file);
         if std::env::var_os("REGENT_BLESS").is_some() {
@@ -263,14 +264,14 @@ fn schema_and_reference_are_committed() {
 fn the_schema_takes_what_regent_takes() {
     let text =
         "apiVersion: regent/v1\nname: demo\nkubernetes: 1.36\nworkers: {labels: {spare: true}}\n";
-    spec::load(text, "cluster.yaml", &MACHINE).unwrap();
-    let schema = &spec::json_schema()["properties"];
+    config::load(text, "cluster.yaml", &MACHINE).unwrap();
+    let schema = &config::json_schema()["properties"];
     let versions = schema["kubernetes"]["enum"].as_array().unwrap();
     assert!(versions.contains(&json!(1.36)), "{versions:?}");
     let labels = &schema["workers"]["properties"]["labels"];
     let words = &labels["additionalProperties"]["type"];
     assert_eq!(words, &json!(["string", "number", "boolean"]));
-    let template: Value = regent::yaml::from_str(spec::TEMPLATE).unwrap();
+    let template: Value = regent::config::yaml::from_str(config::TEMPLATE).unwrap();
     let template = template.as_object().unwrap().iter();
     let emptied: Vec<_> = template.filter(|(_, value)| value.is_null()).collect();
     assert!(!emptied.is_empty());
@@ -282,7 +283,7 @@ fn the_schema_takes_what_regent_takes() {
 
 #[test]
 fn diagnostics_speak_json() {
-    let error = spec::load(
+    let error = config::load(
         "apiVersion: regent/v1\nname: demo\nworkers: {count: two}\n",
         "a.yaml",
         &MACHINE,

@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use ipnet::Ipv4Net;
 use proptest::prelude::*;
-use regent::spec::{
+use regent::config::yaml;
+use regent::config::{
     self, Budgets, CertificateMode, ClusterSpec, Connect, Diagnostics, Driver, DriverChoice, Limit,
     Machine, Memory, Severity, Tuning,
 };
-use regent::yaml;
 
 const ANY_MACHINE: Machine = Machine {
     available_memory: None,
@@ -20,7 +20,7 @@ fn check(text: &str) -> Result<(), TestCaseError> {
     let machine = Machine {
         available_memory: Some(Memory::gib(1).0),
     };
-    let said = match spec::load(text, "cluster.yaml", &machine) {
+    let said = match config::load(text, "cluster.yaml", &machine) {
         Ok(loaded) => loaded.warnings,
         Err(diagnostics) => {
             prop_assert!(diagnostics.errors() > 0);
@@ -167,7 +167,7 @@ const MISTAKES: [(&str, usize); 10] = [
     ("something: else", 1),
 ];
 
-fn errors(result: Result<spec::Loaded, Diagnostics>) -> usize {
+fn errors(result: Result<config::Loaded, Diagnostics>) -> usize {
     result.map_or_else(
         |said| {
             said.iter()
@@ -192,7 +192,7 @@ proptest! {
     /// One slip of the keyboard in a right file.
     #[test]
     fn any_damage_can_be_explained(at in any::<prop::sample::Index>(), gone in 0..20usize, new in "[\\PC\n\t]{0,3}") {
-        let chars: Vec<_> = spec::TEMPLATE.chars().collect();
+        let chars: Vec<_> = config::TEMPLATE.chars().collect();
         let at = at.index(chars.len());
         let rest = &chars[(at + gone).min(chars.len())..];
         let text: String = chars[..at].iter().copied().chain(new.chars()).chain(rest.iter().copied()).collect();
@@ -202,7 +202,7 @@ proptest! {
     #[test]
     fn a_valid_spec_reads_back(spec in valid()) {
         let text = yaml::to_string(&spec).unwrap();
-        match spec::load(&text, "cluster.yaml", &ANY_MACHINE) {
+        match config::load(&text, "cluster.yaml", &ANY_MACHINE) {
             Ok(loaded) => prop_assert_eq!(loaded.spec, spec),
             Err(error) => prop_assert!(false, "{}", error),
         }
@@ -216,7 +216,7 @@ proptest! {
         wish.workers.count = workers;
         (wish.network.cidr, wish.network.pod_subnet) = (cidr, pods);
         wish.network.service_subnet = "30.0.0.0/16".parse().unwrap();
-        let accepted = spec::load(&yaml::to_string(&wish).unwrap(), "cluster.yaml", &ANY_MACHINE).is_ok();
+        let accepted = config::load(&yaml::to_string(&wish).unwrap(), "cluster.yaml", &ANY_MACHINE).is_ok();
         // Even with no workers the nine addresses of control-plane nodes end at 29.
         let last_host = if workers == 0 { 29 } else { 30 + u32::from(workers) };
         let last_subnet = if workers == 0 { 2 } else { 15 + u32::from(workers) };
@@ -239,6 +239,6 @@ proptest! {
             text += &format!("{}\n", MISTAKES[*i].0);
         }
         let expected: usize = chosen.iter().map(|i| MISTAKES[*i].1).sum();
-        prop_assert_eq!(errors(spec::load(&text, "cluster.yaml", &ANY_MACHINE)), expected, "{}", text);
+        prop_assert_eq!(errors(config::load(&text, "cluster.yaml", &ANY_MACHINE)), expected, "{}", text);
     }
 }

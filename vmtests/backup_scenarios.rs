@@ -4,7 +4,7 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use camino::{Utf8Path, Utf8PathBuf};
-use regent::image::NodeImage;
+use regent::store::image::NodeImage;
 
 use crate::cluster::Seen;
 use crate::lab::Result;

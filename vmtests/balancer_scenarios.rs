@@ -1,7 +1,7 @@
 //! The load balancers' own life: a second one comes and goes by editing the file, and whoever has the control plane endpoint's address
 //! may be lost, with all of it or a part.
 
-use regent::image::NodeImage;
+use regent::store::image::NodeImage;
 use serde_json::Value;
 
 use crate::cluster::Seen;

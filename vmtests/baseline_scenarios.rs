@@ -4,8 +4,8 @@ use std::fs::File;
 use std::time::Duration;
 
 use camino::{Utf8Path, Utf8PathBuf};
-use regent::image::NodeImage;
-use regent::verify::{Baseline, Worse, calibration_ms};
+use regent::store::image::NodeImage;
+use regent::verify::{Baseline, Regression, calibration_ms};
 use serde_json::{Value, json};
 
 use crate::cluster::Seen;
@@ -161,7 +161,7 @@ fn series(program: &Program, runs: usize, kept: &[&str]) -> Result<(i32, String)
 }
 
 /// The figure that is most clearly worse than the baseline in the runs of all these files, if any is.
-fn drift(before: &Utf8Path, files: &[Utf8PathBuf]) -> Result<Option<Worse>> {
+fn drift(before: &Utf8Path, files: &[Utf8PathBuf]) -> Result<Option<Regression>> {
     let mut all = read(before)?;
     let before: Baseline = serde_json::from_value(all.clone())?;
     let parts = files.iter().map(|file| read(file));

@@ -8,10 +8,10 @@ use std::process::Command;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use regent::cli::show::{Face, Show};
+use regent::cli::show::{OutputFormat, Show};
+use regent::config::Machine;
 use regent::event::{Event, Events};
-use regent::lab::Lab;
-use regent::spec::Machine;
+use regent::infra::lab::Lab;
 
 use crate::cluster::Cluster;
 use crate::place::Place;
@@ -22,7 +22,7 @@ type Steps = Vec<(String, Duration)>;
 /// Brings the cluster up and down `runs` times and prints a table: a row a step, a column a run, seconds.
 pub fn bench(runs: usize) -> Result<(), Box<dyn Error>> {
     let rival = std::env::var("REGENT_RIVAL").ok();
-    let show = Show::start(Face::choose(false))?;
+    let show = Show::start(OutputFormat::choose(false))?;
     let place = Place::open(&show.events())?;
     show.flush();
     let mut table: Vec<(String, Vec<String>)> = Vec::new();

@@ -1,6 +1,6 @@
 //! Certificates that real kubeadm rewrites after a CA rotation.
 
-use regent::image::NodeImage;
+use regent::store::image::NodeImage;
 
 use crate::cluster::Seen;
 use crate::lab::Result;

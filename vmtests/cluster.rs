@@ -8,18 +8,18 @@ use std::time::{Duration, Instant};
 
 use camino::Utf8PathBuf;
 use jiff::Timestamp;
+use regent::clients::kubernetes::Kubernetes;
+use regent::config::Driver;
 use regent::event::{Event, Events};
-use regent::fault::{Impairment, Reach};
-use regent::image::NodeImage;
-use regent::kubernetes::Kubernetes;
-use regent::lab::Lab;
+use regent::infra::fault::{Impairment, Reach};
+use regent::infra::lab::Lab;
+use regent::infra::node::Node;
+use regent::infra::provider::Fault;
+use regent::infra::site::Site;
 use regent::name::NodeName;
-use regent::node::Node;
 use regent::plan::Plan;
-use regent::provider::Fault;
-use regent::recipe::{self, Accepted, Outcome};
-use regent::site::Site;
-use regent::spec::Driver;
+use regent::reconcile::{self, Outcome, UpOptions};
+use regent::store::image::NodeImage;
 use regent::verify::{self, Ruling, Scenario, Verdict};
 
 use crate::place::{FILE, Place};
@@ -61,7 +61,7 @@ impl Cluster {
     /// Brings the cluster to what was planned, from wherever it is.
     pub async fn up(&self) -> Result<Outcome, Box<dyn Error>> {
         self.site.lab.boots(&self.image, None)?;
-        Ok(recipe::up(&self.site, &self.image, &Accepted::default()).await?)
+        Ok(reconcile::up(&self.site, &self.image, &UpOptions::default()).await?)
     }
 
     /// Has `up` look that there is nothing to do; else it does it, so that only one scenario fails, and the error says what.
@@ -136,7 +136,7 @@ impl Cluster {
             "the cluster is healthy",
             self.within(deadline),
             async || {
-                let (checks, _) = recipe::health(&self.site, &kubernetes).await;
+                let (checks, _) = reconcile::health(&self.site, &kubernetes).await;
                 let missing: Vec<_> = checks
                     .into_iter()
                     .filter_map(|check| Some(format!("{}: {}", check.name, check.missing?)))

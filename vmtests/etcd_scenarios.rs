@@ -11,9 +11,9 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use camino::Utf8PathBuf;
-use regent::image::NodeImage;
+use regent::infra::provider::Fault;
 use regent::plan::NodePlan;
-use regent::provider::Fault;
+use regent::store::image::NodeImage;
 
 use crate::cluster::Seen;
 use crate::lab::{Result, Running, State, holder, planned_machines};

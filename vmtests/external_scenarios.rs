@@ -10,9 +10,9 @@ use rcgen::{
     BasicConstraints, CertificateParams, CertifiedIssuer, ExtendedKeyUsagePurpose, IsCa, KeyPair,
     SanType,
 };
-use regent::image::NodeImage;
-use regent::recipe::{Outcome, endpoint_holders};
-use regent::spec::ClusterSpec;
+use regent::config::ClusterSpec;
+use regent::reconcile::{Outcome, endpoint_holders};
+use regent::store::image::NodeImage;
 
 use crate::cluster::{Cluster, RECOVERED, Seen};
 use crate::command_scenarios::Ended;

@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 use std::time::{Duration, Instant};
 
-use regent::image::NodeImage;
+use regent::store::image::NodeImage;
 
 use crate::cluster::Seen;
 use crate::lab::Result;

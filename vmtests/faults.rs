@@ -3,10 +3,10 @@
 use std::error::Error;
 use std::time::{Duration, Instant};
 
-use regent::fault::{Impairment, Reach};
+use regent::config::Driver;
+use regent::infra::fault::{Impairment, Reach};
+use regent::infra::provider::{Fault, Strength};
 use regent::plan::NodePlan;
-use regent::provider::{Fault, Strength};
-use regent::spec::Driver;
 
 use crate::lab::Running;
 use crate::runner::in_full;
@@ -173,7 +173,7 @@ pub fn as_a_server(running: &mut Running, node: &NodePlan) -> Result {
         patiently(|| expect(!shows()?, format!("no {what:?} afterwards")))?;
     }
     let before = running.run(node, "cat /proc/sys/kernel/random/boot_id")?;
-    let script = include_str!("../src/provider/machines/node.sh");
+    let script = include_str!("../src/infra/provider/machines/node.sh");
     // An emulated machine may be gone before its answer is.
     let asked = running.run(node, &format!("set -- reset_host\n{script}"));
     running

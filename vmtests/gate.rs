@@ -5,7 +5,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use camino::{Utf8Path, Utf8PathBuf};
-use regent::image::NodeImage;
+use regent::store::image::NodeImage;
 
 use crate::lab::Result;
 

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::error::Error;
 use std::time::Instant;
 
-use regent::image::NodeImage;
-use regent::recipe::{rotate_authorities, rotate_service_account_key};
+use regent::reconcile::{rotate_authorities, rotate_service_account_key};
+use regent::store::image::NodeImage;
 
 use crate::cluster::{Cluster, RECOVERED, Seen};
 use crate::life_scenarios::during;

@@ -6,16 +6,16 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use camino::{Utf8Path, Utf8PathBuf};
-use regent::derive::{self, Beside};
+use regent::config::{ClusterSpec, Driver, Memory};
 use regent::event::Events;
-use regent::fault::{Impairment, Reach};
-use regent::image::NodeImage;
-use regent::lab::residue::Snapshot;
-use regent::lab::{Lab, LabPaths};
-use regent::node::Node;
+use regent::infra::fault::{Impairment, Reach};
+use regent::infra::lab::residue::Snapshot;
+use regent::infra::lab::{Lab, LabPaths};
+use regent::infra::node::Node;
+use regent::infra::provider::{self, Boot, Fault, NodeMedia, Provider};
+use regent::plan::derive::{self, ReferencedFiles};
 use regent::plan::{NodePlan, Plan};
-use regent::provider::{self, Boot, Fault, NodeMedia, Provider};
-use regent::spec::{ClusterSpec, Driver, Memory};
+use regent::store::image::NodeImage;
 
 use crate::cluster::Seen;
 use crate::lab_scenarios;
@@ -100,7 +100,7 @@ impl Drop for State {
 /// The plan of the default cluster under a name.
 pub fn planned(cluster: &str) -> Result<Plan> {
     let spec = ClusterSpec::new(cluster.parse()?);
-    Ok(derive::plan(&spec, Driver::Lxc, Beside::default()))
+    Ok(derive::plan(&spec, Driver::Lxc, ReferencedFiles::default()))
 }
 
 /// The plan of virtual machines as small as can be: a load balancer, control-plane nodes, a worker.
@@ -109,14 +109,22 @@ pub fn planned_machines(cluster: &str, control_plane: u8) -> Result<Plan> {
     (spec.control_plane.count, spec.workers.count) = (control_plane, 1);
     (spec.control_plane.cpus, spec.workers.cpus) = (1, 1);
     (spec.control_plane.memory, spec.workers.memory) = (Memory::gib(1), Memory::gib(1));
-    Ok(derive::plan(&spec, Driver::Qemu, Beside::default()))
+    Ok(derive::plan(
+        &spec,
+        Driver::Qemu,
+        ReferencedFiles::default(),
+    ))
 }
 
 /// The plan of a cluster that is one control-plane node, a virtual machine, and a load balancer.
 pub fn planned_control_plane(cluster: &str) -> Result<Plan> {
     let mut spec = ClusterSpec::new(cluster.parse()?);
     (spec.control_plane.count, spec.workers.count) = (1, 0);
-    Ok(derive::plan(&spec, Driver::Qemu, Beside::default()))
+    Ok(derive::plan(
+        &spec,
+        Driver::Qemu,
+        ReferencedFiles::default(),
+    ))
 }
 
 /// A lab with a connection to its libvirt.

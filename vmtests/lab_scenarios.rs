@@ -4,13 +4,13 @@ use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use camino::Utf8Path;
-use regent::derive::{self, Beside};
+use regent::config::{ClusterSpec, Connect, Driver};
 use regent::event::Events;
-use regent::image::NodeImage;
-use regent::lab::{Lab, LabError};
+use regent::infra::lab::{Lab, LabError};
+use regent::infra::provider::{self, DomainState, Fault, ProviderError};
 use regent::plan::NodePlan;
-use regent::provider::{self, DomainState, Fault, ProviderError};
-use regent::spec::{ClusterSpec, Connect, Driver};
+use regent::plan::derive::{self, ReferencedFiles};
+use regent::store::image::NodeImage;
 
 use crate::cluster::Seen;
 use crate::faults;
@@ -353,7 +353,7 @@ pub fn guest(image: &NodeImage) -> Seen {
     let mut spec = ClusterSpec::new("guest".parse()?);
     spec.hypervisor.connect = Connect::Uri("lxc:///system".to_owned());
     spec.network.cidr = "198.19.0.0/24".parse()?;
-    let plan = derive::plan(&spec, Driver::Lxc, Beside::default());
+    let plan = derive::plan(&spec, Driver::Lxc, ReferencedFiles::default());
     let node = &plan.nodes[1];
     let running = Running::start(state.path(), &plan, image)?;
     running.boot(node)?;

@@ -3,9 +3,9 @@
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError, mpsc};
 use std::thread;
 
-use regent::image::NodeImage;
-use regent::lab::Lab;
+use regent::infra::lab::Lab;
 use regent::plan::Plan;
+use regent::store::image::NodeImage;
 
 use crate::cluster::Seen;
 use crate::lab::{Result, Running, State, planned};

@@ -5,7 +5,7 @@ use std::os::unix::process::ExitStatusExt as _;
 use std::process::Stdio;
 use std::time::Instant;
 
-use regent::image::NodeImage;
+use regent::store::image::NodeImage;
 
 use crate::cluster::Seen;
 use crate::lab::Result;

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use regent::image::NodeImage;
+use regent::store::image::NodeImage;
 
 use crate::cluster::Seen;
 use crate::process::says;

@@ -4,12 +4,12 @@ use std::time::{Duration, Instant};
 
 use futures::FutureExt;
 use jiff::Timestamp;
+use regent::config::Driver;
 use regent::event::Events;
-use regent::image::NodeImage;
-use regent::lab::{Lab, Snapshot};
+use regent::infra::lab::{Lab, Snapshot};
+use regent::infra::provider::{DomainState, Fault, ProviderError};
 use regent::ops;
-use regent::provider::{DomainState, Fault, ProviderError};
-use regent::spec::Driver;
+use regent::store::image::NodeImage;
 
 use crate::cluster::{Cluster, Seen};
 use crate::faults;

@@ -79,7 +79,7 @@ mod verdicts;
 mod version_scenarios;
 
 fn main() -> std::process::ExitCode {
-    regent::machine::set_umask();
+    regent::infra::host_checks::set_umask();
     lab::Part::play().unwrap_or_else(|| runner::main(scenarios::ALL, soak::ALL))
 }
 

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use camino::Utf8PathBuf;
 use regent::cli::show::duration;
-use regent::image::NodeImage;
+use regent::store::image::NodeImage;
 use regent::verify::{self, Cell, Grade, Matrix, Ruling};
 use rustix::process::{Pid, Signal, kill_process};
 

@@ -4,7 +4,7 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use camino::Utf8Path;
-use regent::image::NodeImage;
+use regent::store::image::NodeImage;
 use serde_json::Value;
 
 use crate::cluster::Seen;

@@ -3,7 +3,7 @@
 use std::time::Instant;
 
 use camino::Utf8PathBuf;
-use regent::image::NodeImage;
+use regent::store::image::NodeImage;
 
 use crate::backup_scenarios::age_key;
 use crate::cluster::Seen;
@@ -30,8 +30,8 @@ after each kill.
 was stored between two kills.
 
 In memory `just test` kills nearly the same operations, at many more points: a simulation at every stage of every action, alone and with
-the node that is worked on (`src/recipe/change/simulation.rs`), and nodes that are directories at every few commands that they are given
-(`src/recipe/without_lab/tests`). A replacement is killed only in the second way, at two commands; what restores a quorum or a backup only in the first.
+the node that is worked on (`src/reconcile/planner/simulation.rs`), and nodes that are directories at every few commands that they are given
+(`src/reconcile/fake_cluster/tests`). A replacement is killed only in the second way, at two commands; what restores a quorum or a backup only in the first.
 
 | operation | kills | from the first to the end | stored between kills, and there | then |
 |---|---|---|---|---|

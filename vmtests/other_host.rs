@@ -6,9 +6,9 @@ use std::time::{Duration, Instant};
 
 use camino::{Utf8Path, Utf8PathBuf};
 use regent::event::Events;
-use regent::image::NodeImage;
-use regent::lab::{Lab, LabPaths};
+use regent::infra::lab::{Lab, LabPaths};
 use regent::plan::Plan;
+use regent::store::image::NodeImage;
 
 use crate::gate::{Gate, inside, make_key, run};
 use crate::lab::{Result, State, holder, planned_machines};

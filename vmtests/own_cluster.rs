@@ -11,16 +11,18 @@ use std::time::Instant;
 use camino::Utf8Path;
 use futures::FutureExt;
 use futures::future::LocalBoxFuture;
-use regent::beside;
-use regent::derive;
+use regent::config::{
+    CertificateMode, ClusterSpec, Driver, ExtraArgs, SecretsCipher, Taint, Tuning,
+};
 use regent::event::Events;
-use regent::image::NodeImage;
-use regent::lab::Lab;
+use regent::infra::lab::Lab;
+use regent::infra::site::Site;
+use regent::ops::referenced_files;
 use regent::plan::Plan;
-use regent::recipe::{Outcome, rotate_secrets_key};
-use regent::site::Site;
-use regent::spec::{CertificateMode, ClusterSpec, Driver, ExtraArgs, SecretsCipher, Taint, Tuning};
+use regent::plan::derive;
+use regent::reconcile::{Outcome, rotate_secrets_key};
 use regent::store::Sha256;
+use regent::store::image::NodeImage;
 use serde_json::{Value, json};
 
 use crate::cluster::{Cluster, RECOVERED, Seen};
@@ -118,7 +120,7 @@ pub fn with_other_choices(
         std::fs::write(root.join(path), text)?;
     }
     write_layout(&root.join("app.tar"), APP)?;
-    let beside = beside::read(&spec, &root.join("cluster.yaml"))?;
+    let beside = referenced_files::read(&spec, &root.join("cluster.yaml"))?;
     let plan = derive::plan(&spec, Driver::Lxc, beside);
     run(&plan, image, scenario)
 }
@@ -348,7 +350,7 @@ async fn the_file_changes(cluster: &Cluster) -> Result<(), Box<dyn Error>> {
     write_saved(&root.join("later.tar"), LATER_APP.0)?;
     let mut spec = ClusterSpec::new(cluster.site.plan.cluster.clone());
     spec.images = vec!["later.tar".into()];
-    let beside = beside::read(&spec, &root.join("cluster.yaml"))?;
+    let beside = referenced_files::read(&spec, &root.join("cluster.yaml"))?;
     let grown = cluster.wanted(|plan| plan.images.extend(beside.images));
     expect(
         grown.up().await? == Outcome::Changed,

@@ -1,6 +1,6 @@
 //! A recreated or added node works like its peers.
 
-use regent::image::NodeImage;
+use regent::store::image::NodeImage;
 
 use crate::cluster::Seen;
 use crate::lab::Result;

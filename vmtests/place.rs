@@ -3,14 +3,14 @@
 use std::error::Error;
 
 use camino::{Utf8Path, Utf8PathBuf};
-use regent::cluster_file::ClusterFile;
+use regent::config::{Driver, Machine};
 use regent::event::Events;
-use regent::image::{self, NodeImage};
-use regent::lab::LabPaths;
-use regent::machine::{self, Guests};
+use regent::infra::host_checks::{self, Guests};
+use regent::infra::lab::LabPaths;
 use regent::name::ClusterName;
+use regent::ops::cluster_file::ClusterFile;
 use regent::plan::Plan;
-use regent::spec::{Driver, Machine};
+use regent::store::image::{self, NodeImage};
 
 /// The cluster's file.
 pub const FILE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/vmtests/cluster.yaml");
@@ -26,11 +26,11 @@ impl Place {
     /// Reads the file, decides on the kind of nodes as `regent up` would, and builds what the store lacks.
     pub fn open(events: &Events) -> Result<Self, Box<dyn Error>> {
         let (state, store) = directories();
-        if machine::guests(&state)? == Guests::Untried {
+        if host_checks::guests(&state)? == Guests::Untried {
             let (kernel, initrd) = image::realise_kernel(&store, events)?;
-            machine::try_guest(&state, &kernel, &initrd)?;
+            host_checks::try_guest(&state, &kernel, &initrd)?;
         }
-        let auto = |_: &ClusterName| Ok(machine::guests(&state)?.decision());
+        let auto = |_: &ClusterName| Ok(host_checks::guests(&state)?.decision());
         let file = ClusterFile::read(Utf8Path::new(FILE), &Machine::default(), auto)?;
         events.note(format!(
             "nodes are {} ({})",

@@ -5,7 +5,7 @@ use std::process::{Command, Output, Stdio};
 use std::time::{Duration, Instant};
 
 use camino::{Utf8Path, Utf8PathBuf};
-use regent::lab::{LabPaths, Snapshot};
+use regent::infra::lab::{LabPaths, Snapshot};
 
 use crate::cluster::Seen;
 use crate::lab::{Result, State};

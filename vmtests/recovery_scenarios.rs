@@ -3,7 +3,7 @@
 use std::time::Instant;
 
 use regent::name::NodeName;
-use regent::recipe::Outcome;
+use regent::reconcile::Outcome;
 
 use crate::cluster::{Cluster, RECOVERED, Seen};
 use crate::runner::in_full;

@@ -8,7 +8,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use camino::{Utf8Path, Utf8PathBuf};
-use regent::image::NodeImage;
+use regent::store::image::NodeImage;
 
 use crate::backup_scenarios::age_key;
 use crate::cluster::Seen;

@@ -6,10 +6,10 @@ use std::os::unix::fs::MetadataExt as _;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-use regent::image::NodeImage;
-use regent::lab::Lab;
-use regent::provider::{Fault, ProviderError, examine_host};
-use regent::spec::RemoteUri;
+use regent::config::RemoteUri;
+use regent::infra::lab::Lab;
+use regent::infra::provider::{Fault, ProviderError, examine_host};
+use regent::store::image::NodeImage;
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::io::AsyncReadExt as _;
 use tokio::net::TcpStream;

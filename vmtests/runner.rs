@@ -6,12 +6,12 @@ use std::sync::{Arc, mpsc};
 
 use futures::future::LocalBoxFuture;
 use regent::cli::interrupt;
-use regent::cli::show::{Face, Show};
+use regent::cli::show::{OutputFormat, Show};
+use regent::config::Driver;
 use regent::event::{Events, chain};
-use regent::image::NodeImage;
-use regent::lab::Lab;
-use regent::machine::{self, Finding, State};
-use regent::spec::Driver;
+use regent::infra::host_checks::{self, Finding, State};
+use regent::infra::lab::Lab;
+use regent::store::image::NodeImage;
 use tokio_util::sync::CancellationToken;
 
 use crate::bench;
@@ -167,7 +167,7 @@ fn choose<'s>(all: &'s [Scenario], long: &'s [Scenario], args: &[String]) -> Vec
 /// What this machine has for a lab.
 fn needs() -> Vec<Finding> {
     let (state, store) = place::directories();
-    machine::examine(&state, &store)
+    host_checks::examine(&state, &store)
 }
 
 /// What is missing among the findings, in words.
@@ -204,7 +204,7 @@ struct Run<'a> {
 /// Runs the `Alone` scenarios, then the others: one at a time, or in two lanes with `--parallel`.
 fn run_all(scenarios: &[&'static Scenario], tally: &Tally) -> Result<(), Box<dyn Error>> {
     let interrupted = interrupt::listen(false)?;
-    let show = Show::start(Face::choose(false))?;
+    let show = Show::start(OutputFormat::choose(false))?;
     let place = Place::open(&show.events())?;
     // What an earlier run kept is not what this run makes.
     Lab::down(&place.paths, &show.events())?;
@@ -220,7 +220,7 @@ fn run_all(scenarios: &[&'static Scenario], tally: &Tally) -> Result<(), Box<dyn
         match *run {
             How::Alone(run) => alone.push(Job::OwnLab((name, run, Driver::Lxc))),
             How::Parallel(run) => jobs.push(Job::OwnLab((name, run, Driver::Lxc))),
-            How::Machines(run) => match lacking(machine::for_machines()) {
+            How::Machines(run) => match lacking(host_checks::for_machines()) {
                 Some(lacking) => tally.skip(name, &lacking),
                 None => jobs.push(Job::OwnLab((name, run, Driver::Qemu))),
             },

@@ -5,7 +5,7 @@ use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt as _;
 use std::time::{Duration, Instant};
 
-use regent::fault::{self, Impairment};
+use regent::infra::fault::{self, Impairment};
 use regent::verify::{self, Fault, Target};
 
 use crate::backup_scenarios;

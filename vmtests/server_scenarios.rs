@@ -16,8 +16,8 @@ mod upgrade;
 
 use std::time::{Duration, Instant};
 
-use regent::image::NodeImage;
-use regent::spec::KubernetesVersion;
+use regent::config::KubernetesVersion;
+use regent::store::image::NodeImage;
 
 use self::faults::{
     a_fault_ends_by_itself, a_reset_is_another_boot, faults_within_end_by_themselves,

@@ -9,7 +9,7 @@
 
 use std::time::{Duration, Instant};
 
-use regent::fault::{self, Impairment};
+use regent::infra::fault::{self, Impairment};
 use regent::verify::{self, Fault, Target};
 
 use crate::backup_scenarios;

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Instant;
 
-use regent::image::NodeImage;
-use regent::spec::{KubernetesVersion, Versions};
+use regent::config::{KubernetesVersion, Versions};
+use regent::store::image::NodeImage;
 
 use crate::cluster::Seen;
 use crate::lab::Result;

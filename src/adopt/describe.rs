@@ -10,11 +10,11 @@ use super::endpoint::Place;
 use super::members::Member;
 use super::patches::Patched;
 use super::{AdoptError, Cluster, Inventory, secrets_key, static_pods, tuning};
-use crate::kubernetes::brings_network;
+use crate::clients::kubernetes::brings_network;
+use crate::config::layout::{API_PORT, DNS_DOMAIN};
+use crate::config::yaml;
+use crate::config::{Consent, Destination, Machine, SECRETS_FLAG, is_settled, load};
 use crate::name::ClusterName;
-use crate::spec::layout::{API_PORT, DNS_DOMAIN};
-use crate::spec::{Consent, Destination, Machine, SECRETS_FLAG, is_settled, load};
-use crate::yaml;
 
 /// kubeadm's defaults, which the file cannot change: place in its configuration, value, what it is.
 const SETTLED: [(&str, &str, &str); 3] = [

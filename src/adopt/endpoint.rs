@@ -6,7 +6,7 @@ use ipnet::IpNet;
 
 use super::Cluster;
 use super::members::Member;
-use crate::spec::EndpointName;
+use crate::config::EndpointName;
 
 /// The control plane endpoint.
 pub(super) struct Place {

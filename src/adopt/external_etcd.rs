@@ -7,8 +7,8 @@ use serde_json::{Value, json};
 use super::Cluster;
 use super::endpoint::Place;
 use super::members::Member;
-use crate::etcd::Identity;
-use crate::spec::EtcdEndpoint;
+use crate::clients::etcd::Identity;
+use crate::config::EtcdEndpoint;
 
 impl Cluster {
     /// The section of an external etcd. It names no files: what API servers show that etcd stays on their nodes.

@@ -10,7 +10,7 @@ use camino::{Utf8Path, Utf8PathBuf};
 use serde_json::Value;
 use tokio::process::Command;
 
-use crate::spec::{Destination, Jump, MachineAddress, SshSpec, ValueError};
+use crate::config::{Destination, Jump, MachineAddress, SshSpec, ValueError};
 
 /// A plugin may ask a cloud.
 const PATIENCE: Duration = Duration::from_secs(120);

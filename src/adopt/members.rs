@@ -5,10 +5,10 @@ use std::net::Ipv4Addr;
 use serde_json::{Map, Value};
 
 use super::{Cluster, Inventory, InventoryError, static_pods};
+use crate::config::layout::API_PORT;
+use crate::config::{Destination, MachineAddress, SshSpec};
 use crate::name::NodeName;
 use crate::plan::CONTROL_PLANE;
-use crate::spec::layout::API_PORT;
-use crate::spec::{Destination, MachineAddress, SshSpec};
 
 /// A Node as the file has it.
 pub(super) struct Member {

@@ -3,7 +3,7 @@
 use serde_json::{Map, Value};
 
 use super::Cluster;
-use crate::spec::SECRETS_FLAG;
+use crate::config::SECRETS_FLAG;
 
 impl Cluster {
     /// Why not every node that joins, and every backup, would have it; `flags` are those of API servers in kubeadm's configuration.

@@ -13,12 +13,12 @@ use super::login::LoginFlags;
 use super::preflight::closed;
 use super::up::show;
 use crate::adopt::{self, Description, Inventory};
+use crate::config::{Consent, Destination, Machine};
 use crate::file;
-use crate::lab::{Lab, LabPaths, Record};
+use crate::infra::lab::{Lab, LabPaths, Record};
 use crate::name::ClusterName;
 use crate::plan::Plan;
-use crate::recipe;
-use crate::spec::{Consent, Destination, Machine};
+use crate::reconcile;
 
 /// Take a cluster that somebody else has made into regent's care
 ///
@@ -112,7 +112,7 @@ impl Adopt {
             context.blocking(LEFT, move || Lab::enter(&paths, &plan, &events))?
         };
         let preview = context.on_lab(Arc::new(lab), plan, Vec::new(), async |site| {
-            context.or_interrupt(LEFT, recipe::adopt(&site)).await
+            context.or_interrupt(LEFT, reconcile::adopt(&site)).await
         })?;
         show(context, preview)
     }

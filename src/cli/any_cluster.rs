@@ -3,7 +3,7 @@
 use camino::Utf8PathBuf;
 use clap::Args;
 
-use crate::kubernetes::Access;
+use crate::clients::kubernetes::Access;
 
 /// A cluster that need not be regent's.
 #[derive(Debug, Args)]

@@ -12,10 +12,10 @@ use super::{
     node, plan, probe, rehearse, replace, report, restore, rollback, rotate, schema, snapshot, ssh,
     status, store, up, verify,
 };
+use crate::config::{KubernetesVersion, ValueError};
 use crate::file;
-use crate::image::LOCKED_VARIABLE;
-use crate::node::quoted;
-use crate::spec::{KubernetesVersion, ValueError};
+use crate::infra::node::quoted;
+use crate::store::image::LOCKED_VARIABLE;
 
 /// Reads a value that is written as in `cluster.yaml`, and says what would be right.
 pub(super) fn spelt<T: FromStr<Err = ValueError>>(text: &str) -> Result<T, String> {

@@ -10,8 +10,8 @@ use super::failure::{Failure, Outcome};
 use super::restore::steps::buildable;
 use crate::event::mebibytes;
 use crate::file;
-use crate::ops::Hold;
-use crate::recipe;
+use crate::ops::LockMode;
+use crate::reconcile;
 
 /// Make a backup of etcd and of the cluster's keys now
 ///
@@ -36,7 +36,7 @@ const LEFT: &str = "a backup that was not finished is none; `regent backup` begi
 
 impl Backup {
     pub(super) fn run(self, context: &Context) -> Result<Outcome, Failure> {
-        let ((node, made, content), planned) = context.on_site(LEFT, Hold::Change, async |site| {
+        let ((node, made, content), planned) = context.on_site(LEFT, LockMode::Change, async |site| {
             if site.plan.backup.is_none() {
                 return Err(Failure::usage(
                     "nobody is named to whom a backup is encrypted",
@@ -45,7 +45,7 @@ impl Backup {
                     "`age-keygen -o key.txt` (Debian's package `age`) makes a key and prints its recipient: write `backup: {recipient: age1…}`, then `regent up`",
                 ));
             }
-            Ok((recipe::back_up(&site).await?, site.plan.kubernetes))
+            Ok((reconcile::back_up(&site).await?, site.plan.kubernetes))
         })?;
         let out = match (&self.out, made.path.file_name()) {
             (Some(out), _) => out.clone(),

@@ -8,14 +8,14 @@ use tokio_util::sync::CancellationToken;
 use super::args::{FILE_VARIABLE, Global};
 use super::failure::{Failure, Outcome};
 use super::show::{Show, colours};
-use crate::beside::BesideError;
-use crate::cluster_file::{self, ClusterFile, ClusterFileError, Head};
-use crate::derive;
+use crate::config::{Diagnostics, KubernetesVersion, Limit, Machine};
 use crate::event::{Events, plain};
 use crate::name::ClusterName;
-use crate::ops::Hold;
+use crate::ops::LockMode;
+use crate::ops::cluster_file::{self, ClusterFile, ClusterFileError, Head};
+use crate::ops::referenced_files::ReferencedFileError;
+use crate::plan::derive;
 use crate::plan::{KUBERNETES, Plan};
-use crate::spec::{Diagnostics, KubernetesVersion, Limit, Machine};
 use crate::verify::Operation;
 
 /// What every command shares.
@@ -78,9 +78,9 @@ impl Context {
     ///
     /// # Errors
     /// When the file cannot be read, has no name, or only describes a cluster that is to be changed.
-    pub fn name(&self, hold: Hold) -> Result<ClusterName, Failure> {
+    pub fn name(&self, hold: LockMode) -> Result<ClusterName, Failure> {
         let head = self.head()?;
-        if hold == Hold::Change {
+        if hold == LockMode::Change {
             self.may_change(head.changes)?;
         }
         Ok(self.meant_name(head.name))
@@ -103,7 +103,7 @@ impl Context {
         match error {
             ClusterFileError::Wrong(diagnostics) => Failure::wrong_file(diagnostics),
             ClusterFileError::Lab(error) => error.into(),
-            ClusterFileError::Beside(BesideError::Own(_)) => Failure::usage(error)
+            ClusterFileError::Beside(ReferencedFileError::Own(_)) => Failure::usage(error)
                 .hint("give them a directory of their own beside it, such as `manifests`"),
             ClusterFileError::Beside(_) => {
                 Failure::usage(error).hint("nothing was built or changed")
@@ -286,7 +286,7 @@ mod tests {
 
     use super::super::args::Cli;
     use super::super::failure::Kind;
-    use super::super::show::Face;
+    use super::super::show::OutputFormat;
     use super::*;
 
     /// `regent doctor --cluster` went on for as long as nobody knew the name of the cluster's server.
@@ -295,7 +295,7 @@ mod tests {
         let context = Context {
             global: Cli::try_parse_from(["regent", "schema"]).unwrap().global,
             interrupt: CancellationToken::new(),
-            show: Show::start(Face::Plain).unwrap(),
+            show: Show::start(OutputFormat::Plain).unwrap(),
         };
         let begun = Instant::now();
         let told = context.wait("nothing was changed", async {

@@ -11,14 +11,14 @@ use super::context::Context;
 use super::failure::{Failure, Kind, Outcome};
 use super::login::LoginFlags;
 use super::preflight::tell_interfaces;
-use crate::availability;
-use crate::kubernetes::{Access, check_admin_kubeconfig};
-use crate::machine::{self, Finding, State};
-use crate::ops::Hold;
-use crate::preflight;
-use crate::provider::examine_host;
-use crate::recipe::{self, Patience};
-use crate::spec::Destination;
+use crate::clients::kubernetes::{Access, check_admin_kubeconfig};
+use crate::config::Destination;
+use crate::infra::host_checks::{self, Finding, State};
+use crate::infra::provider::examine_host;
+use crate::infra::server_checks;
+use crate::ops::LockMode;
+use crate::reconcile::{self, ObserveTimeouts};
+use crate::verify::availability;
 
 /// Check everything that this machine needs, and say how to mend it
 ///
@@ -76,7 +76,7 @@ impl Doctor {
                 "cannot try whether the processor runs guests: {why}"
             ));
         }
-        let mut findings = machine::examine(&context.global.state, &context.global.store);
+        let mut findings = host_checks::examine(&context.global.state, &context.global.store);
         findings.extend(other_host(context));
         context.print(&table(&findings), &findings)?;
         let missing = findings
@@ -98,7 +98,7 @@ impl Doctor {
         const LEFT: &str = "nothing was changed";
         let findings = match self.is_of_the_file(context) {
             false => context.wait(LEFT, examine_api(self.which.access()))?,
-            true => context.on_site(LEFT, Hold::Look, async |site| {
+            true => context.on_site(LEFT, LockMode::Look, async |site| {
                 let file = &context.global.file;
                 context
                     .events()
@@ -113,17 +113,17 @@ impl Doctor {
                     let expired = check_admin_kubeconfig(&kubeconfig).err();
                     let failure = expired.map_or(failure, Failure::from);
                     let mend = "`regent up --dry-run` shows what would bring it back";
-                    vec![machine::finding(
+                    vec![host_checks::finding(
                         "API",
-                        machine::missing(failure.summary(), mend),
+                        host_checks::missing(failure.summary(), mend),
                     )]
                 });
                 let (api, patience) = (
                     access.connect().await.ok(),
-                    Patience::to_act(site.plan.driver),
+                    ObserveTimeouts::to_act(site.plan.driver),
                 );
-                let world = recipe::observe(&site, api.as_ref(), patience).await?;
-                findings.extend(recipe::examine_disks(&site.plan, &world));
+                let world = reconcile::observe(&site, api.as_ref(), patience).await?;
+                findings.extend(reconcile::examine_disks(&site.plan, &world));
                 Ok(findings)
             })?,
         };
@@ -134,24 +134,25 @@ impl Doctor {
     fn is_of_the_file(&self, context: &Context) -> bool {
         let is_named = self.which.is_named() || std::env::var_os("KUBECONFIG").is_some();
         let has_lab = |name| context.paths(&name).kubeconfig().exists();
-        !is_named && context.name(Hold::Look).is_ok_and(has_lab)
+        !is_named && context.name(LockMode::Look).is_ok_and(has_lab)
     }
 
     fn examine_machines(&self, context: &Context) -> Result<Outcome, Failure> {
         let config = self.ssh_config.as_deref();
         let hosts = self.login.to(&self.ssh);
-        let look = async || Ok(preflight::look(&hosts, self.interface.as_deref(), config).await?);
+        let look =
+            async || Ok(server_checks::look(&hosts, self.interface.as_deref(), config).await?);
         let mut seen = context.wait("nothing was changed", look())?;
         if self.fix {
             seen = context.wait("what was mended stays so", async {
-                match preflight::fix(&seen, config, &context.events()).await {
+                match server_checks::fix(&seen, config, &context.events()).await {
                     true => look().await,
                     false => Ok(seen),
                 }
             })?;
         }
         tell_interfaces(context, &seen);
-        told(context, &preflight::examine(&seen))
+        told(context, &server_checks::examine(&seen))
     }
 }
 

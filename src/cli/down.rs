@@ -10,9 +10,9 @@ use super::failure::{Failure, Kind, Outcome};
 use super::lab::others;
 use super::preflight::take_ways;
 use super::show::duration;
-use crate::lab::Lab;
+use crate::config::Connect;
+use crate::infra::lab::Lab;
 use crate::name::{ClusterName, NodeName};
-use crate::spec::Connect;
 
 /// Remove the lab: every process, mount, namespace, interface and file of it
 ///

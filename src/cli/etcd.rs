@@ -6,8 +6,8 @@ use serde_json::json;
 use super::context::Context;
 use super::failure::{Failure, Outcome};
 use crate::event::mebibytes;
-use crate::ops::Hold;
-use crate::recipe;
+use crate::ops::LockMode;
+use crate::reconcile;
 
 /// Look after the cluster's etcd
 #[derive(Debug, Args)]
@@ -44,8 +44,8 @@ impl Etcd {
 }
 
 fn defrag(context: &Context) -> Result<Outcome, Failure> {
-    let (members, alarms) = context.on_site(LEFT, Hold::Change, async |site| {
-        Ok(recipe::defragment(&site).await?)
+    let (members, alarms) = context.on_site(LEFT, LockMode::Change, async |site| {
+        Ok(reconcile::defragment(&site).await?)
     })?;
     let bytes: u64 = members
         .iter()

@@ -10,9 +10,9 @@ use clap::Args;
 use super::context::Context;
 use super::failure::{Failure, Outcome};
 use super::interrupt;
-use crate::lab::Lab;
-use crate::machine;
-use crate::ops::Hold;
+use crate::infra::host_checks;
+use crate::infra::lab::Lab;
+use crate::ops::LockMode;
 
 /// Run a program inside the lab's network, with KUBECONFIG set
 ///
@@ -36,7 +36,7 @@ pub struct Exec {
 
 impl Exec {
     pub(super) fn run(self, context: &Context) -> Result<Outcome, Failure> {
-        let lab = context.opened(Hold::Look)?.lab;
+        let lab = context.opened(LockMode::Look)?.lab;
         context.warn_of_expiry(lab.paths());
         let mut words = self.command.into_iter();
         let program = words.next().unwrap_or_default();
@@ -57,12 +57,12 @@ pub(super) fn become_program(
     command
         .args(args)
         .env("KUBECONFIG", lab.paths().kubeconfig());
-    for variable in machine::PROXIES {
+    for variable in host_checks::PROXIES {
         // Proxies are for downloads: no lab is reached through one.
         command.env_remove(variable);
     }
     // The user's own, for the user's program.
-    machine::restore_umask();
+    host_checks::restore_umask();
     if !lab.is_remote() {
         return Err(failed(command.exec()));
     }

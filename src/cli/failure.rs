@@ -12,8 +12,8 @@ use serde::Serialize;
 use serde_json::json;
 
 use super::show::colours;
+use crate::config::Diagnostics;
 use crate::event::plain;
-use crate::spec::Diagnostics;
 
 /// How a command ended that did not fail.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

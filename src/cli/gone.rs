@@ -6,11 +6,11 @@ use clap::Args;
 
 use super::context::Context;
 use super::failure::Failure;
-use crate::lab::{Lab, LabPaths};
+use crate::config::{Connect, MachineAddress};
+use crate::infra::lab::{Lab, LabPaths};
+use crate::infra::server_checks;
 use crate::name::NodeName;
 use crate::plan::{NodePlan, Plan};
-use crate::preflight;
-use crate::spec::{Connect, MachineAddress};
 
 /// Nodes whose machines are gone.
 #[derive(Debug, Args)]
@@ -108,7 +108,7 @@ fn check(
         );
     }
     let answers = context.wait("nothing was done yet", async {
-        Ok(preflight::answers(machine).await)
+        Ok(server_checks::answers(machine).await)
     })?;
     match answers {
         true => Err(Failure::usage(format!("{machine} is not gone: it answers"))

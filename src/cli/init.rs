@@ -11,8 +11,8 @@ use super::context::Context;
 use super::failure::{Failure, Outcome};
 use super::login::LoginFlags;
 use super::preflight::tell_interfaces;
-use crate::preflight::{self, LOG_IN};
-use crate::spec::{self, Destination, Machine, TEMPLATE};
+use crate::config::{self, Destination, Machine, TEMPLATE};
+use crate::infra::server_checks::{self, LOG_IN};
 
 /// Write a commented cluster.yaml
 ///
@@ -86,7 +86,7 @@ impl Init {
     fn of_servers(&self, context: &Context, endpoint: Ipv4Addr) -> Result<String, Failure> {
         const LEFT: &str = "no file was written";
         let hosts = self.login.to(self.ssh.iter().chain(&self.workers));
-        let look = preflight::look(&hosts, self.interface.as_deref(), None);
+        let look = server_checks::look(&hosts, self.interface.as_deref(), None);
         let seen = context.wait(LEFT, async { Ok(look.await?) })?;
         if !seen.closed.is_empty() {
             let closed = seen
@@ -96,8 +96,8 @@ impl Init {
             return Err(Failure::machine(closed.collect::<Vec<_>>().join("\n")).hint(LOG_IN));
         }
         tell_interfaces(context, &seen);
-        let text = preflight::describe(&seen.machines, self.ssh.len(), endpoint)?;
-        let loaded = spec::load(&text, context.global.file.as_str(), &Machine::default());
+        let text = server_checks::describe(&seen.machines, self.ssh.len(), endpoint)?;
+        let loaded = config::load(&text, context.global.file.as_str(), &Machine::default());
         let loaded = loaded.map_err(|wrong| Failure::wrong_file(wrong).hint(LEFT))?;
         context.warn(&loaded.warnings);
         Ok(text)

@@ -7,9 +7,9 @@ use super::args::spelt;
 use super::context::Context;
 use super::failure::{Failure, Outcome};
 use super::lab;
-use crate::ops::Hold;
-use crate::recipe::{self, ADMINISTRATORS};
-use crate::spec::Period;
+use crate::config::Period;
+use crate::ops::LockMode;
+use crate::reconcile::{self, ADMINISTRATORS};
 
 /// Print the administrator's kubeconfig, or one for somebody else, which ends
 ///
@@ -49,7 +49,7 @@ impl Kubeconfig {
         if let Some(user) = &self.user {
             return self.sign(context, user);
         }
-        let paths = context.paths(&context.name(Hold::Look)?);
+        let paths = context.paths(&context.name(LockMode::Look)?);
         let path = paths.kubeconfig();
         context.warn_of_expiry(&paths);
         if self.path {
@@ -62,8 +62,8 @@ impl Kubeconfig {
     /// Has one signed for somebody.
     fn sign(&self, context: &Context, user: &str) -> Result<Outcome, Failure> {
         let lives = self.ttl.duration();
-        let text = context.on_site("nothing was changed", Hold::Look, async |site| {
-            Ok(recipe::kubeconfig(&site, user, &self.group, lives).await?)
+        let text = context.on_site("nothing was changed", LockMode::Look, async |site| {
+            Ok(reconcile::kubeconfig(&site, user, &self.group, lives).await?)
         })?;
         context.done(&text, &json!({ "user": user, "kubeconfig": text }))
     }

@@ -6,7 +6,7 @@ use super::context::Context;
 use super::exec::become_program;
 use super::failure::{Failure, Outcome};
 use super::lab;
-use crate::ops::Hold;
+use crate::ops::LockMode;
 use crate::program;
 
 /// Run the cluster's own kubectl inside the lab's network
@@ -28,7 +28,7 @@ pub struct Kubectl {
 
 impl Kubectl {
     pub(super) fn run(self, context: &Context) -> Result<Outcome, Failure> {
-        let opened = context.opened(Hold::Look)?;
+        let opened = context.opened(LockMode::Look)?;
         // The one that the nodes have, from the store that they were made of; for nodes that somebody else has made the user's own.
         let image = opened.record.image.as_ref();
         let kubectl = image.map(|image| image.root.join("usr/bin/kubectl"));

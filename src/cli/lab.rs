@@ -8,19 +8,19 @@ use camino::Utf8PathBuf;
 use super::args::Global;
 use super::context::Context;
 use super::failure::Failure;
-use crate::cluster_file::ClusterFile;
+use crate::clients::kubernetes;
+use crate::config::{Consent, DriverDecision, Machine};
 use crate::file::ReadError;
-use crate::image::{self, MachineImage, NodeImage};
-use crate::kubernetes;
-use crate::lab::{Lab, LabError, LabPaths};
-use crate::machine::{self, Guests};
+use crate::infra::host_checks::{self, Guests};
+use crate::infra::lab::{Lab, LabError, LabPaths};
+use crate::infra::node::Node;
+use crate::infra::site::Site;
 use crate::name::{ClusterName, NodeName};
-use crate::node::Node;
-use crate::ops::{self, Hold, Opened};
+use crate::ops::cluster_file::ClusterFile;
+use crate::ops::{self, LockMode, Opened};
 use crate::plan::Plan;
-use crate::render::libvirt::Accelerator;
-use crate::site::Site;
-use crate::spec::{Consent, DriverDecision, Machine};
+use crate::plan::render::libvirt::Accelerator;
+use crate::store::image::{self, MachineImage, NodeImage};
 
 /// What an interrupted build leaves.
 const BUILT: &str = "what was built is kept, the rest is built the next time";
@@ -33,7 +33,7 @@ impl Context {
 
     /// Opens the running lab of the command's file, of which it needs nothing but the name, and says where the file
     /// differs from what runs.
-    pub(super) fn opened(&self, hold: Hold) -> Result<Opened, Failure> {
+    pub(super) fn opened(&self, hold: LockMode) -> Result<Opened, Failure> {
         let (opened, differs) = self.opened_quietly(hold)?;
         // With --json standard output has its one form.
         if let Some(differs) = differs
@@ -55,12 +55,15 @@ impl Context {
     }
 
     /// The same for a command that says by itself where the file differs.
-    pub(super) fn opened_quietly(&self, hold: Hold) -> Result<(Opened, Option<String>), Failure> {
+    pub(super) fn opened_quietly(
+        &self,
+        hold: LockMode,
+    ) -> Result<(Opened, Option<String>), Failure> {
         let path = &self.global.file;
         let paths = self.paths(&self.name(hold)?);
         if !paths.root().exists() && path.is_file() {
             // That the file refuses changes may be why there is none.
-            self.name(Hold::Change)?;
+            self.name(LockMode::Change)?;
         }
         let mut opened = ops::open(&paths, hold).map_err(|error| match others(&paths) {
             Some(others) => Failure::from(error).hint(others),
@@ -115,21 +118,21 @@ impl Context {
                 driver,
                 reason: "its lab has them".to_owned(),
             },
-            None => machine::guests(&self.global.state)?.decision(),
+            None => host_checks::guests(&self.global.state)?.decision(),
         })
     }
 
     /// Finds out whether this machine runs guests, unless that is known or out of the question.
     pub(super) fn try_guest(&self) -> Result<(), Failure> {
         let Global { state, store, .. } = self.global.clone();
-        if machine::guests(&state)? != Guests::Untried {
+        if host_checks::guests(&state)? != Guests::Untried {
             return Ok(());
         }
         let events = self.events();
         self.blocking(BUILT, move || {
             let (kernel, initrd) = image::realise_kernel(&store, &events)?;
             events.note("booting a small guest, once, to see whether the processor runs it");
-            machine::try_guest(&state, &kernel, &initrd)?;
+            host_checks::try_guest(&state, &kernel, &initrd)?;
             Ok::<_, Failure>(())
         })
     }
@@ -150,11 +153,11 @@ impl Context {
         };
         let state = self.global.state.clone();
         let accelerator = self.blocking(BUILT, move || {
-            machine::accelerator(&state, &kernel, &initrd)
+            host_checks::accelerator(&state, &kernel, &initrd)
         })?;
         if accelerator == Accelerator::Emulated {
-            let guests = machine::guests(&self.global.state)?.decision();
-            let doubt = machine::emulation_doubt().map(|doubt| format!("; {doubt}"));
+            let guests = host_checks::guests(&self.global.state)?.decision();
+            let doubt = host_checks::emulation_doubt().map(|doubt| format!("; {doubt}"));
             self.events().warn(format!(
                 "processors are emulated, at a tenth of the speed or less: {}{}",
                 guests.reason,
@@ -169,7 +172,7 @@ impl Context {
     pub(super) fn on_site<T>(
         &self,
         left: &str,
-        hold: Hold,
+        hold: LockMode,
         work: impl AsyncFnOnce(Site) -> Result<T, Failure>,
     ) -> Result<T, Failure> {
         let opened = self.opened(hold)?;

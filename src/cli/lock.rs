@@ -5,8 +5,8 @@ use serde_json::json;
 
 use super::context::Context;
 use super::failure::{Failure, Outcome};
-use crate::image;
-use crate::spec::KubernetesVersion;
+use crate::config::KubernetesVersion;
+use crate::store::image;
 
 /// Check the lock file, or write it anew
 ///

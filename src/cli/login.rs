@@ -3,7 +3,7 @@
 use camino::Utf8PathBuf;
 use clap::Args;
 
-use crate::spec::{Destination, Jump, SshSpec};
+use crate::config::{Destination, Jump, SshSpec};
 
 /// What `[USER@]HOST[:PORT]` does not say.
 #[derive(Debug, Args)]

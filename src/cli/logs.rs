@@ -5,7 +5,7 @@ use clap::Args;
 use super::context::Context;
 use super::failure::{Failure, Outcome};
 use super::lab;
-use crate::ops::Hold;
+use crate::ops::LockMode;
 
 /// Show a node's journal
 #[derive(Debug, Args)]
@@ -36,7 +36,7 @@ impl Logs {
         if context.global.json {
             journal.push("--output=json".to_owned());
         }
-        let output = context.on_site("nothing was changed", Hold::Look, async |site| {
+        let output = context.on_site("nothing was changed", LockMode::Look, async |site| {
             let name = self.node.of(|name| site.node(name).is_some());
             let journal = lab::node(&site, &name)?.command(&journal).run().await;
             journal.map_err(|error| {

@@ -10,11 +10,11 @@ use super::context::Context;
 use super::failure::{Failure, Outcome};
 use super::lab;
 
-use crate::fault::{self, Component, Fault, Impairment};
+use crate::infra::fault::{self, Component, Fault, Impairment};
+use crate::infra::provider::{self, Strength};
+use crate::infra::site::Site;
 use crate::name::{NameError, NodeName};
-use crate::ops::Hold;
-use crate::provider::{self, Strength};
-use crate::site::Site;
+use crate::ops::LockMode;
 
 /// Do something to a node, as a fault would
 #[derive(Debug, Args)]
@@ -173,7 +173,7 @@ impl Node {
         let (target, deed) = self.verb.deed();
         let name = context.on_site(
             "`regent status` shows what became of the node",
-            Hold::Change,
+            LockMode::Change,
             async |site| {
                 let name = target.node.of(|name| site.node(name).is_some());
                 lab::node(&site, &name)?;

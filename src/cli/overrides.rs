@@ -2,7 +2,7 @@
 
 use clap::{Args, ValueEnum};
 
-use crate::site::{Overrides, SkippableCheck};
+use crate::infra::site::{Overrides, SkippableCheck};
 
 #[derive(Debug, Args)]
 pub(super) struct OverrideArgs {

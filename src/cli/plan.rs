@@ -6,12 +6,12 @@ use serde_json::json;
 
 use super::context::Context;
 use super::failure::{Failure, Outcome};
+use crate::config::{Connect, DriverChoice, DriverDecision, Machine};
 use crate::file::remove_directory;
 use crate::name::NodeName;
 use crate::plan;
-use crate::recipe;
-use crate::render;
-use crate::spec::{Connect, DriverChoice, DriverDecision, Machine};
+use crate::plan::render;
+use crate::reconcile;
 
 /// Show what `up` would make: nodes, addresses, files, steps
 ///
@@ -34,9 +34,9 @@ impl Plan {
         if !context.global.json {
             context.warn(&file.warnings);
         }
-        let steps: Vec<String> = recipe::steps(&file.plan)
+        let steps: Vec<String> = reconcile::steps(&file.plan)
             .iter()
-            .map(recipe::Action::describe)
+            .map(reconcile::Action::describe)
             .collect();
         let Some(out) = self.out else {
             let mut summary = plan::summary(&file.plan, &steps);

@@ -6,12 +6,12 @@ use futures::future::{join, join_all};
 
 use super::context::Context;
 use super::failure::Failure;
+use crate::config::MachineAddress;
 use crate::event::chain;
-use crate::lab::{Lab, LabPaths, Record};
-use crate::machine::{Finding, State};
+use crate::infra::host_checks::{Finding, State};
+use crate::infra::lab::{Lab, LabPaths, Record};
+use crate::infra::server_checks::{self, LookError, Seen};
 use crate::plan::{NodePlan, Plan};
-use crate::preflight::{self, LookError, Seen};
-use crate::spec::MachineAddress;
 
 /// Looks at machines that exist before anything is put on them; all that is in the way is told at once.
 pub(super) fn look_at_machines(
@@ -44,7 +44,7 @@ pub(super) fn look_at_machines(
             "`loadBalancer.address` has to be a free one, which a load balancer takes".to_owned(),
         );
     }
-    for Finding { subject, state } in preflight::obstacles(&seen, plan) {
+    for Finding { subject, state } in server_checks::obstacles(&seen, plan) {
         match state {
             State::Missing {
                 what: one,
@@ -74,15 +74,15 @@ async fn look(
 ) -> Result<(Seen, bool), LookError> {
     let first = nodes.iter().find_map(|node| node.machine.as_ref());
     let (Some(address), Some(first)) = (address, first) else {
-        return Ok((preflight::look_at_nodes(nodes, members).await?, false));
+        return Ok((server_checks::look_at_nodes(nodes, members).await?, false));
     };
-    let asked = preflight::is_taken(&first.login, address);
-    let (seen, taken) = join(preflight::look_at_nodes(nodes, members), asked).await;
+    let asked = server_checks::is_taken(&first.login, address);
+    let (seen, taken) = join(server_checks::look_at_nodes(nodes, members), asked).await;
     let seen = seen?;
     let taken = match (taken, seen.machines.first()) {
         (Ok(taken), _) => taken,
         // That one cannot be logged in to, which the look tells.
-        (Err(_), Some(other)) => preflight::is_taken(&other.host, address).await?,
+        (Err(_), Some(other)) => server_checks::is_taken(&other.host, address).await?,
         (Err(_), None) => false,
     };
     Ok((seen, taken))
@@ -100,8 +100,8 @@ pub(super) fn take_ways(context: &Context, paths: &LabPaths, plan: &Plan) -> Res
         return Ok(());
     }
     let worse = ways.into_iter().map(async |[old, new]| {
-        let why = preflight::lets_in(new).await.err()?;
-        preflight::lets_in(old).await.ok().map(|()| chain(&why))
+        let why = server_checks::lets_in(new).await.err()?;
+        server_checks::lets_in(old).await.ok().map(|()| chain(&why))
     });
     let worse = context.wait("nothing was done yet", async { Ok(join_all(worse).await) })?;
     match worse.into_iter().flatten().collect::<Vec<_>>() {
@@ -117,7 +117,7 @@ pub(super) fn closed<'a>(
     machines: impl Iterator<Item = &'a MachineAddress>,
 ) -> Result<Vec<String>, Failure> {
     context.wait("nothing was done yet", async {
-        let tried = join_all(machines.map(preflight::lets_in)).await;
+        let tried = join_all(machines.map(server_checks::lets_in)).await;
         let failed = tried.into_iter().filter_map(Result::err);
         Ok(failed.map(|error| chain(&error)).collect())
     })

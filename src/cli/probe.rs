@@ -7,7 +7,7 @@ use super::any_cluster::AnyCluster;
 use super::args::spelt;
 use super::context::Context;
 use super::failure::{Failure, Outcome};
-use crate::spec::{Limit, parse_label};
+use crate::config::{Limit, parse_label};
 use crate::verify::{self, Operation, Watched};
 
 /// Watch what clients of any cluster go through

@@ -10,12 +10,12 @@ use super::failure::{Failure, Outcome};
 use super::restore::FromBackup;
 use super::twin::{self, Twin};
 use super::verify::{self, FaultArgs};
-use crate::derive;
-use crate::lab::{LabPaths, Record};
+use crate::config::{KubernetesVersion, Limit, Machine};
+use crate::infra::lab::{LabPaths, Record};
 use crate::ops::{self, OpsError};
+use crate::plan::derive;
 use crate::plan::{Plan, difference};
-use crate::recipe;
-use crate::spec::{KubernetesVersion, Limit, Machine};
+use crate::reconcile;
 
 /// The word in the place of a command that stands for `regent up` with another version of Kubernetes in the file.
 const UPGRADE: &str = "upgrade";
@@ -108,7 +108,7 @@ impl Rehearse {
                     context
                         .or_interrupt(
                             twin::LEFT,
-                            recipe::part_secrets(&site, self.without_secrets),
+                            reconcile::part_secrets(&site, self.without_secrets),
                         )
                         .await?;
                 }
@@ -217,7 +217,7 @@ mod tests {
 
     #[test]
     fn no_twin_is_made_for_a_fault_that_it_cannot_suffer() {
-        let twin = crate::derive::tests::planned(|spec| spec.control_plane.count = 1);
+        let twin = crate::plan::derive::tests::planned(|spec| spec.control_plane.count = 1);
         for (fault, possible) in [
             ("etcd-partition", false),
             ("power-cut", true),

@@ -12,8 +12,8 @@ use super::node::NodeArg;
 use super::overrides::OverrideArgs;
 use super::show::duration;
 use super::up;
-use crate::ops::Hold;
-use crate::recipe;
+use crate::ops::LockMode;
+use crate::reconcile;
 
 /// Recreate a node: drain it, delete it with its disk, and join a new one of the same name
 ///
@@ -45,8 +45,8 @@ impl Replace {
     pub(super) fn run(self, context: &Context) -> Result<Outcome, Failure> {
         let begin = Instant::now();
         let (left, hold) = match self.dry_run {
-            true => ("nothing was changed", Hold::Look),
-            false => (LEFT, Hold::Change),
+            true => ("nothing was changed", LockMode::Look),
+            false => (LEFT, LockMode::Change),
         };
         let (name, preview) = context.on_site(left, hold, async |mut site| {
             let name = self.node.of(|name| site.plan.node(name).is_some());
@@ -56,10 +56,10 @@ impl Replace {
             site.overrides = self.preflight.overrides();
             let image = lab::boots(&site)?;
             if self.dry_run {
-                let preview = recipe::preview_replace(&site, &image, &name).await?;
+                let preview = reconcile::preview_replace(&site, &image, &name).await?;
                 return Ok((name, Some(preview)));
             }
-            recipe::replace(&site, &image, &name).await?;
+            reconcile::replace(&site, &image, &name).await?;
             Ok((name, None))
         })?;
         if let Some(preview) = preview {

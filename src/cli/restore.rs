@@ -17,13 +17,13 @@ use super::lab;
 use super::node::NodeArg;
 use super::show::duration;
 use super::up::show;
-use crate::image::NodeImage;
-use crate::kubernetes;
-use crate::lab::Record;
+use crate::clients::kubernetes;
+use crate::infra::lab::Record;
 use crate::name::NodeName;
-use crate::ops::{self, Hold};
+use crate::ops::{self, LockMode};
 use crate::plan::Plan;
-use crate::recipe::{self, BackupError, OpenedBackup, Survivor};
+use crate::reconcile::{self, BackupError, OpenedBackup, Survivor};
+use crate::store::image::NodeImage;
 
 /// Bring back a cluster whose etcd has lost its quorum for good
 ///
@@ -154,27 +154,27 @@ const LEFT: &str =
 impl Restore {
     pub(super) fn run(self, context: &Context) -> Result<Outcome, Failure> {
         let begin = Instant::now();
-        let record = Record::read(&context.paths(&context.name(Hold::Look)?))?;
+        let record = Record::read(&context.paths(&context.name(LockMode::Look)?))?;
         // A cluster that was only adopted has no image yet.
         let plan = record.and_then(|record| record.plan.filter(|_| record.image.is_none()));
         let built = plan.map(|plan| context.image(&plan)).transpose()?;
         if self.dry_run {
-            let preview = context.on_site("nothing was changed", Hold::Look, async |site| {
+            let preview = context.on_site("nothing was changed", LockMode::Look, async |site| {
                 let image = built.map_or_else(|| lab::boots(&site), Ok)?;
                 let backup = self.from.open(&image, &site.plan, &site.kubeconfig())?;
                 let lost = self.lost.names(&site.plan)?;
-                Ok(recipe::preview_restore(&site, lost, backup.is_some()).await?)
+                Ok(reconcile::preview_restore(&site, lost, backup.is_some()).await?)
             })?;
             return show(context, preview);
         }
-        let restored = context.on_site(LEFT, Hold::Change, async |site| {
+        let restored = context.on_site(LEFT, LockMode::Change, async |site| {
             if let Some(image) = &built {
                 ops::retain(&site.lab, &context.global.store, image)?;
             }
             let image = lab::boots(&site)?;
             let backup = self.from.open(&image, &site.plan, &site.kubeconfig())?;
             let lost = self.lost.names(&site.plan)?;
-            Ok(recipe::restore(&site, &image, &lost, backup).await?)
+            Ok(reconcile::restore(&site, &image, &lost, backup).await?)
         })?;
         let elapsed = begin.elapsed();
         let from = restored
@@ -187,7 +187,7 @@ impl Restore {
         context.done(
             &format!("the cluster is up ({}){from}\n", duration(elapsed)),
             &json!({
-                "restored": restored.outcome == recipe::Outcome::Changed,
+                "restored": restored.outcome == reconcile::Outcome::Changed,
                 "seconds": elapsed.as_secs_f64(),
                 "survivor": restored.survivor,
             }),

@@ -10,10 +10,10 @@ use super::failure::{Failure, Outcome};
 use super::lab;
 use super::overrides::OverrideArgs;
 use super::show::duration;
-use crate::lab::Record;
-use crate::ops::{Hold, Opened};
+use crate::infra::lab::Record;
+use crate::ops::{LockMode, Opened};
 use crate::plan::Plan;
-use crate::recipe::{self, Accepted};
+use crate::reconcile::{self, UpOptions};
 
 /// Take back an `up` that has not come to its end: the cluster becomes again what it was before
 ///
@@ -36,7 +36,7 @@ const LEFT: &str = "what was begun is kept: `regent rollback` goes on, `regent u
 impl Rollback {
     pub(super) fn run(self, context: &Context) -> Result<Outcome, Failure> {
         let begin = Instant::now();
-        let opened = context.opened(Hold::Change)?;
+        let opened = context.opened(LockMode::Change)?;
         let before = before(&opened.record)?.clone();
         let opened = Opened {
             plan: before,
@@ -47,8 +47,8 @@ impl Rollback {
             let record = site.lab.record();
             let image = record.image_for(&site.plan);
             let image = image.ok_or_else(lab::no_image)?.clone();
-            let accepted = Accepted::default();
-            let up = recipe::up(&site, &image, &accepted);
+            let accepted = UpOptions::default();
+            let up = reconcile::up(&site, &image, &accepted);
             context.or_interrupt(LEFT, up).await.map(drop)
         })?;
         let elapsed = begin.elapsed();

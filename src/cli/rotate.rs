@@ -6,10 +6,10 @@ use serde_json::json;
 
 use super::context::Context;
 use super::failure::{Failure, Outcome};
-use crate::ops::Hold;
-use crate::recipe;
-use crate::recipe::preflight::{Rotation, require_for_rotation};
-use crate::spec::long_duration;
+use crate::config::long_duration;
+use crate::ops::LockMode;
+use crate::reconcile;
+use crate::reconcile::preflight::{Rotation, require_for_rotation};
 
 /// Put a new key in the place of one that the cluster has
 ///
@@ -63,10 +63,10 @@ impl Rotate {
 
 fn authorities(context: &Context) -> Result<Outcome, Failure> {
     let left = "every certificate is good; `regent rotate ca` goes on";
-    let authorities = context.on_site(left, Hold::Change, async |site| {
-        recipe::check_whole(&site)?;
+    let authorities = context.on_site(left, LockMode::Change, async |site| {
+        reconcile::check_whole(&site)?;
         require_for_rotation(&site, Rotation::Authorities).await?;
-        Ok(recipe::rotate_authorities(&site).await?)
+        Ok(reconcile::rotate_authorities(&site).await?)
     })?;
     let old = match authorities.old_trusted {
         true => {
@@ -81,10 +81,10 @@ fn authorities(context: &Context) -> Result<Outcome, Failure> {
 
 fn secrets_key(context: &Context) -> Result<Outcome, Failure> {
     let left = "every Secret can be read; `regent rotate secrets-key` goes on";
-    let rotated = context.on_site(left, Hold::Change, async |site| {
-        recipe::check_whole(&site)?;
+    let rotated = context.on_site(left, LockMode::Change, async |site| {
+        reconcile::check_whole(&site)?;
         require_for_rotation(&site, Rotation::SecretsKey).await?;
-        Ok(recipe::rotate_secrets_key(&site).await?)
+        Ok(reconcile::rotate_secrets_key(&site).await?)
     })?;
     context.done(
         &format!(
@@ -100,9 +100,9 @@ fn service_account_key(
     token_lifetime: Option<SignedDuration>,
 ) -> Result<Outcome, Failure> {
     let left = "every token is good; `regent rotate service-account-key` goes on";
-    let signed = context.on_site(left, Hold::Change, async |site| {
-        recipe::check_whole(&site)?;
-        Ok(recipe::rotate_service_account_key_with(&site, token_lifetime).await?)
+    let signed = context.on_site(left, LockMode::Change, async |site| {
+        reconcile::check_whole(&site)?;
+        Ok(reconcile::rotate_service_account_key_with(&site, token_lifetime).await?)
     })?;
     let old = match signed.old_until {
         Some(until) => format!(

@@ -9,9 +9,9 @@ use super::args::{Cli, Command, Global, TWIN};
 use super::context::Context;
 use super::failure::{Failure, Outcome};
 use super::interrupt;
-use super::show::{Face, Show};
-use crate::image::LOCKED_VARIABLE;
+use super::show::{OutputFormat, Show};
 use crate::program;
+use crate::store::image::LOCKED_VARIABLE;
 
 /// Parses `args`, runs the command, shows what went wrong, and returns the process's exit code.
 pub fn run(args: impl IntoIterator<Item = OsString>) -> u8 {
@@ -68,7 +68,7 @@ fn context(global: Global, same_lab: &str) -> Result<Context, Failure> {
             ..global
         },
         interrupt: interrupt::listen(global.json)?,
-        show: Show::start(Face::choose(global.json))?.of_lab(same_lab),
+        show: Show::start(OutputFormat::choose(global.json))?.of_lab(same_lab),
     })
 }
 

@@ -4,7 +4,7 @@ use clap::Args;
 
 use super::context::Context;
 use super::failure::{Failure, Outcome};
-use crate::spec;
+use crate::config;
 
 /// Print the JSON Schema of cluster.yaml
 #[derive(Debug, Args)]
@@ -19,7 +19,7 @@ pub struct Schema {}
 impl Schema {
     pub(super) fn run(self, context: &Context) -> Result<Outcome, Failure> {
         let schema =
-            serde_json::to_string_pretty(&spec::json_schema()).map_err(Failure::operation)?;
+            serde_json::to_string_pretty(&config::json_schema()).map_err(Failure::operation)?;
         context.print_raw(format!("{schema}\n").as_bytes())?;
         Ok(Outcome::Done)
     }

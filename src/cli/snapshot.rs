@@ -10,9 +10,9 @@ use serde_json::json;
 use super::context::Context;
 use super::failure::{Failure, Outcome};
 use super::show::duration;
-use crate::lab;
+use crate::infra::lab;
 use crate::name::SnapshotName;
-use crate::ops::{self, Hold};
+use crate::ops::{self, LockMode};
 
 /// Keep the whole lab as it is now, and bring it back later
 ///
@@ -63,7 +63,7 @@ impl Snapshot {
             Verb::List => list(context),
             Verb::Rm { name } => {
                 context.need_root()?;
-                let paths = context.paths(&context.name(Hold::Look)?);
+                let paths = context.paths(&context.name(LockMode::Look)?);
                 lab::Snapshot::remove(&paths, &name)?;
                 context.done(&format!("`{name}` is gone\n"), &json!({ "removed": name }))
             }
@@ -72,7 +72,7 @@ impl Snapshot {
 }
 
 fn save(context: &Context, name: &SnapshotName) -> Result<Outcome, Failure> {
-    let opened = context.opened(Hold::Change)?;
+    let opened = context.opened(LockMode::Change)?;
     // An interrupt waits until the nodes go on.
     let (snapshot, still) = context.on_opened(opened, async |site| {
         Ok(ops::save(&site, &context.global.store, name).await?)
@@ -105,7 +105,7 @@ fn restore(context: &Context, name: &SnapshotName) -> Result<Outcome, Failure> {
 /// Has the lab be as a snapshot has it, until every check holds; returns when its API first answered. This thread stays in the lab's network.
 pub(super) fn bring_back(context: &Context, name: &SnapshotName) -> Result<Instant, Failure> {
     context.need_root()?;
-    let paths = context.paths(&context.name(Hold::Change)?);
+    let paths = context.paths(&context.name(LockMode::Change)?);
     let (lab, plan, image) = {
         let (store, name, events) = (context.global.store.clone(), name.clone(), context.events());
         let paths = paths.clone();
@@ -120,7 +120,7 @@ pub(super) fn bring_back(context: &Context, name: &SnapshotName) -> Result<Insta
 
 fn list(context: &Context) -> Result<Outcome, Failure> {
     context.need_root()?;
-    let (all, damaged) = lab::Snapshot::all(&context.paths(&context.name(Hold::Look)?));
+    let (all, damaged) = lab::Snapshot::all(&context.paths(&context.name(LockMode::Look)?));
     let mut text = String::new();
     for snapshot in &all {
         let made = snapshot.made.strftime("%F %T UTC");
@@ -143,7 +143,7 @@ mod tests {
     use camino::Utf8Path;
 
     use super::*;
-    use crate::lab::LabPaths;
+    use crate::infra::lab::LabPaths;
 
     /// It said that `regent down` removes the lab, which is sound, and showed none of the others.
     #[test]

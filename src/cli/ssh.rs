@@ -11,11 +11,11 @@ use super::exec::become_program;
 use super::failure::{Failure, Outcome};
 use super::lab::no_such_node;
 use crate::file::write_whole;
-use crate::lab::Lab;
-use crate::ops::Hold;
+use crate::infra::lab::Lab;
+use crate::infra::provider;
+use crate::infra::site::SiteError;
+use crate::ops::LockMode;
 use crate::plan::NodePlan;
-use crate::provider;
-use crate::site::SiteError;
 
 /// Log in to a node, or run a command there
 ///
@@ -40,7 +40,7 @@ pub struct Ssh {
 
 impl Ssh {
     pub(super) fn run(self, context: &Context) -> Result<Outcome, Failure> {
-        let opened = context.opened(Hold::Look)?;
+        let opened = context.opened(LockMode::Look)?;
         let name = self.node.of(|name| opened.node(name).is_some());
         let node = opened
             .node(&name)

@@ -4,11 +4,11 @@ use clap::Args;
 
 use super::context::Context;
 use super::failure::{Failure, Outcome};
-use crate::lab::ActiveFault;
+use crate::infra::lab::ActiveFault;
 use crate::name::NodeName;
-use crate::ops::{self, Hold, Report};
+use crate::ops::{self, LockMode, Report};
 use crate::plan::NodeRole;
-use crate::recipe;
+use crate::reconcile;
 
 /// Show the nodes, the load balancer's servers and the etcd members
 ///
@@ -22,7 +22,7 @@ pub struct Status {}
 
 impl Status {
     pub(super) fn run(self, context: &Context) -> Result<Outcome, Failure> {
-        let (opened, differs) = context.opened_quietly(Hold::Look)?;
+        let (opened, differs) = context.opened_quietly(LockMode::Look)?;
         let record = opened.record.clone();
         let report = context.on_opened(opened, async |site| {
             let report = async { Ok::<_, Failure>(ops::report(&site, &record, differs).await) };
@@ -58,7 +58,7 @@ fn text(report: &Report) -> String {
     text
 }
 
-fn table(status: &recipe::Status) -> String {
+fn table(status: &reconcile::Status) -> String {
     let mut rows = vec![
         [
             "NODE", "ROLE", "ADDRESS", "DOMAIN", "READY", "ETCD", "BALANCED",
@@ -77,7 +77,7 @@ fn table(status: &recipe::Status) -> String {
         ]
     }));
     let mut text = columns(&rows);
-    if let Some(recipe::Endpoint {
+    if let Some(reconcile::Endpoint {
         address,
         external,
         holders,
@@ -122,9 +122,9 @@ fn table(status: &recipe::Status) -> String {
 }
 
 /// Each certificate that ends within the month, with what helps; else the first to end.
-fn expiries(all: &[recipe::Expiry], mend: &str) -> String {
-    let line = |one: &recipe::Expiry, when: &str, mend: &str| {
-        let recipe::Expiry {
+fn expiries(all: &[reconcile::Expiry], mend: &str) -> String {
+    let line = |one: &reconcile::Expiry, when: &str, mend: &str| {
+        let reconcile::Expiry {
             node, subject, end, ..
         } = one;
         let end = end.strftime("%F");
@@ -138,7 +138,7 @@ fn expiries(all: &[recipe::Expiry], mend: &str) -> String {
     }
 }
 
-fn kept(backups: &recipe::Backups) -> String {
+fn kept(backups: &reconcile::Backups) -> String {
     let newest = match (&backups.newest, &backups.node) {
         (Some(name), Some(node)) => format!("the newest is {name}, on {node}"),
         _ => "none yet".to_owned(),
@@ -200,7 +200,7 @@ mod tests {
             ..ActiveFault::now("m1".parse().unwrap(), "pause", "regent node resume m1")
         };
         let report = Report {
-            status: recipe::Status {
+            status: reconcile::Status {
                 nodes: Vec::new(),
                 endpoint: None,
                 etcd: Default::default(),
@@ -225,13 +225,13 @@ mod tests {
 
     #[test]
     fn what_ends_soon_is_told_and_else_what_ends_first() {
-        let ends = |subject: &str, day: u8, soon: bool| recipe::Expiry {
+        let ends = |subject: &str, day: u8, soon: bool| reconcile::Expiry {
             node: "m1".parse().unwrap(),
             subject: format!("CN={subject}"),
             end: format!("2027-01-0{day}T00:00:00Z").parse().unwrap(),
             soon,
         };
-        let told = |all: &[recipe::Expiry]| expiries(all, "; mend it");
+        let told = |all: &[reconcile::Expiry]| expiries(all, "; mend it");
         assert_eq!(told(&[]), "");
         assert_eq!(
             told(&[ends("b", 9, false), ends("a", 8, false)]),

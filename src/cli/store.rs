@@ -6,9 +6,9 @@ use clap::{Args, Subcommand};
 
 use super::context::Context;
 use super::failure::{Failure, Outcome};
+use crate::config::{Driver, Versions};
 use crate::event::{Events, mebibytes};
-use crate::image::{self, Lock, Selector};
-use crate::spec::{Driver, Versions};
+use crate::store::image::{self, Lock, Selector};
 use crate::store::{self, Checked};
 
 /// Look after the store of built and fetched things

@@ -9,12 +9,12 @@ use super::context::Context;
 use super::failure::Failure;
 use super::restore::FromBackup;
 use super::{lab, up};
+use crate::config::{Connect, KubernetesVersion, Limit};
 use crate::event::Events;
-use crate::lab::{Lab, LabPaths};
-use crate::ops::{self, Hold, Opened};
+use crate::infra::lab::{Lab, LabPaths};
+use crate::ops::{self, LockMode, Opened};
 use crate::plan::Plan;
-use crate::recipe::Accepted;
-use crate::spec::{Connect, KubernetesVersion, Limit};
+use crate::reconcile::UpOptions;
 use crate::verify::Operation;
 
 /// What an interrupt leaves.
@@ -25,7 +25,7 @@ const WIND_UP: Duration = Duration::from_secs(20);
 
 /// A twin that is to be made.
 pub(super) struct Twin<'a> {
-    /// What it is: see [`twin`](crate::derive::twin).
+    /// What it is: see [`twin`](crate::plan::derive::twin).
     pub(super) plan: Plan,
     /// The backup that has its data, where one is named.
     pub(super) from: &'a FromBackup,
@@ -42,11 +42,11 @@ impl Twin<'_> {
     ) -> Result<T, Failure> {
         let paths = context.paths(&self.plan.cluster);
         if paths.root().exists() {
-            let there = format!("`{}` has a twin already", context.name(Hold::Look)?);
+            let there = format!("`{}` has a twin already", context.name(LockMode::Look)?);
             return Err(Failure::operation(there).hint("`regent --twin down` removes it"));
         }
         // A command that escapes from the twin finds the cluster held.
-        let _held = Lab::hold(&context.paths(&context.name(Hold::Look)?))?;
+        let _held = Lab::hold(&context.paths(&context.name(LockMode::Look)?))?;
         let mut twins = Context {
             global: context.global.clone(),
             interrupt: context.interrupt.clone(),
@@ -55,9 +55,9 @@ impl Twin<'_> {
         twins.global.twin = true;
         let made_and_worked = || {
             twins.events().note("making the cluster's twin");
-            let defaults = (&Accepted::default(), Default::default());
+            let defaults = (&UpOptions::default(), Default::default());
             up::bring(&twins, &paths, self.plan, defaults, self.from, LEFT)?;
-            work(&twins, ops::open(&paths, Hold::Change)?)
+            work(&twins, ops::open(&paths, LockMode::Change)?)
         };
         // Whoever works in a lab stays in its network; and the twin goes whatever becomes of him.
         let outcome = catch_unwind(AssertUnwindSafe(|| lab::apart(made_and_worked)));

@@ -14,14 +14,14 @@ use super::overrides::OverrideArgs;
 use super::preflight::{look_at_machines, take_ways};
 use super::restore::{FromBackup, Lost};
 use super::show::duration;
-use crate::lab::{LabPaths, Record};
-use crate::machine::{self, Finding, State};
-use crate::ops::{self, Hold, OpsError};
+use crate::config::{Connect, Driver, DriverChoice, KubernetesVersion, Machine};
+use crate::infra::host_checks::{self, Finding, State};
+use crate::infra::lab::{LabPaths, Record};
+use crate::infra::provider::examine_host;
+use crate::infra::site::{Overrides, SkippableCheck};
+use crate::ops::{self, LockMode, OpsError};
 use crate::plan::{Plan, difference};
-use crate::provider::examine_host;
-use crate::recipe::{self, Accepted, Preview, RecipeError, RunSoFar};
-use crate::site::{Overrides, SkippableCheck};
-use crate::spec::{Connect, Driver, DriverChoice, KubernetesVersion, Machine};
+use crate::reconcile::{self, Preview, ReconcileError, ReconcileProgress, UpOptions};
 
 /// Make the cluster exist and be healthy
 ///
@@ -111,7 +111,7 @@ impl Up {
         need_programs(context, &plan)?;
         if first && has_disks_here(&plan) {
             refuse_missing(
-                vec![machine::overlay(&context.global.state)],
+                vec![host_checks::overlay(&context.global.state)],
                 "`regent doctor` looks at what a lab needs",
             )?;
         }
@@ -122,15 +122,15 @@ impl Up {
         ));
         let overrides = self.preflight.overrides();
         if self.dry_run {
-            let run = RunSoFar {
+            let run = ReconcileProgress {
                 lost,
                 backup: self.from.is_named(),
                 removed_apis: self.accept_removed_apis,
-                ..RunSoFar::default()
+                ..ReconcileProgress::default()
             };
             return preview(context, &paths, &plan, run, overrides);
         }
-        let accepted = Accepted {
+        let accepted = UpOptions {
             lost,
             removed_apis: self.accept_removed_apis,
             renewal: self.renew,
@@ -157,11 +157,11 @@ impl Up {
             None => failure,
         })?;
         let (word, text) = match outcome {
-            recipe::Outcome::Unchanged => (
+            reconcile::Outcome::Unchanged => (
                 "unchanged",
                 "the cluster is as planned, nothing was changed",
             ),
-            recipe::Outcome::Changed => ("changed", "the cluster is up"),
+            reconcile::Outcome::Changed => ("changed", "the cluster is up"),
         };
         let elapsed = begin.elapsed();
         context.done(
@@ -176,15 +176,15 @@ fn screen(
     context: &Context,
     paths: &LabPaths,
     wanted: &Plan,
-    accepted: &Accepted,
+    accepted: &UpOptions,
     overrides: &Overrides,
 ) -> Result<(), Failure> {
     let Some(record) = Record::read(paths)? else {
-        let mut refusals = recipe::preflight::check_new_cluster(wanted);
+        let mut refusals = reconcile::preflight::check_new_cluster(wanted);
         refusals.retain(|_| !overrides.skip.contains(&SkippableCheck::Flags));
         return match refusals.is_empty() {
             true => Ok(()),
-            false => Err(RecipeError::Refused(refusals).into()),
+            false => Err(ReconcileError::Refused(refusals).into()),
         };
     };
     if record
@@ -195,18 +195,18 @@ fn screen(
     }
     lab::apart(|| {
         // A lab that is stopped or busy is for `bring` to start or to report.
-        let Ok(opened) = ops::open(paths, Hold::Change) else {
+        let Ok(opened) = ops::open(paths, LockMode::Change) else {
             return Ok(());
         };
         let (known, parts) = (opened.known(wanted), opened.parts());
         let screened = context.on_lab(opened.lab, known, parts, async |mut site| {
             site.overrides = overrides.clone();
             let screened =
-                async { Ok::<_, Failure>(recipe::screen(&site, wanted, accepted).await) };
+                async { Ok::<_, Failure>(reconcile::screen(&site, wanted, accepted).await) };
             context.or_interrupt("nothing was changed", screened).await
         });
         match screened {
-            Ok(Err(error @ (RecipeError::Refused(_) | RecipeError::DataAtRisk(_)))) => {
+            Ok(Err(error @ (ReconcileError::Refused(_) | ReconcileError::DataAtRisk(_)))) => {
                 Err(error.into())
             }
             Err(failure) if failure.kind() == Kind::Interrupted => Err(failure),
@@ -222,10 +222,10 @@ pub(super) fn bring(
     context: &Context,
     paths: &LabPaths,
     plan: Plan,
-    (accepted, overrides): (&Accepted, Overrides),
+    (accepted, overrides): (&UpOptions, Overrides),
     from: &FromBackup,
     left: &str,
-) -> Result<recipe::Outcome, Failure> {
+) -> Result<reconcile::Outcome, Failure> {
     let kept = match accepted.renewal {
         true => None,
         false => ops::kept_image(paths, &context.global.store, &plan, &context.events())?,
@@ -251,9 +251,10 @@ pub(super) fn bring(
             site.overrides = overrides;
             let up = async {
                 match backup {
-                    None => recipe::up(&site, &image, accepted).await,
+                    None => reconcile::up(&site, &image, accepted).await,
                     backup => {
-                        let restored = recipe::restore(&site, &image, &accepted.lost, backup).await;
+                        let restored =
+                            reconcile::restore(&site, &image, &accepted.lost, backup).await;
                         restored.map(|restored| restored.outcome)
                     }
                 }
@@ -267,7 +268,7 @@ pub(super) fn bring(
 fn before(paths: &LabPaths) -> Option<KubernetesVersion> {
     let record = Record::read(paths).ok()??;
     let before = record.before()?;
-    let open = record.is_upgraded_by(before) && recipe::check_reachable(paths, before).is_ok();
+    let open = record.is_upgraded_by(before) && reconcile::check_reachable(paths, before).is_ok();
     open.then_some(before.kubernetes)
 }
 
@@ -276,16 +277,16 @@ fn preview(
     context: &Context,
     paths: &LabPaths,
     wanted: &Plan,
-    run: RunSoFar,
+    run: ReconcileProgress,
     overrides: Overrides,
 ) -> Result<Outcome, Failure> {
-    let preview = match ops::open(paths, Hold::Look) {
+    let preview = match ops::open(paths, LockMode::Look) {
         Ok(opened) => {
             let known = opened.known(wanted);
             let parts = opened.parts();
             context.on_lab(opened.lab, known, parts, async |mut site| {
                 site.overrides = overrides;
-                let preview = recipe::preview(&site, wanted, run);
+                let preview = reconcile::preview(&site, wanted, run);
                 context.or_interrupt("nothing was changed", preview).await
             })?
         }
@@ -312,7 +313,7 @@ pub(super) fn show(context: &Context, preview: Preview) -> Result<Outcome, Failu
     context.print(&context.show.led(&preview.to_string()), &preview)?;
     match preview.refusals.is_empty() {
         true => Ok(Outcome::Done),
-        false => Err(RecipeError::Refused(preview.refusals).into()),
+        false => Err(ReconcileError::Refused(preview.refusals).into()),
     }
 }
 
@@ -326,7 +327,7 @@ fn need_programs(context: &Context, plan: &Plan) -> Result<(), Failure> {
     match &plan.connect {
         Connect::Private => {
             refuse_missing(
-                machine::for_labs(),
+                host_checks::for_labs(),
                 "`./setup` installs all that a lab needs",
             )?;
         }
@@ -343,7 +344,7 @@ fn need_programs(context: &Context, plan: &Plan) -> Result<(), Failure> {
         Driver::Lxc => Ok(()),
         // Not installed by default.
         Driver::Qemu => refuse_missing(
-            machine::for_machines(),
+            host_checks::for_machines(),
             "`REGENT_QEMU=1 ./setup` installs all that virtual machines need",
         ),
     }
@@ -362,7 +363,7 @@ fn refuse_missing(findings: Vec<Finding>, hint: &str) -> Result<(), Failure> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::derive::tests::planned;
+    use crate::plan::derive::tests::planned;
 
     /// regent itself may run in a container, whose own disk can hold no overlay.
     #[test]

@@ -18,14 +18,14 @@ pub(super) use self::scenario::FaultArgs;
 use super::args::{output, spelt};
 use super::context::Context;
 use super::failure::{Failure, Outcome};
-use crate::fault;
-use crate::kubernetes::check_admin_kubeconfig;
-use crate::lab;
+use crate::clients::kubernetes::check_admin_kubeconfig;
+use crate::config::Limit;
+use crate::infra::fault;
+use crate::infra::lab;
+use crate::infra::provider::DomainState;
+use crate::infra::site::Site;
 use crate::name::{ClusterName, NodeName, SnapshotName};
-use crate::ops::{Hold, Opened};
-use crate::provider::DomainState;
-use crate::site::Site;
-use crate::spec::Limit;
+use crate::ops::{LockMode, Opened};
 use crate::verify::{self, Matrix, Operation, Ruling, Scenario, Shard, Verdict};
 
 /// Inject a fault under load, measure the outage, and judge
@@ -137,7 +137,7 @@ impl Verify {
         // Its thread must not be in the lab's network.
         let prepared = |command: &String| context.operation(command, &[], self.timeout);
         let operation = self.during.as_ref().map(prepared).transpose()?;
-        let mut opened = context.opened(Hold::Change)?;
+        let mut opened = context.opened(LockMode::Change)?;
         self.fault.target = target::named(self.fault.target.clone(), &opened.plan);
         // Nobody is asked whether he means what cannot be done.
         if operation.is_none()

@@ -2,12 +2,12 @@
 
 use camino::Utf8PathBuf;
 
-use crate::fault::FaultError;
-use crate::image::ImageError;
-use crate::lab::{LabError, LockFile};
+use crate::config::KubernetesVersion;
+use crate::infra::fault::FaultError;
+use crate::infra::lab::{LabError, LockFile};
 use crate::name::{ClusterName, NodeName};
-use crate::recipe::RecipeError;
-use crate::spec::KubernetesVersion;
+use crate::reconcile::ReconcileError;
+use crate::store::image::ImageError;
 
 /// Why a use case could not be begun. Nothing was changed then.
 #[derive(Debug, thiserror::Error)]
@@ -21,7 +21,7 @@ pub enum OpsError {
     NotRunning(ClusterName),
     /// The plan is not one that the running cluster can become.
     #[error(transparent)]
-    Recipe(#[from] RecipeError),
+    Recipe(#[from] ReconcileError),
     /// What nodes would boot cannot be found out.
     #[error(transparent)]
     Image(#[from] ImageError),

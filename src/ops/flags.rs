@@ -6,8 +6,8 @@ use std::process::{Command, Stdio};
 
 use camino::Utf8Path;
 
-use crate::image::NodeImage;
 use crate::plan::Plan;
+use crate::store::image::NodeImage;
 
 /// What components of an image do not take of a plan's flags, each with its key. Who cannot be asked here takes all.
 pub(super) fn refused(image: &NodeImage, plan: &Plan) -> Vec<String> {
@@ -60,7 +60,7 @@ fn reason(said: &str) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::derive::tests::planned;
+    use crate::plan::derive::tests::planned;
 
     #[test]
     fn every_component_s_words_are_understood() {

@@ -5,14 +5,14 @@ use std::sync::Arc;
 use camino::Utf8PathBuf;
 
 use super::OpsError;
-use crate::lab::{Lab, LabPaths, Record};
+use crate::infra::lab::{Lab, LabPaths, Record};
 use crate::name::NodeName;
 use crate::plan::{NodePlan, Plan, difference};
-use crate::recipe;
+use crate::reconcile;
 
 /// How strongly a lab is held.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Hold {
+pub enum LockMode {
     /// To look: anybody may do anything meanwhile.
     Look,
     /// To change it: nobody else changes it meanwhile.
@@ -34,10 +34,10 @@ pub struct Opened {
 ///
 /// # Errors
 /// When there is none, a file of it is damaged, or somebody else holds it.
-pub fn open(paths: &LabPaths, hold: Hold) -> Result<Opened, OpsError> {
+pub fn open(paths: &LabPaths, hold: LockMode) -> Result<Opened, OpsError> {
     let found = match hold {
-        Hold::Look => Lab::find(paths)?,
-        Hold::Change => Lab::hold(paths)?,
+        LockMode::Look => Lab::find(paths)?,
+        LockMode::Change => Lab::hold(paths)?,
     };
     let opened = found.and_then(|lab| {
         let record = lab.record();
@@ -110,7 +110,7 @@ fn differs(record: &Record, running: &Plan, wanted: &Plan) -> Option<String> {
                 .to_owned()
         });
     }
-    let way = match recipe::unreachable(record, &wanted).is_empty() {
+    let way = match reconcile::unreachable(record, &wanted).is_empty() {
         true => "`regent up --dry-run` shows the way there",
         false => "a running cluster cannot become that",
     };
@@ -122,9 +122,9 @@ fn differs(record: &Record, running: &Plan, wanted: &Plan) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::derive::tests::planned as plan;
-    use crate::lab::tests::recorded;
-    use crate::spec::Tuning;
+    use crate::config::Tuning;
+    use crate::infra::lab::tests::recorded;
+    use crate::plan::derive::tests::planned as plan;
 
     #[test]
     fn the_file_s_wish_is_told_in_one_line() {

@@ -9,16 +9,16 @@ use futures::future::{Either, join_all, select};
 use tokio::time::{sleep, timeout};
 
 use super::OpsError;
+use crate::clients::kubernetes::Kubernetes;
 use crate::event::{Events, chain};
-use crate::fault::{self, Fault, FaultError};
-use crate::image::{self, NodeImage};
-use crate::kubernetes::Kubernetes;
-use crate::lab::{ActiveFault, Lab, LabPaths, Record, Snapshot};
+use crate::infra::fault::{self, Fault, FaultError};
+use crate::infra::lab::{ActiveFault, Lab, LabPaths, Record, Snapshot};
+use crate::infra::provider::{self, DomainState};
+use crate::infra::site::Site;
 use crate::name::SnapshotName;
 use crate::plan::Plan;
-use crate::provider::{self, DomainState};
-use crate::recipe::{self, Accepted, RecipeError};
-use crate::site::Site;
+use crate::reconcile::{self, ReconcileError, UpOptions};
+use crate::store::image::{self, NodeImage};
 
 /// Makes a snapshot; its nodes stand still meanwhile, so that all of them are as they were at one moment. Returns it, and for how long they did.
 /// Killed in the middle, it leaves nodes that `up` has go on.
@@ -119,10 +119,10 @@ pub fn put_back(
 /// Has a lab that was [put back](put_back) run again, until every check holds. Returns when its API first answered.
 ///
 /// # Errors
-/// As for [`recipe::up`].
-pub async fn resume(site: &Site, image: &NodeImage) -> Result<Instant, RecipeError> {
-    let accepted = Accepted::default();
-    let up = pin!(recipe::up(site, image, &accepted));
+/// As for [`reconcile::up`].
+pub async fn resume(site: &Site, image: &NodeImage) -> Result<Instant, ReconcileError> {
+    let accepted = UpOptions::default();
+    let up = pin!(reconcile::up(site, image, &accepted));
     match select(up, pin!(answers(site))).await {
         Either::Left((up, _)) => up.map(|_| Instant::now()),
         Either::Right((answered, up)) => up.await.map(|_| answered),

@@ -2,11 +2,11 @@
 
 use serde::Serialize;
 
+use crate::clients::kubernetes::Kubernetes;
 use crate::event::chain;
-use crate::kubernetes::Kubernetes;
-use crate::lab::{ActiveFault, Record};
-use crate::recipe::{self, Status};
-use crate::site::Site;
+use crate::infra::lab::{ActiveFault, Record};
+use crate::infra::site::Site;
+use crate::reconcile::{self, Status};
 
 /// A lab at a glance.
 #[derive(Debug, Clone, Serialize)]
@@ -34,7 +34,7 @@ pub async fn report(site: &Site, record: &Record, differs: Option<String>) -> Re
         Some(Err(error)) => (None, Some(chain(&error))),
         None => (None, None),
     };
-    let mut status = recipe::status(site, kubernetes.as_ref()).await;
+    let mut status = reconcile::status(site, kubernetes.as_ref()).await;
     if let Some(refused) = refused {
         // Without a client the recipe takes it that there is no kubeconfig, and there is one.
         for check in &mut status.checks {

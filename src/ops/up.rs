@@ -4,12 +4,12 @@ use camino::{Utf8Path, Utf8PathBuf};
 
 use super::error::maker;
 use super::{OpsError, flags};
+use crate::config::KubernetesVersion;
 use crate::event::Events;
-use crate::image::{self, ImageError, NodeImage};
-use crate::lab::{Lab, LabPaths, LockFile, Record};
+use crate::infra::lab::{Lab, LabPaths, LockFile, Record};
 use crate::plan::Plan;
-use crate::recipe;
-use crate::spec::KubernetesVersion;
+use crate::reconcile;
+use crate::store::image::{self, ImageError, NodeImage};
 
 /// The image that a lab's nodes boot, where that is another than this regent would make: by another lock file, or by another regent. They go on with
 /// it until the cluster goes to another version of Kubernetes, which is said; none if it is gone from the store.
@@ -66,7 +66,7 @@ fn other_image(
 /// # Errors
 /// When it is refused, or a file of the lab is damaged.
 pub fn check(paths: &LabPaths, store: &Utf8Path, plan: &Plan) -> Result<(), OpsError> {
-    recipe::check_reachable(paths, plan)?;
+    reconcile::check_reachable(paths, plan)?;
     let other = other_image(paths, store, plan)?;
     let Some((record, image, parts)) = other.filter(|(_, image, _)| !image.is_there()) else {
         return Ok(());
@@ -118,7 +118,7 @@ pub fn enter(
         check_flags(image, plan, *version)?;
     }
     if let Some(record) = Record::read(paths)? {
-        recipe::build_etcd_patch(&record, plan, image, events)?;
+        reconcile::build_etcd_patch(&record, plan, image, events)?;
     }
     let lab = Lab::enter(paths, plan, events)?;
     // Who held it until now may have changed what was looked at before.
@@ -189,9 +189,9 @@ fn differing(recorded: &[(String, Utf8PathBuf)], wanted: &[(String, Utf8PathBuf)
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::derive::tests::planned;
-    use crate::lab::tests::recorded;
-    use crate::spec::Versions;
+    use crate::config::Versions;
+    use crate::infra::lab::tests::recorded;
+    use crate::plan::derive::tests::planned;
     use crate::store::Store;
 
     /// m1 was made anew of the version before, with a flag that only the next one knows, and did not start. `sort` stands for etcd.

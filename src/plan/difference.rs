@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 
 use super::{BackupPlan, ImageArchive, NetworkPlan, NodeRole, Plan};
-use crate::spec::{BalancerNodes, Budgets, Endpoint, EndpointName, ExtraArgs, SECRETS_FLAG};
+use crate::config::{BalancerNodes, Budgets, Endpoint, EndpointName, ExtraArgs, SECRETS_FLAG};
 
 /// The key of a [`Change`] of what the API servers are reached by.
 pub const ENDPOINT: &str = "controlPlane.endpoint";

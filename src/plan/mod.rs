@@ -1,16 +1,21 @@
 //! What will be: names, addresses, identifiers, files, steps; and how one plan differs from another. No I/O, no chance,
 //! no time.
 
+pub mod derive;
 mod difference;
 mod identifiers;
+mod kind;
 mod ports;
 mod read_by_flags;
+pub mod render;
 mod settings;
 mod summary;
 mod types;
 
 pub use difference::{Change, ENCRYPTION, ENDPOINT, KUBERNETES, Reach, difference};
 pub use identifiers::{MacAddress, Uuid};
+#[allow(unused_imports, reason = "callers are moving to it")]
+pub(crate) use kind::NodeKind;
 pub use read_by_flags::{Read, is_kubeadms, is_plain, is_written};
 pub(crate) use summary::steps;
 pub use summary::summary;

@@ -1,8 +1,8 @@
 //! Who asks whom, and on which port: Kubernetes' reference "Ports and Protocols" as a function.
 
 use super::{NodePlan, NodeRole};
-use crate::etcd;
-use crate::spec::layout::API_PORT;
+use crate::config::layout::API_PORT;
+use crate::config::layout::{ETCD_PEER_PORT, ETCD_PORT};
 
 /// kubelet: logs, exec, metrics, asked by the API servers.
 const KUBELET: u16 = 10250;
@@ -21,8 +21,8 @@ impl NodePlan {
         let kubelet = matches!((self.role, to.role), (ControlPlane, ControlPlane | Worker));
         let ports = [
             (api, API_PORT),
-            (etcd, etcd::PORT),
-            (peers, etcd::PEER_PORT),
+            (etcd, ETCD_PORT),
+            (peers, ETCD_PEER_PORT),
             (kubelet, KUBELET),
         ];
         ports

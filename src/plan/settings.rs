@@ -49,8 +49,8 @@ impl Plan {
 mod tests {
     use std::collections::BTreeMap;
 
-    use crate::derive::{self, Beside};
-    use crate::spec::{ClusterSpec, Driver, ExtraArgs};
+    use crate::config::{ClusterSpec, Driver, ExtraArgs};
+    use crate::plan::derive::{self, ReferencedFiles};
 
     /// Who does not run it is left as it is.
     #[test]
@@ -59,9 +59,9 @@ mod tests {
             let mut spec = ClusterSpec::new("demo".parse().unwrap());
             change(&mut spec.kubeadm.extra_args);
             let patch = (!patch.is_empty()).then(|| (patch.to_owned(), "spec: {}".to_owned()));
-            let beside = Beside {
+            let beside = ReferencedFiles {
                 patches: patch.into_iter().collect(),
-                ..Beside::default()
+                ..ReferencedFiles::default()
             };
             derive::plan(&spec, Driver::Lxc, beside)
         };

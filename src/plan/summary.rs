@@ -4,7 +4,7 @@ use std::fmt::Write;
 
 use super::difference::place_of_etcd;
 use super::{NodeRole, Plan};
-use crate::spec::{CertificateMode, Connect, Driver, Endpoint, Tuning};
+use crate::config::{CertificateMode, Connect, Driver, Endpoint, Tuning};
 
 /// Writes the plan as a table of the nodes and a list of the steps that the recipe foresees.
 pub fn summary(plan: &Plan, steps: &[String]) -> String {

@@ -8,14 +8,13 @@ use ipnet::Ipv4Net;
 use serde::{Deserialize, Serialize};
 
 use super::identifiers::{MacAddress, Uuid};
-use crate::etcd;
-use crate::name::{ClusterName, NodeName};
-use crate::spec::layout::{API_PORT, DNS_DOMAIN};
-use crate::spec::{
+use crate::config::layout::{API_PORT, DNS_DOMAIN, ETCD_PORT};
+use crate::config::{
     Budgets, CertificateMode, Connect, Driver, Endpoint, EndpointName, EtcdEndpoint, ExtraArgs,
     KubernetesVersion, Limit, MachineAddress, Memory, Period, PodNetwork, Recipient, SecretsCipher,
     Taint, Tuning, UpgradeStrategy, kubelet_may_set,
 };
+use crate::name::{ClusterName, NodeName};
 
 /// Where kubeadm's patches are on a node: not below `/etc/kubernetes`, which `kubeadm reset` empties.
 pub const PATCHES: &str = "/etc/regent/patches";
@@ -150,7 +149,12 @@ impl Plan {
     pub fn members(&self) -> Vec<(NodeName, SocketAddr)> {
         let nodes = self.etcd_nodes();
         let mut members: Vec<_> = nodes
-            .map(|node| (node.name.clone(), etcd::client_address(node.address)))
+            .map(|node| {
+                (
+                    node.name.clone(),
+                    SocketAddr::from((node.address, ETCD_PORT)),
+                )
+            })
             .collect();
         let existing = self.existing_etcd.iter().flat_map(|etcd| &etcd.endpoints);
         members.extend((1..).zip(existing).filter_map(|(number, endpoint)| {

@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use camino::{Utf8Path, Utf8PathBuf};
 use serde::{Deserialize, Serialize};
 
-use super::door::{names, remove};
 use super::error::{FileError, StoreError};
+use super::layout::{names, remove};
 use super::registry::write_atomically;
 use super::{Sha256, Store, StorePath};
 use crate::event::Events;

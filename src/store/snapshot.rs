@@ -113,7 +113,7 @@ fn is_sha1(text: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::image::Lock;
+    use crate::store::image::Lock;
 
     #[test]
     fn every_locked_file_name_gives_its_package() {

@@ -21,8 +21,8 @@ pub use self::error::ApiError;
 use super::clock::Clock;
 use super::history::Stored;
 use super::sample::Outcome;
-use crate::kubernetes::VERIFICATION;
-use crate::spec::layout::API_PORT;
+use crate::clients::kubernetes::VERIFICATION;
+use crate::config::layout::API_PORT;
 use regent_load::{Answer, Endpoint, Metadata, Object, get, send};
 
 /// A `ConfigMap` that the load's namespace has from the beginning.

@@ -122,7 +122,7 @@ pub enum BaselineError {
 /// A figure that is worse than it was.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub struct Worse {
+pub struct Regression {
     /// Which.
     pub figure: Budget,
     /// The median of the baseline in milliseconds; none if it mostly never came to an end.
@@ -246,22 +246,22 @@ impl Baseline {
     ///
     /// Each figure is compared by its ranks (Wilcoxon, Mann and Whitney): no distribution is assumed, and one run that went astray
     /// weighs no more than any other. Since many figures are compared, each has to be the more striking (Holm, with weights).
-    pub fn worse(&self, now: &Self, slower: f64) -> Vec<Worse> {
+    pub fn worse(&self, now: &Self, slower: f64) -> Vec<Regression> {
         let both = self.figures.iter().filter_map(|(figure, before)| {
             let (before, now) = (lengths(before), lengths(now.figures.get(figure)?));
             let alike: Vec<f64> = now.iter().map(|length| length / slower).collect();
-            Some(Worse {
+            Some(Regression {
                 figure: *figure,
                 chance: chance(&before, &alike),
                 before_ms: median(before),
                 now_ms: median(now),
             })
         });
-        let mut all: Vec<Worse> = both.collect();
-        let weighed = |worse: &Worse| worse.chance / self.weight(worse.figure);
+        let mut all: Vec<Regression> = both.collect();
+        let weighed = |worse: &Regression| worse.chance / self.weight(worse.figure);
         all.sort_by(|a, b| weighed(a).total_cmp(&weighed(b)));
         let mut left: f64 = all.iter().map(|worse| self.weight(worse.figure)).sum();
-        let striking = |worse: &Worse| {
+        let striking = |worse: &Regression| {
             let is_striking = weighed(worse) <= FALSE_ALARMS / left;
             left -= self.weight(worse.figure);
             is_striking
@@ -271,7 +271,7 @@ impl Baseline {
 }
 
 /// Returns the comparison in words, a line for each figure that is worse, and one where the machine was so many times slower.
-pub fn compared(worse: &[Worse], slower: f64) -> String {
+pub fn compared(worse: &[Regression], slower: f64) -> String {
     let mut text = match worse {
         [] => "no worse than the baseline\n".to_owned(),
         _ => "worse than the baseline:\n".to_owned(),

@@ -7,9 +7,9 @@ use serde::{Deserialize, Serialize};
 
 use super::clock::millis;
 use super::evidence::RunRecord;
-use super::inside::Dependency;
+use super::in_cluster_probes::Dependency;
 use super::sample::Probe;
-use crate::spec::{Budgets, Limit};
+use crate::config::{Budgets, Limit};
 
 /// What is said of an outage that never ended: `never` would read as if there had been none.
 pub(super) const ENDLESS: &str = "no end";

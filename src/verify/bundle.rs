@@ -7,10 +7,10 @@ use camino::Utf8Path;
 
 use super::etcd::Etcd;
 use super::evidence::{EvidenceError, pretty, write_file};
-use crate::etcd::ask_on_node;
-use crate::node::Node;
+use crate::clients::etcd::ask_on_node;
+use crate::infra::node::Node;
+use crate::infra::site::Site;
 use crate::plan::{NodePlan, NodeRole};
-use crate::site::Site;
 
 /// For one command on one node. A dead node costs this once, and all nodes are asked at the same time.
 const PATIENCE: Duration = Duration::from_secs(15);

@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep};
 
 use super::etcd::Etcd;
 use super::history::Kept;
-use crate::etcd::{self, Client, Consistency, EtcdError};
+use crate::clients::etcd::{self, Client, Consistency, EtcdError};
 use crate::name::NodeName;
 
 /// A member that was away has what the others have within seconds; a busy machine may take ten times as long.

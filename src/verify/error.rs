@@ -7,8 +7,8 @@ use super::api::ApiError;
 use super::etcd::EtcdError;
 use super::evidence::EvidenceError;
 use super::kubeconfig::KubeconfigError;
-use crate::provider::ProviderError;
-use crate::recipe::RecipeError;
+use crate::infra::provider::ProviderError;
+use crate::reconcile::ReconcileError;
 
 /// Why a run came to no verdict at all.
 #[derive(Debug, thiserror::Error)]
@@ -31,7 +31,7 @@ pub enum VerifyError {
     Endpoint(#[from] KubeconfigError),
     /// No control-plane node is a member of the cluster.
     #[error("no control-plane node to ask")]
-    Recipe(#[from] RecipeError),
+    Recipe(#[from] ReconcileError),
     /// The domains' changes cannot be watched.
     #[error("cannot watch the nodes' domains")]
     Provider(#[from] ProviderError),

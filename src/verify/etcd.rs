@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use futures::future::select_ok;
 
-use crate::etcd::{self, Consistency, Identity, MemberStatus};
+use crate::clients::etcd::{self, Consistency, Identity, MemberStatus};
+use crate::infra::node::{Node, NodeError};
 use crate::name::NodeName;
-use crate::node::{Node, NodeError};
 use crate::plan::Plan;
 
 /// A member that has not answered by then does not: the healthy ones take milliseconds, and the next question follows.

@@ -11,7 +11,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::history::History;
-use super::inside::Question;
+use super::in_cluster_probes::Question;
 use super::observation::Observation;
 use super::sample::Sample;
 use super::subject::digest;

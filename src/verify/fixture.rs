@@ -12,10 +12,10 @@ use super::evidence::{
     Evidence, FaultRecord, Phases, Proof, RUN_SCHEMA, RunRecord, Subject, Tester,
 };
 use super::history::{Covered, Delivery, Fate, History, How, Interruption, Kept, Stored, Write};
-use super::inside::{Dependency, Question};
+use super::in_cluster_probes::{Dependency, Question};
 use super::observation::{Observation, Occurrence, Phase, ServerState};
 use super::sample::{Outcome, Probe, Sample};
-use crate::spec::{Budgets, Limit};
+use crate::config::{Budgets, Limit};
 use regent_load::Load;
 
 const MS: u64 = 1000;

@@ -16,13 +16,13 @@ use super::evidence::{FaultRecord, Proof};
 use super::operation::in_brief;
 use super::scenario::{Fault, Scenario, Target};
 use super::workload;
-use crate::fault::{self, Component, FaultError, Impairment};
+use crate::infra::fault::{self, Component, FaultError, Impairment};
+use crate::infra::node::{Node, NodeError};
+use crate::infra::provider::{self, DomainChange, DomainState, ProviderError, Strength};
+use crate::infra::site::Site;
 use crate::name::NodeName;
-use crate::node::{Node, NodeError};
 use crate::plan::{NodePlan, NodeRole};
-use crate::provider::{self, DomainChange, DomainState, ProviderError, Strength};
-use crate::recipe;
-use crate::site::Site;
+use crate::reconcile;
 use regent_load::Endpoint;
 
 /// libvirt reports a death within milliseconds to two seconds; five times that is another matter.
@@ -97,7 +97,7 @@ impl Injector<'_> {
             Fault::Node { fault, target } => (*fault, target),
         };
         let none = || InjectError::NoTarget(target.clone());
-        let holders = recipe::endpoint_holders(self.site).await;
+        let holders = reconcile::endpoint_holders(self.site).await;
         let leader = self.etcd.view().await.leader().cloned();
         let hit = self.whom(target, &holders, leader.as_ref()).await;
         let (node, others) = hit.split_first().ok_or_else(none)?;
@@ -155,7 +155,7 @@ impl Injector<'_> {
             }
             Target::BusiestApiServer => match holders.first() {
                 Some(balancer) => {
-                    let busiest = recipe::busiest_server(self.site, balancer).await;
+                    let busiest = reconcile::busiest_server(self.site, balancer).await;
                     busiest.ok().flatten()
                 }
                 None => None,

@@ -8,7 +8,7 @@ use super::budget::{self, Budget, BudgetCheck};
 use super::clock::Moment;
 use super::evidence::{Evidence, Phases};
 use super::history::History;
-use super::inside::Dependency;
+use super::in_cluster_probes::Dependency;
 use super::ledger::{Ledger, WatchReport, ledger, watch, watch_samples};
 use super::outage::{Window, answers, longest_hang};
 use super::recovery::{Recovery, recovery};

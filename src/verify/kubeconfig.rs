@@ -7,7 +7,7 @@ use base64::engine::general_purpose::STANDARD;
 use regent_load::{Endpoint, EndpointError, Identity};
 use serde::Deserialize;
 
-use crate::yaml;
+use crate::config::yaml;
 
 /// Why a kubeconfig gives no endpoint.
 #[derive(Debug, thiserror::Error)]

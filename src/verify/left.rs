@@ -8,11 +8,11 @@ use futures::future::join_all;
 
 use super::etcd::{Etcd, EtcdError};
 use super::inject::BOOT_ID;
-use crate::lab::LabError;
+use crate::config::Connect;
+use crate::infra::lab::LabError;
+use crate::infra::site::{Site, SiteError};
 use crate::name::NodeName;
-use crate::recipe::{self, RecipeError};
-use crate::site::{Site, SiteError};
-use crate::spec::Connect;
+use crate::reconcile::{self, ReconcileError};
 
 /// A node answers within a second, and on a busy machine within some; one that a command has ended never does.
 const ASKED: Duration = Duration::from_secs(10);
@@ -32,7 +32,7 @@ pub enum LeftError {
     Site(#[from] SiteError),
     /// No control-plane node is whole.
     #[error("no member of the cluster can be asked after the command")]
-    Recipe(#[from] RecipeError),
+    Recipe(#[from] ReconcileError),
     /// etcd cannot be asked.
     #[error("etcd cannot be asked after the command")]
     Etcd(#[from] EtcdError),
@@ -55,7 +55,7 @@ pub async fn reopen(before: &Site) -> Result<Site, LeftError> {
 /// The same, with a member of the cluster's to ask etcd through.
 pub(super) async fn open(before: &Site) -> Result<(Site, Etcd), LeftError> {
     let site = reopen(before).await?;
-    let member = recipe::member(&site).await?;
+    let member = reconcile::member(&site).await?;
     let node = site.node(&member).ok_or(LeftError::Gone)?;
     let etcd = Etcd::connect(&site.plan, node).await?;
     Ok((site, etcd))

@@ -19,11 +19,11 @@ pub use self::grade::Grade;
 pub use self::shard::Shard;
 use super::report;
 use super::scenario::Target;
+use crate::config::yaml;
+use crate::config::{Limit, Overrides};
 use crate::file::format::{Format, VersionField};
 use crate::file::{self, ReadError};
 use crate::name::ClusterName;
-use crate::spec::{Limit, Overrides};
-use crate::yaml;
 
 /// The matrix that comes with regent.
 pub const DEFAULT: &str = include_str!("../../docs/matrix.yaml");

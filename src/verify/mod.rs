@@ -1,10 +1,11 @@
 //! Faults under load: probes, write ledger, history checker, budgets, reports.
 //!
-//! [`run`] does a [`Scenario`] to a [`crate::site::Site`] and leaves its [`Evidence`] in a directory; [`judge`] turns
+//! [`run`] does a [`Scenario`] to a [`crate::infra::site::Site`] and leaves its [`Evidence`] in a directory; [`judge`] turns
 //! evidence into a [`Verdict`] and is pure, so [`evaluate`] comes to the same verdict from the files at any later
 //! time. What is measured and how it is defined stands in `docs/failure-model.md`, the files in `docs/reference/evidence.md`.
 
 mod api;
+pub mod availability;
 mod balancing;
 mod baseline;
 mod budget;
@@ -15,8 +16,8 @@ mod etcd;
 mod evidence;
 #[cfg(test)]
 mod fixture;
+mod in_cluster_probes;
 mod inject;
-mod inside;
 mod judge;
 mod kubeconfig;
 mod ledger;
@@ -45,14 +46,14 @@ mod workload;
 
 pub use api::ApiError;
 pub use balancing::Balancing;
-pub use baseline::{Baseline, BaselineError, SETTLING, Worse, calibration_ms, compared};
+pub use baseline::{Baseline, BaselineError, Regression, SETTLING, calibration_ms, compared};
 pub use budget::{Budget, BudgetCheck};
 pub use error::VerifyError;
 pub use etcd::EtcdError;
 pub use evidence::{
     Evidence, EvidenceError, FaultRecord, Phases, Proof, RunRecord, Subject, Tester, Workload,
 };
-pub use inside::{Dependency, Question};
+pub use in_cluster_probes::{Dependency, Question};
 pub use judge::judge;
 pub use kubeconfig::KubeconfigError;
 pub use ledger::{Ledger, WatchReport, ledger, watch, watch_samples};
@@ -84,3 +85,6 @@ pub use series::{Figure, Series, goes_on, is_bearable, series};
 pub use summary::{headline, summary, went_through};
 pub use two_members::TwoMembers;
 pub use verdict::{HealingReport, ProbeReport, Ruling, Verdict};
+
+// A name of release 0.1.0.
+pub use Regression as Worse;

@@ -15,7 +15,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::scenario::{Fault, Scenario};
 use crate::event::Events;
-use crate::machine;
+use crate::infra::host_checks;
 
 /// How long a command that is asked to end has, before it is killed.
 const WIND_UP: Duration = Duration::from_secs(15);
@@ -120,7 +120,7 @@ impl Operation {
         let ((begun, is_begun), (ended, has_ended)) = (oneshot::channel(), oneshot::channel());
         let mut shell = Command::new("sh");
         shell
-            .args(["-c", &(machine::callers_umask() + &self.command)])
+            .args(["-c", &(host_checks::callers_umask() + &self.command)])
             .envs(self.environment.clone());
         let order = Order {
             shell,
@@ -345,7 +345,7 @@ mod tests {
     async fn a_command_has_the_caller_s_umask() {
         let status = std::fs::read_to_string("/proc/self/status").unwrap();
         let callers = status.lines().find_map(|line| line.strip_prefix("Umask:"));
-        machine::set_umask();
+        host_checks::set_umask();
         let (long, never) = (Duration::from_secs(60), CancellationToken::new());
         let told = ended("umask", long, &never).await.record.last_line;
         assert_eq!(Some(told.as_str()), callers.map(str::trim));

@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout_at};
 
+use crate::clients::kubernetes::Kubernetes;
 use crate::event::chain;
-use crate::kubernetes::Kubernetes;
+use crate::infra::site::Site;
 use crate::name::NodeName;
-use crate::recipe::{self, Check};
-use crate::site::Site;
+use crate::reconcile::{self, Check};
 
 /// Between two looks. One asks every node, so it is not for free.
 const PAUSE: Duration = Duration::from_secs(1);
@@ -38,7 +38,7 @@ pub(super) async fn sick(site: &Site) -> Vec<String> {
 
 async fn look(site: &Site) -> Missing {
     match Kubernetes::connect(&site.kubeconfig()).await {
-        Ok(kubernetes) => missing(recipe::health(site, &kubernetes).await),
+        Ok(kubernetes) => missing(reconcile::health(site, &kubernetes).await),
         Err(error) => (vec![format!("API: {}", chain(&error))], Vec::new()),
     }
 }

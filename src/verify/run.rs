@@ -1,9 +1,9 @@
 //! A run: healthy, load, fault, heal, checks, verdict.
 
 mod baseline;
+mod disruption;
 mod during;
 mod end;
-mod happen;
 mod load;
 mod pace;
 
@@ -25,7 +25,7 @@ use super::evidence::{
     Evidence, EvidenceError, FaultRecord, Phases, RUN_SCHEMA, RunRecord, Subject, Tester,
 };
 use super::history::{Kept, Stored};
-use super::inside::{ClientsError, Question};
+use super::in_cluster_probes::{ClientsError, Question};
 use super::judge::judge;
 use super::observation::{Occurrence, Phase};
 use super::observe::{Observers, Recorder};
@@ -36,9 +36,9 @@ use super::subject::subject;
 use super::verdict::Verdict;
 use super::{kubeconfig, left, workload};
 use crate::event::{Event, chain};
+use crate::infra::site::Site;
 use crate::plan::Plan;
-use crate::recipe;
-use crate::site::Site;
+use crate::reconcile;
 use regent_load::{Endpoint, Load, Probes, ProbesError, Recording};
 
 /// A request of the observers and checks. Longer than any outage that a budget allows, and far below a run's phases.
@@ -164,7 +164,7 @@ impl<'a> Run<'a> {
         let planned = SocketAddr::from(site.plan.endpoint());
         let endpoint = kubeconfig::endpoint(&text, planned)?;
         let endpoint = endpoint.with_labels(site.plan.verify_labels.clone());
-        let member = recipe::member(site).await?;
+        let member = reconcile::member(site).await?;
         let node = site.node(&member).ok_or(ProbesError::Died)?;
         let etcd = Etcd::connect(&site.plan, node).await?;
         let clock = Clock::start();

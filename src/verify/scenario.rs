@@ -7,10 +7,10 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::operation::in_brief;
-use crate::fault;
+use crate::config::Limit;
+use crate::infra::fault;
+use crate::infra::provider;
 use crate::name::{NameError, NodeName};
-use crate::provider;
-use crate::spec::Limit;
 
 /// What pods saw is in their logs, of which kubelet keeps 50 MB: those of four and a half hours.
 const LONGEST_HOLD: Duration = Duration::from_secs(4 * 3600);

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use super::api::Api;
 use super::etcd::Etcd;
 use super::evidence::Subject;
+use crate::infra::site::Site;
 use crate::sha256::Sha256;
-use crate::site::Site;
 
 /// Among the versions, what ran the processors of virtual machines.
 pub(super) const ACCELERATOR: &str = "accelerator";

@@ -11,7 +11,7 @@ use super::registers::RegistersReport;
 use super::sample::Probe;
 use super::subject::{ACCELERATOR, CLIENTS};
 use super::verdict::{InsideReport, ProbeReport, Ruling, Verdict};
-use crate::render::libvirt::Accelerator;
+use crate::plan::render::libvirt::Accelerator;
 
 /// Returns the verdict in one line:
 /// `PASS etcd leader m2 lost power: new connections 1.1 s, writes 1.8 s, 0 of 259 acknowledged writes lost`.

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::balancing::Balancing;
 use super::budget::{Budget, BudgetCheck};
 use super::evidence::{FaultRecord, Phases, Proof, Subject, Tester};
-use super::inside::Dependency;
+use super::in_cluster_probes::Dependency;
 use super::ledger::{Ledger, WatchReport};
 use super::observation::Observation;
 use super::operation::OperationRecord;

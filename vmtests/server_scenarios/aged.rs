@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use regent::image::NodeImage;
+use regent::store::image::NodeImage;
 
 use super::somebody::has_more;
 use super::{has_nodes, is_unchanged};

@@ -1,6 +1,6 @@
 //! A load balancer that somebody has.
 
-use regent::image::NodeImage;
+use regent::store::image::NodeImage;
 
 use super::defects::examined;
 use crate::cluster::Seen;

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use regent::image::NodeImage;
+use regent::store::image::NodeImage;
 
 use super::{SETTLED, is_unchanged};
 use crate::cluster::Seen;

@@ -3,7 +3,7 @@
 use std::fs;
 use std::time::Instant;
 
-use regent::image::NodeImage;
+use regent::store::image::NodeImage;
 
 use super::life::is_backed_up;
 use super::somebody::{has_two_more, reach_services};

@@ -3,7 +3,7 @@
 use std::process::Stdio;
 use std::time::{Duration, Instant};
 
-use regent::image::NodeImage;
+use regent::store::image::NodeImage;
 
 use super::{SETTLED, is_unchanged, survives};
 use crate::cluster::Seen;

@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use regent::image::NodeImage;
+use regent::store::image::NodeImage;
 
 use super::{has_nodes, is_adopted, is_unchanged};
 use crate::cluster::Seen;

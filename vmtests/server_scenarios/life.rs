@@ -3,7 +3,7 @@
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use regent::image::NodeImage;
+use regent::store::image::NodeImage;
 
 use super::leaving::is_ended;
 use super::somebody::{has_two_more, reach_services};

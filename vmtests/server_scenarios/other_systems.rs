@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use regent::image::NodeImage;
+use regent::store::image::NodeImage;
 
 use super::m1_is_cut;
 use super::speed::comes_and_goes;

@@ -4,7 +4,7 @@ use std::fs;
 use std::process::Stdio;
 use std::time::{Duration, Instant};
 
-use regent::image::NodeImage;
+use regent::store::image::NodeImage;
 
 use super::{SETTLED, has_nodes, is_unchanged};
 use crate::cluster::Seen;

@@ -2,8 +2,8 @@
 
 use std::time::Instant;
 
-use regent::image::NodeImage;
-use regent::spec::KubernetesVersion;
+use regent::config::KubernetesVersion;
+use regent::store::image::NodeImage;
 
 use super::somebody::{has_two_more, reach_services};
 use super::{is_adopted, is_of, is_unchanged, is_upgraded};

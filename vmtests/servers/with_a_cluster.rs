@@ -2,9 +2,9 @@
 //! programs and images.
 
 use camino::{Utf8Path, Utf8PathBuf};
+use regent::config::{Driver, KubernetesVersion};
 use regent::event::Events;
-use regent::image::{self, NodeImage};
-use regent::spec::{Driver, KubernetesVersion};
+use regent::store::image::{self, NodeImage};
 
 use super::Servers;
 use crate::lab::Result;

@@ -3,7 +3,7 @@ use std::net::Ipv4Addr;
 
 use super::*;
 use crate::adopt::static_pods::ADVERTISED;
-use crate::spec::{ClusterSpec, Endpoint, Machine, load};
+use crate::config::{ClusterSpec, Endpoint, Machine, load};
 
 const CONFIGURATION: &str = "apiServer:
   extraArgs:
@@ -60,7 +60,7 @@ fn cluster() -> Cluster {
          --- endpoint\n192.0.2.9\n--- certificate\n\n--- key\n",
         json!({ "items": nodes })
     );
-    let newest = crate::spec::KubernetesVersion::default().tag();
+    let newest = crate::config::KubernetesVersion::default().tag();
     Cluster::read(&said.replace("VERSION", &newest)).unwrap()
 }
 
@@ -93,11 +93,12 @@ fn a_cluster_is_described_by_a_file_that_regent_takes() {
     let text = cluster().file(&through).unwrap();
     let spec = read(&text);
     assert_eq!(spec.name.as_str(), "kubernetes");
-    let adopted = |all: &BTreeMap<crate::name::NodeName, crate::spec::MachineSpec>| -> Vec<String> {
-        let all = all.iter();
-        all.map(|(name, machine)| format!("{name} {}", machine.reached(&spec.ssh)))
-            .collect()
-    };
+    let adopted =
+        |all: &BTreeMap<crate::name::NodeName, crate::config::MachineSpec>| -> Vec<String> {
+            let all = all.iter();
+            all.map(|(name, machine)| format!("{name} {}", machine.reached(&spec.ssh)))
+                .collect()
+        };
     assert_eq!(
         adopted(&spec.control_plane.adopted),
         ["server1 admin@192.0.2.11"]
@@ -109,10 +110,10 @@ fn a_cluster_is_described_by_a_file_that_regent_takes() {
     assert_eq!(spec.kubeadm.extra_args.api_server["v"], "2");
     assert!(text.contains("kube-flannel/kube-flannel-ds"), "{text}");
     // What was told whoever joins is what the file says.
-    let plan = crate::derive::plan(&spec, crate::spec::Driver::Lxc, Default::default());
-    let told = crate::kubernetes::Told::of(&plan).unwrap();
+    let plan = crate::plan::derive::plan(&spec, crate::config::Driver::Lxc, Default::default());
+    let told = crate::clients::kubernetes::KubeadmSettings::of(&plan).unwrap();
     assert_eq!(
-        crate::kubernetes::Told::read(&cluster().configuration),
+        crate::clients::kubernetes::KubeadmSettings::read(&cluster().configuration),
         told
     );
 }
@@ -171,7 +172,7 @@ fn a_load_balancer_that_the_cluster_has_stays_its_endpoint() {
 fn an_external_etcd_is_described_by_where_it_answers() {
     let described = |endpoint: &str, member: &str, authority: &str| {
         let mut cluster = cluster();
-        let [_, certificate, key] = crate::etcd::Identity::FILES;
+        let [_, certificate, key] = crate::clients::etcd::Identity::FILES;
         cluster.configuration["controlPlaneEndpoint"] = json!(endpoint);
         cluster.configuration["etcd"] = json!({ "external": {
             "endpoints": ["https://192.0.2.6:2379", member],
@@ -234,7 +235,7 @@ fn several_nodes_may_be_behind_one_s_own_address() {
         assert!(text.contains("own address"), "{text}");
         let spec = read(&text);
         assert_eq!(spec.control_plane.endpoint, Endpoint::None);
-        let plan = crate::derive::plan(&spec, crate::spec::Driver::Lxc, Default::default());
+        let plan = crate::plan::derive::plan(&spec, crate::config::Driver::Lxc, Default::default());
         assert_eq!(plan.endpoint().to_string(), address);
         assert_eq!(plan.control_plane_endpoint().as_deref(), Some(endpoint));
     }
@@ -259,7 +260,7 @@ fn the_only_node_may_have_the_endpoint_s_name() {
         let text = cluster.file(&"192.0.2.11".parse().unwrap()).unwrap();
         let spec = read(&text);
         assert_eq!(spec.control_plane.endpoint, Endpoint::None);
-        let plan = crate::derive::plan(&spec, crate::spec::Driver::Lxc, Default::default());
+        let plan = crate::plan::derive::plan(&spec, crate::config::Driver::Lxc, Default::default());
         assert_eq!(plan.endpoint().to_string(), "192.0.2.11:6443");
         assert_eq!(plan.called_endpoint(), "cluster-endpoint:6443");
     }
@@ -384,7 +385,7 @@ fn what_would_lead_regent_astray_is_a_comment_and_keeps_it_away() {
 }
 
 fn snapshot(name: &str, text: &str) {
-    let newest = crate::spec::KubernetesVersion::default().to_string();
+    let newest = crate::config::KubernetesVersion::default().to_string();
     insta::with_settings!({
         snapshot_path => concat!(env!("CARGO_MANIFEST_DIR"), "/snapshots"),
         prepend_module_to_snapshot => false,

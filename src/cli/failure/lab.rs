@@ -4,10 +4,10 @@ use std::io::ErrorKind;
 
 use super::Failure;
 use crate::file::ReadError;
-use crate::lab::LabError;
-use crate::machine::TRIAL;
+use crate::infra::host_checks::TRIAL;
+use crate::infra::lab::LabError;
+use crate::infra::provider::ProviderError;
 use crate::name::NodeName;
-use crate::provider::ProviderError;
 
 impl From<ReadError> for Failure {
     fn from(error: ReadError) -> Self {

@@ -5,17 +5,17 @@ use std::io::ErrorKind;
 use rustix::process::geteuid;
 
 use super::{Failure, Kind};
-use crate::derive::NoTwin;
-use crate::fault::FaultError;
-use crate::image::{ImageError, LockError, NewVersionError, ResolveError};
-use crate::kubernetes::KubernetesError;
-use crate::lab::RemoteError;
-use crate::node::NodeError;
+use crate::clients::kubernetes::KubernetesError;
+use crate::infra::fault::FaultError;
+use crate::infra::lab::RemoteError;
+use crate::infra::node::NodeError;
+use crate::infra::provider::ProviderError;
+use crate::infra::site::SiteError;
 use crate::ops::OpsError;
 use crate::plan::KUBERNETES;
-use crate::provider::ProviderError;
-use crate::recipe::{BackupError, RecipeError, SICK_MEMBER};
-use crate::site::SiteError;
+use crate::plan::derive::NoTwin;
+use crate::reconcile::{BackupError, ReconcileError, SICK_MEMBER};
+use crate::store::image::{ImageError, LockError, NewVersionError, ResolveError};
 use crate::store::{FetchError, FileError, StoreError};
 use crate::verify::{EvidenceError, MatrixError, VerifyError};
 
@@ -293,74 +293,74 @@ impl From<BackupError> for Failure {
     }
 }
 
-impl From<RecipeError> for Failure {
-    fn from(error: RecipeError) -> Self {
+impl From<ReconcileError> for Failure {
+    fn from(error: ReconcileError) -> Self {
         match error {
-            RecipeError::Node(error) => error.into(),
-            RecipeError::Lab(error) => (*error).into(),
-            RecipeError::Archive { .. } => Self::operation(error)
+            ReconcileError::Node(error) => error.into(),
+            ReconcileError::Lab(error) => (*error).into(),
+            ReconcileError::Archive { .. } => Self::operation(error)
                 .hint("put it back, or name another one in the file; then `regent up`"),
-            RecipeError::Boot { .. } => Self::operation(error)
+            ReconcileError::Boot { .. } => Self::operation(error)
                 .hint("all that it said is in nodes/NODE/console.log of the lab's directory, or on another host in /var/lib/regent/volumes"),
-            RecipeError::Provider(error) => error.into(),
-            RecipeError::Image(error) => (*error).into(),
-            RecipeError::Changed(ref changes) if changes.iter().all(|change| change.key == KUBERNETES) => {
+            ReconcileError::Provider(error) => error.into(),
+            ReconcileError::Image(error) => (*error).into(),
+            ReconcileError::Changed(ref changes) if changes.iter().all(|change| change.key == KUBERNETES) => {
                 Self::usage(error).hint(
                     "a cluster comes from one minor version to the next, without a step left out, and never back: put the next one in the file",
                 )
             }
-            RecipeError::Changed(ref changes) if changes.iter().all(|change| change.key.ends_with("machines")) => {
+            ReconcileError::Changed(ref changes) if changes.iter().all(|change| change.key.ends_with("machines")) => {
                 Self::usage(error).hint(
                     "where the server of a node is gone for good, `regent up --lost NODE` has another one in its place",
                 )
             }
-            RecipeError::Changed(_) => Self::usage(error).hint(
+            ReconcileError::Changed(_) => Self::usage(error).hint(
                 "put it back in the file, or make a new cluster of the changed one: `regent down`, `regent up`",
             ),
-            RecipeError::Several(errors) => Self::several(errors.into_iter().map(Self::from)),
-            RecipeError::Silent { ref source, .. } if source.is_of_other_keys() => {
+            ReconcileError::Several(errors) => Self::several(errors.into_iter().map(Self::from)),
+            ReconcileError::Silent { ref source, .. } if source.is_of_other_keys() => {
                 Self::operation(error).hint(OTHER_KEYS)
             }
-            RecipeError::Silent { ref node, .. } => {
+            ReconcileError::Silent { ref node, .. } => {
                 let hint = format!(
                     "`regent node cut {node}` and `regent up` boot it anew, from its disk"
                 );
                 Self::operation(error).hint(hint)
             }
-            RecipeError::Kubeadm { ref node, .. } => {
+            ReconcileError::Kubeadm { ref node, .. } => {
                 let hint = format!("`regent logs {node}` shows the node's journal");
                 Self::operation(error).hint(hint)
             }
-            RecipeError::Behind { ref node, .. } => {
+            ReconcileError::Behind { ref node, .. } => {
                 let hint = format!("`regent status` shows etcd's members, `regent logs {node}` what its own says");
                 Self::operation(error).hint(hint)
             }
-            RecipeError::Kept { .. } => Self::operation(error)
+            ReconcileError::Kept { .. } => Self::operation(error)
                 .hint("nothing was removed; mend that, or start the control-plane nodes that are off (`regent status` shows them), then `regent up` again"),
-            RecipeError::Unbalanced { endpoint, ref servers } => {
+            ReconcileError::Unbalanced { endpoint, ref servers } => {
                 let hint = format!(
                     "have it lead port {}, on layer 4, to port 6443 of {servers}, as far as they answer; then `regent up` goes on",
                     endpoint.port()
                 );
                 Self::operation(error).hint(hint)
             }
-            RecipeError::Manifests { .. } => Self::operation(error)
+            ReconcileError::Manifests { .. } => Self::operation(error)
                 .hint("the cluster goes on as it is; mend the files, and `regent up` applies them again"),
-            RecipeError::Unregistered { ref node, .. } => {
+            ReconcileError::Unregistered { ref node, .. } => {
                 let hint = format!("its kubelet says why: `regent logs {node} --unit kubelet`");
                 Self::operation(error).hint(hint)
             }
-            RecipeError::WouldLose { .. } => Self::usage(error).hint(
+            ReconcileError::WouldLose { .. } => Self::usage(error).hint(
                 "the node is as it was; delete them if they are not needed, then run the same again; a node that the file has no more can also be put back into it",
             ),
-            RecipeError::DataAtRisk(_) | RecipeError::Volumes { .. } => Self::usage(error),
-            RecipeError::Finalizers { .. } => Self::operation(error).hint(
+            ReconcileError::DataAtRisk(_) | ReconcileError::Volumes { .. } => Self::usage(error),
+            ReconcileError::Finalizers { .. } => Self::operation(error).hint(
                 "its controller takes its finalizer away when it has done its work; if that is gone for good: `regent kubectl edit node NODE`",
             ),
-            RecipeError::Drain { .. } => Self::operation(error).hint(
+            ReconcileError::Drain { .. } => Self::operation(error).hint(
                 "run the same command to resume, or `regent up` with the node in cluster.yaml to keep it; `drainTimeout` there sets the limit",
             ),
-            RecipeError::Unhealthy { ref checks, .. }
+            ReconcileError::Unhealthy { ref checks, .. }
                 if checks.iter().any(|check| check.contains(SICK_MEMBER)) =>
             {
                 Self::operation(error).hint(
@@ -368,9 +368,9 @@ impl From<RecipeError> for Failure {
                      `regent replace NODE` makes the node anew, with the others' data",
                 )
             }
-            RecipeError::Connectivity(_) => Self::operation(error)
+            ReconcileError::Connectivity(_) => Self::operation(error)
                 .hint("`regent status` shows each node, `regent up` tries again"),
-            RecipeError::Unhealthy { .. } | RecipeError::NotConverging { .. } => {
+            ReconcileError::Unhealthy { .. } | ReconcileError::NotConverging { .. } => {
                 Self::operation(error)
                     .hint("`regent status` shows each node, `regent logs NODE` says why, `regent up` tries again")
                     .hint("where nothing else helps, `regent replace NODE` makes a sick node anew")

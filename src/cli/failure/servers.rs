@@ -2,7 +2,7 @@
 
 use super::Failure;
 use crate::adopt::{AdoptError, InventoryError};
-use crate::preflight::{DescribeError, LOG_IN, LookError};
+use crate::infra::server_checks::{DescribeError, LOG_IN, LookError};
 
 impl From<AdoptError> for Failure {
     fn from(error: AdoptError) -> Self {

@@ -1,5 +1,5 @@
 use super::*;
-use crate::derive::tests::planned;
+use crate::plan::derive::tests::planned;
 
 #[derive(Debug, thiserror::Error)]
 #[error("m2: no answer on port 22")]
@@ -21,7 +21,7 @@ fn text_names_the_error_its_causes_and_the_way_out() {
 /// Whose certificates had ended was told to look after `ssh`.
 #[test]
 fn a_cluster_that_does_not_answer_on_its_own_node_is_no_matter_of_ssh() {
-    let refused = || crate::preflight::LookError::Refused {
+    let refused = || crate::infra::server_checks::LookError::Refused {
         host: "root@192.0.2.11".to_owned(),
         said: "x509: certificate has expired".to_owned(),
     };
@@ -55,7 +55,7 @@ fn only_who_is_not_root_is_told_to_become_it() {
 #[test]
 fn damage_that_waiting_does_not_mend_has_a_way_out() {
     let unhealthy = |check: &str| {
-        let error = crate::recipe::RecipeError::Unhealthy {
+        let error = crate::reconcile::ReconcileError::Unhealthy {
             after: std::time::Duration::from_secs(180),
             checks: vec![check.to_owned()],
         };
@@ -75,7 +75,7 @@ fn damage_that_waiting_does_not_mend_has_a_way_out() {
 #[test]
 fn a_late_drain_names_the_pods_and_the_ways_on() {
     let why = "default/app may not leave: Cannot evict pod as it would violate the pod's disruption budget";
-    let error = crate::recipe::RecipeError::Drain {
+    let error = crate::reconcile::ReconcileError::Drain {
         node: "w2".parse().unwrap(),
         after: std::time::Duration::from_secs(181),
         left: vec![why.to_owned(), "default/slow has not ended".to_owned()],
@@ -94,7 +94,7 @@ fn a_late_drain_names_the_pods_and_the_ways_on() {
 fn a_version_that_would_be_skipped_comes_first() {
     let of = |version: &str| planned(|spec| spec.kubernetes = version.parse().unwrap());
     let changes = crate::plan::difference(&of("1.34"), &of("1.36"));
-    let text = Failure::from(crate::recipe::RecipeError::Changed(changes)).text();
+    let text = Failure::from(crate::reconcile::ReconcileError::Changed(changes)).text();
     assert!(text.contains("kubernetes: 1.34."), "{text}");
     assert!(text.contains("put the next one in the file"), "{text}");
 }
@@ -130,7 +130,7 @@ fn a_command_that_is_told_is_about_the_same_lab() {
     let others = "`regent -f /lab/edge.yaml up` goes on";
     assert_eq!(led(others, " -f edge.yaml"), others);
     let file = "apiVersion: regent/v1\nname: demo\ncontrolPlane: {endpoint: none}\n";
-    let wrong = crate::spec::load(file, "edge.yaml", &Default::default()).unwrap_err();
+    let wrong = crate::config::load(file, "edge.yaml", &Default::default()).unwrap_err();
     let told = Failure::wrong_file(wrong).of_lab(" -f edge.yaml").json();
     assert!(told.contains("`regent -f edge.yaml up` then"), "{told}");
 }

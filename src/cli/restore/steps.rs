@@ -2,9 +2,9 @@
 
 use camino::Utf8Path;
 
-use crate::node::quoted;
+use crate::config::{KubernetesVersion, Versions};
+use crate::infra::node::quoted;
 use crate::plan::Plan;
-use crate::spec::{KubernetesVersion, Versions};
 
 /// A restore that was refused because of its version.
 pub(super) struct Refused<'a> {
@@ -91,7 +91,7 @@ fn upgrades(from: KubernetesVersion, to: KubernetesVersion) -> Vec<KubernetesVer
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::derive::tests::planned;
+    use crate::plan::derive::tests::planned;
 
     fn hints(version: &str, plan: &Plan, lab_exists: bool) -> Vec<String> {
         let refused = Refused {

@@ -17,7 +17,7 @@ use crate::event::{Event, Events};
 
 /// How events look.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Face {
+pub enum OutputFormat {
     /// Bars on standard error, which is a terminal that can have them.
     Bars,
     /// One line an event on standard error.
@@ -26,7 +26,7 @@ pub enum Face {
     Json,
 }
 
-impl Face {
+impl OutputFormat {
     /// The face for this process.
     pub fn choose(json: bool) -> Self {
         match (json, Bars::are_shown()) {
@@ -75,7 +75,7 @@ impl Show {
     ///
     /// # Errors
     /// When the thread cannot be started.
-    pub fn start(face: Face) -> io::Result<Self> {
+    pub fn start(face: OutputFormat) -> io::Result<Self> {
         let (messages, receiver) = mpsc::channel();
         std::thread::Builder::new()
             .name("show".into())
@@ -141,15 +141,15 @@ fn led_event(event: Event, flags: &str) -> Event {
     }
 }
 
-fn consume(face: Face, messages: &Receiver<Message>) {
-    let mut bars = (face == Face::Bars).then(Bars::new);
+fn consume(face: OutputFormat, messages: &Receiver<Message>) {
+    let mut bars = (face == OutputFormat::Bars).then(Bars::new);
     let mut record = Record::default();
     for message in messages {
         match message {
             Message::Event(stamped) => {
                 match (&mut bars, face) {
                     (Some(bars), _) => bars.show(&stamped),
-                    (None, Face::Json) => write_json(&stamped),
+                    (None, OutputFormat::Json) => write_json(&stamped),
                     (None, _) => write_plain(&stamped),
                 }
                 record.append(&stamped);

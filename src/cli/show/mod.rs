@@ -6,7 +6,7 @@ mod consumer;
 mod line;
 mod record;
 
-pub use consumer::{Face, Show};
+pub use consumer::{OutputFormat, Show};
 pub use line::{duration, line};
 
 /// Whether standard error may have colours: it is more than a plain terminal, and nobody has refused them (<https://no-color.org>).
@@ -14,3 +14,6 @@ pub(super) fn colours() -> bool {
     let refused = std::env::var_os("NO_COLOR").is_some_and(|value| !value.is_empty());
     !refused && bars::Bars::are_shown()
 }
+
+// A name of release 0.1.0.
+pub use OutputFormat as Face;

@@ -2,12 +2,12 @@
 
 use super::{Verify, target};
 use crate::cli::failure::Failure;
+use crate::config::Connect;
 use crate::event::Events;
-use crate::fault::Fault::{Outside, Within};
-use crate::fault::Impairment::{ClockAhead, ClockBehind, DiskFull};
+use crate::infra::fault::Fault::{Outside, Within};
+use crate::infra::fault::Impairment::{ClockAhead, ClockBehind, DiskFull};
+use crate::infra::provider::Fault::{LinkDown, PowerCut, Reset};
 use crate::plan::Plan;
-use crate::provider::Fault::{LinkDown, PowerCut, Reset};
-use crate::spec::Connect;
 use crate::verify::{Cell, Fault, Matrix, Scenario, Target};
 
 /// What it costs a cluster that a command is measured.
@@ -100,9 +100,9 @@ fn together(plan: &Plan, target: &Target) -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::derive::tests::planned;
-    use crate::fault;
-    use crate::provider;
+    use crate::infra::fault;
+    use crate::infra::provider;
+    use crate::plan::derive::tests::planned;
     use crate::verify::DEFAULT_MATRIX;
 
     #[test]

@@ -1,19 +1,19 @@
 //! `regent verify --matrix`
 
-mod filling;
+mod runner;
 mod twins;
 
 use camino::{Utf8Path, Utf8PathBuf};
 use jiff::Timestamp;
 
-use self::filling::Filling;
+use self::runner::Filling;
 use super::{Verify, target};
 use crate::cli::context::Context;
 use crate::cli::failure::{Failure, Outcome};
 use crate::cli::twin;
-use crate::lab::Snapshot;
+use crate::infra::lab::Snapshot;
 use crate::name::ClusterName;
-use crate::ops::{Hold, Opened};
+use crate::ops::{LockMode, Opened};
 use crate::plan::Plan;
 use crate::verify::{Cell, DEFAULT_MATRIX, Fault, Matrix, Operation, TWINS_MATRIX, Target};
 
@@ -68,7 +68,7 @@ impl Verify {
         // Their threads must not be in a lab's network.
         let during = matrix.cells.iter().map(|cell| self.command(context, cell));
         let during = during.collect::<Result<Vec<_>, _>>()?;
-        let cluster = context.name(Hold::Look)?;
+        let cluster = context.name(LockMode::Look)?;
         is_of(&mut matrix, &cluster)?;
         let twins = twins::planned(context, &mut matrix, self.own_matrix().is_some())?;
         let own = matrix.own();
@@ -121,7 +121,7 @@ impl Verify {
 
     /// Takes the cluster, unless the matrix names what that does not have.
     fn open_for(&self, context: &Context, matrix: &Matrix) -> Result<Opened, Failure> {
-        let mut opened = context.opened(Hold::Change)?;
+        let mut opened = context.opened(LockMode::Change)?;
         self.begin(context, &mut opened, Some(matrix))?;
         if self.own_matrix().is_some() {
             check_names(matrix, &matrix.own(), &opened.plan)?;

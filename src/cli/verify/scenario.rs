@@ -7,11 +7,11 @@ use clap::{Args, ValueEnum};
 use super::target;
 use crate::cli::args::spelt;
 use crate::cli::failure::Failure;
-use crate::derive::twin_name;
-use crate::fault::{self, Component, Impairment};
+use crate::config::Limit;
+use crate::infra::fault::{self, Component, Impairment};
+use crate::infra::provider;
 use crate::plan::Plan;
-use crate::provider;
-use crate::spec::Limit;
+use crate::plan::derive::twin_name;
 use crate::verify::{self, Fault, Scenario, Target};
 
 /// A fault, and whom it hits.

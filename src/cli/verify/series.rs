@@ -7,8 +7,8 @@ use jiff::Timestamp;
 use super::{UNTOUCHED, Verify, at_rest, conclude, healed_at_interrupt, target};
 use crate::cli::context::Context;
 use crate::cli::failure::{Failure, Outcome};
+use crate::config::Connect;
 use crate::ops::Opened;
-use crate::spec::Connect;
 use crate::verify::{self, Baseline, BaselineError, Ruling, Verdict};
 
 impl Verify {

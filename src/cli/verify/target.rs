@@ -3,11 +3,11 @@
 use crate::cli::failure::Failure;
 use crate::cli::lab::no_such_node;
 use crate::cli::node::NodeArg;
-use crate::fault;
+use crate::config::{Connect, Driver};
+use crate::infra::fault;
+use crate::infra::provider::{self, Strength};
+use crate::infra::site::Site;
 use crate::plan::{NodePlan, Plan};
-use crate::provider::{self, Strength};
-use crate::site::Site;
-use crate::spec::{Connect, Driver};
 use crate::verify::{Fault, Scenario, Target};
 
 /// Whom a fault hits: here, too, `master1` is another word for `m1`.
@@ -150,7 +150,7 @@ fn like<'a>(plan: &'a Plan, target: &Target) -> Vec<&'a NodePlan> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::derive::tests::planned;
+    use crate::plan::derive::tests::planned;
 
     #[test]
     fn a_node_has_its_other_name_here_too() {

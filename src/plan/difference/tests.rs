@@ -1,9 +1,11 @@
 use std::net::Ipv4Addr;
 
 use super::*;
-use crate::derive::tests::planned;
-use crate::derive::{self, Beside};
-use crate::spec::{BalancerNodes, CertificateMode, ClusterSpec, Driver, Endpoint, Memory, Tuning};
+use crate::config::{
+    BalancerNodes, CertificateMode, ClusterSpec, Driver, Endpoint, Memory, Tuning,
+};
+use crate::plan::derive::tests::planned;
+use crate::plan::derive::{self, ReferencedFiles};
 
 fn spec(change: impl FnOnce(&mut ClusterSpec)) -> ClusterSpec {
     let mut spec = ClusterSpec::new("demo".parse().unwrap());
@@ -128,7 +130,7 @@ fn flags_labels_and_names_can_change() {
 #[test]
 fn another_regent_s_files_and_changed_manifests_are_named() {
     let manifests = |text: &str| vec![("a.yaml".to_owned(), text.to_owned())];
-    let beside = |text: &str| Beside {
+    let beside = |text: &str| ReferencedFiles {
         manifests: manifests(text),
         patches: vec![("etcd.yaml".to_owned(), text.to_owned())],
         images: vec![ImageArchive {
@@ -138,7 +140,7 @@ fn another_regent_s_files_and_changed_manifests_are_named() {
             names: ["docker.io/library/app:1".to_owned()].into(),
             versioned: false,
         }],
-        ..Beside::default()
+        ..ReferencedFiles::default()
     };
     let now = derive::plan(&spec(|_| {}), Driver::Lxc, beside("1"));
     let patched = derive::plan(&spec(|_| {}), Driver::Lxc, beside("2"));
@@ -190,7 +192,11 @@ fn etcd_stays_where_it_is() {
     let apart = |count| planned(|spec| spec.etcd.external.count = count);
     let existing = |endpoint: &str, certificate: &str| {
         let spec = spec(|spec| spec.etcd.external.endpoints = vec![endpoint.parse().unwrap()]);
-        derive::plan(&spec, Driver::Lxc, Beside::etcd_client(certificate))
+        derive::plan(
+            &spec,
+            Driver::Lxc,
+            ReferencedFiles::etcd_client(certificate),
+        )
     };
     let (here, there) = ("https://192.0.2.7:2379", "https://192.0.2.8:2379");
     for (now, wanted, change, reach) in [

@@ -4,7 +4,7 @@ use k8s_openapi::api::core::v1::Event;
 use regent_load::{Answer, Outcome};
 use serde::Deserialize;
 
-use crate::kubernetes::server_message;
+use crate::clients::kubernetes::server_message;
 
 /// How the API server words a denial by a ValidatingAdmissionPolicy, a webhook, Pod Security and a quota.
 const DENIALS: [&str; 5] = [

@@ -6,12 +6,12 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
 use super::{ANSWER, InjectError, Injector, PAUSE};
-use crate::fault::{self, FaultError};
+use crate::config::layout::API_PORT;
+use crate::infra::fault::{self, FaultError};
+use crate::infra::provider::{DomainState, ProviderError};
 use crate::name::NodeName;
 use crate::plan::{NodePlan, NodeRole};
-use crate::provider::{DomainState, ProviderError};
-use crate::recipe;
-use crate::spec::layout::API_PORT;
+use crate::reconcile;
 use crate::verify::api::Api;
 use crate::verify::observe::ready;
 
@@ -86,7 +86,7 @@ impl Injector<'_> {
         if planned.balances() {
             // At the address of a control-plane node its own API server answers, and did above.
             let answers = planned.joins() || self.answers(planned.address).await.is_ok();
-            let up = recipe::servers_up(self.site, node).await.ok();
+            let up = reconcile::servers_up(self.site, node).await.ok();
             let members = self.site.plan.control_plane().map(|node| &node.name);
             balances(answers, up.as_ref(), members)?;
         }

@@ -6,12 +6,12 @@ use std::time::{Duration, Instant};
 use regent_load::get;
 
 use super::{ANSWER, Injector, PAUSE};
-use crate::etcd;
+use crate::clients::etcd;
 use crate::event::chain;
-use crate::fault::{self, Impairment};
+use crate::infra::fault::{self, Impairment};
+use crate::infra::provider::{self, DomainState};
 use crate::name::NodeName;
 use crate::plan::NodeRole;
-use crate::provider::{self, DomainState};
 use crate::verify::evidence::Proof;
 use crate::verify::sample::Outcome;
 use crate::verify::scenario::{Fault, Scenario};

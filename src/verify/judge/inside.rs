@@ -7,7 +7,7 @@ use super::{LOAD_SHARE, sick};
 use crate::name::NodeName;
 use crate::verify::clock::{Moment, millis};
 use crate::verify::evidence::{Evidence, RunRecord};
-use crate::verify::inside::{Dependency, Question, every};
+use crate::verify::in_cluster_probes::{Dependency, Question, every};
 use crate::verify::observation::{Occurrence, Phase};
 use crate::verify::outage::{Window, longest_between};
 use crate::verify::verdict::InsideReport;

@@ -19,7 +19,7 @@ use tokio::sync::watch;
 use tokio_rustls::TlsAcceptor;
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::kubernetes::authority::Authority;
+use crate::clients::kubernetes::authority::Authority;
 
 type Body = BoxBody<Bytes, Infallible>;
 

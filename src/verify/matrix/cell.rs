@@ -5,7 +5,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::{Figures, Grade};
-use crate::spec::{Limit, Overrides};
+use crate::config::{Limit, Overrides};
 use crate::verify::budget::Budget;
 use crate::verify::judge::without_excuse;
 use crate::verify::scenario::{Fault, Scenario, Target, checked_hold};

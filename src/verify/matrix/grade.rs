@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::spec::Limit;
+use crate::config::Limit;
 use crate::verify::budget::Budget;
 use crate::verify::clock::millis;
 use crate::verify::judge::{broken_promises, is_of_bystander, over, without};

@@ -1,7 +1,7 @@
 use std::time::Duration;
 
 use super::*;
-use crate::spec::{self, Machine};
+use crate::config::{self, Machine};
 use crate::verify::fixture::evidence;
 use crate::verify::judge::judge;
 use crate::verify::report::tests::snapshot;
@@ -234,7 +234,7 @@ fn the_matrix_that_comes_with_regent_is_one() {
 #[test]
 fn the_twins_that_come_with_regent_can_be_made() {
     let load = |overrides: &Overrides| {
-        let loaded = spec::load_with(spec::TEMPLATE, "c.yaml", &Machine::default(), overrides);
+        let loaded = config::load_with(config::TEMPLATE, "c.yaml", &Machine::default(), overrides);
         loaded.unwrap_or_else(|wrong| panic!("{wrong}")).spec
     };
     let (own, twins) = (load(&Overrides::new()), matrix(TWINS).unwrap());
@@ -242,7 +242,7 @@ fn the_twins_that_come_with_regent_can_be_made() {
     let twins = twins.twins().into_iter();
     let twins: Vec<_> = twins.map(|(overrides, _)| load(&overrides)).collect();
     assert!(!twins.contains(&own));
-    let behind = |twin: &spec::ClusterSpec| own.kubernetes.minor - twin.kubernetes.minor;
+    let behind = |twin: &config::ClusterSpec| own.kubernetes.minor - twin.kubernetes.minor;
     assert_eq!(twins.iter().map(behind).max(), Some(1));
 }
 

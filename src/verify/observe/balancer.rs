@@ -7,7 +7,7 @@ use jiff::Timestamp;
 use serde::Deserialize;
 
 use super::recorder::Recorder;
-use crate::node::Node;
+use crate::infra::node::Node;
 use crate::verify::observation::{Occurrence, ServerState};
 
 /// Between two looks. The journal's stamps are exact, however late they are read.

@@ -7,7 +7,7 @@ use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 
 use super::recorder::{Known, Recorder};
-use crate::etcd::MemberStatus;
+use crate::clients::etcd::MemberStatus;
 use crate::name::NodeName;
 use crate::verify::clock::Moment;
 use crate::verify::etcd::View;

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::verify::clock::Moment;
 use crate::verify::evidence::Evidence;
-use crate::verify::inside::Dependency;
+use crate::verify::in_cluster_probes::Dependency;
 use crate::verify::ledger::watch_samples;
 use crate::verify::observation::{Occurrence, PodState, ServerState};
 use crate::verify::sample::{Outcome, Probe, Sample};

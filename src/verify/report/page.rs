@@ -15,7 +15,7 @@ use super::svg::draw;
 use crate::verify::clock::{Moment, millis};
 use crate::verify::error::VerifyError;
 use crate::verify::evidence::{Evidence, pretty, write_file};
-use crate::verify::inside::every;
+use crate::verify::in_cluster_probes::every;
 use crate::verify::judge::counted;
 use crate::verify::operation::in_brief;
 use crate::verify::outage::Window;

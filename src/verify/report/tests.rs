@@ -9,7 +9,7 @@ use crate::verify::clock::Moment;
 use crate::verify::evidence::{Evidence, FaultRecord, pretty};
 use crate::verify::fixture::{FAULT, HEAL, evidence};
 use crate::verify::history::{Answer, Ask};
-use crate::verify::inside::Dependency;
+use crate::verify::in_cluster_probes::Dependency;
 use crate::verify::judge::judge;
 use crate::verify::operation::OperationRecord;
 use crate::verify::outage::Window;

@@ -7,7 +7,7 @@ use regent_load::Probes;
 
 use super::{Run, pace};
 use crate::verify::clock::Moment;
-use crate::verify::inside::Question;
+use crate::verify::in_cluster_probes::Question;
 use crate::verify::judge::SICK_SHARE;
 
 /// A cluster that has just changed is busy for a while, more so where all nodes share two processors. Who is not served well

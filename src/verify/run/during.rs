@@ -8,7 +8,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::Run;
 use crate::event::{Event, Events, chain};
-use crate::lab::Lent;
+use crate::infra::lab::Lent;
 use crate::verify::evidence::Proof;
 use crate::verify::observation::Phase;
 use crate::verify::operation::{Ended, Operation, in_brief};

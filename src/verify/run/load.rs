@@ -6,18 +6,18 @@ use std::time::{Duration, Instant};
 
 use regent_load::{Order, Probes, ProbesError, Server};
 
-use super::pace::{self, Beside};
+use super::pace::{self, ReferencedFiles};
 use super::{Run, StageError};
+use crate::config::Endpoint;
+use crate::config::layout::API_PORT;
 use crate::event::chain;
+use crate::infra::provider::ProviderError;
 use crate::name::NodeName;
 use crate::plan::{NodePlan, NodeRole, Plan};
-use crate::provider::ProviderError;
-use crate::recipe;
-use crate::spec::Endpoint;
-use crate::spec::layout::API_PORT;
+use crate::reconcile;
 use crate::verify::api::ANCHOR;
 use crate::verify::evidence::Workload;
-use crate::verify::inside::{Clients, GIVEN_UP, Question, all_told, every};
+use crate::verify::in_cluster_probes::{Clients, GIVEN_UP, Question, all_told, every};
 use crate::verify::observation::{Occurrence, ServerState};
 use crate::verify::observe::Watched;
 use crate::verify::scenario::{Fault, Scenario, Target};
@@ -48,11 +48,11 @@ impl Run<'_> {
         }
     }
 
-    fn beside(&self) -> Beside {
+    fn beside(&self) -> ReferencedFiles {
         match self.operation.or(self.during) {
-            None => Beside::Nothing,
-            Some(_) if self.site.plan.control_plane().count() == 1 => Beside::Growth,
-            Some(_) => Beside::Command,
+            None => ReferencedFiles::Nothing,
+            Some(_) if self.site.plan.control_plane().count() == 1 => ReferencedFiles::Growth,
+            Some(_) => ReferencedFiles::Command,
         }
     }
 
@@ -169,12 +169,12 @@ impl Run<'_> {
     /// Notes who has the endpoint's address and which servers are up before anything happens; from then on the load balancers'
     /// journals tell.
     pub(super) async fn note_servers(&self) {
-        for node in recipe::endpoint_holders(self.site).await {
+        for node in reconcile::endpoint_holders(self.site).await {
             let node = node.to_string();
             self.recorder.now(Occurrence::VirtualIp { node });
         }
         for balancer in self.site.plan.load_balancers() {
-            let up = recipe::servers_up(self.site, &balancer.name).await;
+            let up = reconcile::servers_up(self.site, &balancer.name).await;
             for server in up.unwrap_or_default() {
                 self.recorder.now(Occurrence::Server {
                     server: server.to_string(),
@@ -230,7 +230,7 @@ fn longest(scenario: &Scenario, hold: Duration, command: Duration) -> Duration {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::derive::tests::planned;
+    use crate::plan::derive::tests::planned;
 
     /// As of a cluster that is adopted to get a load balancer: the load may not wait for clients on the others.
     #[test]

@@ -29,14 +29,14 @@ const GROWN: f64 = 2.2;
 
 /// What needs the processors beside the cluster and its clients.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Beside {
+pub(super) enum ReferencedFiles {
     Nothing,
     Command,
     /// A command that may make a control plane of one node highly available.
     Growth,
 }
 
-impl Beside {
+impl ReferencedFiles {
     /// What a share of the processors that is taken now may come to.
     fn expected(self, busy: f64) -> f64 {
         match self {
@@ -47,13 +47,13 @@ impl Beside {
 }
 
 /// Returns the next lower rate where the processors were too busy at this one, if there is one.
-pub(super) fn lower(rate_hz: u32, busy: f64, beside: Beside) -> Option<u32> {
+pub(super) fn lower(rate_hz: u32, busy: f64, beside: ReferencedFiles) -> Option<u32> {
     let mut rates = RATES.iter().map(|(rate, _)| *rate).chain([SLOWEST]);
     rates.find(|lower| *lower < rate_hz && beside.expected(busy) > UNDER_LOAD)
 }
 
 /// Returns the load that fits, and the share of the processors that the cluster takes by itself.
-pub(super) async fn fitting(beside: Beside) -> (Load, f64) {
+pub(super) async fn fitting(beside: ReferencedFiles) -> (Load, f64) {
     let mut calmest = 1.0_f64;
     for _ in 0..LOOKS {
         let before = processors();
@@ -68,13 +68,13 @@ pub(super) async fn fitting(beside: Beside) -> (Load, f64) {
 /// Returns how often clients ask for a baseline, and so in every run that is ever compared with it: with as much to spare as beside a command. At 20 a
 /// second on two processors that were just calm enough for it, they were over 90 % busy, and 3 of 20 runs missed a budget; at 5 none of 20 did.
 pub async fn lasting_rate_hz() -> u32 {
-    fitting(Beside::Command).await.0.rate_hz
+    fitting(ReferencedFiles::Command).await.0.rate_hz
 }
 
-fn first(busy: f64, beside: Beside) -> Load {
+fn first(busy: f64, beside: ReferencedFiles) -> Load {
     let rates = match beside {
-        Beside::Command | Beside::Growth => RATES_BESIDE_A_COMMAND,
-        Beside::Nothing => RATES,
+        ReferencedFiles::Command | ReferencedFiles::Growth => RATES_BESIDE_A_COMMAND,
+        ReferencedFiles::Nothing => RATES,
     };
     let rate = rates
         .into_iter()
@@ -139,13 +139,13 @@ mod tests {
     #[test]
     fn a_busy_machine_is_asked_less() {
         let rates = |beside| [0.0, 0.19, 0.24, 0.3, 1.0].map(|busy| first(busy, beside).rate_hz);
-        assert_eq!(rates(Beside::Nothing), [20, 20, 10, 5, 5]);
-        assert_eq!(rates(Beside::Command), [20, 10, 10, 5, 5]);
+        assert_eq!(rates(ReferencedFiles::Nothing), [20, 20, 10, 5, 5]);
+        assert_eq!(rates(ReferencedFiles::Command), [20, 10, 10, 5, 5]);
     }
 
     #[test]
     fn a_load_that_leaves_too_little_is_lowered_step_by_step() {
-        let at = |busy| [20, 10, 5].map(|rate_hz| lower(rate_hz, busy, Beside::Command));
+        let at = |busy| [20, 10, 5].map(|rate_hz| lower(rate_hz, busy, ReferencedFiles::Command));
         assert_eq!(at(0.5), [None; 3]);
         assert_eq!(at(0.51), [Some(10), Some(5), None]);
     }
@@ -153,9 +153,9 @@ mod tests {
     /// One node carried 10 a second, and the three that it became were without service for 84 s.
     #[test]
     fn room_is_left_for_nodes_that_may_come() {
-        assert_eq!(first(0.08, Beside::Growth).rate_hz, 10);
-        assert_eq!(lower(10, 0.2, Beside::Growth), None);
-        assert_eq!(lower(10, 0.3, Beside::Growth), Some(5));
+        assert_eq!(first(0.08, ReferencedFiles::Growth).rate_hz, 10);
+        assert_eq!(lower(10, 0.2, ReferencedFiles::Growth), None);
+        assert_eq!(lower(10, 0.3, ReferencedFiles::Growth), Some(5));
     }
 
     #[test]

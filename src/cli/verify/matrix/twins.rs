@@ -1,16 +1,16 @@
 //! The cells of a matrix that are done to twins of the cluster: what it cannot become, or would never come back from.
 
 use super::check_names;
-use super::filling::Filling;
+use super::runner::Filling;
 use crate::cli::context::Context;
 use crate::cli::failure::Failure;
 use crate::cli::restore::FromBackup;
 use crate::cli::twin::{self, Twin};
-use crate::cluster_file::{ClusterFile, ClusterFileError};
-use crate::derive;
+use crate::config::{Machine, Overrides, Severity};
 use crate::event::chain;
+use crate::ops::cluster_file::{ClusterFile, ClusterFileError};
 use crate::plan::Plan;
-use crate::spec::{Machine, Overrides, Severity};
+use crate::plan::derive;
 use crate::verify::{Matrix, Seen};
 
 /// A twin, and the places of its cells.

@@ -1,7 +1,7 @@
 //! Runs whose fault is a command.
 
 use super::*;
-use crate::spec::{Budgets, Tuning};
+use crate::config::{Budgets, Tuning};
 use crate::verify::OperationRecord;
 use crate::verify::budget::limits_of_operation;
 

@@ -2,7 +2,7 @@ use super::*;
 use crate::verify::evidence::{Evidence, Workload};
 use crate::verify::fixture::{FAULT, HEAL, evidence};
 use crate::verify::history::How;
-use crate::verify::inside::Dependency;
+use crate::verify::in_cluster_probes::Dependency;
 use crate::verify::judge::judge;
 use crate::verify::matrix::{DEFAULT, Figures, Matrix, TWINS};
 use crate::verify::observation::{Observation, Occurrence};

@@ -1,0 +1,396 @@
+//! One question, one connection, but for a client that [keeps](Client::keeping) them: nothing is retried, so an answer is of now.
+
+use std::collections::BTreeMap;
+use std::error::Error;
+use std::net::SocketAddr;
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use http_body_util::{BodyExt, Full, Limited};
+use hyper::body::Bytes;
+use hyper::client::conn::http1;
+use hyper::header::{CONTENT_TYPE, HOST};
+use hyper::{Request, StatusCode};
+use hyper_util::rt::TokioIo;
+use rustix::net::sockopt;
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
+use rustls::{ClientConfig, RootCertStore};
+use serde_json::{Value, json};
+use tokio::net::TcpStream;
+use tokio_rustls::TlsConnector;
+use tokio_util::task::AbortOnDropHandle;
+
+use super::wire;
+use super::{Consistency, KeyValue, MemberList, MemberStatus};
+
+/// A page of keys with their values is bounded by the caller; this bounds what a member may send by mistake.
+const MAX_ANSWER: usize = 64 << 20;
+
+/// A member that works on its database says nothing for minutes, and neither does one whose node has lost power: its kernel answers these, or nobody.
+const KEEPALIVE: Duration = Duration::from_secs(5);
+const KEEPALIVES: u32 = 3;
+
+/// Who asks: a certificate authority to trust, a certificate with its key to show. All PEM. Every control-plane node has its API
+/// server's, wherever etcd is.
+#[derive(Clone)]
+pub struct Identity {
+    /// etcd's certificate authority.
+    pub authority: Vec<u8>,
+    /// The client's certificate.
+    pub certificate: Vec<u8>,
+    /// Its key.
+    pub key: Vec<u8>,
+}
+
+impl Identity {
+    /// Where the three files are on a control-plane node, and on nodes of an external etcd: authority, certificate, key.
+    pub const FILES: [&str; 3] = crate::config::layout::ETCD_CLIENT_FILES;
+}
+
+impl std::fmt::Debug for Identity {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Identity(…)")
+    }
+}
+
+/// Why a member did not answer as hoped.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum EtcdError {
+    /// A certificate or key is none.
+    #[error("etcd's client certificate is of no use: {0}")]
+    Identity(String),
+    /// No answer within the time.
+    #[error("etcd at {member} did not answer within {limit:?}")]
+    Silent {
+        /// Who was asked.
+        member: SocketAddr,
+        /// How long was waited.
+        limit: Duration,
+    },
+    /// No connection, or it ended.
+    #[error("etcd at {member}: {why}")]
+    Connection {
+        /// Who was asked.
+        member: SocketAddr,
+        /// What went wrong.
+        why: String,
+    },
+    /// It answered with an error.
+    #[error("etcd at {member} refused: {message}")]
+    Refused {
+        /// Who was asked.
+        member: SocketAddr,
+        /// etcd's words.
+        message: String,
+    },
+    /// The answer is not what it should be.
+    #[error("etcd at {member} did not answer as expected")]
+    Answer {
+        /// Who was asked.
+        member: SocketAddr,
+        /// What is wrong with it.
+        #[source]
+        source: serde_json::Error,
+    },
+}
+
+type Result<T> = std::result::Result<T, EtcdError>;
+
+/// The connections on which members have answered, while no question is on them.
+type Kept = BTreeMap<SocketAddr, Connection>;
+
+/// A client of the members of one cluster. Cheap to clone.
+#[derive(Clone)]
+pub struct Client {
+    tls: Arc<ClientConfig>,
+    patience: Duration,
+    kept: Option<Arc<Mutex<Kept>>>,
+}
+
+impl std::fmt::Debug for Client {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("etcd::Client")
+    }
+}
+
+impl Client {
+    /// Makes a client that waits for each answer for `patience`.
+    ///
+    /// # Errors
+    /// When the identity is of no use.
+    pub fn new(identity: &Identity, patience: Duration) -> Result<Self> {
+        let pem = |error: rustls::pki_types::pem::Error| EtcdError::Identity(error.to_string());
+        let tls = |error: rustls::Error| EtcdError::Identity(error.to_string());
+        let mut roots = RootCertStore::empty();
+        for certificate in CertificateDer::pem_slice_iter(&identity.authority) {
+            roots.add(certificate.map_err(pem)?).map_err(tls)?;
+        }
+        let chain = CertificateDer::pem_slice_iter(&identity.certificate)
+            .collect::<std::result::Result<Vec<_>, _>>()
+            .map_err(pem)?;
+        let key = PrivateKeyDer::from_pem_slice(&identity.key).map_err(pem)?;
+        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let mut config = ClientConfig::builder_with_provider(provider)
+            .with_safe_default_protocol_versions()
+            .map_err(tls)?
+            .with_root_certificates(roots)
+            .with_client_auth_cert(chain, key)
+            .map_err(tls)?;
+        config.alpn_protocols = vec![b"http/1.1".to_vec()];
+        Ok(Self {
+            tls: Arc::new(config),
+            patience,
+            kept: None,
+        })
+    }
+
+    /// The same client with another patience.
+    pub fn patient(&self, patience: Duration) -> Self {
+        Self {
+            patience,
+            ..self.clone()
+        }
+    }
+
+    /// The same for questions that follow each other: a connection costs both sides more than many of them, so it is kept while it is answered on.
+    pub fn keeping(&self) -> Self {
+        Self {
+            kept: Some(Arc::default()),
+            ..self.clone()
+        }
+    }
+
+    fn kept(&self) -> Option<MutexGuard<'_, Kept>> {
+        self.kept.as_ref()?.lock().ok()
+    }
+
+    /// Asks a member who the members are.
+    ///
+    /// # Errors
+    /// When it does not say; without a quorum, for [`Consistency::Linearizable`].
+    pub async fn members(&self, at: SocketAddr, how: Consistency) -> Result<MemberList> {
+        let body = json!({ "linearizable": how == Consistency::Linearizable });
+        self.ask(at, "/v3/cluster/member/list", body, wire::members)
+            .await
+    }
+
+    /// Asks a member for its status.
+    ///
+    /// # Errors
+    /// When it does not say.
+    pub async fn status(&self, at: SocketAddr) -> Result<MemberStatus> {
+        self.ask(at, "/v3/maintenance/status", json!({}), wire::status)
+            .await
+    }
+
+    /// Asks a member for its status, and who the members are: by its own word, then by a quorum's. All on one connection.
+    /// What it does not say is none.
+    pub async fn account(&self, at: SocketAddr) -> (Option<MemberStatus>, [Option<MemberList>; 2]) {
+        let (own, mut lists) = (self.keeping(), [None, None]);
+        let status = own.status(at).await.ok();
+        let ways = [Consistency::Serializable, Consistency::Linearizable];
+        for (list, how) in lists.iter_mut().zip(ways) {
+            // Who was silent once is not waited for again.
+            if own.kept().is_some_and(|kept| kept.contains_key(&at)) {
+                *list = own.members(at, how).await.ok();
+            }
+        }
+        (status, lists)
+    }
+
+    /// Has a member take another, or itself, out of the cluster.
+    ///
+    /// # Errors
+    /// When the cluster refuses, or has no quorum.
+    pub async fn remove(&self, at: SocketAddr, member: u64) -> Result<()> {
+        // The gateway takes 64-bit numbers as text.
+        let body = json!({ "ID": member.to_string() });
+        self.ask(at, "/v3/cluster/member/remove", body, |_| Ok(()))
+            .await
+    }
+
+    /// Has a member take another one in, as a learner, which has no vote yet; returns the members with it.
+    ///
+    /// # Errors
+    /// When the cluster refuses: it takes one at a time, and only while it is healthy.
+    pub async fn add_learner(&self, at: SocketAddr, peer: &str) -> Result<MemberList> {
+        let body = json!({ "peerURLs": [peer], "isLearner": true });
+        self.ask(at, "/v3/cluster/member/add", body, wire::members)
+            .await
+    }
+
+    /// Gives a learner its vote.
+    ///
+    /// # Errors
+    /// When it has not caught up with the leader yet, or the cluster has no quorum.
+    pub async fn promote(&self, at: SocketAddr, member: u64) -> Result<()> {
+        let body = json!({ "ID": member.to_string() });
+        self.ask(at, "/v3/cluster/member/promote", body, |_| Ok(()))
+            .await
+    }
+
+    /// Has the leader hand its office to another member.
+    ///
+    /// # Errors
+    /// When that member does not lead, or the other one cannot.
+    pub async fn move_leader(&self, at: SocketAddr, to: u64) -> Result<()> {
+        let body = json!({ "targetID": to.to_string() });
+        self.ask(at, "/v3/maintenance/transfer-leadership", body, |_| Ok(()))
+            .await
+    }
+
+    /// Has the cluster forget every revision before this one; one that is forgotten already is fine.
+    ///
+    /// # Errors
+    /// When the cluster refuses, or has no quorum.
+    pub async fn compact(&self, at: SocketAddr, revision: u64) -> Result<()> {
+        let body = json!({ "revision": revision.to_string(), "physical": true });
+        match self.ask(at, "/v3/kv/compaction", body, |_| Ok(())).await {
+            Err(EtcdError::Refused { message, .. }) if message.contains("has been compacted") => {
+                Ok(())
+            }
+            told => told,
+        }
+    }
+
+    /// Has a member give back what its database does not need. It answers nobody meanwhile.
+    ///
+    /// # Errors
+    /// When it does not.
+    pub async fn defragment(&self, at: SocketAddr) -> Result<()> {
+        self.ask(at, "/v3/maintenance/defragment", json!({}), |_| Ok(()))
+            .await
+    }
+
+    /// Ends every alarm of every member; how many there were.
+    ///
+    /// # Errors
+    /// When the cluster refuses, or has no quorum.
+    pub async fn disarm(&self, at: SocketAddr) -> Result<usize> {
+        let path = "/v3/maintenance/alarm";
+        let alarms = self
+            .ask(at, path, json!({ "action": "GET" }), wire::alarms)
+            .await?;
+        for (member, alarm) in &alarms {
+            let body =
+                json!({ "action": "DEACTIVATE", "memberID": member.to_string(), "alarm": alarm });
+            self.ask(at, path, body, |_| Ok(())).await?;
+        }
+        Ok(alarms.len())
+    }
+
+    /// Reads the keys from `from` (inclusive) to `to` (exclusive), at most `limit` of them (0: all), at a revision
+    /// (0: the newest), as a quorum or as this member has them; the revision that the answer is of comes with it.
+    ///
+    /// # Errors
+    /// When the member does not answer.
+    pub async fn range(
+        &self,
+        at: SocketAddr,
+        (from, to): (&[u8], &[u8]),
+        how: Consistency,
+        revision: u64,
+        limit: u64,
+    ) -> Result<(u64, Vec<KeyValue>)> {
+        let body = json!({
+            "key": STANDARD.encode(from),
+            "range_end": STANDARD.encode(to),
+            "serializable": how == Consistency::Serializable,
+            "revision": revision.to_string(),
+            "limit": limit.to_string(),
+        });
+        self.ask(at, "/v3/kv/range", body, wire::range).await
+    }
+
+    async fn ask<T>(
+        &self,
+        member: SocketAddr,
+        path: &'static str,
+        body: Value,
+        read: impl FnOnce(&[u8]) -> serde_json::Result<T>,
+    ) -> Result<T> {
+        let limit = self.patience;
+        let exchange = async {
+            // It may have been ended after an answer.
+            let known = match self.kept().and_then(|mut kept| kept.remove(&member)) {
+                Some(mut known) => known.sender.ready().await.is_ok().then_some(known),
+                None => None,
+            };
+            let mut connection = match known {
+                Some(known) => known,
+                None => self.connect(member).await?,
+            };
+            let answer = connection.exchange(member, path, body).await?;
+            if let Some(mut kept) = self.kept() {
+                kept.insert(member, connection);
+            }
+            Ok::<_, Failure>(answer)
+        };
+        let answer = tokio::time::timeout(limit, exchange).await;
+        let answer = answer.map_err(|_| EtcdError::Silent { member, limit })?;
+        let (status, body) = answer.map_err(|error| EtcdError::Connection {
+            member,
+            why: error.to_string(),
+        })?;
+        if status == StatusCode::OK {
+            return read(&body).map_err(|source| EtcdError::Answer { member, source });
+        }
+        Err(EtcdError::Refused {
+            member,
+            message: wire::message(&body),
+        })
+    }
+
+    async fn connect(&self, member: SocketAddr) -> std::result::Result<Connection, Failure> {
+        let tcp = TcpStream::connect(member).await?;
+        tcp.set_nodelay(true)?;
+        sockopt::set_tcp_keepidle(&tcp, KEEPALIVE)?;
+        sockopt::set_tcp_keepintvl(&tcp, KEEPALIVE)?;
+        sockopt::set_tcp_keepcnt(&tcp, KEEPALIVES)?;
+        sockopt::set_socket_keepalive(&tcp, true)?;
+        let tls = TlsConnector::from(Arc::clone(&self.tls))
+            .connect(ServerName::IpAddress(member.ip().into()), tcp)
+            .await?;
+        let (sender, connection) = http1::handshake(TokioIo::new(tls)).await?;
+        let driver = AbortOnDropHandle::new(tokio::spawn(async move {
+            // How it ends shows in the request that is on it.
+            let _ = connection.await;
+        }));
+        Ok(Connection {
+            sender,
+            _driver: driver,
+        })
+    }
+}
+
+type Failure = Box<dyn Error + Send + Sync>;
+
+/// A connection to a member, for questions that follow each other.
+struct Connection {
+    sender: http1::SendRequest<Full<Bytes>>,
+    _driver: AbortOnDropHandle<()>,
+}
+
+impl Connection {
+    async fn exchange(
+        &mut self,
+        member: SocketAddr,
+        path: &'static str,
+        body: Value,
+    ) -> std::result::Result<(StatusCode, Bytes), Failure> {
+        let request = Request::post(path)
+            .header(HOST, member.to_string())
+            .header(CONTENT_TYPE, "application/json")
+            .body(Full::new(Bytes::from(body.to_string())))?;
+        let response = self.sender.send_request(request).await?;
+        let status = response.status();
+        let body = Limited::new(response.into_body(), MAX_ANSWER)
+            .collect()
+            .await?;
+        Ok((status, body.to_bytes()))
+    }
+}

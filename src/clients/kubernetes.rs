@@ -1,0 +1,339 @@
+//! The cluster's API as regent needs it to orchestrate: the only user of `kube`. (The probes of
+//! [`crate::verify`] speak HTTP themselves: a client library's pooling and retrying would hide what they measure.)
+
+mod access;
+mod addons;
+mod admission;
+#[cfg(test)]
+pub(crate) mod authority;
+mod configuration;
+mod endpoint;
+mod error;
+mod eviction;
+mod expiry;
+mod foreign;
+mod inventory;
+mod kubeconfig;
+mod labels;
+mod lease;
+mod node_metadata;
+mod object;
+mod pages;
+mod patience;
+mod peers;
+mod removed;
+mod secrets;
+mod serving;
+mod status;
+mod tokens;
+mod volumes;
+
+pub use access::Access;
+pub(crate) use admission::{DryRun, Rejection};
+pub use configuration::KubeadmSettings;
+use endpoint::lead;
+pub use endpoint::{Founded, Named, addressed, server};
+pub use error::KubernetesError;
+use error::failed;
+pub(crate) use error::server_message;
+pub(crate) use eviction::VERIFICATION;
+pub use eviction::{Fate, HostedPod, Leaving};
+use expiry::Expiry;
+pub(crate) use expiry::check_admin_kubeconfig;
+pub use foreign::brings_network;
+pub(crate) use inventory::{BlockedDrain, Confidence, DataKind, Inventory, LocalData, Outlook};
+pub use kubeconfig::{authority, certificate_ended, examine, trusted, whole};
+pub use labels::LabelsAndTaints;
+pub use lease::Lease;
+pub use patience::patiently;
+pub(crate) use peers::Peers;
+pub use removed::RemovedApi;
+#[cfg(test)]
+pub(crate) use serving::tests::request as serving_request;
+pub use status::{NodeStatus, PodStatus, Rollout};
+
+use std::collections::BTreeMap;
+use std::net::SocketAddrV4;
+use std::time::Duration;
+
+use camino::Utf8Path;
+use k8s_openapi::api::apps::v1::Deployment;
+use k8s_openapi::api::core::v1::{ConfigMap, Node, Pod};
+use kube::api::{Api, DeleteParams, ListParams, LogParams, Patch, PatchParams, Resource};
+use kube::client::{Body, ClientBuilder};
+use kube::config::{KubeConfigOptions, Kubeconfig};
+use tower::buffer::BufferLayer;
+use tower::retry::RetryLayer;
+use tower::util::MapResultLayer;
+
+use crate::plan::Plan;
+
+/// A connection to the API server that did not answer within this time is dead: the load balancer drops sessions
+/// to a dead control-plane node after 1 to 2 s, and kube's own default is to wait for ever.
+const ANSWER: Duration = Duration::from_secs(5);
+
+/// Requests of a client that may wait for their turn, as in kube's own.
+const QUEUE: usize = 1024;
+
+/// A client of the cluster's API, through the load balancer. Must be used on the lab's runtime. Cheap to clone.
+#[derive(Clone)]
+pub struct Kubernetes(kube::Client);
+
+impl Kubernetes {
+    /// Makes a client from the kubeconfig at `path`; connects on first use.
+    pub async fn connect(path: &Utf8Path) -> Result<Self, KubernetesError> {
+        Self::connected(path, true, None).await
+    }
+
+    /// The same client, of one API server, whichever the load balancer would take.
+    pub async fn connect_to(
+        path: &Utf8Path,
+        server: SocketAddrV4,
+    ) -> Result<Self, KubernetesError> {
+        Self::connected(path, true, Some((server, None))).await
+    }
+
+    /// The same client, through a plan's endpoint, wherever the kubeconfig leads.
+    pub async fn connect_through(path: &Utf8Path, plan: &Plan) -> Result<Self, KubernetesError> {
+        let server = (plan.endpoint(), plan.called_host());
+        Self::connected(path, true, Some(server)).await
+    }
+
+    /// The same client, which hands on "not now" (429) as an answer, and does not ask again by itself.
+    pub async fn connect_to_evict(path: &Utf8Path) -> Result<Self, KubernetesError> {
+        Self::connected(path, false, None).await
+    }
+
+    /// What an API server tells of itself, in Prometheus' text format.
+    async fn metrics(&self) -> Result<String, KubernetesError> {
+        let what = failed("tell its metrics");
+        let request = http_get("/metrics").map_err(|error| what(kube::Error::HttpError(error)))?;
+        self.0.request_text(request).await.map_err(what)
+    }
+
+    fn client(&self) -> kube::Client {
+        self.0.clone()
+    }
+
+    async fn connected(
+        path: &Utf8Path,
+        again: bool,
+        server: Option<(SocketAddrV4, Option<&str>)>,
+    ) -> Result<Self, KubernetesError> {
+        Self::connected_within(path, again, server, ANSWER).await
+    }
+
+    /// Makes a client that waits for up to `answer` for each response.
+    async fn connected_within(
+        path: &Utf8Path,
+        again: bool,
+        server: Option<(SocketAddrV4, Option<&str>)>,
+        answer: Duration,
+    ) -> Result<Self, KubernetesError> {
+        let error = |source| KubernetesError::Kubeconfig {
+            path: path.to_owned(),
+            source: Box::new(kubeconfig::without_lines(source)),
+        };
+        let mut file = Kubeconfig::read_from(path).map_err(error)?;
+        if let Some((server, name)) = server {
+            lead(&mut file, server, name);
+        }
+        let config = access::loaded(file, &KubeConfigOptions::default()).await;
+        let mut config = config.map_err(error)?;
+        config.default_retry = again;
+        Self::of(config, true, answer)
+    }
+
+    /// `admin`: whether the configuration is a lab's admin kubeconfig.
+    fn of(
+        mut config: kube::Config,
+        admin: bool,
+        answer: Duration,
+    ) -> Result<Self, KubernetesError> {
+        let expiry = Expiry::of(&config.auth_info, admin);
+        let explain_expiry = MapResultLayer::new(move |answer| expiry.explain(answer));
+        config.connect_timeout = Some(ANSWER);
+        config.read_timeout = Some(answer);
+        config.write_timeout = Some(ANSWER);
+        config.reset_reader_on_write = true;
+        let asks_again = std::mem::take(&mut config.default_retry);
+        let client = ClientBuilder::try_from(config).or_else(|error| {
+            expiry.check()?;
+            Err(failed("take a client")(error))
+        })?;
+        Ok(Self(match asks_again {
+            false => client.with_layer(&explain_expiry).build(),
+            true => client
+                .with_layer(&BufferLayer::<hyper::Request<Body>>::new(QUEUE))
+                .with_layer(&RetryLayer::new(patience::again()))
+                .with_layer(&explain_expiry)
+                .build(),
+        }))
+    }
+
+    /// Lists the nodes.
+    pub async fn nodes(&self) -> Result<Vec<NodeStatus>, KubernetesError> {
+        let list = self
+            .list::<Node>(Api::all(self.0.clone()), "", "list the nodes")
+            .await?;
+        Ok(list.into_iter().map(NodeStatus::of).collect())
+    }
+
+    /// Looks at CoreDNS's deployment; none if it does not exist.
+    pub async fn dns(&self) -> Result<Option<Rollout>, KubernetesError> {
+        let api: Api<Deployment> = Api::namespaced(self.0.clone(), "kube-system");
+        let found = api
+            .get_opt("coredns")
+            .await
+            .map_err(failed("show a deployment"))?;
+        Ok(found.map(Rollout::of))
+    }
+
+    /// Lists CoreDNS's pods.
+    pub async fn dns_pods(&self) -> Result<Vec<PodStatus>, KubernetesError> {
+        self.pods("kube-system", "k8s-app=kube-dns").await
+    }
+
+    /// Lists the pods of a namespace that match a label selector.
+    pub async fn pods(
+        &self,
+        namespace: &str,
+        labels: &str,
+    ) -> Result<Vec<PodStatus>, KubernetesError> {
+        let pods = self
+            .list::<Pod>(
+                Api::namespaced(self.0.clone(), namespace),
+                labels,
+                "list pods",
+            )
+            .await?;
+        Ok(pods.into_iter().map(PodStatus::of).collect())
+    }
+
+    /// Returns what a pod has said in the last seconds.
+    pub async fn recent_log(
+        &self,
+        namespace: &str,
+        pod: &str,
+        seconds: i64,
+    ) -> Result<String, KubernetesError> {
+        let api: Api<Pod> = Api::namespaced(self.0.clone(), namespace);
+        let recent = LogParams {
+            since_seconds: Some(seconds),
+            ..LogParams::default()
+        };
+        let log = api.logs(pod, &recent).await;
+        log.map_err(failed("show a pod's log"))
+    }
+
+    /// Returns the flags of a component that runs as a static pod, by node; none where there is no such pod.
+    pub async fn flags(
+        &self,
+        component: &str,
+    ) -> Result<BTreeMap<String, Vec<String>>, KubernetesError> {
+        let api: Api<Pod> = Api::namespaced(self.0.clone(), "kube-system");
+        let labels = format!("component={component}");
+        let pods = self.list(api, &labels, "list pods").await?;
+        let flags = pods.into_iter().filter_map(|pod| {
+            let spec = pod.spec?;
+            let container = spec.containers.into_iter().next()?;
+            let words = [container.command, container.args].into_iter().flatten();
+            Some((spec.node_name?, words.flatten().collect()))
+        });
+        Ok(flags.collect())
+    }
+
+    /// Deletes a Node. Does nothing where there is none.
+    pub async fn delete_node(&self, name: &str) -> Result<(), KubernetesError> {
+        let api: Api<Node> = Api::all(self.0.clone());
+        match api.delete(name, &DeleteParams::default()).await {
+            Ok(_) => Ok(()),
+            Err(kube::Error::Api(status)) if status.code == 404 => Ok(()),
+            Err(error) => Err(failed("delete a Node")(error)),
+        }
+    }
+
+    /// The finalizers for which a Node that was deleted is still there; none where nothing holds it.
+    pub async fn holds_node(&self, name: &str) -> Result<Vec<String>, KubernetesError> {
+        let api: Api<Node> = Api::all(self.0.clone());
+        let node = api.get_opt(name).await.map_err(failed("show a node"))?;
+        let deleted = node.filter(|node| node.metadata.deletion_timestamp.is_some());
+        Ok(deleted
+            .and_then(|node| node.metadata.finalizers)
+            .unwrap_or_default())
+    }
+
+    /// Returns one value of a ConfigMap; none if either does not exist.
+    pub async fn config_value(
+        &self,
+        namespace: &str,
+        name: &str,
+        key: &str,
+    ) -> Result<Option<String>, KubernetesError> {
+        let api: Api<ConfigMap> = Api::namespaced(self.0.clone(), namespace);
+        let map = api
+            .get_opt(name)
+            .await
+            .map_err(failed("show a ConfigMap"))?;
+        Ok(map
+            .and_then(|map| map.data)
+            .and_then(|mut data| data.remove(key)))
+    }
+
+    /// Sets one value of a ConfigMap, making it where it does not exist.
+    pub async fn set_config_value(
+        &self,
+        namespace: &str,
+        name: &str,
+        key: &str,
+        value: &str,
+    ) -> Result<(), KubernetesError> {
+        let api: Api<ConfigMap> = Api::namespaced(self.0.clone(), namespace);
+        let map = serde_json::json!({
+            "apiVersion": "v1", "kind": "ConfigMap", "metadata": { "name": name }, "data": { key: value },
+        });
+        let patched = api
+            .patch(
+                name,
+                &PatchParams::apply("regent").force(),
+                &Patch::Apply(map),
+            )
+            .await;
+        patched.map(drop).map_err(failed("take a ConfigMap"))
+    }
+
+    /// Whether the API server that answers says it is ready (`/readyz`).
+    pub async fn ready(&self) -> bool {
+        let Ok(request) = http_get("/readyz") else {
+            return false;
+        };
+        self.0
+            .request_text(request)
+            .await
+            .is_ok_and(|text| text == "ok")
+    }
+
+    async fn list<K>(
+        &self,
+        api: Api<K>,
+        labels: &str,
+        what: &'static str,
+    ) -> Result<Vec<K>, KubernetesError>
+    where
+        K: Resource + Clone + std::fmt::Debug + serde::de::DeserializeOwned,
+    {
+        let params = ListParams::default().labels(labels);
+        let list = api.list(&params).await.map_err(failed(what))?;
+        Ok(list.items)
+    }
+}
+
+impl std::fmt::Debug for Kubernetes {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Kubernetes(…)")
+    }
+}
+
+fn http_get(path: &str) -> Result<hyper::Request<Vec<u8>>, hyper::http::Error> {
+    hyper::Request::get(path).body(Vec::new())
+}

@@ -1,0 +1,313 @@
+//! kubeadm's own configuration of the cluster, which stands in the API for whoever joins.
+
+use std::collections::BTreeMap;
+
+use camino::{Utf8Path, Utf8PathBuf};
+use serde_json::{Value, json};
+
+use super::{Kubernetes, KubernetesError};
+use crate::config::KubernetesVersion;
+use crate::config::layout::API_PORT;
+use crate::config::yaml;
+use crate::plan::render::kubeadm::configuration;
+use crate::plan::{Plan, is_kubeadms, is_written};
+
+pub(super) const MAP: &str = "kubeadm-config";
+pub(super) const KEY: &str = "ClusterConfiguration";
+
+const VERSION: &str = "/kubernetesVersion";
+
+/// What of it follows the file, by its place there.
+const FOLLOWS: [&str; 6] = [
+    VERSION,
+    "/apiServer/certSANs",
+    "/apiServer/extraArgs",
+    "/controllerManager/extraArgs",
+    "/scheduler/extraArgs",
+    "/etcd/local/extraArgs",
+];
+
+/// What of it says where the API servers are, and what of them follows from that.
+const PLACE: [&str; 2] = ["/controlPlaneEndpoint", ENVIRONMENT];
+
+/// The environment of API servers, where regent has one variable, and whoever has made the cluster may have others.
+const ENVIRONMENT: &str = "/apiServer/extraEnvs";
+
+/// What whoever joins is told of the cluster, as far as it follows the file: the version of Kubernetes, names in certificates, flags.
+/// By its place in kubeadm's configuration; of what is none nothing is said.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct KubeadmSettings(BTreeMap<&'static str, Option<Value>>);
+
+impl KubeadmSettings {
+    /// As a plan wants it.
+    ///
+    /// # Errors
+    /// When kubeadm's configuration cannot be written.
+    pub fn of(plan: &Plan) -> Result<Self, yaml::Error> {
+        Self::planned(plan, &FOLLOWS)
+    }
+
+    /// Where a plan has the API servers.
+    ///
+    /// # Errors
+    /// As for [`of`](Self::of).
+    pub fn place(plan: &Plan) -> Result<Self, yaml::Error> {
+        Self::planned(plan, &PLACE)
+    }
+
+    fn planned(plan: &Plan, places: &[&'static str]) -> Result<Self, yaml::Error> {
+        let configuration = parsed(&configuration(plan)?);
+        let said = configuration.map(|configuration| Self::said(&configuration, places));
+        Ok(said.unwrap_or_default())
+    }
+
+    /// Reads it from a `ClusterConfiguration`.
+    pub(crate) fn read(configuration: &Value) -> Self {
+        Self::said(configuration, &FOLLOWS)
+    }
+
+    fn said(configuration: &Value, places: &[&'static str]) -> Self {
+        let said = places.iter().map(|place| {
+            let mut value = configuration.pointer(place).cloned();
+            if let Some(Value::Array(all)) = &mut value {
+                // Flags are the same in any order.
+                all.sort_by_key(|one| one["name"].as_str().map(str::to_owned));
+            }
+            let says = |value: &Value| !value.is_null() && *value != json!([]);
+            (*place, value.filter(says))
+        });
+        Self(said.collect())
+    }
+
+    /// The version of Kubernetes that whoever joins has to be of.
+    pub fn version(&self) -> Option<KubernetesVersion> {
+        KubernetesVersion::any(self.0.get(VERSION)?.as_ref()?.as_str()?)
+    }
+
+    /// Writes it into a `ClusterConfiguration`, of which the rest stays.
+    fn put_into(&self, configuration: &mut Value) {
+        for (place, value) in &self.0 {
+            let value = match *place {
+                ENVIRONMENT => environment(configuration.pointer(place), value.as_ref()),
+                _ => value.clone(),
+            };
+            let (section, key) = place.rsplit_once('/').unwrap_or_default();
+            let Some(value) = value else {
+                let section = configuration.pointer_mut(section);
+                section.and_then(|section| section.as_object_mut()?.remove(key));
+                continue;
+            };
+            let mut sections = section.split('/').skip(1);
+            let section = sections.try_fold(&mut *configuration, |at, key| {
+                let at = at.as_object_mut()?;
+                Some(at.entry(key).or_insert_with(|| json!({})))
+            });
+            section.and_then(|section| {
+                let section = section.as_object_mut()?;
+                section.insert(key.to_owned(), value)
+            });
+        }
+    }
+}
+
+/// The variables that are there, but for regent's, and the planned ones.
+fn environment(there: Option<&Value>, planned: Option<&Value>) -> Option<Value> {
+    let all = |variables: Option<&Value>| -> Vec<Value> {
+        let variables = variables.and_then(Value::as_array);
+        variables.cloned().unwrap_or_default()
+    };
+    let mut kept = all(there);
+    kept.retain(|variable| variable["name"] != "NODE_ADDRESS");
+    kept.extend(all(planned));
+    (!kept.is_empty()).then(|| kept.into())
+}
+
+/// What static pods read of their nodes' disks, beside what kubeadm makes there: a policy for the API server's log, or keys.
+fn read_by_servers(configuration: &Value) -> Vec<String> {
+    let mut read = Vec::new();
+    for component in ["apiServer", "controllerManager", "scheduler"] {
+        let all = |key| {
+            configuration[component][key]
+                .as_array()
+                .into_iter()
+                .flatten()
+        };
+        let paths = all("extraVolumes").flat_map(|volume| read_in(volume, all("extraArgs")));
+        read.extend(paths.map(Utf8PathBuf::into_string));
+    }
+    read
+}
+
+/// What is read of a volume: all of it, since a file may name its neighbours; only the files that flags name where it has logs too, or what is
+/// each node's own.
+fn read_in<'a>(volume: &Value, flags: impl Iterator<Item = &'a Value>) -> Vec<Utf8PathBuf> {
+    let Some(whole) = volume["hostPath"].as_str().map(Utf8Path::new) else {
+        return Vec::new();
+    };
+    let named = flags.filter_map(|flag| {
+        let file = Utf8Path::new(flag["value"].as_str()?);
+        let below = file.strip_prefix(volume["mountPath"].as_str()?).ok()?;
+        Some((flag["name"].as_str()?, whole.join(below)))
+    });
+    let (written, read): (Vec<_>, Vec<_>) = named.partition(|(flag, _)| is_written(flag));
+    let is_the_node_s = ["/etc/kubernetes/manifests", "/etc/kubernetes/pki"]
+        .iter()
+        .any(|own| Utf8Path::new(own).starts_with(whole));
+    if !is_the_node_s && written.is_empty() && (volume["readOnly"] == true || !read.is_empty()) {
+        return vec![whole.to_owned()];
+    }
+    let files = read.into_iter().map(|(_, file)| file);
+    files.filter(|file| !is_kubeadms(file)).collect()
+}
+
+/// Reads the text of a `ClusterConfiguration`; none where it is none.
+pub(super) fn parsed(text: &str) -> Option<Value> {
+    let documents = yaml::documents(text).ok()?;
+    let first = documents.into_iter().next()?.value;
+    first.is_object().then_some(first)
+}
+
+/// Returns `controlPlaneEndpoint` of a `ClusterConfiguration`, with the port that kubeadm takes where an address has none.
+pub(super) fn endpoint(configuration: &Value) -> Option<String> {
+    let endpoint = configuration["controlPlaneEndpoint"].as_str()?;
+    let whole = match endpoint.contains(':') {
+        true => endpoint.to_owned(),
+        false => format!("{endpoint}:{API_PORT}"),
+    };
+    (!endpoint.is_empty()).then_some(whole)
+}
+
+impl Kubernetes {
+    /// Returns the paths that whoever joins the control plane has to have, and that kubeadm does not bring.
+    ///
+    /// # Errors
+    /// When the API does not answer.
+    pub async fn read_by_servers(&self) -> Result<Vec<String>, KubernetesError> {
+        let text = self.config_value("kube-system", MAP, KEY).await?;
+        let configuration = text.as_deref().and_then(parsed);
+        Ok(configuration
+            .as_ref()
+            .map(read_by_servers)
+            .unwrap_or_default())
+    }
+
+    /// Returns kubeadm's `ClusterConfiguration`, or null if the cluster has none that can be parsed.
+    pub(crate) async fn cluster_configuration(&self) -> Result<Value, KubernetesError> {
+        let text = self.config_value("kube-system", MAP, KEY).await?;
+        Ok(text.as_deref().and_then(parsed).unwrap_or_default())
+    }
+
+    /// Has whoever joins from now on be told this. The rest of kubeadm's configuration stays; where it cannot be read it is the plan's.
+    ///
+    /// # Errors
+    /// When the API does not answer.
+    pub async fn tell(&self, told: &KubeadmSettings, plan: &Plan) -> Result<(), KubernetesError> {
+        let text = self.config_value("kube-system", MAP, KEY).await?;
+        let planned = || parsed(&configuration(plan).ok()?);
+        let Some(mut configuration) = text.as_deref().and_then(parsed).or_else(planned) else {
+            return Ok(());
+        };
+        told.put_into(&mut configuration);
+        let Ok(text) = yaml::to_string(&configuration) else {
+            return Ok(());
+        };
+        self.patch_config(MAP, json!({ "data": { KEY: text } }))
+            .await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::plan::derive::tests::planned;
+
+    /// As kubeadm 1.35 keeps it.
+    const KEPT: &str = "apiServer:
+  certSANs: [localhost]
+  extraArgs:
+  - name: v
+    value: \"2\"
+apiVersion: kubeadm.k8s.io/v1beta4
+clusterName: demo
+controlPlaneEndpoint: 198.18.0.10:6443
+controllerManager: {}
+dns: {}
+etcd:
+  local:
+    dataDir: /var/lib/etcd
+kind: ClusterConfiguration
+kubernetesVersion: v1.34.4
+proxy: {}
+";
+
+    #[test]
+    fn what_servers_read_is_what_somebody_has_put_there() {
+        let volumes = "extraVolumes:
+  - {hostPath: /etc/kubernetes/audit.yaml, mountPath: /etc/kubernetes/audit.yaml, name: policy, readOnly: true}
+  - {hostPath: /var/log/audit, mountPath: /var/log/audit, name: log, pathType: DirectoryOrCreate}
+  extraArgs:";
+        let read = |text: &str| read_by_servers(&parsed(text).unwrap());
+        let text = KEPT.replace("extraArgs:", volumes);
+        assert_eq!(read(&text), ["/etc/kubernetes/audit.yaml"]);
+        assert!(read(KEPT).is_empty());
+    }
+
+    #[test]
+    fn what_follows_the_file_is_told_and_the_rest_stays() {
+        let flag = || [("v".to_owned(), "4".to_owned())].into();
+        let plan = planned(|spec| {
+            let flags = &mut spec.kubeadm.extra_args;
+            (flags.scheduler, flags.etcd) = (flag(), flag());
+        });
+        let told = KubeadmSettings::of(&plan).unwrap();
+        let read = |text: &str| Some(KubeadmSettings::read(&parsed(text)?));
+        assert_ne!(read(KEPT), Some(told.clone()));
+        let mut configuration = parsed(KEPT).unwrap();
+        told.put_into(&mut configuration);
+        let text = yaml::to_string(&configuration).unwrap();
+        assert_eq!(read(&text), Some(told));
+        assert_eq!(configuration["etcd"]["local"]["dataDir"], "/var/lib/etcd");
+        assert_eq!(configuration["scheduler"]["extraArgs"][0]["value"], "4");
+        // What the file does not say any more goes.
+        let before = read(KEPT).unwrap();
+        before.put_into(&mut configuration);
+        assert_eq!(read(KEPT), read(&yaml::to_string(&configuration).unwrap()));
+        assert_eq!(read("a list: ["), None);
+        let version = |text: &str| read(text)?.version();
+        assert_eq!(version(KEPT).unwrap().to_string(), "1.34.4");
+        assert_eq!(version("kind: ClusterConfiguration"), None);
+    }
+
+    /// A proxy or a time zone was gone for whoever joined after the endpoint had moved.
+    #[test]
+    fn variables_of_somebody_s_stay() {
+        let own = json!({ "name": "TZ", "value": "UTC" });
+        let envs = json!([own, { "name": "NODE_ADDRESS", "value": "of another file" }]);
+        let mut configuration = json!({ "apiServer": { "extraEnvs": envs } });
+        let place = KubeadmSettings::place(&planned(|_| {})).unwrap();
+        place.put_into(&mut configuration);
+        assert_eq!(configuration["apiServer"]["extraEnvs"], json!([own]));
+    }
+
+    /// Without `readOnly`, which few guides have, the API servers that joined lacked their policy and did not start.
+    #[test]
+    fn of_a_volume_that_is_written_to_they_read_what_flags_name() {
+        let text = "apiServer:
+  extraArgs:
+  - {name: audit-policy-file, value: /audit/policy.yaml}
+  - {name: audit-log-path, value: /audit/log}
+  - {name: admission-control-config-file, value: /admission/all.yaml}
+  - {name: oidc-ca-file, value: /oidc.crt}
+  - {name: tls-cert-file, value: /etc/kubernetes/pki/apiserver.crt}
+  extraVolumes:
+  - {hostPath: /srv/audit, mountPath: /audit/}
+  - {hostPath: /srv/oidc.crt, mountPath: /oidc.crt}
+  - {hostPath: /etc/kubernetes, mountPath: /etc/kubernetes, readOnly: true}
+  - {hostPath: /srv/admission, mountPath: /admission}";
+        let read = read_by_servers(&parsed(text).unwrap());
+        assert_eq!(
+            read,
+            ["/srv/audit/policy.yaml", "/srv/oidc.crt", "/srv/admission"]
+        );
+    }
+}

@@ -1,0 +1,403 @@
+//! Where the cluster's own objects say that its API servers are.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddrV4;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use k8s_openapi::api::apps::v1::{DaemonSet, Deployment};
+use k8s_openapi::api::core::v1::{ConfigMap, Service};
+use kube::api::Api;
+use kube::config::Kubeconfig;
+use serde_json::json;
+
+use super::addons::patched;
+use super::kubeconfig::{parse, plain};
+use super::{KubeadmSettings, Kubernetes, KubernetesError, configuration, failed};
+use crate::config::yaml;
+use crate::plan::Plan;
+
+/// What of `kubeadm init`'s work is in the API.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Founded {
+    /// What is missing: an `init` that was interrupted stops before it.
+    pub missing: Vec<String>,
+    /// What is there names this place.
+    pub endpoint: Named,
+    /// What kubeadm's configuration has for who joins.
+    pub told: Option<KubeadmSettings>,
+    /// The images of CoreDNS and kube-proxy, by the names of their containers.
+    pub addons: BTreeMap<String, String>,
+}
+
+impl Founded {
+    /// The phases of `kubeadm init` that would only write over what somebody may have edited since: all that they make is there. None where
+    /// kubeadm's last object is missing, since an `init` that was interrupted may have left a phase half done.
+    pub fn needless(&self) -> Vec<&'static str> {
+        const PHASES: [(&str, &str); 4] = [
+            ("upload-config/kubeadm", "kubeadm-config"),
+            ("upload-config/kubelet", "kubelet-config"),
+            ("addon/coredns", "dns"),
+            ("addon/kube-proxy", PROXY),
+        ];
+        let lacks = |object: &str| self.missing.iter().any(|missing| missing.contains(object));
+        let phases = PHASES.into_iter();
+        let phases = phases.filter(|(_, makes)| !lacks("DaemonSet") && !lacks(makes));
+        phases.map(|(phase, _)| phase).collect()
+    }
+}
+
+/// The place of the API servers, as the objects that kubeadm makes name it.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Named {
+    /// `controlPlaneEndpoint` of kubeadm's configuration, `ADDRESS:6443`. Without one kubeadm joins no further control-plane
+    /// node.
+    pub configuration: Option<String>,
+    /// The server of `cluster-info`, which a node that joins takes into its kubelet's kubeconfig.
+    pub discovery: Option<String>,
+    /// kube-proxy's server.
+    pub proxy: Option<String>,
+}
+
+impl Named {
+    /// As a plan wants it.
+    pub fn of(plan: &Plan) -> Self {
+        let server = Some(server(plan));
+        Self {
+            configuration: plan.control_plane_endpoint(),
+            discovery: server.clone(),
+            proxy: server,
+        }
+    }
+
+    /// Whether it is what a plan wants. A cluster may say in so many words that its only API server stands for itself.
+    pub fn fits(&self, plan: &Plan) -> bool {
+        let mut named = self.clone();
+        let own = plan.called_endpoint();
+        let needless = plan.control_plane_endpoint().is_none();
+        named.configuration = named
+            .configuration
+            .filter(|named| !needless || *named != own);
+        named == Self::of(plan)
+    }
+}
+
+/// Where a plan's API servers are reached, as nodes' kubeconfigs write it.
+pub fn server(plan: &Plan) -> String {
+    format!("https://{}", plan.called_endpoint())
+}
+
+/// Returns what a node's kubeconfig is for other machines. It leads to the endpoint's address where the cluster calls that by a name: who looks after
+/// a cluster need not know its names. It has no client run a program, read a file or leave a certificate unchecked.
+///
+/// # Errors
+/// Why it is none.
+pub fn addressed(kubeconfig: &str, plan: &Plan) -> Result<String, String> {
+    let mut file = parse(kubeconfig).map_err(|error| error.to_string())?;
+    if let Some(host) = plan.called_host() {
+        lead(&mut file, plan.endpoint(), Some(host));
+    }
+    let file = plain(&file).map_err(|error| error.to_string())?;
+    yaml::to_string(&file).map_err(|error| error.to_string())
+}
+
+/// Has a kubeconfig lead to a server, whose certificate has this name, or else its address.
+pub(super) fn lead(file: &mut Kubeconfig, server: SocketAddrV4, name: Option<&str>) {
+    let clusters = file.clusters.iter_mut();
+    for cluster in clusters.filter_map(|named| named.cluster.as_mut()) {
+        cluster.server = Some(format!("https://{server}"));
+        cluster.tls_server_name = name.map(str::to_owned);
+    }
+}
+
+const PROXY: &str = "kube-proxy";
+const DISCOVERY: &str = "cluster-info";
+
+impl Kubernetes {
+    /// Looks for what `kubeadm init` makes in the API.
+    pub async fn founded(&self) -> Result<Founded, KubernetesError> {
+        let maps = |namespace| Api::<ConfigMap>::namespaced(self.client(), namespace);
+        let error = failed("show what kubeadm made");
+        let deployments: Api<Deployment> = Api::namespaced(self.client(), "kube-system");
+        let daemons: Api<DaemonSet> = Api::namespaced(self.client(), "kube-system");
+        let services: Api<Service> = Api::namespaced(self.client(), "kube-system");
+        let (system, public) = (maps("kube-system"), maps("kube-public"));
+        // On two connections, not eight.
+        let own = async {
+            Ok::<_, kube::Error>((
+                system.get_opt(configuration::MAP).await?,
+                system.get_opt("kubelet-config").await?,
+                public.get_opt(DISCOVERY).await?,
+                system.get_opt(PROXY).await?,
+            ))
+        };
+        let addons = async {
+            Ok((
+                deployments.get_opt("coredns").await?,
+                system.get_opt("coredns").await?,
+                services.get_opt("kube-dns").await?,
+                daemons.get_opt(PROXY).await?,
+            ))
+        };
+        let ((config, kubelet, info, proxy_config), (dns, dns_config, dns_service, proxy)) =
+            futures::try_join!(own, addons).map_err(error)?;
+        let there = [
+            ("ConfigMap kube-system/kubeadm-config", config.is_some()),
+            ("ConfigMap kube-system/kubelet-config", kubelet.is_some()),
+            ("ConfigMap kube-public/cluster-info", info.is_some()),
+            ("Deployment kube-system/coredns", dns.is_some()),
+            ("ConfigMap kube-system/coredns", dns_config.is_some()),
+            ("Service kube-system/kube-dns", dns_service.is_some()),
+            ("DaemonSet kube-system/kube-proxy", proxy.is_some()),
+            ("ConfigMap kube-system/kube-proxy", proxy_config.is_some()),
+        ];
+        let missing = there.into_iter().filter(|(_, there)| !there);
+        let kubeadms = config
+            .as_ref()
+            .and_then(|map| configuration::parsed(value(map, configuration::KEY)?));
+        let templates = [
+            dns.and_then(|dns| dns.spec).map(|spec| spec.template),
+            proxy.and_then(|proxy| proxy.spec).map(|spec| spec.template),
+        ];
+        let pods = templates
+            .into_iter()
+            .flatten()
+            .filter_map(|template| template.spec);
+        let containers = pods.flat_map(|pod| pod.containers);
+        Ok(Founded {
+            missing: missing.map(|(what, _)| what.to_owned()).collect(),
+            endpoint: Named {
+                configuration: kubeadms.as_ref().and_then(configuration::endpoint),
+                discovery: info.and_then(|map| named_in(value(&map, "kubeconfig")?)),
+                proxy: proxy_config.and_then(|map| named_in(value(&map, "kubeconfig.conf")?)),
+            },
+            told: kubeadms.as_ref().map(KubeadmSettings::read),
+            addons: containers
+                .filter_map(|container| Some((container.name, container.image?)))
+                .collect(),
+        })
+    }
+
+    /// Has kube-proxy, and whoever joins from now on, find the API servers at `server`. Running proxies are replaced, node by
+    /// node, as their DaemonSet is told to.
+    pub async fn point_to(&self, server: &str) -> Result<(), KubernetesError> {
+        self.point("kube-system", PROXY, "kubeconfig.conf", server)
+            .await?;
+        // They read their file once.
+        let annotation = json!({ "metadata": { "annotations": { "regent/endpoint": server } } });
+        let template = json!({ "spec": { "template": annotation } });
+        self.patch_daemons(PROXY, template).await?;
+        self.point("kube-public", DISCOVERY, "kubeconfig", server)
+            .await
+    }
+
+    /// Rewrites the server of a kubeconfig in a ConfigMap.
+    async fn point(
+        &self,
+        namespace: &str,
+        name: &str,
+        key: &str,
+        server: &str,
+    ) -> Result<(), KubernetesError> {
+        let to = |text: &str| {
+            let named = named_in(text)?;
+            Some(text.replace(&format!("server: {named}"), &format!("server: {server}")))
+        };
+        self.rewrite(namespace, name, key, to).await
+    }
+
+    /// Has whoever joins from now on trust the CA with this certificate (PEM).
+    pub async fn vouch_for(&self, ca: &[u8]) -> Result<(), KubernetesError> {
+        const TRUSTED: &str = "certificate-authority-data: ";
+        let ca = STANDARD.encode(ca);
+        let to = |text: &str| {
+            let (before, after) = text.split_once(TRUSTED)?;
+            let (_, rest) = after.split_once('\n')?;
+            Some(format!("{before}{TRUSTED}{ca}\n{rest}"))
+        };
+        self.rewrite("kube-public", DISCOVERY, "kubeconfig", to)
+            .await
+    }
+
+    /// Rewrites what a ConfigMap has, where it is there and that makes another text of it.
+    async fn rewrite(
+        &self,
+        namespace: &str,
+        name: &str,
+        key: &str,
+        to: impl Fn(&str) -> Option<String>,
+    ) -> Result<(), KubernetesError> {
+        let Some(text) = self.config_value(namespace, name, key).await? else {
+            return Ok(());
+        };
+        let Some(text) = to(&text).filter(|to| *to != text) else {
+            return Ok(());
+        };
+        let maps: Api<ConfigMap> = Api::namespaced(self.client(), namespace);
+        patched(
+            &maps,
+            name,
+            json!({ "data": { key: text } }),
+            "take a ConfigMap",
+        )
+        .await
+        .map(drop)
+    }
+}
+
+fn value<'a>(map: &'a ConfigMap, key: &str) -> Option<&'a str> {
+    map.data.as_ref()?.get(key).map(String::as_str)
+}
+
+/// The server of a kubeconfig's first cluster.
+fn named_in(kubeconfig: &str) -> Option<String> {
+    let file = Kubeconfig::from_yaml(kubeconfig).ok()?;
+    file.clusters.into_iter().next()?.cluster?.server
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::clients::kubernetes::authority::Authority;
+    use crate::config::Endpoint;
+
+    #[test]
+    fn an_only_api_server_may_be_named_as_the_endpoint() {
+        let plan = crate::plan::derive::tests::planned(|spec| {
+            (spec.control_plane.count, spec.control_plane.endpoint) = (1, Endpoint::None);
+        });
+        let named = |configuration: Option<&str>| Named {
+            configuration: configuration.map(str::to_owned),
+            ..Named::of(&plan)
+        };
+        assert!(named(None).fits(&plan));
+        assert!(named(Some("198.18.0.21:6443")).fits(&plan));
+        assert!(!named(Some("198.18.0.10:6443")).fits(&plan));
+    }
+
+    /// Without it kubeadm has nobody join.
+    #[test]
+    fn several_api_servers_behind_one_s_address_have_it_as_their_endpoint() {
+        let plan = crate::plan::derive::tests::planned(|spec| {
+            spec.control_plane.endpoint = Endpoint::None;
+        });
+        let named = Named::of(&plan);
+        assert_eq!(named.configuration.as_deref(), Some("198.18.0.21:6443"));
+        assert!(named.fits(&plan));
+        let without = Named {
+            configuration: None,
+            ..named
+        };
+        assert!(!without.fits(&plan));
+    }
+
+    /// The administrator's kubeconfig leads to the address of an endpoint that nodes know by name; all else of it stays.
+    #[test]
+    fn whoever_looks_after_a_cluster_need_not_know_its_names() {
+        let authority = Authority::new();
+        let kubeconfig =
+            authority.kubeconfig("api.example.org:8443", &authority.leaf(Vec::new(), None));
+        let mut plan = crate::plan::derive::tests::planned(|_| {});
+        let read = |text: &str| serde_json::to_value(parse(text).unwrap()).unwrap();
+        let same = addressed(&kubeconfig, &plan).unwrap();
+        assert_eq!(read(&same), read(&kubeconfig));
+        plan.network.endpoint_called = "api.example.org:8443".parse().ok();
+        assert_eq!(server(&plan), "https://api.example.org:8443");
+        let after = addressed(&kubeconfig, &plan).unwrap();
+        let mut before = parse(&kubeconfig).unwrap();
+        lead(
+            &mut before,
+            "198.18.0.10:8443".parse().unwrap(),
+            Some("api.example.org"),
+        );
+        assert_eq!(read(&after), serde_json::to_value(before).unwrap());
+        assert!(
+            after.contains("server: https://198.18.0.10:8443"),
+            "{after}"
+        );
+        // What is cut short lacks its key.
+        let last = after.lines().last().unwrap().trim_start();
+        assert!(last.starts_with("client-key-data: "), "{last}");
+    }
+
+    /// Whoever had taken a control-plane node over could have `regent up` run a program here, as root.
+    #[test]
+    fn a_node_s_kubeconfig_has_nobody_run_or_read_anything_here() {
+        let text = "apiVersion: v1
+kind: Config
+current-context: one
+contexts: [{name: one, context: {cluster: one, user: one}}]
+clusters: [{name: one, cluster: {server: 'https://10.0.0.1:6443', certificate-authority-data: Y2E=, certificate-authority: /etc/x, \
+                  proxy-url: 'http://x', insecure-skip-tls-verify: true}}]
+users: [{name: one, user: {client-certificate-data: Y3J0, client-key-data: a2V5, client-key: /etc/x, tokenFile: /etc/x, exec: {command: x}, \
+               auth-provider: {name: gcp, config: {cmd-path: x}}}}]
+";
+        let plan = crate::plan::derive::tests::planned(|_| {});
+        let told = addressed(text, &plan).unwrap();
+        assert!(told.contains("Y2E=") && told.contains("Y3J0") && told.contains("a2V5"));
+        let found = ["/etc/x", "http://x", "insecure", "exec", "auth-provider"];
+        assert!(found.iter().all(|word| !told.contains(word)), "{told}");
+        addressed("clusters: [", &plan).unwrap_err();
+    }
+
+    /// Somebody who has deleted the Service of cluster DNS keeps what he has edited of kube-proxy's configuration.
+    #[test]
+    fn only_what_is_missing_is_written_anew() {
+        let needless = |missing: &[&str]| {
+            let missing = missing.iter().copied().map(str::to_owned).collect();
+            let founded = Founded {
+                missing,
+                ..Founded::default()
+            };
+            founded.needless()
+        };
+        let others = [
+            "upload-config/kubeadm",
+            "upload-config/kubelet",
+            "addon/kube-proxy",
+        ];
+        for dns in [
+            "Deployment kube-system/coredns",
+            "ConfigMap kube-system/coredns",
+            "Service kube-system/kube-dns",
+        ] {
+            assert_eq!(needless(&[dns]), others);
+        }
+        let proxy = "ConfigMap kube-system/kube-proxy";
+        assert_eq!(
+            needless(&[proxy, "ConfigMap kube-system/kubelet-config"]),
+            ["upload-config/kubeadm", "addon/coredns"]
+        );
+        // As an `init` leaves it that was interrupted.
+        assert_eq!(
+            needless(&[proxy, "DaemonSet kube-system/kube-proxy"]),
+            [""; 0]
+        );
+    }
+
+    #[test]
+    fn an_endpoint_is_read_as_kubeadm_writes_it() {
+        let read = |text| configuration::endpoint(&configuration::parsed(text)?);
+        let with = "clusterName: demo\ncontrolPlaneEndpoint: 198.18.0.11:6443\ndns: {}\n";
+        assert_eq!(read(with).as_deref(), Some("198.18.0.11:6443"));
+        let quoted = "controlPlaneEndpoint: \"api.example.com:6443\"\n";
+        assert_eq!(read(quoted).as_deref(), Some("api.example.com:6443"));
+        let plain = "controlPlaneEndpoint: api.example.com\n";
+        assert_eq!(read(plain).as_deref(), Some("api.example.com:6443"));
+        for without in [
+            "clusterName: demo\n",
+            "controlPlaneEndpoint: \"\"\n",
+            "controlPlaneEndpoint:\n",
+            "dns:\n  controlPlaneEndpoint: x\n",
+            "",
+        ] {
+            assert_eq!(read(without), None, "{without}");
+        }
+        let kubeconfig = "apiVersion: v1\nkind: Config\nclusters:\n- name: \"\"\n  cluster:\n    server: https://198.18.0.21:6443\n";
+        assert_eq!(
+            named_in(kubeconfig).as_deref(),
+            Some("https://198.18.0.21:6443")
+        );
+        assert_eq!(named_in("clusters: ["), None);
+    }
+}

@@ -1,0 +1,218 @@
+//! A snapshot of the objects that decide whether a node can be drained or deleted.
+//!
+//! [`Kubernetes::inventory`] reads each kind once, in pages. The submodules analyse the snapshot without I/O.
+
+mod budgets;
+mod host_paths;
+mod local_data;
+mod selectors;
+
+pub(crate) use budgets::{BlockedDrain, Outlook};
+pub(crate) use local_data::{Confidence, DataKind, LocalData};
+
+use std::collections::{BTreeMap, HashMap};
+
+use k8s_openapi::api::core::v1::{Node, PersistentVolume, Pod, PodTemplateSpec};
+use k8s_openapi::api::policy::v1::PodDisruptionBudget;
+use kube::api::ObjectMeta;
+use serde::Deserialize;
+
+use super::eviction::hosted;
+use super::{Fate, HostedPod, Kubernetes, KubernetesError};
+
+/// The cluster's Nodes, pods, volumes, disruption budgets and pod templates.
+#[derive(Debug, Default)]
+pub(crate) struct Inventory {
+    nodes: Vec<Node>,
+    /// Scheduled pods by the name of their node; unscheduled ones under the empty name.
+    pods: HashMap<String, Vec<Pod>>,
+    volumes: Vec<PersistentVolume>,
+    budgets: Vec<PodDisruptionBudget>,
+    templates: Vec<Template>,
+}
+
+/// The pod template of a workload. The workload may have no pod at the moment.
+#[derive(Debug)]
+struct Template {
+    /// The workload, such as `Deployment shop/db`.
+    owner: String,
+    pod: PodTemplateSpec,
+}
+
+/// The part of a Deployment, StatefulSet, CronJob or job template that leads to its pod template.
+#[derive(Deserialize)]
+struct Workload {
+    #[serde(default)]
+    metadata: ObjectMeta,
+    #[serde(default)]
+    spec: WorkloadSpec,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct WorkloadSpec {
+    template: Option<PodTemplateSpec>,
+    job_template: Option<Box<Workload>>,
+}
+
+impl Workload {
+    fn into_template(self, kind: &str) -> Option<Template> {
+        let of_job = self.spec.job_template.and_then(|job| job.spec.template);
+        Some(Template {
+            owner: format!("{kind} {}", qualified(&self.metadata)),
+            pod: self.spec.template.or(of_job)?,
+        })
+    }
+}
+
+/// A pod that a drain would evict.
+#[derive(Debug, Clone)]
+pub(crate) struct Evictable {
+    pub(crate) pod: HostedPod,
+    pub(crate) labels: BTreeMap<String, String>,
+    /// The UID of its controller.
+    pub(crate) controller: Option<String>,
+    /// Whether it has an `emptyDir` volume on disk.
+    pub(crate) has_scratch_space: bool,
+}
+
+impl Kubernetes {
+    /// Reads the inventory.
+    pub(crate) async fn inventory(&self) -> Result<Inventory, KubernetesError> {
+        let templates = async |path, kind| {
+            let all = self.list_in_pages::<Workload>(path, "list workloads");
+            let all = all.await?.into_iter();
+            Ok(all.filter_map(|one| one.into_template(kind)).collect())
+        };
+        let budgets = "/apis/policy/v1/poddisruptionbudgets";
+        let (nodes, pods, volumes, budgets, deployments, stateful_sets, cron_jobs) = futures::try_join!(
+            self.list_in_pages("/api/v1/nodes", "list the nodes"),
+            self.list_in_pages("/api/v1/pods", "list pods"),
+            self.list_in_pages("/api/v1/persistentvolumes", "list the volumes"),
+            self.list_in_pages(budgets, "list disruption budgets"),
+            templates("/apis/apps/v1/deployments", "Deployment"),
+            templates("/apis/apps/v1/statefulsets", "StatefulSet"),
+            templates("/apis/batch/v1/cronjobs", "CronJob"),
+        )?;
+        let templates: [Vec<Template>; 3] = [deployments, stateful_sets, cron_jobs];
+        Ok(Inventory {
+            nodes,
+            pods: by_node(pods),
+            volumes,
+            budgets,
+            templates: templates.into_iter().flatten().collect(),
+        })
+    }
+}
+
+impl Inventory {
+    /// The pods of a node that no controller would recreate, as `namespace/name`.
+    pub(crate) fn unmanaged_pods(&self, node: &str) -> Vec<String> {
+        let pods = self.pods_on(node).iter().map(hosted);
+        let unmanaged = pods.filter(|pod| pod.fate == Fate::Lost);
+        unmanaged.map(|pod| pod.to_string()).collect()
+    }
+
+    /// The pods that a drain of the node would evict.
+    pub(crate) fn evictable_pods(&self, node: &str) -> Vec<Evictable> {
+        let pods = self.evicted_from(node).map(|pod| {
+            let mut owners = pod.metadata.owner_references.iter().flatten();
+            let controller = owners.find(|owner| owner.controller == Some(true));
+            let volumes = pod.spec.iter().flat_map(|spec| &spec.volumes).flatten();
+            let mut scratch = volumes.filter_map(|volume| volume.empty_dir.as_ref());
+            Evictable {
+                pod: hosted(pod),
+                labels: pod.metadata.labels.clone().unwrap_or_default(),
+                controller: controller.map(|owner| owner.uid.clone()),
+                has_scratch_space: scratch.any(|dir| dir.medium.as_deref() != Some("Memory")),
+            }
+        });
+        pods.collect()
+    }
+
+    fn evicted_from(&self, node: &str) -> impl Iterator<Item = &Pod> {
+        let pods = self.pods_on(node).iter();
+        pods.filter(|pod| hosted(pod).fate == Fate::Replaced)
+    }
+
+    fn pods_on(&self, node: &str) -> &[Pod] {
+        self.pods.get(node).map_or(&[], Vec::as_slice)
+    }
+
+    /// The Node of that name. If it was deleted, a stand-in with the label that kubelet would give it.
+    fn node(&self, name: &str) -> Node {
+        let mut nodes = self.nodes.iter();
+        let known = nodes.find(|node| node.metadata.name.as_deref() == Some(name));
+        known.cloned().unwrap_or_else(|| Node {
+            metadata: ObjectMeta {
+                name: Some(name.to_owned()),
+                labels: Some([(selectors::HOSTNAME.to_owned(), name.to_owned())].into()),
+                ..ObjectMeta::default()
+            },
+            ..Node::default()
+        })
+    }
+}
+
+fn by_node(pods: Vec<Pod>) -> HashMap<String, Vec<Pod>> {
+    let mut by_node = HashMap::<_, Vec<_>>::new();
+    for pod in pods {
+        let node = pod.spec.as_ref().and_then(|spec| spec.node_name.clone());
+        let pods = by_node.entry(node.unwrap_or_default()).or_default();
+        pods.push(pod);
+    }
+    by_node
+}
+
+/// `namespace/name`
+fn qualified(meta: &ObjectMeta) -> String {
+    let [namespace, name] =
+        [&meta.namespace, &meta.name].map(|part| part.as_deref().unwrap_or_default());
+    format!("{namespace}/{name}")
+}
+
+#[cfg(test)]
+pub(super) mod tests {
+    use serde_json::{Value, from_value, json};
+
+    use super::*;
+
+    /// Two Ready workers, w1 and w2, in zones a and b, with these objects.
+    pub(super) fn inventory(objects: &[Value]) -> Inventory {
+        let of = |kind: &'static str| objects.iter().filter(move |one| one["kind"] == kind);
+        let node = |(name, zone)| {
+            let labels = json!({ selectors::HOSTNAME: name, "topology.kubernetes.io/zone": zone, "disk": format!("ssd-{zone}") });
+            let status = json!({ "conditions": [{ "type": "Ready", "status": "True" }] });
+            from_value(json!({ "metadata": { "name": name, "labels": labels }, "status": status }))
+        };
+        fn typed<'a, T: serde::de::DeserializeOwned>(
+            all: impl Iterator<Item = &'a Value>,
+        ) -> Vec<T> {
+            all.map(|one| from_value(one.clone()).unwrap()).collect()
+        }
+        let templates = ["Deployment", "CronJob"].into_iter().flat_map(|kind| {
+            let workloads = typed::<Workload>(of(kind)).into_iter();
+            workloads.filter_map(move |one| one.into_template(kind))
+        });
+        Inventory {
+            nodes: [("w1", "a"), ("w2", "b")]
+                .map(|one| node(one).unwrap())
+                .into(),
+            pods: by_node(typed(of("Pod"))),
+            volumes: typed(of("PersistentVolume")),
+            budgets: typed(of("PodDisruptionBudget")),
+            templates: templates.collect(),
+        }
+    }
+
+    /// A Ready pod `shop/NAME` with the label `app=db` and a controller of this kind.
+    pub(super) fn pod(name: &str, node: &str, controller: &str) -> Value {
+        let owner = json!({ "apiVersion": "apps/v1", "kind": controller, "name": "db", "uid": "1", "controller": true });
+        json!({
+            "kind": "Pod",
+            "metadata": { "namespace": "shop", "name": name, "labels": { "app": "db" }, "ownerReferences": [owner] },
+            "spec": { "nodeName": node, "containers": [] },
+            "status": { "phase": "Running", "conditions": [{ "type": "Ready", "status": "True" }] },
+        })
+    }
+}

@@ -1,0 +1,181 @@
+//! A kubeconfig file: whether it is whole, and whose cluster it is of.
+
+use std::net::SocketAddrV4;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use camino::Utf8Path;
+use jiff::Timestamp;
+use kube::config::{AuthInfo, Cluster, Kubeconfig, KubeconfigError};
+use serde_json::{Map, Value, json};
+
+use crate::certificate;
+use crate::config::yaml;
+
+/// Reads the text of a kubeconfig. An error repeats none of it: it may hold a key.
+pub(super) fn parse(text: &str) -> Result<Kubeconfig, KubeconfigError> {
+    Kubeconfig::from_yaml(text).map_err(without_lines)
+}
+
+/// The same for an error of kube's own reading.
+pub(super) fn without_lines(error: KubeconfigError) -> KubeconfigError {
+    match error {
+        KubeconfigError::Parse(error) => {
+            KubeconfigError::Parse(Box::new(yaml::without_lines(*error)))
+        }
+        other => other,
+    }
+}
+
+/// Where a kubeconfig leads and whom it lets in, and nothing else of it. A node's own is the word of whoever has taken that node over, and clients run
+/// programs and read files here where a kubeconfig has them do so. The key comes last: it is the first that is missing of what was cut short.
+pub(super) fn plain(file: &Kubeconfig) -> serde_json::Result<Value> {
+    let file = serde_json::to_value(file)?;
+    let all = |list: &str, what: &str, keys: &[&str]| -> Value {
+        let named = file[list].as_array().into_iter().flatten();
+        let named = named.map(|one| {
+            let kept = |key: &&str| Some(((*key).to_owned(), one[what].get(*key)?.clone()));
+            let kept: Map<String, Value> = keys.iter().filter_map(kept).collect();
+            json!({ "name": one["name"], what: kept })
+        });
+        named.collect()
+    };
+    let cluster = ["certificate-authority-data", "server", "tls-server-name"];
+    let user = ["client-certificate-data", "client-key-data"];
+    Ok(json!({
+        "apiVersion": "v1",
+        "clusters": all("clusters", "cluster", &cluster),
+        "contexts": all("contexts", "context", &["cluster", "namespace", "user"]),
+        "current-context": file["current-context"],
+        "kind": "Config",
+        "users": all("users", "user", &user),
+    }))
+}
+
+/// Examines a kubeconfig file: returns the fingerprint of the CA certificate that it trusts, if its server is
+/// `endpoint` and its client certificate is valid now; else why it is of no use.
+pub fn examine(path: &Utf8Path, endpoint: SocketAddrV4) -> Result<String, String> {
+    let (_, cluster, user) = read(path)?;
+    if cluster.server != Some(format!("https://{endpoint}")) {
+        return Err(format!("its server is not {endpoint}"));
+    }
+    if has_ended(&user) {
+        return Err("its client certificate has ended, or is none".to_owned());
+    }
+    let ca = authority_of(&cluster)?;
+    certificate::fingerprint(&ca).ok_or_else(|| "its certificate authority is none".to_owned())
+}
+
+/// Reads a kubeconfig file that is whole, wherever it leads: returns its text; else what it lacks. kubectl takes one that names no
+/// cluster for one of a cluster on this machine.
+pub fn whole(path: &Utf8Path) -> Result<String, String> {
+    read(path).map(|(text, ..)| text)
+}
+
+fn read(path: &Utf8Path) -> Result<(String, Cluster, AuthInfo), String> {
+    let text = std::fs::read_to_string(path).map_err(|error| error.to_string())?;
+    let file = parse(&text).map_err(|error| error.to_string())?;
+    let cluster = file.clusters.into_iter().next();
+    let cluster = cluster.and_then(|named| named.cluster);
+    let cluster = cluster.ok_or("it names no cluster")?;
+    authority_of(&cluster)?;
+    let user = file.auth_infos.into_iter().next();
+    match user.and_then(|named| named.auth_info) {
+        Some(user) if has_key(&user) => Ok((text, cluster, user)),
+        _ => Err("it lacks its client's certificate, or the key of that".to_owned()),
+    }
+}
+
+/// Whether a client has the key of its certificate: that comes last in a kubeconfig, and is the first that one lacks which was cut short.
+fn has_key(user: &AuthInfo) -> bool {
+    let has = || {
+        // Only so it gives the key away.
+        let user = serde_json::to_value(user).ok()?;
+        let pem = |name: &str| STANDARD.decode(user[name].as_str()?.trim()).ok();
+        let (key, certificate) = (pem("client-key-data")?, pem("client-certificate-data")?);
+        Some(certificate::is_key_of(&key, &certificate))
+    };
+    has().unwrap_or(false)
+}
+
+/// The CA certificate that a kubeconfig file trusts, by its fingerprint, whatever else is wrong with the file.
+pub fn trusted(path: &Utf8Path) -> Option<String> {
+    certificate::fingerprint(&authority(path)?)
+}
+
+/// The same certificate (PEM).
+pub fn authority(path: &Utf8Path) -> Option<Vec<u8>> {
+    let text = std::fs::read_to_string(path).ok()?;
+    let file = Kubeconfig::from_yaml(&text).ok()?;
+    let cluster = file.clusters.into_iter().next()?.cluster?;
+    authority_of(&cluster).ok()
+}
+
+/// The PEM text of the CA certificate that a kubeconfig has for a cluster; why there is none.
+fn authority_of(cluster: &Cluster) -> Result<Vec<u8>, String> {
+    let data = cluster.certificate_authority_data.as_deref();
+    STANDARD
+        .decode(data.ok_or("it has no certificate authority")?.trim())
+        .map_err(|error| format!("its certificate authority: {error}"))
+}
+
+/// Whether the client certificate of a kubeconfig has ended, or is none.
+pub fn certificate_ended(kubeconfig: &[u8]) -> bool {
+    let user = || {
+        let file = Kubeconfig::from_yaml(std::str::from_utf8(kubeconfig).ok()?).ok()?;
+        file.auth_infos.into_iter().next()?.auth_info
+    };
+    user().is_none_or(|user| has_ended(&user))
+}
+
+/// Whether the certificate of a client has ended, or is none.
+fn has_ended(user: &AuthInfo) -> bool {
+    let ends = || {
+        let data = user.client_certificate_data.as_deref()?;
+        certificate::end(&STANDARD.decode(data.trim()).ok()?)
+    };
+    ends().is_none_or(|ends| ends <= Timestamp::now())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::clients::kubernetes::authority::Authority;
+
+    /// One that was cut short in its last line was taken for usable: no client could be made of it, and `up` failed for ever.
+    #[test]
+    fn case_secrets_a_kubeconfig_that_was_cut_short_anywhere_is_of_no_use() {
+        let scratch = tempfile::tempdir().unwrap();
+        let path = Utf8Path::from_path(scratch.path()).unwrap().join("config");
+        let authority = Authority::new();
+        let (one, other) = (
+            authority.leaf(Vec::new(), None),
+            authority.leaf(Vec::new(), None),
+        );
+        let text = authority.kubeconfig("198.18.0.10:6443", &one);
+        let examined = |text: &str| {
+            std::fs::write(&path, text).unwrap();
+            let endpoint = "198.18.0.10:6443".parse().unwrap();
+            (examine(&path, endpoint).is_ok(), whole(&path).is_ok())
+        };
+        assert_eq!(examined(&text), (true, true));
+        // A newline is no loss.
+        for cut in (0..text.len() - 1).step_by(97).chain([text.len() - 9]) {
+            assert_eq!(examined(&text[..cut]), (false, false), "{cut}");
+        }
+        let key = |leaf: &str| leaf.lines().last().unwrap().to_owned();
+        let others = key(&authority.kubeconfig("198.18.0.10:6443", &other));
+        let swapped = text.replace(&key(&text), &others);
+        assert_eq!(examined(&swapped), (false, false));
+        // What is wrong with it is said without it.
+        let spoilt = format!("{text}- name: [\n");
+        std::fs::write(&path, &spoilt).unwrap();
+        let said = whole(&path).unwrap_err();
+        assert!(!said.contains(&key(&text)[30..60]), "{said}");
+        // Where it leads is another matter.
+        assert_eq!(
+            examined(&text.replace("198.18.0.10", "198.18.0.11")),
+            (false, true)
+        );
+    }
+}

@@ -1,0 +1,190 @@
+use super::*;
+use crate::plan::derive::tests::planned;
+
+/// A tutorial's only node ran the application, the two that joined took none of it, and when the first was lost it ran nowhere.
+#[test]
+fn who_joins_a_control_plane_that_takes_pods_takes_them_too() {
+    let node = |label: &str, taint: &str| LabelsAndTaints {
+        labels: [(label.to_owned(), String::new())].into(),
+        taints: vec![taint.to_owned()],
+        ..LabelsAndTaints::default()
+    };
+    let own = format!("{CONTROL_PLANE}=:NoSchedule");
+    let open = node(CONTROL_PLANE, "node.kubernetes.io/unreachable=:NoExecute");
+    let worker = node("disk", "gpu=yes:NoSchedule");
+    assert_eq!(LabelsAndTaints::of_newcomer([&worker]), None);
+    // Else it would be the only one that takes any pod.
+    for closed in [&own, "CriticalAddonsOnly=true:NoSchedule"] {
+        assert_eq!(
+            LabelsAndTaints::of_newcomer([&open, &node(CONTROL_PLANE, closed)]),
+            None
+        );
+    }
+
+    let taken = LabelsAndTaints::of_newcomer([&open, &worker]).unwrap();
+    let joined = json!({
+        "metadata": { "labels": { CONTROL_PLANE: "" } },
+        "spec": { "taints": [taint_of(&own)] },
+    });
+    let patch = missing(&taken, &serde_json::from_value(joined).unwrap(), &[]).unwrap();
+    assert_eq!(patch["spec"]["taints"], json!([]));
+}
+
+#[test]
+fn what_people_gave_a_node_its_successor_gets() {
+    let node = |labels: Value, taints: &[&str]| -> Node {
+        let taints: Vec<_> = taints.iter().filter_map(|words| taint_of(words)).collect();
+        let spec = json!({ "taints": taints });
+        serde_json::from_value(json!({ "metadata": { "labels": labels }, "spec": spec })).unwrap()
+    };
+    let own = "node-role.kubernetes.io/control-plane=:NoSchedule";
+    let new = node(
+        json!({ "kubernetes.io/hostname": "m1", CONTROL_PLANE: "" }),
+        &[own],
+    );
+    let pairs = [
+        ("kubernetes.io/hostname", "m1"),
+        (CONTROL_PLANE, ""),
+        ("disk", "ssd"),
+        ("planned", "no more"),
+    ];
+    let old = LabelsAndTaints {
+        labels: pairs
+            .map(|(key, value)| (key.to_owned(), value.to_owned()))
+            .into(),
+        taints: [
+            "gpu=yes:NoSchedule",
+            "node.kubernetes.io/unschedulable:NoSchedule",
+        ]
+        .map(str::to_owned)
+        .into(),
+        ..LabelsAndTaints::default()
+    };
+    let mut plan = planned(|_| {});
+    plan.nodes[0]
+        .labels
+        .insert("planned".to_owned(), "yes".to_owned());
+    let planned: Vec<_> = plan.nodes.iter().collect();
+    let patch = missing(&old, &new, &planned).unwrap();
+    assert_eq!(patch["metadata"]["labels"], json!({ "disk": "ssd" }));
+    let taint = json!({ "key": "gpu", "value": "yes", "effect": "NoSchedule" });
+    assert_eq!(patch["spec"]["taints"], json!([taint]));
+    let old = LabelsAndTaints {
+        labels: [(CONTROL_PLANE.to_owned(), String::new())].into(),
+        taints: vec![own.to_owned()],
+        ..LabelsAndTaints::default()
+    };
+    assert_eq!(missing(&old, &new, &planned), None);
+}
+
+#[test]
+fn what_is_planned_is_there_and_what_was_is_gone() {
+    let node = |labels: &[(&str, &str)], taints: &[&str]| {
+        let label = |(key, value): &(&str, &str)| ((*key).to_owned(), (*value).to_owned());
+        let taint = |key: &&str| Taint {
+            key: (*key).to_owned(),
+            value: String::new(),
+            effect: "NoSchedule".to_owned(),
+        };
+        let plan = planned(|spec| {
+            spec.workers.labels = labels.iter().map(label).collect();
+            spec.workers.taints = taints.iter().map(taint).collect();
+        });
+        plan.workers().next().unwrap().clone()
+    };
+    let (plain, disk) = (node(&[], &[]), node(&[("disk", "ssd")], &["batch"]));
+    let mut known = NodeStatus::default();
+    known.labels.insert("somebody".to_owned(), "s".to_owned());
+    assert!(known.bears(&plain, None) && !known.bears(&disk, None));
+    assert!(known.bears(&plain, Some(&disk)));
+    known.bear(&disk);
+    assert!(known.bears(&disk, Some(&plain)) && known.bears(&plain, None));
+    assert!(!known.bears(&plain, Some(&disk)));
+    assert!(!known.bears(&node(&[("disk", "hdd")], &[]), Some(&disk)));
+    // Another one has it by hand.
+    known.labels.insert("disk".to_owned(), "tape".to_owned());
+    known.taints.clear();
+    assert!(known.bears(&plain, Some(&disk)));
+}
+
+/// Their taint, copied into the file and taken out again, opened them to all pods.
+#[test]
+fn control_plane_nodes_keep_what_kubeadm_gives_them() {
+    let taint = |effect: &str| Taint {
+        key: CONTROL_PLANE.to_owned(),
+        value: String::new(),
+        effect: effect.to_owned(),
+    };
+    let node = |taints: &[Taint]| {
+        let plan = planned(|spec| {
+            let labels = taints
+                .iter()
+                .map(|_| (UNBALANCED.to_owned(), String::new()));
+            spec.control_plane.labels = labels.collect();
+            spec.control_plane.taints = taints.to_vec();
+        });
+        plan.control_plane().next().unwrap().clone()
+    };
+    let (plain, copied) = (node(&[]), node(&[taint("NoSchedule")]));
+    let more = node(&[taint("NoSchedule"), taint("NoExecute")]);
+    let mut known = NodeStatus::default();
+    known.bear(&copied);
+    assert!(known.bears(&plain, Some(&copied)));
+    known.bear(&more);
+    assert!(!known.bears(&copied, Some(&more)));
+}
+
+#[test]
+fn a_record_of_the_first_release_removes_no_label() {
+    let text = format!(r#"{{"labels":{{"{CONTROL_PLANE}":""}},"taints":[]}}"#);
+    let old: LabelsAndTaints = serde_json::from_str(&text).unwrap();
+    assert_eq!(serde_json::to_string(&old).unwrap(), text);
+    let new = json!({ "metadata": { "labels": { CONTROL_PLANE: "", UNBALANCED: "" } } });
+    let new = serde_json::from_value(new).unwrap();
+    assert_eq!(missing(&old, &new, &[]), None);
+}
+
+#[test]
+fn edits_to_the_defaults_of_kubeadm_are_kept() {
+    let soft = format!("{CONTROL_PLANE}=:PreferNoSchedule");
+    let old = LabelsAndTaints {
+        labels: [(CONTROL_PLANE.to_owned(), "true".to_owned())].into(),
+        taints: vec![
+            soft.clone(),
+            "ToBeDeletedByClusterAutoscaler=1:NoSchedule".to_owned(),
+        ],
+        ..LabelsAndTaints::default()
+    };
+    let new = json!({
+        "metadata": { "labels": { CONTROL_PLANE: "" } },
+        "spec": { "taints": [taint_of(&format!("{CONTROL_PLANE}=:NoSchedule"))] },
+    });
+    let patch = missing(&old, &serde_json::from_value(new).unwrap(), &[]).unwrap();
+    assert_eq!(
+        patch["metadata"]["labels"],
+        json!({ CONTROL_PLANE: "true" })
+    );
+    assert_eq!(patch["spec"]["taints"], json!([taint_of(&soft)]));
+}
+
+#[test]
+fn annotations_with_the_old_address_stay_with_the_old_machine() {
+    let overwrite = "flannel.alpha.coreos.com/public-ip-overwrite";
+    let annotations = [
+        ("exporter", "http://192.0.2.3:9100"),
+        (overwrite, "198.51.100.1"),
+        ("gateway", "192.0.2.30"),
+    ];
+    let old = LabelsAndTaints {
+        annotations: annotations
+            .map(|(k, v)| (k.to_owned(), v.to_owned()))
+            .into(),
+        address: Some("192.0.2.3".to_owned()),
+        ..LabelsAndTaints::default()
+    };
+    assert!(old.invalid_at(Ipv4Addr::new(192, 0, 2, 3)).is_empty());
+    assert_eq!(
+        old.invalid_at(Ipv4Addr::new(192, 0, 2, 4)),
+        ["exporter", overwrite]
+    );
+}

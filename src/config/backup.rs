@@ -1,0 +1,227 @@
+//! Values of the section `backup`.
+
+use std::fmt;
+use std::str::FromStr;
+use std::time::Duration;
+
+use camino::{Utf8Component, Utf8Path, Utf8PathBuf};
+use serde_json::{Value, json};
+
+use super::diagnostic::ValueError;
+use super::quantity::{SECOND, duration_pattern, nanoseconds};
+use super::rule::{Rule, Spelling, serde_as_spelt};
+
+/// Whom backups are encrypted to: the public half of an age key (X25519).
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Recipient(String);
+
+impl fmt::Display for Recipient {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0)
+    }
+}
+
+impl FromStr for Recipient {
+    type Err = ValueError;
+    /// Takes what age takes: Bech32 of 32 bytes with the prefix `age` (age-encryption.org/v1). A letter that is wrong shows
+    /// here, and not when the first backup is due.
+    fn from_str(text: &str) -> Result<Self, ValueError> {
+        let hint = "`age-keygen -o KEY` (Debian's package `age`) makes a key and prints its recipient, `age1…`; KEY is needed to read a backup";
+        if text.to_ascii_uppercase().starts_with("AGE-SECRET-KEY") {
+            let error = ValueError::new("this is the secret half of an age key");
+            return Err(error.hint("write its recipient, `age1…`: `age-keygen -y KEY` prints it"));
+        }
+        let decoded = bech32::decode(text).ok();
+        let whole = decoded.is_some_and(|(prefix, data)| {
+            prefix.as_str() == "age" && data.len() == 32 && text.starts_with("age")
+        });
+        match whole {
+            true => Ok(Self(text.to_owned())),
+            false => Err(ValueError::new(format!("`{text}` is not an age recipient")).hint(hint)),
+        }
+    }
+}
+
+impl Spelling for Recipient {
+    fn schema() -> Value {
+        let example = "age1ql3z7hjy54pw3hyww5ayyfg7zqgvc7w3j2elw8zmrj2kg5sfn9aqmcac8p";
+        json!({"type": "string", "pattern": "^age1[02-9ac-hj-np-z]{58}$", "examples": [example]})
+    }
+}
+
+serde_as_spelt!(Recipient, "an age recipient");
+
+/// How often something happens, rounded up to whole seconds; written as a Go duration that may also have days: `30m`, `1.5h`, `1d`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Period(u64);
+
+/// In seconds.
+const DAY: u64 = 24 * 3600;
+
+impl Period {
+    /// Every so many hours.
+    pub(super) const fn hours(hours: u64) -> Self {
+        Self(hours * 3600)
+    }
+
+    /// How long it is.
+    pub const fn duration(self) -> Duration {
+        Duration::from_secs(self.0)
+    }
+
+    /// More seldom than monthly is no schedule.
+    const MAX: u64 = 31 * DAY;
+}
+
+impl fmt::Display for Period {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.0 {
+            seconds if seconds % DAY == 0 => write!(f, "{}d", seconds / DAY),
+            seconds if seconds % 3600 == 0 => write!(f, "{}h", seconds / 3600),
+            seconds if seconds % 60 == 0 => write!(f, "{}m", seconds / 60),
+            seconds => write!(f, "{seconds}s"),
+        }
+    }
+}
+
+impl FromStr for Period {
+    type Err = ValueError;
+    fn from_str(text: &str) -> Result<Self, ValueError> {
+        let wrong = |what: &str| {
+            ValueError::new(format!("`{text}` is {what}"))
+                .hint("write a duration from a minute to 31 days, such as `30m`, `1h30m` or `1d`")
+        };
+        let time = nanoseconds(text, &[("d", DAY * SECOND)]);
+        match time.map_err(|_| wrong("not a duration"))?.div_ceil(SECOND) {
+            seconds @ 60..=Self::MAX => Ok(Self(seconds)),
+            _ => Err(wrong("out of range")),
+        }
+    }
+}
+
+impl Spelling for Period {
+    fn schema() -> Value {
+        json!({"type": "string", "pattern": duration_pattern("|d"), "examples": ["30m", "1h30m", "1d"]})
+    }
+}
+
+serde_as_spelt!(Period, "how often something happens");
+
+/// A recipient.
+pub(super) fn recipient() -> Rule<Option<Recipient>> {
+    Rule::scalar(Recipient::schema(), |scalar| scalar.text.parse().map(Some))
+}
+
+/// What a backup is of, or what is no disk: nodes have `/tmp` in memory, and `/var/lock` and `/var/run` in `/run`.
+const NO_PLACE: [&str; 9] = [
+    "/dev",
+    "/etc/kubernetes",
+    "/proc",
+    "/run",
+    "/sys",
+    "/tmp",
+    "/var/lib/etcd",
+    "/var/lock",
+    "/var/run",
+];
+
+/// A directory on nodes for backups: absolute, and of names that a shell and systemd take as they are.
+pub(super) fn on_nodes(example: &'static str) -> Rule<Utf8PathBuf> {
+    let schema =
+        json!({"type": "string", "pattern": "^(/[A-Za-z0-9._-]+)+$", "examples": [example]});
+    Rule::scalar(schema, move |scalar| {
+        let path = Utf8Path::new(scalar.text);
+        let plain = |part: &str| {
+            let takes = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
+            !part.is_empty() && part.bytes().all(takes)
+        };
+        let mut parts = path.components();
+        let absolute = parts.next() == Some(Utf8Component::RootDir);
+        let names: Vec<_> = parts.collect();
+        let all = names
+            .iter()
+            .all(|part| matches!(part, Utf8Component::Normal(part) if plain(part)));
+        let place: Utf8PathBuf = path.components().collect();
+        if let Some(taken) = NO_PLACE.iter().find(|taken| place.starts_with(taken)) {
+            return Err(
+                ValueError::new(format!("no backup can be kept in `{taken}`"))
+                    .hint(format!("take a directory of its own, such as `{example}`")),
+            );
+        }
+        match absolute && !names.is_empty() && all {
+            true => Ok(place),
+            false => Err(ValueError::new(format!(
+                "`{}` is not a directory on a node",
+                scalar.text
+            ))
+            .hint(format!(
+                "write an absolute path of letters, digits, `.`, `_` and `-`, such as `{example}`"
+            ))),
+        }
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn recipients_are_checked_to_the_letter() {
+        let good = "age1ql3z7hjy54pw3hyww5ayyfg7zqgvc7w3j2elw8zmrj2kg5sfn9aqmcac8p";
+        assert_eq!(good.parse::<Recipient>().unwrap().to_string(), good);
+        for bad in [
+            "",
+            "age1",
+            "age1ql3z7hjy54pw3hyww5ayyfg7zqgvc7w3j2elw8zmrj2kg5sfn9aqmcac8q",
+            "AGE1QL3Z7HJY54PW3HYWW5AYYFG7ZQGVC7W3J2ELW8ZMRJ2KG5SFN9AQMCAC8P",
+            "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIHsKLqeplhpW+uObz5dvMgjz1OxfM/XXUB+VHtZ6isGN",
+            "$(reboot)",
+        ] {
+            bad.parse::<Recipient>().unwrap_err();
+        }
+        let secret = "AGE-SECRET-KEY-1QQQQQQQQQQQQQQQQQQQQQQQQQQQQQQQQQQQQQQQQQQQQQQQQQQQQQQQQQ";
+        let error = secret.parse::<Recipient>().unwrap_err();
+        assert!(
+            !error.to_string().contains("SECRET-KEY-1"),
+            "it is repeated"
+        );
+    }
+
+    #[test]
+    fn backups_are_kept_where_they_outlive_a_power_cut() {
+        let loaded = |to: &str| {
+            let key = "age1ql3z7hjy54pw3hyww5ayyfg7zqgvc7w3j2elw8zmrj2kg5sfn9aqmcac8p";
+            let file = format!(
+                "apiVersion: regent/v1\nname: demo\nbackup: {{recipient: {key}, to: {to}}}\n"
+            );
+            crate::config::load(&file, "cluster.yaml", &Default::default())
+        };
+        for place in ["/tmp", "/tmp/backups", "/var/run/backups", "/var/lock/a"] {
+            let said = loaded(place).unwrap_err().to_string();
+            assert!(said.contains("no backup can be kept in"), "{said}");
+        }
+        loaded("/srv/tmp").unwrap();
+    }
+
+    #[test]
+    fn periods_read_back() {
+        for text in ["1m", "30m", "6h", "1d", "31d", "90m"] {
+            assert_eq!(text.parse::<Period>().unwrap().to_string(), text);
+        }
+        for bad in [
+            "",
+            "0m",
+            "6",
+            "6 h",
+            "1w",
+            "32d",
+            "-1h",
+            "59s",
+            "6hh",
+            "h",
+            "99999999999999999999m",
+        ] {
+            bad.parse::<Period>().unwrap_err();
+        }
+    }
+}

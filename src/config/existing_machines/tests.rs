@@ -1,0 +1,271 @@
+use super::*;
+use crate::config::{Machine, load};
+
+#[test]
+fn a_machine_is_an_address_and_perhaps_a_user_and_a_port() {
+    for text in ["192.0.2.11", "root@192.0.2.11", "ad.min-1@192.0.2.11:2222"] {
+        assert_eq!(text.parse::<MachineAddress>().unwrap().to_string(), text);
+    }
+    for text in [
+        "",
+        "server1",
+        "@192.0.2.11",
+        "root:x@192.0.2.11",
+        "192.0.2.11:0",
+        "-o@192.0.2.1",
+    ] {
+        text.parse::<MachineAddress>().unwrap_err();
+    }
+}
+
+const WHOLE: &str = "apiVersion: regent/v1\nname: demo\nnetwork: {cidr: 192.0.2.0/24}\n\
+     controlPlane: {machines: [192.0.2.11, 192.0.2.12, 192.0.2.13]}\nworkers: {machines: [192.0.2.21]}\n\
+     loadBalancer: {on: controlPlane, address: 192.0.2.10}\n";
+
+#[test]
+fn what_a_machine_says_counts_before_what_is_said_of_all() {
+    let own = "labels: {disk: ssd, zone: a}, machines: [u@192.0.2.22:2, {address: 192.0.2.21, host: w, key: own, jump: none, labels: {zone: b}}]";
+    let text = WHOLE.replace("machines: [192.0.2.21]", own)
+        + "ssh: {user: admin, port: 2222, key: all, jump: gate}\n";
+    let loaded = load(&text, "cluster.yaml", &Machine::default()).unwrap();
+    let plan =
+        crate::plan::derive::plan(&loaded.spec, crate::config::Driver::Lxc, Default::default());
+    let workers = plan.nodes[3..].iter();
+    let workers: Vec<_> = workers.map(|node| (&node.machine, &node.labels)).collect();
+    let wanted = json!([
+        [{"address": "192.0.2.22", "user": "u", "port": 2, "key": "all", "jump": "gate"}, {"disk": "ssd", "zone": "a"}],
+        [{"address": "192.0.2.21", "host": "w", "user": "admin", "port": 2222, "key": "own", "jump": "none"}, {"disk": "ssd", "zone": "b"}],
+    ]);
+    assert_eq!(json!(workers), wanted);
+    // As a lab's record has it.
+    assert_eq!(serde_json::from_value(json!(plan)).ok(), Some(plan));
+}
+
+#[test]
+fn who_is_adopted_is_a_node_beside_regent_s_own() {
+    let text = WHOLE.replace(
+        "controlPlane: {machines: [192.0.2.11, ",
+        "controlPlane: {adopted: {server1: root@192.0.2.11}, machines: [",
+    );
+    let loaded = load(&text, "cluster.yaml", &Machine::default()).unwrap();
+    let plan =
+        crate::plan::derive::plan(&loaded.spec, crate::config::Driver::Lxc, Default::default());
+    let nodes = plan.control_plane().map(|node| {
+        let own = (node.adopted, node.balances(), node.files.is_empty());
+        (node.name.as_str(), node.address.octets()[3], own)
+    });
+    let wanted = [
+        ("server1", 11, (true, false, true)),
+        ("m1", 12, (false, true, false)),
+        ("m2", 13, (false, true, false)),
+    ];
+    assert_eq!(nodes.collect::<Vec<_>>(), wanted);
+}
+
+#[test]
+fn nobody_joins_where_the_file_refuses_it() {
+    let found = "apiVersion: regent/v1\nname: demo\njoining: refused\nnetwork: {cidr: 192.0.2.0/24}\n\
+         controlPlane: {adopted: {server1: 192.0.2.11}}\nworkers: {count: 0}\nloadBalancer: {external: 192.0.2.9}\n";
+    let read = |text: &str| load(text, "cluster.yaml", &Machine::default()).map(drop);
+    read(found).unwrap();
+    for (from, to) in [
+        ("{count: 0}", "{machines: [192.0.2.21]}"),
+        ("{adopted", "{machines: [192.0.2.12, 192.0.2.13], adopted"),
+    ] {
+        let more = found.replace(from, to);
+        let refused = read(&more).unwrap_err().to_string();
+        assert!(refused.contains("no node may join"), "{refused}");
+        read(&more.replace("joining: refused\n", "")).unwrap();
+    }
+}
+
+#[test]
+fn there_are_as_many_nodes_as_machines() {
+    let loaded = load(WHOLE, "cluster.yaml", &Machine::default()).unwrap();
+    assert_eq!(loaded.spec.control_plane.count, 3);
+    assert_eq!(loaded.spec.workers.count, 1);
+    assert_eq!(loaded.spec.connect(), Connect::Machines);
+    assert_eq!(loaded.warnings.iter().count(), 0);
+}
+
+#[test]
+fn a_load_balancer_that_is_there_is_the_endpoint_wherever_it_is() {
+    let text = WHOLE.replace(
+        "{on: controlPlane, address: 192.0.2.10}",
+        "{external: 198.51.100.7}",
+    );
+    let spec = load(&text, "cluster.yaml", &Machine::default())
+        .unwrap()
+        .spec;
+    let plan = crate::plan::derive::plan(&spec, crate::config::Driver::Lxc, Default::default());
+    assert!(plan.external_balancer());
+    assert_eq!(plan.control_plane_endpoint().unwrap(), "198.51.100.7:6443");
+    assert_eq!(plan.nodes.len(), 4);
+}
+
+/// As `regent adopt` finds them where somebody has named one's own address as the endpoint.
+#[test]
+fn several_adopted_nodes_may_be_behind_one_s_address() {
+    const NODES: &str = "adopted: {server1: 192.0.2.11, server2: 192.0.2.12}";
+    let read = |control_plane: &str, balancer: &str| {
+        let text = format!(
+            "apiVersion: regent/v1\nname: demo\nnetwork: {{cidr: 192.0.2.0/24, cni: none}}\nworkers: {{count: 0}}\n\
+             controlPlane: {{{NODES}{control_plane}}}\nloadBalancer: {{tuning: kubeadm-docs{balancer}}}\n"
+        );
+        load(&text, "cluster.yaml", &Machine::default())
+    };
+    for own in ["192.0.2.11", "192.0.2.12"] {
+        let spec = read(", endpoint: none", &format!(", address: {own}"))
+            .unwrap()
+            .spec;
+        let plan = crate::plan::derive::plan(&spec, crate::config::Driver::Lxc, Default::default());
+        assert_eq!(plan.endpoint().to_string(), format!("{own}:6443"));
+        assert!(!plan.external_balancer());
+    }
+    for (control_plane, balancer, said) in [
+        (", endpoint: none", "", "does not say which"),
+        (
+            ", endpoint: none",
+            ", address: 192.0.2.9",
+            "does not say which",
+        ),
+        (
+            ", machines: [192.0.2.13], endpoint: none",
+            ", address: 192.0.2.11",
+            "need an endpoint that is none of theirs",
+        ),
+        (
+            "",
+            ", external: 192.0.2.9, name: server1",
+            "by server1 everybody comes to one node",
+        ),
+        (
+            "",
+            ", external: 192.0.2.11",
+            "192.0.2.11 is a machine's own address",
+        ),
+    ] {
+        let wrong = read(control_plane, balancer).unwrap_err();
+        let all: Vec<_> = wrong.iter().map(ToString::to_string).collect();
+        assert!(
+            all.iter().any(|one| one.contains(said)),
+            "{said} in {all:#?}"
+        );
+    }
+}
+
+#[test]
+fn what_does_not_fit_machines_is_said_at_its_place() {
+    for (from, to, said) in [
+        ("192.0.2.21", "192.0.2.11", "192.0.2.11 is named twice"),
+        (
+            "192.0.2.21",
+            "192.0.3.21",
+            "192.0.3.21 is not in network.cidr",
+        ),
+        (
+            "192.0.2.10",
+            "192.0.2.12",
+            "192.0.2.12 is a machine's own address",
+        ),
+        (
+            "192.0.2.10",
+            "192.0.4.10",
+            "192.0.4.10 is not in network.cidr",
+        ),
+        (
+            ", address: 192.0.2.10",
+            "",
+            "`loadBalancer.address` is missing",
+        ),
+        ("{on: controlPlane, ", "{", "loadBalancer has 1 nodes"),
+        (
+            "workers: {machines: [192.0.2.21]}\n",
+            "",
+            "workers has 2 nodes",
+        ),
+        (
+            "{machines: [192.0.2.21]}",
+            "{machines: [192.0.2.21], count: 2}",
+            "workers has 2 nodes",
+        ),
+        (
+            "{machines: [192.0.2.21]}",
+            "{machines: [192.0.2.21], cpus: 4}",
+            "workers.cpus: a machine",
+        ),
+        (
+            "network: {cidr: 192.0.2.0/24}\n",
+            "",
+            "`network.cidr` is missing",
+        ),
+        (
+            "{machines: [192.0.2.21]}",
+            "{adopted: {w1: 192.0.2.21}}",
+            "regent calls a node of its own w1",
+        ),
+        (
+            "machines: [192.0.2.11, 192.0.2.12, 192.0.2.13]",
+            "adopted: {server1: 192.0.2.11}",
+            "no control-plane node is regent's own",
+        ),
+        (
+            "{on: controlPlane, address: 192.0.2.10}",
+            "{external: 192.0.2.11}",
+            "192.0.2.11 is a machine's own address",
+        ),
+        ("192.0.2.10", "192.0.2.255", "192.0.2.255 is no machine's"),
+        (
+            "{on: controlPlane, ",
+            "{external: 192.0.2.9, ",
+            "`loadBalancer.address` does not go with",
+        ),
+        (
+            "name: demo",
+            "name: demo\nhypervisor: {driver: lxc}",
+            "hypervisor.driver: a machine",
+        ),
+        (
+            "name: demo",
+            "name: demo\netcd: {external: {count: 3}}",
+            "no nodes of its own yet",
+        ),
+    ] {
+        let text = WHOLE.replace(from, to);
+        let wrong = load(&text, "cluster.yaml", &Machine::default()).unwrap_err();
+        let all: Vec<_> = wrong.iter().map(ToString::to_string).collect();
+        assert!(
+            all.iter().any(|one| one.contains(said)),
+            "{said} in {all:#?}"
+        );
+    }
+    for alone in [
+        "loadBalancer: {external: 192.0.2.10}",
+        "loadBalancer: {address: 192.0.2.10}",
+        "hypervisor: {connect: machines}",
+    ] {
+        let text = format!("apiVersion: regent/v1\nname: demo\n{alone}\n");
+        let wrong = load(&text, "cluster.yaml", &Machine::default()).unwrap_err();
+        assert!(
+            wrong
+                .iter()
+                .next()
+                .unwrap()
+                .to_string()
+                .contains("no machine is named")
+        );
+    }
+}
+
+#[test]
+fn a_count_is_only_advised_where_it_may_be() {
+    let control_plane = "controlPlane: {machines: [192.0.2.11, 192.0.2.12, 192.0.2.13]}\n";
+    let workers = "workers: {machines: [192.0.2.21]}\n";
+    for (without, advised) in [(control_plane, false), (workers, true)] {
+        let text = WHOLE.replace(without, "");
+        let said = load(&text, "cluster.yaml", &Machine::default()).unwrap_err();
+        let said = said.to_string();
+        assert!(said.contains("0 machines are named"), "{said}");
+        assert_eq!(said.contains("write `count: 0`"), advised, "{said}");
+    }
+}

@@ -1,0 +1,62 @@
+//! The user's wish: the types of `cluster.yaml`, their defaults, and the rules between them.
+//!
+//! [`load`] turns the file's text into a [`ClusterSpec`], or into [`Diagnostics`]: everything that is wrong with it, each
+//! with its place, a snippet and a hint.
+
+mod backup;
+mod budgets;
+mod capacity;
+mod choice;
+mod diagnostic;
+mod existing_machines;
+mod external_etcd;
+mod flags;
+mod labels;
+pub mod layout;
+mod lists;
+mod load;
+mod machine;
+mod quantity;
+mod ranges;
+mod reader;
+mod remote;
+mod rule;
+mod rules;
+mod schema;
+mod section;
+mod ssh;
+mod suggest;
+mod types;
+mod units;
+#[cfg(test)]
+mod value_tests;
+mod version;
+pub mod yaml;
+
+pub use backup::{Period, Recipient};
+pub use budgets::Budgets;
+pub use choice::{
+    ApiVersion, BalancerNodes, CertificateMode, Connect, Consent, Driver, DriverChoice,
+    DriverDecision, Endpoint, PodNetwork, SecretsCipher, Tuning, UpgradeStrategy,
+};
+pub use diagnostic::{Diagnostic, Diagnostics, Severity, ValueError};
+pub use existing_machines::{EndpointName, MachineAddress, MachineSpec};
+pub use external_etcd::EtcdEndpoint;
+pub(crate) use flags::is_settled;
+pub use flags::{ExtraArgs, RELOAD_FLAG, SECRETS_FLAG};
+pub(crate) use labels::{kubelet_may_set, parse_label};
+pub use lists::Taint;
+pub use load::{Loaded, MAX_BYTES, Overrides, load, load_with, text};
+pub use machine::Machine;
+pub(crate) use quantity::long_duration;
+pub use remote::RemoteUri;
+pub(crate) use rule::boolean;
+pub use schema::{TEMPLATE, json_schema, reference_markdown};
+pub use ssh::{Destination, Jump, SshSpec};
+pub use types::{
+    BackupSpec, ClusterSpec, ControlPlaneSpec, EncryptionSpec, EtcdSpec, ExternalEtcdSpec,
+    HypervisorSpec, KubeadmSpec, LoadBalancerSpec, NetworkSpec, UpgradeSpec, VerifySpec,
+    WorkerSpec,
+};
+pub use units::{Limit, Memory};
+pub use version::{KubernetesVersion, Versions};

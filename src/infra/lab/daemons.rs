@@ -1,0 +1,85 @@
+//! libvirt's daemons in a private lab.
+
+use std::os::unix::net::UnixStream;
+use std::process::Stdio;
+use std::time::{Duration, Instant};
+
+use super::LabError;
+use super::holder::{Holder, LAB, LEAVE_SESSION, PATH, START, missing};
+use crate::infra::provider::{self, ProviderError};
+
+/// The daemons, in the order of their start, and their sockets.
+const DAEMONS: [(&str, &str); 2] = [("virtlogd", "virtlogd-sock"), ("libvirtd", "libvirt-sock")];
+
+impl Holder {
+    /// Starts what does not answer of libvirt's daemons; their names are returned. `uri` is how libvirtd is reached.
+    pub(super) fn ensure_daemons(self, uri: &str) -> Result<Vec<&'static str>, LabError> {
+        // One that hangs still takes connections.
+        if self.libvirtd_answers()
+            && matches!(provider::answers(uri), Err(ProviderError::Silent { .. }))
+        {
+            self.end_libvirtd()?;
+        }
+        let mut started = Vec::new();
+        for (daemon, socket) in DAEMONS {
+            if self.answers(socket) {
+                continue;
+            }
+            let script = format!("{LEAVE_SESSION}exec timeout 30 {daemon} --daemon");
+            let output = self
+                .command("sh")
+                .args(["-c", &script])
+                .env_clear()
+                .env("PATH", PATH)
+                .env("LIBVIRT_DRIVER_DIR", format!("{LAB}/libvirt/drivers"))
+                .stdin(Stdio::null())
+                .output()
+                .map_err(missing("nsenter", "util-linux"))?;
+            // 127: the program is missing.
+            if output.status.code() == Some(127) {
+                return Err(LabError::Missing {
+                    tool: daemon.to_owned(),
+                    package: "libvirt-daemon",
+                });
+            }
+            // It fails while one that a killed `regent` began to start holds the file with its number.
+            if !self.wait_until(socket, true) {
+                let said = String::from_utf8_lossy(&output.stderr).trim().to_owned();
+                return Err(LabError::Daemon { daemon, said });
+            }
+            started.push(daemon);
+        }
+        Ok(started)
+    }
+
+    /// Ends libvirtd at once; the nodes live on without it. Theirs, if a node has one, stays: only the lab's own is below the holder.
+    fn end_libvirtd(self) -> Result<(), LabError> {
+        let mut end = self.command("pkill");
+        end.args(["-KILL", "--exact", "--parent", "1", "libvirtd"]);
+        end.status().map_err(missing("nsenter", "util-linux"))?;
+        self.wait_until("libvirt-sock", false);
+        Ok(())
+    }
+
+    /// Waits until a daemon takes connections, or none any more; whether it came to that.
+    fn wait_until(self, socket: &str, answers: bool) -> bool {
+        let deadline = Instant::now() + START;
+        while self.answers(socket) != answers {
+            if Instant::now() >= deadline {
+                return false;
+            }
+            // A socket says nothing when it comes into being.
+            std::thread::sleep(Duration::from_millis(10));
+        }
+        true
+    }
+
+    /// Whether libvirtd takes connections.
+    pub(super) fn libvirtd_answers(self) -> bool {
+        self.answers("libvirt-sock")
+    }
+
+    fn answers(self, socket: &str) -> bool {
+        UnixStream::connect(self.runtime_directory().join(socket)).is_ok()
+    }
+}

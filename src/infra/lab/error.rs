@@ -1,0 +1,183 @@
+//! What can go wrong with a lab.
+
+use std::io;
+
+use camino::{Utf8Path, Utf8PathBuf};
+
+use super::RemoteError;
+use crate::file::ReadError;
+use crate::infra::node::NodeError;
+use crate::infra::provider::ProviderError;
+use crate::name::{ClusterName, NodeName, SnapshotName};
+
+/// Why a lab could not be entered, found or taken down.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum LabError {
+    /// A file operation failed.
+    #[error("{doing} {path}")]
+    Io {
+        /// `reading`, `writing`…
+        doing: &'static str,
+        /// The file or directory.
+        path: Utf8PathBuf,
+        /// Why.
+        source: io::Error,
+    },
+    /// A file of the lab's, or of all labs, is damaged or of a later regent. Nothing was written.
+    #[error(transparent)]
+    File(#[from] ReadError),
+    /// The lab's record is another lab's.
+    #[error("{path} is of the lab `{cluster}`")]
+    OtherLab {
+        /// The record.
+        path: Utf8PathBuf,
+        /// Whose it is.
+        cluster: ClusterName,
+    },
+    /// The lab's directory is a copy, and its nodes are those of the original.
+    #[error("{copy} is a copy of {root}, which has the lab's nodes")]
+    Copy {
+        /// The copy.
+        copy: Utf8PathBuf,
+        /// The original.
+        root: Utf8PathBuf,
+    },
+    /// The directory that the lab would have is somebody's, who keeps other files in it. Nothing in it was touched.
+    #[error("{root} is no lab's directory: regent has not made {found}")]
+    Foreign {
+        /// The directory.
+        root: Utf8PathBuf,
+        /// Something that is there.
+        found: Utf8PathBuf,
+    },
+    /// The lab's secrets are there and its record is not, or the other way round.
+    #[error("{missing} is missing, while {present} is there")]
+    Incomplete {
+        /// The file that is missing.
+        missing: Utf8PathBuf,
+        /// The one that is not.
+        present: Utf8PathBuf,
+    },
+    /// The lab's secrets are older than a node, or were changed.
+    #[error("{path} has no key of {node}, which the cluster has")]
+    NoKey {
+        /// The secrets.
+        path: Utf8PathBuf,
+        /// The node.
+        node: NodeName,
+    },
+    /// Another process is changing the lab.
+    #[error("the lab is held by {holder}; its lock is {path}")]
+    Busy {
+        /// The lock.
+        path: Utf8PathBuf,
+        /// Who has it.
+        holder: String,
+    },
+    /// A lab with this name runs from another state directory.
+    #[error("a lab named `{cluster}` already runs on this machine, from {root}")]
+    NameTaken {
+        /// The name.
+        cluster: ClusterName,
+        /// The other lab's directory.
+        root: Utf8PathBuf,
+    },
+    /// The machine lacks a program or a library.
+    #[error("{tool} is not installed; it comes with the package {package}")]
+    Missing {
+        /// What is missing.
+        tool: String,
+        /// Debian's name for the package that has it.
+        package: &'static str,
+    },
+    /// The lab's namespaces could not be made.
+    #[error("the namespaces of the lab in {root} could not be made: {log}")]
+    Holder {
+        /// The lab's directory.
+        root: Utf8PathBuf,
+        /// What was said on standard error.
+        log: String,
+    },
+    /// A daemon did not start.
+    #[error("{daemon} did not start in the lab: {said}")]
+    Daemon {
+        /// `virtlogd` or `libvirtd`.
+        daemon: &'static str,
+        /// What it said.
+        said: String,
+    },
+    /// Processes of the lab outlived a SIGKILL, which a stuck file system or disk can cause.
+    #[error("process {pid} of the lab in {root} is killed and does not end")]
+    Unkillable {
+        /// The lab's directory.
+        root: Utf8PathBuf,
+        /// The process.
+        pid: u32,
+    },
+    /// Something was to be recorded by a process that only looks.
+    #[error("this process does not hold the lab in {root}, so it may not record anything of it")]
+    NotHeld {
+        /// The lab's directory.
+        root: Utf8PathBuf,
+    },
+    /// A snapshot of that name exists.
+    #[error("there is a snapshot `{0}` of this lab already")]
+    SnapshotTaken(SnapshotName),
+    /// A snapshot is damaged.
+    #[error("the snapshot `{name}` is damaged")]
+    Snapshot {
+        /// Which.
+        name: SnapshotName,
+        /// What is wrong with it.
+        source: Box<Self>,
+    },
+    /// There is no such snapshot.
+    #[error("there is no snapshot `{0}` of this lab")]
+    NoSnapshot(SnapshotName),
+    /// The store has lost what a snapshot's nodes boot. Nothing was changed.
+    #[error("what the nodes of the snapshot `{0}` boot is no longer in the store")]
+    SnapshotImage(SnapshotName),
+    /// The lab has nodes that are not in a libvirt of its own: they are no part of any snapshot. Nothing was changed.
+    #[error("the cluster's nodes are elsewhere now ({0}), and would be removed for the snapshot's")]
+    SnapshotElsewhere(String),
+    /// A key could not be made.
+    #[error(transparent)]
+    Key(#[from] NodeError),
+    /// The host that has the nodes could not be worked on.
+    #[error(transparent)]
+    Remote(#[from] RemoteError),
+    /// Nodes of the lab's own are in a cluster that somebody else has made, and that goes on without it.
+    #[error("{own} would be gone from a cluster that {adopted} is in as well")]
+    Shared {
+        /// The lab's own nodes.
+        own: String,
+        /// Somebody else's.
+        adopted: String,
+    },
+    /// A cluster that somebody else has made would end with the lab.
+    #[error(
+        "`{0}` was adopted, and has only nodes of regent's now: it would end, with etcd's data and the volumes and backups on its nodes"
+    )]
+    Inherited(ClusterName),
+    /// The lab's domains and network could not be removed from a libvirt that is not the lab's own.
+    #[error("cleaning up in {uri}")]
+    Libvirt {
+        /// The libvirt.
+        uri: String,
+        /// Why.
+        source: Box<ProviderError>,
+    },
+}
+
+impl LabError {
+    /// Returns what turns an error of the system into one that says what was being done, and to which path.
+    pub(super) fn io(doing: &'static str, path: &Utf8Path) -> impl FnOnce(io::Error) -> Self {
+        let path = path.to_owned();
+        move |source| Self::Io {
+            doing,
+            path,
+            source,
+        }
+    }
+}

@@ -1,0 +1,419 @@
+//! The process that holds a private lab: PID 1 of namespaces in which libvirt's daemons and the nodes run.
+//!
+//! Killing it ends every process of the lab, and the namespaces with their mounts and interfaces go with the
+//! last one. It survives regent. In its mount namespace the lab's directory is [`LAB`], the host's root [`HOST`].
+
+mod end;
+
+use std::fs;
+use std::io;
+use std::os::unix::fs::MetadataExt as _;
+use std::process::{Command, Stdio};
+use std::time::{Duration, Instant};
+
+use camino::{Utf8Path, Utf8PathBuf};
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use rustix::fs::{Mode, OFlags, ResolveFlags, open, openat2};
+
+pub(super) use self::end::end;
+use super::{LabError, LabPaths};
+use crate::config::Driver;
+use crate::infra::host::cgroup;
+use crate::infra::host::process::{self, ProcessId};
+
+/// The lab's directory, as libvirt and everything else in the lab's mount namespace sees it.
+pub(crate) const LAB: &str = "/run/lab";
+
+/// The host's root directory, as seen in the lab's mount namespace.
+pub(crate) const HOST: &str = "/run/host";
+
+/// What the holder does before it only holds.
+const SCRIPT: (&str, &str) = ("holder.sh", include_str!("holder.sh"));
+
+/// Takes a shell out of the session in which somebody has called regent: what is in its cgroup ends when he logs out.
+pub(super) const LEAVE_SESSION: &str = r#"
+leave_session() {
+	if [ -e /sys/fs/cgroup/cgroup.procs ]; then set -- /sys/fs/cgroup; else set -- /sys/fs/cgroup/*; fi
+	for root; do echo 0 >"$root/cgroup.procs" || true; done 2>/dev/null
+}
+leave_session
+"#;
+
+/// The environment variable that marks a holder, with the lab's directory as its value.
+const MARK: &str = "REGENT_LAB";
+
+/// The parts of libvirtd that a lab needs for its kind of nodes, and where Debian has them. The others only cost time.
+const fn parts(driver: Driver) -> [(&'static str, &'static str); 2] {
+    let nodes = match driver {
+        Driver::Lxc => ("lxc", "libvirt-daemon-driver-lxc"),
+        Driver::Qemu => ("qemu", "libvirt-daemon-driver-qemu"),
+    };
+    // Its own package from Debian 13 on.
+    [nodes, ("network", "libvirt-daemon-driver-network")]
+}
+
+/// The daemons' configuration, by file below `etc`.
+const CONFIGURATION: [(&str, &str); 3] = [
+    // Whoever may pass through the lab's directory, which is root's alone, may connect. One command has the memory of all machines saved at the same
+    // time: with as many requests under way as one client may have, 5 if nothing is said, libvirtd would not hear that it still lives.
+    (
+        "libvirtd.conf",
+        "auth_unix_rw = \"none\"\nunix_sock_rw_perms = \"0700\"\nunix_sock_ro_perms = \"0700\"\nmax_client_requests = 20\n",
+    ),
+    // Nodes are privileged containers; a profile made for others would only break them in odd ways.
+    ("lxc.conf", "security_driver = \"none\"\n"),
+    ("qemu.conf", include_str!("qemu.conf")),
+];
+
+/// A dozen mounts, or a daemon. Measured: 30 and 100 ms; the rest is for a machine that is busy.
+pub(super) const START: Duration = Duration::from_secs(10);
+
+/// What programs in the lab find in `PATH`, whatever the user has.
+pub(super) const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
+
+/// A living holder.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Holder(pub(crate) ProcessId);
+
+impl Holder {
+    /// Starts a holder for the lab.
+    pub(super) fn start(paths: &LabPaths, driver: Driver) -> Result<Self, LabError> {
+        let directory = paths.libvirt();
+        prepare(&directory, driver)?;
+        cgroup::tidy().map_err(LabError::io("tidying the cgroups of", paths.root()))?;
+        let log = directory.join("holder.log");
+        let stderr = fs::File::create(&log).map_err(LabError::io("making", &log))?;
+        let mut command = Command::new("setsid");
+        command
+            .args([
+                "--fork",
+                "unshare",
+                "--net",
+                "--mount",
+                "--pid",
+                "--fork",
+                "--mount-proc",
+            ])
+            // Unmounts on the host must reach the lab, or it would keep the user's disks busy.
+            .args(["--propagation", "slave", "sh", "-eu"])
+            .arg(directory.join(SCRIPT.0))
+            .arg(paths.root())
+            .current_dir("/")
+            .env_clear()
+            .env("PATH", PATH)
+            .env(MARK, paths.root())
+            .stdin(Stdio::null())
+            .stdout(Stdio::piped())
+            .stderr(stderr);
+        let mut child = command.spawn().map_err(missing("setsid", "util-linux"))?;
+        let answer = child
+            .stdout
+            .take()
+            .map(|output| first_line(output, START))
+            .transpose();
+        child
+            .wait()
+            .map_err(LabError::io("starting the holder of", paths.root()))?;
+        match answer {
+            Ok(Some(line)) if line == "ready" => {}
+            _ => return Err(not_made(paths, &log)),
+        }
+        // It is about to become another program, and in the middle of that a process shows no environment. The mark alone any container may have.
+        let deadline = Instant::now() + START;
+        let holder = |process: &ProcessId| is_holder(process) && holds(*process, paths.root());
+        loop {
+            if let Some(process) = marked(paths.root()).into_iter().find(holder) {
+                return Ok(Self(process));
+            }
+            if Instant::now() > deadline {
+                return Err(not_made(paths, &log));
+            }
+            std::thread::sleep(Duration::from_millis(1));
+        }
+    }
+
+    /// The directory of libvirt's sockets, as seen from outside. Short, since a socket's path has 107 bytes at most.
+    pub(super) fn runtime_directory(self) -> Utf8PathBuf {
+        format!("/proc/{}/root/run/libvirt", self.0.pid).into()
+    }
+
+    /// Returns a command that runs in all the lab's namespaces.
+    pub(crate) fn command(self, program: &str) -> Command {
+        let mut command = Command::new("nsenter");
+        command
+            .arg(format!("--target={}", self.0.pid))
+            .args(["--net", "--mount", "--pid", "--", program]);
+        command
+    }
+}
+
+/// Whether a marked process is the one that holds: number 1 of its own namespace. `unshare`, which waits for it, is
+/// marked as well.
+fn is_holder(process: &ProcessId) -> bool {
+    matches!(process.numbers()[..], [_, 1])
+}
+
+/// What the script of a holder that did not come to be said.
+fn not_made(paths: &LabPaths, log: &Utf8Path) -> LabError {
+    LabError::Holder {
+        root: paths.root().to_owned(),
+        log: fs::read_to_string(log)
+            .unwrap_or_default()
+            .trim()
+            .to_owned(),
+    }
+}
+
+/// Returns the processes that were started to hold the lab in this directory, half-made ones included. Anybody may put
+/// a mark into an environment: it counts only where root did, in the user namespace that this process is in.
+pub(super) fn marked(root: &Utf8Path) -> Vec<ProcessId> {
+    let ours = ProcessId::of(std::process::id()).and_then(|process| process.namespace("user"));
+    let holds = |process: &ProcessId| {
+        let mark = process.environment(MARK);
+        mark.is_some_and(|mark| mark == root.as_str() || holds(*process, root))
+    };
+    process::all()
+        .filter(holds)
+        .filter(|process| counts(&process.users(), process.namespace("user"), ours.as_deref()))
+        .collect()
+}
+
+/// Whether a living process has this directory mounted as its lab's. Its name says less: a directory can be moved, or
+/// reached by a symbolic link, while its lab runs, and a copy of it has the same record.
+pub(super) fn holds(process: ProcessId, root: &Utf8Path) -> bool {
+    let identity = |file: io::Result<fs::Metadata>| file.ok().map(|file| (file.dev(), file.ino()));
+    let mounted = identity(lab_of(process));
+    process.is_alive() && mounted.is_some() && mounted == identity(fs::metadata(root))
+}
+
+/// What a process has at [`LAB`]. A symbolic link is nothing of a holder's: any container's image may have one to this machine's labs, and whoever is
+/// taken for a holder has root's commands run with its programs.
+fn lab_of(process: ProcessId) -> io::Result<fs::Metadata> {
+    let (place, mode) = (OFlags::PATH | OFlags::CLOEXEC, Mode::empty());
+    let root = open(format!("/proc/{}/root", process.pid), place, mode)?;
+    let itself = ResolveFlags::IN_ROOT | ResolveFlags::NO_SYMLINKS;
+    let lab = openat2(root, LAB, place, mode, itself)?;
+    fs::File::from(lab).metadata()
+}
+
+/// The living holder of the lab in this directory: the one on record, else whoever has the directory mounted and has come to the end of its
+/// script. The record may be an older copy, and the nodes run on.
+pub(super) fn living(recorded: Option<ProcessId>, root: &Utf8Path) -> Option<Holder> {
+    let recorded = recorded.filter(|process| holds(*process, root));
+    let only_holds = |process: &ProcessId| {
+        let program = process.arguments().into_iter().next();
+        is_holder(process) && holds(*process, root) && program.as_deref() == Some("sleep")
+    };
+    let unrecorded = || marked(root).into_iter().find(only_holds);
+    recorded.or_else(unrecorded).map(Holder)
+}
+
+/// Whether a mark counts, by the users that its process has (real, effective, saved, of the file system), and its user
+/// namespace and ours.
+fn counts(users: &[u32], theirs: Option<String>, ours: Option<&str>) -> bool {
+    users == [0; 4] && ours.is_some() && theirs.as_deref() == ours
+}
+
+/// Writes the daemons' configuration and gathers the drivers that they may load.
+fn prepare(directory: &Utf8Path, driver: Driver) -> Result<(), LabError> {
+    let (configuration, drivers) = (directory.join("etc"), directory.join("drivers"));
+    match fs::remove_dir_all(&drivers) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => {
+            return Err(LabError::io("removing", &drivers)(error));
+        }
+        _ => {}
+    }
+    for directory in [&configuration, &drivers] {
+        fs::create_dir_all(directory).map_err(LabError::io("making", directory))?;
+    }
+    let files = CONFIGURATION.map(|(name, text)| (configuration.join(name), text));
+    for (file, text) in files {
+        fs::write(&file, text).map_err(LabError::io("writing", &file))?;
+    }
+    let script = directory.join(SCRIPT.0);
+    fs::write(&script, format!("{LEAVE_SESSION}{}", SCRIPT.1))
+        .map_err(LabError::io("writing", &script))?;
+    let installed = libvirt_drivers()?;
+    for (driver, package) in parts(driver) {
+        let name = format!("libvirt_driver_{driver}.so");
+        let Some(installed) = installed
+            .iter()
+            .map(|place| place.join(&name))
+            .find(|file| file.exists())
+        else {
+            return Err(LabError::Missing {
+                tool: format!("libvirt's {driver} driver"),
+                package,
+            });
+        };
+        let link = drivers.join(name);
+        std::os::unix::fs::symlink(&installed, &link).map_err(LabError::io("making", &link))?;
+    }
+    Ok(())
+}
+
+/// Returns where libvirt's drivers may be installed: `/usr/lib/ARCHITECTURE/libvirt` on Debian, `/usr/lib64` elsewhere.
+pub(crate) fn libvirt_drivers() -> Result<Vec<Utf8PathBuf>, LabError> {
+    let library = Utf8Path::new("/usr/lib");
+    let mut places = vec![Utf8PathBuf::from("/usr/lib64"), library.to_owned()];
+    for entry in library
+        .read_dir_utf8()
+        .map_err(LabError::io("reading", library))?
+    {
+        places.push(entry.map_err(LabError::io("reading", library))?.into_path());
+    }
+    Ok(places
+        .into_iter()
+        .map(|place| place.join("libvirt/connection-driver"))
+        .collect())
+}
+
+/// Reads one line, waiting at most `patience`; what came until then if the other side has closed.
+pub(super) fn first_line(
+    mut output: impl io::Read + std::os::fd::AsFd,
+    patience: Duration,
+) -> io::Result<String> {
+    let deadline = Instant::now() + patience;
+    let mut line = Vec::new();
+    while !line.ends_with(b"\n") {
+        let left = deadline.saturating_duration_since(Instant::now());
+        let left = Timespec::try_from(left).map_err(io::Error::other)?;
+        if poll(&mut [PollFd::new(&output, PollFlags::IN)], Some(&left))? == 0 {
+            return Err(io::ErrorKind::TimedOut.into());
+        }
+        let mut byte = [0];
+        if output.read(&mut byte)? == 0 {
+            break;
+        }
+        line.extend(byte);
+    }
+    Ok(String::from_utf8_lossy(&line).trim_end().to_owned())
+}
+
+/// The error for a program that could not be run, which comes with a package.
+pub(super) fn missing(
+    tool: &'static str,
+    package: &'static str,
+) -> impl FnOnce(io::Error) -> LabError {
+    move |error| match error.kind() {
+        io::ErrorKind::NotFound => LabError::Missing {
+            tool: tool.to_owned(),
+            package,
+        },
+        _ => LabError::io("running", Utf8Path::new(tool))(error),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::skipped;
+    use std::os::unix::process::CommandExt as _;
+
+    #[test]
+    fn case_root_mark() {
+        let own = || Some("user:[1]".to_owned());
+        let ours = Some("user:[1]");
+        assert!(counts(&[0; 4], own(), ours));
+        assert!(!counts(&[1000; 4], own(), ours));
+        // A program with the set-user-ID bit keeps its caller's environment.
+        assert!(!counts(&[1000, 0, 0, 0], own(), ours));
+        // Root of a namespace that an unprivileged user made.
+        assert!(!counts(&[0; 4], Some("user:[2]".to_owned()), ours));
+        assert!(!counts(&[0; 4], None, ours));
+        assert!(!counts(&[0; 4], None, None));
+        assert!(!counts(&[], own(), ours));
+    }
+
+    #[test]
+    fn a_lab_is_known_by_its_directory_whatever_that_is_called() {
+        if skipped::without_root() {
+            return;
+        }
+        let scratch = tempfile::tempdir().unwrap();
+        let path = |name: &str| Utf8Path::from_path(scratch.path()).unwrap().join(name);
+        let (old, new, link, copy) = (path("old"), path("new"), path("link"), path("copy"));
+        fs::create_dir(&old).unwrap();
+        fs::create_dir(&copy).unwrap();
+        // Nothing else than the shell: while a process becomes another program, it shows no environment.
+        let script = "mount -t tmpfs lab /run && mkdir /run/lab && mount --bind $0 /run/lab && echo && read -r end";
+        let mut child = Command::new("unshare")
+            .args(["--mount", "sh", "-c", script, old.as_str()])
+            .env(MARK, &old)
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .spawn()
+            .unwrap();
+        first_line(child.stdout.take().unwrap(), START).unwrap();
+        fs::rename(&old, &new).unwrap();
+        std::os::unix::fs::symlink(&new, &link).unwrap();
+        let process = ProcessId::of(child.id()).unwrap();
+        let held = [&new, &link, &copy, &old].map(|root| holds(process, root));
+        let found = [&new, &link, &copy, &old].map(|root| marked(root).contains(&process));
+        let taken = [Some(process), None].map(|recorded| living(recorded, &new).is_some());
+        child.kill().unwrap();
+        child.wait().unwrap();
+        assert_eq!(held, [true, true, false, false]);
+        // By the old name too: what is half-made has nothing mounted yet.
+        assert_eq!(found, [true, true, false, true]);
+        // Whom no record names has to be the first of its namespace, and done with its script.
+        assert_eq!(taken, [true, false]);
+        assert!(!holds(process, &new));
+    }
+
+    /// A container whose image had a link there, and `sleep` for its program, was taken for the holder of a lab that was off.
+    #[test]
+    fn a_link_to_a_lab_s_directory_holds_no_lab() {
+        if skipped::without_root() {
+            return;
+        }
+        let scratch = tempfile::tempdir().unwrap();
+        let root = Utf8Path::from_path(scratch.path()).unwrap();
+        let script = "mount -t tmpfs other /run && ln -s $0 /run/lab && echo ready && read -r end";
+        let mut child = Command::new("unshare")
+            .args(["--mount", "sh", "-c", script, root.as_str()])
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .spawn()
+            .unwrap();
+        let said = first_line(child.stdout.take().unwrap(), START).unwrap();
+        let process = ProcessId::of(child.id()).unwrap();
+        let found = [holds(process, root), marked(root).contains(&process)];
+        child.kill().unwrap();
+        child.wait().unwrap();
+        assert_eq!((said.as_str(), found), ("ready", [false; 2]));
+    }
+
+    /// As far as the user that runs the tests lets it be shown.
+    #[test]
+    fn case_root_mark_of_another_user_is_not_seen() {
+        let root = Utf8Path::new("/nowhere/case-root-mark");
+        let marked_by = |user: Option<u32>| {
+            let mut command = Command::new("sleep");
+            command.arg("60").env(MARK, root.as_str());
+            if let Some(user) = user {
+                command.uid(user);
+            }
+            let Ok(mut child) = command.spawn() else {
+                return None;
+            };
+            // A spawn returns a moment before the kernel shows the new program's environment.
+            let environment = format!("/proc/{}/environ", child.id());
+            let begun = Instant::now();
+            while fs::read(&environment).is_ok_and(|text| text.is_empty()) {
+                assert!(begun.elapsed() < Duration::from_secs(10), "no environment");
+                std::thread::sleep(Duration::from_millis(1));
+            }
+            let found = marked(root).iter().any(|process| process.pid == child.id());
+            child.kill().unwrap();
+            child.wait().unwrap();
+            Some(found)
+        };
+        if rustix::process::geteuid().is_root() {
+            assert_eq!(marked_by(None), Some(true));
+            assert_ne!(marked_by(Some(65534)), Some(true));
+        } else {
+            assert_eq!(marked_by(None), Some(false));
+        }
+    }
+}

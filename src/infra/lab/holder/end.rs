@@ -1,0 +1,113 @@
+//! Ending a holder, and seeing it gone.
+
+use std::time::{Duration, Instant};
+
+use super::{is_holder, marked};
+use crate::infra::host::cgroup;
+use crate::infra::host::process::ProcessId;
+use crate::infra::lab::{LabError, LabPaths};
+
+/// The kernel kills whatever runs in the lab and waits for it. Measured with six nodes: under 1 s.
+const END: Duration = Duration::from_secs(15);
+
+/// Ends every holder of the lab in this directory, and with it everything that runs there.
+///
+/// One that was killed before has no mark any more, while what it holds may live on: it is known as the `recorded` one, and waited for.
+pub(in crate::infra::lab) fn end(
+    paths: &LabPaths,
+    recorded: Option<ProcessId>,
+) -> Result<(), LabError> {
+    end_within(paths, recorded, END)
+}
+
+fn end_within(
+    paths: &LabPaths,
+    recorded: Option<ProcessId>,
+    patience: Duration,
+) -> Result<(), LabError> {
+    let root = paths.root();
+    let failed = |error| LabError::io("ending the processes of", root)(error);
+    let deadline = Instant::now() + patience;
+    // Again until none is left: one may have been about to start another.
+    loop {
+        let mut holders = marked(root);
+        holders.extend(recorded.filter(is_dying));
+        if holders.is_empty() {
+            return Ok(());
+        }
+        // Before they are killed: who has begun a process is known while both live.
+        let mut nodes = cgroup::of_cluster(paths.cluster()).map_err(failed)?;
+        nodes.retain(|node| cgroup::is_of(node, &holders));
+        for holder in &holders {
+            holder.kill().map_err(failed)?;
+        }
+        // For each: one that is dying shows no environment any more, while what it holds still lives.
+        for holder in holders {
+            let left = deadline.saturating_duration_since(Instant::now());
+            let gone = holder.wait_released(left, || cgroup::thaw(&nodes));
+            if !gone.map_err(failed)? {
+                return Err(LabError::Unkillable {
+                    root: root.to_owned(),
+                    pid: holder.pid,
+                });
+            }
+        }
+    }
+}
+
+/// Whether the first process of a namespace has given up its memory, and only waits for the others. The record alone is no reason to kill: a copy
+/// of a lab has its original's.
+fn is_dying(process: &ProcessId) -> bool {
+    is_holder(process) && process.arguments().concat().is_empty() && process.is_alive()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::process::{Command, Stdio};
+
+    use super::*;
+    use crate::infra::lab::holder::{START, first_line};
+    use crate::skipped;
+
+    fn until(what: &str, holds: impl Fn() -> bool) {
+        let begun = Instant::now();
+        while !holds() {
+            assert!(begun.elapsed() < START, "never: {what}");
+            std::thread::sleep(Duration::from_millis(1));
+        }
+    }
+
+    /// `down` said that a process does not end, and called again that nothing is left.
+    #[test]
+    fn a_holder_that_was_killed_before_is_waited_for() {
+        if skipped::without_root() {
+            return;
+        }
+        // The first of a namespace cannot end before the second is buried, which their parent outside never does.
+        let script = "sleep 60 & first=$!; sleep 60 & echo $first; exec sleep 60";
+        let mut parent = Command::new("unshare")
+            .args(["--pid", "sh", "-c", script])
+            .stdout(Stdio::piped())
+            .spawn()
+            .unwrap();
+        let first = first_line(parent.stdout.take().unwrap(), START).unwrap();
+        let first = ProcessId::of(first.parse().unwrap()).unwrap();
+        for process in [first, ProcessId::of(parent.id()).unwrap()] {
+            until("it sleeps", || process.arguments() == ["sleep", "60"]);
+        }
+        let paths = LabPaths::new("/nowhere".into(), &"dying".parse().unwrap());
+
+        end(&paths, Some(first)).unwrap();
+        assert_eq!(first.arguments(), ["sleep", "60"], "it holds another lab");
+
+        first.kill().unwrap();
+        until("it is dying", || first.namespace("mnt").is_none());
+        let stuck = end_within(&paths, Some(first), Duration::ZERO);
+        parent.kill().unwrap();
+        parent.wait().unwrap();
+        assert!(matches!(stuck, Err(LabError::Unkillable { pid, .. }) if pid == first.pid));
+
+        end(&paths, Some(first)).unwrap();
+        assert!(!first.is_alive());
+    }
+}

@@ -1,0 +1,274 @@
+use std::collections::BTreeMap;
+
+use super::*;
+use crate::config::MachineAddress;
+use crate::infra::lab::tests::{kept, recorded, scratch};
+use crate::infra::lab::{ActiveFault, LockFile};
+use crate::plan::derive::tests::planned;
+use crate::store::image::NodeImage;
+
+/// A process that the holder began is refused as anybody is, unless the lab is lent.
+#[test]
+fn a_lab_is_lent_for_a_while() {
+    let (_scratch, paths) = scratch();
+    let plan = planned(|_| {});
+    kept(&paths, &plan);
+    let lab = Lab::hold(&paths).unwrap().unwrap();
+    // The lock says that the process which began this one has it.
+    let holder = format!(
+        "process {} (test) since then",
+        std::os::unix::process::parent_id()
+    );
+    fs::write(paths.lock(), holder).unwrap();
+    let busy = |told: Result<Option<Lab>, LabError>| matches!(told, Err(LabError::Busy { .. }));
+    assert!(busy(Lab::hold(&paths)));
+    let lent = lab.lend().unwrap();
+    let borrowed = Lab::hold(&paths).unwrap().unwrap();
+    assert!(busy(Lab::hold(&paths)), "two at once");
+    drop(borrowed);
+    drop(lent);
+    assert!(busy(Lab::hold(&paths)));
+    // A command that goes on without whoever lent it the lab keeps it; afterwards nothing is lent.
+    let lent = lab.lend().unwrap();
+    let borrowed = Lab::hold(&paths).unwrap().unwrap();
+    drop(lent);
+    drop(lab);
+    let refused = Lab::hold(&paths).unwrap_err().to_string();
+    assert!(refused.contains(paths.lock_below().as_str()), "{refused}");
+    assert!(busy(lock(&paths).map(|_| None)), "taken down");
+    drop(borrowed);
+    drop(Lab::hold(&paths).unwrap());
+    assert!(!paths.lock_below().exists());
+}
+
+/// While a lab is lent, whoever has lent it injects faults, and a command brings the cluster to another plan: neither undoes what the other has
+/// written.
+#[test]
+fn a_lab_that_is_lent_has_one_record() {
+    let (_scratch, paths) = scratch();
+    let plan = planned(|_| {});
+    kept(&paths, &plan);
+    let lab = Lab::hold(&paths).unwrap().unwrap();
+    let command = lab.again().unwrap().unwrap();
+    let m1: NodeName = "m1".parse().unwrap();
+    lab.fault_injected(ActiveFault::now(
+        m1.clone(),
+        "pause",
+        "regent node resume m1",
+    ))
+    .unwrap();
+    command.brought_to(&plan).unwrap();
+    assert_eq!(command.record().faults.len(), 1);
+    assert!(lab.fault_reverted(&m1, None).unwrap());
+    let record = Record::read(&paths).unwrap().unwrap();
+    assert_eq!(
+        (record.plan.as_ref(), record.faults.len()),
+        (Some(&plan), 0)
+    );
+    // Whoever opens it again holds it as before, also when the first has gone.
+    drop(lab);
+    assert!(matches!(Lab::hold(&paths), Err(LabError::Busy { .. })));
+    drop(command);
+    Lab::hold(&paths).unwrap().unwrap();
+}
+
+#[test]
+fn case_secrets_a_lab_with_nodes_never_gets_new_keys_or_a_new_record() {
+    let (_scratch, paths) = scratch();
+    // An `up` that was killed early goes on.
+    check_complete(&paths, None, None).unwrap();
+    private_directory(&paths.node(&"m1".parse().unwrap())).unwrap();
+    let error = check_complete(&paths, None, None).unwrap_err();
+    let said = error.to_string();
+    assert!(said.contains(paths.record().as_str()), "{said}");
+    let record = Record::new(&paths, Connection::new(Driver::Lxc)).unwrap();
+    let error = check_complete(&paths, Some(&record), None).unwrap_err();
+    let said = error.to_string();
+    assert!(said.contains(paths.secrets().as_str()), "{said}");
+}
+
+/// The nodes may be on another host, where nothing below the lab's directory tells of them.
+#[test]
+fn case_secrets_what_is_lost_is_missed_without_a_node_in_sight() {
+    let (_scratch, paths) = scratch();
+    let missing = |record: Option<&Record>, secrets: Option<&Secrets>| match check_complete(
+        &paths, record, secrets,
+    ) {
+        Err(LabError::Incomplete { missing, .. }) => Some(missing),
+        _ => None,
+    };
+    let mut record = Record::new(&paths, Connection::new(Driver::Lxc)).unwrap();
+    assert_eq!(
+        missing(Some(&record), None),
+        None,
+        "an `up` that was killed early goes on"
+    );
+    record.image = Some(NodeImage {
+        root: "/store/root".into(),
+        containerd: "/store/containerd".into(),
+        machine: None,
+        parts: Vec::new(),
+    });
+    assert_eq!(missing(Some(&record), None), Some(paths.secrets()));
+    let secrets = Secrets::ensure(&paths, [].into_iter()).unwrap();
+    assert_eq!(missing(None, Some(&secrets)), Some(paths.record()));
+    assert_eq!(missing(Some(&record), Some(&secrets)), None);
+}
+
+/// What was copied before w2 came has no key of it. `up` made another one, and w2 was never let in to again.
+#[test]
+fn case_secrets_an_older_copy_gets_no_new_keys_for_nodes_that_there_are() {
+    let (_scratch, paths) = scratch();
+    let plan = planned(|_| {});
+    let names = plan.nodes.iter().map(|node| &node.name);
+    let older = names.filter(|name| name.as_str() != "w2");
+    let secrets = Secrets::ensure(&paths, older).unwrap();
+    let check = |record: &Record| enter::check_keys(&paths, Some(record), Some(&secrets));
+    // It is only about to come.
+    check(&recorded(None, Some(&plan))).unwrap();
+    let said = check(&recorded(Some(&plan), None)).unwrap_err().to_string();
+    let named = said.contains(paths.secrets().as_str()) && said.contains("w2");
+    assert!(named, "{said}");
+}
+
+/// A machine that has a node by an interrupted growth is not forgotten when that is taken back; somebody else's is none of regent's.
+#[test]
+fn a_machine_is_known_until_its_node_has_gone() {
+    let machines = |nodes: &[&str]| -> BTreeMap<NodeName, MachineAddress> {
+        let machine = |name: &&str| (name.parse().unwrap(), "192.0.2.11".parse().unwrap());
+        nodes.iter().map(machine).collect()
+    };
+    let before = Connection {
+        machines: machines(&["m1", "w2", "server1"]),
+        adopted: ["server1".parse().unwrap()].into(),
+        ..Connection::new(Driver::Lxc)
+    };
+    let (now, _) = enter::reached(&before, (machines(&["m1"]), Default::default()));
+    assert_eq!(now, machines(&["m1", "w2"]));
+}
+
+/// After an `up` that had brought control-plane nodes whoever had waited for it asked etcd there, and nothing led to them.
+#[test]
+fn what_a_command_may_bring_is_reached_before_it_begins() {
+    let (_scratch, paths) = scratch();
+    let plan = planned(|spec| spec.control_plane.count = 1);
+    let wanted = planned(|_| {});
+    kept(&paths, &plan);
+    let lab = Lab::hold(&paths).unwrap().unwrap();
+    let is_new = |plan| lab.will_reach(plan).unwrap();
+    assert!(!is_new(&wanted), "this machine reaches them by itself");
+    let now = remote::reachable([&plan]);
+    lab.change(|record| record.connection.reachable = now)
+        .unwrap();
+    assert!(!is_new(&plan));
+    assert!(is_new(&wanted));
+    let again = lab.again().unwrap().unwrap().record();
+    let both = remote::reachable([&plan, &wanted]);
+    assert_eq!(again.connection.reachable, both);
+    assert!(!is_new(&wanted));
+}
+
+/// Of two machines that are gone for good one has another in its place; the other's node is still to leave.
+#[test]
+fn machines_that_are_gone_are_asked_no_more() {
+    let (_scratch, paths) = scratch();
+    let mut plan = planned(|_| {});
+    for node in &mut plan.nodes {
+        node.machine = Some("192.0.2.11".parse().unwrap());
+    }
+    kept(&paths, &plan);
+    let lab = Lab::hold(&paths).unwrap().unwrap();
+    lab.brought_to(&plan).unwrap();
+    let gone = ["m2", "w2"].map(|name| name.parse().unwrap()).into();
+    let mut wanted = plan.clone();
+    wanted.nodes.retain(|node| node.name.as_str() != "w2");
+    lab.machines_are_gone(&gone, &wanted).unwrap();
+    let record = lab.record();
+    let machine = |name: &str| {
+        let node = record.plan.as_ref()?.node(&name.parse().unwrap())?;
+        Some(node.machine.is_some())
+    };
+    assert_eq!(
+        ["m1", "m2", "w2"].map(machine),
+        [Some(true), None, Some(false)]
+    );
+    let machines = &record.connection.machines;
+    assert_eq!(machines.len(), plan.nodes.len() - 2);
+}
+
+/// An `up` that was killed just after it had removed a node left the fault on record, and there was no `verify` any more.
+#[test]
+fn a_fault_is_forgotten_with_its_node() {
+    let (_scratch, paths) = scratch();
+    let mut plan = planned(|_| {});
+    kept(&paths, &plan);
+    let lab = Lab::hold(&paths).unwrap().unwrap();
+    for node in ["m1", "w2"] {
+        let fault = ActiveFault::now(node.parse().unwrap(), "pause", "regent node resume");
+        lab.fault_injected(fault).unwrap();
+    }
+    plan.nodes.retain(|node| node.name.as_str() != "w2");
+    lab.brought_to(&plan).unwrap();
+    let left = lab.record().faults;
+    assert_eq!((left.len(), left[0].node.as_str()), (1, "m1"));
+}
+
+/// Nodes that were made before boot what they booted: that is kept for them.
+#[test]
+fn a_cluster_of_another_version_knows_what_its_nodes_booted() {
+    let (_scratch, paths) = scratch();
+    let plan = planned(|_| {});
+    kept(&paths, &plan);
+    let lab = Lab::hold(&paths).unwrap().unwrap();
+    let image = |root: &str| NodeImage {
+        root: root.into(),
+        containerd: "/store/containerd".into(),
+        machine: None,
+        parts: Vec::new(),
+    };
+    let lock_file = LockFile::current().unwrap();
+    lab.boots(&image("/store/old"), Some(&lock_file)).unwrap();
+    lab.change(|record| record.regent = "0.0.1".to_owned())
+        .unwrap();
+    lab.brought_to(&plan).unwrap();
+    assert_eq!(lab.record().regent, "0.0.1", "whose image it is");
+    let version = "1.36".parse().unwrap();
+    lab.upgraded(version, &image("/store/new"), &lock_file)
+        .unwrap();
+    let record = Record::read(&paths).unwrap().unwrap();
+    assert_eq!(record.regent, env!("CARGO_PKG_VERSION"));
+    assert_eq!(record.plan.as_ref().unwrap().kubernetes, version);
+    assert!(record.is_upgraded_by(&plan));
+    let roots: Vec<_> = record.images().map(|image| image.root.as_str()).collect();
+    assert_eq!(roots, ["/store/old", "/store/new"]);
+}
+
+#[test]
+fn case_second_up() {
+    let (_scratch, paths) = scratch();
+    assert!(Lab::hold(&paths).unwrap().is_none());
+    kept(&paths, &planned(|_| {}));
+    let m1: NodeName = "m1".parse().unwrap();
+    let fault = || ActiveFault::now(m1.clone(), "pause", "regent node resume m1");
+
+    let looking = Lab::find(&paths).unwrap().unwrap();
+    let error = looking.fault_injected(fault()).unwrap_err();
+    assert!(matches!(error, LabError::NotHeld { .. }));
+
+    let holding = Lab::hold(&paths).unwrap().unwrap();
+    let error = Lab::hold(&paths).unwrap_err().to_string();
+    let id = std::process::id();
+    assert!(error.contains(&format!("process {id} (")), "{error}");
+    assert!(error.contains(") since "), "{error}");
+    Lab::find(&paths).unwrap().unwrap();
+
+    holding.fault_injected(fault()).unwrap();
+    holding.fault_injected(fault()).unwrap();
+    assert_eq!(Record::read(&paths).unwrap().unwrap().faults.len(), 1);
+    holding.fault_reverted(&m1, Some("kill")).unwrap();
+    assert_eq!(Record::read(&paths).unwrap().unwrap().faults.len(), 1);
+    holding.fault_reverted(&m1, None).unwrap();
+    assert_eq!(Record::read(&paths).unwrap().unwrap().faults.len(), 0);
+    drop(holding);
+    Lab::hold(&paths).unwrap().unwrap();
+}

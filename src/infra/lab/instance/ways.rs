@@ -1,0 +1,94 @@
+//! Other ways to the same machines. They are no change of a cluster, so nothing leads back to the old ones: every plan on record has them at once.
+
+use super::recorded::alone;
+use super::{Host, Lab, lock_or_borrow, refuse_copy};
+use crate::config::MachineAddress;
+use crate::infra::lab::{LabError, LabPaths, Record};
+use crate::plan::Plan;
+
+impl Record {
+    /// The machines that a plan logs in to in another way: each as it is recorded, and as planned.
+    pub fn other_ways<'a>(
+        &'a self,
+        plan: &'a Plan,
+    ) -> impl Iterator<Item = [&'a MachineAddress; 2]> {
+        plan.nodes.iter().filter_map(|node| {
+            let (old, new) = (
+                self.connection.machines.get(&node.name)?,
+                node.machine.as_ref()?,
+            );
+            (new.address == old.address && new.login != old.login).then_some([old, new])
+        })
+    }
+
+    /// Every plan that it has.
+    pub(super) fn plans_mut(&mut self) -> impl Iterator<Item = &mut Plan> {
+        let operation = self.operation.as_mut();
+        let begun = operation.map(|operation| [&mut operation.target, &mut operation.before]);
+        begun
+            .into_iter()
+            .flatten()
+            .chain([&mut self.plan])
+            .flatten()
+    }
+
+    fn take_ways(&mut self, plan: &Plan) {
+        let take = |old: &mut MachineAddress| {
+            let mut planned = plan.nodes.iter().filter_map(|node| node.machine.as_ref());
+            if let Some(new) = planned.find(|new| new.address == old.address) {
+                old.clone_from(new);
+            }
+        };
+        self.connection.machines.values_mut().for_each(take);
+        let nodes = self.plans_mut().flat_map(|plan| &mut plan.nodes);
+        nodes
+            .filter_map(|node| node.machine.as_mut())
+            .for_each(take);
+    }
+}
+
+impl Lab {
+    /// Records the ways that a plan has to the lab's machines, without going any: the old ones may be closed.
+    ///
+    /// # Errors
+    /// When somebody else holds the lab, it is a copy, or its record cannot be read or written.
+    pub fn take_ways(paths: &LabPaths, plan: &Plan) -> Result<(), LabError> {
+        let _held = (lock_or_borrow(paths)?, alone(paths)?);
+        if let Some(mut record) = Record::read(paths)? {
+            refuse_copy(paths, &Host::new(), (&record.id, &record.connection))?;
+            record.take_ways(plan);
+            record.write(paths)?;
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::enter::machines;
+    use crate::infra::lab::tests::recorded;
+    use crate::plan::derive::tests::planned;
+
+    /// `regent rollback` would have led back to a port at which nobody listens any more.
+    #[test]
+    fn the_way_back_has_the_new_way_too() {
+        let at = |machine: &str| {
+            planned(|spec| {
+                spec.control_plane.machines = vec![machine.parse().unwrap()];
+                (spec.control_plane.count, spec.workers.count) = (1, 0);
+            })
+        };
+        let (old, new) = (at("192.0.2.11"), at("192.0.2.11:2222"));
+        let mut record = recorded(Some(&old), Some(&old));
+        record.operation.as_mut().unwrap().before = Some(old.clone());
+        record.connection.machines = machines(None, &old).0;
+        assert_eq!(record.other_ways(&new).count(), 1);
+        assert_eq!(record.other_ways(&at("192.0.2.12:2222")).count(), 0);
+        record.take_ways(&new);
+        assert_eq!(record.other_ways(&new).count(), 0);
+        assert_eq!(
+            [record.plan.as_ref(), record.target(), record.before()],
+            [Some(&new); 3]
+        );
+    }
+}

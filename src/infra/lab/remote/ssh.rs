@@ -1,0 +1,318 @@
+//! The one `ssh` of a process that works on another host: it carries the connections to libvirt and to the nodes, and a
+//! shell there.
+
+use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::thread::JoinHandle;
+use std::time::{Duration, Instant};
+
+use camino::Utf8PathBuf;
+
+use super::RemoteError;
+use super::login::Login;
+use super::shell::{Session, Shell};
+use crate::infra::host::network;
+use crate::infra::host::process::ProcessId;
+
+/// A script there takes some ms, or waits some seconds for a process to die. SSH notices a silent host before that.
+const ANSWER: Duration = Duration::from_secs(25);
+
+/// How soon after its end `ssh` is missed where nobody asks anything of the shell.
+const LOOK: Duration = Duration::from_millis(200);
+
+/// The wait between two logins after the first that failed; twice as long each time, up to the second.
+const RETRY: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(30));
+
+/// A shell on another host that is opened again when it dies. Ended when it is dropped, or its process dies.
+pub(crate) struct Ssh {
+    /// None only in `drop`.
+    asks: Option<Sender<Ask>>,
+    alive: Arc<Mutex<Option<ProcessId>>>,
+    thread: Option<JoinHandle<()>>,
+    host: String,
+}
+
+/// A script to run there.
+struct Ask {
+    script: String,
+    doing: &'static str,
+    answer: Sender<Result<String, RemoteError>>,
+}
+
+/// What an `ssh` is started with.
+pub(crate) struct Order {
+    /// Where to.
+    pub(crate) login: Login,
+    /// What is started there.
+    pub(crate) session: Session,
+    /// What is connected to there, an address with its port or a socket, and the Unix sockets here that lead to it. Needs a login
+    /// that [shares](Login::shared) its connection.
+    pub(crate) forwards: Vec<(String, Utf8PathBuf)>,
+}
+
+impl Ssh {
+    /// Logs in, from the network in which this process began.
+    pub(crate) fn start(order: Order) -> Result<Self, RemoteError> {
+        let (asks, asked) = mpsc::channel();
+        let (ready, begun) = mpsc::channel();
+        let alive = Arc::new(Mutex::new(None));
+        let host = order.login.host().to_owned();
+        let mut worker = Worker {
+            order,
+            last_error: String::new(),
+            alive: Arc::clone(&alive),
+        };
+        // `ssh` is told to die with the thread that started it, so all are started by one that lives as long as this.
+        let thread = std::thread::Builder::new()
+            .name("regent-ssh".to_owned())
+            .spawn(move || {
+                // The caller may stand in a lab's, from which nothing leads there.
+                let left = network::leave().map_err(RemoteError::relay("leaving a lab's network"));
+                match left.and_then(|()| worker.log_in()) {
+                    Ok(shell) => {
+                        let _ = ready.send(Ok(()));
+                        worker.serve(shell, &asked);
+                    }
+                    Err(error) => drop(ready.send(Err(error))),
+                }
+            })
+            .map_err(RemoteError::relay("starting a thread for SSH"))?;
+        let ssh = Self {
+            asks: Some(asks),
+            alive,
+            thread: Some(thread),
+            host,
+        };
+        match begun.recv() {
+            Ok(begun) => begun.map(|()| ssh),
+            Err(_) => Err(ssh.ended()),
+        }
+    }
+
+    /// Runs a script there with `sh`, and returns what it said. Nothing secret may stand in it.
+    pub(crate) fn run(&self, doing: &'static str, script: &str) -> Result<String, RemoteError> {
+        let (answer, answered) = mpsc::channel();
+        let ask = Ask {
+            script: script.to_owned(),
+            doing,
+            answer,
+        };
+        let asks = self.asks.as_ref().ok_or_else(|| self.ended())?;
+        asks.send(ask).map_err(|_| self.ended())?;
+        answered.recv().unwrap_or_else(|_| Err(self.ended()))
+    }
+
+    fn ended(&self) -> RemoteError {
+        RemoteError::Lost {
+            host: self.host.clone(),
+            said: "regent's own thread ended".to_owned(),
+        }
+    }
+}
+
+impl Drop for Ssh {
+    fn drop(&mut self) {
+        self.asks = None;
+        // Whatever it is doing, it need not be waited for.
+        let alive = self.alive.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(process) = *alive {
+            let _ = process.kill();
+        }
+        drop(alive);
+        if let Some(thread) = self.thread.take() {
+            let _ = thread.join();
+        }
+    }
+}
+
+/// The thread that starts `ssh` and speaks with the shell.
+struct Worker {
+    order: Order,
+    /// The message of the last `ssh` that failed.
+    last_error: String,
+    alive: Arc<Mutex<Option<ProcessId>>>,
+}
+
+impl Worker {
+    /// Runs what is asked for, and logs in again when `ssh` has died, until nobody can ask any more.
+    fn serve(&mut self, shell: Shell, asked: &Receiver<Ask>) {
+        let mut shell = Some(shell);
+        let (mut wait, mut tried) = (RETRY.0, Instant::now());
+        loop {
+            let ask = match asked.recv_timeout(LOOK) {
+                Ok(ask) => Some(ask),
+                Err(RecvTimeoutError::Timeout) => None,
+                Err(RecvTimeoutError::Disconnected) => return,
+            };
+            if let Some(message) = shell.as_mut().and_then(Shell::exit_message) {
+                self.last_error = message;
+                shell = None;
+            }
+            let mut trouble = None;
+            if shell.is_none() && tried.elapsed() >= wait {
+                match self.log_in() {
+                    Ok(again) => (shell, wait) = (Some(again), RETRY.0),
+                    Err(error) => {
+                        wait = (wait * 2).min(RETRY.1);
+                        self.remember(&error);
+                        trouble = Some(error);
+                    }
+                }
+                tried = Instant::now();
+            }
+            let Some(ask) = ask else { continue };
+            let answer = match &mut shell {
+                Some(shell) => shell.run(&format!("exec 2>&1\n{}", ask.script), ANSWER),
+                None => Err(trouble.unwrap_or_else(|| self.lost())),
+            };
+            let answer = match answer {
+                Ok(output) if output.status == 0 => {
+                    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+                }
+                Ok(output) => Err(RemoteError::Refused {
+                    host: self.order.login.host().to_owned(),
+                    doing: ask.doing,
+                    said: String::from_utf8_lossy(&output.stdout).trim().to_owned(),
+                }),
+                Err(error) => {
+                    // What it says next would be the answer to an earlier question.
+                    self.remember(&error);
+                    shell = None;
+                    Err(error)
+                }
+            };
+            let _ = ask.answer.send(answer);
+        }
+    }
+
+    /// Logs in and sets up the forwards.
+    fn log_in(&mut self) -> Result<Shell, RemoteError> {
+        let Order {
+            login,
+            session,
+            forwards,
+        } = &self.order;
+        let mut shell = Shell::start(login, *session)?;
+        *self.alive.lock().unwrap_or_else(PoisonError::into_inner) = shell.process();
+        shell.wait_for_login()?;
+        if !forwards.is_empty() {
+            login.forward(forwards)?;
+        }
+        Ok(shell)
+    }
+
+    fn remember(&mut self, error: &RemoteError) {
+        self.last_error = match error {
+            RemoteError::Login { said, .. } | RemoteError::Lost { said, .. } => said.clone(),
+            other => other.to_string(),
+        };
+    }
+
+    fn lost(&self) -> RemoteError {
+        RemoteError::Lost {
+            host: self.order.login.host().to_owned(),
+            said: self.last_error.clone(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::RemoteUri;
+    use crate::program;
+    use camino::Utf8Path;
+    use std::fs;
+
+    /// Runs the last argument, as an SSH server does with the command.
+    const RUN: &str = r#"for command; do :; done; exec sh -c "$command""#;
+
+    /// In place of `ssh`: the shell is this machine's.
+    fn order(directory: &Utf8Path, script: &str) -> Order {
+        let program = directory.join("ssh");
+        let forward = format!(
+            r#"case "$*" in *"-O forward"*) echo "$@" >{directory}/forwards; exit ;; esac"#
+        );
+        program::make(&[(&program, format!("#!/bin/sh\n{forward}\n{script}\n"))]);
+        let uri = format!("qemu+ssh://root@host:2222/system?command={program}&keyfile=/key");
+        Order {
+            login: Login::from(&uri.parse::<RemoteUri>().unwrap()),
+            session: Session::User,
+            forwards: vec![("198.18.0.21:22".to_owned(), "/run/a".into())],
+        }
+    }
+
+    #[test]
+    fn ssh_is_told_all_that_the_uri_says() {
+        let directory = tempfile::tempdir().unwrap();
+        let directory = Utf8Path::from_path(directory.path()).unwrap();
+        let script = format!("echo \"$@\" >{directory}/arguments; echo Welcome; {RUN}");
+        let ssh = Ssh::start(order(directory, &script)).unwrap();
+        assert_eq!(ssh.run("asking", "echo a; echo b >&2").unwrap(), "a\nb\n");
+        let arguments = fs::read_to_string(directory.join("arguments")).unwrap();
+        let end = "-p 2222 -l root -i /key -- host exec /bin/sh -c ";
+        assert!(arguments.contains(end), "{arguments}");
+        let forwards = fs::read_to_string(directory.join("forwards")).unwrap();
+        assert!(
+            forwards.ends_with("-L /run/a:198.18.0.21:22 -- host\n"),
+            "{forwards}"
+        );
+        assert!(arguments.contains("-o BatchMode=yes"));
+        match ssh.run("asking", "echo no; exit 3") {
+            Err(RemoteError::Refused { said, .. }) => assert_eq!(said, "no"),
+            other => panic!("{other:?}"),
+        }
+        // A script cannot take the shell with it, nor read what is not its own.
+        assert_eq!(ssh.run("asking", "cat").unwrap(), "");
+        // Nor is one that never ends kept in memory.
+        let endless = ssh.run("asking", "cat /dev/zero");
+        assert!(matches!(endless, Err(RemoteError::Endless { .. })));
+    }
+
+    /// A jump host may let nobody run anything.
+    #[test]
+    fn without_a_shell_ssh_itself_says_that_it_listens() {
+        let directory = tempfile::tempdir().unwrap();
+        let directory = Utf8Path::from_path(directory.path()).unwrap();
+        let script = "for option; do case $option in LocalCommand=*) eval \"${option#*=}\" ;; esac; done; exec sleep 60";
+        let ssh = Ssh::start(Order {
+            session: Session::None,
+            ..order(directory, script)
+        });
+        ssh.unwrap();
+    }
+
+    #[test]
+    fn who_is_not_let_in_hears_why_and_what_to_try() {
+        let directory = tempfile::tempdir().unwrap();
+        let directory = Utf8Path::from_path(directory.path()).unwrap();
+        let script = "echo banner >&2; echo 'Permission denied (publickey).' >&2; exit 255";
+        match Ssh::start(order(directory, script)).map(drop) {
+            Err(RemoteError::Login { said, attempt, .. }) => {
+                assert_eq!(said, "Permission denied (publickey).");
+                assert!(attempt.ends_with("-o BatchMode=yes -p 2222 -l root -i /key host true"));
+            }
+            other => panic!("{other:?}"),
+        }
+    }
+
+    #[test]
+    fn a_shell_that_died_is_opened_again_and_ends_with_its_owner() {
+        let directory = tempfile::tempdir().unwrap();
+        let directory = Utf8Path::from_path(directory.path()).unwrap();
+        let ssh = Ssh::start(order(directory, RUN)).unwrap();
+        let first = ssh.run("asking", "echo $PPID; kill $$ && sleep 1");
+        assert!(matches!(first, Err(RemoteError::Lost { .. })), "{first:?}");
+        let deadline = Instant::now() + Duration::from_secs(10);
+        let pid = loop {
+            match ssh.run("asking", "echo $$") {
+                Ok(pid) => break pid.trim().parse().unwrap(),
+                Err(error) if Instant::now() > deadline => panic!("{error}"),
+                Err(_) => std::thread::sleep(Duration::from_millis(50)),
+            }
+        };
+        let process = ProcessId::of(pid).unwrap();
+        drop(ssh);
+        assert!(!process.is_alive());
+    }
+}

@@ -1,0 +1,174 @@
+use std::os::unix::fs::MetadataExt as _;
+use std::process::Stdio;
+use std::time::Duration;
+
+use super::*;
+use crate::infra::lab::holder::{START, first_line};
+use crate::infra::lab::lock::Lock;
+use crate::infra::lab::tests::{begun, recorded, scratch};
+use crate::plan::derive::tests::planned;
+use crate::skipped;
+use crate::store::image::NodeImage;
+
+/// What a node writes into is its own, on either side; what it has from the store is there once, and so is its memory.
+#[test]
+fn a_copy_shares_only_what_the_store_has() {
+    let scratch = tempfile::tempdir().unwrap();
+    let root = Utf8Path::from_path(scratch.path()).unwrap();
+    let (from, to) = (root.join("from"), root.join("to/lab"));
+    let containerd = "nodes/m1/var/containerd";
+    let saved = "libvirt/var/lib/libvirt/qemu/save";
+    for directory in ["nodes/m1/upper/etc", containerd, saved] {
+        fs::create_dir_all(from.join(directory)).unwrap();
+    }
+    let [own, linked, blob, database, memory] = [
+        "nodes/m1/upper/etc/own",
+        "nodes/m1/upper/etc/linked",
+        "nodes/m1/var/containerd/blob",
+        "nodes/m1/var/containerd/meta.db",
+        "libvirt/var/lib/libvirt/qemu/save/demo-m1.save",
+    ];
+    for file in [own, blob, database, memory] {
+        fs::write(from.join(file), file).unwrap();
+    }
+    fs::hard_link(from.join(own), from.join(linked)).unwrap();
+    fs::hard_link(from.join(blob), root.join("store")).unwrap();
+    copy(&from, &to).unwrap();
+    let inode = |path: Utf8PathBuf| fs::metadata(path).unwrap().ino();
+    for (file, shared) in [
+        (own, false),
+        (linked, false),
+        (blob, true),
+        (database, false),
+        (memory, true),
+    ] {
+        assert_eq!(
+            fs::read(to.join(file)).unwrap(),
+            fs::read(from.join(file)).unwrap()
+        );
+        assert_eq!(
+            inode(to.join(file)) == inode(from.join(file)),
+            shared,
+            "{file}"
+        );
+    }
+    // Again, over what a kill has left.
+    fs::write(to.join("half"), "").unwrap();
+    copy(&from, &to).unwrap();
+    assert!(!to.join("half").exists());
+}
+
+/// There is one place for copies, and whoever has the lab may be making one.
+#[test]
+fn a_copy_is_left_alone_while_somebody_has_the_lab() {
+    let scratch = tempfile::tempdir().unwrap();
+    let (lab, name, _) = kept(Utf8Path::from_path(scratch.path()).unwrap());
+    let copied = partial(&lab).join("lab");
+    fs::create_dir_all(&copied).unwrap();
+    let held = lock(&lab).unwrap();
+    for refused in [
+        Snapshot::put_back(&lab, &name, &Events::none()),
+        Snapshot::remove(&lab, &name),
+    ] {
+        assert!(matches!(refused, Err(LabError::Busy { .. })), "{refused:?}");
+        assert!(copied.exists());
+    }
+    drop(held);
+    Snapshot::remove(&lab, &name).unwrap();
+    assert!(!copied.exists() && !lab.lock().exists());
+}
+
+/// There is no room for a lock, nor for who holds it: `snapshot rm` is what makes some.
+#[test]
+fn a_snapshot_goes_from_a_full_disk() {
+    if skipped::without_root() {
+        return;
+    }
+    let script = "mount -t tmpfs -o size=1m,nr_inodes=64 full /run && echo ready && read -r end";
+    let mut disk = Command::new("unshare")
+        .args(["--mount", "sh", "-c", script])
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .spawn()
+        .unwrap();
+    let said = first_line(disk.stdout.take().unwrap(), START).unwrap();
+    assert_eq!(said, "ready");
+    let state = Utf8PathBuf::from(format!("/proc/{}/root/run", disk.id()));
+    let (lab, name, _) = kept(&state);
+    let full = |done: io::Result<()>| is_full(&done.unwrap_err());
+    assert!(full(fs::write(state.join("full"), vec![0_u8; 2 << 20])));
+    let unsigned = Lock::take(&state.join("lock"), Duration::ZERO).unwrap();
+    let refused = Lock::take(&state.join("lock"), Duration::ZERO).unwrap_err();
+    assert_eq!(refused.to_string(), "held by another process");
+    drop(unsigned);
+    let mut files = (0..).map(|number| fs::write(state.join(number.to_string()), ""));
+    assert!(full(files.find(Result::is_err).unwrap()));
+    Snapshot::remove(&lab, &name).unwrap();
+    let left = Snapshot::path(&lab, &name).exists();
+    disk.kill().unwrap();
+    disk.wait().unwrap();
+    assert!(!left);
+}
+
+/// Who is stuck half-way to another plan makes one before he tries anything, and `regent rollback` is still to lead back from it.
+#[test]
+fn a_snapshot_knows_the_way_back() {
+    let (_scratch, lab) = scratch();
+    let (before, target) = (planned(|_| {}), planned(|spec| spec.workers.count = 3));
+    crate::infra::lab::tests::kept(&lab, &before);
+    let hold = || Lab::hold(&lab).unwrap().unwrap();
+    hold().brought_to(&before).unwrap();
+    begun(&lab, &target);
+    let left = partial(&lab).join("nodes/m1");
+    fs::create_dir_all(&left).unwrap();
+
+    let name: SnapshotName = "stuck".parse().unwrap();
+    Snapshot::copy(&lab).unwrap();
+    assert!(!left.exists());
+    Snapshot::keep(&hold(), &name).unwrap();
+    let snapshot = LabPaths::new(&Snapshot::path(&lab, &name), lab.cluster());
+    let record = Record::read(&snapshot).unwrap().unwrap();
+    let ways = (record.before(), record.target());
+    assert_eq!(ways, (Some(&before), Some(&target)));
+}
+
+#[test]
+fn a_lab_lives_on_where_the_snapshot_s_image_is_gone() {
+    let scratch = tempfile::tempdir().unwrap();
+    let (lab, name, mut record) = kept(Utf8Path::from_path(scratch.path()).unwrap());
+    fs::create_dir_all(lab.root()).unwrap();
+    record.image = Some(NodeImage {
+        root: "/store/gone".into(),
+        containerd: "/store/gone".into(),
+        machine: None,
+        parts: Vec::new(),
+    });
+    let snapshot = LabPaths::new(&Snapshot::path(&lab, &name), lab.cluster());
+    record.write(&snapshot).unwrap();
+    let refused = Snapshot::put_back(&lab, &name, &Events::none());
+    assert!(matches!(refused, Err(LabError::SnapshotImage(_))));
+    assert!(lab.root().exists());
+}
+
+/// A lab was taken down, and its file got `machines:`: the cluster on these servers was removed for the snapshot.
+#[test]
+fn nodes_that_are_elsewhere_do_not_go_for_a_snapshot() {
+    let scratch = tempfile::tempdir().unwrap();
+    let (lab, name, _) = kept(Utf8Path::from_path(scratch.path()).unwrap());
+    crate::infra::lab::tests::kept(&lab, &planned(|_| {}));
+    let refused = Snapshot::put_back(&lab, &name, &Events::none());
+    let elsewhere = matches!(refused, Err(LabError::SnapshotElsewhere(_)));
+    assert!(elsewhere, "{refused:?}");
+    assert!(lab.record().exists() && !partial(&lab).exists());
+}
+
+/// A lab's paths, and a snapshot of it that has nothing but its record.
+fn kept(state: &Utf8Path) -> (LabPaths, SnapshotName, Record) {
+    let record = recorded(Some(&planned(|_| {})), None);
+    let lab = LabPaths::new(state, &record.cluster);
+    let name: SnapshotName = "then".parse().unwrap();
+    let snapshot = LabPaths::new(&Snapshot::path(&lab, &name), lab.cluster());
+    fs::create_dir_all(snapshot.root()).unwrap();
+    record.write(&snapshot).unwrap();
+    (lab, name, record)
+}

@@ -1,0 +1,51 @@
+//! A lab's record, for tests of what works on one.
+
+use camino::Utf8Path;
+
+use super::record::{Connection, operation};
+use super::{LabPaths, Record};
+use crate::config::Driver;
+use crate::infra::host::process::ProcessId;
+use crate::plan::Plan;
+
+/// The record of a private lab, held by this process, that was brought to one plan and is on its way to another.
+pub(crate) fn recorded(plan: Option<&Plan>, target: Option<&Plan>) -> Record {
+    let cluster = plan.or(target).unwrap().cluster.clone();
+    let connection = Connection {
+        holder: ProcessId::of(std::process::id()),
+        ..Connection::new(Driver::Lxc)
+    };
+    let mut record = Record::new(&LabPaths::new("/state".into(), &cluster), connection).unwrap();
+    record.plan = plan.cloned();
+    record.operation = target.and_then(|target| operation(target, None));
+    record
+}
+
+/// Notes that this process brings a lab's cluster to a plan.
+pub(crate) fn begun(paths: &LabPaths, plan: &Plan) {
+    let mut record = Record::read(paths).unwrap().unwrap();
+    record.begins(plan);
+    record.write(paths).unwrap();
+}
+
+/// A directory of its own with an empty lab in it; both are gone with what is returned first.
+pub(crate) fn scratch() -> (tempfile::TempDir, LabPaths) {
+    let directory = tempfile::tempdir().unwrap();
+    let state = Utf8Path::from_path(directory.path()).unwrap();
+    let paths = LabPaths::new(state, &"demo".parse().unwrap());
+    super::instance::private_directory(paths.root()).unwrap();
+    (directory, paths)
+}
+
+/// Makes the files of a lab whose nodes are somebody else's to run; nothing is known of a cluster yet.
+pub(crate) fn kept(paths: &LabPaths, plan: &Plan) {
+    super::instance::private_directory(paths.root()).unwrap();
+    let connection = Connection {
+        // Never asked: a lab is found by its record.
+        uri: Some("lxc:///system".to_owned()),
+        ..Connection::new(plan.driver)
+    };
+    let record = Record::new(paths, connection).unwrap();
+    record.write(paths).unwrap();
+    super::Secrets::ensure(paths, plan.nodes.iter().map(|node| &node.name)).unwrap();
+}

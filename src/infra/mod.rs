@@ -1,0 +1,10 @@
+//! Where nodes run and how regent reaches them: labs, providers, SSH, faults, and checks of hosts and servers.
+
+pub mod fault;
+pub(crate) mod host;
+pub mod host_checks;
+pub mod lab;
+pub mod node;
+pub mod provider;
+pub mod server_checks;
+pub mod site;

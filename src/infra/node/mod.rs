@@ -1,0 +1,26 @@
+//! A reachable machine: commands and files over SSH. The only user of `russh`.
+
+mod command;
+mod error;
+mod keys;
+mod link;
+mod push;
+pub(crate) mod script;
+mod script_file;
+mod session;
+mod transport;
+
+#[cfg(test)]
+pub(crate) mod sshd;
+#[cfg(test)]
+mod tests;
+
+pub(crate) use command::{CLEAN_ENV, KUBE_ENV, quoted};
+pub use command::{Command, Output};
+pub use error::{CommandError, CommandFailure, NodeError};
+pub use keys::KeyPair;
+pub use push::{NodeFile, sending};
+#[allow(unused_imports, reason = "callers are moving to it")]
+pub(crate) use script_file::{ScriptFile, script_file};
+pub use session::Node;
+pub(crate) use transport::Transport;

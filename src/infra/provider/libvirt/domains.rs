@@ -1,0 +1,283 @@
+//! What is done to domains, one call after the other. Everything blocks.
+
+use std::sync::{Mutex, PoisonError};
+use std::time::Instant;
+
+use camino::{Utf8Path, Utf8PathBuf};
+use tokio::sync::broadcast;
+
+use super::connection::Libvirt;
+use super::driver::{self, Driver, Guest, Plug};
+use super::{DomainChange, DomainState, Fault, NodeMedia, ProviderError, SLOW_DISK, Strength};
+use crate::config;
+use crate::event::Events;
+use crate::infra::host::cgroup;
+use crate::infra::lab::Place;
+use crate::name::NodeName;
+use crate::plan::{NodePlan, Plan};
+
+type Result<T> = std::result::Result<T, ProviderError>;
+
+/// What a connection to a lab's libvirt works on.
+#[derive(Debug)]
+pub(super) struct Inner {
+    pub(super) place: Place,
+    /// With every node that the lab may have.
+    pub(super) plan: Plan,
+    pub(super) libvirt: Libvirt,
+    pub(super) driver: Box<dyn Driver>,
+    pub(super) changes: broadcast::Sender<DomainChange>,
+    pub(super) events: Events,
+    /// Held during a start. Concurrent ones make libvirt's cgroup for all machines together, and where one of them fails
+    /// libvirt removes it with the still empty groups of the others (virCgroupNewPartition in its vircgroup.c). Seen once:
+    /// `Unable to write to '…/cpuset/machine/lxc-104-vmtest-w2.libvirt-lxc/tasks'`.
+    pub(super) starting: Mutex<()>,
+}
+
+impl Inner {
+    pub(super) fn domain(&self, node: &NodeName) -> String {
+        format!("{}-{node}", self.plan.cluster)
+    }
+
+    /// The domain's state. libvirt does not know of containers that [`suspend`](Self::suspend) has suspended by itself.
+    pub(super) fn state(&self, domain: &str) -> Result<DomainState> {
+        Ok(self.as_it_is(domain, self.libvirt.state(domain)?))
+    }
+
+    pub(super) fn as_it_is(&self, domain: &str, told: DomainState) -> DomainState {
+        match told {
+            DomainState::Running if self.is_frozen(domain) => DomainState::Paused,
+            told => told,
+        }
+    }
+
+    fn is_frozen(&self, domain: &str) -> bool {
+        self.plan.driver == config::Driver::Lxc && cgroup::is_frozen(domain)
+    }
+
+    /// On version 2 of cgroups libvirt suspends no container: its `vircgroupv2.c` has no `setFreezerState`. The kernel does, and then nobody else
+    /// tells of it.
+    fn suspend(&self, node: &NodeName, domain: &str) -> Result<()> {
+        let frozen = match self.plan.driver {
+            config::Driver::Lxc => cgroup::freeze(domain),
+            config::Driver::Qemu => Ok(false),
+        };
+        let path = Utf8Path::new(domain);
+        match frozen.map_err(ProviderError::io(node, "suspending", path))? {
+            false => self.libvirt.suspend(domain),
+            true => {
+                DomainChange::tell(&self.changes, node, "suspended", DomainState::Paused);
+                Ok(())
+            }
+        }
+    }
+
+    pub(super) fn resume(&self, node: &NodeName, domain: &str) -> Result<()> {
+        if !self.is_frozen(domain) {
+            self.forget_memory(node, domain)?;
+            return self.libvirt.resume(domain);
+        }
+        let holder = self.place.holder.map(|holder| holder.0);
+        let thawed = cgroup::of_container(domain, holder).and_then(|groups| cgroup::thaw(&groups));
+        thawed.map_err(ProviderError::io(node, "resuming", Utf8Path::new(domain)))?;
+        DomainChange::tell(&self.changes, node, "resumed", DomainState::Running);
+        Ok(())
+    }
+
+    /// Makes the node's domain exist and run; true if it had to be started.
+    pub(super) fn ensure(&self, node: &NodePlan, media: &NodeMedia) -> Result<bool> {
+        match self.state(&node.domain)? {
+            DomainState::Undefined => {}
+            DomainState::Off => self.check_owner(&node.name)?,
+            state @ (DomainState::Running | DomainState::Paused) => {
+                // One that is silent may have its cable out.
+                self.heal(&node.name)?;
+                return Ok(state == DomainState::Paused);
+            }
+        }
+        let guest = self.guest(&node.name, &node.domain);
+        let document = self.driver.prepare(&guest, &self.plan, node, media)?;
+        self.libvirt.define(&node.domain, &document)?;
+        self.driver.clear(&guest)?;
+        self.start(&node.name, &node.domain)?;
+        Ok(true)
+    }
+
+    fn start(&self, node: &NodeName, domain: &str) -> Result<()> {
+        // Together: a lab's own libvirt puts machines into no cgroups.
+        if self.wake(node, domain)? {
+            return Ok(());
+        }
+        let _alone = self.starting.lock().unwrap_or_else(PoisonError::into_inner);
+        self.libvirt.start(domain)
+    }
+
+    pub(super) fn remove(&self, node: &NodeName) -> Result<()> {
+        let domain = self.domain(node);
+        let guest = self.ended(node, &domain)?;
+        self.driver.remove(&guest)
+    }
+
+    pub(super) fn set_aside(&self, node: &NodeName) -> Result<Option<Utf8PathBuf>> {
+        self.driver.can_set_aside(node)?;
+        let domain = self.domain(node);
+        let guest = self.ended(node, &domain)?;
+        self.driver.set_aside(&guest)
+    }
+
+    /// A node that has neither a domain nor a process any more.
+    fn ended<'a>(&'a self, node: &'a NodeName, domain: &'a str) -> Result<Guest<'a>> {
+        let guest = self.guest(node, domain);
+        if self.libvirt.state(domain)? != DomainState::Undefined {
+            self.check_owner(node)?;
+            remove_domain(&*self.driver, &guest)?;
+        }
+        self.driver.end(&guest)?;
+        Ok(guest)
+    }
+
+    /// Applies the fault; returns the instant before it.
+    pub(super) fn inject(&self, node: &NodeName, fault: Fault) -> Result<Instant> {
+        if let Strength::Missing(why) = self.driver.strength(fault) {
+            return Err(ProviderError::Missing {
+                node: node.clone(),
+                action: fault.verb(),
+                why,
+            });
+        }
+        let domain = self.domain(node);
+        let state = self.state(&domain)?;
+        let refused = ProviderError::State {
+            node: node.clone(),
+            state,
+            action: fault.verb(),
+        };
+        let Some(process) = self.driver.find(&self.place, &domain)? else {
+            return Err(refused);
+        };
+        // Only a cut needs nobody in the node, or in libvirt, to act.
+        let alive = state == DomainState::Running
+            || (state == DomainState::Paused && fault == Fault::PowerCut);
+        if !alive {
+            return Err(refused);
+        }
+        self.check_owner(node)?;
+        let guest = self.guest(node, &domain);
+        let before = Instant::now();
+        match fault {
+            Fault::PowerCut => return self.driver.cut(&guest, process),
+            Fault::Kill => self.driver.destroy(&guest, process)?,
+            Fault::Stop => self.driver.stop(&guest, process)?,
+            Fault::Pause => self.suspend(node, &domain)?,
+            Fault::LinkDown => self.driver.plug(&guest, &self.plan, Plug::Out)?,
+            Fault::Reset => self.libvirt.reset(&domain)?,
+            Fault::SlowDisk => self.libvirt.throttle(&domain, SLOW_DISK)?,
+        }
+        Ok(before)
+    }
+
+    pub(super) fn heal(&self, node: &NodeName) -> Result<()> {
+        let domain = self.domain(node);
+        self.check_owner(node)?;
+        match self.state(&domain)? {
+            DomainState::Running => self.unimpair(node, &domain),
+            DomainState::Paused => match self.resume(node, &domain) {
+                // Whoever was having its memory saved was killed, and libvirt has come to the end of that.
+                Err(_) if self.state(&domain)? == DomainState::Off => self.heal(node),
+                resumed => resumed.and_then(|()| self.unimpair(node, &domain)),
+            },
+            DomainState::Off => {
+                self.driver.clear(&self.guest(node, &domain))?;
+                self.start(node, &domain)
+            }
+            state @ DomainState::Undefined => Err(ProviderError::State {
+                node: node.clone(),
+                state,
+                action: "start",
+            }),
+        }
+    }
+
+    /// Undoes what a running node may suffer from. A node that is started begins without it.
+    fn unimpair(&self, node: &NodeName, domain: &str) -> Result<()> {
+        let guest = self.guest(node, domain);
+        self.driver.plug(&guest, &self.plan, Plug::In)?;
+        match self.driver.strength(Fault::SlowDisk) {
+            Strength::Missing(_) => Ok(()),
+            // 0: as many as it can.
+            Strength::Full | Strength::Weaker(_) => self.libvirt.throttle(domain, 0),
+        }
+    }
+
+    pub(super) fn guest<'a>(&'a self, node: &'a NodeName, domain: &'a str) -> Guest<'a> {
+        Guest {
+            place: &self.place,
+            libvirt: &self.libvirt,
+            node,
+            domain,
+        }
+    }
+
+    pub(super) fn check_owner(&self, node: &NodeName) -> Result<()> {
+        let domain = self.domain(node);
+        match self.libvirt.owner(&domain)? {
+            Some(owner) if owner.lab.as_ref() == Some(&self.place.id) => Ok(()),
+            _ => Err(ProviderError::Foreign {
+                node: node.clone(),
+                domain,
+            }),
+        }
+    }
+}
+
+/// Whether the libvirt at a URI takes connections.
+pub(crate) fn answers(uri: &str) -> Result<()> {
+    Libvirt::open(uri).map(drop)
+}
+
+/// Removes every domain with the lab's tag, and its network, from a libvirt that is not the lab's own. What else has such a
+/// name stays.
+pub(crate) fn sweep(place: &Place, driver: config::Driver) -> Result<()> {
+    let cluster = place.paths.cluster();
+    let driver = driver::of(driver, place);
+    let libvirt = Libvirt::at(place)?;
+    for (node, domain, _) in libvirt.of_lab(&place.id)? {
+        let guest = Guest {
+            place,
+            libvirt: &libvirt,
+            node: &node,
+            domain: &domain,
+        };
+        remove_domain(&*driver, &guest)?;
+    }
+    let network = format!("regent-{cluster}");
+    match libvirt.remove_network(&place.id, &network)? {
+        true => driver.sweep(&libvirt, cluster, &network),
+        false => Ok(()),
+    }
+}
+
+fn remove_domain(driver: &dyn Driver, guest: &Guest<'_>) -> Result<()> {
+    let Guest {
+        place,
+        libvirt,
+        node,
+        domain,
+    } = *guest;
+    // libvirt's own way takes two seconds and ends in the same.
+    if let Some(process) = driver.find(place, domain)? {
+        driver.kill(node, domain, process)?;
+    }
+    if libvirt.state(domain)?.is_active()
+        && let Err(error) = libvirt.destroy(domain)
+        && libvirt.state(domain)?.is_active()
+    {
+        // It had not ended by itself meanwhile.
+        return Err(error);
+    }
+    if place.holder.is_none() {
+        driver.remove_traces(domain)?;
+    }
+    // Last: a domain that is still defined is how an interrupted removal is found again.
+    libvirt.undefine(domain)
+}

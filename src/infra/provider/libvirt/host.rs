@@ -1,0 +1,168 @@
+//! Files and programs of the host, for nodes.
+
+use std::fs;
+use std::io;
+use std::os::unix::fs::PermissionsExt as _;
+use std::process::{Command, Stdio};
+
+use camino::{Utf8Path, Utf8PathBuf};
+
+use super::{Boot, NodeMedia, ProviderError};
+use crate::file::{self, ReadError};
+use crate::name::NodeName;
+
+type Result<T> = std::result::Result<T, ProviderError>;
+
+/// Makes something whole or not at all: `make` makes it under another name beside it, which it changes at the end.
+pub(super) fn once(
+    node: &NodeName,
+    path: &Utf8Path,
+    make: impl FnOnce(&Utf8Path) -> Result<()>,
+) -> Result<()> {
+    if path.exists() {
+        return Ok(());
+    }
+    let partial = Utf8PathBuf::from(format!("{path}.partial"));
+    gone(node.as_str(), remove_any, &partial)?;
+    make(&partial)?;
+    fs::rename(&partial, path).map_err(ProviderError::io(node, "renaming", &partial))
+}
+
+/// What a node boots, beside its disk.
+const BOOT: &str = "boot.json";
+
+/// Reads what the node with this directory boots.
+pub(super) fn boots(directory: &Utf8Path) -> std::result::Result<Option<Boot>, ReadError> {
+    file::read_json(&directory.join(BOOT))
+}
+
+/// Returns what a node boots for as long as its disk lives, which belongs to that: what it was given when its directory was made.
+pub(super) fn first_boot(node: &NodeName, directory: &Utf8Path, media: &NodeMedia) -> Result<Boot> {
+    if let Some(boot) = boots(directory)? {
+        return Ok(boot);
+    }
+    gone(node.as_str(), file::remove_remains, directory)?;
+    make_directory(node, directory, 0o755)?;
+    let path = directory.join(BOOT);
+    file::write_json(&path, &media.boot).map_err(ProviderError::io(node, "writing", &path))?;
+    Ok(media.boot.clone())
+}
+
+/// Removes a file, or a directory with all that is in it.
+fn remove_any(path: &Utf8Path) -> io::Result<()> {
+    match fs::symlink_metadata(path)?.is_dir() {
+        true => fs::remove_dir_all(path),
+        false => fs::remove_file(path),
+    }
+}
+
+/// Makes a directory, and those above it, with a mode.
+pub(super) fn make_directory(node: &NodeName, directory: &Utf8Path, mode: u32) -> Result<()> {
+    fs::create_dir_all(directory)
+        .and_then(|()| fs::set_permissions(directory, fs::Permissions::from_mode(mode)))
+        .map_err(ProviderError::io(node, "making", directory))
+}
+
+/// Removes something; that it is gone already is fine.
+pub(super) fn gone(
+    subject: &str,
+    remove: impl Fn(&Utf8Path) -> io::Result<()>,
+    path: &Utf8Path,
+) -> Result<()> {
+    match remove(path) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => {
+            Err(ProviderError::io(&subject, "removing", path)(error))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Removes what a libvirt that is not the lab's own keeps of a network that is gone.
+pub(super) fn remove_network_traces(network: &str) -> Result<()> {
+    let directory = Utf8Path::new("/run/libvirt/network").join(network);
+    gone(
+        network,
+        |path| fs::remove_dir(path),
+        &directory.join("ports"),
+    )?;
+    gone(network, |path| fs::remove_dir(path), &directory)
+}
+
+/// Runs a program, which must end well.
+pub(super) fn run(node: &NodeName, command: &mut Command) -> Result<()> {
+    let program = format!("{command:?}").replace('"', "");
+    let failed = |said: String| ProviderError::Program {
+        node: node.clone(),
+        program: program.clone(),
+        said,
+    };
+    let output = command
+        .stdin(Stdio::null())
+        .output()
+        .map_err(|error| failed(error.to_string()))?;
+    if output.status.success() {
+        return Ok(());
+    }
+    let said = String::from_utf8_lossy(&output.stderr).trim().to_owned();
+    // The C library's words, which `cp` repeats for every file.
+    if said.contains("No space left on device") {
+        let full = io::Error::from(io::ErrorKind::StorageFull);
+        return Err(ProviderError::io(node, "running", Utf8Path::new(&program))(
+            full,
+        ));
+    }
+    Err(failed(match said.is_empty() {
+        true => output.status.to_string(),
+        false => said,
+    }))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::infra::node::KeyPair;
+
+    /// An overlay over another image than it was made for is of no use: the node may be made anew of a new one, and not changed to it.
+    #[test]
+    fn a_node_boots_what_it_was_made_with() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = Utf8Path::from_path(directory.path()).unwrap().join("m1");
+        let media = |root: &str| NodeMedia {
+            boot: Boot::Container {
+                root: root.into(),
+                containerd: None,
+            },
+            host: KeyPair::generate("m1").unwrap(),
+            authorized: String::new(),
+        };
+        let (old, new) = (media("/store/old"), media("/store/new"));
+        let node: NodeName = "m1".parse().unwrap();
+        let boots = |media| first_boot(&node, &path, media).unwrap();
+        assert_eq!(boots(&old), old.boot);
+        assert_eq!(boots(&new), old.boot);
+        fs::remove_dir_all(&path).unwrap();
+        assert_eq!(boots(&new), new.boot);
+    }
+
+    #[test]
+    fn what_was_cut_short_is_made_again_and_what_is_whole_is_left() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = Utf8Path::from_path(directory.path()).unwrap().join("disk");
+        let node: NodeName = "m1".parse().unwrap();
+        let make = |text: &'static str| {
+            move |partial: &Utf8Path| {
+                fs::write(partial, text).map_err(ProviderError::io(&"m1", "writing", partial))
+            }
+        };
+        let cut_short = |partial: &Utf8Path| {
+            make("half")(partial)?;
+            run(&"m1".parse().unwrap(), &mut Command::new("false"))
+        };
+        once(&node, &path, cut_short).unwrap_err();
+        assert!(!path.exists());
+        once(&node, &path, make("whole")).unwrap();
+        once(&node, &path, make("another")).unwrap();
+        assert_eq!(fs::read_to_string(&path).unwrap(), "whole");
+        assert_eq!(fs::read_dir(directory.path()).unwrap().count(), 1);
+    }
+}

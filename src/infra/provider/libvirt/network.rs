@@ -1,0 +1,74 @@
+//! The lab's network, as libvirt has it.
+
+use virt::error::ErrorNumber;
+use virt::network::Network;
+
+use super::ProviderError;
+use super::connection::{Libvirt, absent, refused};
+use crate::name::LabId;
+use crate::plan::render::libvirt as render;
+
+type Result<T> = std::result::Result<T, ProviderError>;
+
+impl Libvirt {
+    /// Defines the lab's network and starts it, as far as that is not so yet.
+    pub(super) fn ensure_network(&self, lab: &LabId, name: &str, document: &str) -> Result<()> {
+        let network = match self.network(name)? {
+            Some(network) if !is_of_lab(&network, lab, name)? => {
+                return Err(ProviderError::ForeignNetwork(name.to_owned()));
+            }
+            Some(network) => network,
+            None => self
+                .connect
+                .define_network_xml(document)
+                .map_err(refused("defining the network", name))?,
+        };
+        if !network
+            .is_active()
+            .map_err(refused("looking at the network", name))?
+        {
+            network
+                .create()
+                .map_err(refused("starting the network", name))?;
+        }
+        Ok(())
+    }
+
+    /// Stops and undefines the network, as far as it is there and the lab's; whether it was not somebody else's.
+    pub(super) fn remove_network(&self, lab: &LabId, name: &str) -> Result<bool> {
+        let Some(network) = self.network(name)? else {
+            return Ok(true);
+        };
+        if !is_of_lab(&network, lab, name)? {
+            return Ok(false);
+        }
+        if network
+            .is_active()
+            .map_err(refused("looking at the network", name))?
+        {
+            network
+                .destroy()
+                .map_err(refused("stopping the network", name))?;
+        }
+        network
+            .undefine()
+            .map_err(refused("undefining the network", name))?;
+        Ok(true)
+    }
+
+    fn network(&self, name: &str) -> Result<Option<Network>> {
+        absent(
+            self.connect.lookup_network_by_name(name),
+            ErrorNumber::NoNetwork,
+        )
+        .map_err(refused("looking for the network", name))
+    }
+}
+
+/// Whether a network has the lab's tag.
+fn is_of_lab(network: &Network, lab: &LabId, name: &str) -> Result<bool> {
+    let document = network
+        .xml_desc(0)
+        .map_err(refused("reading the network", name))?;
+    Ok(render::network_tag(&document).as_ref() == Some(lab))
+}

@@ -1,0 +1,222 @@
+//! One machine, worked on by a script that is its whole interface. Everything here blocks.
+
+use std::fs::Permissions;
+use std::io::{self, BufRead as _, BufReader, Read};
+use std::os::unix::fs::PermissionsExt as _;
+use std::process::ChildStdin;
+use std::sync::atomic::AtomicBool;
+use std::sync::{Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use camino::Utf8Path;
+
+use super::{DomainState, ProviderError};
+use crate::config::MachineAddress;
+use crate::infra::lab::{self, Login, Order, RemoteError, Session, Ssh};
+use crate::infra::node::{KeyPair, Transport, quoted};
+use crate::name::LabId;
+use crate::sha256::Sha256;
+
+type Result<T> = std::result::Result<T, ProviderError>;
+
+/// What is done there.
+pub(super) const SCRIPT: &str = include_str!("node.sh");
+
+/// Who could not be reached is not tried again so soon.
+const PAUSE: Duration = Duration::from_secs(10);
+
+/// A machine that exists.
+#[derive(Debug)]
+pub(in crate::infra::provider) struct Machine {
+    login: Login,
+    /// Whether somebody else has set it up as the node.
+    pub(super) adopted: bool,
+    /// Whether the node that it is has turned out to be another cluster's.
+    pub(super) disowned: AtomicBool,
+    shell: Mutex<Shell>,
+}
+
+/// The shell there.
+enum Shell {
+    /// Nobody has logged in yet.
+    None,
+    Open {
+        ssh: Ssh,
+        /// Who goes by its connection: a login costs both ends a sixth of a second, and one `up` would need four for each machine.
+        beside: Box<Login>,
+        /// Holds the control socket.
+        _directory: tempfile::TempDir,
+    },
+    /// Since when, and why not.
+    Unreached(Instant, String),
+}
+
+impl std::fmt::Debug for Shell {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Shell")
+    }
+}
+
+/// What there is of a node.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Seen {
+    /// Whose it is.
+    pub(super) owner: String,
+    pub(super) state: DomainState,
+    /// What tells this boot from the next.
+    pub(super) boot: Option<String>,
+}
+
+impl Machine {
+    pub(in crate::infra::provider) fn new(address: &MachineAddress, adopted: bool) -> Self {
+        Self {
+            login: Login::from(address),
+            adopted,
+            disowned: AtomicBool::new(false),
+            shell: Mutex::new(Shell::None),
+        }
+    }
+
+    /// Calls a function of the script; what it said.
+    pub(super) fn call(&self, doing: &'static str, function: &str) -> Result<String> {
+        let mut shell = self.shell.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Shell::Unreached(since, said) = &*shell
+            && since.elapsed() < PAUSE
+        {
+            let error = RemoteError::Login {
+                host: self.login.host().to_owned(),
+                said: said.clone(),
+                attempt: self.login.attempt(),
+            };
+            return Err(error.into());
+        }
+        if !matches!(*shell, Shell::Open { .. }) {
+            match self.log_in() {
+                Ok(open) => *shell = open,
+                Err(error) => {
+                    let said = match &error {
+                        ProviderError::Remote(RemoteError::Login { said, .. }) => said.clone(),
+                        other => other.to_string(),
+                    };
+                    *shell = Shell::Unreached(Instant::now(), said);
+                    return Err(error);
+                }
+            }
+        }
+        match &*shell {
+            Shell::Open { ssh, .. } => Ok(ssh.run(doing, &format!("set -- {function}\n{SCRIPT}"))?),
+            Shell::None | Shell::Unreached(..) => Err(ProviderError::Dropped),
+        }
+    }
+
+    fn log_in(&self) -> Result<Shell> {
+        let host = self.login.host();
+        let unmade = || ProviderError::io(&host, "making", "a directory for ssh".into());
+        let mut private = tempfile::Builder::new();
+        private.permissions(Permissions::from_mode(0o700));
+        let directory = private.tempdir().map_err(unmade())?;
+        let path = <&Utf8Path>::try_from(directory.path());
+        let path = path.map_err(|error| unmade()(error.into_io_error()))?;
+        let (login, beside) = self.login.shared(path);
+        let order = Order {
+            login,
+            session: Session::Root,
+            forwards: Vec::new(),
+        };
+        Ok(Shell::Open {
+            ssh: Ssh::start(order)?,
+            beside: Box::new(beside),
+            _directory: directory,
+        })
+    }
+
+    /// Calls a function of the script that reads what `input` writes. It takes as long as that.
+    pub(super) fn send(
+        &self,
+        doing: &'static str,
+        function: &[&str],
+        input: impl FnOnce(ChildStdin) -> io::Result<()>,
+    ) -> Result<()> {
+        let script = format!("exec >/dev/null\nset -- {}\n{SCRIPT}", quoted(function));
+        let failed = |said: String| {
+            let host = self.login.host().to_owned();
+            ProviderError::from(RemoteError::Refused { host, doing, said })
+        };
+        let login = match &*self.shell.lock().unwrap_or_else(PoisonError::into_inner) {
+            Shell::Open { beside, .. } => (**beside).clone(),
+            Shell::None | Shell::Unreached(..) => self.login.clone(),
+        };
+        let (output, written) = lab::Shell::upload(&login, &script, input)?;
+        match (output.status, written) {
+            (0, Ok(())) => Ok(()),
+            (0, Err(error)) => Err(failed(error.to_string())),
+            _ => Err(failed(complaint(&output.stderr[..]).trim().to_owned())),
+        }
+    }
+
+    /// Looks at what there is of a node.
+    pub(super) fn look(&self) -> Result<Seen> {
+        let function = if self.adopted { "host" } else { "state" };
+        let said = self.call("looking at its node", function)?;
+        let mut words = said.split_whitespace();
+        let owner = words.next().unwrap_or_default().to_owned();
+        let state = match words.next() {
+            Some("undefined") => DomainState::Undefined,
+            Some("off") => DomainState::Off,
+            Some("paused") => DomainState::Paused,
+            Some("running") => DomainState::Running,
+            _ => {
+                return Err(RemoteError::Refused {
+                    host: self.login.host().to_owned(),
+                    doing: "looking at its node",
+                    said: said.trim().to_owned(),
+                }
+                .into());
+            }
+        };
+        let boot = words.next().map(str::to_owned);
+        Ok(Seen { owner, state, boot })
+    }
+}
+
+/// The first lines of what a machine complains of, which is read to its end: whose disk is full does so for each file of an image.
+fn complaint(stderr: impl Read) -> String {
+    let mut lines = BufReader::new(stderr).lines().map_while(io::Result::ok);
+    let first: Vec<_> = lines.by_ref().take(10).collect();
+    lines.for_each(drop);
+    first.join("\n")
+}
+
+/// What a machine says of its owner that has nothing of regent's.
+pub(super) const NOBODY: &str = "nobody";
+
+/// The owner that a node's machine has on record.
+pub(super) fn owner(lab: &LabId, node: &crate::name::NodeName) -> String {
+    format!("{}/{node}", lab.as_str())
+}
+
+/// The connection to the SSH server of the node that regent runs on a machine.
+pub(crate) fn way_in(machine: &MachineAddress) -> Transport {
+    Login::from(machine).transport("exec sh /var/lib/regent-node/node/node.sh enter")
+}
+
+/// Starts the SSH server for one connection to an adopted node.
+const SERVE: &str = include_str!("serve.sh");
+
+/// The connection to an adopted node. Its preamble holds the host key and the client key that the SSH server is started with.
+pub(crate) fn way_to_host(machine: &MachineAddress, host: &KeyPair, client: &KeyPair) -> Transport {
+    let [private, public] = [&host.private, &client.public].map(|key| format!("{}\n", key.trim()));
+    // Whoever else works on this cluster has other keys.
+    let whose = &Sha256::of(public.as_bytes()).to_string()[..16];
+    let script = format!("set -- {whose} {} {}\n{SERVE}", private.len(), public.len());
+    Transport {
+        preamble: [private, public].concat().into_bytes(),
+        foreign_shell: true,
+        ..Login::from(machine).transport(&script)
+    }
+}
+
+#[cfg(test)]
+mod login_tests;
+#[cfg(test)]
+mod tests;

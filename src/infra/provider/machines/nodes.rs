@@ -1,0 +1,405 @@
+//! The machines' nodes as a provider.
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+use camino::{Utf8Path, Utf8PathBuf};
+use futures::FutureExt;
+use futures::future::{BoxFuture, join_all};
+use ipnet::Ipv4Net;
+use serde_json::json;
+use tokio::sync::broadcast;
+
+use super::fault::strength;
+use super::machine::{NOBODY, SCRIPT, owner};
+use super::offer::Offers;
+use super::pack::pack;
+use super::parcel::{Parcel, send_plain};
+use super::{
+    Answer, Boot, DomainChange, DomainState, Fault, Machine, NodeMedia, Provider, ProviderError,
+    Strength, identity,
+};
+use crate::event::Events;
+use crate::infra::lab::Place;
+use crate::name::{LabId, NodeName};
+use crate::plan::NodePlan;
+use crate::store;
+use crate::store::image::DATABASES;
+
+type Result<T> = std::result::Result<T, ProviderError>;
+
+/// A machine that lives says within some hundred ms what there is, the login included; one that does not is off, as far as anybody can tell.
+const LOOK: Duration = Duration::from_secs(4);
+
+/// A dozen nodes, a few changes each.
+const CHANGES: usize = 256;
+
+const UNIT: &str = include_str!("regent-node.service");
+
+/// The machines of a lab. Cheap to clone.
+#[derive(Debug, Clone)]
+pub(in crate::infra::provider) struct Machines(Arc<Inner>);
+
+#[derive(Debug)]
+pub(super) struct Inner {
+    lab: LabId,
+    /// The range of all pods where their network is not regent's, whose routes are known by nothing else.
+    pods: Option<Ipv4Net>,
+    machines: BTreeMap<NodeName, Machine>,
+    changes: broadcast::Sender<DomainChange>,
+    /// Whoever makes a node holds it.
+    making: Arc<()>,
+    offers: Offers,
+    events: Events,
+}
+
+impl Machines {
+    /// Reaches nobody yet.
+    pub(in crate::infra::provider) fn new(
+        place: &Place,
+        pods: Option<Ipv4Net>,
+        events: &Events,
+    ) -> Self {
+        let machines = place.machines.iter();
+        let machines = machines.map(|(node, address)| {
+            let adopted = place.adopted.contains(node);
+            (node.clone(), Machine::new(address, adopted))
+        });
+        Self(Arc::new(Inner {
+            lab: place.id.clone(),
+            pods,
+            machines: machines.collect(),
+            changes: broadcast::Sender::new(CHANGES),
+            making: Arc::default(),
+            offers: Offers::default(),
+            events: events.clone(),
+        }))
+    }
+
+    /// Works with a node's machine, on a thread that may block.
+    async fn with<T: Send + 'static>(
+        &self,
+        node: &NodeName,
+        work: impl FnOnce(&Inner, &Machine, &NodeName) -> Result<T> + Send + 'static,
+    ) -> Result<T> {
+        let (inner, node) = (Arc::clone(&self.0), node.clone());
+        let work = move || {
+            let machine = inner.machines.get(&node);
+            let machine = machine.ok_or_else(|| ProviderError::Missing {
+                node: node.clone(),
+                action: "reach",
+                why: "no machine is known for it",
+            })?;
+            work(&inner, machine, &node)
+        };
+        let done = tokio::task::spawn_blocking(work).await;
+        done.unwrap_or(Err(ProviderError::Dropped))
+    }
+}
+
+impl Inner {
+    /// Tells whoever listens what has become of a node.
+    pub(super) fn tell(&self, node: &NodeName, change: &'static str, state: DomainState) {
+        DomainChange::tell(&self.changes, node, change, state);
+    }
+
+    /// The state of this lab's node on a machine; another's is an error.
+    pub(super) fn state(&self, machine: &Machine, node: &NodeName) -> Result<DomainState> {
+        if machine.disowned.load(Ordering::Relaxed) {
+            return Ok(DomainState::Undefined);
+        }
+        let seen = machine.look()?;
+        match seen.owner == NOBODY || seen.owner == owner(&self.lab, node) {
+            true => Ok(seen.state),
+            false => Err(ProviderError::Taken { node: node.clone() }),
+        }
+    }
+
+    fn ensure(&self, machine: &Machine, node: &NodePlan, media: &NodeMedia) -> Result<bool> {
+        let name = &node.name;
+        let state = self.state(machine, name)?;
+        match state {
+            DomainState::Running if machine.adopted => return Ok(false),
+            _ if machine.adopted => {
+                return Err(ProviderError::Missing {
+                    node: name.clone(),
+                    action: "start",
+                    why: "somebody else had set its machine up, which is in no cluster any more: take the node out of `adopted`",
+                });
+            }
+            DomainState::Undefined => self.make(machine, node, media)?,
+            DomainState::Off | DomainState::Paused | DomainState::Running => {}
+        }
+        // One that runs may have been silenced.
+        machine.call("starting its node", "start")?;
+        if state == DomainState::Running {
+            return Ok(false);
+        }
+        self.tell(name, "started", DomainState::Running);
+        Ok(true)
+    }
+
+    /// Sends what the machine lacks, and makes the node of it.
+    fn make(&self, machine: &Machine, node: &NodePlan, media: &NodeMedia) -> Result<()> {
+        let Boot::Container { root, containerd } = &media.boot else {
+            return Err(ProviderError::Media {
+                node: node.name.clone(),
+                wanted: "container root",
+            });
+        };
+        let _making = Arc::clone(&self.making);
+        let owner = owner(&self.lab, &node.name);
+        // A load balancer has the first alone.
+        let images = [Some(root), containerd.as_ref()].into_iter().flatten();
+        let images: Vec<_> = images.filter_map(|image| image.file_name()).collect();
+        let claim = format!("claim {owner} {}", images.join(" "));
+        machine.call("claiming it", &claim)?;
+        let send = |image: &Utf8PathBuf| self.send(machine, node, image);
+        let lower = send(root)?;
+        let images = containerd.as_ref().map(send).transpose()?;
+        let files = identity::files(node, media);
+        let mut told = vec![
+            ("lower", lower),
+            ("images", images.unwrap_or_default()),
+            ("unit", UNIT.to_owned()),
+            ("node.sh", SCRIPT.to_owned()),
+            ("boot.json", json!(media.boot).to_string()),
+        ];
+        told.extend(self.pods.map(|range| ("pods", range.to_string())));
+        let function = ["make", &*DATABASES.join(" ")];
+        machine.send("making its node", &function, |stdin| {
+            pack(stdin, &told, &files)
+        })
+    }
+
+    /// Makes an image of the store be there; its path there.
+    fn send(&self, machine: &Machine, node: &NodePlan, image: &Utf8Path) -> Result<String> {
+        let name = image.file_name().unwrap_or_default();
+        let there = format!("/var/lib/regent-node/images/{name}");
+        let form = machine.call("looking for an image", &format!("has {name}"))?;
+        let packed = match form.trim() {
+            "yes" => return Ok(there),
+            // What cannot be packed here goes as it is.
+            "packed" => store::packed(image).ok(),
+            _ => None,
+        };
+        let opened = packed.and_then(|path| Some((File::open(&path).ok()?, path)));
+        let Some((file, path)) = opened else {
+            self.events.note(format!("{}: sending {name}", node.name));
+            return send_plain(machine, name, image).map(|()| there);
+        };
+        let parcel = Parcel {
+            machine,
+            node,
+            name,
+            path: &path,
+            file,
+            events: &self.events,
+        };
+        // Its own, and that of who asks.
+        match Arc::strong_count(&self.making) {
+            ..=2 => parcel.send()?,
+            _ => self.offers.take(name, &parcel)?,
+        }
+        Ok(there)
+    }
+
+    fn heal(&self, machine: &Machine, node: &NodeName) -> Result<()> {
+        let state = self.state(machine, node)?;
+        if state == DomainState::Undefined {
+            return Err(ProviderError::State {
+                node: node.clone(),
+                state,
+                action: "start",
+            });
+        }
+        if machine.adopted {
+            return Ok(());
+        }
+        machine.call("starting its node", "start")?;
+        if state != DomainState::Running {
+            self.tell(node, "started", DomainState::Running);
+        }
+        Ok(())
+    }
+}
+
+/// Refuses to do to a machine that somebody else has set up what only a node of regent's own comes back from.
+fn is_own(machine: &Machine, node: &NodeName, action: &'static str) -> Result<()> {
+    match machine.adopted {
+        true => Err(ProviderError::Missing {
+            node: node.clone(),
+            action,
+            why: "somebody else has set its machine up, and regent does this to nodes of its own",
+        }),
+        false => Ok(()),
+    }
+}
+
+impl Provider for Machines {
+    /// It is there.
+    fn ensure_network(&self) -> Answer<'_, ()> {
+        async { Ok(()) }.boxed()
+    }
+
+    fn ensure_node<'a>(&'a self, node: &'a NodePlan, media: &'a NodeMedia) -> Answer<'a, bool> {
+        let (plan, media) = (node.clone(), media.clone());
+        self.with(&node.name, move |inner, machine, _| {
+            inner.ensure(machine, &plan, &media)
+        })
+        .boxed()
+    }
+
+    fn remove_node<'a>(&'a self, node: &'a NodeName, comes_back: bool) -> Answer<'a, ()> {
+        self.with(node, move |inner, machine, node| {
+            let state = inner.state(machine, node)?;
+            if machine.adopted {
+                return machine.send("taking it out of the cluster", &["release"], |_| Ok(()));
+            }
+            // Images may have come before any node did, or it was set aside.
+            let function = ["remove", if comes_back { "images" } else { "" }];
+            machine.send("removing its node", &function, |_| Ok(()))?;
+            if state != DomainState::Undefined {
+                inner.tell(node, "undefined", DomainState::Undefined);
+            }
+            Ok(())
+        })
+        .boxed()
+    }
+
+    fn disown(&self, node: &NodeName) {
+        if let Some(machine) = self.0.machines.get(node) {
+            machine.disowned.store(true, Ordering::Relaxed);
+        }
+    }
+
+    fn set_aside<'a>(&'a self, node: &'a NodeName) -> Answer<'a, Option<Utf8PathBuf>> {
+        self.with(node, |inner, machine, node| {
+            is_own(machine, node, "set aside")?;
+            if inner.state(machine, node)? == DomainState::Undefined {
+                return Ok(None);
+            }
+            let path = machine.call("setting its node aside", "aside")?;
+            inner.tell(node, "undefined", DomainState::Undefined);
+            Ok(Some(path.trim().into()))
+        })
+        .boxed()
+    }
+
+    /// Who does not answer in time is off.
+    fn nodes(&self) -> Answer<'_, Vec<(NodeName, DomainState)>> {
+        async move {
+            let looks = self.0.machines.keys().map(async |node| {
+                let look = self.with(node, |inner, machine, node| inner.state(machine, node));
+                match tokio::time::timeout(LOOK, look).await {
+                    Ok(Err(error @ ProviderError::Taken { .. })) => Err(error),
+                    Ok(Ok(state)) => Ok((node.clone(), state)),
+                    Ok(Err(_)) | Err(_) => Ok((node.clone(), DomainState::Off)),
+                }
+            });
+            let all: Result<Vec<_>> = join_all(looks).await.into_iter().collect();
+            let there = all?.into_iter();
+            Ok(there
+                .filter(|(_, state)| *state != DomainState::Undefined)
+                .collect())
+        }
+        .boxed()
+    }
+
+    /// What this process does to them: nothing there tells of more.
+    fn changes(&self) -> Answer<'_, broadcast::Receiver<DomainChange>> {
+        async { Ok(self.0.changes.subscribe()) }.boxed()
+    }
+
+    fn boot_identity<'a>(&'a self, node: &'a NodeName) -> Answer<'a, Option<String>> {
+        self.with(node, |_, machine, _| Ok(machine.look()?.boot))
+            .boxed()
+    }
+
+    /// Nobody knows it of who does not answer, or was made before machines were told.
+    fn boots<'a>(&'a self, node: &'a NodeName) -> Answer<'a, Option<Boot>> {
+        async {
+            let said = self.with(node, |_, machine, _| match machine.adopted {
+                true => Ok(String::new()),
+                false => machine.call("asking what its node boots", "boots"),
+            });
+            let said = said.await.unwrap_or_default();
+            Ok(serde_json::from_str(&said).ok())
+        }
+        .boxed()
+    }
+
+    fn console<'a>(&'a self, node: &'a NodeName) -> BoxFuture<'a, Option<String>> {
+        async {
+            let said = self.with(node, |_, machine, node| {
+                is_own(machine, node, "hear")?;
+                machine.call("reading what its node said", "console")
+            });
+            said.await.ok().filter(|said| !said.is_empty())
+        }
+        .boxed()
+    }
+
+    fn heal<'a>(&'a self, node: &'a NodeName) -> Answer<'a, ()> {
+        self.with(node, |inner, machine, node| inner.heal(machine, node))
+            .boxed()
+    }
+
+    fn strength(&self, node: &NodeName, fault: Fault) -> Strength {
+        let machine = self.0.machines.get(node);
+        strength(fault, machine.is_some_and(|machine| machine.adopted))
+    }
+
+    fn inject<'a>(&'a self, node: &'a NodeName, fault: Fault) -> Answer<'a, Instant> {
+        self.with(node, move |inner, machine, node| {
+            inner.inject(machine, node, fault)
+        })
+        .boxed()
+    }
+}
+
+/// Removes a lab's nodes from their machines; nodes that somebody else has set up stay.
+///
+/// # Errors
+/// Names every machine that may still have one.
+pub(in crate::infra::provider) fn sweep(place: &Place, events: &Events) -> Result<()> {
+    let remove = |node: &NodeName, machine: &Machine| -> Result<()> {
+        if machine.adopted {
+            return machine.call("forgetting it", "forget").map(drop);
+        }
+        let seen = machine.look()?;
+        match seen.owner == owner(&place.id, node) {
+            true => machine.send("removing its node", &["sweep"], |_| Ok(())),
+            false => Ok(()),
+        }
+    };
+    let left = std::thread::scope(|scope| {
+        let removals = place.machines.iter().map(|(node, address)| {
+            let machine = Machine::new(address, place.adopted.contains(node));
+            let removal = scope.spawn(move || remove(node, &machine));
+            (node, address, removal)
+        });
+        let removals: Vec<_> = removals.collect();
+        let mut left = BTreeMap::new();
+        for (node, address, removal) in removals {
+            let Ok(Err(error)) = removal.join() else {
+                continue;
+            };
+            if place.adopted.contains(node) {
+                events.warn(format!(
+                    "what regent needed on {address} may still be there: {error}"
+                ));
+            } else {
+                left.insert(node.clone(), format!("{address} ({error})"));
+            }
+        }
+        left
+    });
+    match left.is_empty() {
+        true => Ok(()),
+        false => Err(ProviderError::Left(left)),
+    }
+}

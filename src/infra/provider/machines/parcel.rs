@@ -1,0 +1,238 @@
+//! An image of the store on its way to a machine.
+
+use std::fs::{self, File};
+use std::io::{self, Seek as _, SeekFrom};
+use std::process::ChildStdin;
+
+use camino::Utf8Path;
+
+use super::offer::{Offer, Taker};
+use super::{Machine, ProviderError};
+use crate::event::{Events, chain};
+use crate::file::ReadError;
+use crate::plan::NodePlan;
+use crate::sha256::Sha256;
+use crate::store;
+
+type Result<T> = std::result::Result<T, ProviderError>;
+
+/// Sends an image as it is.
+pub(super) fn send_plain(machine: &Machine, name: &str, image: &Utf8Path) -> Result<()> {
+    machine.send("taking an image", &["receive", name, ""], |stdin| {
+        let sent = store::archive(image).stdout(stdin).status()?;
+        match sent.success() {
+            true => Ok(()),
+            false => Err(io::Error::other(format!("tar: {sent}"))),
+        }
+    })
+}
+
+/// One that is packed.
+pub(super) struct Parcel<'a> {
+    pub(super) machine: &'a Machine,
+    pub(super) node: &'a NodePlan,
+    /// What the image is called, here and there.
+    pub(super) name: &'a str,
+    /// Where it is packed.
+    pub(super) path: &'a Utf8Path,
+    /// That, open: it is removed as soon as any machine fails to unpack it.
+    pub(super) file: File,
+    pub(super) events: &'a Events,
+}
+
+impl Parcel<'_> {
+    /// Sends it, and has it unpacked.
+    pub(super) fn send(&self) -> Result<()> {
+        self.bring()?;
+        self.or_pack_anew(self.run("unpacking an image", &["use_up", self.name]))
+    }
+
+    /// Has the machine keep it; its length and its hash. What has come of it before is not sent again, unless that turns out to be something else.
+    fn bring(&self) -> Result<(u64, Sha256)> {
+        let unreadable = |source| ReadError::Io {
+            path: self.path.to_owned(),
+            source,
+        };
+        let bytes = self.file.metadata().map_err(unreadable)?.len();
+        let sha256 = self.from(0).and_then(Sha256::of_all).map_err(unreadable)?;
+        let from = self.begun(&sha256)?.min(bytes);
+        match self.bring_from(from, bytes, &sha256) {
+            // Its power was cut, say, before its disk had all that.
+            Err(_) if from > 0 && matches!(self.begun(&sha256), Ok(0)) => {
+                self.bring_from(0, bytes, &sha256)?;
+            }
+            kept => kept?,
+        }
+        Ok((bytes, sha256))
+    }
+
+    /// How many bytes the machine has of it.
+    fn begun(&self, sha256: &Sha256) -> Result<u64> {
+        let function = format!("begun {sha256}");
+        let said = self.machine.call("looking for an image", &function)?;
+        Ok(said.trim().parse().unwrap_or(0))
+    }
+
+    fn bring_from(&self, from: u64, bytes: u64, sha256: &Sha256) -> Result<()> {
+        let (name, megabytes) = (self.name, (bytes - from) / 1_000_000);
+        self.note(&match from {
+            0 => format!("sending {name}"),
+            _ => format!("sending the last {megabytes} MB of {name}"),
+        });
+        let function = [
+            "keep",
+            &bytes.to_string(),
+            &sha256.to_string(),
+            &from.to_string(),
+        ];
+        let copy = |mut stdin: ChildStdin| io::copy(&mut self.from(from)?, &mut stdin).map(drop);
+        self.machine.send("taking an image", &function, copy)
+    }
+
+    fn from(&self, byte: u64) -> io::Result<&File> {
+        (&self.file).seek(SeekFrom::Start(byte)).map(|_| &self.file)
+    }
+
+    /// Calls a function of the script that may take long.
+    fn run(&self, doing: &'static str, function: &[&str]) -> Result<()> {
+        self.machine.send(doing, function, |_| Ok(()))
+    }
+
+    /// It may be damaged: another try packs it anew.
+    fn or_pack_anew(&self, taken: Result<()>) -> Result<()> {
+        taken.inspect_err(|_| drop(fs::remove_file(self.path)))
+    }
+
+    fn note(&self, text: &str) {
+        self.events.note(format!("{}: {text}", self.node.name));
+    }
+}
+
+impl Taker for Parcel<'_> {
+    type Error = ProviderError;
+
+    fn offer(&self) -> Result<Offer> {
+        let (bytes, sha256) = self.bring()?;
+        let address = self.node.address;
+        self.machine
+            .call("offering an image", &format!("offer {address}"))?;
+        Ok(Offer {
+            by: self.node.name.clone(),
+            address,
+            bytes,
+            sha256,
+        })
+    }
+
+    fn unpack(&self) -> Result<()> {
+        self.or_pack_anew(self.run("unpacking an image", &["open", self.name]))
+    }
+
+    fn withdraw(&self) -> Result<()> {
+        self.machine.call("ending its offer", "withdraw").map(drop)
+    }
+
+    /// Where a firewall is in the way, or something else comes, it is sent after all.
+    fn fetch(&self, offer: &Offer) -> Result<()> {
+        self.note(&format!("fetching {} from {}", self.name, offer.by));
+        let (bytes, sha256) = (offer.bytes.to_string(), offer.sha256.to_string());
+        let function = [
+            "fetch",
+            &bytes,
+            &sha256,
+            &offer.address.to_string(),
+            self.name,
+        ];
+        self.run("fetching an image", &function).or_else(|error| {
+            self.note(&chain(&error));
+            self.send()
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::Write as _;
+    use std::net::TcpListener;
+    use std::process::{Command, Stdio};
+
+    use super::*;
+    use crate::infra::provider::machines::machine::SCRIPT;
+    use crate::skipped;
+
+    /// Whether a machine has an image after it has fetched `handed` for `packed`, and that nothing else is left.
+    fn is_fetched(home: &Utf8Path, packed: &[u8], handed: Vec<u8>) -> bool {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let port = listener.local_addr().unwrap().port();
+        let offer = std::thread::spawn(move || {
+            // The first only looks whether somebody is there.
+            for stream in listener.incoming().take(2) {
+                let _ = stream.unwrap().write_all(&handed);
+            }
+        });
+        fs::create_dir(home).unwrap();
+        let (bytes, sha256) = (packed.len(), Sha256::of(packed));
+        let fetch = format!("home={home} offered={port}; fetch {bytes} {sha256} 127.0.0.1 image");
+        let fetched = Command::new("sh")
+            .args(["-c", SCRIPT, "sh", "eval", &fetch])
+            .output();
+        offer.join().unwrap();
+        let is_fetched = fetched.unwrap().status.success();
+        assert_eq!(home.join("images/image/file").exists(), is_fetched);
+        let mut left = home.read_dir_utf8().unwrap();
+        assert!(!left.any(|file| file.unwrap().file_name().starts_with("packed")));
+        is_fetched
+    }
+
+    /// Another machine may have been taken over, and so may the way from there.
+    #[test]
+    fn nothing_is_unpacked_but_what_regent_has_packed() {
+        let scratch = tempfile::tempdir().unwrap();
+        let scratch = Utf8Path::from_path(scratch.path()).unwrap();
+        let packed = ["ours", "else"].map(|name| {
+            let image = scratch.join("store").join(name);
+            fs::create_dir_all(&image).unwrap();
+            fs::write(image.join("file"), name).unwrap();
+            store::packed(&image).map(|packed| fs::read(packed).unwrap())
+        });
+        let [Ok(ours), Ok(other)] = packed else {
+            return skipped::because("needs zstd");
+        };
+        let is_fetched = |home, handed| is_fetched(&scratch.join(home), &ours, handed);
+        assert!(is_fetched("whole", ours.clone()));
+        assert!(is_fetched("more", [&ours[..], &other].concat()));
+        assert!(!is_fetched("other", other));
+        assert!(!is_fetched("cut", ours[..ours.len() - 1].to_vec()));
+    }
+
+    #[test]
+    fn what_was_cut_off_is_gone_on_with() {
+        let scratch = tempfile::tempdir().unwrap();
+        let home = Utf8Path::from_path(scratch.path()).unwrap();
+        let packed: Vec<u8> = (0..3_000_000_u32).map(|at| (at % 251) as u8).collect();
+        let (bytes, sha256) = (packed.len(), Sha256::of(&packed));
+        // How much is left to go on with.
+        let keep = |from: usize, sent: &[u8]| {
+            let keep =
+                format!("home={home}; (keep {bytes} {sha256} {from}) || true; begun {sha256}");
+            let mut keeping = Command::new("sh");
+            keeping.args(["-c", SCRIPT, "sh", "eval", &keep]);
+            keeping.stdin(Stdio::piped()).stdout(Stdio::piped());
+            let mut keeping = keeping.stderr(Stdio::null()).spawn().unwrap();
+            keeping.stdin.take().unwrap().write_all(sent).unwrap();
+            let said = keeping.wait_with_output().unwrap().stdout;
+            String::from_utf8(said)
+                .unwrap()
+                .trim()
+                .parse::<usize>()
+                .unwrap()
+        };
+        let cut = 1_234_567;
+        assert_eq!(keep(0, &vec![0; cut]), cut);
+        assert_eq!(keep(cut, &packed[cut..]), 0);
+        assert!(!home.join("packed").exists());
+        assert_eq!(keep(0, &packed[..cut]), cut);
+        assert_eq!(keep(cut, &packed[cut..]), 0);
+        assert!(fs::read(home.join("packed")).unwrap() == packed);
+    }
+}

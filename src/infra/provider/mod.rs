@@ -1,0 +1,24 @@
+//! What runs nodes.
+
+mod api;
+mod capabilities;
+mod error;
+mod fault;
+mod identity;
+mod libvirt;
+mod machines;
+#[cfg(test)]
+pub(crate) mod memory;
+mod open;
+
+pub use api::{Answer, Boot, DomainChange, DomainState, NodeMedia, Provider};
+#[allow(unused_imports, reason = "callers are moving to it")]
+pub(crate) use capabilities::Capabilities;
+pub use error::ProviderError;
+pub use fault::{Fault, SLOW_DISK, Strength};
+pub(crate) use fault::{LIMIT, limit};
+pub use libvirt::examine_host;
+pub(crate) use libvirt::{answers, strength_in_a_container};
+pub(crate) use machines::{way_in, way_to_host};
+pub use open::connect;
+pub(crate) use open::sweep;

@@ -1,0 +1,37 @@
+//! From a lab to what runs its nodes.
+
+use std::sync::Arc;
+
+use super::machines::{self, Machines};
+use super::{Provider, ProviderError, libvirt};
+use crate::config::{Connect, Driver};
+use crate::event::Events;
+use crate::infra::lab::{Lab, Place};
+use crate::plan::Plan;
+
+/// Connects to what runs a lab's nodes.
+///
+/// # Errors
+/// When its libvirt does not answer.
+pub async fn connect(
+    lab: &Lab,
+    plan: &Plan,
+    events: &Events,
+) -> Result<Arc<dyn Provider>, ProviderError> {
+    match plan.connect {
+        Connect::Machines => Ok(Arc::new(Machines::new(
+            lab.place(),
+            (!plan.network.cni.is_bridge()).then_some(plan.network.pod_subnet),
+            events,
+        ))),
+        _ => libvirt::connect(lab, plan, events).await,
+    }
+}
+
+/// Removes whatever carries a lab's identifier from where it is not the lab's own.
+pub(crate) fn sweep(place: &Place, driver: Driver, events: &Events) -> Result<(), ProviderError> {
+    match place.uri == Connect::Machines.to_string() {
+        true => machines::sweep(place, events),
+        false => libvirt::sweep(place, driver),
+    }
+}

@@ -1,0 +1,63 @@
+//! The `cluster.yaml` for machines that were looked at. Pure.
+
+use std::net::Ipv4Addr;
+
+use ipnet::Ipv4Net;
+use serde_json::json;
+
+use super::Machine;
+use crate::config::yaml;
+use crate::config::{MachineAddress, SshSpec};
+
+/// Why machines have no file.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum DescribeError {
+    /// They are in several networks; what each has.
+    #[error("the machines share no network: {}", .0.join("; "))]
+    Apart(Vec<String>),
+    /// It could not be written.
+    #[error(transparent)]
+    Yaml(#[from] yaml::Error),
+}
+
+/// Writes the file of a cluster on these machines, of which the first so many are its control plane and its load balancers, at a free address.
+///
+/// # Errors
+/// When they are not in one network.
+pub fn describe(
+    machines: &[Machine],
+    control_plane: usize,
+    endpoint: Ipv4Addr,
+) -> Result<String, DescribeError> {
+    let network = |machine: &Machine| Some(machine.interface.as_ref()?.address.trunc());
+    let cidr: Option<Ipv4Net> = machines.first().and_then(network);
+    if cidr.is_none() || machines.iter().any(|machine| network(machine) != cidr) {
+        let has = |machine: &Machine| format!("{} has {}", machine.host, machine.place());
+        return Err(DescribeError::Apart(machines.iter().map(has).collect()));
+    }
+    let ssh = SshSpec::shared_by(machines.iter().map(|machine| &machine.host.ssh));
+    let mut written = machines.iter().filter_map(|machine| {
+        let address = machine.interface.as_ref()?.address.addr();
+        let login = machine.host.clone();
+        Some(MachineAddress { address, login }.written(&ssh))
+    });
+    let control_plane: Vec<_> = written.by_ref().take(control_plane).collect();
+    let workers = match written.collect::<Vec<_>>() {
+        none if none.is_empty() => json!({ "count": 0 }),
+        some => json!({ "machines": some }),
+    };
+    let load_balancer = json!({ "on": "controlPlane", "address": endpoint });
+    let sections = yaml::sections(&[
+        ("apiVersion", Some(json!("regent/v1"))),
+        ("name", Some(json!("servers"))),
+        ("ssh", (!ssh.is_empty()).then(|| json!(ssh))),
+        ("controlPlane", Some(json!({ "machines": control_plane }))),
+        ("workers", Some(workers)),
+        ("loadBalancer", Some(load_balancer)),
+        ("network", Some(json!({ "cidr": cidr }))),
+    ])?;
+    Ok(format!(
+        "# A cluster on servers that exist. Every key: docs/cluster-yaml.md.\n{sections}"
+    ))
+}

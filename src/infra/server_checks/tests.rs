@@ -1,0 +1,262 @@
+use super::*;
+use crate::config::PodNetwork;
+use crate::plan::Plan;
+use crate::plan::derive::tests::planned;
+
+fn machine(place: u8) -> Machine {
+    Machine {
+        host: format!("root@10.0.0.{place}").parse().unwrap(),
+        name: format!("m{place}"),
+        system: "debian 13".to_owned(),
+        architecture: "x86_64".to_owned(),
+        id: format!("id{place}"),
+        product: String::new(),
+        processors: 2,
+        memory_mib: 2048,
+        swaps: Vec::new(),
+        cgroup: "cgroup2fs".to_owned(),
+        uptime: Duration::from_secs(200_000),
+        outdated: false,
+        address: format!("10.0.0.{place}"),
+        interface: Interface::read(&format!("eth0 10.0.0.{place}/24")),
+        own: true,
+        routed: true,
+        mtu: 1500,
+        modules: Vec::new(),
+        forwards: true,
+        drops: false,
+        unfiltered: Vec::new(),
+        containers: Vec::new(),
+        containerd: None,
+        cri: true,
+        resolver: None,
+        resolves: true,
+        ports: Vec::new(),
+        open: Default::default(),
+        kubernetes: Vec::new(),
+        free_mib: 20 << 10,
+        sync: Some(Duration::from_micros(1200)),
+        skew: Duration::ZERO,
+        lost: Vec::new(),
+        unpinged: Vec::new(),
+        reached: true,
+    }
+}
+
+fn seen(machines: Vec<Machine>) -> Seen {
+    Seen {
+        machines,
+        closed: Vec::new(),
+    }
+}
+
+fn told(findings: Vec<Finding>) -> Vec<String> {
+    let told = findings
+        .into_iter()
+        .map(|Finding { subject, state }| match state {
+            State::Fine { what } => format!("{subject} is fine: {what}"),
+            State::Doubtful { what, mend } | State::Missing { what, mend } => {
+                format!("{subject}: {what}; {mend}")
+            }
+        });
+    told.collect()
+}
+
+/// A control-plane node and a worker.
+fn plan() -> Plan {
+    planned(|spec| {
+        spec.control_plane.machines = vec!["root@10.0.0.1".parse().unwrap()];
+        spec.workers.machines = vec!["root@10.0.0.2".parse().unwrap()];
+        (spec.control_plane.count, spec.workers.count) = (1, 1);
+    })
+}
+
+/// What a node of regent's brings itself is not asked of its machine.
+#[test]
+fn what_is_in_the_way_of_a_node_is_told_and_what_speaks_against_it() {
+    type Spoil = fn(&mut Machine);
+    let spoilt = |place: usize, spoil: Spoil, plan: &Plan| {
+        let mut machines = vec![machine(1), machine(2)];
+        spoil(&mut machines[place]);
+        told(obstacles(&seen(machines), plan))
+    };
+    let plan = plan();
+    let of_kubeadm: [Spoil; 5] = [
+        |m| m.swaps = vec!["/dev/sda2".to_owned()],
+        |m| m.name = "m2".to_owned(),
+        |m| m.containerd = Some("1.7.24".to_owned()),
+        |m| m.cgroup = "tmpfs".to_owned(),
+        |m| m.resolves = false,
+    ];
+    for spoil in of_kubeadm {
+        assert_eq!(spoilt(0, spoil, &plan), [""; 0]);
+    }
+    let wrong: [(Spoil, &str); 8] = [
+        (|m| m.architecture = "aarch64".to_owned(), "are aarch64"),
+        (|m| m.free_mib = 5 << 10, "5120 MiB left"),
+        (|m| m.ports = vec!["6443".to_owned()], "port 6443"),
+        (|m| m.own = false, "none of its interfaces has 10.0.0.2"),
+        (|m| m.routed = false, "no default route"),
+        (|m| m.drops = true, "its firewall drops"),
+        (|m| m.containers = vec!["veth1".to_owned()], "cni0 (veth1)"),
+        (|m| m.outdated = true, "has run for 2 days"),
+    ];
+    for (spoil, word) in wrong {
+        let told = spoilt(1, spoil, &plan);
+        assert!(
+            matches!(&*told, [only] if only.starts_with("root@10.0.0.2: ") && only.contains(word)),
+            "{word}: {told:?}"
+        );
+    }
+    // A worker may be small and slow.
+    let slow: Spoil = |m| (m.processors, m.sync) = (1, Some(Duration::from_millis(45)));
+    let counts = [0, 1].map(|place| spoilt(place, slow, &plan).len());
+    assert_eq!(counts, [2, 0]);
+    // Another network for pods has a bridge of its own, or none.
+    let mut other = plan;
+    other.network.cni = PodNetwork::None;
+    let bridged: Spoil = |m| (m.drops, m.containers) = (true, vec!["veth1".to_owned()]);
+    assert_eq!(spoilt(1, bridged, &other), [""; 0]);
+    let guests: Spoil = |m| (m.drops, m.unfiltered) = (true, vec!["br0".to_owned()]);
+    assert!(spoilt(1, guests, &other)[0].contains("what passes br0"));
+}
+
+/// `up` refused servers whose firewalls have just the ports that Kubernetes' own table names.
+#[test]
+fn a_firewall_may_close_what_nobody_asks_for() {
+    let lost = |place: u8, ports: &[&str]| {
+        let peer = Peer {
+            address: format!("10.0.0.{}", 3 - place),
+            ports: ports.iter().map(|port| (*port).to_owned()).collect(),
+            packets: false,
+        };
+        let mut machines = vec![machine(1), machine(2)];
+        machines[usize::from(place) - 1].lost = vec![peer];
+        told(obstacles(&seen(machines), &plan()))
+    };
+    assert_eq!(lost(2, &["2379", "2380", "10250"]), [""; 0]);
+    assert_eq!(lost(1, &["2379", "2380", "6443"]), [""; 0]);
+    for (place, port) in [(2, "6443"), (1, "10250")] {
+        let told = lost(place, &["2379", port]);
+        let wanted = format!("root@10.0.0.{} on port {port};", 3 - place);
+        assert!(
+            matches!(&*told, [only] if only.contains(&wanted)),
+            "{told:?}"
+        );
+    }
+    // Nor does regent ask a worker for etcd or the API.
+    let reached = |place: u8| {
+        let mut machines = vec![machine(1), machine(2)];
+        machines[usize::from(place) - 1].reached = false;
+        told(obstacles(&seen(machines), &plan()))
+    };
+    assert_eq!(reached(2), [""; 0]);
+    assert!(matches!(&*reached(1), [only] if only.contains("does not reach it at 10.0.0.1")));
+}
+
+/// It is one finding among the others'.
+#[test]
+fn who_cannot_be_logged_in_to_keeps_nobody_from_being_looked_at() {
+    let seen = Seen {
+        machines: vec![machine(1)],
+        closed: vec![("root@10.0.0.2".to_owned(), "Permission denied".to_owned())],
+    };
+    let examined = told(examine(&seen));
+    assert_eq!(examined.len(), 2, "{examined:?}");
+    let closed = "root@10.0.0.2: it cannot be looked at: Permission denied";
+    assert!(examined[0].starts_with(closed), "{examined:?}");
+    assert_eq!(told(obstacles(&seen, &plan())), examined[..1]);
+}
+
+#[test]
+fn each_thing_that_is_wrong_is_named_with_what_mends_it() {
+    let pair = || vec![machine(1), machine(2)];
+    let told = |machines| told(examine(&seen(machines)));
+    let fine = "root@10.0.0.1 is fine: debian 13, 2 processors, 2048 MiB, 10.0.0.1, up for 2 days, writes on its disk after 1.2 ms";
+    assert_eq!(told(pair())[0], fine);
+    type Spoil = fn(&mut Machine);
+    let wrong: [(Spoil, &str); 21] = [
+        (|m| m.system = "debian 11".to_owned(), "it has debian 11"),
+        (|m| m.cgroup = "tmpfs".to_owned(), "cgroup v1"),
+        (
+            |m| m.swaps = vec!["/dev/sda2".to_owned()],
+            "it swaps (/dev/sda2)",
+        ),
+        (|m| m.modules.push("overlay".into()), "modprobe overlay"),
+        (|m| m.forwards = false, "ip_forward=1"),
+        (|m| m.outdated = true, "has run for 2 days"),
+        (
+            |m| m.containerd = Some("1.7.24~ds1".to_owned()),
+            "containerd 1.7.24~ds1",
+        ),
+        (|m| m.cri = false, "containerd config default"),
+        (|m| m.resolves = false, "registry.k8s.io"),
+        (|m| m.routed = false, "ip route add default"),
+        (|m| m.processors = 1, "1 processors"),
+        (|m| m.memory_mib = 900, "900 MiB"),
+        (|m| m.free_mib = 100, "100 MiB left"),
+        (|m| m.sync = Some(Duration::from_millis(45)), "takes 45 ms"),
+        (|m| m.ports = vec!["6443".to_owned()], "port 6443"),
+        (
+            |m| m.kubernetes = vec!["/etc/kubernetes/kubelet.conf".to_owned()],
+            "kubeadm reset",
+        ),
+        (
+            |m| m.kubernetes = vec!["/var/lib/etcd/member".to_owned()],
+            "rm -r /var/lib/etcd/member",
+        ),
+        (|m| m.skew = Duration::from_secs(90), "differ by 90 s"),
+        (
+            |m| m.name = "m2".to_owned(),
+            "root@10.0.0.1 and root@10.0.0.2 have the same host name, m2",
+        ),
+        (|m| m.id = "id2".to_owned(), "have the same machine-id"),
+        (
+            |m| {
+                m.lost = vec![Peer {
+                    address: "10.0.0.2".to_owned(),
+                    ports: vec!["2379".to_owned(), "2380".to_owned()],
+                    packets: true,
+                }];
+            },
+            "does not reach root@10.0.0.2 on port 2379, 2380",
+        ),
+    ];
+    for (spoil, word) in wrong {
+        let mut machines = pair();
+        spoil(&mut machines[0]);
+        let told = told(machines);
+        assert!(
+            told.iter().any(|line| line.contains(word)),
+            "{word}: {told:?}"
+        );
+    }
+}
+
+#[test]
+fn machines_get_a_file_that_leads_to_them_as_they_were_reached() {
+    let mut machines: Vec<_> = (1..=4).map(machine).collect();
+    machines[1].host = "admin@server2.example.org:2222".parse().unwrap();
+    for machine in &mut machines {
+        machine.host.ssh.key = Some("/keys/prod".into());
+    }
+    let endpoint = "10.0.0.10".parse().unwrap();
+    let text = describe(&machines, 3, endpoint).unwrap();
+    let spec = crate::config::load(&text, "", &Default::default())
+        .unwrap()
+        .spec;
+    let named = spec
+        .control_plane
+        .machines
+        .iter()
+        .chain(&spec.workers.machines);
+    let logins = named.map(|machine| machine.reached(&spec.ssh).login);
+    assert!(logins.eq(machines.iter().map(|machine| machine.host.clone())));
+    insta::with_settings!({snapshot_path => concat!(env!("CARGO_MANIFEST_DIR"), "/snapshots"), prepend_module_to_snapshot => false, omit_expression => true}, {
+        insta::assert_snapshot!("servers", text);
+    });
+
+    machines[3].interface = Interface::read("eth0 10.0.1.4/24");
+    let apart = describe(&machines, 3, endpoint).unwrap_err().to_string();
+    assert!(apart.ends_with("has 10.0.1.4/24 on eth0"), "{apart}");
+}

@@ -1,0 +1,147 @@
+//! What the recipe and a verification work on: a plan, and the running parts that stand for it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use camino::Utf8PathBuf;
+use tokio_util::sync::CancellationToken;
+
+use crate::event::Events;
+use crate::infra::lab::Lab;
+use crate::infra::node::{Node, NodeError};
+use crate::infra::provider::{self, Provider, ProviderError};
+use crate::name::NodeName;
+use crate::plan::{NodePlan, Plan};
+
+/// A lab whose nodes can be reached. Cheap to clone, except for the plan.
+#[derive(Debug, Clone)]
+pub struct Site {
+    /// What was planned.
+    pub plan: Plan,
+    /// Where it runs.
+    pub lab: Arc<Lab>,
+    /// What runs the nodes.
+    pub provider: Arc<dyn Provider>,
+    /// Every node of the plan, of the one that the cluster was last brought to, and of one that it was on its way to.
+    pub nodes: BTreeMap<NodeName, Node>,
+    /// What the nodes are made of, for the evidence: name and store path of every derivation that counts.
+    pub parts: Vec<(String, Utf8PathBuf)>,
+    /// Where progress goes.
+    pub events: Events,
+    /// Cancelled when somebody wants what is being done to end early, and cleanly.
+    pub interrupt: CancellationToken,
+    /// What the user allows this operation in spite of the preflight.
+    pub overrides: Overrides,
+}
+
+/// The user's overrides of the preflight. By default there are none.
+#[derive(Debug, Clone, Default)]
+pub struct Overrides {
+    /// Data that may be deleted with its node: `NODE:/PATH`, `pv/NAME` or `pod/NAMESPACE/NAME`.
+    pub discard: BTreeSet<String>,
+    /// Checks whose findings are ignored.
+    pub skip: BTreeSet<SkippableCheck>,
+}
+
+/// A preflight check that the user can skip. The data check is not one of them.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub enum SkippableCheck {
+    /// PodDisruptionBudgets that block a drain.
+    Budgets,
+    /// Admission webhooks and policies.
+    Admission,
+    /// Files and addresses that flags name.
+    Flags,
+    /// Programs that adopted nodes need.
+    Tools,
+}
+
+/// Why a site could not be opened.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum SiteError {
+    /// The lab's libvirt did not answer.
+    #[error(transparent)]
+    Provider(#[from] ProviderError),
+    /// A node's key is of no use.
+    #[error(transparent)]
+    Node(#[from] NodeError),
+    /// The lab was made for a plan without this node.
+    #[error("the lab has no host key for {0}")]
+    NoHostKey(NodeName),
+}
+
+impl Site {
+    /// Connects to the lab's libvirt and describes every node of the plan; no node need be there yet. Runs on the
+    /// lab's runtime.
+    ///
+    /// # Errors
+    /// When libvirt does not answer, or the lab's secrets do not fit the plan.
+    pub async fn open(
+        plan: Plan,
+        lab: Arc<Lab>,
+        parts: Vec<(String, Utf8PathBuf)>,
+        events: Events,
+    ) -> Result<Self, SiteError> {
+        let provider = provider::connect(&lab, &plan, &events).await?;
+        let secrets = lab.secrets();
+        let mut nodes = BTreeMap::new();
+        let recorded = lab.record();
+        // An `up` that was killed early has recorded nodes that have no key yet.
+        let recorded = recorded
+            .nodes()
+            .filter(|node| secrets.hosts.contains_key(&node.name));
+        for NodePlan {
+            name,
+            address,
+            machine,
+            adopted,
+            ..
+        } in recorded.chain(&plan.nodes)
+        {
+            let host = secrets
+                .hosts
+                .get(name)
+                .ok_or_else(|| SiteError::NoHostKey(name.clone()))?;
+            let node = match machine {
+                None => Node::new(name, *address, &secrets.client, host)?,
+                Some(machine) => {
+                    let way = match adopted {
+                        true => provider::way_to_host(machine, host, &secrets.client),
+                        false => provider::way_in(machine),
+                    };
+                    Node::through(way, name, *address, &secrets.client, host)?
+                }
+            };
+            nodes.insert(name.clone(), node);
+        }
+        Ok(Self {
+            plan,
+            lab,
+            provider,
+            nodes,
+            parts,
+            events,
+            interrupt: CancellationToken::new(),
+            overrides: Overrides::default(),
+        })
+    }
+
+    /// Returns the node of that name, if one of the plans has it.
+    pub fn node(&self, name: &NodeName) -> Option<&Node> {
+        self.nodes.get(name)
+    }
+
+    /// Returns the path of the administrator's kubeconfig, whose server is the control plane endpoint.
+    pub fn kubeconfig(&self) -> Utf8PathBuf {
+        self.lab.paths().kubeconfig()
+    }
+
+    /// The same with a plan that lacks some nodes. They can still be reached, so that they can be taken out.
+    pub fn without(&self, nodes: &[NodeName]) -> Self {
+        let mut site = self.clone();
+        site.plan.nodes.retain(|kept| !nodes.contains(&kept.name));
+        site
+    }
+}

@@ -1,0 +1,396 @@
+//! From the wish to the plan.
+
+use std::net::Ipv4Addr;
+
+use ipnet::Ipv4Net;
+
+use super::identity::{self, MacAddresses};
+use crate::config::{
+    BalancerNodes, ClusterSpec, Driver, Endpoint, MachineSpec, Memory, SecretsCipher, layout,
+};
+use crate::name::NodeName;
+use crate::plan::render;
+use crate::plan::render::network::ROUTES;
+use crate::plan::{
+    BackupPlan, EtcdClient, ExistingEtcd, ImageArchive, NetworkPlan, NodePlan, NodeRole, PATCHES,
+    Plan, PlannedFile,
+};
+
+/// What a role's nodes are called, and where the first of them stands in the nodes' range and in the pod range.
+struct Places {
+    prefix: &'static str,
+    address: u32,
+    pods: Option<u32>,
+}
+
+fn places(role: NodeRole) -> Places {
+    let (prefix, address, pods) = match role {
+        NodeRole::LoadBalancer => ("lb", layout::FIRST_LOAD_BALANCER_HOST, None),
+        NodeRole::Etcd => ("e", layout::FIRST_ETCD_HOST, None),
+        NodeRole::ControlPlane => (
+            "m",
+            layout::FIRST_CONTROL_PLANE_HOST,
+            Some(layout::FIRST_CONTROL_PLANE_SUBNET),
+        ),
+        NodeRole::Worker => (
+            "w",
+            layout::FIRST_WORKER_HOST,
+            Some(layout::FIRST_WORKER_SUBNET),
+        ),
+    };
+    Places {
+        prefix,
+        address,
+        pods,
+    }
+}
+
+/// What stands beside a cluster's file and belongs to it: name and text, in the order of the names.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct ReferencedFiles {
+    /// The manifests.
+    pub manifests: Vec<(String, String)>,
+    /// kubeadm's patches.
+    pub patches: Vec<(String, String)>,
+    /// Archives of images.
+    pub images: Vec<ImageArchive>,
+    /// What clients of an etcd that exists show it.
+    pub etcd_client: Option<EtcdClient>,
+}
+
+#[cfg(test)]
+impl ReferencedFiles {
+    /// Nothing but a client's certificate, by its SHA-256.
+    pub(crate) fn etcd_client(certificate: &str) -> Self {
+        Self {
+            etcd_client: Some(EtcdClient {
+                certificate: certificate.to_owned(),
+                files: None,
+            }),
+            ..Self::default()
+        }
+    }
+}
+
+/// Derives the plan of a valid spec, for the driver that was chosen and what was found beside the file. The same
+/// arguments give the same plan, always and everywhere.
+///
+/// What belongs to a node follows from its cluster's name, its role and its number alone, so adding a node changes
+/// nothing of another but the two files that must name it: `/etc/hosts` and `10-lab.network`, which routes to its pods. A further
+/// control-plane node also stands in the load balancers' `haproxy.cfg`.
+pub fn plan(spec: &ClusterSpec, driver: Driver, beside: ReferencedFiles) -> Plan {
+    let mut macs = MacAddresses::default();
+    let network = network(spec, &mut macs);
+    let load_balancer = &spec.load_balancer;
+    let control_plane = &spec.control_plane;
+    let (workers, etcd) = (&spec.workers, &spec.etcd.external);
+    let mut nodes = Vec::new();
+    for (role, count, memory, cpus) in [
+        (
+            NodeRole::LoadBalancer,
+            spec.load_balancer_nodes(),
+            load_balancer.memory,
+            load_balancer.cpus,
+        ),
+        (NodeRole::Etcd, spec.etcd_nodes(), etcd.memory, etcd.cpus),
+        (
+            NodeRole::ControlPlane,
+            control_plane.count,
+            control_plane.memory,
+            control_plane.cpus,
+        ),
+        (
+            NodeRole::Worker,
+            workers.count,
+            workers.memory,
+            workers.cpus,
+        ),
+    ] {
+        for member in members(spec, role, count) {
+            nodes.push(node(spec, &mut macs, role, member, (memory, cpus)));
+        }
+    }
+    let mut plan = Plan {
+        cluster: spec.name.clone(),
+        kubernetes: spec.kubernetes,
+        upgrade: spec.upgrade.strategy,
+        endpoint: control_plane.endpoint,
+        tuning: spec.load_balancer.tuning,
+        certificates: spec.certificates,
+        driver,
+        connect: spec.connect(),
+        network,
+        nodes,
+        existing_etcd: (!etcd.endpoints.is_empty()).then(|| ExistingEtcd {
+            endpoints: etcd.endpoints.clone(),
+            client: beside.etcd_client,
+        }),
+        extra_sans: spec.network.extra_sans.clone(),
+        extra_args: spec.kubeadm.extra_args.clone(),
+        patches: beside.patches,
+        images: beside.images,
+        backup: backup(spec),
+        manifests: beside.manifests,
+        workers_at_once: spec.workers.max_unavailable,
+        drain_timeout: spec.drain_timeout,
+        verify_labels: spec.verify.labels.clone(),
+        budgets: spec.budgets,
+    };
+    for node in &mut plan.nodes {
+        let (labels, taints) = match node.role {
+            NodeRole::LoadBalancer | NodeRole::Etcd => continue,
+            NodeRole::ControlPlane => (&control_plane.labels, &control_plane.taints),
+            NodeRole::Worker => (&workers.labels, &workers.taints),
+        };
+        let own = std::mem::replace(&mut node.labels, labels.clone());
+        node.labels.extend(own);
+        node.taints.clone_from(taints);
+    }
+    complete(&mut plan);
+    plan
+}
+
+/// Gives every node what follows from all else in the plan: its files, and the fingerprint of its settings.
+pub(super) fn complete(plan: &mut Plan) {
+    let follows = |node| (node_files(plan, node), plan.settings(node));
+    let follows: Vec<_> = plan.nodes.iter().map(follows).collect();
+    for (node, (files, settings)) in plan.nodes.iter_mut().zip(follows) {
+        (node.files, node.settings) = (files, settings);
+    }
+}
+
+fn backup(spec: &ClusterSpec) -> Option<BackupPlan> {
+    let backup = &spec.backup;
+    Some(BackupPlan {
+        recipient: backup.recipient.clone()?,
+        every: backup.every,
+        keep: backup.keep,
+        to: backup.to.clone(),
+    })
+}
+
+fn network(spec: &ClusterSpec, macs: &mut MacAddresses) -> NetworkPlan {
+    let cidr = spec.network.cidr.trunc();
+    let endpoint = match spec.control_plane.endpoint {
+        Endpoint::LoadBalancer => {
+            let balancer = &spec.load_balancer;
+            let given = balancer.external.or(balancer.address);
+            given.unwrap_or_else(|| host(cidr, layout::VIRTUAL_IP_HOST))
+        }
+        Endpoint::None => {
+            let own = || {
+                let nodes = members(spec, NodeRole::ControlPlane, spec.control_plane.count);
+                nodes.map(|node| node.address)
+            };
+            // Of several the file says whose.
+            let named = own().find(|address| spec.load_balancer.address == Some(*address));
+            let first = named.or_else(|| own().next());
+            first.unwrap_or(Ipv4Addr::UNSPECIFIED)
+        }
+    };
+    let (name, bridge, uuid, mac) = identity::network(&spec.name, macs);
+    NetworkPlan {
+        name,
+        bridge,
+        uuid,
+        mac,
+        cidr,
+        gateway: host(cidr, layout::GATEWAY_HOST),
+        endpoint,
+        endpoint_called: spec.load_balancer.name.clone(),
+        stands_in: false,
+        pod_subnet: spec.network.pod_subnet.trunc(),
+        service_subnet: spec.network.service_subnet.trunc(),
+        dns_domain: spec.network.dns_domain.clone(),
+        cni: spec.network.cni,
+    }
+}
+
+/// The machines that exist for a role; none where they are made.
+fn machines(spec: &ClusterSpec, role: NodeRole) -> &[MachineSpec] {
+    match role {
+        NodeRole::LoadBalancer => &spec.load_balancer.machines,
+        NodeRole::Etcd => &[],
+        NodeRole::ControlPlane => &spec.control_plane.machines,
+        NodeRole::Worker => &spec.workers.machines,
+    }
+}
+
+/// The nodes of a role that somebody else has set up, by their names.
+fn adopted(spec: &ClusterSpec, role: NodeRole) -> impl Iterator<Item = (&NodeName, &MachineSpec)> {
+    let adopted = match role {
+        NodeRole::ControlPlane => Some(&spec.control_plane.adopted),
+        NodeRole::Worker => Some(&spec.workers.adopted),
+        NodeRole::LoadBalancer | NodeRole::Etcd => None,
+    };
+    adopted.into_iter().flatten()
+}
+
+/// One of a role's nodes: who it is, and where.
+struct Member {
+    name: NodeName,
+    number: u8,
+    address: Ipv4Addr,
+    machine: Option<MachineSpec>,
+}
+
+/// The nodes of a role: first those that somebody else has set up.
+fn members(spec: &ClusterSpec, role: NodeRole, count: u8) -> impl Iterator<Item = Member> {
+    let adopted = adopted(spec, role).map(|(name, machine)| Member {
+        name: name.clone(),
+        number: 0,
+        address: machine.address,
+        machine: Some(machine.clone()),
+    });
+    let own = (1..=count).map(move |number| member(spec, role, number));
+    adopted.chain(own).take(count.into())
+}
+
+/// A node that regent names.
+fn member(spec: &ClusterSpec, role: NodeRole, number: u8) -> Member {
+    let Places {
+        prefix, address, ..
+    } = places(role);
+    let index = number - 1;
+    #[expect(
+        clippy::expect_used,
+        reason = "a letter or two and a number of at most three digits are a node name"
+    )]
+    let name = format!("{prefix}{number}")
+        .parse()
+        .expect("a letter and digits");
+    let machine = machines(spec, role).get(usize::from(index));
+    let own = || host(spec.network.cidr, address + u32::from(index));
+    Member {
+        name,
+        number,
+        address: machine.map_or_else(own, |machine| machine.address),
+        machine: machine.cloned(),
+    }
+}
+
+fn node(
+    spec: &ClusterSpec,
+    macs: &mut MacAddresses,
+    role: NodeRole,
+    member: Member,
+    (memory, cpus): (Memory, u8),
+) -> NodePlan {
+    let Member {
+        name,
+        number,
+        address,
+        machine,
+    } = member;
+    let adopted = number == 0;
+    let own_pods = places(role)
+        .pods
+        .filter(|_| !adopted && spec.network.cni.is_bridge());
+    let (domain, uuid, mac) = identity::node(&spec.name, &name, macs);
+    NodePlan {
+        domain,
+        role,
+        external_etcd: role == NodeRole::ControlPlane && !spec.etcd.is_stacked(),
+        secrets: match role {
+            NodeRole::ControlPlane => spec.encryption.secrets,
+            _ => SecretsCipher::None,
+        },
+        balancer: role == NodeRole::ControlPlane
+            && spec.load_balancer.on == BalancerNodes::ControlPlane
+            && !adopted,
+        number,
+        uuid,
+        mac,
+        address,
+        machine: machine.as_ref().map(|machine| machine.reached(&spec.ssh)),
+        adopted,
+        pod_subnet: own_pods
+            .map(|first| pods(spec.network.pod_subnet, first + u32::from(number - 1))),
+        memory,
+        cpus,
+        labels: machine.map(|machine| machine.labels).unwrap_or_default(),
+        taints: Vec::new(),
+        settings: String::new(),
+        files: Vec::new(),
+        name,
+    }
+}
+
+/// Returns the `n`-th address of a range. A valid spec's range is large enough.
+pub(super) fn host(range: Ipv4Net, n: u32) -> Ipv4Addr {
+    Ipv4Addr::from_bits(range.network().to_bits().wrapping_add(n))
+}
+
+/// Returns the `n`-th /24 of a range, from 0. A valid spec's range is large enough.
+pub(super) fn pods(range: Ipv4Net, n: u32) -> Ipv4Net {
+    Ipv4Net::new_assert(host(range, n << 8), 24)
+}
+
+fn node_files(plan: &Plan, node: &NodePlan) -> Vec<PlannedFile> {
+    if node.adopted {
+        return Vec::new();
+    }
+    let file = |path: &str, content: String| PlannedFile {
+        path: path.into(),
+        mode: 0o644,
+        content,
+    };
+    let mut files = vec![file("/etc/hosts", render::network::hosts(plan))];
+    if node.balances() {
+        let config = render::haproxy::config(plan);
+        files.push(file("/etc/haproxy/haproxy.cfg", config));
+        let config = render::keepalived::config(plan, node);
+        files.push(file("/etc/keepalived/keepalived.conf", config));
+    }
+    if node.balances() && node.joins() {
+        let [path, text] = render::network::ENDPOINT_SYSCTL;
+        files.push(file(path, text.to_owned()));
+    }
+    if let Some(subnet) = node.pod_subnet {
+        let conflist = render::cni::conflist(subnet);
+        // containerd takes the first by name, and a backup's data brings somebody's own for a moment, Multus's as `00-multus.conf`.
+        let path = match plan.network.stands_in {
+            true => "/etc/cni/net.d/00-0-regent.conflist",
+            false => "/etc/cni/net.d/10-regent.conflist",
+        };
+        files.push(file(path, conflist));
+    }
+    if let (Some(backup), NodeRole::ControlPlane) = (&plan.backup, node.role) {
+        let [script, service, timer] = render::backup::FILES;
+        let own = plan.control_plane().filter(|node| !node.adopted);
+        let own: Vec<_> = own.map(|node| node.address).collect();
+        files.push(PlannedFile {
+            mode: 0o755,
+            ..file(script, render::backup::script(&plan.cluster, &own, backup))
+        });
+        files.push(file(service, render::backup::service()));
+        files.push(file(timer, render::backup::timer(backup)));
+    }
+    let [config, environment, runtime] = render::kubelet::FILES;
+    let without_network = node.joins() && !plan.network.cni.is_bridge();
+    if without_network || node.role == NodeRole::Etcd {
+        files.push(file(runtime, render::kubelet::runtime()));
+    }
+    if node.role == NodeRole::Etcd {
+        files.push(file(config, render::kubelet::config(plan)));
+        files.push(file(environment, render::kubelet::environment()));
+    }
+    if node.role != NodeRole::LoadBalancer {
+        let patches = plan.patches.iter().map(|(name, text)| PlannedFile {
+            mode: 0o600,
+            ..file(&format!("{PATCHES}/{name}"), text.clone())
+        });
+        files.extend(patches);
+    }
+    match node.machine {
+        // It has its own address and name servers.
+        Some(_) => files.push(file(ROUTES, render::network::routes(plan, node))),
+        None => {
+            files.push(file("/etc/resolv.conf", render::network::resolver(plan)));
+            let interface = render::network::interface(plan, node);
+            files.push(file("/etc/systemd/network/10-lab.network", interface));
+        }
+    }
+    files.sort_by(|a, b| a.path.cmp(&b.path));
+    files
+}

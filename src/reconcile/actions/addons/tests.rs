@@ -1,0 +1,165 @@
+use super::*;
+use crate::config::Taint;
+use crate::plan::derive::tests::planned;
+use crate::reconcile::operations::upgrade::tests::of;
+
+/// As kubeadm 1.37 makes it.
+const COREFILE: &str = "\
+.:53 {
+    errors
+    health {
+       lameduck 5s
+    }
+    ready
+    kubernetes cluster.local in-addr.arpa ip6.arpa {
+       pods insecure
+       fallthrough in-addr.arpa ip6.arpa
+       ttl 30
+    }
+    prometheus :9153
+    forward . /etc/resolv.conf {
+       max_concurrent 1000
+    }
+    cache 30 {
+       disable success cluster.local
+       disable denial cluster.local
+    }
+    loop
+    reload
+    loadbalance
+}
+";
+
+fn node(name: &str, range: Option<&str>) -> NodeStatus {
+    NodeStatus {
+        name: name.to_owned(),
+        pod_cidr: range.map(str::to_owned),
+        ..NodeStatus::default()
+    }
+}
+
+#[test]
+fn addons_follow_the_version_and_somebody_s_own_stay() {
+    let plan = of("1.36");
+    let addons = |coredns: &str, proxy: &str| {
+        let images = [(COREDNS, coredns), (PROXY, proxy)];
+        images
+            .map(|(addon, image)| (addon.to_owned(), image.to_owned()))
+            .into()
+    };
+    let proxy = format!("registry.k8s.io/kube-proxy:v{}", plan.kubernetes);
+    let own = "example.com/coredns:v1";
+    let found = outdated(&plan, &addons(own, "registry.k8s.io/kube-proxy:v1.35.4"));
+    assert_eq!(found, [(PROXY.to_owned(), proxy.clone())].into());
+    let dns = "registry.k8s.io/coredns/coredns:v1.13.1";
+    let found = outdated(&plan, &addons(dns, &proxy));
+    assert_eq!(found.keys().collect::<Vec<_>>(), [COREDNS]);
+    assert_ne!(found[COREDNS], dns);
+}
+
+/// A name outside was answered after 2 s, and an address outside with an error.
+#[test]
+fn case_dns_outside() {
+    let text = without_outside(COREFILE).unwrap();
+    let changed: Vec<_> = text.lines().skip(6).take(6).collect();
+    let expected = [
+        "    kubernetes cluster.local in-addr.arpa ip6.arpa . {",
+        "       pods insecure",
+        "       ttl 30",
+        "    }",
+        "    prometheus :9153",
+        "    cache 30 {",
+    ];
+    assert_eq!(changed, expected);
+    assert_eq!(without_outside(&text), None);
+    let own = COREFILE.replace("/etc/resolv.conf", "198.18.0.1");
+    assert_eq!(without_outside(&own), None);
+}
+
+/// Both replicas were on the node that was cut: no answer for 31 s.
+#[test]
+fn case_dns() {
+    let taint = |value: &str| Taint {
+        key: "dedicated".to_owned(),
+        value: value.to_owned(),
+        effect: "NoExecute".to_owned(),
+    };
+    let plan = planned(|spec| {
+        spec.control_plane.taints = vec![taint("a")];
+        spec.workers.taints = vec![taint("b")];
+    });
+    let patch = deployment(&plan, 0);
+    assert_eq!(patch["spec"]["replicas"], 5);
+    let tolerations = patch["spec"]["template"]["spec"]["tolerations"].as_array();
+    let tolerations = tolerations.unwrap();
+    assert_eq!(tolerations.len(), 3, "{tolerations:?}");
+    assert_eq!(tolerations[2]["key"], "dedicated");
+    let affinity = &patch["spec"]["template"]["spec"]["affinity"]["podAntiAffinity"];
+    let rule = &affinity["requiredDuringSchedulingIgnoredDuringExecution"][0];
+    assert_eq!(rule["topologyKey"], "kubernetes.io/hostname");
+}
+
+#[test]
+fn autoscaled_pods_wait_for_a_second_node_only_where_there_is_one() {
+    let plan = planned(|_| {});
+    for (open, nodes) in [(5, 2), (2, 2), (1, 1), (0, 1)] {
+        let pod = &autoscaled(&plan, open, 2)["spec"]["template"]["spec"];
+        assert_eq!(pod["topologySpreadConstraints"][0]["minDomains"], nodes);
+    }
+}
+
+#[test]
+fn an_autoscaler_s_number_stays_unless_it_is_none() {
+    let replicas = |wanted| autoscaled(&planned(|_| {}), 3, wanted)["spec"]["replicas"].as_i64();
+    assert_eq!([0, 1, 7].map(replicas), [Some(1), None, None]);
+}
+
+/// They kept CoreDNS from ever being complete.
+#[test]
+fn nodes_that_somebody_has_closed_are_not_waited_for() {
+    let plan = planned(|_| {});
+    let tainted = |name: &str, taint: &str| NodeStatus {
+        taints: vec![taint.to_owned()],
+        ..node(name, None)
+    };
+    let nodes = [
+        tainted("m1", "node-role.kubernetes.io/control-plane=:NoSchedule"),
+        tainted("m2", "node.kubernetes.io/unreachable=:NoExecute"),
+        tainted("w1", "nvidia.com/gpu=present:NoSchedule"),
+        NodeStatus {
+            unschedulable: true,
+            ..node("w2", None)
+        },
+        tainted("stranger", "a=b:NoSchedule"),
+    ];
+    let closed = |plan: &Plan| -> Vec<String> {
+        closed(plan, &nodes).map(|node| node.name.clone()).collect()
+    };
+    assert_eq!(closed(&plan), ["w1", "w2"]);
+    let patch = deployment(&plan, 2);
+    let unavailable = &patch["spec"]["strategy"]["rollingUpdate"]["maxUnavailable"];
+    assert_eq!(*unavailable, 3);
+    assert!(patch["spec"]["template"]["spec"]["tolerations"].is_null());
+    let taint = Taint {
+        key: "nvidia.com/gpu".to_owned(),
+        value: "present".to_owned(),
+        effect: "NoSchedule".to_owned(),
+    };
+    let tainted = planned(|spec| spec.workers.taints = vec![taint]);
+    assert_eq!(closed(&tainted), ["w2"]);
+}
+
+/// kubeadm-config names a range of pods, and no node had one.
+#[test]
+fn case_e2e() {
+    let plan = planned(|_| {});
+    let nodes = [
+        node("m1", None),
+        node("w1", None),
+        node("w2", Some("10.244.17.0/24")),
+        node("stranger", None),
+    ];
+    let expected = [("m1", "10.244.0.0/24"), ("w1", "10.244.16.0/24")];
+    let expected = expected.map(|(node, range)| (node.to_owned(), range.to_owned()));
+    assert_eq!(without_range(&plan, &nodes), expected);
+}

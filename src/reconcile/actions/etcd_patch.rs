@@ -1,0 +1,415 @@
+//! Patches etcd's members to a release from which the next minor version can be reached ([`UpgradePath`]).
+//!
+//! Members keep their data and their nodes: only the image in the static pod changes, one member at a time. Each member reports its own version,
+//! so an interrupted run resumes without a record.
+
+use std::time::Duration;
+
+use camino::Utf8Path;
+use tokio::sync::Mutex;
+
+use crate::clients::etcd::client_address;
+use crate::clients::kubernetes::{Kubernetes, patiently};
+use crate::event::{Events, chain};
+use crate::infra::lab::Record;
+use crate::infra::node::NodeFile;
+use crate::infra::site::Site;
+use crate::name::NodeName;
+use crate::plan::{ImageArchive, NodePlan, NodeRole, Plan};
+use crate::reconcile::actions::load_balancer::{self, NOTICED};
+use crate::reconcile::actions::membership::served;
+use crate::reconcile::actions::{images, in_place, kubeadm};
+use crate::reconcile::lookup::session;
+use crate::reconcile::observe::state::Etcd;
+use crate::reconcile::observe::{ObserveTimeouts, client, look_at_etcd};
+use crate::reconcile::operations::defrag::caught_up;
+use crate::reconcile::operations::{rotate, upgrade};
+use crate::reconcile::{ReconcileError, Refusal, wait};
+use crate::store::image::{EtcdVersion, ImageError, NodeImage, PatchImage, UpgradePath};
+
+const MANIFEST: &str = "/etc/kubernetes/manifests/etcd.yaml";
+
+/// Holds the script and both versions of the manifest on a node.
+const STAGING: &str = "/var/lib/regent/etcd-patch";
+
+const PAUSE: Duration = Duration::from_millis(500);
+
+/// Builds the intermediate etcd image if `up` may need it for this plan. Must run before the process enters the lab's network namespace.
+///
+/// # Errors
+/// When an upgrade needs the image and it cannot be built.
+pub(crate) fn build_image(
+    record: &Record,
+    wanted: &Plan,
+    image: &NodeImage,
+    events: &Events,
+) -> Result<(), ImageError> {
+    let path = target(wanted).and_then(UpgradePath::to);
+    let Some((minimum, via)) = path.and_then(|path| Some((path.minimum, path.via?))) else {
+        return Ok(());
+    };
+    let build = || PatchImage(via).realise(store(image), events);
+    let now = record.plan.as_ref().map(|now| now.kubernetes);
+    let older = now.filter(|now| *now < wanted.kubernetes);
+    if older.is_some_and(|now| EtcdVersion::of(now).is_none_or(|etcd| etcd < minimum)) {
+        return build();
+    }
+    // The nodes of an external etcd keep the image of an earlier Kubernetes version until they are recreated.
+    let parts = record.earlier.iter().flat_map(|earlier| &earlier.parts);
+    let mut releases =
+        parts.filter_map(|(name, _)| EtcdVersion::parse(name.strip_prefix("etcd-")?));
+    if wanted.nodes_with(NodeRole::Etcd).next().is_some()
+        && releases.any(|etcd| etcd < minimum)
+        && let Err(error) = build()
+    {
+        events.warn(format!(
+            "cannot build etcd {via}, which may be needed to recreate an etcd node: {}",
+            chain(&error)
+        ));
+    }
+    Ok(())
+}
+
+/// Patches the members of a healthy cluster before it is upgraded to `wanted`, whose node image is `image`.
+pub(in crate::reconcile) async fn before_upgrade(
+    now: &Site,
+    wanted: &Plan,
+    image: &NodeImage,
+) -> Result<(), ReconcileError> {
+    let Some(pending) = pending_for_upgrade(now, &now.plan, wanted).await? else {
+        return Ok(());
+    };
+    patch(now, &pending, store(image)).await
+}
+
+/// What [`before_upgrade`] would refuse, as far as members answer now. Changes nothing.
+pub(in crate::reconcile) async fn refusals(site: &Site, now: &Plan, wanted: &Plan) -> Vec<Refusal> {
+    match pending_for_upgrade(site, now, wanted).await {
+        Err(ReconcileError::Refused(refusals)) => refusals,
+        // `up` repairs the cluster first, and checks again.
+        Ok(_) | Err(_) => Vec::new(),
+    }
+}
+
+/// Tells a dry run which members [`before_upgrade`] would patch.
+pub(in crate::reconcile) async fn announce(site: &Site, now: &Plan, wanted: &Plan) {
+    if let Ok(Some(pending)) = pending_for_upgrade(site, now, wanted).await {
+        site.events.note(pending.to_string());
+    }
+}
+
+/// Patches the members of an external etcd before one of its nodes is recreated, while a restart still costs no quorum. If a member is down
+/// already, [`before_join`] does it after the removal.
+pub(in crate::reconcile) async fn before_replacement(
+    site: &Site,
+    nodes: &[NodeName],
+) -> Result<(), ReconcileError> {
+    let mut members = site.plan.nodes_with(NodeRole::Etcd);
+    let Some(node) = members.find(|node| nodes.contains(&node.name)) else {
+        return Ok(());
+    };
+    patch_peers(site, &node.name, true).await
+}
+
+/// Patches the members of an external etcd before a node joins them with the planned version.
+pub(in crate::reconcile) async fn before_join(
+    site: &Site,
+    node: &NodeName,
+) -> Result<(), ReconcileError> {
+    // Several nodes may join at once, and members must restart one at a time.
+    static TURN: Mutex<()> = Mutex::const_new(());
+    if site.lab.record().earlier.is_empty() {
+        return Ok(());
+    }
+    let _turn = TURN.lock().await;
+    patch_peers(site, node, false).await
+}
+
+async fn patch_peers(site: &Site, node: &NodeName, may_defer: bool) -> Result<(), ReconcileError> {
+    let record = site.lab.record();
+    let upgraded = record.image.filter(|_| !record.earlier.is_empty());
+    let (Some(image), Some(target)) = (upgraded, target(&site.plan)) else {
+        return Ok(());
+    };
+    let etcd = look_at_etcd(site, &[]).await;
+    let mut peers = releases(&etcd);
+    peers.retain(|(name, _)| name != node);
+    let Some(pending) = decide(&peers, target, |_, _| false).map_err(ReconcileError::Refused)?
+    else {
+        return Ok(());
+    };
+    if may_defer && !etcd.silent().is_empty() {
+        return archive(pending.via, store(&image)).map(drop);
+    }
+    patch(site, &pending, store(&image)).await
+}
+
+/// The etcd release of a plan's new nodes. None for an etcd that regent does not manage.
+fn target(plan: &Plan) -> Option<EtcdVersion> {
+    EtcdVersion::of(plan.kubernetes).filter(|_| plan.existing_etcd.is_none())
+}
+
+fn store(image: &NodeImage) -> &Utf8Path {
+    image.root.parent().unwrap_or(&image.root)
+}
+
+/// The releases of the members that answer.
+fn releases(etcd: &Etcd) -> Vec<(NodeName, EtcdVersion)> {
+    let statuses = etcd.statuses.iter();
+    statuses
+        .filter_map(|(name, status)| Some((name.clone(), EtcdVersion::parse(&status.version)?)))
+        .collect()
+}
+
+/// Members that must be patched before `target` may run next to them.
+#[derive(Debug, Clone, PartialEq, Eq)]
+struct Pending {
+    nodes: Vec<NodeName>,
+    minimum: EtcdVersion,
+    via: EtcdVersion,
+    target: EtcdVersion,
+}
+
+impl std::fmt::Display for Pending {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let nodes: Vec<_> = self.nodes.iter().map(NodeName::as_str).collect();
+        write!(
+            f,
+            "an upgrade to etcd {} requires {} or later: etcd restarts with {} first on {}, one member at a time",
+            self.target,
+            self.minimum,
+            self.via,
+            nodes.join(", ")
+        )
+    }
+}
+
+async fn pending_for_upgrade(
+    site: &Site,
+    now: &Plan,
+    wanted: &Plan,
+) -> Result<Option<Pending>, ReconcileError> {
+    let Some(target) = target(wanted).filter(|_| now.kubernetes < wanted.kubernetes) else {
+        return Ok(None);
+    };
+    let members = releases(&look_at_etcd(site, &[]).await);
+    let (in_place, deployed) = (
+        upgrade::is_in_place(wanted, now.kubernetes),
+        EtcdVersion::of(now.kubernetes),
+    );
+    // An in-place upgrade of an adopted cluster keeps an etcd image that its owner has pinned.
+    let keeps_pins = in_place && wanted.may_be_somebodys();
+    let is_pinned = |name: &NodeName, release: EtcdVersion| {
+        let role = now.node(name).map(|node| node.role);
+        keeps_pins
+            && role == Some(NodeRole::ControlPlane)
+            && Some(release) != deployed
+            && PatchImage::all().all(|image| image.0 != release)
+    };
+    let decided = decide(&members, target, is_pinned);
+    if !in_place && decided != Ok(None) && joins_with_pinned_etcd(site).await? {
+        return Ok(None);
+    }
+    decided.map_err(ReconcileError::Refused)
+}
+
+/// Whether kubeadm's configuration pins the etcd image of joining nodes, so that recreating them does not upgrade etcd.
+async fn joins_with_pinned_etcd(site: &Site) -> Result<bool, ReconcileError> {
+    let api = Kubernetes::connect(&site.kubeconfig()).await?;
+    let configuration = patiently(NOTICED, || api.cluster_configuration()).await?;
+    let tag = configuration["etcd"]["local"]["imageTag"].as_str();
+    Ok(tag.is_some_and(|tag| !tag.is_empty()))
+}
+
+/// Selects the members to patch, or refuses those that regent cannot patch.
+fn decide(
+    members: &[(NodeName, EtcdVersion)],
+    target: EtcdVersion,
+    is_pinned: impl Fn(&NodeName, EtcdVersion) -> bool,
+) -> Result<Option<Pending>, Vec<Refusal>> {
+    let Some(UpgradePath { minimum, via }) = UpgradePath::to(target) else {
+        return Ok(None);
+    };
+    // No member changes its version then.
+    if members.iter().all(|(name, own)| is_pinned(name, *own)) {
+        return Ok(None);
+    }
+    let (mut nodes, mut refusals) = (Vec::new(), Vec::new());
+    for (name, own) in members.iter().filter(|(_, own)| *own < minimum) {
+        if via.is_some() && own.minor == minimum.minor && !is_pinned(name, *own) {
+            nodes.push(name.clone());
+            continue;
+        }
+        refusals.push(Refusal {
+            node: Some(name.clone()),
+            seen: format!("it runs etcd {own}, and an upgrade to etcd {target} requires {minimum} or later on every member"),
+            mend: format!(
+                "set the image in {MANIFEST} to etcd {minimum} or a later patch release, one member at a time and without skipping a minor \
+                 version; then run the command again"
+            ),
+        });
+    }
+    if !refusals.is_empty() {
+        return Err(refusals);
+    }
+    Ok(via.filter(|_| !nodes.is_empty()).map(|via| Pending {
+        nodes,
+        minimum,
+        via,
+        target,
+    }))
+}
+
+fn archive(via: EtcdVersion, store: &Utf8Path) -> Result<ImageArchive, ReconcileError> {
+    let path = PatchImage(via).archive(store)?;
+    if !path.exists() {
+        return Err(ReconcileError::Refused(vec![Refusal {
+            node: None,
+            seen: format!(
+                "etcd's members must be patched to {via} first, and the store does not have that image"
+            ),
+            mend: "run `regent up`, which builds it; then run this command again".to_owned(),
+        }]));
+    }
+    upgrade::archive(&path, &PatchImage(via).reference())
+}
+
+/// Restarts the pending members with the patch release, the leader last.
+async fn patch(site: &Site, pending: &Pending, store: &Utf8Path) -> Result<(), ReconcileError> {
+    let mut with_image = site.clone();
+    with_image.plan.images = vec![archive(pending.via, store)?];
+    site.events.note(pending.to_string());
+    let nodes = site.plan.etcd_nodes();
+    let mut nodes: Vec<_> = nodes
+        .filter(|node| pending.nodes.contains(&node.name))
+        .collect();
+    // A full disk must show before any member restarts.
+    for node in &nodes {
+        images::load(&with_image, &node.name).await?;
+    }
+    let etcd = look_at_etcd(site, &[]).await;
+    if etcd.voters().count() < 3 {
+        site.events.warn(
+            "etcd has fewer than three members: the API is unavailable while each one restarts",
+        );
+    }
+    nodes.sort_by_key(|node| etcd.member(node).is_some_and(|member| etcd.leads(member)));
+    for node in nodes {
+        patch_member(site, node, pending.via).await?;
+    }
+    Ok(())
+}
+
+async fn patch_member(
+    site: &Site,
+    node: &NodePlan,
+    via: EtcdVersion,
+) -> Result<(), ReconcileError> {
+    let name = &node.name;
+    stage(site, node, via).await?;
+    let before = look_at_etcd(site, &[]).await;
+    let may_restart = match before.member(node).filter(|_| before.quorum) {
+        Some(member) => before.can_miss(member),
+        None => Err("etcd has no quorum, or does not list the member".to_owned()),
+    };
+    may_restart.map_err(|why| {
+        ReconcileError::Refused(vec![Refusal {
+            node: Some(name.clone()),
+            seen: format!("cannot restart its etcd member with {via}: {why}"),
+            mend: "run `regent up`, which repairs the other members and resumes".to_owned(),
+        }])
+    })?;
+    let serves_api = node.role == NodeRole::ControlPlane;
+    if serves_api && site.plan.control_plane().count() > 1 {
+        load_balancer::leave_out(site, name).await;
+    }
+    restart(site, name, "after.yaml").await?;
+    let client = client(site, ObserveTimeouts::to_act(site.plan.driver).etcd).await?;
+    let started = wait::until(served(site.plan.driver), PAUSE, async || {
+        match client.status(client_address(node.address)).await {
+            Ok(status) if EtcdVersion::parse(&status.version) == Some(via) => Ok(()),
+            Ok(status) => Err(format!("it still runs {}", status.version)),
+            Err(error) => Err(chain(&error)),
+        }
+    });
+    if let Err(late) = started.await {
+        restart(site, name, "before.yaml").await?;
+        return Err(ReconcileError::Mismatch(format!(
+            "{name}: etcd {via} did not start within {} s: {}. {MANIFEST} was restored, and Kubernetes was not changed; check \
+             `regent logs {name}`, then run the command again",
+            late.after.as_secs(),
+            late.last
+        )));
+    }
+    caught_up(&client, node, &before).await?;
+    if serves_api {
+        rotate::await_api_server(site, node, 0.0).await?;
+    }
+    site.events.note(format!("{name}: etcd is {via}"));
+    Ok(())
+}
+
+/// Puts the restart script and both manifests on the node. Everything but the image stays as it is, comments too.
+async fn stage(site: &Site, node: &NodePlan, via: EtcdVersion) -> Result<(), ReconcileError> {
+    let (before, image) = in_place::static_pod_image(site, node, MANIFEST).await?;
+    let after = before.replace(&image, &PatchImage(via).reference());
+    let script = include_str!("etcd_patch.sh").to_owned();
+    let files = [
+        ("before.yaml", before),
+        ("after.yaml", after),
+        ("restart.sh", script),
+    ];
+    let files = files.map(|(file, text)| NodeFile {
+        path: Utf8Path::new(STAGING).join(file),
+        mode: 0o600,
+        content: text.into(),
+    });
+    Ok(session(site, &node.name)?.push(&files).await?)
+}
+
+async fn restart(site: &Site, node: &NodeName, manifest: &str) -> Result<(), ReconcileError> {
+    let script = format!("sh {STAGING}/restart.sh {STAGING}/{manifest}");
+    kubeadm::outlive(site, node, "the restart of etcd", &script).await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Members are `m1`, `m2` and so on; a release that ends in `!` is pinned.
+    fn decided(releases: &str, target: &str) -> String {
+        let version = |text: &str| EtcdVersion::parse(text.trim_end_matches('!')).unwrap();
+        let members = (1..).zip(releases.split(' '));
+        let members: Vec<_> = members
+            .map(|(number, text)| (format!("m{number}").parse().unwrap(), version(text)))
+            .collect();
+        let is_pinned = |_: &NodeName, own: EtcdVersion| releases.contains(&format!("{own}!"));
+        let names =
+            |nodes: Vec<NodeName>| Vec::from_iter(nodes.iter().map(NodeName::as_str)).join(" ");
+        match decide(&members, version(target), is_pinned) {
+            Ok(None) => "nothing".to_owned(),
+            Ok(Some(pending)) => format!("patch {}", names(pending.nodes)),
+            Err(refusals) => {
+                let nodes = refusals.into_iter().filter_map(|refusal| refusal.node);
+                format!("refuse {}", names(nodes.collect()))
+            }
+        }
+    }
+
+    #[test]
+    fn only_members_below_the_minimum_are_patched() {
+        for (releases, target, expected) in [
+            ("3.6.8 3.6.5 3.6.10", "3.7.0", "patch m1 m2 m3"),
+            ("3.6.11 3.6.8 3.7.0", "3.7.0", "patch m2"),
+            ("3.6.11 3.6.18 3.7.0", "3.7.0", "nothing"),
+            ("3.6.5 3.6.5 3.6.5", "3.6.8", "nothing"),
+            ("3.5.21 3.5.33 3.6.5", "3.6.6", "refuse m1"),
+            ("3.5.33 3.6.8 3.6.8", "3.7.0", "refuse m1"),
+            ("3.6.5! 3.6.5! 3.6.5!", "3.7.0", "nothing"),
+            ("3.6.5! 3.6.8 3.6.8", "3.7.0", "refuse m1"),
+            ("3.6.12! 3.6.8 3.6.8", "3.7.0", "patch m2 m3"),
+        ] {
+            assert_eq!(decided(releases, target), expected, "{releases}");
+        }
+    }
+}

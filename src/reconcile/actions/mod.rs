@@ -1,0 +1,30 @@
+//! The actions: idempotent steps on nodes, etcd and the API. [`dispatch`] maps each [`Action`](super::Action) to its module.
+
+pub(super) mod addons;
+pub(super) mod connectivity;
+pub(super) mod control_plane;
+pub(super) mod control_plane_files;
+pub(super) mod dispatch;
+pub(super) mod drain;
+pub(super) mod encryption;
+pub(super) mod endpoint;
+pub(super) mod endpoint_reachability;
+pub(super) mod etcd_data;
+pub(super) mod etcd_join_order;
+pub(super) mod etcd_patch;
+pub(super) mod external_etcd;
+pub(super) mod force_new_cluster;
+pub(super) mod images;
+pub(super) mod in_place;
+pub(super) mod init;
+pub(super) mod kubeadm;
+pub(super) mod labels;
+pub(super) mod load_balancer;
+pub(super) mod manifests;
+pub(super) mod membership;
+pub(super) mod node_settings;
+pub(super) mod recover;
+pub(super) mod renew;
+pub(super) mod serving;
+pub(super) mod setup;
+pub(super) mod twin;

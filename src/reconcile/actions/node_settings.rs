@@ -1,0 +1,272 @@
+//! Carries users' Node settings (labels, annotations, taints, cordon) over to recreated and added nodes.
+//!
+//! The settings are written to the lab's record before a Node is deleted or a node joins, so that any later run can apply them. The entry is
+//! removed once the node is Ready and has been compared with its peers.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use crate::clients::kubernetes::{Kubernetes, LabelsAndTaints, NodeStatus, Peers, patiently};
+use crate::event::chain;
+use crate::infra::site::Site;
+use crate::name::NodeName;
+use crate::plan::{CONTROL_PLANE, NodePlan, NodeRole, Plan};
+use crate::reconcile::actions::load_balancer::NOTICED;
+use crate::reconcile::actions::serving;
+use crate::reconcile::lookup::planned;
+use crate::reconcile::{Outcome, ReconcileError, wait};
+
+/// How often a joining node's Node is looked for. Pods can be scheduled there until its cordon and taints are back.
+const POLL: Duration = Duration::from_millis(100);
+
+/// How long a Node may take to appear after `kubeadm join` has ended.
+const REGISTRATION: Duration = Duration::from_secs(30);
+
+/// The most settings that one message names.
+const NAMED: usize = 10;
+
+/// Records the settings of a Node that is about to be deleted.
+pub(in crate::reconcile) async fn remember(
+    site: &Site,
+    kubernetes: &Kubernetes,
+    node: &NodeName,
+) -> Result<(), ReconcileError> {
+    let nodes = patiently(NOTICED, || kubernetes.nodes()).await?;
+    remember_from(site, nodes, node)
+}
+
+/// Records the settings of a Node before `kubeadm init` runs there again and puts back its default label and taint. Does nothing without an API.
+pub(in crate::reconcile) async fn remember_before_init(
+    site: &Site,
+    node: &NodeName,
+) -> Result<(), ReconcileError> {
+    let nodes = async { Kubernetes::connect(&site.kubeconfig()).await?.nodes().await };
+    remember_from(site, nodes.await.unwrap_or_default(), node)
+}
+
+fn remember_from(
+    site: &Site,
+    nodes: Vec<NodeStatus>,
+    node: &NodeName,
+) -> Result<(), ReconcileError> {
+    match nodes.into_iter().find(|known| known.name == node.as_str()) {
+        Some(old) => record(site, node, old.into()),
+        None => Ok(()),
+    }
+}
+
+/// Records settings for a node, unless earlier ones still wait to be applied.
+fn record(site: &Site, node: &NodeName, settings: LabelsAndTaints) -> Result<(), ReconcileError> {
+    if pending(site, node).is_none() {
+        site.lab.replace_settings(node, settings)?;
+    }
+    Ok(())
+}
+
+fn pending(site: &Site, node: &NodeName) -> Option<LabelsAndTaints> {
+    let settings = site.lab.record().to_bear.remove(node);
+    settings.filter(|settings| !settings.applied)
+}
+
+/// Records what a node copies from its peers, unless it has a predecessor. If the API does not answer, the node joins with kubeadm's defaults.
+pub(in crate::reconcile) async fn inherit(
+    site: &Site,
+    node: &NodeName,
+) -> Result<(), ReconcileError> {
+    if pending(site, node).is_some() {
+        return Ok(());
+    }
+    let kubernetes = Kubernetes::connect(&site.kubeconfig()).await?;
+    let nodes = patiently(NOTICED, || kubernetes.nodes()).await;
+    let nodes = nodes.unwrap_or_else(|error| {
+        site.events.warn(format!(
+            "{node} joins with kubeadm's default labels and taints, whatever its peers have: {}",
+            chain(&error)
+        ));
+        Vec::new()
+    });
+    let inherited = peers(site, &nodes, planned(site, node)?).inherited();
+    record(site, node, inherited)
+}
+
+/// Returns the other Nodes of a node's role. One that is being recreated counts with its recorded settings; one that is still joining does not count.
+fn peers(site: &Site, nodes: &[NodeStatus], node: &NodePlan) -> Peers {
+    let record = site.lab.record();
+    let live = nodes.iter().cloned();
+    let mut all: BTreeMap<_, LabelsAndTaints> =
+        live.map(|node| (node.name.clone(), node.into())).collect();
+    for (name, settings) in record.to_bear.into_iter().filter(|(_, one)| !one.applied) {
+        if settings.added {
+            all.remove(name.as_str());
+        } else {
+            all.insert(name.to_string(), settings);
+        }
+    }
+    all.remove(node.name.as_str());
+    let mut peers = Peers::default();
+    for (name, peer) in all {
+        if peer.labels.contains_key(CONTROL_PLANE) == (node.role == NodeRole::ControlPlane) {
+            peers.add(peer, &plans_of(&name, &site.plan, record.plan.as_ref()));
+        }
+    }
+    peers
+}
+
+/// Returns a node's entries in the wanted and the recorded plan.
+fn plans_of<'a>(name: &str, wanted: &'a Plan, recorded: Option<&'a Plan>) -> Vec<&'a NodePlan> {
+    let plans = [Some(wanted), recorded].into_iter().flatten();
+    let nodes = plans.flat_map(|plan| &plan.nodes);
+    nodes.filter(|node| node.name.as_str() == name).collect()
+}
+
+/// Runs a node's `join`, and applies its recorded settings as soon as its Node exists. [`finish`] retries what fails here.
+pub(in crate::reconcile) async fn while_joining(
+    site: &Site,
+    node: &NodeName,
+    join: impl Future<Output = Result<(), ReconcileError>>,
+) -> Result<(), ReconcileError> {
+    let kubernetes = Kubernetes::connect(&site.kubeconfig()).await?;
+    let early = pending(site, node).and_then(LabelsAndTaints::before_marking);
+    let apply_early = async {
+        if let Some(early) = &early {
+            while !matches!(patch(site, &kubernetes, node, early).await, Ok(true)) {
+                tokio::time::sleep(POLL).await;
+            }
+        }
+        std::future::pending::<()>().await;
+    };
+    tokio::select! {
+        joined = join => joined?,
+        () = apply_early => {}
+    }
+    let limit = early.map_or(Duration::ZERO, |_| REGISTRATION);
+    let applied = wait::until(limit, POLL, async || {
+        match apply(site, &kubernetes, node).await {
+            Ok(false) => Err(String::new()),
+            Ok(true) | Err(_) => Ok(()),
+        }
+    });
+    let _ = applied.await;
+    Ok(())
+}
+
+/// Applies a node's pending settings. Returns false if its Node does not exist yet.
+async fn apply(
+    site: &Site,
+    kubernetes: &Kubernetes,
+    node: &NodeName,
+) -> Result<bool, ReconcileError> {
+    let Some(settings) = pending(site, node) else {
+        return Ok(true);
+    };
+    if !patch(site, kubernetes, node, &settings).await? {
+        return Ok(false);
+    }
+    report(site, planned(site, node)?, &settings);
+    let applied = LabelsAndTaints {
+        added: settings.added,
+        applied: true,
+        ..LabelsAndTaints::default()
+    };
+    site.lab.replace_settings(node, applied)?;
+    Ok(true)
+}
+
+async fn patch(
+    site: &Site,
+    kubernetes: &Kubernetes,
+    node: &NodeName,
+    settings: &LabelsAndTaints,
+) -> Result<bool, ReconcileError> {
+    let recorded = site.lab.record().plan;
+    let plans = plans_of(node.as_str(), &site.plan, recorded.as_ref());
+    let mut settings = settings.clone();
+    for key in settings.invalid_at(planned(site, node)?.address) {
+        settings.annotations.remove(&key);
+    }
+    Ok(patiently(NOTICED, || kubernetes.give_back(node, &settings, &plans)).await?)
+}
+
+/// Tells the user about applied settings that they may not expect.
+fn report(site: &Site, node: &NodePlan, settings: &LabelsAndTaints) {
+    let name = &node.name;
+    if settings.cordoned {
+        site.events.note(format!(
+            "{name} stays cordoned, as it was before; `kubectl uncordon {name}` lets it take pods"
+        ));
+    }
+    let copied = settings.customisations();
+    if settings.added && !copied.is_empty() {
+        let copied = listed(&copied);
+        site.events
+            .note(format!("{name} copies from its peers: {copied}"));
+    }
+    let dropped = settings.invalid_at(node.address);
+    if !dropped.is_empty() {
+        site.events.warn(format!(
+            "{name} has a new address, so these annotations were not restored: {}. Set them with `kubectl annotate node {name}`",
+            listed(&dropped)
+        ));
+    }
+}
+
+/// Applies all pending settings, reports what added nodes lack, and makes sure that kubelets serve. Nodes that are not Ready keep their entries
+/// for a later run.
+pub(in crate::reconcile) async fn finish(site: &Site) -> Result<Outcome, ReconcileError> {
+    let kubernetes = Kubernetes::connect(&site.kubeconfig()).await?;
+    let mut registered = Vec::new();
+    for (name, settings) in site.lab.record().to_bear {
+        match site.plan.node(&name) {
+            None => site.lab.given_back(&name)?,
+            Some(node) if apply(site, &kubernetes, &name).await? => {
+                registered.push((node, settings.added));
+            }
+            Some(_) => {}
+        }
+    }
+    let mut ready = BTreeSet::new();
+    if !registered.is_empty() {
+        let nodes = patiently(NOTICED, || kubernetes.nodes()).await?;
+        // Nodes that were added together lack the same things, so each is compared with the older ones.
+        let is_added = |name: &str| {
+            registered
+                .iter()
+                .any(|(node, added)| *added && node.name.as_str() == name)
+        };
+        let mut older = nodes.clone();
+        older.retain(|known| !is_added(&known.name));
+        for &(node, added) in &registered {
+            let name = &node.name;
+            let mut all = nodes.iter();
+            let Some(known) = all.find(|known| known.name == name.as_str() && known.ready) else {
+                continue;
+            };
+            if added {
+                warn_of_lacking(site, name, &peers(site, &older, node).lacking_on(known));
+            }
+            ready.insert(name.clone());
+        }
+    }
+    let outcome = serving::ensure(site, ready.clone()).await?;
+    for name in &ready {
+        site.lab.given_back(name)?;
+    }
+    Ok(outcome)
+}
+
+fn warn_of_lacking(site: &Site, node: &NodeName, lacking: &[String]) {
+    if !lacking.is_empty() {
+        site.events.warn(format!(
+            "{node} lacks what every other node of its role has: {}. These may be specific to a machine, so regent did not copy them. \
+             Set those that apply with `kubectl label`, `kubectl annotate` or `kubectl taint`",
+            listed(lacking)
+        ));
+    }
+}
+
+fn listed(items: &[String]) -> String {
+    match items.split_at_checked(NAMED) {
+        Some((first, rest @ [_, ..])) => format!("{} and {} more", first.join(", "), rest.len()),
+        _ => items.join(", "),
+    }
+}

@@ -1,0 +1,109 @@
+//! The certificate settings in the cluster's kubeadm configuration. The plan does not have them, and `--config` hides them from kubeadm.
+
+use std::time::Duration;
+
+use serde_json::{Map, Value};
+
+use crate::clients::kubernetes::{Kubernetes, patiently};
+use crate::config::yaml;
+use crate::infra::site::Site;
+use crate::reconcile::ReconcileError;
+use crate::reconcile::actions::load_balancer::NOTICED;
+
+const KEYS: [&str; 2] = ["certificateValidityPeriod", "encryptionAlgorithm"];
+
+/// How long a repair waits for the settings. A working API server answers in milliseconds.
+const ANSWER: Duration = Duration::from_secs(5);
+
+/// The lifetime and key type of new certificates.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(super) struct Settings(Map<String, Value>);
+
+impl Settings {
+    /// Reads them from the `kubeadm-config` ConfigMap.
+    pub(super) async fn read(api: &Kubernetes) -> Result<Self, ReconcileError> {
+        let configuration = patiently(NOTICED, || api.cluster_configuration()).await?;
+        Ok(Self::of(&configuration))
+    }
+
+    /// Falls back to the defaults if the API does not answer: expired or missing certificates may be the reason.
+    pub(super) async fn read_or_default(site: &Site) -> Self {
+        let read = async {
+            let api = Kubernetes::connect(&site.kubeconfig()).await?;
+            api.cluster_configuration().await
+        };
+        match tokio::time::timeout(ANSWER, read).await {
+            Ok(Ok(configuration)) => Self::of(&configuration),
+            Ok(Err(_)) | Err(_) => {
+                site.events.note(
+                    "cannot read kubeadm-config from the API: new certificates get kubeadm's default lifetime of one year",
+                );
+                Self::default()
+            }
+        }
+    }
+
+    fn of(configuration: &Value) -> Self {
+        let set = KEYS.into_iter().filter_map(|key| {
+            let value = configuration[key].as_str()?;
+            (!value.is_empty()).then(|| (key.to_owned(), value.into()))
+        });
+        Self(set.collect())
+    }
+
+    /// Sets them in a kubeadm configuration file.
+    pub(super) fn apply(&self, file: String) -> Result<String, ReconcileError> {
+        if self.0.is_empty() {
+            return Ok(file);
+        }
+        let documents = yaml::documents(&file).map_err(|error| {
+            let line = error.line;
+            ReconcileError::Mismatch(format!(
+                "kubeadm's configuration is not YAML at line {line}"
+            ))
+        })?;
+        let mut written = Vec::new();
+        for mut value in documents.into_iter().map(|document| document.value) {
+            if value["kind"] == "ClusterConfiguration"
+                && let Some(fields) = value.as_object_mut()
+            {
+                fields.extend(self.0.clone());
+            }
+            written.push(yaml::to_string(&value)?);
+        }
+        Ok(yaml::join(written))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::plan::derive::tests::planned;
+    use crate::reconcile::actions::control_plane::draw;
+
+    #[test]
+    fn only_the_certificate_settings_change() {
+        let plan = planned(|_| {});
+        let node = plan.control_plane().next().unwrap();
+        let file = crate::plan::render::kubeadm::init(&plan, node, &draw().unwrap()).unwrap();
+        let values = |text: &str| {
+            let documents = yaml::documents(text).unwrap().into_iter();
+            Vec::from_iter(documents.map(|document| document.value))
+        };
+        let cluster = json!({
+            "certificateValidityPeriod": "2160h0m0s", "encryptionAlgorithm": "RSA-3072", "clusterName": "other",
+        });
+        let mut expected = values(&file);
+        for key in KEYS {
+            expected[1][key] = cluster[key].clone();
+        }
+        let applied = Settings::of(&cluster).apply(file.clone()).unwrap();
+        assert_eq!(values(&applied), expected);
+        assert_eq!(
+            Settings::of(&Value::Null).apply(file.clone()).unwrap(),
+            file
+        );
+    }
+}

@@ -1,0 +1,108 @@
+//! Makes sure that the API server reaches the kubelets of new nodes: approves their serving certificates, or reports what is missing.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
+
+use futures::future::join_all;
+
+use crate::clients::kubernetes::{Kubernetes, KubernetesError};
+use crate::config::Driver;
+use crate::event::chain;
+use crate::infra::site::Site;
+use crate::name::NodeName;
+use crate::reconcile::{Outcome, ReconcileError};
+
+const PAUSE: Duration = Duration::from_millis(500);
+
+/// A kubelet requests its certificate within seconds of registering; on an emulated processor it takes longer.
+fn timeout(driver: Driver) -> Duration {
+    match driver {
+        Driver::Lxc => Duration::from_secs(30),
+        Driver::Qemu => Duration::from_secs(120),
+    }
+}
+
+/// The decisions about pending CSRs so far.
+#[derive(Default)]
+struct Review {
+    approved: BTreeSet<NodeName>,
+    /// The reason for each node with a CSR that regent leaves pending.
+    refused: BTreeMap<NodeName, String>,
+}
+
+/// Approves the pending serving CSRs of the nodes that regent set up, then waits until their kubelets and those of the `new` nodes answer.
+/// A kubelet that does not answer is a warning: its node still runs pods.
+pub(in crate::reconcile) async fn ensure(
+    site: &Site,
+    new: BTreeSet<NodeName>,
+) -> Result<Outcome, ReconcileError> {
+    // The API server answers 503 for a kubelet that it cannot reach. This client does not retry that.
+    let kubernetes = &Kubernetes::connect_to_evict(&site.kubeconfig()).await?;
+    let deadline = Instant::now() + timeout(site.plan.driver);
+    let (mut review, mut waiting) = (Review::default(), new);
+    let mut outcome = Outcome::Unchanged;
+    loop {
+        let failure = review.run(site, kubernetes).await.err();
+        if !review.approved.is_empty() {
+            outcome = Outcome::Changed;
+        }
+        waiting.append(&mut review.approved);
+        let probes = std::mem::take(&mut waiting).into_iter();
+        let probes = probes.map(|node| async move {
+            let error = kubernetes.reach_kubelet(node.as_str()).await.err()?;
+            Some((node, chain(&error)))
+        });
+        for (node, error) in join_all(probes).await.into_iter().flatten() {
+            let cause = match (review.refused.get(&node), &failure) {
+                (Some(refusal), _) => refusal.clone(),
+                _ if Instant::now() < deadline => {
+                    waiting.insert(node);
+                    continue;
+                }
+                (None, Some(failure)) => chain(failure),
+                (None, None) => format!(
+                    "check that the API servers reach port 10250 on {node} and trust its kubelet's certificate"
+                ),
+            };
+            site.events.warn(format!(
+                "`kubectl logs` and `kubectl exec` fail for pods on {node}: {error}; {cause}"
+            ));
+        }
+        if waiting.is_empty() {
+            return Ok(outcome);
+        }
+        tokio::time::sleep(PAUSE).await;
+    }
+}
+
+impl Review {
+    /// Approves each pending CSR that is exactly its node's. The CSRs of adopted nodes are left to the cluster's owner.
+    async fn run(&mut self, site: &Site, kubernetes: &Kubernetes) -> Result<(), KubernetesError> {
+        for request in kubernetes.serving_requests().await? {
+            let mut own = site.plan.nodes.iter().filter(|node| !node.adopted);
+            let Some(node) = own.find(|node| request.node() == Some(node.name.as_str())) else {
+                continue;
+            };
+            if !kubernetes.is_current(&request).await? {
+                continue;
+            }
+            let (name, csr) = (&node.name, request.name());
+            match request.check(name.as_str(), node.address) {
+                Ok(()) => {
+                    kubernetes.approve(&request).await?;
+                    site.events.note(format!(
+                        "{name}: approved its kubelet's serving certificate ({csr})"
+                    ));
+                    self.approved.insert(name.clone());
+                }
+                Err(why) => {
+                    let refusal = format!(
+                        "CertificateSigningRequest {csr} was not approved because {why}. Inspect it, then run `kubectl certificate approve {csr}`"
+                    );
+                    self.refused.insert(name.clone(), refusal);
+                }
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,273 @@
+//! A node in memory starts, and loses its power; where its programs run.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::io::{BufRead as _, BufReader};
+use std::net::Ipv4Addr;
+use std::os::unix::fs::symlink;
+use std::process::{Child, Command, Stdio};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use camino::Utf8Path;
+use futures::FutureExt as _;
+use tokio::net::TcpListener;
+use tokio::sync::watch;
+
+use super::login::Login;
+use super::truth::Truth;
+use crate::config::UpgradeStrategy;
+use crate::infra::lab::{Lab, LabPaths};
+use crate::infra::node::sshd::{Shell, Sshd, Work};
+use crate::infra::node::{CLEAN_ENV, KUBE_ENV};
+use crate::infra::provider::memory::Fate;
+use crate::name::NodeName;
+use crate::plan::{NodePlan, Plan};
+use crate::program;
+
+/// Nobody needs a right for it.
+pub(super) const SSH: u16 = 2222;
+
+/// What stands for a node's programs, and what its shells begin with.
+const PROGRAMS: [(&str, &str); 15] = [
+    ("curl", include_str!("programs/curl")),
+    ("df", include_str!("programs/df")),
+    ("etcd", include_str!("programs/etcd")),
+    ("etcdctl", include_str!("programs/etcdctl")),
+    ("etcdutl", include_str!("programs/etcdutl")),
+    ("given", include_str!("programs/given")),
+    ("kubeadm", include_str!("programs/kubeadm")),
+    ("kubectl", include_str!("programs/kubectl")),
+    ("kubelet", include_str!("programs/kubelet")),
+    ("login", include_str!("programs/login")),
+    ("often", include_str!("programs/often")),
+    ("openssl", include_str!("programs/openssl")),
+    ("pgrep", include_str!("programs/pgrep")),
+    ("pkill", include_str!("programs/pkill")),
+    ("systemd-run", include_str!("programs/systemd-run")),
+];
+
+/// The functions in `programs/often` that stand for programs.
+const OFTEN: [&str; 9] = [
+    "ctr",
+    "haproxy",
+    "ip",
+    "mv",
+    "networkctl",
+    "socat",
+    "sync",
+    "sysctl",
+    "systemctl",
+];
+
+/// The directories that are the same on every node.
+const COMMON: [&str; 5] = ["cluster", "dev", "opt", "proc", "usr"];
+
+/// What happens when a node starts or loses its power.
+pub(super) fn power(
+    paths: &LabPaths,
+    anchor: u32,
+    truth: Arc<Truth>,
+    commands: Arc<watch::Sender<usize>>,
+) -> impl Fn(&NodeName, Fate) + Send + Sync + 'static {
+    let secrets = Lab::hold(paths).unwrap().unwrap().secrets().clone();
+    let servers: Mutex<BTreeMap<NodeName, Sshd>> = Mutex::default();
+    move |node, fate| {
+        let disk = truth.disk(node);
+        let Some(planned) = truth.plan.node(node) else {
+            return;
+        };
+        if fate == Fate::Removed {
+            return remove(&truth, anchor, &disk);
+        }
+        if fate == Fate::Ended {
+            truth.running.lock().unwrap().remove(node);
+            truth.release_endpoint(node);
+            servers.lock().unwrap().remove(node);
+            let _ = fs::remove_dir_all(disk.join("run"));
+            fs::create_dir(disk.join("run")).unwrap();
+            return;
+        }
+        if boot(&disk, node) {
+            truth.booted(node);
+        }
+        fs::write(disk.join("run/version"), truth.kubelet(node)).unwrap();
+        let listener = listen(planned.address);
+        listener.set_nonblocking(true).unwrap();
+        let sshd = Sshd::serve(
+            TcpListener::from_std(listener).unwrap(),
+            &secrets.hosts[node],
+            &secrets.client.public,
+            shell(anchor, &disk, planned),
+            commands.clone(),
+        );
+        servers.lock().unwrap().insert(node.clone(), sshd);
+        truth.running.lock().unwrap().insert(node.clone());
+    }
+}
+
+/// Carries out commands in the anchor's namespaces, with a node's disk for their root.
+fn shell(anchor: u32, disk: &Utf8Path, node: &NodePlan) -> Shell {
+    // The disk as the anchor's namespace has it, with all mounts.
+    let root = format!("--root=/proc/{anchor}/root{disk}");
+    // By its path, or this whole process is forked for it: the standard library looks for a name in the new `PATH` itself.
+    let mut login = tokio::process::Command::new(program::find("nsenter").unwrap());
+    login
+        .args(["--target", &anchor.to_string(), "--user", "--mount"])
+        .args([&root, "--wd=/"])
+        .args(["sh", "/opt/login"])
+        .env_clear()
+        .env("PATH", "/opt:/usr/sbin:/usr/bin")
+        .envs(KUBE_ENV.split(' ').filter_map(|pair| pair.split_once('=')))
+        .env("NODE", node.name.as_str())
+        .env("ADDRESS", node.address.to_string());
+    let login = Arc::new(Login::new(login, disk.join("tmp")));
+    Arc::new(move |line: &str| {
+        // Whoever is late here is ended by the test.
+        let bounded = line.strip_prefix(&format!("exec {CLEAN_ENV} timeout -k 5 "));
+        let bounded = bounded.and_then(|line| line.split_once(' '));
+        let line = bounded.map_or(line, |(_, line)| line).to_owned();
+        let login = Arc::clone(&login);
+        Some(Work::Whole(Box::new(move |input| {
+            async move { login.run(&line, input).await }.boxed()
+        })))
+    })
+}
+
+/// Has a node's disk be gone, and the kubelet that it was given, where its own namespace has that.
+fn remove(truth: &Truth, anchor: u32, disk: &Utf8Path) {
+    wipe(disk);
+    if truth.plan.upgrade == UpgradeStrategy::InPlace {
+        let _ = fs::remove_file(format!("/proc/{anchor}/root{disk}/usr/bin/kubelet"));
+    }
+}
+
+/// Has a disk have what a new one has.
+pub(super) fn wipe(disk: &Utf8Path) {
+    for directory in ["etc", "var"] {
+        fs::remove_dir_all(disk.join(directory)).unwrap();
+        fs::create_dir(disk.join(directory)).unwrap();
+    }
+}
+
+/// Listens for SSH. The server of before the power cut ends on another thread, soon.
+fn listen(address: Ipv4Addr) -> std::net::TcpListener {
+    let mut tries = 500;
+    loop {
+        match std::net::TcpListener::bind((address, SSH)) {
+            Ok(listener) => return listener,
+            Err(error) => assert!(tries > 0, "{address}: {error}"),
+        }
+        tries -= 1;
+        std::thread::sleep(Duration::from_millis(10));
+    }
+}
+
+/// Starts what starts with a node; returns whether it has been in the cluster.
+fn boot(disk: &Utf8Path, node: &NodeName) -> bool {
+    // Without it every program looks for its libraries in some dozen places.
+    let _ = fs::copy("/etc/ld.so.cache", disk.join("etc/ld.so.cache"));
+    let units = disk.join("run/units");
+    fs::create_dir_all(&units).unwrap();
+    fs::write(units.join("containerd"), "").unwrap();
+    let kubelet = disk.join("etc/kubernetes/kubelet.conf").exists();
+    let balancer = disk.join("var/lib/regent/haproxy.sums").exists();
+    let member = disk.join("etc/kubernetes/manifests/etcd.yaml").exists();
+    if kubelet || member {
+        fs::write(units.join("kubelet"), "").unwrap();
+    }
+    if kubelet {
+        let tasks = disk.join("run/containerd/io.containerd.runtime.v2.task/k8s.io");
+        for pod in ["dns", "proxy", "kube-controller-manager", "kube-scheduler"] {
+            fs::create_dir_all(tasks.join(format!("{pod}-{node}"))).unwrap();
+        }
+    }
+    if balancer {
+        for unit in ["haproxy", "keepalived"] {
+            fs::write(units.join(unit), "").unwrap();
+        }
+    }
+    kubelet || balancer || member
+}
+
+/// Makes a node's directory; returns what mounts there what it does not have of its own.
+fn made(disk: &Utf8Path, common: &Utf8Path, upgrade: UpgradeStrategy) -> String {
+    let make = |directory: String| fs::create_dir_all(directory).unwrap();
+    for directory in ["common", "etc", "var", "run", "tmp"] {
+        make(format!("{disk}/{directory}"));
+    }
+    for link in ["bin", "sbin", "lib", "lib64"] {
+        symlink(format!("usr/{link}"), disk.join(link)).unwrap();
+    }
+    let own = upgrade == UpgradeStrategy::InPlace;
+    for link in COMMON.into_iter().filter(|link| !own || *link != "usr") {
+        symlink(format!("common/{link}"), disk.join(link)).unwrap();
+    }
+    let mut script = format!("mount --rbind {common} {disk}/common\n");
+    if own {
+        // Its programs are changed where they are, and this machine's are not.
+        let (changed, work) = (format!("{disk}-usr/changed"), format!("{disk}-usr/work"));
+        script.push_str(&format!(
+            "mount -t overlay -o lowerdir=/usr,upperdir={changed},workdir={work} overlay {disk}/usr\n"
+        ));
+        [changed, work, format!("{disk}/usr")]
+            .into_iter()
+            .for_each(make);
+    }
+    script
+}
+
+/// Namespaces in which a node's directory has what every root has.
+pub(super) struct Anchor(pub(super) Child);
+
+impl Anchor {
+    pub(super) fn new(plan: &Plan, root: &Utf8Path) -> Self {
+        let programs = root.join("programs");
+        fs::create_dir(&programs).unwrap();
+        let often = OFTEN.map(|name| {
+            let text = format!("#!/bin/sh\n. /opt/often\n{name} \"$@\"\n");
+            (name, text)
+        });
+        let all = PROGRAMS.map(|(name, text)| (name, text.to_owned()));
+        let all = all.into_iter().chain(often);
+        let all: Vec<_> = all
+            .map(|(name, text)| (programs.join(name), text))
+            .collect();
+        program::make(&all);
+        // What all have alike is put together once: each mount is a program.
+        let common = root.join("common");
+        for directory in COMMON {
+            fs::create_dir_all(common.join(directory)).unwrap();
+        }
+        let mut script = format!(
+            "set -e\n\
+             mount --rbind /dev {common}/dev\n\
+             mount --rbind /proc {common}/proc\n\
+             mount --bind {programs} {common}/opt\n\
+             mount --bind {root}/cluster {common}/cluster\n\
+             mount --bind /usr {common}/usr\n\
+             mount -o remount,bind,ro {common}/usr\n"
+        );
+        for node in &plan.nodes {
+            script.push_str(&made(&root.join(node.name.as_str()), &common, plan.upgrade));
+        }
+        script.push_str("echo ready\nexec sleep infinity\n");
+        let mut child = Command::new("unshare")
+            .args(["--user", "--map-root-user", "--mount", "sh", "-c", &script])
+            .stdout(Stdio::piped())
+            .spawn()
+            .unwrap();
+        let mut said = String::new();
+        let stdout = child.stdout.take().unwrap();
+        BufReader::new(stdout).read_line(&mut said).unwrap();
+        assert_eq!(said, "ready\n", "this test needs user namespaces");
+        Self(child)
+    }
+}
+
+impl Drop for Anchor {
+    fn drop(&mut self) {
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
+}

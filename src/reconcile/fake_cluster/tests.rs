@@ -1,0 +1,104 @@
+//! From nothing, and killed on the way.
+
+mod authorities;
+mod certificates;
+mod damage;
+mod etcd_path;
+mod faults;
+mod nodes;
+mod peers;
+mod preflight;
+mod quorum;
+mod replacement;
+mod role_labels;
+mod secrets;
+mod settings;
+mod token_lifetime;
+mod tokens;
+mod versions;
+
+use futures::future::ready;
+use futures::{StreamExt as _, stream};
+
+use super::bench::Bench;
+use crate::infra::lab::Lab;
+use crate::reconcile::{Action, Outcome};
+
+/// A loop that two cores share with other tests.
+fn on_threads(test: impl AsyncFnOnce() + Send) {
+    let runtime = tokio::runtime::Builder::new_multi_thread()
+        .worker_threads(2)
+        .enable_all()
+        .build()
+        .unwrap();
+    std::thread::scope(|scope| {
+        let thread = std::thread::Builder::new().stack_size(Lab::STACK);
+        let thread = thread.spawn_scoped(scope, || runtime.block_on(test()));
+        if let Err(panic) = thread.unwrap().join() {
+            std::panic::resume_unwind(panic);
+        }
+    });
+}
+
+async fn assert_healthy(bench: &Bench, after: &str) {
+    bench.steps();
+    let told = bench.up().await;
+    assert!(
+        matches!(told, Ok(Outcome::Unchanged)),
+        "after {after}: {told:?}: {:?}",
+        bench.steps()
+    );
+}
+
+#[test]
+fn from_nothing_to_a_cluster() {
+    on_threads(async || {
+        let bench = Bench::new(3, 1);
+        assert_eq!(bench.up().await.unwrap(), Outcome::Changed);
+        assert_healthy(&bench, "up").await;
+        assert_eq!(bench.truth.members().len(), 3);
+        assert_eq!(bench.truth.nodes().len(), 4);
+        // It has asked the others' API servers as it joined.
+        let m2 = bench.truth.plan.control_plane().nth(1).unwrap().address;
+        let asked = std::fs::read_to_string(bench.disk("m2").join("etc/kubernetes/kubelet.conf"));
+        assert!(asked.unwrap().contains(&format!("https://{m2}:6443")));
+        // What was decided from an earlier look is not done to who has joined since.
+        let w1 = || "w1".parse().unwrap();
+        for action in [Action::Reset(w1()), Action::DeleteNode(w1())] {
+            bench.act(action).await.unwrap();
+            assert_healthy(&bench, "a late action").await;
+        }
+        // Whoever runs and was slow to answer was only waited for.
+        let start = || bench.act(Action::Start("w1".parse().unwrap()));
+        assert_eq!(start().await.unwrap(), Outcome::Unchanged);
+        bench.cut("w1").await;
+        assert_eq!(start().await.unwrap(), Outcome::Changed);
+    });
+}
+
+/// How far apart the kills are, in commands, and how many clusters are killed at a time.
+const APART: usize = 13;
+const AT_A_TIME: usize = 3;
+
+/// A kill -9 of regent while a node does what it was told, whatever that is.
+#[test]
+fn killed_anywhere_it_goes_on() {
+    on_threads(async || {
+        let points = stream::iter((1..).step_by(APART));
+        let killed = points.map(killed_at).buffered(AT_A_TIME);
+        let kills = killed.take_while(|killed| ready(*killed)).count().await;
+        assert!(kills > 6, "only {kills} kills");
+    });
+}
+
+/// Whether `up` from nothing was killed at that command, and not done before.
+async fn killed_at(command: usize) -> bool {
+    let bench = Bench::new(2, 1);
+    if bench.killed_at(command, bench.up()).await.is_some() {
+        return false;
+    }
+    let told = bench.up().await;
+    assert!(told.is_ok(), "killed at command {command}: {told:?}");
+    assert_healthy(&bench, &format!("a kill at command {command}")).await;
+    true
+}

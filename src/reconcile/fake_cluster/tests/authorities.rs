@@ -1,0 +1,166 @@
+//! Certificate authorities in the place of others.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::process::Command;
+
+use super::{assert_healthy, on_threads};
+use crate::reconcile::fake_cluster::bench::Bench;
+use crate::reconcile::{Outcome, rotate_authorities};
+
+const NODES: [&str; 3] = ["m1", "m2", "w1"];
+
+#[test]
+fn authorities_are_replaced_from_every_point() {
+    on_threads(async || are_replaced(Bench::new(2, 1), &["m1", "m2"]).await);
+}
+
+#[test]
+fn that_of_an_external_etcd_is_replaced_too() {
+    on_threads(async || {
+        let nodes = ["e1", "e2", "e3", "m1", "m2"];
+        are_replaced(Bench::apart(3, 2, 1), &nodes).await;
+    });
+}
+
+/// Killed anywhere, a rotation goes on, and at every moment everybody knows whoever is asked: by the authority that he trusts. Where some
+/// trust the new one alone `up` goes on too, before anybody joins. `of_etcd` trust etcd's authority.
+async fn are_replaced(bench: Bench, of_etcd: &[&str]) {
+    let bench = &bench.founded().await;
+    let trusted_by = |nodes: &[&str], ca: &str| {
+        let file = |node: &&str| bench.disk(node).join("etc/kubernetes/pki").join(ca);
+        let read = nodes.iter().map(|node| fs::read(file(node)).unwrap());
+        read.collect::<BTreeSet<_>>()
+    };
+    let trusted = || trusted_by(&NODES, "ca.crt");
+    let (old, old_of_etcd) = (trusted(), trusted_by(of_etcd, "etcd/ca.crt"));
+    let (mut shown, mut begun, mut commands) = (false, false, 1);
+    let mut taken = Taken::new();
+    while trusted() == old {
+        let site = bench.site();
+        let told = bench.killed_at(commands, rotate_authorities(&site)).await;
+        all_know_each_other(bench, of_etcd, commands, &mut taken);
+        match told {
+            // From here on it does not do all the rest again.
+            None if !begun && trusted_by(of_etcd, "etcd/ca.crt") != old_of_etcd => {
+                (begun, commands) = (true, 1);
+            }
+            None => commands += 7,
+            Some(told) => {
+                assert!(!shown, "killed only until command {commands}");
+                assert!(told.unwrap().old_trusted);
+                shown = true;
+            }
+        }
+    }
+    bench.steps();
+    assert_eq!(bench.up().await.unwrap(), Outcome::Changed);
+    assert!(bench.steps().contains("trust"));
+    assert!(trusted().len() == 1 && trusted() != old);
+    let of_etcd_now = trusted_by(of_etcd, "etcd/ca.crt");
+    assert!(of_etcd_now.len() == 1 && of_etcd_now != old_of_etcd);
+    all_know_each_other(bench, of_etcd, 0, &mut taken);
+    for node in of_etcd {
+        let disk = bench.disk(node);
+        assert!(!disk.join("etc/kubernetes/pki/next").exists(), "{node}");
+        assert!(
+            disk.join("run/started").exists(),
+            "{node} has not started again"
+        );
+    }
+    assert_healthy(bench, "other authorities").await;
+}
+
+/// Certificates of authorities, each with what is shown to those who trust it and was found good: most kills change none of them.
+type Taken = BTreeSet<(Vec<u8>, Vec<u8>)>;
+
+/// Every certificate that a node shows others is one that each of them takes.
+fn all_know_each_other(bench: &Bench, of_etcd: &[&str], commands: usize, taken: &mut Taken) {
+    let shown = [
+        ("m1", "etc/kubernetes/pki/apiserver.crt", &NODES[..], "ca"),
+        (
+            "m2",
+            "etc/kubernetes/pki/apiserver-kubelet-client.crt",
+            &NODES,
+            "ca",
+        ),
+        (
+            "w1",
+            "var/lib/kubelet/pki/kubelet-client-current.pem",
+            &NODES,
+            "ca",
+        ),
+        (
+            of_etcd[0],
+            "etc/kubernetes/pki/etcd/server.crt",
+            of_etcd,
+            "etcd/ca",
+        ),
+        (
+            of_etcd[1],
+            "etc/kubernetes/pki/etcd/peer.crt",
+            of_etcd,
+            "etcd/ca",
+        ),
+        (
+            "m2",
+            "etc/kubernetes/pki/apiserver-etcd-client.crt",
+            of_etcd,
+            "etcd/ca",
+        ),
+    ];
+    for (from, path, nodes, ca) in shown {
+        // Read once: what was killed may still be at work on the node.
+        let shown = fs::read(bench.disk(from).join(path)).unwrap();
+        for to in nodes {
+            let trusted = bench.disk(to).join(format!("etc/kubernetes/pki/{ca}.crt"));
+            let pair = (fs::read(trusted).unwrap(), shown.clone());
+            if !taken.contains(&pair) {
+                let told = verify(&pair.0, &pair.1);
+                assert!(
+                    told.is_ok(),
+                    "killed at command {commands}: {to} does not know {path} of {from}: {told:?}"
+                );
+                taken.insert(pair);
+            }
+        }
+    }
+}
+
+/// Whether who trusts an authority takes a certificate, with what stands behind it.
+fn verify(trusted: &[u8], shown: &[u8]) -> Result<(), String> {
+    let scratch = tempfile::tempdir().unwrap();
+    let [authority, certificate] = ["ca", "shown"].map(|name| scratch.path().join(name));
+    fs::write(&authority, trusted).unwrap();
+    fs::write(&certificate, shown).unwrap();
+    let verified = Command::new("openssl")
+        .args(["verify", "-CAfile"])
+        .arg(authority)
+        .arg("-untrusted")
+        .args([&certificate, &certificate])
+        .output()
+        .unwrap();
+    match verified.status.success() {
+        true => Ok(()),
+        false => Err(String::from_utf8_lossy(&verified.stderr).into_owned()),
+    }
+}
+
+/// What API servers show an external etcd is signed on that one's nodes.
+#[test]
+fn an_external_etcd_s_certificates_are_renewed() {
+    on_threads(async || {
+        let bench = Bench::apart(1, 1, 0).founded().await;
+        for node in ["e1", "m1"] {
+            for kind in ["crt", "key"] {
+                let ending = bench.truth.root.join(format!("cluster/ending.{kind}"));
+                let client = format!("etc/kubernetes/pki/apiserver-etcd-client.{kind}");
+                fs::copy(ending, bench.disk(node).join(client)).unwrap();
+            }
+        }
+        bench.steps();
+        assert_eq!(bench.up().await.unwrap(), Outcome::Changed);
+        assert!(bench.steps().contains("renew certificates"));
+        assert_healthy(&bench, "a renewal").await;
+    });
+}

@@ -1,0 +1,186 @@
+//! Operations that rewrite certificates: renewals, upgrades, joins and new names.
+
+use std::fs;
+use std::process::Command;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use camino::Utf8PathBuf;
+
+use super::on_threads;
+use crate::config::UpgradeStrategy;
+use crate::program;
+use crate::reconcile::fake_cluster::bench::Bench;
+use crate::reconcile::{Action, rotate_authorities};
+
+const ADMIN: &str = "etc/kubernetes/admin.conf";
+const ROOT: &str = "root/.kube/config";
+
+fn pki(bench: &Bench, node: &str) -> Utf8PathBuf {
+    bench.disk(node).join("etc/kubernetes/pki")
+}
+
+fn shared(bench: &Bench, name: &str) -> Utf8PathBuf {
+    bench.truth.root.join("cluster").join(name)
+}
+
+/// A cluster at Kubernetes 1.36 that is upgraded in place.
+async fn in_place(control_plane: u8) -> Bench {
+    let bench = Bench::of(|spec| {
+        spec.kubernetes = "1.36".parse().unwrap();
+        spec.upgrade.strategy = UpgradeStrategy::InPlace;
+        (spec.control_plane.count, spec.workers.count) = (control_plane, 0);
+    });
+    bench.founded().await
+}
+
+async fn upgrade(bench: &Bench) {
+    let newer = bench.planned(|spec| spec.kubernetes = "1.37".parse().unwrap());
+    bench.up_to(&newer).await.unwrap();
+}
+
+/// Runs both steps of `rotate ca`, and returns the replaced CA certificate. From then on the stand-in for kubeadm signs with the new CA and, like
+/// kubeadm, writes the API server's certificate without a chain.
+async fn rotate(bench: &Bench) -> Vec<u8> {
+    let old = fs::read(pki(bench, "m1").join("ca.crt")).unwrap();
+    for _ in 0..2 {
+        rotate_authorities(&bench.site()).await.unwrap();
+    }
+    let mut copy = Command::new("cp");
+    copy.arg("-rT").arg(pki(bench, "m1"));
+    assert!(copy.arg(shared(bench, "pki")).status().unwrap().success());
+    fs::copy(bench.disk("m1").join(ADMIN), shared(bench, "admin.conf")).unwrap();
+    let _ = fs::remove_file(shared(bench, "pki/ca.cross"));
+    for name in ["pki/apiserver.crt", "pki/apiserver-kubelet-client.crt"] {
+        let chain = fs::read_to_string(shared(bench, name)).unwrap();
+        let leaf = chain.split_inclusive("-----END CERTIFICATE-----\n").next();
+        fs::write(shared(bench, name), leaf.unwrap()).unwrap();
+    }
+    old
+}
+
+/// Asserts that a client which trusts only `ca` accepts the node's API server.
+fn assert_trusted(bench: &Bench, node: &str, ca: &[u8], after: &str) {
+    let (trusted, served) = (
+        shared(bench, "old.crt"),
+        pki(bench, node).join("apiserver.crt"),
+    );
+    fs::write(&trusted, ca).unwrap();
+    let mut verify = Command::new("openssl");
+    verify.args(["verify", "-CAfile"]).arg(trusted);
+    let verified = verify.arg("-untrusted").args([&served, &served]).output();
+    let verified = verified.unwrap();
+    assert!(
+        verified.status.success(),
+        "{node} after {after}: {verified:?}"
+    );
+}
+
+#[test]
+fn case_cross_cert() {
+    on_threads(async || {
+        let bench = Bench::new(3, 0).founded().await;
+        let old = rotate(&bench).await;
+        // The released version left no such file.
+        for node in ["m1", "m2", "m3"] {
+            let _ = fs::remove_file(pki(&bench, node).join("ca.cross"));
+        }
+        let m2 = || "m2".parse().unwrap();
+        bench.act(Action::Certify(m2())).await.unwrap();
+        assert_trusted(&bench, "m2", &old, "a new name");
+        bench.act(Action::Renew(m2())).await.unwrap();
+        assert_trusted(&bench, "m2", &old, "a renewal");
+        fs::remove_file(pki(&bench, "m2").join("apiserver.crt")).unwrap();
+        bench.up().await.unwrap();
+        assert_trusted(&bench, "m2", &old, "a repair");
+        bench.replace("m3").await.unwrap();
+        assert_trusted(&bench, "m3", &old, "a replacement");
+    });
+}
+
+#[test]
+fn cross_certificates_survive_another_rotation_and_an_upgrade() {
+    on_threads(async || {
+        let bench = in_place(1).await;
+        let first = rotate(&bench).await;
+        let second = rotate(&bench).await;
+        assert_trusted(&bench, "m1", &first, "a second rotation");
+        upgrade(&bench).await;
+        for ca in [first, second] {
+            assert_trusted(&bench, "m1", &ca, "an upgrade");
+        }
+    });
+}
+
+/// Makes `kubeadm certs renew` record its configuration and replace the credentials in `admin.conf`. Returns the kubeconfigs before and after.
+fn renewal_changes_credentials(bench: &Bench) -> (String, String) {
+    let before = fs::read_to_string(bench.disk("m1").join(ADMIN)).unwrap();
+    let renewed = |line: &str| match line.split_once("-data: ") {
+        Some((key, value)) if key.contains("client-") => {
+            let pem = [STANDARD.decode(value).unwrap(), b"\n".to_vec()].concat();
+            format!("{key}-data: {}\n", STANDARD.encode(pem))
+        }
+        _ => format!("{line}\n"),
+    };
+    let after: String = before.lines().map(renewed).collect();
+    fs::write(shared(bench, "renewed.conf"), &after).unwrap();
+    let kubeadm = bench.truth.root.join("programs/kubeadm");
+    let renews = "\"certs renew\"*)\n\
+                  cp \"$config\" /cluster/renewed-with\n\
+                  cp /cluster/renewed.conf /etc/kubernetes/admin.conf\n";
+    let text = fs::read_to_string(&kubeadm).unwrap();
+    assert!(text.contains("\"certs renew\"*)\n"));
+    program::make(&[(&kubeadm, text.replace("\"certs renew\"*)\n", renews))]);
+    (before, after)
+}
+
+fn give_root(bench: &Bench, node: &str, kubeconfig: &str) {
+    fs::create_dir_all(bench.disk(node).join("root/.kube")).unwrap();
+    fs::write(bench.disk(node).join(ROOT), kubeconfig).unwrap();
+}
+
+#[test]
+fn case_upgrade_no_renew() {
+    on_threads(async || {
+        let bench = in_place(3).await;
+        let read =
+            |node: &str, path: &str| fs::read_to_string(bench.disk(node).join(path)).unwrap();
+        let configuration =
+            bench.truth.read_shared("config") + "certificateValidityPeriod: 2160h0m0s\n";
+        fs::write(shared(&bench, "config"), configuration).unwrap();
+        let renewed = bench.truth.read_shared("pki/apiserver.crt") + "\n";
+        fs::write(shared(&bench, "pki/apiserver.crt"), &renewed).unwrap();
+        let (before, after) = renewal_changes_credentials(&bench);
+        let other = "- name: other\n  user:\n    client-certificate-data: b3RoZXI=\n    client-key-data: a2V5\n";
+        give_root(&bench, "m1", &before);
+        give_root(&bench, "m2", &format!("{before}{other}"));
+        give_root(&bench, "m3", other);
+
+        upgrade(&bench).await;
+        for node in ["m1", "m2", "m3"] {
+            assert_eq!(read(node, "etc/kubernetes/pki/apiserver.crt"), renewed);
+        }
+        let given = bench.truth.read_shared("renewed-with");
+        assert!(given.contains("\ncertificateValidityPeriod: 2160h0m0s\n"));
+        assert_eq!(read("m1", ROOT), after);
+        assert_eq!(read("m2", ROOT), format!("{after}{other}"));
+        assert_eq!(read("m3", ROOT), other);
+        let key = after.lines().last().unwrap().trim();
+        let own = fs::read_to_string(bench.site().kubeconfig()).unwrap();
+        assert!(own.contains(key), "regent's kubeconfig was not refreshed");
+    });
+}
+
+#[test]
+fn root_s_kubeconfig_follows_a_renewal() {
+    on_threads(async || {
+        let bench = Bench::new(1, 0).founded().await;
+        let (before, after) = renewal_changes_credentials(&bench);
+        give_root(&bench, "m1", &before);
+        let renew = Action::Renew("m1".parse().unwrap());
+        bench.act(renew).await.unwrap();
+        let root = fs::read_to_string(bench.disk("m1").join(ROOT));
+        assert_eq!(root.unwrap(), after);
+        assert!(!bench.disk("m1").join("var/lib/regent/renewing").exists());
+    });
+}

@@ -1,0 +1,399 @@
+//! Damaged and cut, and mended.
+
+use std::fs;
+
+use serde_json::json;
+
+use super::{assert_healthy, on_threads};
+use crate::clients::kubernetes::Kubernetes;
+use crate::ops::report;
+use crate::reconcile::fake_cluster::bench::Bench;
+use crate::reconcile::fake_cluster::power::wipe;
+use crate::reconcile::health;
+use crate::reconcile::{Action, Outcome, ReconcileError};
+
+/// Actions that a healthy or damaged cluster of the same file needs none of. Each is carried out by a test of its own beside this one; those of
+/// an external etcd, and of add-ons that have images, by the simulation and by scenarios.
+const ELSEWHERE: [&str; 13] = [
+    "add-ons",
+    "configuration",
+    "drain",
+    "found etcd",
+    "join etcd",
+    "labels",
+    "recover etcd",
+    "revive etcd",
+    "save",
+    "set aside",
+    "stay",
+    "trust",
+    "upgrade",
+];
+
+/// What somebody does to a cluster, and the action that mends it.
+type Damage = (&'static str, fn(&Bench), &'static str);
+
+/// What stands together is done at once: each has an action of its own.
+const DAMAGES: [&[Damage]; 14] = [
+    &[(
+        "a member removed from etcd",
+        |bench| {
+            let m2 = bench.truth.members().swap_remove(1);
+            bench.truth.remove_member(&m2.id);
+        },
+        "join control plane",
+    )],
+    &[
+        (
+            "a member that nobody planned",
+            |bench| {
+                let members = bench.truth.root.join("cluster/members");
+                fs::write(members.join("m9"), "99 true https://127.0.0.9:2380").unwrap();
+            },
+            "forget member",
+        ),
+        (
+            "a node that nobody planned",
+            |bench| bench.add("w9"),
+            "remove",
+        ),
+        (
+            "a Node without its label",
+            |bench| fs::write(bench.truth.root.join("cluster/nodes/m2"), "").unwrap(),
+            "mark",
+        ),
+        (
+            "the Service of cluster DNS deleted",
+            |bench| fs::remove_file(bench.truth.root.join("cluster/kube-dns")).unwrap(),
+            "init",
+        ),
+    ],
+    &[
+        (
+            "a Node deleted",
+            |bench| bench.truth.delete_node("w1"),
+            "register",
+        ),
+        (
+            "a kubeconfig cut short",
+            |bench| {
+                let file = bench.disk("m3").join("etc/kubernetes/scheduler.conf");
+                let text = fs::read(&file).unwrap();
+                fs::write(&file, &text[..text.len() - 9]).unwrap();
+            },
+            "restore",
+        ),
+    ],
+    &[(
+        "a control-plane node reset",
+        |bench| {
+            let all = ["etc/kubernetes", "var/lib/etcd", "run/units/kubelet"];
+            remove(bench, "m1", &all);
+            // Its etcd began once more before its static pod was gone.
+            let left = bench.disk("m1").join("var/lib/etcd/member/snap");
+            fs::create_dir_all(&left).unwrap();
+            fs::write(left.join("db"), "").unwrap();
+        },
+        "forget member",
+    )],
+    &[(
+        "a worker half reset",
+        |bench| {
+            let most = ["etc/kubernetes/kubelet.conf", "run/units/kubelet"];
+            remove(bench, "w1", &most);
+        },
+        "reset",
+    )],
+    &[
+        (
+            "/etc/kubernetes removed on a worker",
+            |bench| remove(bench, "w1", &["etc/kubernetes"]),
+            "reset",
+        ),
+        (
+            "a kubelet's certificates removed on a control-plane node",
+            |bench| remove(bench, "m2", &["var/lib/kubelet/pki"]),
+            "restore",
+        ),
+    ],
+    &[
+        (
+            "all that kubeadm made removed on a worker",
+            |bench| remove(bench, "w1", &["etc/kubernetes", "var/lib/kubelet"]),
+            "reset",
+        ),
+        (
+            "certificates removed",
+            |bench| {
+                let lost = [
+                    "etc/kubernetes/pki/apiserver.crt",
+                    "etc/kubernetes/pki/etcd/peer.key",
+                    "etc/kubernetes/pki/sa.pub",
+                ];
+                remove(bench, "m3", &lost);
+            },
+            "restore",
+        ),
+    ],
+    &[(
+        "/etc/kubernetes removed on a control-plane node",
+        |bench| remove(bench, "m2", &["etc/kubernetes"]),
+        "reset",
+    )],
+    &[
+        (
+            "a certificate that has ended",
+            |bench| {
+                let ended = bench.truth.root.join("cluster/ended.crt");
+                let pki = bench.disk("m1").join("etc/kubernetes/pki");
+                fs::copy(ended, pki.join("apiserver.crt")).unwrap();
+            },
+            "renew certificates",
+        ),
+        (
+            "a kubelet stopped",
+            |bench| remove(bench, "w1", &["run/units/kubelet"]),
+            "kubelet",
+        ),
+        (
+            "the load balancer stopped",
+            |bench| remove(bench, "lb1", &["run/units/haproxy"]),
+            "load balancer",
+        ),
+        (
+            "a planned file changed",
+            |bench| fs::write(bench.disk("m2").join("etc/hosts"), "by hand").unwrap(),
+            "configure",
+        ),
+    ],
+    &[
+        (
+            "a certificate that ends within the month",
+            |bench| {
+                let ending = bench.truth.root.join("cluster/ending.crt");
+                let pki = bench.disk("m2").join("etc/kubernetes/pki");
+                fs::copy(ending, pki.join("apiserver.crt")).unwrap();
+            },
+            "renew certificates",
+        ),
+        (
+            "an image deleted",
+            |bench| remove(bench, "w1", &["var/lib/regent/imported"]),
+            "images",
+        ),
+        (
+            "the administrator's kubeconfig lost",
+            |bench| fs::remove_file(bench.site().kubeconfig()).unwrap(),
+            "kubeconfig",
+        ),
+    ],
+    &[(
+        "the administrator's kubeconfig cut short in its last line",
+        |bench| {
+            let path = bench.site().kubeconfig();
+            let text = fs::read(&path).unwrap();
+            fs::write(&path, &text[..text.len() - 9]).unwrap();
+        },
+        "kubeconfig",
+    )],
+    &[(
+        "kubeconfigs of another place",
+        |bench| {
+            for file in [
+                "m2/etc/kubernetes/admin.conf",
+                "w1/etc/kubernetes/kubelet.conf",
+            ] {
+                let file = bench.truth.root.join(file);
+                let text = fs::read_to_string(&file).unwrap();
+                fs::write(&file, text.replace("https://127.", "https://128.")).unwrap();
+            }
+        },
+        "repoint",
+    )],
+    &[
+        (
+            "an API server's certificate without the endpoint's names",
+            |bench| {
+                let plain = bench.truth.root.join("cluster/plain.crt");
+                let pki = bench.disk("m2").join("etc/kubernetes/pki");
+                fs::copy(plain, pki.join("apiserver.crt")).unwrap();
+            },
+            "serving certificate",
+        ),
+        (
+            "a kubeadm that works on a node",
+            |bench| {
+                let unit = bench.disk("w1").join("run/units/regent-kubeadm");
+                fs::write(unit, "until it is waited for").unwrap();
+            },
+            "await kubeadm",
+        ),
+    ],
+    &[(
+        "kubeadm's configuration without an endpoint",
+        |bench| fs::write(bench.truth.root.join("cluster/config"), "").unwrap(),
+        "endpoint",
+    )],
+];
+
+/// What is damaged is mended by one `up`, by the actions that are for it, and nothing else is touched.
+#[test]
+fn what_is_damaged_is_mended() {
+    on_threads(async || {
+        let bench = Bench::new(3, 1).founded().await;
+        let mut all = bench.steps();
+        let cluster = bench.truth.cluster();
+        for damages in DAMAGES {
+            for (_, damage, _) in damages {
+                damage(&bench);
+            }
+            let told = bench.up().await;
+            let steps = bench.steps();
+            for (what, _, action) in damages {
+                assert!(
+                    matches!(told, Ok(Outcome::Changed)),
+                    "after {what}: {told:?}"
+                );
+                assert!(steps.contains(*action), "after {what}: {steps:?}");
+            }
+            all.extend(steps);
+        }
+        // Each `up` has ended with a look that found nothing to do.
+        assert_healthy(&bench, "all of it").await;
+        assert_eq!(bench.truth.cluster(), cluster, "another cluster was begun");
+        assert_eq!(bench.truth.members().len(), 3);
+        for node in &bench.truth.plan.nodes {
+            bench.cut(node.name.as_str()).await;
+        }
+        bench.up().await.unwrap();
+        all.extend(bench.steps());
+        let mut missing = Action::NAMES.to_vec();
+        missing.retain(|name| !all.contains(*name) && !ELSEWHERE.contains(name));
+        assert!(missing.is_empty(), "nothing carries out {missing:?}");
+    });
+}
+
+/// No action is for these: `up` sees to them until the cluster is healthy.
+#[test]
+fn what_kubeadm_s_objects_say_is_mended() {
+    on_threads(async || {
+        let bench = Bench::new(1, 1).founded().await;
+        let coredns = "/apis/apps/v1/namespaces/kube-system/deployments/coredns";
+        let none = json!({ "spec": { "replicas": 0 } });
+        bench.truth.patch(coredns, none);
+        // Its kubelet has registered it again.
+        bench.truth.delete_node("w1");
+        fs::write(bench.truth.root.join("cluster/nodes/w1"), "").unwrap();
+        bench.up().await.unwrap();
+        assert_eq!(bench.truth.object(coredns)["spec"]["replicas"], 2);
+        let range = &bench.truth.object("/api/v1/nodes/w1")["spec"]["podCIDR"];
+        assert!(range.is_string(), "{range}");
+    });
+}
+
+/// Removes what is there of it on a node.
+fn remove(bench: &Bench, node: &str, paths: &[&str]) {
+    for path in paths {
+        let path = bench.disk(node).join(path);
+        let removed = match path.is_dir() {
+            true => fs::remove_dir_all(&path),
+            false => fs::remove_file(&path),
+        };
+        removed.unwrap_or_else(|error| panic!("{path}: {error}"));
+    }
+}
+
+/// Every node has its data again; a lost disk is made anew; who is dead meanwhile is named at once.
+#[test]
+fn power_and_disks_are_lost() {
+    on_threads(async || {
+        let bench = Bench::new(3, 1).founded().await;
+        for node in ["m1", "w1"] {
+            bench.cut(node).await;
+        }
+        let site = bench.site();
+        let told = Box::pin(report(&site, &site.lab.record(), None)).await;
+        let seen = told.status;
+        let missing: Vec<_> = seen
+            .checks
+            .iter()
+            .filter_map(|check| check.missing.clone())
+            .collect();
+        assert!(missing[0].contains("not running: m1, w1"), "{missing:?}");
+        drop(site);
+        wipe(&bench.disk("w1"));
+        let before: Vec<_> = bench
+            .truth
+            .members()
+            .iter()
+            .map(|member| member.id.clone())
+            .collect();
+        assert_eq!(bench.up().await.unwrap(), Outcome::Changed);
+        assert_healthy(&bench, "a power cut and a lost disk").await;
+        for node in ["lb1", "lb2", "m1", "m2", "m3", "w1"] {
+            bench.cut(node).await;
+        }
+        assert_eq!(bench.up().await.unwrap(), Outcome::Changed);
+        let after: Vec<_> = bench
+            .truth
+            .members()
+            .iter()
+            .map(|member| member.id.clone())
+            .collect();
+        assert_eq!(before, after);
+    });
+}
+
+/// Nobody may see volumes, and the node was drained as one that has none.
+#[test]
+fn who_may_have_volumes_keeps_its_pods() {
+    on_threads(async || {
+        let bench = Bench::new(1, 1).founded().await;
+        fs::write(bench.truth.root.join("cluster/forbidden"), "").unwrap();
+        let told = bench.act(Action::Drain("w1".parse().unwrap())).await;
+        assert!(
+            matches!(told, Err(ReconcileError::Kubernetes(_))),
+            "{told:?}"
+        );
+        assert_eq!(bench.truth.pods("w1"), 1);
+    });
+}
+
+/// The last copy of anything is never removed: `up` says what is missing, and the data stays.
+#[test]
+fn the_last_copy_stays() {
+    on_threads(async || {
+        let bench = Bench::new(1, 1).founded().await;
+        let wal = bench.disk("m1").join("var/lib/etcd/member/wal/0.wal");
+        let data = fs::read(&wal).unwrap();
+        // What regent remembers of a node is no reason for anything.
+        remove(&bench, "m1", &["var/lib/regent/configured"]);
+        assert_eq!(bench.up().await.unwrap(), Outcome::Changed);
+        assert_eq!(fs::read(&wal).unwrap(), data);
+        // Nothing can be made of etcd's data without the keys.
+        remove(
+            &bench,
+            "m1",
+            &["etc/kubernetes/pki", "etc/kubernetes/admin.conf"],
+        );
+        let told = bench.up().await.unwrap_err();
+        assert!(matches!(told, ReconcileError::Refused(_)), "{told:?}");
+        assert_eq!(fs::read(&wal).unwrap(), data);
+    });
+}
+
+/// Who says what ran on a node has read it there.
+#[test]
+fn a_node_with_other_files_than_planned_is_named() {
+    on_threads(async || {
+        let bench = Bench::new(1, 1).founded().await;
+        let site = bench.site();
+        let kubernetes = Kubernetes::connect(&site.kubeconfig()).await.unwrap();
+        assert_eq!(health(&site, &kubernetes).await.1, []);
+        let config = bench.disk("lb1").join("etc/haproxy/haproxy.cfg");
+        let planned = fs::read_to_string(&config).unwrap();
+        fs::write(&config, format!("{planned}# faster\n")).unwrap();
+        let changed = health(&site, &kubernetes).await.1;
+        assert_eq!(changed, ["lb1".parse().unwrap()]);
+    });
+}

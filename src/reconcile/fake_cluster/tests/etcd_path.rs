@@ -1,0 +1,142 @@
+//! etcd's members are patched before a member of the next minor version starts.
+
+use std::fs;
+use std::time::Duration;
+
+use camino::Utf8PathBuf;
+
+use super::on_threads;
+use crate::config::UpgradeStrategy;
+use crate::plan::Plan;
+use crate::reconcile::Outcome;
+use crate::reconcile::fake_cluster::bench::Bench;
+use crate::store::image::PatchImage;
+
+const PATCHED: &str = "regent.internal/etcd:3.6.18";
+const DEPLOYED: &str = "registry.k8s.io/etcd:3.6.8-0";
+
+fn manifest(bench: &Bench, node: &str) -> Utf8PathBuf {
+    bench.disk(node).join("etc/kubernetes/manifests/etcd.yaml")
+}
+
+fn pod(image: &str) -> String {
+    format!(
+        "# edited by its owner\nspec:\n  containers:\n  - command:\n    - --initial-cluster-state=existing\n    image: {image}\n"
+    )
+}
+
+fn run(bench: &Bench, nodes: [&str; 3], image: &str) {
+    for node in nodes {
+        fs::write(manifest(bench, node), pod(image)).unwrap();
+    }
+}
+
+fn assert_runs(bench: &Bench, nodes: &[&str], image: &str) {
+    for node in nodes {
+        let text = fs::read_to_string(manifest(bench, node)).unwrap();
+        assert_eq!(text, pod(image), "{node}");
+    }
+}
+
+fn build_patch_image(bench: &Bench) {
+    for image in PatchImage::all() {
+        let archive = image.archive(&bench.truth.root).unwrap();
+        fs::write(archive, image.reference() + "\n").unwrap();
+    }
+}
+
+/// A cluster at Kubernetes 1.36, and its plan for 1.37.
+async fn cluster(strategy: UpgradeStrategy, external: bool) -> (Bench, Plan) {
+    let bench = Bench::of(|spec| {
+        (spec.kubernetes, spec.upgrade.strategy) = ("1.36".parse().unwrap(), strategy);
+        spec.etcd.external.count = external.then_some(3);
+        spec.control_plane.count = if external { 1 } else { 3 };
+        spec.workers.count = 0;
+    });
+    let newer = bench.planned(|spec| spec.kubernetes = "1.37".parse().unwrap());
+    (bench.founded().await, newer)
+}
+
+/// Runs `up` until the record has the new version: no node has it before.
+async fn until_the_upgrade_begins(bench: &Bench, newer: &Plan) {
+    let begun = async {
+        while bench.record().is_upgraded_by(newer) {
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+    };
+    tokio::select! {
+        result = bench.up_to(newer) => panic!("`up` ended first: {result:?}"),
+        () = begun => {}
+    }
+}
+
+#[test]
+fn case_etcd_path() {
+    on_threads(async || {
+        for strategy in [UpgradeStrategy::Replace, UpgradeStrategy::InPlace] {
+            let nodes = ["m1", "m2", "m3"];
+            let (bench, newer) = cluster(strategy, false).await;
+            run(&bench, nodes, DEPLOYED);
+            build_patch_image(&bench);
+            assert_eq!(bench.up().await.unwrap(), Outcome::Unchanged);
+            assert_eq!(bench.refusals(&newer).await, []);
+            assert_runs(&bench, &nodes, DEPLOYED);
+
+            let members = bench.truth.members();
+            until_the_upgrade_begins(&bench, &newer).await;
+            assert_runs(&bench, &nodes, PATCHED);
+            assert_eq!(bench.truth.members(), members);
+            for node in nodes {
+                let imported = bench.disk(node).join("var/lib/regent/imported");
+                assert!(fs::read_to_string(imported).unwrap().contains(PATCHED));
+            }
+            assert_eq!(bench.up_to(&newer).await.unwrap(), Outcome::Changed);
+        }
+    });
+}
+
+#[test]
+fn an_unsupported_etcd_path_is_refused_before_any_change() {
+    on_threads(async || {
+        let (nodes, old) = (["m1", "m2", "m3"], "registry.k8s.io/etcd:3.5.33-0");
+        let (bench, newer) = cluster(UpgradeStrategy::Replace, false).await;
+        run(&bench, nodes, old);
+        let refusals = bench.refusals(&newer).await;
+        assert_eq!(refusals.len(), 3, "{refusals:?}");
+        let error = bench.up_to(&newer).await.unwrap_err().to_string();
+        assert!(error.contains("requires 3.6.11 or later"), "{error}");
+        assert_runs(&bench, &nodes, old);
+
+        run(&bench, nodes, DEPLOYED);
+        let error = bench.up_to(&newer).await.unwrap_err().to_string();
+        assert!(error.contains("the store does not have"), "{error}");
+        assert_runs(&bench, &nodes, DEPLOYED);
+        assert!(bench.record().is_upgraded_by(&newer));
+    });
+}
+
+/// The nodes of an external etcd get 3.7 only when they are recreated, which may be long after an upgrade by the released version.
+#[test]
+fn an_external_etcd_is_patched_before_a_node_is_recreated() {
+    on_threads(async || {
+        let nodes = ["e1", "e2", "e3"];
+        let (bench, newer) = cluster(UpgradeStrategy::InPlace, true).await;
+        build_patch_image(&bench);
+        run(&bench, nodes, DEPLOYED);
+        bench.up_to(&newer).await.unwrap();
+        assert_runs(&bench, &nodes, PATCHED);
+
+        run(&bench, nodes, DEPLOYED);
+        assert_eq!(bench.up_to(&newer).await.unwrap(), Outcome::Unchanged);
+        assert_runs(&bench, &nodes, DEPLOYED);
+        bench.replace("e1").await.unwrap();
+        assert_runs(&bench, &nodes[1..], PATCHED);
+
+        // With a member down, the others cannot restart until it is out of the cluster.
+        run(&bench, nodes, DEPLOYED);
+        fs::remove_file(bench.disk("e1").join("run/units/kubelet")).unwrap();
+        bench.replace("e1").await.unwrap();
+        assert_runs(&bench, &nodes[1..], PATCHED);
+        assert_eq!(bench.truth.members().len(), 3);
+    });
+}

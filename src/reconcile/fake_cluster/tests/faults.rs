@@ -1,0 +1,98 @@
+//! Plagued by faults.
+
+use std::fs;
+
+use super::on_threads;
+use crate::infra::fault::{self, Component, FaultError, Impairment};
+use crate::infra::provider;
+use crate::infra::site::Site;
+use crate::program;
+use crate::reconcile::Outcome;
+use crate::reconcile::fake_cluster::bench::Bench;
+
+/// A fault is on record while it is in force, and `up` brings the node back. What the provider cannot do is refused, and leaves
+/// nothing on record.
+#[test]
+fn a_fault_is_on_record_until_it_is_over() {
+    on_threads(async || {
+        let bench = Bench::new(1, 1).founded().await;
+        let w1 = "w1".parse().unwrap();
+        let site = bench.site();
+        for fault in fault::Fault::ALL {
+            let fault::Fault::Outside(outside) = fault else {
+                continue;
+            };
+            let told = fault::inject(&site, &w1, fault).await;
+            let faults = site.lab.record().faults;
+            if outside == provider::Fault::PowerCut {
+                told.unwrap();
+                assert_eq!(faults[0].revert, "regent node start w1");
+                fault::revert(&site, &w1).await.unwrap();
+            } else {
+                assert!(matches!(told, Err(FaultError::Missing { .. })), "{told:?}");
+                assert_eq!(faults, []);
+            }
+        }
+        let partition = fault::Fault::Within(Impairment::EtcdPartition);
+        let alone = fault::strength(&site, &"m1".parse().unwrap(), partition).unwrap();
+        let why = "etcd has no other member";
+        assert_eq!(alone, provider::Strength::Missing(why));
+        let stop = Impairment::ComponentStop(Component::Kubelet);
+        let kubelet = bench.disk("w1").join("run/units/kubelet");
+        fault::inject(&site, &w1, fault::Fault::Within(stop))
+            .await
+            .unwrap();
+        assert!(!kubelet.exists());
+        let revert = &site.lab.record().faults[0].revert;
+        assert_eq!(revert, "regent node heal w1");
+        fault::revert(&site, &w1).await.unwrap();
+        assert!(kubelet.exists());
+        assert_eq!(site.lab.record().faults, []);
+        memory_is_taken_in_turn(&bench, &site).await;
+        // This one ends with the boot that reverts the next, and was said to be in force still.
+        fault::inject(&site, &w1, fault::Fault::Within(stop))
+            .await
+            .unwrap();
+        fault::inject(&site, &w1, fault::Fault::Outside(provider::Fault::PowerCut))
+            .await
+            .unwrap();
+        drop(site);
+        assert_eq!(bench.up().await.unwrap(), Outcome::Changed);
+        assert_eq!(bench.site().lab.record().faults, []);
+    });
+}
+
+/// What stands for programs of nodes that have 100 MiB left each, on a machine that can spare them once.
+const SCARCE: [(&str, &str); 3] = [
+    (
+        "awk",
+        "case \"$*\" in *vmstat*) [ -e /cluster/taken ] && echo 150 || echo 250 ;; *) echo 100 ;; esac",
+    ),
+    ("mount", ":"),
+    ("dd", "touch /cluster/taken"),
+];
+
+/// The whole control plane was hit at once, each node had seen the same memory, and together they took more than there was.
+async fn memory_is_taken_in_turn(bench: &Bench, site: &Site) {
+    let programs = SCARCE.map(|(name, does)| {
+        let program = bench.truth.root.join("programs").join(name);
+        program::make(&[(&program, format!("#!/bin/sh\n{does}\n"))]);
+        program
+    });
+    let (m1, w1) = ("m1".parse().unwrap(), "w1".parse().unwrap());
+    let pressure = fault::Fault::Within(Impairment::MemoryPressure);
+    let (first, second) = futures::join!(
+        fault::inject(site, &m1, pressure),
+        fault::inject(site, &w1, pressure),
+    );
+    first.unwrap();
+    assert!(
+        matches!(second, Err(FaultError::Missing { .. })),
+        "{second:?}"
+    );
+    for program in programs {
+        fs::remove_file(program).unwrap();
+    }
+    fault::revert(site, &m1).await.unwrap();
+    assert_eq!(site.lab.record().faults, []);
+}

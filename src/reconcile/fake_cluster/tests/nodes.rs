@@ -1,0 +1,348 @@
+//! Nodes come, go, and get another size.
+
+use std::fs;
+use std::time::Duration;
+
+use serde_json::json;
+
+use super::{assert_healthy, on_threads};
+use crate::clients::kubernetes::Kubernetes;
+use crate::config::{BalancerNodes, Endpoint};
+use crate::plan::Plan;
+use crate::reconcile::actions::drain::evicted;
+use crate::reconcile::fake_cluster::bench::Bench;
+use crate::reconcile::{Action, Outcome};
+
+/// Who comes later has what the others have; who is in the file no more goes, and its pods before it.
+#[test]
+fn nodes_come_and_go() {
+    on_threads(async || {
+        let bench = Bench::new(3, 2);
+        bench.up_without(&["m2", "m3", "w2"]).await.unwrap();
+        let cluster = bench.truth.cluster();
+        bench.steps();
+        assert_eq!(bench.up().await.unwrap(), Outcome::Changed);
+        let steps = bench.steps();
+        for step in ["images", "join control plane", "join worker"] {
+            assert!(steps.contains(step), "{steps:?}");
+        }
+        assert_healthy(&bench, "nodes were added").await;
+        assert_eq!(bench.truth.cluster(), cluster, "another cluster was begun");
+        assert_eq!(bench.truth.members().len(), 3);
+        // Killed a little later each time, until it comes to its end.
+        let mut commands = 1;
+        let fewer = || bench.up_without(&["m3", "w2"]);
+        let network = bench.disk("m1").join("etc/systemd/network/10-lab.network");
+        while bench.killed_at(commands, fewer()).await.is_none() {
+            commands += 6;
+            assert!(commands < 200, "it does not come to an end");
+            let routes = fs::read_to_string(&network).unwrap();
+            let reached = routes.contains("# m3") || bench.truth.members().len() < 3;
+            assert!(reached, "who leaves still has pods: {routes}");
+        }
+        let steps = bench.steps();
+        for step in ["drain", "forget member", "remove", "delete node"] {
+            assert!(steps.contains(step), "{steps:?}");
+        }
+        let told = fewer().await;
+        assert!(matches!(told, Ok(Outcome::Unchanged)), "{told:?}");
+        assert_eq!(bench.truth.members().len(), 2);
+        assert_eq!(bench.truth.nodes().len(), 3);
+        assert_eq!(
+            bench.truth.pods("w2"),
+            0,
+            "its pods were not asked to leave"
+        );
+        assert_eq!(bench.up().await.unwrap(), Outcome::Changed);
+        assert_healthy(&bench, "nodes went and came").await;
+    });
+}
+
+/// A second load balancer comes and goes, killed a little later each time.
+#[test]
+fn a_second_load_balancer_comes_and_goes() {
+    on_threads(async || {
+        let bench = Bench::new(3, 0);
+        let one = || bench.up_without(&["lb2"]);
+        one().await.unwrap();
+        let mut commands = 1;
+        while bench.killed_at(commands, bench.up()).await.is_none() {
+            commands += 3;
+            assert!(commands < 200, "it does not come to an end");
+        }
+        assert_healthy(&bench, "a load balancer came").await;
+        // Who has the endpoint's address gives it away before it goes.
+        bench.cut("lb1").await;
+        bench.up().await.unwrap();
+        assert!(bench.truth.has_endpoint("lb2"));
+        let mut commands = 1;
+        while bench.killed_at(commands, one()).await.is_none() {
+            commands += 3;
+            assert!(commands < 200, "it does not come to an end");
+        }
+        let told = one().await;
+        assert!(matches!(told, Ok(Outcome::Unchanged)), "{told:?}");
+        assert!(bench.truth.has_endpoint("lb1"));
+    });
+}
+
+/// Control-plane nodes that are the load balancers come, are replaced and go, killed a little later each time; whoever goes gives the
+/// endpoint's address to another one.
+#[test]
+fn control_plane_nodes_that_balance_come_and_go() {
+    on_threads(async || {
+        let bench = Bench::of(|spec| {
+            spec.load_balancer.on = BalancerNodes::ControlPlane;
+            spec.workers.count = 1;
+        });
+        let three = bench.truth.plan.clone();
+        let fewer = |count| bench.planned(|spec| spec.control_plane.count = count);
+        bench.found(&fewer(1)).await;
+        killed_until_it_is(&bench, &three).await;
+        assert_healthy(&bench, "control-plane nodes came").await;
+        assert!(bench.truth.has_endpoint("m1"));
+        bench.replace("m1").await.unwrap();
+        assert_healthy(&bench, "who had the address was replaced").await;
+        assert!(!bench.truth.has_endpoint("m1"));
+        let two = fewer(2);
+        killed_until_it_is(&bench, &two).await;
+        let told = bench.up_to(&two).await;
+        assert!(matches!(told, Ok(Outcome::Unchanged)), "{told:?}");
+        assert!(
+            ["m1", "m2"]
+                .iter()
+                .any(|node| bench.truth.has_endpoint(node))
+        );
+    });
+}
+
+/// Brings the cluster to another plan, killed a little later each time.
+async fn killed_until_it_is(bench: &Bench, plan: &Plan) {
+    let mut commands = 1;
+    while bench.killed_at(commands, bench.up_to(plan)).await.is_none() {
+        commands += 9;
+        assert!(commands < 300, "it does not come to an end");
+    }
+}
+
+/// A cluster by plain `kubeadm init` gets its endpoint and two more control-plane nodes in place; killed anywhere it goes on,
+/// and back where no second member is.
+#[test]
+fn one_becomes_three() {
+    on_threads(async || {
+        let bench = Bench::new(3, 1);
+        bench.up_alone().await.unwrap();
+        assert_eq!(bench.up_alone().await.unwrap(), Outcome::Unchanged);
+        let cluster = bench.truth.cluster();
+        let only = bench.truth.members();
+        bench.steps();
+        // Killed a little later each time, it goes back as long as it may.
+        let (mut commands, mut back) = (1, 0);
+        while bench.killed_at(commands, bench.up()).await.is_none() {
+            if bench.truth.members().len() == 1 && commands % 2 == 0 && back < 2 {
+                back += usize::from(bench.up_alone().await.unwrap() == Outcome::Changed);
+                assert_eq!(bench.up_alone().await.unwrap(), Outcome::Unchanged);
+            }
+            commands += 5;
+            assert!(commands < 300, "it does not come to an end");
+        }
+        assert_eq!(back, 2);
+        let steps = bench.steps();
+        for step in ["save", "repoint", "endpoint"] {
+            assert!(steps.contains(step), "{steps:?}");
+        }
+        // kubeadm makes it whether or not regent lives.
+        let served = bench.disk("m1").join("etc/kubernetes/pki/apiserver.crt");
+        let with_names = bench.truth.root.join("cluster/pki/apiserver.crt");
+        assert_eq!(fs::read(served).unwrap(), fs::read(with_names).unwrap());
+        assert_healthy(&bench, "it moved").await;
+        assert_eq!(bench.truth.cluster(), cluster, "another cluster was begun");
+        assert_eq!(bench.truth.members()[0].id, only[0].id);
+        let saved = bench.site().lab.paths().saved();
+        assert!(saved.join("m1.tar").exists() && saved.join("m1.db").exists());
+        let told = bench.up_alone().await.unwrap_err().to_string();
+        assert!(told.contains("loadBalancer → none"), "{told}");
+    });
+}
+
+/// Three nodes that everybody reaches by the first one's own address get load balancers in place, killed a little later each time: nobody joins anew,
+/// and each kubelet has its own API server.
+#[test]
+fn three_behind_one_s_address_get_load_balancers() {
+    on_threads(async || {
+        let bench = Bench::new(3, 1);
+        let plain = bench.planned(|spec| spec.control_plane.endpoint = Endpoint::None);
+        bench.found(&plain).await;
+        assert_eq!(bench.up_to(&plain).await.unwrap(), Outcome::Unchanged);
+        let (cluster, members) = (bench.truth.cluster(), ids(&bench));
+        bench.steps();
+        let balanced = bench.truth.plan.clone();
+        killed_until_it_is(&bench, &balanced).await;
+        let steps = bench.steps();
+        for step in ["save", "repoint", "endpoint"] {
+            assert!(steps.contains(step), "{steps:?}");
+        }
+        assert!(!steps.contains("join control plane"), "{steps:?}");
+        assert_healthy(&bench, "it moved").await;
+        assert_eq!((bench.truth.cluster(), ids(&bench)), (cluster, members));
+        for node in balanced.control_plane() {
+            let kubelet = bench.disk(node.name.as_str());
+            let kubelet = fs::read_to_string(kubelet.join("etc/kubernetes/kubelet.conf")).unwrap();
+            let own = format!("server: https://{}:6443", node.address);
+            assert!(kubelet.contains(&own), "{}: {kubelet}", node.name);
+        }
+    });
+}
+
+/// Two nodes had joined, and then something else failed: they were not asked any more, and for want of their word none of them could be taken out.
+#[test]
+fn a_growth_is_taken_back_after_all_have_joined() {
+    on_threads(async || {
+        let bench = Bench::new(3, 0);
+        let one = bench.planned(|spec| spec.control_plane.count = 1);
+        bench.found(&one).await;
+        bench.up_to(&mistaken(&bench)).await.unwrap_err();
+        assert_eq!(bench.truth.members().len(), 3);
+        assert_eq!(bench.up_to(&one).await.unwrap(), Outcome::Changed);
+        assert_eq!(bench.truth.members().len(), 1);
+        assert_eq!(bench.up_to(&one).await.unwrap(), Outcome::Unchanged);
+    });
+}
+
+/// What is on record has no node that had come with an `up` which then failed: it went with the one that was to be replaced.
+#[test]
+fn nobody_else_goes_with_who_is_replaced() {
+    on_threads(async || {
+        let bench = Bench::new(1, 2);
+        bench.up_without(&["w2"]).await.unwrap();
+        bench.up_to(&mistaken(&bench)).await.unwrap_err();
+        let told = bench.replace("w1").await.unwrap_err().to_string();
+        assert!(told.contains("w2 would go, too"), "{told}");
+        bench.up().await.unwrap();
+        bench.replace("w1").await.unwrap();
+        assert_eq!(bench.truth.nodes().len(), 3);
+    });
+}
+
+/// The plan of all nodes, with a manifest that is refused when they have joined.
+fn mistaken(bench: &Bench) -> Plan {
+    Plan {
+        manifests: vec![("app.yaml".to_owned(), "kind: Mistake\n".to_owned())],
+        ..bench.truth.plan.clone()
+    }
+}
+
+/// The identifiers of etcd's members.
+fn ids(bench: &Bench) -> Vec<String> {
+    let members = bench.truth.members().into_iter();
+    members.map(|member| member.id).collect()
+}
+
+/// Who is to have another size is made anew, and nobody else.
+#[test]
+fn nodes_get_another_size() {
+    on_threads(async || {
+        let bench = Bench::new(3, 1).founded().await;
+        let ids = || -> Vec<_> {
+            let members = bench.truth.members().into_iter();
+            members.map(|member| member.id).collect()
+        };
+        let before = ids();
+        bench.steps();
+        let larger = bench.larger(&["m2", "lb2"]);
+        assert_eq!(bench.up_to(&larger).await.unwrap(), Outcome::Changed);
+        let after = ids();
+        assert!(
+            after[0] == before[0] && after[1] != before[1],
+            "{before:?} {after:?}"
+        );
+        let steps = bench.steps();
+        for step in [
+            "drain",
+            "forget member",
+            "remove",
+            "join control plane",
+            "load balancer",
+        ] {
+            assert!(steps.contains(step), "{steps:?}");
+        }
+        assert_eq!(bench.up_to(&larger).await.unwrap(), Outcome::Unchanged);
+    });
+}
+
+/// Killed between two nodes, with one of them new, there is a way back to what all of them were.
+#[test]
+fn a_resize_is_taken_back() {
+    on_threads(async || {
+        let bench = Bench::new(1, 2).founded().await;
+        let before = bench.record().plan;
+        let larger = bench.larger(&["w1", "w2"]);
+        let one_is_new = async {
+            while bench.record().plan == before {
+                tokio::time::sleep(Duration::from_millis(10)).await;
+            }
+        };
+        tokio::select! {
+            told = bench.up_to(&larger) => panic!("it was not killed between the two: {told:?}"),
+            () = one_is_new => {}
+        }
+        let record = bench.record();
+        assert_ne!(record.plan.as_ref(), Some(&larger), "both are new");
+        assert_eq!(record.before(), before.as_ref());
+        let back = bench.up_to(&bench.truth.plan).await;
+        assert_eq!(back.unwrap(), Outcome::Changed);
+        let record = bench.record();
+        assert_eq!((&record.plan, record.before()), (&before, None));
+    });
+}
+
+/// Until somebody else leads nobody brings Services up to date, and a lease that is not given up takes 15 s to run out.
+#[test]
+fn who_is_drained_leads_no_more() {
+    on_threads(async || {
+        let bench = Bench::new(3, 0).founded().await;
+        let lease =
+            "/apis/coordination.k8s.io/v1/namespaces/kube-system/leases/kube-controller-manager";
+        let leads = json!({ "spec": { "holderIdentity": "m2_1" } });
+        bench.truth.patch(lease, leads);
+        let drain = Action::Drain("m2".parse().unwrap());
+        bench.act(drain).await.unwrap();
+        let lease = bench.truth.object(lease);
+        assert_eq!(lease["spec"]["holderIdentity"], "", "{lease}");
+    });
+}
+
+/// Pods that may not leave keep their node, which is used as before once the file has it again.
+#[test]
+fn a_drain_that_is_forbidden_is_taken_back() {
+    on_threads(async || {
+        let bench = Bench::new(1, 2).founded().await;
+        bench.truth.forbid_eviction(true);
+        let drained = async {
+            while bench.truth.object("/api/v1/nodes/w2")["spec"]["unschedulable"] != true {
+                tokio::time::sleep(Duration::from_millis(20)).await;
+            }
+            tokio::time::sleep(Duration::from_millis(300)).await;
+        };
+        tokio::select! {
+            told = bench.up_without(&["w2"]) => panic!("it does not wait for the budget: {told:?}"),
+            () = drained => {}
+        }
+        assert_eq!(bench.truth.pods("w2"), 1);
+        // It waits for three minutes, and then says for whom.
+        let site = bench.site();
+        let kubernetes = Kubernetes::connect(&site.kubeconfig()).await.unwrap();
+        let w2 = "w2".parse().unwrap();
+        let late = evicted(&site, &kubernetes, &w2, Some(Duration::ZERO)).await;
+        let late = late.unwrap_err().to_string();
+        let why = "s: default/app-w2 may not leave: Cannot evict pod as it would violate the pod's disruption budget";
+        assert!(
+            late.starts_with("w2 is not drained after ") && late.ends_with(why),
+            "{late}"
+        );
+        drop(site);
+        assert_eq!(bench.up().await.unwrap(), Outcome::Changed);
+        assert!(bench.steps().contains("stay"));
+        assert_healthy(&bench, "a drain was taken back").await;
+    });
+}

@@ -1,0 +1,396 @@
+//! Operations are refused before their first change if they would lose data or could not finish.
+
+use std::fs;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use serde_json::{Value, json};
+
+use super::{assert_healthy, on_threads};
+use crate::config::{Limit, UpgradeStrategy, Versions};
+use crate::event::{Event, Events};
+use crate::infra::site::{Site, SkippableCheck};
+use crate::plan::Plan;
+use crate::reconcile::fake_cluster::bench::Bench;
+use crate::reconcile::{Action, ReconcileError, replace};
+
+const WEBHOOK_DOWN: &str = r#"Internal error occurred: failed calling webhook "vault.example.com": service "vault" not found"#;
+
+/// A Ready pod `shop/NAME` that mounts a host path.
+fn pod(name: &str, node: &str, controller: &str, path: &str) -> Value {
+    let owner = json!({ "apiVersion": "apps/v1", "kind": controller, "name": "db", "uid": "1", "controller": true });
+    json!({
+        "metadata": { "namespace": "shop", "name": name, "labels": { "app": "db" }, "ownerReferences": [owner] },
+        "spec": {
+            "nodeName": node,
+            "containers": [{ "name": "db", "volumeMounts": [{ "name": "host", "mountPath": "/host" }] }],
+            "volumes": [{ "name": "host", "hostPath": { "path": path } }],
+        },
+        "status": { "phase": "Running", "conditions": [{ "type": "Ready", "status": "True" }] },
+    })
+}
+
+/// A bound volume that `matchFields` ties to a node.
+fn volume(name: &str, node: &str) -> Value {
+    let field = json!({ "key": "metadata.name", "operator": "In", "values": [node] });
+    json!({
+        "metadata": { "name": name },
+        "spec": {
+            "hostPath": { "path": "/var/lib/pv" }, "claimRef": { "namespace": "shop", "name": "orders" },
+            "nodeAffinity": { "required": { "nodeSelectorTerms": [{ "matchFields": [field] }] } },
+        },
+        "status": { "phase": "Bound" },
+    })
+}
+
+/// A single replica on a node, with a budget that requires it.
+fn protect_one_replica(bench: &Bench, node: &str) {
+    let budget = json!({
+        "metadata": { "namespace": "shop", "name": "keep-db" },
+        "spec": { "minAvailable": 1, "selector": { "matchLabels": { "app": "db" } } },
+        "status": { "expectedPods": 1, "desiredHealthy": 1, "currentHealthy": 1, "disruptionsAllowed": 0 },
+    });
+    bench.truth.set_objects("poddisruptionbudgets", &[budget]);
+    bench
+        .truth
+        .set_objects("pods", &[pod("db-0", node, "ReplicaSet", "/var/log")]);
+}
+
+fn write_file(bench: &Bench, node: &str, path: &str) -> camino::Utf8PathBuf {
+    let file = bench.disk(node).join(path);
+    fs::create_dir_all(file.parent().unwrap()).unwrap();
+    fs::write(&file, "the only copy").unwrap();
+    file
+}
+
+/// Asserts that an operation is refused with all of these words, and that it took no step.
+async fn assert_refused<T: std::fmt::Debug>(
+    bench: &Bench,
+    operation: impl Future<Output = Result<T, ReconcileError>>,
+    words: &[&str],
+) {
+    bench.steps();
+    let error = Box::pin(operation).await.unwrap_err().to_string();
+    assert!(
+        words.iter().all(|it| error.contains(it)),
+        "{words:?} in: {error}"
+    );
+    assert_eq!(bench.steps(), [].into());
+}
+
+async fn replace_with(
+    bench: &Bench,
+    node: &str,
+    change: impl FnOnce(&mut Site),
+) -> Result<(), ReconcileError> {
+    let mut site = bench.site();
+    change(&mut site);
+    let image = site.lab.record().image.unwrap();
+    Box::pin(replace(&site, &image, &node.parse().unwrap())).await
+}
+
+async fn dry_run(bench: &Bench, plan: &Plan) -> String {
+    let refusals = bench.refusals(plan).await;
+    refusals.iter().map(|it| format!("{it}\n")).collect()
+}
+
+#[test]
+fn case_hostpath_data() {
+    on_threads(async || {
+        let bench = Bench::new(1, 2).founded().await;
+        let file = write_file(&bench, "w1", "var/lib/db/table");
+        write_file(&bench, "w1", "var/log/pods/0.log");
+        fs::create_dir_all(bench.disk("w1").join("var/lib/agent/sockets")).unwrap();
+        bench.truth.set_objects(
+            "pods",
+            &[
+                pod("db-0", "w1", "ReplicaSet", "/var/lib/db"),
+                pod("logs", "w1", "DaemonSet", "/var/log"),
+                pod("agent", "w1", "DaemonSet", "/var/lib/agent"),
+            ],
+        );
+        let words = [
+            "/var/lib/db",
+            "Pod shop/db-0",
+            "--discard-data w1:/var/lib/db",
+        ];
+        let larger = bench.larger(&["w1"]);
+        assert_refused(&bench, bench.replace("w1"), &words).await;
+        assert_refused(&bench, bench.renew(), &words).await;
+        assert_refused(&bench, bench.up_without(&["w1"]), &words).await;
+        assert_refused(&bench, bench.up_to(&larger), &words).await;
+        assert_eq!(dry_run(&bench, &larger).await.lines().count(), 1);
+        // The step that deletes the disk checks for itself.
+        assert_refused(
+            &bench,
+            bench.act(Action::Remove("w1".parse().unwrap())),
+            &words,
+        )
+        .await;
+        let discard = |name: &'static str| {
+            move |site: &mut Site| site.overrides.discard = [name.to_owned()].into()
+        };
+        assert_refused(
+            &bench,
+            replace_with(&bench, "w1", discard("w2:/var/lib/db")),
+            &words,
+        )
+        .await;
+        assert!(file.exists());
+        replace_with(&bench, "w1", discard("w1:/var/lib/db"))
+            .await
+            .unwrap();
+        assert!(!file.exists());
+    });
+}
+
+/// The workload is scaled to zero, or its pod has moved. Only the node's disk shows where it ran.
+#[test]
+fn data_that_no_pod_uses_now_is_found() {
+    on_threads(async || {
+        let bench = Bench::new(1, 2).founded().await;
+        write_file(&bench, "w1", "var/lib/db/table");
+        let template = pod("db", "", "ReplicaSet", "/var/lib/db");
+        let mut deployment =
+            json!({ "metadata": template["metadata"], "spec": { "template": template } });
+        deployment["spec"]["template"]["spec"]["nodeName"].take();
+        bench.truth.set_objects("deployments", &[deployment]);
+        assert_refused(
+            &bench,
+            bench.replace("w1"),
+            &["would destroy /var/lib/db", "Deployment shop/db"],
+        )
+        .await;
+        bench.replace("w2").await.unwrap();
+        bench.cut("w1").await;
+        assert_refused(
+            &bench,
+            bench.replace("w1"),
+            &["cannot be inspected", "w1:/var/lib/db"],
+        )
+        .await;
+    });
+}
+
+#[test]
+fn case_pv_unseen() {
+    on_threads(async || {
+        let bench = Bench::new(1, 1).founded().await;
+        bench
+            .truth
+            .set_objects("persistentvolumes", &[volume("data", "w1")]);
+        let words = [
+            "shop/orders (data) in /var/lib/pv",
+            "--discard-data pv/data",
+        ];
+        assert_refused(&bench, bench.replace("w1"), &words).await;
+        let discard = |site: &mut Site| site.overrides.discard = ["pv/data".to_owned()].into();
+        replace_with(&bench, "w1", discard).await.unwrap();
+    });
+}
+
+#[test]
+fn case_pdb_upgrade() {
+    on_threads(async || {
+        let mut newest = Versions::known().built.keys().rev().copied();
+        let (new, old) = (newest.next().unwrap(), newest.next().unwrap());
+        let bench = Bench::of(|spec| (spec.kubernetes, spec.workers.count) = (old, 1));
+        let bench = bench.founded().await;
+        protect_one_replica(&bench, "w1");
+        for strategy in [UpgradeStrategy::Replace, UpgradeStrategy::InPlace] {
+            let newer =
+                bench.planned(|spec| (spec.kubernetes, spec.upgrade.strategy) = (new, strategy));
+            let words = "w1: PodDisruptionBudget shop/keep-db blocks the eviction of pod shop/db-0";
+            assert!(dry_run(&bench, &newer).await.starts_with(words));
+            assert_refused(&bench, bench.up_to(&newer), &[words]).await;
+            assert_eq!(bench.record().plan.unwrap().kubernetes, old);
+        }
+    });
+}
+
+#[test]
+fn case_webhook_down() {
+    on_threads(async || {
+        let bench = Bench::new(3, 0).founded().await;
+        let members = bench.truth.members();
+        bench.truth.reject("secrets", Some(WEBHOOK_DOWN));
+        assert_refused(
+            &bench,
+            bench.replace("m3"),
+            &["bootstrap token", "vault.example.com"],
+        )
+        .await;
+        assert_eq!(bench.truth.members(), members);
+        // No node joins, so nothing depends on the webhook.
+        assert_healthy(&bench, "a refusal").await;
+        bench.up_without(&["m3"]).await.unwrap();
+    });
+}
+
+/// The webhook's backend is on a node that is off. The preflight starts that node instead of refusing.
+#[test]
+fn a_stopped_node_is_started_before_a_webhook_counts_as_down() {
+    on_threads(async || {
+        let bench = Bench::new(1, 2).founded().await;
+        bench.cut("w2").await;
+        bench.truth.reject("secrets", Some(WEBHOOK_DOWN));
+        let backend = async {
+            while !bench
+                .truth
+                .running
+                .lock()
+                .unwrap()
+                .contains(&"w2".parse().unwrap())
+            {
+                tokio::time::sleep(Duration::from_millis(20)).await;
+            }
+            bench.truth.reject("secrets", None);
+            std::future::pending::<()>().await;
+        };
+        tokio::select! {
+            replaced = bench.replace("w1") => replaced.unwrap(),
+            () = backend => {}
+        }
+    });
+}
+
+#[test]
+fn all_findings_are_reported_at_once_and_only_data_cannot_be_skipped() {
+    on_threads(async || {
+        let bench = Bench::new(1, 1).founded().await;
+        protect_one_replica(&bench, "w1");
+        bench
+            .truth
+            .set_objects("persistentvolumes", &[volume("data", "w1")]);
+        bench.truth.reject("nodes", Some(WEBHOOK_DOWN));
+        assert_refused(
+            &bench,
+            bench.replace("w1"),
+            &["keep-db", "pv/data", "register Node w1"],
+        )
+        .await;
+        let skip = |site: &mut Site| {
+            site.overrides.skip = [SkippableCheck::Budgets, SkippableCheck::Admission].into();
+        };
+        let error = replace_with(&bench, "w1", skip).await.unwrap_err();
+        assert!(
+            matches!(&error, ReconcileError::DataAtRisk(all) if all.len() == 1),
+            "{error}"
+        );
+    });
+}
+
+#[test]
+fn case_slow_pod() {
+    on_threads(async || {
+        let bench = Bench::new(1, 2).founded().await;
+        bench.truth.forbid_eviction(true);
+        let warnings = Arc::new(Mutex::new(String::new()));
+        let heard = Arc::clone(&warnings);
+        let with_timeout = |site: &mut Site| {
+            site.plan.drain_timeout = Some(Limit::seconds(1));
+            site.events = Events::new(move |event: Event| {
+                *heard.lock().unwrap() += &json!(event).to_string();
+            });
+        };
+        let replaced = tokio::time::timeout(
+            Duration::from_secs(60),
+            replace_with(&bench, "w2", with_timeout),
+        );
+        let error = replaced.await.unwrap().unwrap_err();
+        assert!(matches!(error, ReconcileError::Drain { .. }), "{error}");
+        assert_eq!(
+            bench.truth.object("/api/v1/nodes/w2")["spec"]["unschedulable"],
+            Value::Null
+        );
+        let state = "m1, w1, w2 Ready; etcd has a quorum, and 1 of 1 members answer";
+        let warnings = warnings.lock().unwrap();
+        assert!(warnings.contains(state), "{warnings}");
+    });
+}
+
+#[test]
+fn case_node_ip_flag() {
+    on_threads(async || {
+        let bench = Bench::new(3, 0);
+        let plan = |count| {
+            bench.planned(|spec| {
+                spec.control_plane.count = count;
+                let flag = (
+                    "listen-metrics-urls".to_owned(),
+                    "http://198.18.0.21:2381".to_owned(),
+                );
+                spec.kubeadm.extra_args.etcd = [flag].into();
+            })
+        };
+        bench.found(&plan(1)).await;
+        let words = "which is not an address of m2, m3";
+        assert!(dry_run(&bench, &plan(3)).await.contains(words));
+        assert_refused(
+            &bench,
+            bench.up_to(&plan(3)),
+            &["listen-metrics-urls", words],
+        )
+        .await;
+    });
+}
+
+#[test]
+fn a_flag_s_file_must_be_there_before_a_node_is_recreated_for_it() {
+    on_threads(async || {
+        let bench = Bench::new(3, 0).founded().await;
+        let with = |path: &str| {
+            bench.planned(|spec| {
+                spec.kubeadm.extra_args.api_server =
+                    [("oidc-ca-file".to_owned(), path.to_owned())].into();
+            })
+        };
+        let (elsewhere, copied) = (with("/srv/oidc.crt"), with("/etc/kubernetes/pki/oidc.crt"));
+        assert_refused(
+            &bench,
+            bench.up_to(&elsewhere),
+            &["/srv/oidc.crt, which a new node would not have"],
+        )
+        .await;
+        assert_refused(
+            &bench,
+            bench.up_to(&copied),
+            &["m1: /etc/kubernetes/pki/oidc.crt is missing"],
+        )
+        .await;
+        write_file(&bench, "m1", "etc/kubernetes/pki/oidc.crt");
+        assert_eq!(dry_run(&bench, &copied).await, "");
+    });
+}
+
+/// Each list is read once, in pages, however many nodes the operation touches. The last object counts like the first.
+#[test]
+fn a_large_cluster_is_listed_in_pages() {
+    on_threads(async || {
+        let bench = Bench::new(1, 2).founded().await;
+        let node = |number, last| if number == last { "w2" } else { "elsewhere" };
+        let pods = (1..=5000).map(|it| {
+            pod(
+                &format!("db-{it}"),
+                node(it, 5000),
+                "ReplicaSet",
+                "/var/lib/db",
+            )
+        });
+        let volumes = (1..=501).map(|it| volume(&format!("data-{it}"), node(it, 501)));
+        bench.truth.set_objects("pods", &pods.collect::<Vec<_>>());
+        bench
+            .truth
+            .set_objects("persistentvolumes", &volumes.collect::<Vec<_>>());
+        write_file(&bench, "w2", "var/lib/db/table");
+        let refusals = dry_run(&bench, &bench.larger(&["w1", "w2"])).await;
+        assert!(
+            refusals.contains("shop/db-5000") && refusals.contains("pv/data-501"),
+            "{refusals}"
+        );
+        assert_eq!(
+            ["pods", "persistentvolumes"].map(|it| bench.truth.pages_served(it)),
+            [10, 2]
+        );
+    });
+}

@@ -1,0 +1,295 @@
+//! etcd's quorum is lost for good, or all of its data.
+
+use std::fs;
+
+use super::{assert_healthy, on_threads};
+use crate::clients::kubernetes::authority::Authority;
+use crate::name::NodeName;
+use crate::plan::BackupPlan;
+use crate::program;
+use crate::reconcile::fake_cluster::bench::Bench;
+use crate::reconcile::fake_cluster::power::wipe;
+use crate::reconcile::operations::adopted::LENT;
+use crate::reconcile::{Action, Backup, Outcome, ReconcileError, back_up, defragment};
+
+/// m1 has lost its disk, and the file has no other node any more: all data was said to be lost, while the others served.
+#[test]
+fn those_who_are_to_go_may_have_the_last_copy() {
+    on_threads(async || {
+        let bench = Bench::new(3, 0).founded().await;
+        wipe(&bench.disk("m1"));
+        bench.cut("m1").await;
+        let one = bench.planned(|spec| spec.control_plane.count = 1);
+        let told = bench.up_to(&one).await.unwrap_err().to_string();
+        assert!(
+            told.contains("m2, m3, which the file has no more"),
+            "{told}"
+        );
+        assert!(!told.contains("the data is lost"), "{told}");
+        assert_eq!(bench.truth.members().len(), 3);
+        let back = bench.up_to(&bench.truth.plan).await;
+        assert_eq!(back.unwrap(), Outcome::Changed);
+        assert_healthy(&bench, "they were put back").await;
+    });
+}
+
+/// With two of three disks gone, what is left goes on when the user gives the rest up; not beside a quorum.
+#[test]
+fn what_is_left_of_a_lost_quorum_is_restored() {
+    on_threads(async || {
+        let bench = Bench::new(3, 1).founded().await;
+        let lost = ["m2", "m3"];
+        let told = bench.restore(&lost).await.unwrap_err().to_string();
+        assert!(told.contains("etcd has a quorum"), "{told}");
+        let set_aside = |node: &str| bench.act(Action::SetAside(node.parse().unwrap()));
+        let told = set_aside("m2").await.unwrap_err().to_string();
+        assert!(told.contains("its etcd member answers"), "{told}");
+        for node in lost {
+            bench.cut(node).await;
+        }
+        let told = set_aside("m1").await.unwrap_err().to_string();
+        assert!(told.contains("its etcd member answers"), "{told}");
+        set_aside("m2").await.unwrap();
+        wipe(&bench.disk("m3"));
+        let told = bench.restore(&lost[..1]).await.unwrap_err().to_string();
+        assert!(told.contains("--accept-data-loss m2,m3"), "{told}");
+        // An earlier one died when the two directories had changed places: this is the only copy of what was before.
+        let etcd = bench.disk("m1").join("var/lib/etcd");
+        let restored = etcd.join("restored/member");
+        fs::create_dir_all(&restored).unwrap();
+        fs::write(restored.join("before-restore"), "").unwrap();
+        fs::write(restored.join("earlier"), "").unwrap();
+        bench.steps();
+        let done = bench.restore(&lost).await.unwrap();
+        assert_eq!(done.outcome, Outcome::Changed);
+        let survivor = done.survivor.unwrap();
+        assert_eq!(survivor.node.as_str(), "m1");
+        assert!(bench.steps().contains("revive etcd"));
+        assert_healthy(&bench, "etcd was revived").await;
+        assert_eq!(bench.truth.members().len(), 3);
+        assert_eq!(bench.truth.nodes().len(), 4);
+        assert!(!etcd.join("restored").exists());
+        let kept = bench.disk("m1").join("var/lib/regent").read_dir_utf8();
+        let kept: Vec<_> = kept
+            .unwrap()
+            .map(|entry| entry.unwrap().into_path())
+            .filter(|path| path.as_str().contains("/before-restore-"))
+            .map(|path| path.join("member"))
+            .collect();
+        assert_eq!(kept.len(), 2, "{kept:?}");
+        assert!(kept.iter().any(|kept| kept.join("earlier").exists()));
+        let before = kept
+            .iter()
+            .find_map(|kept| fs::read_to_string(kept.join("snap/db")).ok());
+        assert_eq!(before.as_deref(), Some("data\n"));
+    });
+}
+
+/// All have lost power, and of three only m1 has its disk: etcd has started there since, and does not answer regent.
+async fn with_a_silent_member() -> Bench {
+    let bench = Bench::new(3, 0).founded().await;
+    let nodes = ["m1", "m2", "m3"];
+    for node in nodes {
+        bench.cut(node).await;
+        if node != "m1" {
+            wipe(&bench.disk(node));
+        }
+    }
+    for node in nodes {
+        let start = Action::Start(node.parse().unwrap());
+        bench.act(start).await.unwrap();
+    }
+    bench
+}
+
+/// Whatever kept the question from a member was taken for its word that it had no quorum.
+#[test]
+fn nothing_is_given_up_for_a_question_that_reached_nobody() {
+    on_threads(async || {
+        let bench = with_a_silent_member().await;
+        for node in ["m2", "m3"] {
+            bench.cut(node).await;
+        }
+        let is_refused = async |why: &str| {
+            let told = bench.act(Action::Revive("m1".parse().unwrap())).await;
+            let told = told.unwrap_err().to_string();
+            assert!(told.contains(why), "{told}");
+        };
+        let write = |file: &str, text: &str| fs::write(bench.disk("m1").join(file), text).unwrap();
+        let manifest = "etc/kubernetes/manifests/etcd.yaml";
+        write("run/metrics", "http://192.0.2.1:2381");
+        for flag in [
+            "- --listen-metrics-urls=http://192.0.2.1:2381",
+            "- '--listen-metrics-urls=https://10.0.0.1:2381,http://192.0.2.1:2381' # since 2024",
+            "#- --listen-metrics-urls=http://127.0.0.1:2381\n- --listen-metrics-urls=http://192.0.2.1:2381",
+        ] {
+            write(manifest, flag);
+            is_refused("etcd on m1 has a quorum").await;
+        }
+        write("run/no-curl", "");
+        is_refused("curl: not found").await;
+        write(manifest, "- --listen-metrics-urls=https://192.0.2.1:2381");
+        is_refused("etcd on m1 may have a quorum").await;
+    });
+}
+
+/// Without a quorum such a member serves nobody. What it has is on the disk.
+#[test]
+fn who_is_left_goes_on_though_it_has_booted() {
+    on_threads(async || {
+        let bench = with_a_silent_member().await;
+        let revive = || bench.act(Action::Revive("m1".parse().unwrap()));
+        // As where no node has a certificate that etcd takes.
+        let told = revive().await.unwrap_err().to_string();
+        assert!(told.contains("has a quorum"), "{told}");
+        let lost = bench.truth.root.join("cluster/lost");
+        fs::write(&lost, "").unwrap();
+        // Nobody else goes before it is there to go on with.
+        let database = bench.disk("m1").join("var/lib/etcd/member/snap/db");
+        let whole = fs::read(&database).unwrap();
+        fs::write(&database, "").unwrap();
+        let aside = bench.act(Action::SetAside("m2".parse().unwrap())).await;
+        let told = aside.unwrap_err().to_string();
+        assert!(told.contains("nobody else has data"), "{told}");
+        fs::write(&database, whole).unwrap();
+        revive().await.unwrap();
+        fs::remove_file(lost).unwrap();
+        assert_eq!(bench.up().await.unwrap(), Outcome::Changed);
+        assert_healthy(&bench, "etcd was revived").await;
+        assert_eq!(bench.truth.members().len(), 3);
+    });
+}
+
+/// Nobody has etcd's data any more: it comes from a backup, with the cluster's keys; not while anybody has it.
+#[test]
+fn a_backup_brings_back_what_nobody_has() {
+    on_threads(async || {
+        let bench = Bench::new(3, 1).founded().await;
+        let backup = bench.backup();
+        let told = bench
+            .restore_from(backup.clone(), &[])
+            .await
+            .unwrap_err()
+            .to_string();
+        assert!(told.contains("etcd has a quorum"), "{told}");
+        for node in ["m2", "m3"] {
+            bench.cut(node).await;
+            wipe(&bench.disk(node));
+        }
+        let told = bench
+            .restore_from(backup.clone(), &["m2", "m3"])
+            .await
+            .unwrap_err()
+            .to_string();
+        assert!(
+            told.contains("m1 has etcd's data") && told.contains("a backup has less"),
+            "{told}"
+        );
+        bench.cut("m1").await;
+        wipe(&bench.disk("m1"));
+        let told = bench.up().await.unwrap_err().to_string();
+        assert!(told.contains("regent restore --from"), "{told}");
+        bench.steps();
+        let done = bench.restore_from(backup.clone(), &[]).await.unwrap();
+        assert_eq!(done.survivor.unwrap().revision, backup.about.revision);
+        assert!(bench.steps().contains("recover etcd"));
+        assert_healthy(&bench, "a backup").await;
+        assert_eq!(bench.truth.members().len(), 3);
+    });
+}
+
+/// Runs `regent backup` with `keep: 1`. The real script runs; stand-ins for age and etcdctl wait where it looks first.
+async fn back_up_now(bench: &Bench) -> Result<(NodeName, Backup, Vec<u8>), ReconcileError> {
+    const AGE: &str = "#!/bin/sh\necho age-encryption.org/v1 >\"$4\"\n";
+    const ETCDCTL: &str = "#!/bin/sh\ncase $* in *' save '*) echo snapshot >etcd.db ;; esac\n";
+    let mut site = bench.site();
+    for node in site.plan.control_plane() {
+        let disk = bench.disk(node.name.as_str());
+        let lent = disk.join(&LENT[1..]);
+        fs::create_dir_all(&lent).unwrap();
+        program::make(&[(lent.join("age"), AGE), (lent.join("etcdctl"), ETCDCTL)]);
+        fs::create_dir_all(disk.join("var/lib/etcd/member/snap")).unwrap();
+        let manifest = disk.join("etc/kubernetes/manifests/kube-apiserver.yaml");
+        fs::write(manifest, "image: kube-apiserver:v1.35.4\n").unwrap();
+    }
+    let recipient = "age1ql3z7hjy54pw3hyww5ayyfg7zqgvc7w3j2elw8zmrj2kg5sfn9aqmcac8p";
+    site.plan.backup = Some(BackupPlan {
+        recipient: recipient.parse().unwrap(),
+        every: "1h".parse().unwrap(),
+        keep: 1,
+        to: "/var/lib/regent/backups".into(),
+    });
+    back_up(&site).await
+}
+
+/// The first node has no room for a backup, and is told of where nobody else can make one.
+#[test]
+fn who_cannot_make_a_backup_keeps_nobody_from_it() {
+    on_threads(async || {
+        let bench = Bench::new(2, 0).founded().await;
+        fs::write(bench.disk("m1").join("var/lib/regent/full"), "").unwrap();
+        let (node, made, _) = back_up_now(&bench).await.unwrap();
+        assert_eq!((node.as_str(), made.revision), ("m2", 7));
+        fs::write(bench.disk("m2").join("etc/kubernetes/pki/sa.key"), "").unwrap();
+        let told = back_up_now(&bench).await.unwrap_err().to_string();
+        assert!(told.contains("no room"), "{told}");
+    });
+}
+
+/// A CA key that does not match its certificate passes the script's checks, but not the restore's.
+#[test]
+fn only_a_backup_that_a_restore_accepts_replaces_older_ones() {
+    on_threads(async || {
+        let bench = Bench::new(1, 0).founded().await;
+        let disk = bench.disk("m1");
+        let (_, made, _) = back_up_now(&bench).await.unwrap();
+        assert_eq!(made.kubernetes, "v1.35.4");
+        let made = disk.join(&made.path.as_str()[1..]);
+        let (name, _) = made.as_str().rsplit_once('-').unwrap();
+        let older = format!("{name}-20200101T000000Z.age");
+        fs::rename(&made, &older).unwrap();
+
+        let key = disk.join("etc/kubernetes/pki/ca.key");
+        let right = fs::read(&key).unwrap();
+        fs::write(&key, Authority::new().key()).unwrap();
+        let told = back_up_now(&bench).await.unwrap_err().to_string();
+        assert!(told.contains("cannot be restored"), "{told}");
+        assert!(made.with_file_name("bench.rejected.age").exists());
+        assert!(fs::exists(&older).unwrap());
+
+        fs::write(&key, right).unwrap();
+        back_up_now(&bench).await.unwrap();
+        assert!(!fs::exists(&older).unwrap());
+    });
+}
+
+/// Who begins with a backup and is killed has the cluster's name in the lab: no empty one is founded in its place.
+#[test]
+fn no_empty_cluster_takes_the_place_of_one_in_a_backup() {
+    on_threads(async || {
+        let bench = Bench::new(1, 0).founded().await;
+        let backup = bench.backup();
+        drop(bench);
+        let bench = Bench::new(1, 0);
+        let begun = bench.restore_from(backup, &[]);
+        assert!(bench.killed_at(2, begun).await.is_none());
+        let told = bench.up().await.unwrap_err().to_string();
+        assert!(told.contains("the data is lost"), "{told}");
+    });
+}
+
+/// Nobody can join a full etcd, so that who is to does not keep the others from making room.
+#[test]
+fn the_members_that_there_are_make_room() {
+    on_threads(async || {
+        let bench = Bench::new(3, 0).founded().await;
+        let m2 = bench.truth.members().swap_remove(1);
+        bench.truth.remove_member(&m2.id);
+        let (done, _) = defragment(&bench.site()).await.unwrap();
+        let done: Vec<_> = done.iter().map(|member| member.node.as_str()).collect();
+        assert_eq!(done, ["m3", "m1"]);
+        bench.cut("m3").await;
+        let told = defragment(&bench.site()).await.unwrap_err().to_string();
+        assert!(told.contains("no quorum"), "{told}");
+    });
+}

@@ -1,0 +1,153 @@
+//! A node is replaced by a new one of the same name.
+
+use std::fs;
+use std::time::Duration;
+
+use serde_json::json;
+
+use super::{assert_healthy, on_threads};
+use crate::reconcile::fake_cluster::bench::Bench;
+use crate::reconcile::fake_cluster::power::wipe;
+use crate::reconcile::replace;
+use crate::store::image::NodeImage;
+
+/// A new node comes in the place of a sick one, also of the first; the last copy of etcd's data stays.
+#[test]
+fn nodes_are_replaced() {
+    on_threads(async || {
+        let bench = Bench::new(3, 1).founded().await;
+        let cluster = bench.truth.cluster();
+        let member = |node: &str| {
+            let mut members = bench.truth.members().into_iter();
+            members.find(|member| member.node == node).unwrap().id
+        };
+        let before = member("m1");
+        bench.replace("m1").await.unwrap();
+        assert_ne!(member("m1"), before, "m1 is the old one");
+        let leader = bench.truth.leader().unwrap();
+        assert_eq!(leader.node, "m2", "m1 did not hand on its office");
+        let told = fs::read_to_string(bench.truth.root.join("cluster/told")).unwrap();
+        let drain =
+            "set server control-plane/m1 state drain; set server unchecked/m1 state drain\n";
+        assert_eq!(told, drain.repeat(2), "what both load balancers were told");
+        assert_healthy(&bench, "a node was replaced").await;
+        bench.replace("w1").await.unwrap();
+        assert_eq!(bench.truth.cluster(), cluster);
+        assert_eq!(bench.truth.members().len(), 3);
+        bench.replace("lb1").await.unwrap();
+        assert_healthy(&bench, "a load balancer was replaced").await;
+        // Who is off is started first: the quorum needs it.
+        bench.cut("m2").await;
+        bench.replace("m3").await.unwrap();
+        assert_healthy(&bench, "a node was replaced while another was off").await;
+        // Nor does one that is gone for good keep others from joining; it is named at the end.
+        bench.break_down("w1");
+        let before = member("m2");
+        let told = bench.replace("m2").await.unwrap_err().to_string();
+        assert!(told.contains("w1"), "{told}");
+        assert_ne!(member("m2"), before, "m2 is the old one");
+        assert_eq!(bench.truth.members().len(), 3);
+        wipe(&bench.disk("m1"));
+        bench.cut("m1").await;
+        bench.up().await.unwrap_err();
+        assert_eq!(bench.truth.members().len(), 3);
+
+        let only = Bench::new(1, 0).founded().await;
+        let told = only.replace("m1").await.unwrap_err().to_string();
+        assert!(told.contains("the only copy"), "{told}");
+        let told = only.replace("lb1").await.unwrap_err().to_string();
+        assert!(told.contains("without a load balancer"), "{told}");
+        assert_healthy(&only, "the only node was to be replaced").await;
+    });
+}
+
+/// The first member had just booted, and its API server refused kubeadm the key for who joins.
+#[test]
+fn a_member_whose_api_server_starts_lets_nobody_in() {
+    on_threads(async || {
+        let bench = Bench::new(2, 1).founded().await;
+        let starting = bench.truth.root.join("cluster/starting-m1");
+        fs::write(&starting, "").unwrap();
+        bench.replace("w1").await.unwrap();
+        fs::remove_file(starting).unwrap();
+        assert_healthy(&bench, "a node joined by the second member").await;
+    });
+}
+
+/// The old node was gone, and then there were no images for the new one: the plan on record did not say where they are.
+#[test]
+fn a_node_without_images_to_come_back_with_stays() {
+    on_threads(async || {
+        let bench = Bench::new(1, 1).founded().await;
+        let archive = bench.truth.root.join("app.tar");
+        let whole = fs::read(&archive).unwrap();
+        bench.steps();
+        for other in [None, Some("other")] {
+            match other {
+                Some(text) => fs::write(&archive, text).unwrap(),
+                None => fs::remove_file(&archive).unwrap(),
+            }
+            let told = bench.replace("w1").await.unwrap_err().to_string();
+            assert!(told.contains(archive.as_str()), "{told}");
+            assert!(bench.steps().is_empty(), "something was done");
+        }
+        assert_healthy(&bench, "a node was to be replaced").await;
+        fs::write(&archive, whole).unwrap();
+        bench.replace("w1").await.unwrap();
+        assert_healthy(&bench, "it was replaced").await;
+    });
+}
+
+/// The store has lost what the new one would boot: the old one was gone by then.
+#[test]
+fn nobody_goes_whose_place_would_stay_empty() {
+    on_threads(async || {
+        let bench = Bench::new(1, 1).founded().await;
+        let lost = NodeImage {
+            root: "/nowhere".into(),
+            containerd: "/nowhere".into(),
+            machine: None,
+            parts: Vec::new(),
+        };
+        let (site, w1) = (bench.site(), "w1".parse().unwrap());
+        let told = Box::pin(replace(&site, &lost, &w1)).await;
+        let told = told.unwrap_err().to_string();
+        assert!(told.contains("`regent up`"), "{told}");
+        drop(site);
+        assert_healthy(&bench, "a refusal").await;
+    });
+}
+
+/// A replacement that is killed, before the node has gone or after it, `up` goes on with. What somebody gave the node by hand it has again, also
+/// where regent died while there was none.
+#[test]
+fn a_replacement_is_killed() {
+    on_threads(async || {
+        let bench = Bench::of(|spec| (spec.control_plane.count, spec.workers.count) = (3, 0))
+            .founded()
+            .await;
+        let (m2, object) = ("m2".parse().unwrap(), "/api/v1/nodes/m2");
+        let by_hand = json!({ "metadata": { "labels": { "disk": "ssd" } } });
+        bench.truth.patch(object, by_hand);
+        let goes_on = async || {
+            bench.up().await.unwrap();
+            let labels = &bench.truth.object(object)["metadata"]["labels"];
+            assert_eq!(labels["disk"], "ssd");
+        };
+        let told = bench.killed_at(20, bench.replace("m2")).await;
+        assert!(told.is_none(), "done before: {told:?}");
+        goes_on().await;
+        let gone = async {
+            while bench.truth.nodes().contains(&m2) {
+                tokio::time::sleep(Duration::from_millis(10)).await;
+            }
+        };
+        tokio::select! {
+            told = bench.replace("m2") => panic!("there was an m2 all the time: {told:?}"),
+            () = gone => {}
+        }
+        goes_on().await;
+        assert_healthy(&bench, "a replacement was killed").await;
+        assert_eq!(bench.truth.members().len(), 3);
+    });
+}

@@ -1,0 +1,67 @@
+//! The key that API servers encrypt Secrets with.
+
+use std::fs;
+
+use super::on_threads;
+use crate::config::SecretsCipher;
+use crate::plan::render::kubeadm::encryption_keys;
+use crate::reconcile::fake_cluster::bench::Bench;
+use crate::reconcile::{Outcome, ReconcileError, rotate_secrets_key};
+
+pub(super) const FILE: &str = "etc/kubernetes/pki/secrets.key";
+
+fn encrypting() -> Bench {
+    Bench::of(|spec| {
+        (spec.control_plane.count, spec.workers.count) = (2, 0);
+        spec.encryption.secrets = SecretsCipher::Secretbox;
+    })
+}
+
+/// It is one for all. Whoever loses it joins again; none is drawn beside data that needs it.
+#[test]
+fn secrets_have_one_key() {
+    on_threads(async || {
+        let bench = encrypting().founded().await;
+        let key = |node: &str| fs::read_to_string(bench.disk(node).join(FILE)).unwrap();
+        let drawn = key("m1");
+        assert!(drawn.contains("- secretbox:"), "{drawn}");
+        assert_eq!(key("m2"), drawn);
+        let lose = |node: &str| fs::remove_file(bench.disk(node).join(FILE)).unwrap();
+        lose("m1");
+        assert_eq!(bench.up().await.unwrap(), Outcome::Changed);
+        assert_eq!(key("m1"), drawn);
+        lose("m1");
+        lose("m2");
+        let told = bench.up().await.unwrap_err();
+        assert!(matches!(told, ReconcileError::Refused(_)), "{told:?}");
+        assert_eq!(bench.truth.members().len(), 2);
+    });
+}
+
+/// Wherever a rotation is killed the next one goes on, and etcd has Secrets by the key that is left.
+#[test]
+fn the_key_is_replaced_from_every_point() {
+    on_threads(async || {
+        let bench = encrypting().founded().await;
+        for commands in (1..).step_by(4) {
+            let site = bench.site();
+            let whole = bench.killed_at(commands, rotate_secrets_key(&site)).await;
+            let done = whole.is_some();
+            let rotated = match whole {
+                Some(rotated) => rotated,
+                None => rotate_secrets_key(&site).await,
+            };
+            let rotated = rotated.unwrap();
+            for node in ["m1", "m2"] {
+                let keys = fs::read_to_string(bench.disk(node).join(FILE)).unwrap();
+                let keys = encryption_keys(&keys).unwrap();
+                let numbers: Vec<_> = keys.iter().map(|key| key.number()).collect();
+                assert_eq!(numbers, [rotated.key], "killed at command {commands}");
+            }
+            assert_eq!(bench.truth.sealed(), format!("key{}", rotated.key));
+            if done {
+                break;
+            }
+        }
+    });
+}

@@ -1,0 +1,119 @@
+//! What the file says of flags, names, labels and taints reaches a cluster that runs; so do manifests.
+
+use std::fs;
+use std::time::Duration;
+
+use super::secrets::FILE;
+use super::{assert_healthy, on_threads};
+use crate::config::{SecretsCipher, Taint};
+use crate::plan::render::kubeadm::encryption_keys;
+use crate::reconcile::Outcome;
+use crate::reconcile::fake_cluster::bench::Bench;
+
+/// Every node that runs what a flag is for is made anew, one after the other; who joins is told of it first. So a cluster that has kept
+/// Secrets as they are begins to encrypt them, and no API server meets one that it cannot read.
+#[test]
+fn flags_and_encryption_come_node_by_node() {
+    on_threads(async || {
+        let bench = Bench::new(3, 0).founded().await;
+        let before = bench.truth.members();
+        let plan = bench.planned(|spec| {
+            spec.kubeadm.extra_args.scheduler = [("v".to_owned(), "4".to_owned())].into();
+            spec.encryption.secrets = SecretsCipher::Secretbox;
+        });
+        bench.steps();
+        let file = |node: &str| bench.disk(node).join(FILE);
+        let keys = |node: &str| {
+            let keys = encryption_keys(&fs::read_to_string(file(node)).unwrap()).unwrap();
+            Vec::from_iter(keys.iter().map(|key| key.number()))
+        };
+        // Killed as the first of them is made anew: it writes as the others do.
+        let begun = async {
+            while !file("m1").exists() {
+                tokio::time::sleep(Duration::from_millis(10)).await;
+            }
+        };
+        tokio::select! {
+            told = bench.up_to(&plan) => panic!("it was not killed: {told:?}"),
+            () = begun => {}
+        }
+        assert_eq!(keys("m1"), [0, 1]);
+        assert_eq!(bench.up_to(&plan).await.unwrap(), Outcome::Changed);
+        assert_eq!(["m1", "m2", "m3"].map(keys), [[1], [1], [1]]);
+        assert_eq!(bench.truth.sealed(), "key1");
+        let steps = bench.steps();
+        assert!(steps.contains("configuration"), "{steps:?}");
+        let after = bench.truth.members();
+        let same = before
+            .iter()
+            .zip(&after)
+            .filter(|(old, new)| old.id == new.id);
+        assert_eq!((after.len(), same.count()), (3, 0));
+        let told = "/api/v1/namespaces/kube-system/configmaps/kubeadm-config";
+        let told = bench.truth.object(told)["data"]["ClusterConfiguration"].to_string();
+        assert!(told.contains("scheduler:\\n  extraArgs:"), "{told}");
+        assert_eq!(bench.up_to(&plan).await.unwrap(), Outcome::Unchanged);
+        let told = bench
+            .up_to(&bench.truth.plan)
+            .await
+            .unwrap_err()
+            .to_string();
+        assert!(told.contains("secretbox → none"), "{told}");
+    });
+}
+
+/// A file may be called anything, and what was taken at the second try is no mistake.
+#[test]
+fn of_manifests_only_the_mistakes_are_told() {
+    on_threads(async || {
+        let bench = Bench::new(1, 1);
+        let mut plan = bench.truth.plan.clone();
+        let file = |name: &str, text: &str| (name.to_owned(), text.to_owned());
+        plan.manifests = vec![
+            file("1.yaml", "kind: Later\n"),
+            file("app (2).yaml", "kind: Namespace\n---\nkind: Mistake\n"),
+        ];
+        let told = bench.up_to(&plan).await.unwrap_err().to_string();
+        let mistake = "error when creating \"app (2).yaml\": Mistake \"a\" is invalid";
+        assert!(told.starts_with("manifests: app (2).yaml:3: "), "{told}");
+        assert!(
+            told.ends_with(mistake) && !told.contains("1.yaml"),
+            "{told}"
+        );
+        plan.manifests.pop();
+        assert_eq!(bench.up_to(&plan).await.unwrap(), Outcome::Changed);
+    });
+}
+
+/// Labels and taints come and go without a new node.
+#[test]
+fn labels_and_taints_come_to_nodes_that_stay() {
+    on_threads(async || {
+        let bench = Bench::new(1, 1).founded().await;
+        let cluster = bench.truth.cluster();
+        let plan = bench.planned(|spec| {
+            spec.workers.labels = [("disk".to_owned(), "ssd".to_owned())].into();
+            spec.workers.taints = vec![Taint {
+                key: "dedicated".to_owned(),
+                value: "batch".to_owned(),
+                effect: "NoSchedule".to_owned(),
+            }];
+        });
+        bench.steps();
+        assert_eq!(bench.up_to(&plan).await.unwrap(), Outcome::Changed);
+        let steps = bench.steps();
+        assert_eq!(steps, ["labels".to_owned()].into());
+        let node = || bench.truth.object("/api/v1/nodes/w1");
+        assert_eq!(node()["metadata"]["labels"]["disk"], "ssd");
+        assert_eq!(node()["spec"]["taints"][0]["value"], "batch");
+        assert_eq!(bench.up_to(&plan).await.unwrap(), Outcome::Unchanged);
+        assert_eq!(
+            bench.up_to(&bench.truth.plan).await.unwrap(),
+            Outcome::Changed
+        );
+        assert!(node()["metadata"]["labels"]["disk"].is_null(), "{}", node());
+        assert_eq!(node()["spec"]["taints"], serde_json::json!([]));
+        assert_healthy(&bench, "labels came and went").await;
+        assert_eq!(bench.truth.cluster(), cluster);
+    });
+}

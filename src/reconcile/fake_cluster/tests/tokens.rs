@@ -1,0 +1,75 @@
+//! The key that service accounts' tokens are signed with.
+
+use std::fs::{self, File};
+use std::time::{Duration, SystemTime};
+
+use super::{assert_healthy, on_threads};
+use crate::program;
+use crate::reconcile::fake_cluster::bench::Bench;
+use crate::reconcile::{Outcome, rotate_service_account_key};
+
+/// Killed anywhere, a rotation goes on. The old key stays for as long as pods have tokens by it.
+#[test]
+fn tokens_get_another_key() {
+    on_threads(async || {
+        let bench = Bench::new(2, 0).founded().await;
+        let key = |node: &str| bench.disk(node).join("etc/kubernetes/pki/sa.key");
+        let age = |path, hours: u64| {
+            let then = SystemTime::now() - Duration::from_secs(3600 * hours);
+            File::options()
+                .write(true)
+                .open(path)
+                .unwrap()
+                .set_modified(then)
+                .unwrap();
+        };
+        for node in ["m1", "m2"] {
+            let pod = bench
+                .disk(node)
+                .join("etc/kubernetes/manifests/kube-apiserver.yaml");
+            age(pod, 1);
+        }
+        let mut commands = 1;
+        let signed = loop {
+            let site = bench.site();
+            let rotation = rotate_service_account_key(&site);
+            match bench.killed_at(commands, rotation).await {
+                Some(signed) => break signed.unwrap(),
+                None => commands += 3,
+            }
+        };
+        assert!(commands > 10, "killed only until command {commands}");
+        assert_eq!((signed.key, signed.old_until.is_some()), (2, true));
+        let numbers = |node: &str| -> Vec<String> {
+            let text = fs::read_to_string(key(node)).unwrap();
+            let told = text
+                .lines()
+                .filter_map(|line| line.strip_prefix("regent: key "));
+            told.map(str::to_owned).collect()
+        };
+        assert_eq!(["m1", "m2"].map(numbers), [["2", "1"], ["2", "1"]]);
+        // Who has lost the public halves has all of them again: API servers take no token by a key whose half they lack.
+        let public = |node: &str| bench.disk(node).join("etc/kubernetes/pki/sa.pub");
+        fs::remove_file(public("m2")).unwrap();
+        assert_eq!(bench.up().await.unwrap(), Outcome::Changed);
+        let [given, made] = ["m1", "m2"].map(|node| fs::read_to_string(public(node)).unwrap());
+        assert_eq!(given, made);
+        for node in ["m1", "m2"] {
+            let started = bench.disk(node).join("run/started");
+            assert!(started.exists(), "{node} has not started again");
+            age(started, 25);
+            age(key(node), 25);
+        }
+        // By the nodes' clocks, which are behind this machine's, they have just started.
+        let clock = bench.truth.root.join("programs/date");
+        let behind = "#!/bin/sh\nexec /usr/bin/date --date='25 hours ago' \"$@\"\n";
+        program::make(&[(&clock, behind)]);
+        let signed = rotate_service_account_key(&bench.site()).await.unwrap();
+        assert!(signed.old_until.is_some(), "{signed:?}");
+        fs::remove_file(clock).unwrap();
+        let signed = rotate_service_account_key(&bench.site()).await.unwrap();
+        assert_eq!((signed.key, signed.old_until), (2, None));
+        assert_eq!(["m1", "m2"].map(numbers), [["2"], ["2"]]);
+        assert_healthy(&bench, "another key").await;
+    });
+}

@@ -1,0 +1,299 @@
+//! Another version of Kubernetes on nodes that are made anew, and on nodes that stay.
+
+use std::fs;
+use std::time::Duration;
+
+use serde_json::json;
+
+use super::on_threads;
+use crate::config::{Connect, KubernetesVersion, UpgradeStrategy, Versions};
+use crate::infra::provider::Boot;
+use crate::plan::Plan;
+use crate::reconcile::fake_cluster::bench::Bench;
+use crate::reconcile::operations::upgrade;
+use crate::reconcile::{Outcome, ReconcileError};
+
+/// A cluster of the version before the newest, and the plan that has the newest.
+async fn before_the_newest(
+    strategy: UpgradeStrategy,
+    control_plane: u8,
+    workers: u8,
+) -> (Bench, Plan) {
+    let mut newest = Versions::known().built.keys().rev().copied();
+    let (new, old) = (newest.next().unwrap(), newest.next().unwrap());
+    let bench = Bench::of(|spec| {
+        (spec.kubernetes, spec.upgrade.strategy) = (old, strategy);
+        (spec.control_plane.count, spec.workers.count) = (control_plane, workers);
+    });
+    let bench = bench.founded().await;
+    bench.steps();
+    let newer = bench.planned(|spec| spec.kubernetes = new);
+    (bench, newer)
+}
+
+/// Every kubelet is of the version, and there is nothing left to do.
+async fn assert_is_of(bench: &Bench, plan: &Plan) {
+    let version = plan.kubernetes.tag();
+    for node in plan.nodes.iter().filter(|node| node.joins()) {
+        assert_eq!(bench.truth.kubelet(&node.name), version, "{}", node.name);
+    }
+    assert_eq!(bench.up_to(plan).await.unwrap(), Outcome::Unchanged);
+}
+
+/// What would stop it half-way is refused before anything is done. Killed anywhere, it goes on, until every node is a new one.
+#[test]
+fn nodes_are_made_anew_as_kubernetes_changes() {
+    on_threads(async || {
+        let (bench, newer) = before_the_newest(UpgradeStrategy::Replace, 3, 0).await;
+        are_refused_first(&bench, &newer).await;
+        let before = bench.truth.members();
+        let (mut commands, mut kills) = (60, 0);
+        loop {
+            match bench.killed_at(commands, bench.up_to(&newer)).await {
+                Some(told) => break assert_eq!(told.unwrap(), Outcome::Changed),
+                None => (commands, kills) = (commands + 80, kills + 1),
+            }
+        }
+        assert!(kills > 1, "killed only {kills} times");
+        let after = bench.truth.members();
+        assert!(after.len() == 3 && after.iter().all(|member| !before.contains(member)));
+        assert_is_of(&bench, &newer).await;
+    });
+}
+
+/// regent died when m1 had left etcd, and then m2 lost power: m1 joined again with the disk that it had, and without the images of the add-ons.
+#[test]
+fn who_has_left_comes_back_with_the_next_version() {
+    on_threads(async || {
+        let (bench, newer) = before_the_newest(UpgradeStrategy::Replace, 3, 0).await;
+        let proxy = has_a_proxy(&bench);
+        let has_left = async {
+            while bench.truth.members().len() == 3 {
+                tokio::time::sleep(Duration::from_millis(1)).await;
+            }
+        };
+        tokio::select! {
+            told = bench.up_to(&newer) => panic!("it was not killed: {told:?}"),
+            () = has_left => {}
+        }
+        bench.cut("m2").await;
+        let is_back = async {
+            while bench.truth.members().len() < 3 {
+                tokio::time::sleep(Duration::from_millis(1)).await;
+            }
+        };
+        tokio::select! {
+            told = bench.up_to(&newer) => panic!("m1 did not come back: {told:?}"),
+            () = is_back => {}
+        }
+        let read = |path| fs::read_to_string(bench.disk("m1").join(path)).unwrap();
+        assert_eq!(read("run/version").trim(), newer.kubernetes.tag());
+        assert!(read("var/lib/regent/imported").contains(&proxy));
+    });
+}
+
+/// Has kube-proxy's image be that of the cluster's first version; returns its name.
+fn has_a_proxy(bench: &Bench) -> String {
+    let version = bench.truth.plan.kubernetes.tag();
+    let proxy = format!("registry.k8s.io/kube-proxy:{version}");
+    let containers = json!([{ "name": "kube-proxy", "image": proxy }]);
+    let object = "/apis/apps/v1/namespaces/kube-system/daemonsets/kube-proxy";
+    let template = json!({ "spec": { "containers": containers } });
+    let patch = json!({ "spec": { "template": template } });
+    bench.truth.patch(object, patch);
+    proxy
+}
+
+/// Somebody uses an API that is no more in the next version, and has a pod that nothing would make again. API servers that were made anew for the flag
+/// would know of no API.
+async fn are_refused_first(bench: &Bench, newer: &Plan) {
+    let newer = &bench.planned(|spec| {
+        spec.kubernetes = newer.kubernetes;
+        let flags = &mut spec.kubeadm.extra_args.api_server;
+        flags.insert("profiling".to_owned(), "false".to_owned());
+    });
+    let shared = |name: &str| bench.truth.root.join("cluster").join(name);
+    let KubernetesVersion { minor, .. } = newer.kubernetes;
+    let requested = format!(
+        "apiserver_requested_deprecated_apis{{group=\"networking.k8s.io\",removed_release=\"1.{minor}\",\
+         resource=\"servicecidrs\",subresource=\"\",version=\"v1beta1\"}} 1\n"
+    );
+    fs::write(shared("requested"), requested).unwrap();
+    fs::write(shared("alone"), "m2").unwrap();
+    let seen = bench.refusals(newer).await;
+    let told: Vec<_> = seen.iter().map(ToString::to_string).collect();
+    assert!(told[0].contains("written through it: spare"), "{told:?}");
+    assert!(told[1].contains("again: default/alone"), "{told:?}");
+    let refused = bench.up_to(newer).await;
+    assert!(
+        matches!(&refused, Err(ReconcileError::Refused(refusals)) if *refusals == seen),
+        "{refused:?}"
+    );
+    assert_eq!(bench.steps(), [].into());
+    for name in ["requested", "alone"] {
+        fs::remove_file(shared(name)).unwrap();
+    }
+    assert_eq!(bench.refusals(newer).await, []);
+}
+
+/// Killed anywhere, an upgrade goes on. Every kubelet is of the next version then, and etcd has the members that it had.
+#[test]
+fn nodes_stay_as_kubernetes_changes() {
+    on_threads(async || {
+        let (bench, newer) = before_the_newest(UpgradeStrategy::InPlace, 3, 1).await;
+        let members = bench.truth.members();
+        stops_at_a_full_disk(&bench, &newer).await;
+        let mut commands = 1;
+        loop {
+            match bench.killed_at(commands, bench.up_to(&newer)).await {
+                Some(told) => break assert_eq!(told.unwrap(), Outcome::Changed),
+                None => commands += 7,
+            }
+        }
+        assert!(commands > 30, "killed only until command {commands}");
+        assert_eq!(bench.truth.members(), members);
+        assert_is_of(&bench, &newer).await;
+        keeps_the_disk_of_who_is_off(&bench, &newer).await;
+    });
+}
+
+/// Its Node was deleted, and who says nothing was taken for one of another version.
+async fn keeps_the_disk_of_who_is_off(bench: &Bench, plan: &Plan) {
+    let kept = bench.disk("w1").join("var/lib/kept");
+    fs::write(&kept, "").unwrap();
+    bench.cut("w1").await;
+    bench.truth.delete_node("w1");
+    bench.steps();
+    assert_eq!(bench.up_to(plan).await.unwrap(), Outcome::Changed);
+    let steps = bench.steps();
+    assert!(kept.exists() && !steps.contains("remove"), "{steps:?}");
+}
+
+/// A sick cluster stays of its version. Where the second node has no room for the new images, the rest are left as they are.
+async fn stops_at_a_full_disk(bench: &Bench, newer: &Plan) {
+    let (old, new) = (bench.truth.plan.kubernetes.tag(), newer.kubernetes.tag());
+    let disk = bench.disk("m2").join("var/lib/regent");
+    let (full, images) = (disk.join("full"), disk.join("imported"));
+    let there = fs::read(&images).unwrap();
+    fs::write(&full, "").unwrap();
+    // One that it needs in any version is lost.
+    fs::write(&images, "").unwrap();
+    for versions in [[&old, &old, &old], [&new, &old, &old]] {
+        let told = bench.up_to(newer).await.unwrap_err().to_string();
+        assert!(
+            told.starts_with("m2: ") && told.contains("no space left"),
+            "{told}"
+        );
+        let kubelet = |node: &str| bench.truth.kubelet(&node.parse().unwrap());
+        assert_eq!(["m1", "m2", "m3"].map(kubelet).each_ref(), versions);
+        fs::write(&images, &there).unwrap();
+    }
+    fs::remove_file(full).unwrap();
+}
+
+/// A node whose API server does not start with the next version is made anew: on the way back, and on the way on once the file has other flags.
+#[test]
+fn a_node_that_does_not_come_up_keeps_nobody_from_going_back_or_on() {
+    on_threads(async || {
+        let (bench, newer) = before_the_newest(UpgradeStrategy::InPlace, 3, 0).await;
+        let mended = bench.planned(|spec| {
+            spec.kubernetes = newer.kubernetes;
+            spec.kubeadm.extra_args.scheduler = [("v".to_owned(), "4".to_owned())].into();
+        });
+        for way in [&bench.truth.plan, &mended] {
+            m1_does_not_come_up(&bench, &newer).await;
+            assert_eq!(bench.up_to(way).await.unwrap(), Outcome::Changed);
+            assert_is_of(&bench, way).await;
+        }
+    });
+}
+
+/// Upgrades m1, and is killed as it waits for it.
+async fn m1_does_not_come_up(bench: &Bench, newer: &Plan) {
+    let (m1, disk) = ("m1".parse().unwrap(), bench.disk("m1"));
+    let version = newer.kubernetes.tag();
+    fs::write(disk.join("var/lib/regent/broken"), version).unwrap();
+    let kubeadm = disk.join("run/units/regent-kubeadm");
+    let upgraded = async {
+        while !bench.truth.is_stuck(&m1) || kubeadm.exists() {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+    };
+    tokio::select! {
+        told = bench.up_to(newer) => panic!("it was not killed: {told:?}"),
+        () = upgraded => {}
+    }
+}
+
+/// The only control-plane node keeps a copy of the only data, and its pods where there is no room for one.
+#[test]
+fn a_single_node_stays_as_kubernetes_changes() {
+    on_threads(async || {
+        let (bench, newer) = before_the_newest(UpgradeStrategy::InPlace, 1, 0).await;
+        let kept = bench.disk("m1").join("var/lib/regent");
+        fs::write(kept.join("full"), "").unwrap();
+        let told = bench.up_to(&newer).await.unwrap_err().to_string();
+        assert!(told.contains("no room for a copy"), "{told}");
+        assert_eq!(bench.truth.pods("m1"), 1, "its pod had to leave");
+        fs::remove_file(kept.join("full")).unwrap();
+        assert_eq!(bench.up_to(&newer).await.unwrap(), Outcome::Changed);
+        let wal = kept.join("etcd-before-upgrade/member/wal");
+        assert!(wal.exists(), "there is no copy");
+    });
+}
+
+/// A store that was cleared on this machine kept servers from coming to the next version. A lab's nodes have no other place for images.
+#[test]
+fn servers_need_no_images_of_the_version_before() {
+    on_threads(async || {
+        let (bench, newer) = before_the_newest(UpgradeStrategy::Replace, 1, 0).await;
+        let old = bench.record().image.unwrap();
+        has_a_proxy(&bench);
+        let mut site = bench.site();
+        upgrade::begin(&site, &old).unwrap();
+        site.plan = newer;
+        let images = upgrade::images_of_addons(&site, Duration::ZERO)
+            .await
+            .unwrap();
+        assert_eq!(images.len(), 1);
+        fs::remove_file(&images[0].source).unwrap();
+        assert!(
+            upgrade::images_of_addons(&site, Duration::ZERO)
+                .await
+                .is_err()
+        );
+        site.plan.connect = Connect::Machines;
+        assert_eq!(
+            upgrade::images_of_addons(&site, Duration::ZERO)
+                .await
+                .unwrap(),
+            []
+        );
+    });
+}
+
+/// The same version with another Debian: every node is made anew of that, also where regent dies on the way. Nobody could do the only load
+/// balancer's work meanwhile.
+#[test]
+fn another_image_comes_node_by_node() {
+    on_threads(async || {
+        let bench = Bench::of(|spec| spec.workers.count = 0).founded().await;
+        let old = |bench: &Bench| -> Vec<String> {
+            let boots = bench.truth.boots.lock().unwrap();
+            let old = boots.iter().filter(|(_, boot)| match boot {
+                Boot::Container { root, .. } => !root.as_str().contains("/others/"),
+                Boot::Machine(_) => true,
+            });
+            old.map(|(node, _)| node.to_string()).collect()
+        };
+        assert_eq!(old(&bench), ["lb1", "m1", "m2", "m3"]);
+        let killed = bench.killed_at(40, bench.renew()).await;
+        assert!(killed.is_none(), "done before: {killed:?}");
+        assert_eq!(bench.renew().await.unwrap(), Outcome::Changed);
+        assert_eq!(old(&bench), ["lb1"]);
+        assert_eq!(bench.truth.members().len(), 3);
+        bench.steps();
+        let told = bench.renew().await.unwrap();
+        assert_eq!(told, Outcome::Unchanged, "{:?}", bench.steps());
+    });
+}

@@ -1,0 +1,403 @@
+//! What is so: the nodes' disks, the directory that they share, and which of them run.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::SystemTime;
+
+use camino::Utf8PathBuf;
+use serde_json::{Value, json};
+
+use crate::clients::etcd::peer_url;
+use crate::infra::provider::Boot;
+use crate::infra::provider::memory::Boots;
+use crate::name::NodeName;
+use crate::plan::render::kubeadm::encryption_keys;
+use crate::plan::{NodePlan, Plan};
+
+/// A member of etcd.
+#[derive(Debug, Clone, PartialEq)]
+pub(super) struct Member {
+    pub(super) node: String,
+    pub(super) id: String,
+    pub(super) learner: bool,
+    pub(super) peer: String,
+}
+
+/// How many questions each leaves unanswered after the boot of a node that has been in the cluster: a look sees it silent,
+/// and it is waited for. A look asks a member three of them, and the API five before it gives up; the leases are asked for once.
+const ETCD: usize = 3;
+const API: usize = 5;
+const LEASES: usize = 2;
+
+/// See the module.
+pub(super) struct Truth {
+    pub(super) plan: Plan,
+    /// A directory for each node, and `cluster`, which they share.
+    pub(super) root: Utf8PathBuf,
+    pub(super) running: Mutex<BTreeSet<NodeName>>,
+    /// How often what starts with a node was asked since; nothing of what has long been there.
+    asked: Mutex<BTreeMap<String, usize>>,
+    /// Members that have started and that no quorum has heard of since: they serve nobody.
+    unheard: Mutex<BTreeSet<NodeName>>,
+    /// What was patched of the API's objects, by path.
+    patched: Mutex<BTreeMap<String, Value>>,
+    /// Nodes whose pod has left; every other one has one.
+    evicted: Mutex<BTreeSet<String>>,
+    /// Whether a disruption budget lets no pod leave.
+    forbidden: AtomicBool,
+    /// The member that was given the leader's office last.
+    leads: Mutex<String>,
+    /// What nodes boot.
+    pub(super) boots: Boots,
+}
+
+impl Truth {
+    pub(super) fn new(plan: &Plan, root: Utf8PathBuf) -> Self {
+        Self {
+            plan: plan.clone(),
+            root,
+            running: Mutex::default(),
+            asked: Mutex::default(),
+            unheard: Mutex::default(),
+            patched: Mutex::default(),
+            evicted: Mutex::default(),
+            forbidden: AtomicBool::default(),
+            leads: Mutex::default(),
+            boots: Boots::default(),
+        }
+    }
+
+    pub(super) fn disk(&self, node: &NodeName) -> Utf8PathBuf {
+        self.root.join(node.as_str())
+    }
+
+    /// Whether something has been written to the shared directory.
+    pub(super) fn shared(&self, name: &str) -> bool {
+        self.root.join("cluster").join(name).exists()
+    }
+
+    /// What has been written there.
+    pub(super) fn read_shared(&self, name: &str) -> String {
+        fs::read_to_string(self.root.join("cluster").join(name)).unwrap_or_default()
+    }
+
+    /// Whether a node has the endpoint's address.
+    pub(super) fn has_endpoint(&self, node: &str) -> bool {
+        let holder = self.root.join("cluster/holder").read_link_utf8();
+        holder.is_ok_and(|holder| holder == node)
+    }
+
+    /// Who has lost power does not have the endpoint's address any more.
+    pub(super) fn release_endpoint(&self, node: &NodeName) {
+        if self.has_endpoint(node.as_str()) {
+            fs::remove_file(self.root.join("cluster/holder")).unwrap();
+        }
+    }
+
+    /// A node starts, which has been in the cluster before: what runs on it must start too.
+    pub(super) fn booted(&self, node: &NodeName) {
+        self.unheard.lock().unwrap().insert(node.clone());
+        let mut asked = self.asked.lock().unwrap();
+        for what in [
+            format!("etcd on {node}"),
+            "api".to_owned(),
+            "leases".to_owned(),
+        ] {
+            asked.insert(what, 0);
+        }
+    }
+
+    /// Counts a question; returns whether it is answered.
+    fn ask(&self, what: &str, unanswered: usize) -> bool {
+        if let Some(asked) = self.asked.lock().unwrap().get_mut(what) {
+            *asked += 1;
+        }
+        self.is_back(what, unanswered)
+    }
+
+    fn is_back(&self, what: &str, unanswered: usize) -> bool {
+        let asked = self.asked.lock().unwrap();
+        asked.get(what).is_none_or(|asked| *asked > unanswered)
+    }
+
+    pub(super) fn ask_etcd(&self, node: &NodeName) -> Option<Member> {
+        self.ask(&format!("etcd on {node}"), ETCD);
+        let members = self.members();
+        let member = self.member_of(&members, node)?;
+        let mut unheard = self.unheard.lock().unwrap();
+        if unheard.contains(node) && self.quorum_of(&members) {
+            unheard.remove(node);
+        }
+        (!unheard.contains(node)).then_some(member)
+    }
+
+    pub(super) fn ask_balanced(&self) -> bool {
+        let mut balancers = self.plan.load_balancers();
+        let balances = balancers.any(|node| self.runs(&node.name, "haproxy"));
+        let mut servers = self.plan.control_plane();
+        balances && servers.any(|node| self.serves(&node.name)) && self.ask("api", API)
+    }
+
+    pub(super) fn ask_api(&self, node: &NodeName) -> bool {
+        self.serves(node) && self.ask("api", API)
+    }
+
+    /// The kubelets that have renewed their leases.
+    pub(super) fn ask_leases(&self) -> Vec<NodeName> {
+        self.ask("leases", LEASES);
+        let mut nodes = self.nodes();
+        nodes.retain(|node| self.kubelet_lives(node));
+        nodes
+    }
+
+    fn runs(&self, node: &NodeName, unit: &str) -> bool {
+        let runs = self.running.lock().unwrap().contains(node);
+        runs && self.disk(node).join("run/units").join(unit).exists()
+    }
+
+    fn names(&self, of: &str) -> Vec<String> {
+        let entries = self.root.join("cluster").join(of).read_dir_utf8();
+        let mut names: Vec<_> = entries
+            .into_iter()
+            .flatten()
+            .map(|entry| entry.unwrap().file_name().to_owned())
+            .collect();
+        names.sort();
+        names
+    }
+
+    pub(super) fn cluster(&self) -> String {
+        let id = fs::read_to_string(self.root.join("cluster/id"));
+        id.unwrap_or_default().trim().to_owned()
+    }
+
+    pub(super) fn members(&self) -> Vec<Member> {
+        let read = |node: String| {
+            let line = fs::read_to_string(self.root.join("cluster/members").join(&node)).ok()?;
+            let mut words = line.split_whitespace();
+            Some(Member {
+                node,
+                id: words.next()?.to_owned(),
+                learner: words.next()? == "true",
+                peer: words.next()?.to_owned(),
+            })
+        };
+        self.names("members").into_iter().filter_map(read).collect()
+    }
+
+    /// Whoever was given the office has it as long as etcd counts him, and else the first.
+    pub(super) fn leader(&self) -> Option<Member> {
+        let members = self.members();
+        let leads = self.leads.lock().unwrap();
+        let given = members.iter().find(|member| member.id == *leads);
+        given.or(members.first()).cloned()
+    }
+
+    pub(super) fn lead(&self, id: &str) {
+        id.clone_into(&mut self.leads.lock().unwrap());
+    }
+
+    /// The member whose etcd runs on a node, with the data that is on its disk.
+    fn member_on(&self, node: &NodeName) -> Option<Member> {
+        self.member_of(&self.members(), node)
+    }
+
+    /// The same, of these.
+    fn member_of(&self, members: &[Member], node: &NodeName) -> Option<Member> {
+        let disk = self.disk(node);
+        let id = fs::read_to_string(disk.join("var/lib/etcd/member/wal/0.wal")).ok()?;
+        let planned = disk.join("etc/kubernetes/manifests/etcd.yaml").exists();
+        if !planned
+            || !self.runs(node, "kubelet")
+            || !self.is_back(&format!("etcd on {node}"), ETCD)
+        {
+            return None;
+        }
+        let mut members = members.iter();
+        members.find(|member| member.id == id.trim()).cloned()
+    }
+
+    pub(super) fn quorum(&self) -> bool {
+        self.quorum_of(&self.members())
+    }
+
+    fn quorum_of(&self, members: &[Member]) -> bool {
+        let voters = members.iter().filter(|member| !member.learner).count();
+        let up = self
+            .plan
+            .etcd_nodes()
+            .filter_map(|node| self.member_of(members, &node.name));
+        voters > 0 && up.filter(|member| !member.learner).count() > voters / 2
+    }
+
+    /// A learner comes, unless there is one already.
+    pub(super) fn add_learner(&self, peer: &str) -> bool {
+        let mut nodes = self.plan.etcd_nodes();
+        let node = nodes.find(|node| peer_url(node.address) == peer).unwrap();
+        let alone = self.members().iter().all(|member| !member.learner);
+        if alone {
+            let line = format!("{} true {peer}\n", node.address.to_bits());
+            let members = self.root.join("cluster/members");
+            fs::write(members.join(node.name.as_str()), line).unwrap();
+        }
+        alone
+    }
+
+    /// It gets its vote, if it runs.
+    pub(super) fn promote(&self, id: &str) -> bool {
+        let runs = |member: &Member| self.member_on(&member.node.parse().unwrap()).is_some();
+        let members = self.members();
+        let learner = members
+            .iter()
+            .find(|member| member.id == id && runs(member));
+        if let Some(Member { node, id, peer, .. }) = learner {
+            let path = self.root.join("cluster/members").join(node);
+            fs::write(path, format!("{id} false {peer}\n")).unwrap();
+        }
+        learner.is_some()
+    }
+
+    pub(super) fn remove_member(&self, id: &str) {
+        for member in self.members().iter().filter(|member| member.id == id) {
+            fs::remove_file(self.root.join("cluster/members").join(&member.node)).unwrap();
+        }
+    }
+
+    fn serves(&self, node: &NodeName) -> bool {
+        let pod = "etc/kubernetes/manifests/kube-apiserver.yaml";
+        let stacked = self.plan.node(node).is_some_and(NodePlan::has_member);
+        let members = self.members();
+        let lives = match stacked {
+            true => self.member_of(&members, node).is_some(),
+            false => self.runs(node, "kubelet"),
+        };
+        lives
+            && self.disk(node).join(pod).exists()
+            && !self.is_stuck(node)
+            && self.quorum_of(&members)
+    }
+
+    /// When the API server of a node started: with its pod, or when it was killed since. Unix time.
+    pub(super) fn started(&self, node: &NodeName) -> f64 {
+        let of = |path: &str| {
+            let written = fs::metadata(self.disk(node).join(path)).and_then(|file| file.modified());
+            let since = written.ok()?.duration_since(SystemTime::UNIX_EPOCH);
+            Some(since.ok()?.as_secs_f64())
+        };
+        let killed = of("run/started");
+        let begun = of("etc/kubernetes/manifests/kube-apiserver.yaml");
+        killed.or(begun).unwrap_or_default()
+    }
+
+    pub(super) fn nodes(&self) -> Vec<NodeName> {
+        let names = self.names("nodes").into_iter();
+        names.map(|name| name.parse().unwrap()).collect()
+    }
+
+    pub(super) fn is_marked(&self, node: &NodeName) -> bool {
+        let node = self.root.join("cluster/nodes").join(node.as_str());
+        fs::read_to_string(node).is_ok_and(|text| text.contains("control-plane"))
+    }
+
+    pub(super) fn delete_node(&self, name: &str) {
+        let _ = fs::remove_file(self.root.join("cluster/nodes").join(name));
+        let path = format!("/api/v1/nodes/{name}");
+        self.patched.lock().unwrap().remove(&path);
+    }
+
+    /// Has etcd's only Secret encrypted by the first key of the first control-plane node.
+    pub(super) fn seal(&self) {
+        let keys = self
+            .disk(&"m1".parse().unwrap())
+            .join("etc/kubernetes/pki/secrets.key");
+        let keys = fs::read_to_string(keys).unwrap();
+        let keys = encryption_keys(&keys).unwrap();
+        fs::write(
+            self.root.join("cluster/sealed"),
+            format!("key{}", keys[0].number()),
+        )
+        .unwrap();
+    }
+
+    /// The name of the key that it is encrypted by.
+    pub(super) fn sealed(&self) -> String {
+        fs::read_to_string(self.root.join("cluster/sealed")).unwrap_or_else(|_| "key1".to_owned())
+    }
+
+    /// The version of a node's kubelet: of the one that it was given, or of what it boots.
+    pub(super) fn kubelet(&self, node: &NodeName) -> String {
+        let given = self.root.join(format!("{node}-usr/changed/bin/kubelet"));
+        fs::read_to_string(given).unwrap_or_else(|_| match self.boots.lock().unwrap().get(node) {
+            Some(Boot::Container { root, .. }) => root.file_name().unwrap().to_owned(),
+            // It is gone, and the API still knows it.
+            _ => self.plan.kubernetes.tag(),
+        })
+    }
+
+    /// Whether a node has the version with which its API server does not start: its kubelet speaks to no other.
+    pub(super) fn is_stuck(&self, node: &NodeName) -> bool {
+        let broken = self.disk(node).join("var/lib/regent/broken");
+        fs::read_to_string(broken).is_ok_and(|version| version == self.kubelet(node))
+    }
+
+    /// The version of a node's kubelet that the API was told last.
+    pub(super) fn reported(&self, node: &NodeName) -> String {
+        match self.is_stuck(node) {
+            true => self.plan.kubernetes.tag(),
+            false => self.kubelet(node),
+        }
+    }
+
+    pub(super) fn kubelet_lives(&self, node: &NodeName) -> bool {
+        self.runs(node, "kubelet") && !self.is_stuck(node) && self.is_back("leases", LEASES)
+    }
+
+    /// How many pods of somebody's are on a node.
+    pub(super) fn pods(&self, node: &str) -> usize {
+        usize::from(!self.evicted.lock().unwrap().contains(node))
+    }
+
+    pub(super) fn forbid_eviction(&self, forbid: bool) {
+        self.forbidden.store(forbid, Ordering::Relaxed);
+    }
+
+    /// Has the pod of a node leave, if it may.
+    pub(super) fn evict(&self, node: &str) -> bool {
+        let may = !self.forbidden.load(Ordering::Relaxed);
+        if may {
+            self.evicted.lock().unwrap().insert(node.to_owned());
+        }
+        may
+    }
+
+    pub(super) fn object(&self, path: &str) -> Value {
+        let name = path.rsplit('/').next();
+        let patched = self.patched.lock().unwrap();
+        let object = patched.get(path).cloned();
+        object.unwrap_or_else(|| json!({ "metadata": { "name": name }, "spec": {} }))
+    }
+
+    pub(super) fn patch(&self, path: &str, patch: Value) -> Value {
+        let mut object = self.object(path);
+        merge(&mut object, patch);
+        let mut patched = self.patched.lock().unwrap();
+        patched.insert(path.to_owned(), object.clone());
+        object
+    }
+}
+
+fn merge(into: &mut Value, patch: Value) {
+    match (into, patch) {
+        (Value::Object(into), Value::Object(patch)) => {
+            for (key, value) in patch {
+                match value {
+                    Value::Null => drop(into.remove(&key)),
+                    value => merge(into.entry(key).or_insert_with(|| json!({})), value),
+                }
+            }
+        }
+        (into, patch) => *into = patch,
+    }
+}

@@ -1,0 +1,136 @@
+//! From names to the plan's and the site's parts.
+
+use std::net::SocketAddrV4;
+
+use camino::Utf8PathBuf;
+use futures::future::try_join_all;
+
+use crate::clients::kubernetes::Kubernetes;
+use crate::config::layout::API_PORT;
+use crate::infra::node::{Node, NodeFile};
+use crate::infra::site::Site;
+use crate::name::NodeName;
+use crate::plan::NodePlan;
+use crate::reconcile::ReconcileError;
+use crate::reconcile::actions::control_plane::key_or_certificate;
+use crate::reconcile::observe::ObserveTimeouts;
+
+/// Returns the session of a node.
+pub(super) fn session<'a>(site: &'a Site, name: &NodeName) -> Result<&'a Node, ReconcileError> {
+    site.node(name).ok_or_else(|| no_such(name))
+}
+
+/// Returns the planned nodes that do not answer now.
+pub(super) async fn silent(site: &Site) -> Result<Vec<NodeName>, ReconcileError> {
+    let asked = site.plan.nodes.iter().map(async |node| {
+        let patience = ObserveTimeouts::to_act(site.plan.driver).node;
+        let asked = session(site, &node.name)?.script("true").deadline(patience);
+        Ok::<_, ReconcileError>(asked.run().await.is_err().then(|| node.name.clone()))
+    });
+    let silent = try_join_all(asked).await?;
+    Ok(silent.into_iter().flatten().collect())
+}
+
+/// Whether a script says yes on a node: it ends well.
+pub(super) async fn holds(
+    site: &Site,
+    name: &NodeName,
+    script: impl Into<String>,
+) -> Result<bool, ReconcileError> {
+    let asked = session(site, name)?.script(script).output().await?;
+    Ok(asked.status == 0)
+}
+
+/// Reads keys and certificates of a node in one command, to bring them to others. Their paths need no quotes.
+pub(super) async fn keys_and_certificates(
+    from: &Node,
+    paths: Vec<Utf8PathBuf>,
+) -> Result<Vec<NodeFile>, ReconcileError> {
+    let all: Vec<_> = paths.iter().map(|path| path.as_str()).collect();
+    let all = all.join(" ");
+    let script = format!("stat -L -c %s -- {all}\ncat -- {all}");
+    let said = from.script(script).run_bytes().await?;
+    let contents = taken_apart(&said, paths.len()).ok_or_else(|| {
+        let name = from.name();
+        ReconcileError::Mismatch(format!("{name}: files changed while they were read: {all}"))
+    })?;
+    let files = paths.into_iter().zip(contents);
+    let files = files.map(|(path, content)| key_or_certificate(path, content));
+    Ok(files.collect())
+}
+
+/// So many sizes, each on a line, and then the files.
+fn taken_apart(said: &[u8], files: usize) -> Option<Vec<Vec<u8>>> {
+    let mut rest = said;
+    let mut sizes = Vec::new();
+    for _ in 0..files {
+        let end = rest.iter().position(|byte| *byte == b'\n')?;
+        let size = std::str::from_utf8(&rest[..end]).ok()?;
+        sizes.push(size.parse::<usize>().ok()?);
+        rest = &rest[end + 1..];
+    }
+    let mut contents = Vec::new();
+    for size in sizes {
+        let (content, others) = rest.split_at_checked(size)?;
+        contents.push(content.to_vec());
+        rest = others;
+    }
+    rest.is_empty().then_some(contents)
+}
+
+/// Returns a client of a node's own API server, whichever the load balancer would take.
+pub(super) async fn api_server(site: &Site, node: &NodePlan) -> Result<Kubernetes, ReconcileError> {
+    let server = SocketAddrV4::new(node.address, API_PORT);
+    Ok(Kubernetes::connect_to(&site.kubeconfig(), server).await?)
+}
+
+/// Returns the plan of a node.
+pub(super) fn planned<'a>(site: &'a Site, name: &NodeName) -> Result<&'a NodePlan, ReconcileError> {
+    site.plan.node(name).ok_or_else(|| no_such(name))
+}
+
+/// Returns the plan of a node that is planned, or on its way out.
+pub(super) fn known(site: &Site, name: &NodeName) -> Result<NodePlan, ReconcileError> {
+    let leaving = leaving(site);
+    let mut nodes = site.plan.nodes.iter().chain(&leaving);
+    let node = nodes.find(|node| node.name == *name);
+    node.cloned().ok_or_else(|| no_such(name))
+}
+
+/// Returns the nodes that the cluster was last brought to and that the plan has no more.
+pub(super) fn leaving(site: &Site) -> Vec<NodePlan> {
+    let recorded = site.lab.record().plan;
+    let mut nodes = recorded.map(|plan| plan.nodes).unwrap_or_default();
+    nodes.retain(|node| site.plan.node(&node.name).is_none());
+    nodes
+}
+
+/// The error for a node whose data stays, and why.
+pub(super) fn kept(node: &NodeName, why: impl Into<String>) -> ReconcileError {
+    ReconcileError::Kept {
+        node: node.clone(),
+        why: why.into(),
+    }
+}
+
+/// The error for a name that is in none of them.
+pub(super) fn no_such(name: &NodeName) -> ReconcileError {
+    ReconcileError::Mismatch(format!("no node {name}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::taken_apart;
+
+    #[test]
+    fn files_are_told_apart_by_their_sizes() {
+        let files = |said: &str| taken_apart(said.as_bytes(), 2);
+        let [first, second] = ["a\n1\n", "b"].map(|text| text.as_bytes().to_vec());
+        assert_eq!(files("4\n1\na\n1\nb"), Some(vec![first, second]));
+        assert_eq!(files("0\n0\n"), Some(vec![Vec::new(), Vec::new()]));
+        // One grew, or shrank, in between.
+        for changed in ["4\n1\na\n1\nbc", "4\n1\na\n1\n", "4\n", ""] {
+            assert_eq!(files(changed), None, "{changed:?}");
+        }
+    }
+}

@@ -1,0 +1,51 @@
+//! The HA recipe: from running nodes to a cluster, by looking ([`observe`]: the [`ObservedState`]), deciding ([`next`], pure) and
+//! acting, until there is nothing left to do. Every action is idempotent, and what was done is found out by looking, never
+//! remembered: killing regent at any point and running it again ends in the same place.
+
+mod actions;
+mod control_loop;
+mod error;
+mod failpoint;
+#[cfg(test)]
+mod fake_cluster;
+mod fingerprint;
+mod lookup;
+mod observe;
+mod operations;
+mod planner;
+pub(crate) mod preflight;
+mod wait;
+
+pub use actions::connectivity::Link;
+pub use actions::control_plane::member;
+pub(crate) use actions::etcd_patch::build_image as build_etcd_patch;
+pub use actions::force_new_cluster::{Restored, Survivor, preview_restore, restore};
+pub use actions::images::give_image;
+pub use actions::load_balancer::{busiest_server, endpoint_holders, servers_up};
+pub use actions::twin::part_secrets;
+pub use control_loop::{Outcome, check_reachable, unreachable};
+pub use error::ReconcileError;
+pub use observe::disks::examine_disks;
+pub(crate) use observe::health::SICK_MEMBER;
+pub use observe::health::{Check, check as health};
+pub use observe::state::{
+    Api, ApiObservation, Etcd, Inside, Kubeadm, Kubeconfig, NodeObservation, ObservedState,
+    ReconcileProgress, Stage,
+};
+pub use observe::{ObserveTimeouts, observe};
+pub use operations::adopted::adopt;
+pub use operations::backup::{Backup, BackupError, OpenedBackup, back_up};
+pub use operations::defrag::{Defragmented, defragment};
+pub use operations::preview::{Preview, preview};
+pub(crate) use operations::replace::preview_replace;
+pub use operations::replace::replace;
+pub(crate) use operations::rolling::screen;
+pub use operations::rolling::{UpOptions, up};
+pub(crate) use operations::rotate::rotate_service_account_key_with;
+pub use operations::rotate::{
+    Authorities, Rotated, Signed, check_whole, rotate_authorities, rotate_secrets_key,
+    rotate_service_account_key,
+};
+pub use operations::status::{Backups, Endpoint, Expiry, NodeStatus, Status, status};
+pub use operations::user_kubeconfig::{ADMINISTRATORS, kubeconfig};
+pub use planner::{Action, Next, Refusal, next, steps};

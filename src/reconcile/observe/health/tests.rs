@@ -1,0 +1,363 @@
+//! What the checks believe, and what they do not.
+
+use jiff::{SignedDuration, Timestamp};
+
+use super::*;
+use crate::clients::kubernetes::{Lease, PodStatus, Rollout};
+use crate::plan::derive::tests::planned;
+use crate::reconcile::observe::state::NodeObservation;
+use crate::reconcile::planner;
+
+const NOW: Timestamp = Timestamp::constant(1_764_000_000, 0);
+
+fn ago(seconds: i64) -> Timestamp {
+    NOW - SignedDuration::from_secs(seconds)
+}
+
+/// A cluster that runs well, each node booted 100 s ago.
+fn healthy() -> (Plan, ObservedState) {
+    let plan = planned(|spec| spec.workers.count = 1);
+    let mut world = planner::after_up(&plan);
+    let servers: BTreeSet<_> = plan.control_plane().map(|node| node.name.clone()).collect();
+    for node in &plan.nodes {
+        guest(&mut world, node.name.as_str(), |guest| {
+            (guest.booted, guest.now) = (Some(ago(100)), Some(NOW));
+            guest.past = guest.now;
+            guest.servers = servers.clone();
+        });
+        lease(&mut world, node.name.as_str(), 3);
+    }
+    let pod = |name: &str, node: &str| PodStatus {
+        name: name.to_owned(),
+        uid: name.to_owned(),
+        node: Some(node.to_owned()),
+        ready: true,
+        terminating: false,
+        containers: vec![format!("{name}1")],
+    };
+    let api = api(&mut world);
+    api.dns = Some(Rollout {
+        wanted: 4,
+        available: 4,
+        observed: true,
+        pinned: false,
+    });
+    let hosts = ["m1", "m2", "m3", "w1"];
+    api.dns_pods = hosts
+        .map(|node| pod(&format!("dns-{node}-"), node))
+        .to_vec();
+    api.proxy_pods = hosts
+        .map(|node| pod(&format!("proxy-{node}-"), node))
+        .to_vec();
+    for node in hosts {
+        guest(&mut world, node, |guest| {
+            let containers = [format!("proxy-{node}-1"), format!("dns-{node}-1")];
+            guest.containers = containers.into();
+        });
+    }
+    for node in ["m1", "m2", "m3"] {
+        for controller in CONTROLLERS {
+            let pod = PodStatus {
+                // As their startup probe has it.
+                ready: false,
+                ..pod(&format!("{controller}-{node}"), node)
+            };
+            guest(&mut world, node, |guest| {
+                guest.containers.extend(pod.containers.clone());
+            });
+            self::api(&mut world).controller_pods.push(pod);
+        }
+    }
+    (plan, world)
+}
+
+fn guest(world: &mut ObservedState, node: &str, change: impl FnOnce(&mut NodeObservation)) {
+    match world.nodes.get_mut(&node.parse().unwrap()) {
+        Some(Inside::Answers(guest)) => change(guest),
+        other => panic!("{other:?}"),
+    }
+}
+
+fn api(world: &mut ObservedState) -> &mut ApiObservation {
+    match &mut world.api {
+        Api::Answers(seen) => seen,
+        Api::Silent(why) => panic!("{why}"),
+    }
+}
+
+fn lease(world: &mut ObservedState, node: &str, seconds: i64) {
+    let lease = Lease {
+        renewed: Some(ago(seconds)),
+        seconds: 20,
+    };
+    api(world).leases.insert(node.to_owned(), lease);
+}
+
+/// What is missing, check by check.
+fn missing((plan, world): &(Plan, ObservedState)) -> Vec<String> {
+    checks(plan, world)
+        .into_iter()
+        .filter_map(|check| Some(format!("{}: {}", check.name, check.missing?)))
+        .collect()
+}
+
+#[test]
+fn a_healthy_cluster_lacks_nothing() {
+    assert_eq!(missing(&healthy()), Vec::<String>::new());
+}
+
+/// Everything that clients see goes on, and no pod would ever be scheduled again.
+#[test]
+fn a_scheduler_that_does_not_run_is_missing() {
+    let mut cluster = healthy();
+    guest(&mut cluster.1, "m2", |guest| {
+        guest.containers.remove("kube-scheduler-m21");
+    });
+    api(&mut cluster.1)
+        .controller_pods
+        .retain(|pod| pod.name != "kube-controller-manager-m3");
+    assert_eq!(
+        missing(&cluster),
+        ["controllers: does not run: kube-scheduler-m2, kube-controller-manager-m3"]
+    );
+}
+
+/// Every node was cut and has just booted: the API shows what was.
+#[test]
+fn case_stale() {
+    let mut cluster = healthy();
+    let nodes = cluster.0.nodes.clone();
+    for node in &nodes {
+        guest(&mut cluster.1, node.name.as_str(), |guest| {
+            guest.booted = Some(ago(2));
+            guest.containers = BTreeSet::new();
+        });
+    }
+    assert_eq!(
+        missing(&cluster),
+        [
+            "controllers: does not run: kube-controller-manager-m1, kube-scheduler-m1, kube-controller-manager-m2, \
+             kube-scheduler-m2, kube-controller-manager-m3, kube-scheduler-m3",
+            "nodes: has not reported since it booted: m1, m2, m3, w1",
+            "DNS: coredns 0 of 4",
+            "kube-proxy: does not run: m1, m2, m3, w1"
+        ]
+    );
+    for node in &nodes {
+        guest(&mut cluster.1, node.name.as_str(), |guest| {
+            guest.containers.insert(format!("proxy-{}-1", node.name));
+            let controllers = CONTROLLERS.map(|name| format!("{name}-{}1", node.name));
+            guest.containers.extend(controllers);
+        });
+    }
+    // Kubelets have reported, the pods have not been started again.
+    for node in &nodes {
+        lease(&mut cluster.1, node.name.as_str(), 1);
+    }
+    assert_eq!(missing(&cluster), ["DNS: coredns 0 of 4"]);
+    // A new container runs, and its kubelet has not said so.
+    guest(&mut cluster.1, "m1", |guest| {
+        guest.containers.insert("dns-m1-2".to_owned());
+    });
+    assert_eq!(missing(&cluster), ["DNS: coredns 0 of 4"]);
+    api(&mut cluster.1).dns_pods[0].containers = vec!["dns-m1-2".to_owned()];
+    assert_eq!(missing(&cluster), ["DNS: coredns 1 of 4"]);
+}
+
+#[test]
+fn a_kubelet_that_has_gone_silent_is_missing_before_the_controller_notices() {
+    let mut cluster = healthy();
+    lease(&mut cluster.1, "w1", 21);
+    assert_eq!(
+        missing(&cluster),
+        ["nodes: has not reported since it booted: w1"]
+    );
+}
+
+#[test]
+fn cordoned_and_tainted_by_hand_is_healthy() {
+    let mut cluster = healthy();
+    let nodes = &mut api(&mut cluster.1).nodes;
+    nodes[0].unschedulable = true;
+    nodes[1].taints = vec!["mine=yes:NoExecute".to_owned()];
+    assert_eq!(missing(&cluster), Vec::<String>::new());
+}
+
+/// Scaled to none, or to one whose node may be lost next, the deployment itself is content.
+#[test]
+fn every_node_is_to_have_a_coredns_whatever_the_deployment_says() {
+    let mut cluster = healthy();
+    let scaled = |world: &mut ObservedState, wanted| {
+        api(world).dns = Some(Rollout {
+            wanted,
+            available: wanted,
+            observed: true,
+            pinned: false,
+        });
+    };
+    for wanted in [0, 1] {
+        scaled(&mut cluster.1, wanted);
+        assert_eq!(missing(&cluster), [format!("DNS: coredns {wanted} of 4")]);
+    }
+    cluster.0.nodes[0].adopted = true;
+    assert_eq!(missing(&cluster), Vec::<String>::new());
+    scaled(&mut cluster.1, 0);
+    assert_eq!(missing(&cluster), ["DNS: coredns 0 of 1"]);
+}
+
+/// Three control-plane nodes are worth little while no pod finds a name without the first.
+#[test]
+fn somebody_s_coredns_are_apart_once_a_node_has_joined() {
+    let mut cluster = healthy();
+    let pods = &mut api(&mut cluster.1).dns_pods;
+    *pods = vec![pods[0].clone(); 4];
+    for (adopted, wanted) in [(1, &["DNS: every coredns is on m1"][..]), (4, &[])] {
+        let nodes = cluster.0.nodes.iter_mut().filter(|node| node.joins());
+        nodes.take(adopted).for_each(|node| node.adopted = true);
+        assert_eq!(missing(&cluster), wanted);
+    }
+}
+
+/// `up` waited for them to part until it gave up.
+#[test]
+fn coredns_that_somebody_has_pinned_to_a_node_stay_there() {
+    let mut cluster = healthy();
+    let api = api(&mut cluster.1);
+    api.dns_pods = vec![api.dns_pods[0].clone(); 2];
+    api.dns = Some(Rollout {
+        wanted: 4,
+        available: 2,
+        observed: true,
+        pinned: true,
+    });
+    assert_eq!(missing(&cluster), Vec::<String>::new());
+}
+
+/// With as many cordoned nodes as kubeadm has replicas, none was missed.
+#[test]
+fn cordoned_nodes_are_no_excuse_for_having_no_coredns() {
+    let mut cluster = healthy();
+    cluster.0.nodes[0].adopted = true;
+    let api = api(&mut cluster.1);
+    api.dns_pods.clear();
+    api.dns.as_mut().unwrap().wanted = 2;
+    for node in &mut api.nodes[..2] {
+        node.unschedulable = true;
+    }
+    assert_eq!(missing(&cluster), ["DNS: coredns 0 of 1"]);
+}
+
+/// Its Node was deleted, and its kubelet has registered it again.
+#[test]
+fn a_node_without_the_range_of_its_pods_is_named() {
+    let mut cluster = healthy();
+    api(&mut cluster.1).nodes[3].pod_cidr = None;
+    assert_eq!(
+        missing(&cluster),
+        ["nodes: without the range of its pods: w1"]
+    );
+}
+
+#[test]
+fn a_node_whose_disk_is_full_is_named() {
+    let mut cluster = healthy();
+    let node = &mut api(&mut cluster.1).nodes[3];
+    node.conditions = vec!["DiskPressure".to_owned()];
+    assert_eq!(
+        missing(&cluster),
+        ["nodes: short of resources: w1 (DiskPressure)"]
+    );
+}
+
+/// As with `cni: none` and no manifest that brings a network.
+#[test]
+fn nodes_whose_pods_have_no_network_are_named() {
+    let mut cluster = healthy();
+    let node = &mut api(&mut cluster.1).nodes[3];
+    (node.ready, node.without_network) = (false, true);
+    assert_eq!(missing(&cluster), ["nodes: without a network for pods: w1"]);
+}
+
+/// The file may have it, as after a growth that failed.
+#[test]
+fn a_node_beyond_the_cluster_s_plan_is_named() {
+    let mut cluster = healthy();
+    let added = "w2".parse().unwrap();
+    cluster.1.domains.insert(added, DomainState::Running);
+    assert_eq!(missing(&cluster), ["domains: unplanned: w2"]);
+}
+
+#[test]
+fn what_is_silent_is_named() {
+    let mut cluster = healthy();
+    let m3: NodeName = "m3".parse().unwrap();
+    let silent = Inside::Silent("no answer within 4s".to_owned());
+    cluster.1.nodes.insert(m3.clone(), silent);
+    cluster.1.etcd.statuses.remove(&m3);
+    assert_eq!(
+        missing(&cluster),
+        [
+            "domains: does not answer: m3 (no answer within 4s)",
+            "etcd: no healthy voting member: m3",
+            "controllers: does not run: kube-controller-manager-m3, kube-scheduler-m3",
+            "nodes: has not reported since it booted: m3",
+            "DNS: coredns 3 of 4",
+            "kube-proxy: does not run: m3",
+        ]
+    );
+    cluster.1.api = Api::Silent("connection refused".to_owned());
+    assert!(missing(&cluster).contains(&"API: connection refused".to_owned()));
+}
+
+/// A firewall between them lets all ports of Kubernetes' through, and no VRRP.
+#[test]
+fn load_balancers_that_do_not_hear_one_another_are_told_why() {
+    let mut cluster = healthy();
+    for node in ["lb1", "m1"] {
+        guest(&mut cluster.1, node, |guest| guest.endpoint = true);
+    }
+    let missing = missing(&cluster).join("\n");
+    let told = [
+        "load balancer: more than one has",
+        ": lb1, m1, since",
+        "VRRP",
+    ];
+    assert!(told.iter().all(|told| missing.contains(told)), "{missing}");
+}
+
+#[test]
+fn alarms_and_expired_certificates_are_named() {
+    let mut cluster = healthy();
+    let m1: NodeName = "m1".parse().unwrap();
+    if let Some(status) = cluster.1.etcd.statuses.get_mut(&m1) {
+        status.errors = vec!["alarm:NOSPACE ".to_owned()];
+    }
+    guest(&mut cluster.1, "m1", |guest| {
+        guest.certificates = vec![("CN=kube-apiserver".to_owned(), ago(10))];
+    });
+    assert_eq!(
+        missing(&cluster),
+        [
+            "etcd: alarm: m1 says alarm:NOSPACE; `regent etcd defrag` makes room and ends it"
+                .to_owned(),
+            format!(
+                "certificates: expired: m1: CN=kube-apiserver ended {}",
+                ago(10)
+            ),
+        ]
+    );
+}
+
+#[test]
+fn servers_are_those_with_a_good_check_that_was_done() {
+    let csv = "# pxname,svname,qcur,status,weight,check_status\n\
+               masters,m1,0,UP,1,L7OK\nmasters,m2,0,DOWN 1/2,1,L4CON\nmasters,m3,0,UP 2/3,1,* L7OK\n\
+               masters,m4,0,UP,1,INI\nany,m2,0,no check,1,\n";
+    let up: Vec<_> = servers(csv)
+        .into_iter()
+        .map(|name| name.to_string())
+        .collect();
+    assert_eq!(up, ["m1", "m3"]);
+    assert!(servers("").is_empty());
+    assert!(servers("# pxname,other\nmasters,m1\n").is_empty());
+}

@@ -1,0 +1,153 @@
+//! etcd as one look saw it, and what it can do without.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::clients::etcd::{self, Member, MemberStatus};
+use crate::name::NodeName;
+use crate::plan::{NodePlan, Plan};
+
+/// etcd, as its members that answer see it.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Etcd {
+    /// The members: by a quorum, else as one of them remembers. None where no member answers.
+    pub members: Option<Vec<Member>>,
+    /// Whether a quorum agreed just now.
+    pub quorum: bool,
+    /// The cluster's identifier.
+    pub cluster: u64,
+    /// What the members say, by the nodes they are on ([`Plan::members`]).
+    pub statuses: BTreeMap<NodeName, MemberStatus>,
+}
+
+impl Etcd {
+    /// The member on a node, by its peer URL.
+    pub fn member(&self, node: &NodePlan) -> Option<&Member> {
+        let peer = etcd::peer_url(node.address);
+        self.members
+            .iter()
+            .flatten()
+            .find(|member| member.peer == peer)
+    }
+
+    /// Whether a node's etcd belongs to another cluster than the others', as one that was begun anew by mistake.
+    pub fn stray(&self, node: &NodeName) -> bool {
+        let status = self.statuses.get(node);
+        status.is_some_and(|status| self.quorum && status.cluster != self.cluster)
+    }
+
+    /// Whether a member answers.
+    pub fn answers(&self, member: &Member) -> bool {
+        let said = |status: &MemberStatus| status.id == member.id && status.cluster == self.cluster;
+        self.statuses.values().any(said)
+    }
+
+    /// Whether the member on a node answers and can be asked for a change of members, which a learner refuses.
+    pub fn takes_changes(&self, node: &NodeName) -> bool {
+        let status = self.statuses.get(node);
+        status.is_some_and(|status| status.cluster == self.cluster && !status.learner)
+    }
+
+    /// The names of the voting members that do not answer.
+    pub fn silent(&self) -> Vec<&str> {
+        let silent = self.voters().filter(|member| !self.answers(member));
+        silent.map(|member| member.name.as_str()).collect()
+    }
+
+    /// Whether a member leads.
+    pub fn leads(&self, member: &Member) -> bool {
+        let mut statuses = self.statuses.values();
+        statuses.any(|status| status.cluster == self.cluster && status.leader == member.id)
+    }
+
+    /// The members that vote.
+    pub fn voters(&self) -> impl Iterator<Item = &Member> + Clone {
+        let members = self.members.iter().flatten();
+        members.filter(|member| !member.learner)
+    }
+
+    /// Members on no node of these plans that has one; nobody plans those of an etcd that existed before.
+    pub fn unplanned(&self, plans: &[&Plan]) -> Vec<&Member> {
+        if plans.iter().any(|plan| plan.existing_etcd.is_some()) {
+            return Vec::new();
+        }
+        let nodes = plans.iter().flat_map(|plan| plan.etcd_nodes());
+        let planned: BTreeSet<_> = nodes.map(|node| etcd::peer_url(node.address)).collect();
+        let members = self.members.iter().flatten();
+        members
+            .filter(|member| !planned.contains(&member.peer))
+            .collect()
+    }
+
+    /// How much a node's member has of what was ever written: raft's term and index, by its own word. None has least, and so has
+    /// one of another cluster.
+    pub fn progress(&self, node: &NodeName) -> Option<(u64, u64)> {
+        let status = self.statuses.get(node);
+        let status = status.filter(|status| status.cluster == self.cluster)?;
+        Some((status.term, status.raft_index))
+    }
+
+    /// The newest revision that any member has.
+    pub fn revision(&self) -> Option<u64> {
+        let own = self.statuses.values();
+        let own = own.filter(|status| status.cluster == self.cluster);
+        own.map(|status| status.revision).max()
+    }
+
+    /// Whether enough members answer to agree on something.
+    pub fn can_agree(&self) -> bool {
+        let answering = self.voters().filter(|member| self.answers(member)).count();
+        answering > self.voters().count() / 2
+    }
+
+    /// Whether the cluster goes on while a member answers nobody for a while; why not. Of one or two nobody can be missed, so
+    /// there the question has no meaning.
+    pub fn can_miss(&self, member: &Member) -> Result<(), String> {
+        let (voters, others) = (self.voters().count(), self.voters());
+        let (others, needed) = (others.filter(|other| other.id != member.id), voters / 2 + 1);
+        let answering = others.filter(|other| self.answers(other)).count();
+        match voters > 2 && answering < needed {
+            true => Err(format!(
+                "of the others {answering} voting members answer, and {needed} must"
+            )),
+            false => Ok(()),
+        }
+    }
+
+    /// Whether the cluster lives on without a member, and can say so now; why not.
+    pub fn can_lose(&self, member: &Member) -> Result<(), String> {
+        if !self.quorum {
+            return Err("etcd has no quorum now".to_owned());
+        }
+        if member.learner {
+            return Ok(());
+        }
+        let others = self.voters().filter(|other| other.id != member.id);
+        let count = others.clone().count();
+        let answering = others.filter(|other| self.answers(other)).count();
+        let needed = count / 2 + 1;
+        match count {
+            0 => Err("it is etcd's only voting member".to_owned()),
+            _ if answering < needed => Err(format!(
+                "of the other {count} voting members {answering} answer, and {needed} must"
+            )),
+            _ => Ok(()),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::name::NodeName;
+    use crate::plan::derive::tests::planned;
+    use crate::reconcile::planner::after_up;
+
+    #[test]
+    fn a_learner_takes_no_change_of_members() {
+        let plan = planned(|spec| spec.control_plane.count = 3);
+        let mut etcd = after_up(&plan).etcd;
+        let m2: NodeName = "m2".parse().unwrap();
+        assert!(etcd.takes_changes(&m2));
+        etcd.statuses.get_mut(&m2).unwrap().learner = true;
+        assert!(!etcd.takes_changes(&m2));
+    }
+}

@@ -1,0 +1,312 @@
+//! Nodes that somebody else has set up: what they keep a cluster from, and how one of them comes under regent's care.
+
+use std::net::SocketAddrV4;
+
+use crate::clients::kubernetes::{Kubernetes, NodeStatus, certificate_ended, patiently, trusted};
+use crate::config::UpgradeStrategy;
+use crate::infra::node::NodeFile;
+use crate::infra::site::Site;
+use crate::name::NodeName;
+use crate::plan::{ImageArchive, NodePlan, Plan};
+use crate::reconcile::actions::control_plane::{CA, is_foreign};
+use crate::reconcile::actions::endpoint_reachability::TRIES;
+use crate::reconcile::actions::load_balancer::NOTICED;
+use crate::reconcile::actions::{control_plane, in_place, node_settings};
+use crate::reconcile::lookup::{known, session};
+use crate::reconcile::{Preview, ReconcileError, ReconcileProgress, Refusal, preview};
+use crate::store::image;
+
+/// Where a node has programs of regent's for as long as a backup, a restore or an upgrade takes. What is in `/run` may not be run.
+pub(in crate::reconcile) const LENT: &str = "/var/lib/regent/lent";
+
+/// Puts programs of the lab's image, which are linked statically, into [`LENT`] on a node. Whoever runs them takes them away.
+pub(in crate::reconcile) async fn lend(
+    site: &Site,
+    node: &NodeName,
+    programs: &[&str],
+) -> Result<(), ReconcileError> {
+    let none =
+        || ReconcileError::Mismatch("no image is on record yet: `regent up` builds it".to_owned());
+    let image = site.lab.record().image.ok_or_else(none)?;
+    for name in programs {
+        in_place::give(site, &image, node, name, &format!("{LENT}/{name}")).await?;
+    }
+    Ok(())
+}
+
+/// A program there.
+pub(in crate::reconcile) fn lent(name: &str, content: Vec<u8>) -> NodeFile {
+    NodeFile {
+        path: format!("{LENT}/{name}").into(),
+        mode: 0o700,
+        content,
+    }
+}
+
+/// A script that calls `etcdutl`, as a node can run it: somebody else's is lent that for so long.
+pub(in crate::reconcile) async fn with_etcdutl(
+    site: &Site,
+    node: &NodeName,
+    script: &str,
+) -> Result<String, ReconcileError> {
+    if !known(site, node)?.adopted {
+        return Ok(script.to_owned());
+    }
+    lend(site, node, &["etcdutl"]).await?;
+    Ok(format!(
+        "trap \"rm -rf {LENT}\" EXIT\nPATH={LENT}:$PATH\n(\n{script})\n"
+    ))
+}
+
+/// Why a cluster cannot become another one: somebody has installed what a node runs, or runs it where another node is to be.
+pub(in crate::reconcile) fn refusal(now: &Plan, wanted: &Plan) -> Option<Refusal> {
+    let changes = |node: &&NodePlan| {
+        let before = now.node(&node.name);
+        before.is_some_and(|before| now.settings_on(before) != node.settings)
+    };
+    let changed = wanted.adopted().find(changes).map(stays);
+    let replaced = now.kubernetes < wanted.kubernetes && wanted.upgrade != UpgradeStrategy::InPlace;
+    let replaced = wanted.adopted().next().filter(|_| replaced).map(stays);
+    let replaced = replaced.map(|Refusal { node, seen, mend }| Refusal {
+        node,
+        seen,
+        mend: format!(
+            "`upgrade: {{strategy: in-place}}` in the file has nodes upgraded where they are; or {mend}"
+        ),
+    });
+    changed.or(replaced).or_else(|| occupied(now, wanted))
+}
+
+/// Why a node is not made anew.
+pub(in crate::reconcile) fn stays(node: &NodePlan) -> Refusal {
+    let NodePlan { name, address, .. } = node;
+    Refusal {
+        node: Some(name.clone()),
+        seen: format!(
+            "it is what somebody has installed on {address}, and regent makes only nodes of its own anew"
+        ),
+        mend: format!(
+            "have one of these in its place, with the file otherwise as it was: take `{name}` out of `adopted` and `regent up`, then name \
+             {address} under `machines` and `regent up`"
+        ),
+    }
+}
+
+fn occupied(now: &Plan, wanted: &Plan) -> Option<Refusal> {
+    let taken = |node: &NodePlan| {
+        let mut adopted = now.adopted();
+        let other = adopted.find(|old| old.address == node.address && old.name != node.name);
+        Some((node.name.clone(), other?))
+    };
+    let (
+        name,
+        NodePlan {
+            name: old, address, ..
+        },
+    ) = wanted.nodes.iter().find_map(taken)?;
+    Some(Refusal {
+        node: Some(name),
+        seen: format!("its machine {address} is {old}, which is in the cluster"),
+        mend: format!(
+            "take `{old}` out of `adopted` first, without naming {address} elsewhere, and `regent up`; then name it for a node"
+        ),
+    })
+}
+
+/// Has the lab know a cluster that somebody else has made, as its administrator does; what `up` would do there. Nothing on its nodes is
+/// changed.
+///
+/// # Errors
+/// When no control-plane node answers, or the lab's directory cannot be written.
+pub async fn adopt(site: &Site) -> Result<Preview, ReconcileError> {
+    // Any of them may lack it, or have one that has ended, which is for `up` to renew.
+    let (mut found, mut lacking) = (None, None);
+    for node in site.plan.control_plane() {
+        match session(site, &node.name)?.read(control_plane::ADMIN).await {
+            Ok(text) if certificate_ended(&text) => found = Some((&node.name, text)),
+            Ok(text) if control_plane::addressed(site, &node.name, &text).is_ok() => {
+                found = Some((&node.name, text));
+                break;
+            }
+            other => lacking = other.err().or(lacking),
+        }
+    }
+    let none = || ReconcileError::Mismatch("no control-plane node has a kubeconfig".to_owned());
+    let (node, text) = found.ok_or_else(|| lacking.map_or_else(none, Into::into))?;
+    control_plane::keep_kubeconfig(site, node, &text)?;
+    site.lab.brought_to(&site.plan)?;
+    preview(site, &site.plan, ReconcileProgress::default()).await
+}
+
+/// Fails where a member of somebody's still listens at its `peer` URL, or does again within ten tries: it may be joining, or be meant to have no node.
+/// Another member's node asks, since a firewall may let nobody else.
+pub(in crate::reconcile) async fn check_gone(
+    site: &Site,
+    member: &NodeName,
+    peer: &str,
+) -> Result<(), ReconcileError> {
+    let stays = |does: &str, mend: &str| {
+        ReconcileError::Refused(vec![Refusal {
+            node: Some(member.clone()),
+            seen: format!("the cluster has no such node, and its member of etcd {does} at {peer}"),
+            mend: format!("nothing was removed; {mend}"),
+        }])
+    };
+    // A name that is not found would look like a member that is gone.
+    let place = peer
+        .split_once("://")
+        .and_then(|(_, place)| place.parse::<SocketAddrV4>().ok());
+    let place = place.ok_or_else(|| {
+        stays(
+            "may still be",
+            "if it is gone, `etcdctl member remove` takes it out",
+        )
+    })?;
+    let script = format!("place={}/{}{TRIES}", place.ip(), place.port());
+    let from = control_plane::member(site).await?;
+    match session(site, &from)?
+        .script(script)
+        .run()
+        .await?
+        .contains("closed")
+    {
+        true => Ok(()),
+        false => Err(stays(
+            "still listens",
+            "`kubeadm reset` there takes it out, or its kubelet, started again, brings the node back",
+        )),
+    }
+}
+
+/// Whether a node's owner has had it join or begin another cluster since it was adopted, by the CA that it has now. Nothing may be done to it then.
+pub(in crate::reconcile) async fn is_elsewhere(
+    site: &Site,
+    node: &NodePlan,
+) -> Result<bool, ReconcileError> {
+    if !node.adopted {
+        return Ok(false);
+    }
+    let read = session(site, &node.name)?.script(format!("[ ! -e {CA} ] || cat {CA}"));
+    let ca = read.run_bytes().await?;
+    Ok(!ca.is_empty() && is_foreign(trusted(&site.kubeconfig()).as_deref(), &ca))
+}
+
+/// Has the node on which somebody's cluster was restored be as one that has joined, in the place of the control-plane nodes that the backup knows and the
+/// file does not: the data that they had is gone, and their pods have to run somewhere.
+pub(in crate::reconcile) async fn come_back(site: &Site) -> Result<(), ReconcileError> {
+    let first = control_plane::member(site).await?;
+    spare_proxy(site, &first).await?;
+    let kubernetes = Kubernetes::connect(&site.kubeconfig()).await?;
+    let mut gone = patiently(NOTICED, || kubernetes.nodes()).await?;
+    let is_planned = |name: &str| {
+        site.plan
+            .nodes
+            .iter()
+            .any(|node| node.name.as_str() == name)
+    };
+    gone.retain(|node| node.control_plane && !is_planned(&node.name));
+    if !gone.is_empty() {
+        node_settings::inherit(site, &first).await?;
+    }
+    for NodeStatus { name, .. } in &gone {
+        patiently(NOTICED, || kubernetes.delete_node(name)).await?;
+        let note = format!("{name} is a control-plane node no more: the file does not name it");
+        site.events.note(note);
+    }
+    Ok(())
+}
+
+/// Whether the cluster's kube-proxy works by nftables. regent's image of it has no more than that needs: without iptables, which is kubeadm's default,
+/// it ends at once, and Services are dead on the node.
+pub(in crate::reconcile) async fn takes_own_proxy(site: &Site) -> Result<bool, ReconcileError> {
+    let kubernetes = Kubernetes::connect(&site.kubeconfig()).await?;
+    Ok(patiently(NOTICED, || kubernetes.proxies_by_nftables()).await?)
+}
+
+/// Has a node get kube-proxy's image where the others have it from, unless regent's own of the same name will do.
+pub(in crate::reconcile) async fn spare_proxy(
+    site: &Site,
+    node: &NodeName,
+) -> Result<(), ReconcileError> {
+    if !site.plan.may_be_somebodys() {
+        return Ok(());
+    }
+    let own = own_proxy(image::references(site.plan.kubernetes)?, &site.plan.images);
+    if own.is_empty() || takes_own_proxy(site).await? {
+        return Ok(());
+    }
+    let script = format!(
+        "systemctl start containerd\nctr --namespace k8s.io images remove {}",
+        own.join(" ")
+    );
+    session(site, node)?.script(script).run().await?;
+    Ok(())
+}
+
+/// Of the images that nodes have the kube-proxy that is regent's: one that the file names has taken its place, and may be in no registry.
+fn own_proxy(mut references: Vec<String>, named: &[ImageArchive]) -> Vec<String> {
+    let is_named = |image: &String| named.iter().any(|archive| archive.names.contains(image));
+    references.retain(|image| image.contains("/kube-proxy:") && !is_named(image));
+    references
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::{ClusterSpec, Endpoint, Versions};
+    use crate::plan::derive::tests::planned;
+
+    fn plan(change: impl FnOnce(&mut ClusterSpec)) -> Plan {
+        planned(|spec| {
+            let own = &mut spec.control_plane;
+            own.adopted = [("server1".parse().unwrap(), "192.0.2.11".parse().unwrap())].into();
+            (own.count, own.endpoint) = (1, Endpoint::None);
+            spec.workers.count = 0;
+            change(spec);
+        })
+    }
+
+    #[test]
+    fn who_was_set_up_by_somebody_else_is_not_made_anew_or_overrun() {
+        let now = plan(|_| {});
+        let said = |wanted: &Plan| refusal(&now, wanted).map(|refusal| refusal.to_string());
+        assert_eq!(said(&now), None);
+        let oldest = *Versions::known().built.keys().next().unwrap();
+        let older = plan(|spec| spec.kubernetes = oldest);
+        let replaced = refusal(&older, &now).unwrap().to_string();
+        let told = ["server1", "{strategy: in-place}"];
+        assert!(told.iter().all(|one| replaced.contains(one)), "{replaced}");
+        let in_place = plan(|spec| spec.upgrade.strategy = UpgradeStrategy::InPlace);
+        assert_eq!(refusal(&older, &in_place), None);
+        let own = |address: &str| {
+            plan(|spec| {
+                spec.control_plane.adopted.clear();
+                spec.control_plane.machines = vec![address.parse().unwrap()];
+            })
+        };
+        assert!(
+            said(&own("192.0.2.11"))
+                .unwrap()
+                .contains("which is in the cluster")
+        );
+        assert_eq!(said(&own("192.0.2.12")), None);
+    }
+
+    /// Without a registry the file has it, and `kubeadm join` ended where it was forgotten again.
+    #[test]
+    fn a_kube_proxy_that_the_file_names_stays() {
+        let image = |name: &str| format!("registry.k8s.io/{name}:v1.36.3");
+        let own = |named: &[ImageArchive]| {
+            own_proxy(["kube-apiserver", "kube-proxy"].map(image).into(), named)
+        };
+        assert_eq!(own(&[]), [image("kube-proxy")]);
+        let named = ImageArchive {
+            file: "proxy.tar".into(),
+            source: Default::default(),
+            sha256: String::new(),
+            names: [image("kube-proxy")].into(),
+            versioned: false,
+        };
+        assert!(own(&[named]).is_empty());
+    }
+}

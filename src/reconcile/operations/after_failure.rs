@@ -1,0 +1,90 @@
+//! What follows an operation that failed half-way: nodes become schedulable again, and the user learns the cluster's state.
+
+use std::time::Duration;
+
+use crate::clients::kubernetes::{Kubernetes, Leaving, NodeStatus, patiently};
+use crate::event::chain;
+use crate::infra::site::Site;
+use crate::plan::Plan;
+use crate::reconcile::ReconcileError;
+use crate::reconcile::observe::look_at_etcd;
+use crate::reconcile::observe::state::Etcd;
+
+/// The user is waiting for an error, so the API gets only a moment.
+const API_RETRY: Duration = Duration::from_secs(2);
+
+/// Passes on the result of an operation. After an error it first uncordons nodes and reports the cluster's state.
+pub(in crate::reconcile) async fn wind_up<T>(
+    site: &Site,
+    result: Result<T, ReconcileError>,
+) -> Result<T, ReconcileError> {
+    if result.is_err() && site.lab.record().plan.is_some() {
+        let (nodes, etcd) = futures::join!(uncordon(site), look_at_etcd(site, &[]));
+        let nodes = match nodes {
+            Ok(nodes) => describe_nodes(&site.plan, &nodes),
+            Err(error) => format!("the API does not answer ({})", chain(&error)),
+        };
+        let etcd = describe_etcd(&etcd);
+        site.events.warn(format!(
+            "the cluster is left in this state: {nodes}; {etcd}"
+        ));
+    }
+    result
+}
+
+/// Takes back regent's own cordons, and returns the Nodes as they are then.
+async fn uncordon(site: &Site) -> Result<Vec<NodeStatus>, ReconcileError> {
+    let kubernetes = Kubernetes::connect(&site.kubeconfig()).await?;
+    let nodes = patiently(API_RETRY, || kubernetes.nodes()).await?;
+    // The drain of a control-plane node ends by stopping its kubelet, so that node could run no pod.
+    let can_run_pods = |node: &&NodeStatus| match node.leaving {
+        Some(Leaving::Drained) => !node.control_plane,
+        leaving => leaving.is_some(),
+    };
+    for node in nodes.iter().filter(can_run_pods) {
+        if let Err(error) = patiently(API_RETRY, || kubernetes.stay(&node.name)).await {
+            site.events
+                .warn(format!("cannot uncordon {}: {}", node.name, chain(&error)));
+        }
+    }
+    Ok(kubernetes.nodes().await?)
+}
+
+fn describe_nodes(plan: &Plan, nodes: &[NodeStatus]) -> String {
+    let state = |node: &NodeStatus| match (node.ready, node.unschedulable) {
+        (true, false) => "Ready",
+        (true, true) => "cordoned",
+        (false, _) => "not Ready",
+    };
+    let mut states: Vec<_> = nodes
+        .iter()
+        .map(|node| (state(node), node.name.as_str()))
+        .collect();
+    let planned = plan
+        .nodes
+        .iter()
+        .filter(|node| node.joins())
+        .map(|node| node.name.as_str());
+    let absent = planned.filter(|name| nodes.iter().all(|node| node.name != *name));
+    states.extend(absent.map(|name| ("not in the cluster", name)));
+    states.sort_unstable();
+    let groups = states
+        .chunk_by(|one, other| one.0 == other.0)
+        .filter_map(|group| {
+            let names: Vec<_> = group.iter().map(|(_, name)| *name).collect();
+            Some(format!("{} {}", names.join(", "), group.first()?.0))
+        });
+    groups.collect::<Vec<_>>().join("; ")
+}
+
+fn describe_etcd(etcd: &Etcd) -> String {
+    let Some(members) = &etcd.members else {
+        return "etcd does not answer".to_owned();
+    };
+    let answering = members.iter().filter(|member| etcd.answers(member)).count();
+    let quorum = if etcd.quorum { "a" } else { "no" };
+    format!(
+        "etcd has {quorum} quorum, and {answering} of {} members answer",
+        members.len()
+    )
+}

@@ -1,0 +1,212 @@
+//! Backups: made on a control-plane node, read again on this machine.
+
+mod opened;
+
+use std::time::Duration;
+
+use camino::Utf8PathBuf;
+use serde::{Deserialize, Serialize};
+
+pub use opened::{BackupError, OpenedBackup};
+
+use crate::clients::kubernetes;
+use crate::event::chain;
+use crate::infra::node::Command;
+use crate::infra::site::Site;
+use crate::name::{ClusterName, NodeName};
+use crate::plan::render::backup::{prune, rejected, script};
+use crate::plan::{BackupPlan, NodePlan, Plan};
+use crate::reconcile::actions::control_plane;
+use crate::reconcile::lookup::{planned, session};
+use crate::reconcile::operations::adopted::{self, LENT};
+use crate::reconcile::{ReconcileError, Refusal};
+use crate::sha256::Sha256;
+
+/// A snapshot of a lab's etcd takes a second; one of several gigabytes, on a slow disk, minutes.
+const MADE: Duration = Duration::from_secs(600);
+
+/// Has the timer begin anew, and so make a backup within a minute or two: none from before is of use any more. Somebody else's nodes have none.
+pub(in crate::reconcile) const BACK_UP_SOON: &str =
+    "systemctl try-restart regent-backup.timer || true\n";
+
+/// How every file that age wrote begins (age-encryption.org/v1).
+const AGE: &[u8] = b"age-encryption.org/v1\n";
+
+/// A backup that was made, and is whole.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Backup {
+    /// Where it is on the node.
+    pub path: Utf8PathBuf,
+    /// SHA-256 of the file.
+    pub sha256: String,
+    /// The revision of etcd's that it has.
+    pub revision: u64,
+    /// The version of Kubernetes at which it can be restored, such as `v1.35.4`.
+    #[serde(default)]
+    pub kubernetes: String,
+}
+
+/// Has a control-plane node make a backup now; which node, what it made, and the file. The lab's record is in it.
+///
+/// # Errors
+/// When no control-plane node is whole, it cannot be made or read, or a restore would refuse its contents.
+pub async fn back_up(site: &Site) -> Result<(NodeName, Backup, Vec<u8>), ReconcileError> {
+    let (node, backup) = make(site, None).await?;
+    let read = session(site, &node)?.command(["cat", backup.path.as_str()]);
+    let read = read.deadline(MADE).at_most(usize::MAX);
+    let file = read.run_bytes().await?;
+    if Sha256::of(&file).to_string() != backup.sha256 || !file.starts_with(AGE) {
+        let what = format!("the backup that {node} made did not arrive as it was made");
+        return Err(ReconcileError::Mismatch(what));
+    }
+    Ok((node, backup, file))
+}
+
+/// Has a control-plane node make one and keep it, but not the node `but`. Where the first cannot, whose disk may be full or its etcd sick, the next
+/// does.
+async fn make(site: &Site, but: Option<&NodeName>) -> Result<(NodeName, Backup), ReconcileError> {
+    let path = site.lab.paths().record();
+    let record = std::fs::read(&path).map_err(|source| ReconcileError::File { path, source })?;
+    let mut makers = makers(&site.plan, but)?.into_iter();
+    let mut failed = None;
+    loop {
+        let node = match control_plane::member_of(site, makers.by_ref()).await {
+            Ok(node) => node,
+            Err(error) => return Err(failed.unwrap_or(error)),
+        };
+        match make_on(site, &node, &record).await {
+            Ok(backup) => return Ok((node, backup)),
+            Err(error) => failed = failed.or(Some(error)),
+        }
+    }
+}
+
+/// Makes a backup on one node and runs the restore's checks on it. Older backups are deleted only after it has passed.
+async fn make_on(site: &Site, node: &NodeName, record: &[u8]) -> Result<Backup, ReconcileError> {
+    let Some(plan) = &site.plan.backup else {
+        return Err(ReconcileError::Mismatch("no backup is planned".to_owned()));
+    };
+    let cluster = &site.plan.cluster;
+    let made = command(site, node, plan).await?.stdin(record);
+    // The output contains the cluster's keys; `run_bytes` keeps it out of errors.
+    let output = made.deadline(MADE).at_most(usize::MAX).run_bytes().await?;
+    let (archive, last_line) = split(&output);
+    let mut backup = described(&String::from_utf8_lossy(last_line), cluster).map_err(|why| {
+        ReconcileError::Mismatch(format!(
+            "the backup that {node} made is not described: {why}"
+        ))
+    })?;
+    let name = backup.path.file_name().unwrap_or_default();
+    let session = session(site, node)?;
+    match check(site, name, archive) {
+        Ok(kubernetes) => {
+            session.script(prune(cluster, plan, name)).run().await?;
+            backup.kubernetes = kubernetes;
+            Ok(backup)
+        }
+        Err(error) => {
+            let (made, kept) = (plan.to.join(name), plan.to.join(rejected(cluster)));
+            let set_aside = session.command(["mv", made.as_str(), kept.as_str()]);
+            let path = set_aside.run().await.map_or(made, |_| kept);
+            Err(ReconcileError::Mismatch(format!(
+                "the backup that {node} made cannot be restored, and is kept there as {path}: {}",
+                chain(&error)
+            )))
+        }
+    }
+}
+
+/// Copies the script to a node, and returns the command that runs and then removes it. An adopted node also gets the script's binaries.
+///
+/// The timer's copy is not used: an older regent may have installed it.
+async fn command(
+    site: &Site,
+    node: &NodeName,
+    plan: &BackupPlan,
+) -> Result<Command, ReconcileError> {
+    if planned(site, node)?.adopted {
+        adopted::lend(site, node, &["age", "etcdctl", "etcdutl"]).await?;
+    }
+    let script = adopted::lent("backup", script(&site.plan.cluster, &[], plan).into());
+    let session = session(site, node)?;
+    session.push(&[script]).await?;
+    let run = format!("trap 'rm -rf {LENT}' EXIT; PATH={LENT}:$PATH {LENT}/backup now check");
+    Ok(session.command(["sh", "-c", &run]))
+}
+
+/// Splits the script's output into the archive and the last line. A tar archive ends with zero bytes.
+fn split(output: &[u8]) -> (&[u8], &[u8]) {
+    let end = output.iter().rposition(|byte| *byte == 0);
+    output.split_at(end.map_or(0, |last| last + 1))
+}
+
+/// Runs the restore's checks on an unencrypted backup, and returns its Kubernetes version.
+///
+/// During an `up` the node may still match the earlier plan or already the new one. A backup that fits either can be restored.
+fn check(site: &Site, name: &str, archive: &[u8]) -> Result<String, BackupError> {
+    let trusted = kubernetes::authority(&site.kubeconfig());
+    let read = |plan: &Plan| {
+        let opened = OpenedBackup::read_any_version(name.into(), archive, plan, trusted.as_deref());
+        opened.map(|opened| opened.about.kubernetes)
+    };
+    read(&site.plan).or_else(|error| {
+        let record = site.lab.record();
+        let mut others = record.before().into_iter().chain(record.target());
+        others.find_map(|plan| read(plan).ok()).ok_or(error)
+    })
+}
+
+/// Reads the last line of the script. The backup has its name on this machine too, so it must be one that the script gives: whoever has taken the
+/// node over would have another file replaced.
+fn described(said: &str, cluster: &ClusterName) -> Result<Backup, String> {
+    let last = said.lines().last().unwrap_or_default();
+    let backup: Backup = serde_json::from_str(last).map_err(|error| error.to_string())?;
+    let name = backup.path.file_name().unwrap_or_default();
+    let own = name.strip_prefix(cluster.as_str());
+    let own = own.and_then(|rest| rest.strip_prefix('-')?.strip_suffix(".age"));
+    let plain = |rest: &str| {
+        let mut bytes = rest.bytes();
+        bytes.all(|byte| byte.is_ascii_alphanumeric() || byte == b'-')
+    };
+    match own.is_some_and(plain) {
+        true => Ok(backup),
+        false => Err(format!("its name is {name:?}")),
+    }
+}
+
+/// The nodes that can make one: first those that have the script, then somebody else's.
+fn makers<'a>(plan: &'a Plan, but: Option<&NodeName>) -> Result<Vec<&'a NodePlan>, ReconcileError> {
+    let others = plan.control_plane().filter(|node| Some(&node.name) != but);
+    let mut makers: Vec<_> = others
+        .filter(|node| !node.adopted || node.has_member())
+        .collect();
+    makers.sort_by_key(|node| node.adopted);
+    match makers.is_empty() {
+        false => Ok(makers),
+        true => Err(ReconcileError::Refused(vec![Refusal {
+            node: None,
+            seen: "a control-plane node makes backups, and there is none to do it".to_owned(),
+            mend: "name a server for one in the file, then `regent up`".to_owned(),
+        }])),
+    }
+}
+
+/// Before a control-plane node goes, and with it the backups that it has made, another one makes one. Where none can, the node goes all the same.
+pub(in crate::reconcile) async fn keep_one_elsewhere(site: &Site, node: &NodeName) {
+    if site.plan.backup.is_none() {
+        return;
+    }
+    let said = match make(site, Some(node)).await {
+        Ok((other, _)) => format!("{other} has made a backup: those on {node} go with it"),
+        Err(error) => {
+            let why = chain(&error);
+            let said = format!("the backups on {node} go with it, and nobody makes another: {why}");
+            return site.events.warn(said);
+        }
+    };
+    site.events.note(said);
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,341 @@
+//! A backup on this machine: decrypted, checked, and held against the cluster that it is to bring back.
+
+mod about;
+mod files;
+
+use std::io::{self, Read as _, Write as _};
+use std::process::{Command, Stdio};
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use camino::{Utf8Path, Utf8PathBuf};
+use serde_json::json;
+
+use self::about::{About, FORMAT};
+use self::files::Files;
+use crate::certificate;
+use crate::file;
+use crate::file::format::FormatError;
+use crate::infra::node::NodeFile;
+use crate::infra::site::Site;
+use crate::name::ClusterName;
+use crate::plan::Plan;
+use crate::plan::render::backup::{ABOUT, FILES_OF_KUBEADM, SNAPSHOT, SUMS};
+use crate::reconcile::ReconcileError;
+use crate::reconcile::actions::control_plane::CA;
+use crate::sha256::{Sha256, hex};
+use crate::store::image::NodeImage;
+
+/// Where the key of the cluster's CA is.
+const CA_KEY: &str = "/etc/kubernetes/pki/ca.key";
+
+/// A backup, decrypted and checked. It has the cluster's keys: it stays in memory.
+#[derive(Clone, PartialEq, Eq)]
+pub struct OpenedBackup {
+    /// What it says of itself.
+    pub about: About,
+    /// etcd's snapshot.
+    pub(in crate::reconcile) snapshot: Vec<u8>,
+    /// The keys that everything else of kubeadm's is made of, and what else of its owner's the control plane needs.
+    pub(in crate::reconcile) keys: Vec<NodeFile>,
+}
+
+/// Why a backup is of no use.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum BackupError {
+    /// It cannot be read.
+    #[error("cannot read {path}")]
+    Read {
+        /// The file.
+        path: Utf8PathBuf,
+        /// Why.
+        #[source]
+        source: io::Error,
+    },
+    /// age does not decrypt it.
+    #[error("age does not decrypt {path}: {said}")]
+    Sealed {
+        /// The file.
+        path: Utf8PathBuf,
+        /// What age says.
+        said: String,
+    },
+    /// It is not what `regent backup` makes, or not all of it.
+    #[error("{path} is damaged: {what}")]
+    Damaged {
+        /// The file.
+        path: Utf8PathBuf,
+        /// What is wrong with it.
+        what: String,
+    },
+    /// It is another cluster's, or of another version.
+    #[error("{path} is of {what}")]
+    Other {
+        /// The file.
+        path: Utf8PathBuf,
+        /// Of what.
+        what: String,
+    },
+    /// It is of a cluster that had this one's name, or of this one as it had another CA: nodes that are left would not trust it.
+    #[error(
+        "{path} is of an earlier cluster {cluster}, or from before `regent rotate ca`: its CA is not the one that this lab knows"
+    )]
+    Earlier {
+        /// The file.
+        path: Utf8PathBuf,
+        /// The name of both.
+        cluster: ClusterName,
+    },
+}
+
+impl OpenedBackup {
+    /// Decrypts a backup with the key in the file `identity`, by the age that nodes have too, and checks all of it. `trusted` is
+    /// the cluster's CA certificate (PEM), where the lab knows one.
+    ///
+    /// # Errors
+    /// When it cannot be decrypted, is damaged, or is not of this plan's cluster.
+    pub fn open(
+        path: &Utf8Path,
+        identity: &Utf8Path,
+        image: &NodeImage,
+        plan: &Plan,
+        trusted: Option<&[u8]>,
+    ) -> Result<Self, BackupError> {
+        Self::read(path, &decrypted(path, identity, image)?, plan, trusted)
+    }
+
+    /// Like [`open`](Self::open), without [`check_version`](Self::check_version).
+    pub(crate) fn open_any_version(
+        path: &Utf8Path,
+        identity: &Utf8Path,
+        image: &NodeImage,
+        plan: &Plan,
+        trusted: Option<&[u8]>,
+    ) -> Result<Self, BackupError> {
+        Self::read_any_version(path, &decrypted(path, identity, image)?, plan, trusted)
+    }
+
+    /// Refuses a backup of another Kubernetes version than the plan's.
+    pub(crate) fn check_version(&self, path: &Utf8Path, plan: &Plan) -> Result<(), BackupError> {
+        let (own, planned) = (&self.about.kubernetes, plan.kubernetes.tag());
+        match *own == planned {
+            true => Ok(()),
+            false => Err(BackupError::Other {
+                path: path.to_owned(),
+                what: format!("Kubernetes {own}, not {planned}"),
+            }),
+        }
+    }
+
+    /// Has the lab remember whose cluster it has, where it knows none yet: if this process ends before etcd has begun, no empty one is founded in its
+    /// place.
+    pub(in crate::reconcile) fn claim(&self, site: &Site) -> Result<(), ReconcileError> {
+        let path = site.kubeconfig();
+        let ca = self.keys.iter().find(|file| file.path == CA);
+        let Some(ca) = ca.filter(|_| !path.exists()) else {
+            return Ok(());
+        };
+        let cluster = json!({
+            "server": format!("https://{}", site.plan.endpoint()),
+            "certificate-authority-data": STANDARD.encode(&ca.content),
+        });
+        let text = json!({"clusters": [{"name": site.plan.cluster, "cluster": cluster}]});
+        file::write_whole(&path, text.to_string().as_bytes(), 0o600)
+            .map_err(|source| ReconcileError::File { path, source })
+    }
+
+    /// One of a cluster whose keys are these.
+    #[cfg(test)]
+    pub(in crate::reconcile) fn of(plan: &Plan, key: impl Fn(&str) -> Vec<u8>) -> Self {
+        let held = files::held(plan).into_iter();
+        let files = held.map(|name| (format!("kubernetes/{name}"), key(name)));
+        Self {
+            about: About {
+                version: FORMAT.current(),
+                cluster: plan.cluster.clone(),
+                node: plan.control_plane().next().unwrap().name.clone(),
+                at: "20261127T120000Z".to_owned(),
+                kubernetes: plan.kubernetes.tag(),
+                revision: 7,
+                ca: "00".to_owned(),
+            },
+            snapshot: b"snapshot".to_vec(),
+            keys: Files(files.collect()).keys(plan).unwrap(),
+        }
+    }
+
+    /// Reads what was decrypted.
+    fn read(
+        path: &Utf8Path,
+        archive: &[u8],
+        plan: &Plan,
+        trusted: Option<&[u8]>,
+    ) -> Result<Self, BackupError> {
+        let backup = Self::read_any_version(path, archive, plan, trusted)?;
+        backup.check_version(path, plan)?;
+        Ok(backup)
+    }
+
+    /// Checks a decrypted backup, except for its Kubernetes version. Both `restore` and `backup` run this.
+    pub(super) fn read_any_version(
+        path: &Utf8Path,
+        archive: &[u8],
+        plan: &Plan,
+        trusted: Option<&[u8]>,
+    ) -> Result<Self, BackupError> {
+        let damaged = |what: String| BackupError::Damaged {
+            path: path.to_owned(),
+            what,
+        };
+        let files = unpacked(archive).map_err(|error| damaged(error.to_string()))?;
+        let file = |name: &str| {
+            let found = files.iter().find(|(known, _)| known == name);
+            found
+                .map(|(_, content)| content)
+                .ok_or_else(|| damaged(format!("it has no {name}")))
+        };
+        let sums = String::from_utf8_lossy(file(SUMS)?);
+        for line in sums.lines() {
+            let (sum, name) = line
+                .split_once("  ")
+                .ok_or_else(|| damaged(format!("`{line}` in {SUMS}")))?;
+            if Sha256::of(file(name)?).to_string() != sum {
+                return Err(damaged(format!("{name} is not what it was")));
+            }
+        }
+        for name in [ABOUT, SNAPSHOT, FILES_OF_KUBEADM] {
+            if !sums
+                .lines()
+                .any(|line| line.ends_with(&format!("  {name}")))
+            {
+                return Err(damaged(format!("nothing says what {name} was")));
+            }
+        }
+        if !has_valid_checksum(file(SNAPSHOT)?) {
+            return Err(damaged(format!(
+                "{SNAPSHOT} does not match etcd's checksum"
+            )));
+        }
+        let other = |what| BackupError::Other {
+            path: path.to_owned(),
+            what,
+        };
+        let mut about: About = FORMAT.parse(file(ABOUT)?).map_err(|error| match error {
+            FormatError::Newer { version, .. } => {
+                other(format!("format {version}: a later regent made it"))
+            }
+            error => damaged(format!("{ABOUT}: {error}")),
+        })?;
+        if let Some(what) = another(&about, plan) {
+            return Err(other(what));
+        }
+        let kubeadm = unpacked(file(FILES_OF_KUBEADM)?)
+            .map_err(|error| damaged(format!("{FILES_OF_KUBEADM}: {error}")))?;
+        let kubeadm = Files(kubeadm);
+        // Version 0.1.0 labelled backups with the version of the kubeadm binary, which may differ from the cluster's.
+        if let Some(version) = kubeadm.kubernetes() {
+            about.kubernetes = version.tag();
+        }
+        if let Some(what) = kubeadm.undecrypted(plan) {
+            return Err(other(what));
+        }
+        let keys = kubeadm.keys(plan).map_err(damaged)?;
+        // Anybody could have encrypted it: only the cluster has the key.
+        let content = |path: &str| keys.iter().find(|file| file.path == path);
+        let is_own = |trusted: &[u8]| {
+            let own = content(CA).zip(content(CA_KEY));
+            own.is_some_and(|(ca, key)| {
+                certificate::is_same(trusted, &ca.content)
+                    && certificate::is_key_of(&key.content, &ca.content)
+            })
+        };
+        if trusted.is_some_and(|trusted| !is_own(trusted)) {
+            return Err(BackupError::Earlier {
+                path: path.to_owned(),
+                cluster: about.cluster,
+            });
+        }
+        Ok(Self {
+            about,
+            snapshot: file(SNAPSHOT)?.clone(),
+            keys,
+        })
+    }
+}
+
+/// Of what a backup is, if not of the plan's cluster.
+fn another(about: &About, plan: &Plan) -> Option<String> {
+    let is_own = about.cluster == plan.cluster || about.cluster.twin() == plan.cluster;
+    (!is_own).then(|| format!("the cluster {}, not {}", about.cluster, plan.cluster))
+}
+
+/// False if a snapshot ends with a SHA-256 that is not that of its database: `etcdutl snapshot restore` would refuse it.
+fn has_valid_checksum(snapshot: &[u8]) -> bool {
+    // etcd appends 32 bytes to a database whose size is a multiple of 512.
+    if snapshot.len() % 512 != 32 {
+        return true;
+    }
+    let (database, sum) = snapshot.split_at(snapshot.len() - 32);
+    Sha256::of(database).to_string() == hex(sum)
+}
+
+fn decrypted(
+    path: &Utf8Path,
+    identity: &Utf8Path,
+    image: &NodeImage,
+) -> Result<Vec<u8>, BackupError> {
+    let read = |path: &Utf8Path| {
+        std::fs::read(path).map_err(|source| BackupError::Read {
+            path: path.to_owned(),
+            source,
+        })
+    };
+    let sealed = read(path)?;
+    // age's own words for it name the flag.
+    read(identity)?;
+    let sealed_by = |said: String| BackupError::Sealed {
+        path: path.to_owned(),
+        said,
+    };
+    let mut child = Command::new(image.root.join("usr/bin/age"))
+        .args(["--decrypt", "--identity", identity.as_str()])
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped())
+        .spawn()
+        .map_err(|error| sealed_by(error.to_string()))?;
+    let input = child.stdin.take();
+    let writer = std::thread::spawn(move || input.map(|mut input| input.write_all(&sealed)));
+    let output = child.wait_with_output();
+    // What age did not take it has a reason for.
+    let _ = writer.join();
+    let output = output.map_err(|error| sealed_by(error.to_string()))?;
+    match output.status.success() {
+        true => Ok(output.stdout),
+        false => {
+            let said = String::from_utf8_lossy(&output.stderr);
+            let line = said.lines().find(|line| line.starts_with("age: error"));
+            Err(sealed_by(line.unwrap_or(&said).trim().to_owned()))
+        }
+    }
+}
+
+/// The files of a tar file, by their paths in it.
+fn unpacked(archive: &[u8]) -> io::Result<Vec<(String, Vec<u8>)>> {
+    let mut archive = tar::Archive::new(archive);
+    let mut files = Vec::new();
+    for entry in archive.entries()? {
+        let mut entry = entry?;
+        if entry.header().entry_type().is_file() {
+            let path = entry.path()?.to_string_lossy().into_owned();
+            let mut content = Vec::new();
+            entry.read_to_end(&mut content)?;
+            files.push((path, content));
+        }
+    }
+    Ok(files)
+}
+
+#[cfg(test)]
+mod tests;

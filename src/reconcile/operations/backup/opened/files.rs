@@ -1,0 +1,265 @@
+//! Which of a node's files in a backup the next one gets: what cannot be made anew.
+
+use camino::{Utf8Path, Utf8PathBuf};
+
+use crate::certificate;
+use crate::config::{KubernetesVersion, SECRETS_FLAG};
+use crate::infra::node::NodeFile;
+use crate::plan::render::backup::{FILES_OF_KUBEADM, REGISTRIES};
+use crate::plan::{Plan, Read, is_plain};
+use crate::reconcile::actions::control_plane::{CA, key_or_certificate};
+use crate::reconcile::actions::control_plane_files::beside_certificates;
+use crate::reconcile::actions::renew::CERTIFICATE;
+use crate::reconcile::actions::renew::cross::CROSS;
+use crate::reconcile::observe::state::kubeadm::{KEYS, SECRETS_KEY, made_on};
+
+/// What a backup has of `/etc`, by paths below that.
+pub(super) struct Files(pub(super) Vec<(String, Vec<u8>)>);
+
+/// What a control-plane node of the plan has that everything else of kubeadm's can be made of.
+pub(super) fn held(plan: &Plan) -> Vec<&'static str> {
+    let node = plan.control_plane().next();
+    node.map(|node| made_on(node, &KEYS)).unwrap_or_default()
+}
+
+impl Files {
+    /// Those that have something in them, each where it was.
+    fn all(&self) -> impl Iterator<Item = (Utf8PathBuf, &Vec<u8>)> {
+        let all = self.0.iter();
+        all.filter(|(name, content)| is_plain(name.as_ref()) && !content.is_empty())
+            .map(|(name, content)| (Utf8Path::new("/etc").join(name), content))
+    }
+
+    fn get(&self, path: &str) -> Option<&Vec<u8>> {
+        let mut all = self.all();
+        all.find_map(|(known, content)| (known == path).then_some(content))
+    }
+
+    /// The cluster's version, by the image tags in the control plane's static pod manifests.
+    pub(super) fn kubernetes(&self) -> Option<KubernetesVersion> {
+        let components = [
+            "kube-apiserver",
+            "kube-controller-manager",
+            "kube-scheduler",
+        ];
+        components.into_iter().find_map(|component| {
+            let manifest = self.get(&format!("/etc/kubernetes/manifests/{component}.yaml"))?;
+            let manifest = String::from_utf8_lossy(manifest);
+            manifest
+                .lines()
+                .find_map(|line| image_version(line, component))
+        })
+    }
+
+    /// Where the key for Secrets was, if they are encrypted.
+    fn secrets_key(&self) -> Option<String> {
+        let regents = format!("/etc/kubernetes/{SECRETS_KEY}");
+        if self.get(&regents).is_some() {
+            return Some(regents);
+        }
+        let server = self.get("/etc/kubernetes/manifests/kube-apiserver.yaml")?;
+        let flag = format!("--{SECRETS_FLAG}=");
+        String::from_utf8_lossy(server).lines().find_map(|line| {
+            let word = line.trim().strip_prefix("- ")?.trim_matches(['"', '\'']);
+            Some(word.strip_prefix(&flag)?.to_owned())
+        })
+    }
+
+    /// Of what cluster they are, where one of this plan would not read its Secrets.
+    pub(super) fn undecrypted(&self, plan: &Plan) -> Option<String> {
+        let key = self.secrets_key()?;
+        let lacks = if self.get(&key).is_none() {
+            format!("it lacks their key, {key}")
+        } else if !plan.secrets().is_none() || plan.extra_args.own_key() == Some(&key) {
+            return None;
+        } else if key.ends_with(SECRETS_KEY) {
+            "the file says nothing of `encryption`".to_owned()
+        } else {
+            format!("the file does not have `{SECRETS_FLAG}: {key}` for API servers")
+        };
+        Some(format!(
+            "a cluster whose Secrets are encrypted, and {lacks}"
+        ))
+    }
+
+    /// What the first node of this plan gets. In a twin regent's key for Secrets is the one that its owner had.
+    pub(super) fn keys(&self, plan: &Plan) -> Result<Vec<NodeFile>, String> {
+        let key = |name: &str| {
+            let path = format!("/etc/kubernetes/{name}");
+            let was = self.secrets_key().filter(|_| name == SECRETS_KEY);
+            let content = self.get(was.as_ref().unwrap_or(&path));
+            let content = content.ok_or_else(|| format!("{FILES_OF_KUBEADM} has no {name}"))?;
+            Ok(key_or_certificate(path.into(), content.clone()))
+        };
+        let keys = held(plan).into_iter().map(key);
+        let others = self
+            .cross_certificate()
+            .into_iter()
+            .chain(self.owners(plan));
+        keys.chain(others.map(Ok)).collect()
+    }
+
+    /// The cross certificate of a rotated CA. Older backups have it only behind the API server's certificate, from which the repair extracts it.
+    fn cross_certificate(&self) -> Option<NodeFile> {
+        self.get(CA).filter(|ca| certificate::is_rotated(ca))?;
+        let content = self.get(CROSS).or_else(|| self.get(CERTIFICATE))?;
+        Some(key_or_certificate(CROSS.into(), content.clone()))
+    }
+
+    /// What the plan's flags name, and on servers where images come from.
+    fn owners(&self, plan: &Plan) -> impl Iterator<Item = NodeFile> {
+        let args = &plan.extra_args;
+        let read = [&args.api_server, &args.controller_manager, &args.scheduler];
+        let read = read.into_iter().flat_map(Read::by).map(|read| read.path);
+        let mut places: Vec<_> = read
+            .chain(beside_certificates(args).map(Into::into))
+            .collect();
+        if plan.may_be_somebodys() {
+            places.push(Utf8Path::new("/etc").join(REGISTRIES));
+        }
+        self.all().filter_map(move |(path, content)| {
+            let is_needed = places.iter().any(|place| path.starts_with(place));
+            is_needed.then(|| NodeFile {
+                path,
+                mode: 0o600,
+                content: content.clone(),
+            })
+        })
+    }
+}
+
+/// The version in a manifest line such as `image: registry.k8s.io/kube-apiserver:v1.36.3`. The tag may have a vendor's suffix or a digest.
+fn image_version(line: &str, component: &str) -> Option<KubernetesVersion> {
+    let image = line.trim_start_matches([' ', '-']).strip_prefix("image:")?;
+    let image = image.split_whitespace().next()?.trim_matches(['"', '\'']);
+    let name = image.split('@').next()?.rsplit('/').next()?;
+    let (_, tag) = name.strip_prefix(component)?.split_once(':')?;
+    let tag = tag.strip_prefix('v').unwrap_or(tag);
+    let mut parts = tag.split(|c: char| !c.is_ascii_digit() && c != '.');
+    let version = KubernetesVersion::any(parts.next()?)?;
+    // A custom image may have a version of its own, such as `v1.0.0`.
+    (version.major == 1 && version.minor >= 10).then_some(version)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::PodNetwork;
+    use crate::plan::derive::tests::planned;
+    use crate::plan::derive::twin;
+
+    const KEY: &str = "/etc/kubernetes/enc/enc.yaml";
+
+    /// Of a cluster that somebody has given a key for its Secrets; each file has its own name in it.
+    fn files(without: &str) -> Files {
+        let kubeadms = KEYS.iter().filter(|key| **key != SECRETS_KEY);
+        let owners = [
+            "admin.conf",
+            "audit.yaml",
+            "enc/enc.yaml",
+            "enc/beside",
+            "enc/../../shadow",
+        ];
+        let names = kubeadms
+            .chain(&owners)
+            .map(|name| format!("kubernetes/{name}"));
+        let names = names.chain([format!("{REGISTRIES}/_default/hosts.toml")]);
+        let mut files: Vec<_> = names
+            .map(|name| (name.clone(), name.into_bytes()))
+            .collect();
+        let server = format!("    # - --{SECRETS_FLAG}=/old\n    - --{SECRETS_FLAG}={KEY}\n");
+        files.push((
+            "kubernetes/manifests/kube-apiserver.yaml".to_owned(),
+            server.into(),
+        ));
+        files.retain(|(name, _)| name != without);
+        Files(files)
+    }
+
+    fn plan(flags: &[(&str, &str)]) -> Plan {
+        planned(|spec| {
+            spec.network.cidr = "192.0.2.0/24".parse().unwrap();
+            (spec.network.cni, spec.workers.count) = (PodNetwork::None, 0);
+            spec.control_plane.count = 1;
+            spec.control_plane.machines = vec!["192.0.2.11".parse().unwrap()];
+            spec.load_balancer.external = Some("192.0.2.9".parse().unwrap());
+            let flags = flags
+                .iter()
+                .map(|(flag, value)| (flag.to_string(), value.to_string()));
+            spec.kubeadm.extra_args.api_server = flags.collect();
+        })
+    }
+
+    /// An API server that was restored on another server did not start for want of its policy.
+    #[test]
+    fn what_flags_name_comes_back() {
+        let audit = ("audit-policy-file", "/etc/kubernetes/audit.yaml");
+        let plan = plan(&[audit, (SECRETS_FLAG, KEY)]);
+        assert_eq!(files("").undecrypted(&plan), None);
+        let keys = files("").keys(&plan).unwrap();
+        let owners = keys.iter().skip(held(&plan).len());
+        let owners: Vec<_> = owners.map(|file| file.path.as_str()).collect();
+        let registries = "/etc/containerd/certs.d/_default/hosts.toml";
+        assert_eq!(
+            owners,
+            [audit.1, KEY, "/etc/kubernetes/enc/beside", registries]
+        );
+
+        let twin = twin(&plan).unwrap();
+        assert_eq!(files("").undecrypted(&twin), None);
+        let key = files("").keys(&twin).unwrap().pop().unwrap();
+        assert!(key.path.ends_with(SECRETS_KEY));
+        assert_eq!(key.content, b"kubernetes/enc/enc.yaml");
+    }
+
+    #[test]
+    fn the_cross_certificate_of_a_rotated_ca_comes_back() {
+        let mut ca = rcgen::CertificateParams::new(Vec::new()).unwrap();
+        let serial_number = rcgen::DnType::CustomDnType(vec![2, 5, 4, 5]);
+        ca.distinguished_name.push(serial_number, "a".repeat(64));
+        let ca = ca
+            .self_signed(&rcgen::KeyPair::generate().unwrap())
+            .unwrap();
+        let mut files = files("kubernetes/pki/ca.crt");
+        for (name, content, expected) in [
+            ("ca.crt", ca.pem(), None),
+            ("apiserver.crt", "chain".to_owned(), Some("chain")),
+            ("ca.cross", "cross".to_owned(), Some("cross")),
+        ] {
+            files
+                .0
+                .push((format!("kubernetes/pki/{name}"), content.into()));
+            let mut keys = files.keys(&plan(&[])).unwrap().into_iter();
+            let cross = keys.find(|file| file.path == CROSS);
+            assert_eq!(cross.map(|file| file.content), expected.map(Vec::from));
+        }
+    }
+
+    #[test]
+    fn the_version_is_read_from_any_form_of_image_reference() {
+        for (image, expected) in [
+            ("registry.k8s.io/kube-apiserver:v1.35.4", true),
+            ("'r.test:5000/kube-apiserver:v1.35.4@sha256:00'", true),
+            ("r.test/kube-apiserver-amd64:1.35.4_vendor.1 # a/b", true),
+            ("r.test/kube-apiserver@sha256:00", false),
+            ("r.test/kube-apiserver:v1.0.0", false),
+            ("r.test/sidecar:v1.35.4", false),
+            ("", false),
+        ] {
+            let version = image_version(&format!("  - image: {image}"), "kube-apiserver");
+            let expected = expected.then(|| "1.35.4".parse().unwrap());
+            assert_eq!(version, expected, "{image}");
+        }
+    }
+
+    #[test]
+    fn secrets_that_nobody_could_read_are_not_restored() {
+        let unnamed = files("").undecrypted(&plan(&[])).unwrap();
+        assert!(
+            unnamed.contains(&format!("`{SECRETS_FLAG}: {KEY}`")),
+            "{unnamed}"
+        );
+        let lacking = files("kubernetes/enc/enc.yaml").undecrypted(&plan(&[(SECRETS_FLAG, KEY)]));
+        assert!(lacking.unwrap().contains("lacks their key"));
+    }
+}

@@ -1,0 +1,192 @@
+use super::*;
+use crate::clients::kubernetes::authority::Authority;
+use crate::plan::derive::tests::planned;
+use crate::reconcile::observe::state::kubeadm::KEYS;
+
+fn archive(files: &[(&str, &[u8])]) -> Vec<u8> {
+    let mut archive = tar::Builder::new(Vec::new());
+    for (path, content) in files {
+        let mut header = tar::Header::new_gnu();
+        header.set_size(content.len() as u64);
+        header.set_mode(0o600);
+        archive.append_data(&mut header, path, *content).unwrap();
+    }
+    archive.into_inner().unwrap()
+}
+
+/// The keys of a cluster whose Secrets are not encrypted.
+const OWN: &[&str] = KEYS.split_last().unwrap().1;
+
+type Files = Vec<(&'static str, Vec<u8>)>;
+
+fn backup(about: &str, keys: &[&str], spoil: impl FnOnce(&mut Files)) -> Vec<u8> {
+    backup_of(b"key", about, keys, spoil)
+}
+
+/// A backup as the script writes it, whose keys all have this content, after something was done to its files.
+fn backup_of(
+    content: &[u8],
+    about: &str,
+    keys: &[&str],
+    spoil: impl FnOnce(&mut Files),
+) -> Vec<u8> {
+    let paths: Vec<_> = keys.iter().map(|key| format!("kubernetes/{key}")).collect();
+    let keys: Vec<_> = paths.iter().map(|path| (path.as_str(), content)).collect();
+    let mut files = vec![
+        (ABOUT, about.as_bytes().to_vec()),
+        (SNAPSHOT, b"snapshot".to_vec()),
+        (FILES_OF_KUBEADM, archive(&keys)),
+    ];
+    let sums = files
+        .iter()
+        .map(|(name, content)| format!("{}  {name}\n", Sha256::of(content)));
+    let sums: String = sums.collect();
+    files.push((SUMS, sums.into_bytes()));
+    spoil(&mut files);
+    let files: Vec<_> = files
+        .iter()
+        .map(|(name, content)| (*name, content.as_slice()))
+        .collect();
+    archive(&files)
+}
+
+fn about(cluster: &str, kubernetes: &str) -> String {
+    format!(
+        r#"{{"version":1,"cluster":"{cluster}","node":"m2","at":"20261127T120000Z","kubernetes":"{kubernetes}","revision":7,"ca":"00"}}"#
+    )
+}
+
+fn read(archive: &[u8]) -> Result<OpenedBackup, String> {
+    read_by(archive, None)
+}
+
+fn read_by(archive: &[u8], trusted: Option<&[u8]>) -> Result<OpenedBackup, String> {
+    let plan = planned(|spec| spec.kubernetes = "1.35.4".parse().unwrap());
+    let opened = OpenedBackup::read("b.age".into(), archive, &plan, trusted);
+    opened.map_err(|error| error.to_string())
+}
+
+/// `sudo regent backup` in root's home directory wrote a `.bashrc` that a node had thought of.
+#[test]
+fn what_was_made_is_read() {
+    let opened = read(&backup(&about("demo", "v1.35.4"), OWN, |_| {})).unwrap();
+    assert_eq!(
+        (opened.about.node.as_str(), opened.about.revision),
+        ("m2", 7)
+    );
+    assert_eq!(opened.snapshot, b"snapshot");
+    let modes: Vec<_> = opened
+        .keys
+        .iter()
+        .map(|file| (file.path.as_str(), file.mode))
+        .collect();
+    assert_eq!(modes[0], ("/etc/kubernetes/pki/ca.crt", 0o644));
+    assert_eq!(modes[1], ("/etc/kubernetes/pki/ca.key", 0o600));
+}
+
+/// A cluster that was made anew has the name of the one before it, and nothing else.
+#[test]
+fn an_earlier_clusters_is_refused_by_its_ca() {
+    let authority = Authority::new();
+    let ca = authority.pem();
+    let both = format!("{ca}{}", authority.key());
+    let made = backup_of(both.as_bytes(), &about("demo", "v1.35.4"), OWN, |_| {});
+    assert!(read_by(&made, Some(ca.as_bytes())).is_ok());
+    // Everybody knows the certificate.
+    let forged = format!("{ca}{}", Authority::new().key());
+    let forged = backup_of(forged.as_bytes(), &about("demo", "v1.35.4"), OWN, |_| {});
+    assert!(read_by(&forged, Some(ca.as_bytes())).is_err());
+    let another = Authority::new().pem();
+    let refused = read_by(&made, Some(another.as_bytes())).err().unwrap();
+    assert!(
+        refused.starts_with("b.age is of an earlier cluster demo"),
+        "{refused}"
+    );
+}
+
+/// Nothing that is not whole, or not this cluster's, is taken for a backup.
+#[test]
+fn what_is_damaged_or_anothers_is_refused() {
+    let own = || about("demo", "v1.35.4");
+    for (archive, wanted) in [
+        (b"".to_vec(), "b.age is damaged: it has no SHA256SUMS"),
+        (
+            backup(&own(), OWN, |files| files[1].1.push(b'!')),
+            "b.age is damaged: etcd.db is not what it was",
+        ),
+        (
+            backup(&own(), OWN, |files| drop(files.remove(1))),
+            "b.age is damaged: it has no etcd.db",
+        ),
+        (
+            backup(&own(), OWN, |files| files[3].1.clear()),
+            "b.age is damaged: nothing says what about.json was",
+        ),
+        (
+            backup(&own(), &OWN[1..], |_| {}),
+            "b.age is damaged: kubernetes.tar has no pki/ca.crt",
+        ),
+        (
+            backup(&own(), &KEYS, |_| {}),
+            "b.age is of a cluster whose Secrets are encrypted, and the file says nothing of `encryption`",
+        ),
+        (
+            backup(&about("other", "v1.35.4"), OWN, |_| {}),
+            "b.age is of the cluster other, not demo",
+        ),
+        (
+            backup(&about("demo", "v1.34.0"), OWN, |_| {}),
+            "b.age is of Kubernetes v1.34.0, not v1.35.4",
+        ),
+        (
+            backup(
+                &own().replace(r#""version":1"#, r#""version":2"#),
+                OWN,
+                |_| {},
+            ),
+            "b.age is of format 2: a later regent made it",
+        ),
+    ] {
+        assert_eq!(read(&archive).err().as_deref(), Some(wanted));
+    }
+    let cut = backup(&own(), OWN, |_| {});
+    assert!(read(&cut[..cut.len() / 2]).is_err());
+}
+
+#[test]
+fn case_uppercase_backup_opens_whatever_the_host_name() {
+    for (host, node) in [
+        ("M1", "m1"),
+        ("CP-1.Example.ORG", "cp-1.example.org"),
+        ("k8s_master", "unknown"),
+        ("(none)", "unknown"),
+        ("", "unknown"),
+    ] {
+        let about = about("demo", "v1.35.4").replace("m2", host);
+        let opened = read(&backup(&about, OWN, |_| {})).unwrap();
+        assert_eq!(opened.about.node.as_str(), node);
+    }
+}
+
+#[test]
+fn the_script_requires_the_keys_that_a_restore_does() {
+    assert_eq!(crate::plan::render::backup::REQUIRED_KEYS, OWN);
+}
+
+#[test]
+fn a_snapshot_that_etcdutl_would_refuse_is_damaged() {
+    let with = |snapshot: Vec<u8>| {
+        read(&backup(&about("demo", "v1.35.4"), OWN, |files| {
+            let [old, new] = [&files[1].1, &snapshot].map(|one| Sha256::of(one).to_string());
+            let sums = String::from_utf8_lossy(&files[3].1).replace(&old, &new);
+            (files[1].1, files[3].1) = (snapshot, sums.into());
+        }))
+    };
+    let database = [7; 4096];
+    let sum = ring::digest::digest(&ring::digest::SHA256, &database);
+    assert!(with([&database[..], sum.as_ref()].concat()).is_ok());
+    assert_eq!(
+        with(vec![7; 4096 + 32]).err().as_deref(),
+        Some("b.age is damaged: etcd.db does not match etcd's checksum")
+    );
+}

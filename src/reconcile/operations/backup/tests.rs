@@ -1,0 +1,50 @@
+use serde_json::json;
+
+use super::*;
+use crate::plan::derive::tests::planned;
+
+#[test]
+fn a_backup_is_called_as_the_script_calls_it() {
+    let cluster = "demo".parse().unwrap();
+    let described = |name: &str| {
+        let last = json!({ "path": format!("/backups/{name}"), "sha256": "00", "revision": 7 });
+        described(&format!("saved\n{last}\n"), &cluster)
+    };
+    described("demo-3f2a9c1b-20261127T120000Z.age").unwrap();
+    for other in [
+        ".bashrc",
+        "cluster.yaml",
+        "demo.age",
+        "demo-\u{1b}c.age",
+        "",
+    ] {
+        described(other).unwrap_err();
+    }
+}
+
+#[test]
+fn somebody_else_s_node_is_the_last_that_is_asked_for_a_backup() {
+    let mut plan = planned(|_| {});
+    let m1 = "m1".parse().unwrap();
+    let names = |plan: &Plan, but| -> Vec<String> {
+        let makers = makers(plan, but).unwrap().into_iter();
+        makers.map(|node| node.name.to_string()).collect()
+    };
+    assert_eq!(names(&plan, Some(&m1)), ["m2", "m3"]);
+    for node in &mut plan.nodes {
+        node.adopted = node.name == m1;
+    }
+    assert_eq!(names(&plan, None), ["m2", "m3", "m1"]);
+    plan.nodes.retain(|node| node.adopted);
+    let refused = makers(&plan, Some(&m1)).unwrap_err().to_string();
+    assert!(refused.contains("there is none to do it"), "{refused}");
+}
+
+#[test]
+fn the_last_line_is_split_from_the_archive() {
+    assert_eq!(
+        split(b"a\0key\n\0\0{}\n"),
+        (&b"a\0key\n\0\0"[..], &b"{}\n"[..])
+    );
+    assert_eq!(split(b"{}\n"), (&b""[..], &b"{}\n"[..]));
+}

@@ -1,0 +1,14 @@
+//! Operations of several steps, such as an upgrade, a replacement or a key rotation.
+
+pub(super) mod adopted;
+pub(super) mod after_failure;
+pub(super) mod backup;
+pub(super) mod defrag;
+pub(super) mod preview;
+pub(super) mod recreation;
+pub(super) mod replace;
+pub(super) mod rolling;
+pub(super) mod rotate;
+pub(super) mod status;
+pub(super) mod upgrade;
+pub(super) mod user_kubeconfig;

@@ -1,0 +1,350 @@
+//! What `up` would do, without doing it.
+
+use std::fmt;
+
+use serde::Serialize;
+use serde::ser::{SerializeMap, SerializeSeq, Serializer};
+
+use crate::infra::site::Site;
+use crate::name::NodeName;
+use crate::plan::{NodePlan, Plan};
+use crate::reconcile::actions::dispatch;
+use crate::reconcile::control_loop::{check_reachable, recorded};
+use crate::reconcile::observe::state::{ObservedState, ReconcileProgress};
+use crate::reconcile::operations::{recreation, upgrade};
+use crate::reconcile::planner::{self, Refusal, next};
+use crate::reconcile::preflight::{self, Operation};
+use crate::reconcile::{Action, ReconcileError};
+
+/// What [`up`](crate::reconcile::up()) would do, and what it would not.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct Preview {
+    /// Round by round, as far as it can be foreseen; the actions of a round are done at the same time.
+    #[serde(serialize_with = "rounds")]
+    pub rounds: Vec<Vec<Action>>,
+    /// What it would refuse now.
+    #[serde(serialize_with = "words")]
+    pub refusals: Vec<Refusal>,
+}
+
+impl Preview {
+    /// From nothing, nothing but a backup, or a cluster that somebody else has made.
+    pub fn of_first(wanted: &Plan, run: ReconcileProgress) -> Self {
+        let world = ObservedState {
+            run,
+            ..planner::before_up(wanted)
+        };
+        let mut preview = Self::from(wanted, None, &world);
+        // A backup brings the files that flags name.
+        if !world.run.backup {
+            preview
+                .refusals
+                .extend(preflight::check_new_cluster(wanted));
+        }
+        preview
+    }
+
+    /// The replacement of one node of a running cluster.
+    pub(in crate::reconcile) fn of_replacement(
+        plan: &Plan,
+        node: &NodeName,
+        mut world: ObservedState,
+    ) -> Self {
+        let mut without = plan.clone();
+        without.nodes.retain(|kept| kept.name != *node);
+        let refusals = next(&without, Some(plan), &world).refusals;
+        let mut rounds = planner::foresee(&without, Some(plan), &mut world);
+        rounds.extend(planner::foresee(plan, Some(plan), &mut world));
+        Self { rounds, refusals }
+    }
+
+    /// From a cluster none of whose nodes runs, as after a boot of the host: what else there is to do is seen once they do.
+    pub fn of_stopped(wanted: &Plan) -> Self {
+        let nodes = wanted.nodes.iter();
+        Self {
+            rounds: vec![nodes.map(|node| Action::Start(node.name.clone())).collect()],
+            refusals: Vec::new(),
+        }
+    }
+
+    fn from(wanted: &Plan, recorded: Option<&Plan>, world: &ObservedState) -> Self {
+        let others = recreation::others(recorded, wanted);
+        if let Some(refusal) = recreation::only_copy(&others, wanted) {
+            return Self {
+                rounds: Vec::new(),
+                refusals: vec![refusal],
+            };
+        }
+        let mut step = match recorded {
+            Some(now) => recreation::as_they_are(now, wanted),
+            None => wanted.clone(),
+        };
+        let refusals = next(&step, recorded, world).refusals;
+        let mut after = world.clone();
+        let mut rounds = planner::foresee(&step, recorded, &mut after);
+        let known = after.api.seen().map_or(&[][..], |api| &api.nodes);
+        let outdated = upgrade::outdated(wanted, known);
+        // Who is to be made with something else leaves and comes back.
+        let anew = |node: &&NodePlan| others.contains(&node.name) || outdated.contains(&node.name);
+        for node in wanted.nodes.iter().filter(anew) {
+            let before = step.clone();
+            step.nodes.retain(|kept| kept.name != node.name);
+            rounds.extend(planner::foresee(&step, Some(&before), &mut after));
+            step = before;
+            recreation::as_wanted(&mut step, &[node]);
+            rounds.extend(planner::foresee(&step, Some(&step), &mut after));
+        }
+        Self { rounds, refusals }
+    }
+}
+
+/// What [`up`](crate::reconcile::up()) would do for this plan, with what `run` knows before its first look. Looks at the nodes of the site, of
+/// which `wanted` may have more; changes nothing.
+///
+/// # Errors
+/// When the running cluster cannot become that, or libvirt does not answer.
+pub async fn preview(
+    site: &Site,
+    wanted: &Plan,
+    run: ReconcileProgress,
+) -> Result<Preview, ReconcileError> {
+    check_reachable(site.lab.paths(), wanted)?;
+    let recorded = recorded(site)?;
+    let world = ObservedState {
+        run,
+        ..dispatch::look(site).await?
+    };
+    let mut preview = Preview::from(wanted, recorded.as_ref(), &world);
+    if let Some(now) = &recorded {
+        let obstacles = upgrade::obstacles_now(site, now, wanted, world.run.removed_apis).await;
+        preview.refusals.extend(obstacles);
+        crate::reconcile::actions::etcd_patch::announce(site, now, wanted).await;
+    }
+    let operation = Operation {
+        lost: world.run.lost,
+        ..Operation::to(wanted)
+    };
+    let report = Box::pin(preflight::check(site, &operation)).await?;
+    preview.refusals.extend(report.conclude(site));
+    Ok(preview)
+}
+
+impl fmt::Display for Preview {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        for (number, round) in (1..).zip(&self.rounds) {
+            for (at, action) in round.iter().enumerate() {
+                match at {
+                    0 => write!(f, "{number:>3}  ")?,
+                    _ => f.write_str("     ")?,
+                }
+                f.write_str(&action.describe())?;
+                match action.destroys() {
+                    Some(what) => writeln!(f, "  (destroys {what})")?,
+                    None => writeln!(f)?,
+                }
+            }
+        }
+        for refusal in &self.refusals {
+            writeln!(f, "  !  {refusal}")?;
+        }
+        if self.rounds.is_empty() && self.refusals.is_empty() {
+            writeln!(f, "the cluster is as planned, nothing is to be done")?;
+        }
+        Ok(())
+    }
+}
+
+fn rounds<S: Serializer>(rounds: &[Vec<Action>], serializer: S) -> Result<S::Ok, S::Error> {
+    let mut list = serializer.serialize_seq(Some(rounds.len()))?;
+    for round in rounds {
+        let round: Vec<_> = round.iter().map(Described).collect();
+        list.serialize_element(&round)?;
+    }
+    list.end()
+}
+
+/// An action as programs read it.
+struct Described<'a>(&'a Action);
+
+impl Serialize for Described<'_> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let Self(action) = self;
+        let mut map = serializer.serialize_map(Some(4))?;
+        map.serialize_entry("action", action.name())?;
+        map.serialize_entry("node", &action.node())?;
+        map.serialize_entry("does", &action.describe())?;
+        map.serialize_entry("destroys", &action.destroys())?;
+        map.end()
+    }
+}
+
+fn words<S: Serializer>(refusals: &[Refusal], serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.collect_seq(refusals.iter().map(ToString::to_string))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::clients::kubernetes::KubeadmSettings;
+    use crate::config::{Memory, UpgradeStrategy};
+    use crate::plan::derive::tests::planned;
+    use crate::reconcile::Api;
+    use crate::reconcile::operations::upgrade::tests::of;
+    use crate::reconcile::planner::after_up;
+
+    fn plan(workers: u8) -> Plan {
+        planned(|spec| spec.workers.count = workers)
+    }
+
+    /// Each is said, and first where it is after the one before.
+    fn assert_in_order(text: &str, order: &[&str]) {
+        let at = |what: &&str| {
+            text.find(*what)
+                .unwrap_or_else(|| panic!("{what} in {text}"))
+        };
+        assert!(order.iter().map(at).is_sorted(), "{text}");
+    }
+
+    #[test]
+    fn a_preview_is_what_is_still_to_do() {
+        let (two, three) = (plan(2), plan(3));
+        let world = after_up(&two);
+        let nothing = Preview::from(&two, Some(&two), &world);
+        assert_eq!(
+            nothing.to_string(),
+            "the cluster is as planned, nothing is to be done\n"
+        );
+        let text = Preview::from(&three, Some(&two), &world).to_string();
+        assert!(text.starts_with("  1  w3: start\n"), "{text}");
+        assert!(text.contains("w3: kubeadm join, as worker"), "{text}");
+        assert!(!text.contains("m1: kubeadm"), "{text}");
+    }
+
+    /// It ended after forty rounds, without a word of the rest.
+    #[test]
+    fn a_preview_goes_to_the_end_however_many_leave() {
+        let (large, small) = (plan(25), plan(2));
+        let text = Preview::from(&small, Some(&large), &after_up(&large)).to_string();
+        assert!(text.contains(" w3: delete the Node"), "{text}");
+    }
+
+    #[test]
+    fn who_is_to_have_another_size_leaves_and_comes_back() {
+        let wanted = planned(|spec| spec.workers.memory = Memory::gib(3));
+        let now = plan(2);
+        let text = Preview::from(&wanted, Some(&now), &after_up(&now)).to_string();
+        let order = [
+            "w1: cordon",
+            "w1: remove",
+            "w1: start",
+            "w1: kubeadm join",
+            "w2: cordon",
+            "w2: kubeadm join",
+        ];
+        assert_in_order(&text, &order);
+        assert!(!text.contains("m1: kubeadm"), "{text}");
+    }
+
+    /// It was said that nothing is to be done.
+    #[test]
+    fn who_cannot_be_made_anew_is_named() {
+        let plan =
+            |cpus| planned(|spec| (spec.control_plane.count, spec.control_plane.cpus) = (1, cpus));
+        let (now, wanted) = (plan(2), plan(4));
+        let text = Preview::from(&wanted, Some(&now), &after_up(&now)).to_string();
+        assert!(text.starts_with("  !  m1: "), "{text}");
+        assert!(text.contains("the only copy"), "{text}");
+    }
+
+    /// What `up` would do in a cluster that is as planned, but for the version.
+    fn upgraded(now: &Plan, wanted: &Plan) -> String {
+        let mut world = after_up(now);
+        let Api::Answers(api) = &mut world.api else {
+            panic!("{:?}", world.api)
+        };
+        api.told = Some(KubeadmSettings::of(now).unwrap());
+        let proxy = format!("registry.k8s.io/kube-proxy:v{}", now.kubernetes);
+        api.addons = [("kube-proxy".to_owned(), proxy)].into();
+        Preview::from(wanted, Some(now), &world).to_string()
+    }
+
+    #[test]
+    fn another_version_comes_node_by_node_and_last_to_the_addons() {
+        let text = upgraded(&of("1.35"), &of("1.36"));
+        let order = [
+            "kubeadm's configuration has what the file says",
+            "m1: remove",
+            "m1: kubeadm join",
+            "m2: remove",
+            "m3: kubeadm join",
+            "w1: cordon",
+            "w2: kubeadm join",
+            "CoreDNS and kube-proxy of the new version",
+        ];
+        assert_in_order(&text, &order);
+        assert!(!text.contains("lb1"), "{text}");
+    }
+
+    #[test]
+    fn who_stays_is_upgraded_and_used_again_before_the_next() {
+        let mut wanted = of("1.36");
+        (wanted.upgrade, wanted.workers_at_once) = (UpgradeStrategy::InPlace, 2);
+        let text = upgraded(&of("1.35"), &wanted);
+        let lines: Vec<_> = text.lines().map(str::trim_start).collect();
+        let upgrade = |node: &str| format!("{node}: cordon, kubeadm upgrade, another kubelet");
+        let expected = [
+            "1  kubeadm's configuration has what the file says, for who joins".to_owned(),
+            format!("2  {}", upgrade("m1")),
+            "3  m1: uncordon".to_owned(),
+            format!("4  {}", upgrade("m2")),
+            "5  m2: uncordon".to_owned(),
+            format!("6  {}", upgrade("m3")),
+            "7  m3: uncordon".to_owned(),
+            format!("8  {}", upgrade("w1")),
+            upgrade("w2"),
+            "9  w1: uncordon".to_owned(),
+            "w2: uncordon".to_owned(),
+            "10  CoreDNS and kube-proxy of the new version, pod by pod".to_owned(),
+        ];
+        assert_eq!(lines, expected);
+        // There is no way back for kubeadm.
+        (wanted.kubernetes, wanted.upgrade) = (of("1.35").kubernetes, UpgradeStrategy::InPlace);
+        let text = upgraded(&of("1.36"), &wanted);
+        assert!(
+            !text.contains("upgrade") && text.contains("m1: remove"),
+            "{text}"
+        );
+    }
+
+    /// Nothing is left of the machines: the keys and the data are the backup's, and the rest is made of them.
+    #[test]
+    fn a_first_cluster_may_be_a_backup_s() {
+        let run = ReconcileProgress {
+            backup: true,
+            ..ReconcileProgress::default()
+        };
+        let text = Preview::of_first(&plan(1), run).to_string();
+        assert!(text.contains("the keys of a backup"), "{text}");
+        assert!(!text.contains("create the cluster's CA"), "{text}");
+    }
+
+    #[test]
+    fn nodes_with_disks_are_only_started() {
+        let text = Preview::of_stopped(&plan(1)).to_string();
+        assert!(
+            text.contains("m1: start") && text.contains("w1: start"),
+            "{text}"
+        );
+        assert!(!text.contains("kubeadm"), "{text}");
+    }
+
+    #[test]
+    fn programs_read_it_action_by_action() {
+        let first = serde_json::to_value(Preview::of_first(&plan(0), ReconcileProgress::default()))
+            .unwrap();
+        assert_eq!(first["rounds"][0][0]["action"], "start");
+        assert_eq!(first["rounds"][0][0]["node"], "lb1");
+        assert_eq!(first["rounds"][0][0]["destroys"], serde_json::Value::Null);
+        assert_eq!(first["refusals"], serde_json::json!([]));
+    }
+}

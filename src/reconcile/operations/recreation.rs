@@ -1,0 +1,123 @@
+//! What a node is made with: memory, processors, what kubeadm is told besides, and whether it encrypts Secrets. Who is to have others is
+//! made anew.
+
+use crate::config::{Memory, SecretsCipher};
+use crate::name::NodeName;
+use crate::plan::{NodePlan, NodeRole, Plan};
+use crate::reconcile::Refusal;
+
+/// What a node of a plan is made with.
+fn made_with(plan: &Plan, node: &NodePlan) -> (Memory, u8, String, SecretsCipher) {
+    (node.memory, node.cpus, plan.settings_on(node), node.secrets)
+}
+
+/// The nodes that stay and are made with something else in the wanted plan, in its order. The only load balancer is none of them: nobody
+/// would reach the API meanwhile.
+pub(in crate::reconcile) fn others(recorded: Option<&Plan>, wanted: &Plan) -> Vec<NodeName> {
+    let only = wanted.nodes_with(NodeRole::LoadBalancer).count() == 1;
+    let others = wanted.nodes.iter().filter(|node| {
+        let now = recorded.and_then(|plan| Some(made_with(plan, plan.node(&node.name)?)));
+        let differs = now.is_some_and(|now| now != made_with(wanted, node));
+        differs && !(only && node.role == NodeRole::LoadBalancer)
+    });
+    others.map(|node| node.name.clone()).collect()
+}
+
+/// The wanted plan, in which nodes are made with what they have now.
+pub(in crate::reconcile) fn as_they_are(now: &Plan, wanted: &Plan) -> Plan {
+    let mut plan = wanted.clone();
+    for node in &mut plan.nodes {
+        match now.node(&node.name) {
+            Some(before) => {
+                (node.memory, node.cpus, node.settings, node.secrets) = made_with(now, before);
+            }
+            // Who comes is one of those that are there, until all of them encrypt Secrets.
+            None if node.role == NodeRole::ControlPlane => node.secrets = now.secrets(),
+            None => {}
+        }
+    }
+    plan
+}
+
+/// Has nodes of a plan on the way be as wanted.
+pub(in crate::reconcile) fn as_wanted(plan: &mut Plan, wanted: &[&NodePlan]) {
+    for node in &mut plan.nodes {
+        if let Some(wanted) = wanted.iter().find(|wanted| wanted.name == node.name) {
+            node.clone_from(wanted);
+        }
+    }
+}
+
+/// The only node with the cluster's data, or with its keys, cannot leave to come back.
+pub(in crate::reconcile) fn only_copy(others: &[NodeName], wanted: &Plan) -> Option<Refusal> {
+    let only = |role| {
+        let mut nodes = wanted.nodes_with(role);
+        let only = nodes.next().filter(|node| others.contains(&node.name));
+        only.filter(|_| nodes.next().is_none())
+    };
+    let (node, mend) = match only(NodeRole::Etcd) {
+        Some(node) => (
+            node,
+            "leave them as they are: etcd on a single node has them for life",
+        ),
+        None => (
+            only(NodeRole::ControlPlane)?,
+            "have three control-plane nodes in the file, with these as they are, then `regent up`; then change them",
+        ),
+    };
+    Some(Refusal {
+        node: Some(node.name.clone()),
+        seen: "the file has another size, other flags or patches, or another `encryption` for it, for which a node is made anew, and it has the only copy of the cluster's data"
+            .to_owned(),
+        mend: mend.to_owned(),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::plan::derive::tests::planned as plan;
+
+    #[test]
+    fn who_stays_and_changes_is_made_anew() {
+        let now = plan(|_| {});
+        let wanted = plan(|spec| {
+            spec.workers.memory = Memory::gib(3);
+            spec.workers.count = 3;
+            spec.load_balancer.memory = Memory::gib(1);
+        });
+        let two = |memory| {
+            plan(|spec| {
+                (spec.load_balancer.count, spec.load_balancer.memory) = (2, Memory::gib(memory));
+            })
+        };
+        let names = |now: Option<&Plan>, wanted: &Plan| -> Vec<String> {
+            let names = others(now, wanted).into_iter();
+            names.map(|name| name.to_string()).collect()
+        };
+        // Who comes has its size at once.
+        assert_eq!(names(Some(&now), &wanted), ["w1", "w2"]);
+        assert_eq!(names(Some(&two(2)), &two(1)), ["lb1", "lb2"]);
+        assert_eq!(names(None, &wanted), [""; 0]);
+        assert_eq!(names(Some(&wanted), &wanted), [""; 0]);
+        let step = as_they_are(&now, &wanted);
+        assert_eq!(names(Some(&now), &step), [""; 0]);
+        assert_eq!(
+            step.node(&"w3".parse().unwrap()).unwrap().memory,
+            Memory::gib(3)
+        );
+    }
+
+    #[test]
+    fn the_only_control_plane_node_keeps_its_size() {
+        let sized = |count, cpus| {
+            plan(|spec| {
+                (spec.control_plane.count, spec.control_plane.cpus) = (count, cpus);
+            })
+        };
+        let refused = |now: &Plan, wanted: &Plan| only_copy(&others(Some(now), wanted), wanted);
+        assert!(refused(&sized(1, 2), &sized(1, 4)).is_some());
+        assert_eq!(refused(&sized(3, 2), &sized(3, 4)), None);
+        assert_eq!(refused(&sized(1, 2), &sized(1, 2)), None);
+    }
+}

@@ -1,0 +1,229 @@
+//! A node that is sick, replaced by a new one of the same name.
+
+use crate::config::{Connect, UpgradeStrategy};
+use crate::infra::site::Site;
+use crate::name::NodeName;
+use crate::plan::{NodePlan, NodeRole, Plan};
+use crate::reconcile::actions::dispatch::{self, Reconciler};
+use crate::reconcile::actions::load_balancer::NOTICED;
+use crate::reconcile::actions::{etcd_patch, images};
+use crate::reconcile::control_loop::{Outcome, Worked, bring, drive, recorded};
+use crate::reconcile::lookup::planned;
+use crate::reconcile::observe::state::ObservedState;
+use crate::reconcile::operations::after_failure::wind_up;
+use crate::reconcile::operations::{adopted, upgrade};
+use crate::reconcile::preflight::{self, Operation};
+use crate::reconcile::{Action, Preview, ReconcileError, Refusal};
+use crate::store::image::NodeImage;
+
+/// A site that a node leaves to come back. What the cluster lacks without it, the new one brings: nothing waits for that
+/// meanwhile.
+struct Without<'a>(Reconciler<'a>);
+
+impl Worked for Without<'_> {
+    async fn look(&self) -> Result<ObservedState, ReconcileError> {
+        let mut world = self.0.look().await?;
+        for check in &mut world.checks {
+            check.missing = None;
+        }
+        Ok(world)
+    }
+
+    async fn act(&self, action: &Action) -> Result<Outcome, ReconcileError> {
+        self.0.act(action).await
+    }
+}
+
+/// Has a node leave as one that the file has no more, with its disk, and then makes it anew. Killed in between, `up` makes
+/// what is missing. Runs on the lab's runtime.
+///
+/// # Errors
+/// When the node is needed: by its pods' disruption budgets, by etcd's quorum, as the only load balancer; or what the new one would boot, or
+/// an archive of images that it needs, cannot be had; or others would go with it.
+pub async fn replace(
+    site: &Site,
+    image: &NodeImage,
+    node: &NodeName,
+) -> Result<(), ReconcileError> {
+    let nodes = std::slice::from_ref(node);
+    check_replaceable(site, image, nodes)?;
+    spare_others(site).await?;
+    Box::pin(preflight::require(site, &operation(site, node), Vec::new())).await?;
+    let mut step = site.clone();
+    let images = upgrade::images_of_addons(site, NOTICED).await?;
+    step.plan.images.extend(images);
+    wind_up(site, Box::pin(make_anew(&step, image, nodes)).await).await?;
+    // An upgrade that is under way still is, and has its way back.
+    Ok(site.lab.came_to(&site.plan)?)
+}
+
+/// What [`replace`] would do and refuse. Changes nothing.
+pub(crate) async fn preview_replace(
+    site: &Site,
+    image: &NodeImage,
+    node: &NodeName,
+) -> Result<Preview, ReconcileError> {
+    check_replaceable(site, image, std::slice::from_ref(node))?;
+    spare_others(site).await?;
+    let world = dispatch::look(site).await?;
+    let mut preview = Preview::of_replacement(&site.plan, node, world);
+    let report = Box::pin(preflight::check(site, &operation(site, node))).await?;
+    preview.refusals.extend(report.conclude(site));
+    Ok(preview)
+}
+
+fn operation<'a>(site: &'a Site, node: &NodeName) -> Operation<'a> {
+    Operation {
+        recreate: vec![node.clone()],
+        ..Operation::to(&site.plan)
+    }
+}
+
+/// Refuses nodes that the cluster cannot do without, or whose successors could not be created. Returns whether any is a Node.
+fn check_replaceable(
+    site: &Site,
+    image: &NodeImage,
+    nodes: &[NodeName],
+) -> Result<bool, ReconcileError> {
+    need(image, &site.plan, &site.lab.record().earlier)?;
+    let mut joins = false;
+    for node in nodes {
+        let node = planned(site, node)?;
+        if let Some(refusal) = refusal(&site.plan, node) {
+            return Err(ReconcileError::Refused(vec![refusal]));
+        }
+        joins |= node.joins();
+    }
+    if joins {
+        images::check(&site.plan.images)?;
+    }
+    Ok(joins)
+}
+
+/// Recreates nodes on the way to another plan. They leave and come back together.
+pub(in crate::reconcile) async fn make_anew(
+    site: &Site,
+    image: &NodeImage,
+    nodes: &[NodeName],
+) -> Result<(), ReconcileError> {
+    let joins = check_replaceable(site, image, nodes)?;
+    preflight::require_rejoin(site, nodes).await?;
+    Box::pin(etcd_patch::before_replacement(site, nodes)).await?;
+    let mut without = site.without(nodes);
+    // Meanwhile nobody is upgraded in place: etcd would miss two members.
+    without.plan.upgrade = UpgradeStrategy::Replace;
+    let recorded = recorded(site)?;
+    let run = Without(Reconciler::new(&without, image));
+    let left = drive(&without.plan, recorded.as_ref(), &run).await;
+    if let Err(error) = left {
+        let there = run.look().await?.domains;
+        if nodes.iter().any(|node| there.contains_key(node)) {
+            return Err(error);
+        }
+        // They are gone, and something is wrong elsewhere: that is told again when the new ones are there.
+    }
+    let run = Reconciler::new(site, image);
+    let secrets = async {
+        if joins {
+            run.prepare_joins(&without).await;
+        }
+    };
+    let (came, ()) = futures::join!(bring(&run), secrets);
+    came.map(drop)
+}
+
+/// Refuses while nodes are there that are on no record: they would go as what nobody has asked for.
+async fn spare_others(site: &Site) -> Result<(), ReconcileError> {
+    let there = site.provider.nodes().await?;
+    let others = there.iter().map(|(name, _)| name);
+    let others = others.filter(|name| site.plan.node(name).is_none());
+    let others: Vec<_> = others.map(NodeName::as_str).collect();
+    if others.is_empty() {
+        return Ok(());
+    }
+    Err(ReconcileError::Refused(vec![Refusal {
+        node: None,
+        seen: format!(
+            "{} would go, too: the `regent up` before this has not come to its end",
+            others.join(", ")
+        ),
+        mend: "nothing was done; `regent up` first, or `regent rollback`".to_owned(),
+    }]))
+}
+
+/// Refuses where the store has lost what new nodes boot: nobody could come in the place of who goes. Servers keep what was sent to them, which is
+/// the same unless their nodes were made of `earlier` images.
+pub(in crate::reconcile) fn need(
+    image: &NodeImage,
+    plan: &Plan,
+    earlier: &[NodeImage],
+) -> Result<(), ReconcileError> {
+    let kept = plan.connect == Connect::Machines && earlier.is_empty();
+    if kept || image.is_there() {
+        return Ok(());
+    }
+    Err(ReconcileError::Refused(vec![Refusal {
+        node: None,
+        seen: "the store has lost what a new node would boot; nothing was done".to_owned(),
+        mend: format!(
+            "`regent up`, with Kubernetes {} in the file, makes it again",
+            plan.kubernetes
+        ),
+    }]))
+}
+
+/// Why a node cannot leave to come back: somebody else has set it up, or it is the only one of its role.
+pub(in crate::reconcile) fn refusal(plan: &Plan, node: &NodePlan) -> Option<Refusal> {
+    if node.adopted {
+        return Some(adopted::stays(node));
+    }
+    if plan.nodes_with(node.role).count() > 1 {
+        return None;
+    }
+    let name = &node.name;
+    let (seen, mend) = match node.role {
+        NodeRole::LoadBalancer => (
+            "nobody reaches the API without a load balancer",
+            format!(
+                "have two in the file, then `regent up`; or boot it anew, from its disk: `regent node cut {name}` and `regent up`"
+            ),
+        ),
+        NodeRole::ControlPlane => (
+            "it has the only copy of the cluster's data or keys",
+            "have more control-plane nodes in the file, then `regent up`, then replace it"
+                .to_owned(),
+        ),
+        NodeRole::Etcd => (
+            "it has the only copy of the cluster's data",
+            "a cluster whose etcd has three nodes can have each of them replaced".to_owned(),
+        ),
+        NodeRole::Worker => return None,
+    };
+    Some(Refusal {
+        node: Some(name.clone()),
+        seen: seen.to_owned(),
+        mend,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::plan::derive::tests::planned;
+
+    /// A store that was cleared on this machine kept a cluster on servers from being restored.
+    #[test]
+    fn servers_have_what_their_nodes_were_made_of() {
+        let lost = NodeImage {
+            root: "/nowhere".into(),
+            containerd: "/nowhere".into(),
+            machine: None,
+            parts: Vec::new(),
+        };
+        let mut plan = planned(|_| {});
+        assert!(need(&lost, &plan, &[]).is_err());
+        plan.connect = Connect::Machines;
+        assert!(need(&lost, &plan, &[]).is_ok());
+        assert!(need(&lost, &plan, std::slice::from_ref(&lost)).is_err());
+    }
+}

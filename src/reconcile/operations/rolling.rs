@@ -1,0 +1,298 @@
+//! The way to a plan for which nodes are made anew, one after the other: of another size, with other flags, of another version of
+//! Kubernetes, or of another image.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use crate::clients::kubernetes::Kubernetes;
+use crate::infra::provider::Boot;
+use crate::infra::site::Site;
+use crate::name::NodeName;
+use crate::plan::{NodePlan, NodeRole, Plan};
+use crate::reconcile::actions::dispatch::Reconciler;
+use crate::reconcile::actions::etcd_patch;
+use crate::reconcile::actions::load_balancer::NOTICED;
+use crate::reconcile::actions::membership::served;
+use crate::reconcile::control_loop::{
+    Outcome, Worked, bring, check_reachable, recorded, until_it_answers,
+};
+use crate::reconcile::operations::after_failure::wind_up;
+use crate::reconcile::operations::replace::{self, make_anew};
+use crate::reconcile::operations::{recreation, rotate, upgrade};
+use crate::reconcile::preflight::{self, Operation};
+use crate::reconcile::{Action, ReconcileError, Refusal};
+use crate::store::image::NodeImage;
+
+/// What a user gives up, or takes upon himself, to have a cluster as planned.
+#[derive(Debug, Clone, Default)]
+pub struct UpOptions {
+    /// Nodes whose etcd members do not answer are given up, where the others have a quorum: new ones take their places.
+    pub lost: BTreeSet<NodeName>,
+    /// Whoever still uses an API that the next version of Kubernetes does not serve.
+    pub removed_apis: bool,
+    /// Nodes that boot another image than the given one are made anew, although they are as planned.
+    pub renewal: bool,
+}
+
+/// Brings the cluster to what the site's plan says, from wherever it is: everything else first, with the version of Kubernetes that it
+/// has. `image` is of the plan's version. Runs on the lab's runtime.
+///
+/// # Errors
+/// When something fails, or a node is to be made anew that cannot be replaced.
+pub async fn up(
+    site: &Site,
+    image: &NodeImage,
+    accepted: &UpOptions,
+) -> Result<Outcome, ReconcileError> {
+    check_reachable(site.lab.paths(), &site.plan)?;
+    let mut operation = accepted.operation(&site.plan);
+    if accepted.renewal {
+        let (_, replaceable) = on_other_images(site, image).await?;
+        operation.recreate = replaceable.iter().map(|node| node.name.clone()).collect();
+    }
+    // This comes before any repair: an API server that is recreated forgets which removed APIs clients asked for.
+    let obstacles = obstacles(site, &site.plan, accepted).await;
+    Box::pin(preflight::require(site, &operation, obstacles)).await?;
+    let result = Box::pin(carry_out(site, image, accepted, &operation)).await;
+    wind_up(site, result).await
+}
+
+/// Refuses what [`up`] would refuse for the `wanted` plan until the user acts. Needs no image, and changes nothing.
+pub(crate) async fn screen(
+    site: &Site,
+    wanted: &Plan,
+    accepted: &UpOptions,
+) -> Result<(), ReconcileError> {
+    let obstacles = obstacles(site, wanted, accepted).await;
+    Box::pin(preflight::screen(
+        site,
+        &accepted.operation(wanted),
+        obstacles,
+    ))
+    .await
+}
+
+impl UpOptions {
+    fn operation<'a>(&self, wanted: &'a Plan) -> Operation<'a> {
+        Operation {
+            renewal: self.renewal,
+            lost: self.lost.clone(),
+            ..Operation::to(wanted)
+        }
+    }
+}
+
+/// What speaks against the wanted plan itself, whatever runs in the cluster's pods.
+async fn obstacles(site: &Site, wanted: &Plan, accepted: &UpOptions) -> Vec<Refusal> {
+    let Some(now) = site.lab.record().plan else {
+        return Vec::new();
+    };
+    let mut obstacles = upgrade::obstacles_now(site, &now, wanted, accepted.removed_apis).await;
+    obstacles.extend(recreation::only_copy(
+        &recreation::others(Some(&now), wanted),
+        wanted,
+    ));
+    obstacles
+}
+
+/// [`up`] after its preflight.
+async fn carry_out(
+    site: &Site,
+    image: &NodeImage,
+    accepted: &UpOptions,
+    operation: &Operation<'_>,
+) -> Result<Outcome, ReconcileError> {
+    let record = site.lab.record();
+    let now = record
+        .plan
+        .filter(|now| now.kubernetes != site.plan.kubernetes);
+    let mut outcome = match now.zip(record.image) {
+        Some((now, before)) => {
+            // The way back is taken where the way forward fails.
+            let forward = now.kubernetes < site.plan.kubernetes;
+            let mut lost = accepted.lost.clone();
+            if forward {
+                let mut as_it_is = site.clone();
+                as_it_is.plan.kubernetes = now.kubernetes;
+                Box::pin(reach(&as_it_is, &before, &std::mem::take(&mut lost))).await?;
+                let seen = upgrade::obstacles(&as_it_is, &site.plan, accepted.removed_apis).await?;
+                // The repairs may have brought back an API that the first preflight could not ask.
+                Box::pin(preflight::require(site, operation, seen)).await?;
+                Box::pin(etcd_patch::before_upgrade(&as_it_is, &site.plan, image)).await?;
+                site.lab.begins_from(&as_it_is.plan)?;
+            } else if site.plan.adopted().next().is_some() {
+                // Afterwards the later version would be taken for the work of the cluster's owner, which stays.
+                let run = Reconciler::new(site, image);
+                run.act(&Action::Configuration).await?;
+            }
+            upgrade::begin(site, image)?;
+            Box::pin(reach(site, image, &lost)).await?
+        }
+        None => Box::pin(reach(site, image, &accepted.lost)).await?,
+    };
+    if accepted.renewal && Box::pin(renew(site, image)).await? == Outcome::Changed {
+        outcome = Outcome::Changed;
+    }
+    site.lab.brought_to(&site.plan)?;
+    Ok(outcome)
+}
+
+/// The nodes that boot another image than this one: those that cannot be replaced, and those that can.
+async fn on_other_images<'a>(
+    site: &'a Site,
+    image: &NodeImage,
+) -> Result<(Vec<&'a NodePlan>, Vec<&'a NodePlan>), ReconcileError> {
+    let mut old = Vec::new();
+    for node in &site.plan.nodes {
+        let boots = site.provider.boots(&node.name).await?;
+        if boots.is_some_and(|boots| boots != Boot::of(image, node)) {
+            old.push(node);
+        }
+    }
+    let only = |node: &&NodePlan| replace::refusal(&site.plan, node).is_some();
+    Ok(old.into_iter().partition(only))
+}
+
+/// Has every node boot this image, one after the other. What each boots is asked of the provider, so that a run that was killed is gone on
+/// with by the next. The only one of a role cannot leave to come back.
+async fn renew(site: &Site, image: &NodeImage) -> Result<Outcome, ReconcileError> {
+    let (only, old) = on_other_images(site, image).await?;
+    for node in only {
+        site.events.warn(format!(
+            "{} goes on with the image that it has: no other node could do its work while it is made anew",
+            node.name
+        ));
+    }
+    if old.is_empty() {
+        return Ok(Outcome::Unchanged);
+    }
+    if site.lab.record().image.as_ref() != Some(image) {
+        upgrade::begin(site, image)?;
+    }
+    for together in batches(old.into_iter(), site.plan.workers_at_once) {
+        let names: Vec<_> = together.iter().map(|node| node.name.clone()).collect();
+        make_anew(site, image, &names).await?;
+    }
+    Ok(Outcome::Changed)
+}
+
+/// Everything else first, with what nodes are made with now; then one node after the other leaves as one that is replaced, and comes back as
+/// planned. What each has is on record, or known to the API, as soon as it has it, so that a run that is killed goes on.
+async fn reach(
+    site: &Site,
+    image: &NodeImage,
+    lost: &BTreeSet<NodeName>,
+) -> Result<Outcome, ReconcileError> {
+    let before = recorded(site)?;
+    let mut step = site.clone();
+    if let Some(now) = &before {
+        step.plan = recreation::as_they_are(now, &site.plan);
+    }
+    let mut left = upgrade::left(site, Duration::ZERO).await;
+    let (mut mended, mut patience) = (false, NOTICED);
+    if left.is_err() {
+        // Only the API knows who is left, and which images new nodes need.
+        if let Some(outcome) = mend_api(&step, image, before.as_ref()).await? {
+            (mended, patience) = (outcome == Outcome::Changed, served(site.plan.driver));
+        }
+        left = upgrade::left(site, patience).await;
+    }
+    step.plan
+        .images
+        .extend(upgrade::images_of_addons(site, patience).await?);
+    let mut outside = left.unwrap_or_default().outside;
+    if let Some(now) = &before {
+        outside.extend(half_made(site, now).await);
+    }
+    for name in &outside {
+        make_anew(&step, image, std::slice::from_ref(name)).await?;
+    }
+    let outcome = bring(&Reconciler::without(&step, image, lost)).await?;
+    // Whoever came is one of them.
+    let others = recreation::others(recorded(site)?.as_ref(), &site.plan);
+    let left = upgrade::left(site, NOTICED).await?;
+    let outdated = left.outdated;
+    let anew = |node: &&NodePlan| others.contains(&node.name) || outdated.contains(&node.name);
+    let mut anew: Vec<_> = site.plan.nodes.iter().filter(anew).collect();
+    if left.back {
+        // No kubelet may be newer than an API server.
+        anew.sort_by_key(|node| node.role != NodeRole::Worker);
+    }
+    for together in batches(anew.into_iter(), site.plan.workers_at_once) {
+        recreation::as_wanted(&mut step.plan, &together);
+        let names: Vec<_> = together.iter().map(|node| node.name.clone()).collect();
+        make_anew(&step, image, &names).await?;
+    }
+    let sealed = rotate::seal(site).await?;
+    let anew = [others, outdated, outside].concat();
+    match anew.is_empty() && !sealed && !mended {
+        true => Ok(outcome),
+        false => Ok(Outcome::Changed),
+    }
+}
+
+/// Works on a site until its API answers; none where it does not come so far. What fails now fails again, and is told then.
+async fn mend_api(
+    site: &Site,
+    image: &NodeImage,
+    before: Option<&Plan>,
+) -> Result<Option<Outcome>, ReconcileError> {
+    site.provider.ensure_network().await?;
+    let run = Reconciler::new(site, image);
+    Ok(until_it_answers(&run, before).await.ok())
+}
+
+/// Nodes that were on their way into the cluster with other flags than the file has now, and that the API does not know: a component may not
+/// start with those.
+async fn half_made(site: &Site, now: &Plan) -> Vec<NodeName> {
+    let others = site.plan.nodes.iter().filter(|node| {
+        let stays = node.joins() && now.node(&node.name).is_some();
+        stays && now.settings(node) != site.plan.settings(node)
+    });
+    let mut others: Vec<_> = others.map(|node| node.name.clone()).collect();
+    if others.is_empty() {
+        return others;
+    }
+    let known = async { Kubernetes::connect(&site.kubeconfig()).await?.nodes().await };
+    let Ok(known) = known.await else {
+        return Vec::new();
+    };
+    others.retain(|name| known.iter().all(|node| node.name != name.as_str()));
+    others
+}
+
+/// Who is made anew together: so many workers, anybody else alone.
+fn batches<'a>(nodes: impl Iterator<Item = &'a NodePlan>, workers: u8) -> Vec<Vec<&'a NodePlan>> {
+    let mut batches: Vec<Vec<&NodePlan>> = Vec::new();
+    for node in nodes {
+        let all_workers = |batch: &&mut Vec<&NodePlan>| {
+            let mut all = batch.iter().chain([&node]);
+            all.all(|node| node.role == NodeRole::Worker) && batch.len() < workers.into()
+        };
+        match batches.last_mut().filter(all_workers) {
+            Some(batch) => batch.push(node),
+            None => batches.push(vec![node]),
+        }
+    }
+    batches
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::plan::derive::tests::planned;
+
+    #[test]
+    fn so_many_workers_go_together_and_all_others_alone() {
+        let plan = planned(|spec| spec.workers.count = 5);
+        let names = |workers| -> Vec<String> {
+            let nodes = plan.nodes.iter().filter(|node| node.joins());
+            let batches = batches(nodes, workers).into_iter();
+            let names = batches.map(|batch| batch.iter().map(|node| node.name.as_str()).collect());
+            names.map(|names: Vec<_>| names.join("+")).collect()
+        };
+        assert_eq!(names(1), ["m1", "m2", "m3", "w1", "w2", "w3", "w4", "w5"]);
+        assert_eq!(names(2), ["m1", "m2", "m3", "w1+w2", "w3+w4", "w5"]);
+        assert_eq!(names(9), ["m1", "m2", "m3", "w1+w2+w3+w4+w5"]);
+    }
+}

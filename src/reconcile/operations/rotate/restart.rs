@@ -1,0 +1,126 @@
+//! What reads its files only as it starts starts again, one node after the other.
+
+use std::time::Duration;
+
+use super::{refused, written};
+use crate::clients::etcd;
+use crate::event::chain;
+use crate::infra::site::Site;
+use crate::plan::NodePlan;
+use crate::reconcile::actions::load_balancer::{NOTICED, servers_up};
+use crate::reconcile::actions::membership::served;
+use crate::reconcile::lookup::{api_server, session};
+use crate::reconcile::observe::{ObserveTimeouts, client, look_at_etcd};
+use crate::reconcile::operations::defrag::caught_up;
+use crate::reconcile::{ReconcileError, wait};
+
+/// kubelet starts what has died at once, and again after 10 s, 20 s and 40 s.
+pub(super) const RESTARTED: Duration = Duration::from_secs(120);
+
+pub(super) const PAUSE: Duration = Duration::from_millis(500);
+
+/// The kernel counts a process' start from a boot that it knows to the second.
+const ROUNDED: f64 = 1.0;
+
+/// Has a node's API server, and what else the script ends, start again where it has not since the file was written, and waits until clients
+/// are sent there as before; whether that was so.
+pub(super) async fn start_again(
+    site: &Site,
+    node: &NodePlan,
+    file: &str,
+    restart: &str,
+) -> Result<bool, ReconcileError> {
+    let written = written(site, node, file).await? - ROUNDED;
+    let api = api_server(site, node).await?;
+    if api.started().await.is_ok_and(|started| started >= written) {
+        return Ok(false);
+    }
+    session(site, &node.name)?.script(restart).run().await?;
+    await_api_server(site, node, written).await?;
+    Ok(true)
+}
+
+/// Waits until a node's API server is ready and the load balancers use it. One that started before `written`, a Unix time, does not count.
+pub(in crate::reconcile) async fn await_api_server(
+    site: &Site,
+    node: &NodePlan,
+    written: f64,
+) -> Result<(), ReconcileError> {
+    let api = api_server(site, node).await?;
+    let limit = RESTARTED.max(served(site.plan.driver));
+    let started = wait::until(limit, PAUSE, async || match api.started().await {
+        Ok(started) if started < written => Err("it is the one of before".to_owned()),
+        Ok(_) if !api.ready().await => Err("it is not ready".to_owned()),
+        Ok(_) => Ok(()),
+        Err(error) => Err(chain(&error)),
+    });
+    let late = |late: wait::Late| {
+        ReconcileError::Mismatch(format!(
+            "{}: its API server did not start again within {} s: {}",
+            node.name,
+            late.after.as_secs(),
+            late.last
+        ))
+    };
+    started.await.map_err(late)?;
+    for balancer in site.plan.load_balancers() {
+        let noticed = wait::until(NOTICED, PAUSE, async || {
+            match servers_up(site, &balancer.name).await {
+                Ok(up) if up.contains(&node.name) => Ok(()),
+                Ok(_) => Err(format!("{} does not see it up", balancer.name)),
+                Err(error) => Err(chain(&error)),
+            }
+        });
+        noticed.await.map_err(late)?;
+    }
+    Ok(())
+}
+
+/// Prints when the node's etcd started: Unix time by the node's clock, in seconds.
+fn member_started() -> String {
+    etcd::ask_on_node("/metrics") + " | sed -n 's/^process_start_time_seconds //p'"
+}
+
+/// Has a member of an external etcd start again where it has not since the file was written, while the others have a quorum,
+/// and waits until it has what they have. It gives up its lead before.
+pub(super) async fn member_starts_again(
+    site: &Site,
+    node: &NodePlan,
+    file: &str,
+) -> Result<(), ReconcileError> {
+    let written = written(site, node, file).await? - ROUNDED;
+    let session = session(site, &node.name)?;
+    let started = async || {
+        let said = session.script(member_started()).run().await;
+        let said = said.map_err(|error| chain(&error))?;
+        match said.trim().parse::<f64>() {
+            Ok(started) if started >= written => Ok(()),
+            Ok(_) => Err("it is the one of before".to_owned()),
+            Err(_) => Err("it does not answer".to_owned()),
+        }
+    };
+    if started().await.is_ok() {
+        return Ok(());
+    }
+    let seen = look_at_etcd(site, &[]).await;
+    let member = seen
+        .member(node)
+        .ok_or_else(|| "etcd does not count it".to_owned());
+    let may_end = member.and_then(|member| seen.can_miss(member));
+    may_end.map_err(|why| {
+        refused(
+            &format!(
+                "{}: its etcd member does not start again now: {why}",
+                node.name
+            ),
+            "`regent up` brings the other members back, and goes on",
+        )
+    })?;
+    let end = "pkill -TERM -x --ns $$ --nslist net etcd || true";
+    session.script(end).run().await?;
+    let again = wait::until(RESTARTED, PAUSE, started).await;
+    again.map_err(|late| late.behind(&node.name))?;
+    let client = client(site, ObserveTimeouts::to_act(site.plan.driver).etcd).await?;
+    caught_up(&client, node, &seen).await?;
+    Ok(())
+}

@@ -1,0 +1,169 @@
+//! A new key for Secrets in the place of the one that there is, while API servers go on: as in Kubernetes' documentation ("Rotate a
+//! decryption key"), but that they load the file again by themselves.
+
+use std::time::Duration;
+
+use futures::future::try_join_all;
+use serde::Serialize;
+
+use crate::clients::etcd::KeyValue;
+use crate::clients::kubernetes::Kubernetes;
+use crate::event::chain;
+use crate::infra::site::Site;
+use crate::name::NodeName;
+use crate::plan::NodePlan;
+use crate::plan::render::kubeadm::{SECRETS_KEY, SecretsKey, encryption_anew, encryption_keys};
+use crate::reconcile::actions::control_plane::member;
+use crate::reconcile::actions::encryption::{draw, keep, push};
+use crate::reconcile::lookup::{api_server, session};
+use crate::reconcile::observe::etcd_below;
+use crate::reconcile::operations::rotate::{next, refused, written};
+use crate::reconcile::{ReconcileError, wait};
+
+/// API servers look for another file every minute (`EncryptionConfigFileChangePollDuration`).
+const LOADED: Duration = Duration::from_secs(150);
+
+/// Between two questions whether they have.
+const PAUSE: Duration = Duration::from_secs(1);
+
+/// What a rotation came to.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Rotated {
+    /// The number of the key that there is now.
+    pub key: u32,
+    /// How many Secrets were written anew.
+    pub rewritten: usize,
+}
+
+/// Gives API servers a new key for Secrets, has etcd's encrypted by it, and takes the old one away. Killed anywhere, it goes on with the
+/// rotation that was begun; every API server can read every Secret all the time.
+///
+/// # Errors
+/// When Secrets are not encrypted, or a control-plane node does not answer: it would not know the new key.
+pub async fn rotate_secrets_key(site: &Site) -> Result<Rotated, ReconcileError> {
+    if site.plan.secrets().is_none() {
+        return Err(refused(
+            "Secrets are not encrypted in this cluster",
+            "a new one does so with `encryption: {secrets: secretbox}`",
+        ));
+    }
+    let (mut begun, mut rewritten) = (false, 0);
+    loop {
+        let nodes = || site.plan.control_plane();
+        let files = try_join_all(nodes().map(|node| read(site, node))).await?;
+        try_join_all(nodes().map(|node| loaded(site, node))).await?;
+        let numbers = |keys: &Vec<SecretsKey>| keys.iter().map(SecretsKey::number).collect();
+        let orders: Vec<Vec<u32>> = files.iter().map(numbers).collect();
+        let next = next(&orders, "keys for Secrets", SECRETS_KEY)?;
+        if begun && orders.iter().all(|order| order.len() == 1) {
+            let key = next[0];
+            return Ok(Rotated { key, rewritten });
+        }
+        begun = true;
+        if next.len() == 1 && orders.iter().all(|order| order.len() > 1) {
+            let api = Kubernetes::connect(&site.kubeconfig()).await?;
+            rewritten = api.rewrite_secrets().await?;
+            are_by(site, next[0]).await?;
+        }
+        let keys: Result<Vec<_>, _> = next.into_iter().map(|key| known(&files, key)).collect();
+        let keys = keys?;
+        try_join_all(nodes().map(|node| keep(site, node, &keys))).await?;
+        let names: Vec<_> = keys.iter().map(SecretsKey::name).collect();
+        site.events.note(format!(
+            "API servers get {}: the first encrypts Secrets, and they look for it once a minute",
+            names.join(", ")
+        ));
+    }
+}
+
+/// Has etcd's Secrets encrypted where every API server can read such ones and writes none; whether that was left to do. So a cluster comes
+/// to its first key.
+pub(in crate::reconcile) async fn seal(site: &Site) -> Result<bool, ReconcileError> {
+    let mut nodes = site.plan.control_plane();
+    let Some(node) = nodes.next().filter(|node| !node.secrets.is_none()) else {
+        return Ok(false);
+    };
+    let left = read(site, node).await?.iter().any(SecretsKey::is_plain);
+    if left {
+        rotate_secrets_key(site).await?;
+    }
+    Ok(left)
+}
+
+/// Has a new key take the place of whichever keys and ciphers somebody has for Secrets; how many there are. For a cluster that nobody uses yet: until all
+/// API servers have it, one may write what another cannot read.
+pub(in crate::reconcile) async fn reencrypt(site: &Site) -> Result<usize, ReconcileError> {
+    let (nodes, any) = (|| site.plan.control_plane(), member(site).await?);
+    let (text, old) = file(site, &any).await?;
+    let last = old.iter().map(SecretsKey::number).max().unwrap_or(0);
+    let key = draw(last.saturating_add(1))?;
+    let [both, alone] = encryption_anew(&text, site.plan.secrets(), &key)?;
+    try_join_all(nodes().map(|node| push(site, node, both.clone().into()))).await?;
+    try_join_all(nodes().map(|node| loaded(site, node))).await?;
+    let api = Kubernetes::connect(&site.kubeconfig()).await?;
+    let rewritten = api.rewrite_secrets().await?;
+    are_by(site, key.number()).await?;
+    try_join_all(nodes().map(|node| push(site, node, alone.clone().into()))).await?;
+    Ok(rewritten)
+}
+
+/// The key of that number, a new one where nobody has it.
+fn known(files: &[Vec<SecretsKey>], number: u32) -> Result<SecretsKey, ReconcileError> {
+    let mut keys = files.iter().flatten();
+    let key = keys.find(|key| key.number() == number);
+    key.map_or_else(|| draw(number), |key| Ok(key.clone()))
+}
+
+/// The keys that a control-plane node has.
+async fn read(site: &Site, node: &NodePlan) -> Result<Vec<SecretsKey>, ReconcileError> {
+    Ok(file(site, &node.name).await?.1)
+}
+
+/// The same behind the text of their file.
+async fn file(site: &Site, node: &NodeName) -> Result<(String, Vec<SecretsKey>), ReconcileError> {
+    let text = session(site, node)?.read(SECRETS_KEY).await?;
+    let text = String::from_utf8_lossy(&text).into_owned();
+    match encryption_keys(&text) {
+        Ok(keys) => Ok((text, keys)),
+        Err(error) => Err(ReconcileError::Mismatch(format!(
+            "{node}: {SECRETS_KEY}: {}",
+            chain(&error)
+        ))),
+    }
+}
+
+/// Waits until a node's API server has what is on its disk.
+async fn loaded(site: &Site, node: &NodePlan) -> Result<(), ReconcileError> {
+    let written = written(site, node, SECRETS_KEY).await?;
+    let api = api_server(site, node).await?;
+    let loaded = wait::until(LOADED, PAUSE, async || {
+        match api.has_secrets_keys_since().await {
+            Ok(since) if since >= written => Ok(()),
+            Ok(_) => Err("it has those of before".to_owned()),
+            Err(error) => Err(chain(&error)),
+        }
+    });
+    loaded.await.map_err(|late| {
+        ReconcileError::Mismatch(format!(
+            "{}: its API server has not loaded its keys for Secrets after {} s: {}",
+            node.name,
+            LOADED.as_secs(),
+            late.last
+        ))
+    })
+}
+
+/// Sees that etcd has every Secret by this key, before another one goes.
+async fn are_by(site: &Site, key: u32) -> Result<(), ReconcileError> {
+    let secrets = etcd_below(site, &format!("{}/secrets", site.plan.etcd_prefix()), 0).await?;
+    let by = format!("k8s:enc:{}:v1:key{key}:", site.plan.secrets());
+    let other = |secret: &&KeyValue| !secret.value.starts_with(by.as_bytes());
+    match secrets.iter().filter(other).count() {
+        0 => Ok(()),
+        others => Err(ReconcileError::Mismatch(format!(
+            "{others} of {} Secrets in etcd are not encrypted by key{key}: the old key stays",
+            secrets.len()
+        ))),
+    }
+}

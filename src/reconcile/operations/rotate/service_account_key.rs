@@ -1,0 +1,203 @@
+//! A new key to sign service accounts' tokens with. API servers take several to read by, and the first of a file to sign with
+//! (`--service-account-key-file`, `--service-account-signing-key-file`), but look for them only as they start: one after the other does.
+
+use futures::future::try_join_all;
+use jiff::{SignedDuration, Timestamp};
+use serde::Serialize;
+
+use super::restart::{PAUSE, RESTARTED, start_again};
+use super::signing::{self, SigningKey};
+use super::token_lifetime::{self, Lifetime};
+use super::{next, written};
+use crate::clients::kubernetes::Kubernetes;
+use crate::event::chain;
+use crate::infra::site::Site;
+use crate::plan::NodePlan;
+use crate::reconcile::actions::control_plane::key_or_certificate;
+use crate::reconcile::lookup::{api_server, session};
+use crate::reconcile::{ReconcileError, wait};
+
+/// Where kubeadm has the keys, and their public halves.
+const PRIVATE: &str = "/etc/kubernetes/pki/sa.key";
+const PUBLIC: &str = "/etc/kubernetes/pki/sa.pub";
+
+/// Added to the longest token lifetime, for clocks that differ and clients that refresh late.
+const MARGIN: SignedDuration = SignedDuration::from_mins(10);
+
+/// Its modification time is a moment at which the node's API server was signing with the keys in [`PRIVATE`].
+const SIGNING: &str = "/var/lib/regent/signing-since";
+
+/// An API server that ends in peace keeps its port for up to a minute; a controller manager gives up its lease. Others of these names are in
+/// somebody's containers on the same server, with a network of their own.
+const RESTART: &str = "
+pkill -KILL -x --ns $$ --nslist net kube-apiserver || true
+pkill -TERM -x --ns $$ --nslist net kube-controller || true
+";
+
+/// `encryptionAlgorithm` in kubeadm's configuration.
+const DRAW: &str = "openssl genpkey -algorithm EC -pkeyopt ec_paramgen_curve:P-256";
+
+/// What a rotation came to.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Signed {
+    /// The number of the key that signs now.
+    pub key: u32,
+    /// When no token of the key before is left that a pod has; none if that one is gone.
+    pub old_until: Option<Timestamp>,
+}
+
+/// Gives the control plane a new key for service accounts' tokens. The old key stays valid for the longest token lifetime in the cluster, and
+/// for at least 24 hours. A call after that removes it.
+///
+/// # Errors
+/// When a control-plane node does not answer, or its API server does not come back.
+pub async fn rotate_service_account_key(site: &Site) -> Result<Signed, ReconcileError> {
+    rotate_service_account_key_with(site, None).await
+}
+
+/// Like [`rotate_service_account_key`]. A `token_lifetime` replaces the longest one that is found in the cluster.
+pub(crate) async fn rotate_service_account_key_with(
+    site: &Site,
+    token_lifetime: Option<SignedDuration>,
+) -> Result<Signed, ReconcileError> {
+    let nodes: Vec<_> = site.plan.control_plane().collect();
+    let mut begun = false;
+    loop {
+        let files = try_join_all(nodes.iter().map(|node| read(site, node))).await?;
+        for (node, keys) in nodes.iter().zip(&files) {
+            // The first key is no rotation's.
+            begun |= start_again(site, node, PRIVATE, RESTART).await?
+                && keys.iter().any(|key| key.number > 1);
+        }
+        let numbers = |keys: &Vec<SigningKey>| keys.iter().map(|key| key.number).collect();
+        let orders: Vec<Vec<u32>> = files.iter().map(numbers).collect();
+        let next = next(&orders, "keys for tokens", PRIVATE)?;
+        if begun && orders.iter().all(|order| order.len() == 1) {
+            let (key, old_until) = (orders[0][0], None);
+            return Ok(Signed { key, old_until });
+        }
+        begun = true;
+        let mut keys = Vec::new();
+        for number in next {
+            let known = files.iter().flatten().find(|key| key.number == number);
+            keys.push(match known {
+                Some(key) => key.clone(),
+                None => draw(site, nodes[0], number).await?,
+            });
+        }
+        if let ([key], true) = (&keys[..], orders.iter().all(|order| order.len() > 1)) {
+            let api = Kubernetes::connect(&site.kubeconfig()).await?;
+            let lifetime = lifetime(site, &api, token_lifetime).await?;
+            let old_until = needed_until(site, &nodes, lifetime.saturating_add(MARGIN)).await?;
+            if old_until > Timestamp::now() {
+                let (key, old_until) = (key.number, Some(old_until));
+                return Ok(Signed { key, old_until });
+            }
+            sign_anew(site, key).await?;
+        }
+        give(site, &nodes, &keys).await?;
+        let numbers: Vec<_> = keys
+            .iter()
+            .map(|key| format!("key{}", key.number))
+            .collect();
+        site.events.note(format!(
+            "API servers start again, one after the other, with {} for tokens: the first signs them",
+            numbers.join(", ")
+        ));
+    }
+}
+
+/// Has every node have these keys on its disk.
+async fn give(site: &Site, nodes: &[&NodePlan], keys: &[SigningKey]) -> Result<(), ReconcileError> {
+    let (private, public) = signing::files(keys).map_err(ReconcileError::Mismatch)?;
+    let files = [(PRIVATE, private), (PUBLIC, public)];
+    let files = files.map(|(path, text)| key_or_certificate(path.into(), text.into_bytes()));
+    for node in nodes {
+        session(site, &node.name)?.push(&files).await?;
+    }
+    Ok(())
+}
+
+/// The keys that a control-plane node has.
+async fn read(site: &Site, node: &NodePlan) -> Result<Vec<SigningKey>, ReconcileError> {
+    let text = session(site, &node.name)?.read(PRIVATE).await?;
+    Ok(signing::keys(&String::from_utf8_lossy(&text)))
+}
+
+/// Draws a key of the kind that the cluster's others are of, on a node.
+async fn draw(site: &Site, node: &NodePlan, number: u32) -> Result<SigningKey, ReconcileError> {
+    let pem = session(site, &node.name)?.script(DRAW).run().await?;
+    Ok(SigningKey { number, pem })
+}
+
+/// The token lifetime to wait for: the user's, or else the longest in the cluster.
+async fn lifetime(
+    site: &Site,
+    api: &Kubernetes,
+    chosen: Option<SignedDuration>,
+) -> Result<SignedDuration, ReconcileError> {
+    let found = token_lifetime::longest(site, api).await;
+    let Some(chosen) = chosen else {
+        let Lifetime { duration, source } = found?;
+        site.events.note(format!(
+            "the longest token lifetime is {duration:#} ({source}); `--token-lifetime` overrides it"
+        ));
+        return Ok(duration);
+    };
+    if let Ok(Lifetime { duration, source }) = found
+        && duration > chosen
+    {
+        site.events.warn(format!(
+            "tokens may be valid for {duration:#} ({source}): those of the old key are rejected once it is removed"
+        ));
+    }
+    Ok(chosen)
+}
+
+/// When the last token of the old key expires. Ages are measured by each node's own clock, which may differ from this machine's.
+async fn needed_until(
+    site: &Site,
+    nodes: &[&NodePlan],
+    lifetime: SignedDuration,
+) -> Result<Timestamp, ReconcileError> {
+    let ages = try_join_all(nodes.iter().map(async |node| {
+        let session = session(site, &node.name)?;
+        let started = api_server(site, node).await?.started().await?;
+        // A later restart of the API server must not restart the wait.
+        let remember = format!(
+            "mkdir -p /var/lib/regent\n[ -e {SIGNING} ] && [ {SIGNING} -nt {PRIVATE} ] && [ $(stat -c %Y {SIGNING}) -le {started:.0} ] || \
+             touch -d @{started:.6} {SIGNING}"
+        );
+        session.script(remember).run().await?;
+        let signing = written(site, node, SIGNING).await?;
+        let since = signing.max(written(site, node, PRIVATE).await?);
+        let now = session.command(["date", "+%s"]).run().await?;
+        Ok::<f64, ReconcileError>(now.trim().parse().unwrap_or(since) - since)
+    }));
+    let least = ages.await?.into_iter().fold(f64::MAX, f64::min);
+    // Whole seconds fit.
+    let left = lifetime.as_secs().saturating_sub(least as i64);
+    let until = Timestamp::now().as_second().saturating_add(left);
+    Ok(Timestamp::from_second(until).unwrap_or(Timestamp::MAX))
+}
+
+/// Has tokens that stand in Secrets, and never end, signed with this key.
+async fn sign_anew(site: &Site, key: &SigningKey) -> Result<(), ReconcileError> {
+    let id = key.id().map_err(ReconcileError::Mismatch)?;
+    let api = Kubernetes::connect(&site.kubeconfig()).await?;
+    let signed = wait::until(RESTARTED, PAUSE, async || {
+        match api.renew_tokens_of_secrets(&id).await {
+            Ok(0) => Ok(()),
+            Ok(left) => Err(format!("{left} are not")),
+            Err(error) => Err(chain(&error)),
+        }
+    });
+    signed.await.map_err(|late| {
+        ReconcileError::Mismatch(format!(
+            "the tokens in Secrets are not signed anew after {} s: {}; the old key stays",
+            late.after.as_secs(),
+            late.last
+        ))
+    })
+}

@@ -1,0 +1,347 @@
+//! The cluster at a glance, also while parts of it are down.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{Ipv4Addr, SocketAddrV4};
+
+use jiff::Timestamp;
+use serde::Serialize;
+
+use crate::clients::etcd::MemberStatus;
+use crate::clients::kubernetes::Kubernetes;
+use crate::config;
+use crate::event::chain;
+use crate::infra::provider::DomainState;
+use crate::infra::site::Site;
+use crate::name::NodeName;
+use crate::plan::{NodePlan, NodeRole, Plan};
+use crate::reconcile::actions::addons;
+use crate::reconcile::observe::state::{NodeObservation, ObservedState};
+use crate::reconcile::observe::{ObserveTimeouts, observe};
+use crate::reconcile::{Check, ReconcileError};
+
+/// The cluster at a glance.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Status {
+    /// Every planned node.
+    pub nodes: Vec<NodeStatus>,
+    /// The control plane endpoint, where there is one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub endpoint: Option<Endpoint>,
+    /// The members of an etcd that existed before the cluster, by their endpoints: as `etcd` of a node.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub etcd: BTreeMap<String, &'static str>,
+    /// Every health check.
+    pub checks: Vec<Check>,
+    /// Every certificate that kubeadm and kubelets made, node by node.
+    pub certificates: Vec<Expiry>,
+    /// Those of the authorities that signed them, each once. A renewal leaves them as they are; `regent rotate ca` makes others.
+    pub authorities: Vec<Expiry>,
+    /// Nodes that the file does not have, and for which CoreDNS and kube-proxy stay of an earlier version: they follow once every Node is of
+    /// the cluster's.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub behind: Vec<String>,
+    /// Backups, where the plan has any.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub backups: Option<Backups>,
+}
+
+/// The control plane endpoint.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Endpoint {
+    /// Where it is.
+    pub address: SocketAddrV4,
+    /// Whether a load balancer has it that is not regent's.
+    pub external: bool,
+    /// The load balancers that are seen to have its address; one, if all is well.
+    pub holders: Vec<NodeName>,
+    /// What it means that there is only one load balancer.
+    pub warning: Option<&'static str>,
+}
+
+/// When a certificate ends.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Expiry {
+    /// The node that has it.
+    pub node: NodeName,
+    /// Its subject.
+    pub subject: String,
+    /// When.
+    pub end: Timestamp,
+    /// Whether it has, or will within the month.
+    pub soon: bool,
+}
+
+/// Backups, as far as nodes that answer keep them.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Backups {
+    /// The name of the newest, which says when it was made.
+    pub newest: Option<String>,
+    /// The node that keeps it.
+    pub node: Option<NodeName>,
+    /// Nodes whose last try failed.
+    pub failed: Vec<NodeName>,
+}
+
+/// One node. What could not be found out is none.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct NodeStatus {
+    /// Its name.
+    pub name: NodeName,
+    /// What it is for.
+    pub role: NodeRole,
+    /// Its address.
+    pub address: Ipv4Addr,
+    /// libvirt's view.
+    pub domain: DomainState,
+    /// Whether it runs and the API shows it as Ready: of a node that has just died the API says so for a while.
+    pub ready: Option<bool>,
+    /// Its etcd member: `leader`, `follower`, `learner`, `silent`.
+    pub etcd: Option<&'static str>,
+    /// Whether a load balancer sends connections to its API server.
+    pub balanced: Option<bool>,
+}
+
+/// Looks at everything; what does not answer at once is left out, not waited for.
+pub async fn status(site: &Site, kubernetes: Option<&Kubernetes>) -> Status {
+    let patience = ObserveTimeouts::to_tell(site.plan.driver);
+    let mut seen = observe(site, kubernetes, patience).await;
+    if seen.as_ref().is_ok_and(|world| is_late(&site.plan, world)) {
+        let etcd = ObserveTimeouts::to_act(site.plan.driver).etcd;
+        seen = observe(site, kubernetes, ObserveTimeouts { etcd, ..patience }).await;
+    }
+    match seen {
+        Ok(world) => of(&site.plan, &world),
+        Err(error) => silent(&error),
+    }
+}
+
+/// Whether etcd may have been too slow for a look: enough of its members answer, and they did not agree in time, or another one was silent
+/// whose node answers. On a busy machine a healthy one takes longer than anybody waits for who is dead.
+fn is_late(plan: &Plan, world: &ObservedState) -> bool {
+    let etcd = &world.etcd;
+    let answering = etcd.voters().filter(|member| etcd.answers(member)).count();
+    let silent = |node: &NodePlan| {
+        let member = etcd.member(node);
+        world.guest(&node.name).is_some() && member.is_some_and(|member| !etcd.answers(member))
+    };
+    let missing = !etcd.quorum || plan.etcd_nodes().any(silent);
+    missing && answering > etcd.voters().count() / 2
+}
+
+fn of(plan: &Plan, world: &ObservedState) -> Status {
+    let balanced = balanced(world);
+    let nodes = plan.nodes.iter().map(|node| {
+        let control_plane = node.role == NodeRole::ControlPlane;
+        let (domain, api) = (world.domain(&node.name), world.api.seen());
+        let ready = api.and_then(|api| Some(api.node(&node.name)?.ready));
+        NodeStatus {
+            name: node.name.clone(),
+            role: node.role,
+            address: node.address,
+            domain,
+            ready: ready.map(|ready| ready && domain == DomainState::Running),
+            etcd: etcd_role(node, world),
+            balanced: balanced
+                .as_ref()
+                .filter(|_| control_plane)
+                .map(|up| up.contains(&node.name)),
+        }
+    });
+    Status {
+        nodes: nodes.collect(),
+        endpoint: (plan.endpoint == config::Endpoint::LoadBalancer).then(|| Endpoint {
+            address: plan.endpoint(),
+            external: plan.external_balancer(),
+            holders: world.endpoint_holders().cloned().collect(),
+            warning: plan.warning(),
+        }),
+        etcd: existing(plan, world),
+        checks: world.checks.clone(),
+        certificates: expiries(world, |guest| &guest.certificates).collect(),
+        authorities: authorities(world),
+        behind: behind(plan, world),
+        backups: plan.backup.as_ref().map(|_| backups(world)),
+    }
+}
+
+/// When what nodes have ends, node by node.
+fn expiries(
+    world: &ObservedState,
+    of: fn(&NodeObservation) -> &[(String, Timestamp)],
+) -> impl Iterator<Item = Expiry> {
+    let guests = world.nodes.keys();
+    let guests = guests.filter_map(|name| Some((name, world.guest(name)?)));
+    guests.flat_map(move |(name, guest)| {
+        of(guest).iter().map(|(subject, end)| Expiry {
+            node: name.clone(),
+            subject: subject.clone(),
+            end: *end,
+            soon: guest.is_soon(*end),
+        })
+    })
+}
+
+/// All nodes have the same, unless a rotation is under way.
+fn authorities(world: &ObservedState) -> Vec<Expiry> {
+    let mut known = BTreeSet::new();
+    let all = expiries(world, |guest| &guest.authorities);
+    all.filter(|one| known.insert((one.subject.clone(), one.end)))
+        .collect()
+}
+
+fn behind(plan: &Plan, world: &ObservedState) -> Vec<String> {
+    let Some(api) = world.api.seen() else {
+        return Vec::new();
+    };
+    if addons::outdated(plan, &api.addons).is_empty() {
+        return Vec::new();
+    }
+    let version = plan.kubernetes.tag();
+    let others = api.nodes.iter().filter(|node| {
+        let mut planned = plan.nodes.iter();
+        node.kubelet != version && planned.all(|one| one.name.as_str() != node.name)
+    });
+    others.map(|node| node.name.clone()).collect()
+}
+
+fn backups(world: &ObservedState) -> Backups {
+    let guests = || {
+        let names = world.nodes.keys();
+        names.filter_map(|name| Some((name, &world.guest(name)?.backups)))
+    };
+    let newest = guests().max_by_key(|(_, kept)| &kept.newest);
+    let newest = newest.filter(|(_, kept)| kept.newest.is_some());
+    Backups {
+        newest: newest.and_then(|(_, kept)| kept.newest.clone()),
+        node: newest.map(|(name, _)| name.clone()),
+        failed: guests()
+            .filter(|(_, kept)| kept.failed)
+            .map(|(name, _)| name.clone())
+            .collect(),
+    }
+}
+
+/// Without libvirt nothing is known of any node.
+fn silent(error: &ReconcileError) -> Status {
+    Status {
+        checks: vec![Check {
+            name: "domains",
+            missing: Some(chain(error)),
+        }],
+        ..Status::default()
+    }
+}
+
+/// The servers that get connections now: of who has the endpoint's address.
+fn balanced(world: &ObservedState) -> Option<&BTreeSet<NodeName>> {
+    Some(&world.guest(world.endpoint_holders().next()?)?.servers)
+}
+
+fn etcd_role(node: &NodePlan, world: &ObservedState) -> Option<&'static str> {
+    let member = world.etcd.member(node)?;
+    let status = world.etcd.statuses.get(&node.name);
+    Some(member_role(status.filter(|status| status.id == member.id)))
+}
+
+fn existing(plan: &Plan, world: &ObservedState) -> BTreeMap<String, &'static str> {
+    let members = plan.members().into_iter();
+    let members = members.filter(|_| plan.existing_etcd.is_some());
+    let role = |(name, at)| {
+        let role = member_role(world.etcd.statuses.get(&name));
+        (format!("https://{at}"), role)
+    };
+    members.map(role).collect()
+}
+
+fn member_role(status: Option<&MemberStatus>) -> &'static str {
+    match status {
+        None => "silent",
+        Some(status) if status.learner => "learner",
+        Some(status) if status.leader == status.id => "leader",
+        Some(_) => "follower",
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::clients::kubernetes;
+    use crate::plan::derive::tests::planned;
+    use crate::reconcile::observe::state::{Api, Inside};
+    use crate::reconcile::planner::after_up;
+
+    #[test]
+    fn etcd_that_is_late_is_looked_at_again_and_one_that_is_lost_is_not() {
+        let plan = planned(|_| {});
+        let late = |silent: &[&str], dead: bool, quorum: bool| {
+            let mut world = after_up(&plan);
+            world.etcd.quorum = quorum;
+            for name in silent {
+                let name = name.parse().unwrap();
+                world.etcd.statuses.remove(&name);
+                if dead {
+                    world.nodes.remove(&name);
+                }
+            }
+            is_late(&plan, &world)
+        };
+        assert!(!late(&[], false, true));
+        assert!(late(&[], false, false));
+        assert!(late(&["m2"], false, true));
+        assert!(!late(&["m2"], true, true));
+        assert!(!late(&["m2", "m3"], false, false));
+    }
+
+    /// For a Node that somebody has joined by hand CoreDNS and kube-proxy stayed as they were, and nobody said so.
+    #[test]
+    fn who_keeps_the_addons_behind_is_named() {
+        let plan = planned(|_| {});
+        let mut world = after_up(&plan);
+        let Api::Answers(api) = &mut world.api else {
+            panic!("{:?}", world.api)
+        };
+        let stranger = |kubelet: &str| kubernetes::NodeStatus {
+            name: "stranger".to_owned(),
+            kubelet: kubelet.to_owned(),
+            ..Default::default()
+        };
+        api.nodes.push(stranger("v1.2.3"));
+        let old = "registry.k8s.io/kube-proxy:v1.2.3";
+        api.addons = [("kube-proxy".to_owned(), old.to_owned())].into();
+        assert_eq!(of(&plan, &world).behind, ["stranger"]);
+        if let Api::Answers(api) = &mut world.api {
+            api.nodes.pop();
+            api.nodes.push(stranger(&plan.kubernetes.tag()));
+        }
+        assert_eq!(of(&plan, &world).behind, [""; 0]);
+    }
+
+    #[test]
+    fn every_certificate_is_told_and_each_authority_once() {
+        let plan = planned(|_| {});
+        let mut world = after_up(&plan);
+        let now = Timestamp::constant(1_764_000_000, 0);
+        let ends = |days: i64| now + jiff::SignedDuration::from_hours(days * 24);
+        for inside in world.nodes.values_mut() {
+            if let Inside::Answers(guest) = inside {
+                guest.past = Some(now);
+                guest.certificates = vec![("CN=a".into(), ends(10)), ("CN=b".into(), ends(300))];
+                guest.authorities = vec![("CN=kubernetes".into(), ends(3000))];
+            }
+        }
+        let status = of(&plan, &world);
+        let soon = status.certificates.iter().filter(|one| one.soon);
+        let nodes = world.nodes.len();
+        assert_eq!(
+            (status.certificates.len(), soon.count()),
+            (2 * nodes, nodes)
+        );
+        assert_eq!(status.authorities.len(), 1);
+        assert!(!status.authorities[0].soon);
+    }
+}

@@ -1,0 +1,341 @@
+//! Another version of Kubernetes: nodes are made anew of its image, so that kubelet, containerd and Debian come with it, or upgraded
+//! [where they are](crate::reconcile::in_place).
+//!
+//! Until the record says otherwise the cluster is of the version before, and the file may go back to that. From then on who comes is of the
+//! new one, and the API tells who is not yet. CoreDNS and kube-proxy stay as they are until every node is new, so new nodes have their
+//! images too.
+
+mod obstacles;
+
+pub(in crate::reconcile) use obstacles::{obstacles, obstacles_now};
+
+use std::time::Duration;
+
+use camino::Utf8Path;
+use futures::future::try_join_all;
+
+use crate::clients::kubernetes::{Kubernetes, KubernetesError, NodeStatus, patiently};
+use crate::config::{Connect, KubernetesVersion, UpgradeStrategy};
+use crate::event::chain;
+use crate::infra::lab::LockFile;
+use crate::infra::node::Command;
+use crate::infra::provider::Boot;
+use crate::infra::site::Site;
+use crate::name::NodeName;
+use crate::plan::{ImageArchive, NodePlan, Plan};
+use crate::reconcile::actions::control_plane::ASK;
+use crate::reconcile::actions::{addons, setup};
+use crate::reconcile::lookup::session;
+use crate::reconcile::{ReconcileError, Refusal, wait};
+use crate::store::Sha256;
+use crate::store::image::NodeImage;
+
+const PAUSE: Duration = Duration::from_millis(500);
+
+/// From now on the cluster is of the version that the site's plan says.
+pub(in crate::reconcile) fn begin(site: &Site, image: &NodeImage) -> Result<(), ReconcileError> {
+    let lock_file = LockFile::of_store(image.root.parent().unwrap_or(&image.root))?;
+    let version = site.plan.kubernetes;
+    Ok(site.lab.upgraded(version, image, &lock_file)?)
+}
+
+/// Whether nodes of a version are upgraded where they are. kubeadm knows no way back: for that nodes are made anew.
+pub(in crate::reconcile) fn is_in_place(wanted: &Plan, now: KubernetesVersion) -> bool {
+    wanted.upgrade == UpgradeStrategy::InPlace && now < wanted.kubernetes
+}
+
+/// Why a cluster cannot come to another version: its only control-plane node cannot leave to come back, or etcd has two members and would miss
+/// the one that is upgraded.
+pub(in crate::reconcile) fn refusal(now: &Plan, wanted: &Plan) -> Option<Refusal> {
+    if now.kubernetes == wanted.kubernetes {
+        return None;
+    }
+    let stays = is_in_place(wanted, now.kubernetes);
+    let (seen, mend) = match (stays, wanted.control_plane().count()) {
+        // Whether an adopted one has yet to go back it tells itself.
+        (false, 1) if wanted.control_plane().all(|node| !node.adopted) => (
+            "every node is made anew, and one has the only copy of the cluster's data or keys",
+            "forwards, `upgrade: {strategy: in-place}` leaves it where it is",
+        ),
+        (true, 2) if wanted.control_plane().all(NodePlan::has_member) => (
+            "nodes are upgraded where they are, and etcd has two members: neither can be missed while the other is upgraded",
+            "leave `upgrade: {strategy: in-place}` out, since new nodes cost no outage",
+        ),
+        _ => return None,
+    };
+    Some(Refusal {
+        node: None,
+        seen: format!(
+            "from Kubernetes {} to {} {seen}",
+            now.kubernetes, wanted.kubernetes
+        ),
+        mend: format!(
+            "{mend}; or have three control-plane nodes in the file, with the version as it was, then `regent up`; then change the version"
+        ),
+    })
+}
+
+/// The planned nodes that the API knows to be of another version, in the plan's order: control-plane nodes first. An adopted one that is ahead stays so.
+pub(in crate::reconcile) fn outdated(wanted: &Plan, nodes: &[NodeStatus]) -> Vec<NodeName> {
+    let version = wanted.kubernetes.tag();
+    let is_outdated = |node: &&NodePlan| {
+        let known = nodes.iter().find(|known| known.name == node.name.as_str());
+        known.is_some_and(|known| {
+            let ahead = KubernetesVersion::any(&known.kubelet) > Some(wanted.kubernetes);
+            known.kubelet != version && !(node.adopted && ahead)
+        })
+    };
+    let outdated = wanted.nodes.iter().filter(is_outdated);
+    outdated.map(|node| node.name.clone()).collect()
+}
+
+/// The nodes of a cluster that runs which are to be made anew for its version.
+#[derive(Debug, Default)]
+pub(in crate::reconcile) struct Left {
+    /// In the cluster, with another version.
+    pub(in crate::reconcile) outdated: Vec<NodeName>,
+    /// With the image of another version, and not in the cluster: kubeadm would not find there what it asks for. Or in it, and [stuck](is_stuck).
+    pub(in crate::reconcile) outside: Vec<NodeName>,
+    /// Whether some are of a later version than the planned one.
+    pub(in crate::reconcile) back: bool,
+}
+
+/// Looks at who is left; the API has so long to answer. Who is off and unknown to it is started for that: what has the wanted version on its disk
+/// registers again.
+pub(in crate::reconcile) async fn left(
+    site: &Site,
+    patience: Duration,
+) -> Result<Left, ReconcileError> {
+    let record = site.lab.record();
+    let Some(image) = record.image.filter(|_| !record.earlier.is_empty()) else {
+        return Ok(Left::default());
+    };
+    let kubernetes = Kubernetes::connect(&site.kubeconfig()).await?;
+    let nodes = patiently(patience, || kubernetes.nodes()).await?;
+    let wanted = site.plan.kubernetes;
+    let is_mended = |node: &NodePlan| {
+        let now = record.plan.as_ref();
+        now.is_some_and(|now| now.settings(node) != site.plan.settings(node))
+    };
+    // All at the same time: who is off says nothing for as long as a connection may take.
+    let joins = site.plan.nodes.iter().filter(|node| node.joins());
+    let asked = joins.map(async |node| {
+        let known = nodes.iter().find(|known| known.name == node.name.as_str());
+        let begins_anew = match known {
+            Some(known) if known.ready => false,
+            Some(known) => {
+                let kubelet = session(site, &node.name)?.script("kubelet --version");
+                let own = version(kubelet.deadline(ASK)).await;
+                own.is_some_and(|own| is_stuck(known, own, wanted, is_mended(node)))
+            }
+            None => is_of_another(site, &image, node).await?,
+        };
+        Ok::<_, ReconcileError>(begins_anew.then(|| node.name.clone()))
+    });
+    let outside = try_join_all(asked).await?;
+    let is_later = |node: &NodeStatus| {
+        KubernetesVersion::any(&node.kubelet).is_some_and(|kubelet| kubelet > wanted)
+    };
+    Ok(Left {
+        outdated: outdated(&site.plan, &nodes),
+        outside: outside.into_iter().flatten().collect(),
+        back: nodes.iter().any(is_later),
+    })
+}
+
+/// Whether a node's disk has another version than the planned one, whose `image` this is. With that it could not join.
+pub(in crate::reconcile) async fn is_of_another(
+    site: &Site,
+    image: &NodeImage,
+    node: &NodePlan,
+) -> Result<bool, ReconcileError> {
+    if site.lab.record().earlier.is_empty() {
+        return Ok(false);
+    }
+    let boots = site.provider.boots(&node.name).await?;
+    let another = boots.is_some_and(|boots| boots != Boot::of(image, node));
+    // It may have been upgraded where it is; who does not start says nothing, and is no other for that.
+    let asked = another && setup::start(site, image, &node.name).await.is_ok();
+    let kubeadm = session(site, &node.name)?.script("kubeadm version --output short");
+    let wanted = site.plan.kubernetes;
+    Ok(asked && version(kubeadm).await.is_some_and(|own| own != wanted))
+}
+
+/// Whether a node of the cluster that is not Ready does not become so by itself, by the version of the kubelet that it has. That of a control-plane
+/// node speaks to its own API server alone: where this does not start, the API goes on to show the version before.
+fn is_stuck(
+    known: &NodeStatus,
+    own: KubernetesVersion,
+    wanted: KubernetesVersion,
+    is_mended: bool,
+) -> bool {
+    let is_half_way = own == wanted && known.kubelet != wanted.tag();
+    // With the flags and patches that it was given it may only be late.
+    own > wanted || (is_half_way && is_mended)
+}
+
+/// The version that a program on a node says last, as in `Kubernetes v1.36.3`; none where it does not say.
+async fn version(program: Command) -> Option<KubernetesVersion> {
+    let said = program.run().await.ok()?;
+    KubernetesVersion::any(said.split_whitespace().last()?)
+}
+
+/// The images of add-ons that are still of an earlier version; none where the API does not say in so long a time. While API servers come back one
+/// answer says nothing of the next.
+pub(in crate::reconcile) async fn images_of_addons(
+    site: &Site,
+    patience: Duration,
+) -> Result<Vec<ImageArchive>, ReconcileError> {
+    let earlier = site.lab.record().earlier;
+    if earlier.is_empty() {
+        return Ok(Vec::new());
+    }
+    let ask = async || {
+        let kubernetes = Kubernetes::connect(&site.kubeconfig()).await?;
+        let by_nftables = kubernetes.proxies_by_nftables().await?;
+        Ok::<_, KubernetesError>((kubernetes.founded().await?, by_nftables))
+    };
+    let asked = wait::until(patience, PAUSE, async || {
+        ask().await.map_err(|error| chain(&error))
+    });
+    let Ok((founded, by_nftables)) = asked.await else {
+        return Ok(Vec::new());
+    };
+    let outdated = addons::outdated(&site.plan, &founded.addons);
+    // Else nodes have the registry's (`adopted::spare_proxy`).
+    let brought = |addon: &&String| by_nftables || *addon != addons::PROXY;
+    // Servers pull what the store has lost.
+    let pulls = site.plan.connect == Connect::Machines;
+    let images = outdated.keys().filter(brought).filter_map(|addon| {
+        let reference = founded.addons.get(addon)?;
+        let earlier = earlier.iter().rev();
+        let mut archives = earlier.filter_map(|image| image.archive(reference));
+        let path = archives.find(|path| !pulls || path.exists())?;
+        Some(archive(path, reference))
+    });
+    images.collect()
+}
+
+/// An archive of the store, as one that a node is to have.
+pub(in crate::reconcile) fn archive(
+    path: &Utf8Path,
+    reference: &str,
+) -> Result<ImageArchive, ReconcileError> {
+    let read = std::fs::File::open(path).and_then(Sha256::of_all);
+    let sha256 = read.map_err(|source| ReconcileError::Archive {
+        path: path.to_owned(),
+        source,
+    })?;
+    Ok(ImageArchive {
+        file: path.file_name().unwrap_or_default().into(),
+        source: path.to_owned(),
+        sha256: sha256.to_string(),
+        names: [reference.to_owned()].into(),
+        versioned: true,
+    })
+}
+
+#[cfg(test)]
+pub(in crate::reconcile) mod tests {
+    use super::*;
+    use crate::config::Versions;
+    use crate::plan::derive::tests::planned;
+
+    /// The plan of a cluster of a version of Kubernetes.
+    pub(in crate::reconcile) fn of(kubernetes: &str) -> Plan {
+        planned(|spec| spec.kubernetes = kubernetes.parse().unwrap())
+    }
+
+    #[test]
+    fn who_is_of_another_version_is_made_anew_control_plane_nodes_first() {
+        let newest = Versions::known().built.keys().last().unwrap();
+        let wanted = of(&newest.to_string());
+        let node = |name: &str, kubelet: &str| NodeStatus {
+            name: name.to_owned(),
+            kubelet: kubelet.to_owned(),
+            ..NodeStatus::default()
+        };
+        let new = newest.tag();
+        let nodes = [
+            node("w1", "v1.2.3"),
+            node("stranger", "v1.2.3"),
+            node("m2", "v1.2.3"),
+            node("m1", &new),
+        ];
+        let names: Vec<_> = outdated(&wanted, &nodes)
+            .iter()
+            .map(NodeName::to_string)
+            .collect();
+        assert_eq!(names, ["m2", "w1"]);
+        let (mut adopted, ahead) = (wanted.clone(), [node("m1", "v1.99.0")]);
+        adopted
+            .nodes
+            .iter_mut()
+            .for_each(|node| node.adopted = true);
+        let counts = [wanted, adopted].map(|plan| outdated(&plan, &ahead).len());
+        assert_eq!(counts, [1, 0]);
+    }
+
+    /// The API shows what it was told last, and the node has what it was given.
+    #[test]
+    fn a_node_that_did_not_come_up_is_stuck() {
+        let versions: Vec<_> = Versions::known().built.keys().copied().collect();
+        let (old, new) = (versions[0], versions[1]);
+        for (shown, own, wanted, is_mended, stuck) in [
+            // Back.
+            (old, new, old, false, true),
+            (new, new, old, false, true),
+            (old, old, old, false, false),
+            // On.
+            (old, new, new, true, true),
+            (old, new, new, false, false),
+            (new, new, new, true, false),
+            (old, old, new, true, false),
+        ] {
+            let known = NodeStatus {
+                kubelet: shown.tag(),
+                ..NodeStatus::default()
+            };
+            let told = is_stuck(&known, own, wanted, is_mended);
+            assert_eq!(told, stuck, "{shown}, {own}, {wanted}, {is_mended}");
+        }
+    }
+
+    #[test]
+    fn one_control_plane_node_cannot_leave_to_come_back() {
+        let plan = |count, version| {
+            planned(|spec| (spec.control_plane.count, spec.kubernetes) = (count, version))
+        };
+        let versions: Vec<_> = Versions::known().built.keys().copied().collect();
+        let (old, new) = (versions[0], versions[1]);
+        let refused = |now, wanted| refusal(&now, &wanted).map(|refusal| refusal.to_string());
+        let said = refused(plan(1, old), plan(1, new)).unwrap();
+        assert!(said.contains("three control-plane nodes"), "{said}");
+        assert_eq!(refused(plan(3, old), plan(3, new)), None);
+        assert_eq!(refused(plan(1, old), plan(1, old)), None);
+        let in_place = |count, version| Plan {
+            upgrade: UpgradeStrategy::InPlace,
+            ..plan(count, version)
+        };
+        assert_eq!(refused(plan(1, old), in_place(1, new)), None);
+        assert!(refused(plan(1, new), in_place(1, old)).is_some());
+        let mut adopted = in_place(1, old);
+        adopted
+            .nodes
+            .iter_mut()
+            .for_each(|node| node.adopted = true);
+        assert_eq!(refused(plan(1, new), adopted), None);
+        // Of two members etcd misses either.
+        let said = refused(plan(2, old), in_place(2, new)).unwrap();
+        assert!(said.contains("etcd has two members"), "{said}");
+        assert_eq!(refused(plan(2, old), plan(2, new)), None);
+        assert_eq!(refused(plan(2, new), in_place(2, old)), None);
+        assert_eq!(refused(plan(2, new), in_place(2, new)), None);
+        assert_eq!(refused(plan(2, old), in_place(3, new)), None);
+        let mut apart = in_place(2, new);
+        for node in &mut apart.nodes {
+            node.external_etcd = true;
+        }
+        assert_eq!(refused(plan(2, old), apart), None);
+    }
+}

@@ -1,0 +1,294 @@
+//! What keeps a cluster from another version of Kubernetes. That is asked before anything begins: half-way there may be no way back.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use futures::future::{join_all, try_join_all};
+
+use crate::clients::kubernetes::{Kubernetes, NodeStatus, RemovedApi};
+use crate::config::KubernetesVersion;
+use crate::infra::site::Site;
+use crate::plan::{NodePlan, Plan};
+use crate::reconcile::actions::control_plane::ASK;
+use crate::reconcile::actions::{addons, etcd_patch};
+use crate::reconcile::lookup::{api_server, session};
+use crate::reconcile::observe::look_at_etcd;
+use crate::reconcile::{ReconcileError, Refusal, wait};
+use crate::store::image;
+
+/// What keeps the cluster of a site from the later version that is wanted. With `removed_apis` clients may go on to use what that does not
+/// serve.
+pub(in crate::reconcile) async fn obstacles(
+    now: &Site,
+    wanted: &Plan,
+    removed_apis: bool,
+) -> Result<Vec<Refusal>, ReconcileError> {
+    let servers = now.plan.control_plane().map(|node| api_server(now, node));
+    let servers = try_join_all(servers).await?;
+    if let Some(kubernetes) = servers.first() {
+        for image in addons::foreign(wanted, &kubernetes.founded().await?.addons) {
+            now.events.warn(format!(
+                "{image} stays as it is, since somebody has chosen it: see to it that it works with Kubernetes {}",
+                wanted.kubernetes
+            ));
+        }
+    }
+    let seen = seen_by(&servers, wanted, removed_apis).await?;
+    Ok([seen, copies(now, wanted).await?].concat())
+}
+
+/// The same, either way, as far as anybody answers now: what does not is mended before the version changes, and then everybody is asked.
+pub(in crate::reconcile) async fn obstacles_now(
+    site: &Site,
+    now: &Plan,
+    wanted: &Plan,
+    removed_apis: bool,
+) -> Vec<Refusal> {
+    if wanted.kubernetes == now.kubernetes {
+        return Vec::new();
+    }
+    let back = wanted.kubernetes < now.kubernetes;
+    let later = wanted
+        .adopted()
+        .map(|node| is_later(site, node, wanted, back));
+    let later: Vec<_> = join_all(later).await.into_iter().flatten().collect();
+    if !later.is_empty() {
+        return later;
+    }
+    if back {
+        return etcd_is_later(site, wanted).await.into_iter().collect();
+    }
+    let servers = now.control_plane().map(async |node| {
+        let server = api_server(site, node).await.ok()?;
+        server.ready().await.then_some(server)
+    });
+    let servers: Vec<_> = join_all(servers).await.into_iter().flatten().collect();
+    let seen = seen_by(&servers, wanted, removed_apis).await;
+    let etcd = etcd_patch::refusals(site, now, wanted).await;
+    let all = [seen, copies(site, wanted).await, Ok(etcd)];
+    all.into_iter()
+        .flat_map(Result::unwrap_or_default)
+        .collect()
+}
+
+/// Prints the files that have one of kubeadm's static pods once more. kubelet reads every one whose name does not begin with a dot.
+const COPIES: &str = r#"
+for pod in etcd kube-apiserver kube-controller-manager kube-scheduler; do
+    grep -lsx "  name: $pod" /etc/kubernetes/manifests/* | grep -v "/$pod\.yaml$" || true
+done
+"#;
+
+/// Why somebody's control-plane nodes might go on with the version that they have, or with flags of long ago.
+async fn copies(site: &Site, wanted: &Plan) -> Result<Vec<Refusal>, ReconcileError> {
+    let mut refusals = Vec::new();
+    for node in wanted.control_plane().filter(|node| node.adopted) {
+        let found = session(site, &node.name)?.script(COPIES).deadline(ASK);
+        refusals.extend(found.run().await?.lines().map(|file| Refusal {
+            node: Some(node.name.clone()),
+            seen: format!("{file} is a copy of a static pod, which kubelet may run in the place of the upgraded one"),
+            mend: "move it out of that directory; the pod starts again if it ran by the copy".to_owned(),
+        }));
+    }
+    Ok(refusals)
+}
+
+/// Prints the versions of a node's kubelet and static pods; nothing while an upgrade goes on there.
+const VERSIONS: &str = r"
+if systemctl is-active --quiet regent-kubeadm; then exit; fi
+kubelet --version
+sed -n 's/^[ -]*image: .*kube-[a-z-]*:\(v[0-9.]*\).*/\1/p' /etc/kubernetes/manifests/kube-*.yaml 2>/dev/null || true
+";
+
+/// Why a node that somebody else has set up cannot come to the wanted version: the way `back` is by new nodes. For that way each has to say that it
+/// need not go it.
+async fn is_later(site: &Site, node: &NodePlan, wanted: &Plan, back: bool) -> Option<Refusal> {
+    let name = &node.name;
+    let said = site.node(name)?.script(VERSIONS).deadline(ASK).run().await;
+    let said = said.unwrap_or_default();
+    let versions = said.split_whitespace().filter_map(KubernetesVersion::any);
+    let (has, mend) = match versions.max() {
+        Some(own) if own > wanted.kubernetes => (
+            format!("it has Kubernetes {own} by now"),
+            format!("have the file name {own} or a later version"),
+        ),
+        None if back => (
+            "it does not say which Kubernetes it has by now".to_owned(),
+            "again when it answers, and no upgrade goes on there".to_owned(),
+        ),
+        _ => return None,
+    };
+    Some(Refusal {
+        node: Some(name.clone()),
+        seen: format!(
+            "{has}, kubeadm knows no way back, and regent makes only nodes of its own anew"
+        ),
+        mend: format!(
+            "nothing was changed; {mend}; or take `{name}` out of `adopted`, and it leaves the cluster"
+        ),
+    })
+}
+
+/// What these API servers know of it.
+async fn seen_by(
+    servers: &[Kubernetes],
+    wanted: &Plan,
+    removed_apis: bool,
+) -> Result<Vec<Refusal>, ReconcileError> {
+    let Some(kubernetes) = servers.first() else {
+        return Ok(Vec::new());
+    };
+    let mut refusals = Vec::new();
+    if !removed_apis {
+        // Each knows only who asked it, and only until it starts again.
+        let minor = wanted.kubernetes.minor;
+        let removed = servers.iter().map(|server| server.removed_apis(minor));
+        let removed = try_join_all(removed).await?;
+        for api in removed.into_iter().flatten().collect::<BTreeSet<_>>() {
+            let written = kubernetes.written_through(&api).await?;
+            refusals.push(in_use(&api, &written));
+        }
+    }
+    refusals.extend(too_old(&kubernetes.nodes().await?, wanted.kubernetes));
+    Ok(refusals)
+}
+
+/// So many minor versions may a kubelet be behind its API server (<https://kubernetes.io/releases/version-skew-policy/>).
+const BEHIND: u16 = 3;
+
+/// The nodes whose kubelets the next API servers are too new for. They are none of the file's, which all have the cluster's version.
+fn too_old(nodes: &[NodeStatus], wanted: KubernetesVersion) -> Vec<Refusal> {
+    let oldest = wanted.minor.saturating_sub(BEHIND);
+    let refused = nodes.iter().filter(|node| {
+        let kubelet = KubernetesVersion::any(&node.kubelet);
+        kubelet.is_some_and(|kubelet| kubelet.minor < oldest)
+    });
+    let refused = refused.map(|NodeStatus { name, kubelet, .. }| Refusal {
+        node: None,
+        seen: format!(
+            "the kubelet of {name} is {kubelet}, and Kubernetes {wanted} works with none before 1.{oldest}"
+        ),
+        mend: format!(
+            "upgrade that node, which the file does not have; or `regent kubectl delete node {name}` if it is gone"
+        ),
+    });
+    refused.collect()
+}
+
+/// How many objects a refusal names.
+const NAMED: usize = 5;
+
+fn in_use(api: &RemovedApi, written: &[String]) -> Refusal {
+    let mut seen = format!(
+        "clients use {api}, which Kubernetes 1.{} does not serve",
+        api.removed
+    );
+    if !written.is_empty() {
+        let named = &written[..written.len().min(NAMED)];
+        seen += &format!("; written through it: {}", named.join(", "));
+    }
+    if let Some(others @ 1..) = written.len().checked_sub(NAMED) {
+        seen += &format!(" and {others} more");
+    }
+    Refusal {
+        node: None,
+        seen,
+        mend: "have them use a later version of that API; API servers remember who asked until they start again, so then `regent up --accept-removed-apis`"
+            .to_owned(),
+    }
+}
+
+/// Members that have just started answer within this.
+const ANSWERED: Duration = Duration::from_secs(20);
+
+/// Why the way back is closed, where it is: once every member of etcd is of a later minor version the cluster is, and no earlier one starts
+/// beside them (`isCompatibleWithCluster` in its `server/etcdserver/cluster_util.go`).
+async fn etcd_is_later(site: &Site, wanted: &Plan) -> Option<Refusal> {
+    let images = image::references(wanted.kubernetes).unwrap_or_default();
+    let etcd = images.iter().find(|image| image.contains("/etcd:"))?;
+    if wanted.existing_etcd.is_some() {
+        return None;
+    }
+    let answered = wait::until(ANSWERED, Duration::from_secs(1), async || {
+        let seen = look_at_etcd(site, &[]).await;
+        match seen.statuses.is_empty() {
+            true => Err("no member answers".to_owned()),
+            false => Ok(seen),
+        }
+    });
+    // Where none does, as where a single one did not start, nobody has gone on.
+    let seen = answered.await.ok()?;
+    // The cluster's version rises only once every member has said its own.
+    if !seen.silent().is_empty() {
+        return None;
+    }
+    let members = seen.statuses.values().map(|status| &*status.version);
+    let (major, minor) =
+        earliest(members).filter(|members| Some(members) > minor(etcd).as_ref())?;
+    Some(Refusal {
+        node: None,
+        seen: format!(
+            "every member of etcd is of {major}.{minor} by now, and no earlier one, as Kubernetes {} has, starts beside them",
+            wanted.kubernetes
+        ),
+        mend: "nothing was changed: the way goes on; mend what keeps `regent up` from its end"
+            .to_owned(),
+    })
+}
+
+/// The major and minor version of etcd, as it says itself (`3.6.8`) or as its image has it (`registry.k8s.io/etcd:3.6.8-0`).
+fn minor(version: &str) -> Option<(u16, u16)> {
+    let mut numbers = version.rsplit(':').next()?.split('.');
+    Some((numbers.next()?.parse().ok()?, numbers.next()?.parse().ok()?))
+}
+
+fn earliest<'v>(versions: impl Iterator<Item = &'v str>) -> Option<(u16, u16)> {
+    versions.filter_map(minor).min()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn who_writes_through_an_api_that_ends_is_named() {
+        let api = RemovedApi {
+            group: "networking.k8s.io".into(),
+            version: "v1beta1".into(),
+            resource: "servicecidrs".into(),
+            removed: 37,
+        };
+        let written = |count: usize| -> Vec<_> { (0..count).map(|i| format!("c{i}")).collect() };
+        let said = |count| in_use(&api, &written(count)).seen;
+        let used = "clients use servicecidrs of networking.k8s.io/v1beta1, which Kubernetes 1.37 does not serve";
+        assert_eq!(said(0), used);
+        assert_eq!(said(2), format!("{used}; written through it: c0, c1"));
+        assert!(said(5).ends_with("c3, c4"));
+        assert!(said(7).ends_with("c4 and 2 more"));
+    }
+
+    #[test]
+    fn a_kubelet_may_be_three_minor_versions_behind() {
+        let node = |name: &str, kubelet: &str| NodeStatus {
+            name: name.to_owned(),
+            kubelet: kubelet.to_owned(),
+            ..NodeStatus::default()
+        };
+        let nodes = [
+            node("m1", "v1.36.3"),
+            node("older", "v1.34.0"),
+            node("oldest", "v1.33.9"),
+            node("new", ""),
+        ];
+        let wanted = |text| KubernetesVersion::any(text).unwrap();
+        assert_eq!(too_old(&nodes, wanted("1.36.3")), []);
+        let told = too_old(&nodes, wanted("1.37.2"));
+        let told: Vec<_> = told.iter().map(ToString::to_string).collect();
+        assert_eq!(
+            told,
+            [
+                "the kubelet of oldest is v1.33.9, and Kubernetes 1.37.2 works with none before 1.34; upgrade that node, which the file does not \
+                 have; or `regent kubectl delete node oldest` if it is gone"
+            ]
+        );
+    }
+}

@@ -1,0 +1,435 @@
+//! What a world will be like once an action has done what it says: the preview of `regent plan` (from the world before the first
+//! `up`) and of `up --dry-run` (from the real one).
+
+use super::endpoint::certified;
+use super::{Action, before_up, next};
+use crate::clients::etcd::{self, Member, MemberStatus};
+use crate::clients::kubernetes::{KubeadmSettings, Leaving, Named, NodeStatus, server};
+use crate::infra::provider::DomainState;
+use crate::name::NodeName;
+use crate::plan::{NodePlan, NodeRole, Plan};
+use crate::reconcile::actions::addons;
+use crate::reconcile::observe::state::kubeadm::{KEYS, whole};
+use crate::reconcile::observe::state::{
+    Api, ApiObservation, Inside, Kubeconfig, NodeObservation, ObservedState, Stage,
+};
+use crate::reconcile::{Check, control_loop, fingerprint};
+
+/// What `up` would do from here, round by round, if every action does what it says. Refusals are left to
+/// [`next`](super::next).
+pub(in crate::reconcile) fn preview(
+    wanted: &Plan,
+    recorded: Option<&Plan>,
+    world: &ObservedState,
+) -> Vec<Vec<Action>> {
+    foresee(wanted, recorded, &mut world.clone())
+}
+
+/// The same, and `world` becomes what it will be.
+pub(in crate::reconcile) fn foresee(
+    wanted: &Plan,
+    recorded: Option<&Plan>,
+    world: &mut ObservedState,
+) -> Vec<Vec<Action>> {
+    let mut rounds = Vec::new();
+    for _ in 0..control_loop::rounds(wanted, recorded) {
+        let actions = next(wanted, recorded, world).actions;
+        if actions.is_empty() {
+            break;
+        }
+        for action in &actions {
+            world.expect(wanted, action);
+        }
+        rounds.push(actions);
+    }
+    rounds
+}
+
+/// Every step from nothing, or what somebody else has made, to the cluster, in an order in which they can be done one by one; `up`
+/// overlaps those that do not need each other. None where it would only look.
+pub fn steps(wanted: &Plan) -> Vec<Action> {
+    let steps = preview(wanted, None, &before_up(wanted)).concat();
+    let looks = |step: &Action| matches!(step, Action::Kubeconfig(_) | Action::Settle);
+    match steps.iter().all(looks) {
+        true => Vec::new(),
+        false => steps,
+    }
+}
+
+/// The world after `up` has brought the plan about.
+#[cfg(test)]
+pub(in crate::reconcile) fn after_up(wanted: &Plan) -> ObservedState {
+    let mut world = before_up(wanted);
+    for action in preview(wanted, None, &world).concat() {
+        world.expect(wanted, &action);
+    }
+    world
+}
+
+/// The CA of a world that has none yet.
+const CA: &str = "the cluster's CA";
+
+impl ObservedState {
+    /// Makes this the world in which an action has done what it says.
+    pub(super) fn expect(&mut self, wanted: &Plan, action: &Action) {
+        self.run.after(action);
+        match action {
+            Action::Start(node) => self.started(wanted, node),
+            Action::Configure(node) => {
+                self.guest_mut(node).configure(wanted.node(node));
+            }
+            Action::Load(node) => {
+                let guest = self.guest_mut(node);
+                for archive in &wanted.images {
+                    guest.archives.insert(archive.sha256.clone());
+                    guest.images.extend(archive.names.iter().cloned());
+                }
+            }
+            Action::Await(node) | Action::Restore(node) => self.made_whole(wanted, node),
+            Action::Revive(node) => {
+                self.etcd.members = Some(Vec::new());
+                self.etcd.statuses.clear();
+                if let Some(planned) = wanted.node(node) {
+                    self.votes(planned);
+                }
+                self.etcd.quorum = true;
+            }
+            Action::Recover(node) => {
+                let ca = self.ca(wanted);
+                let guest = self.guest_mut(node);
+                guest.ca = Some(ca);
+                guest.kubeadm.data = true;
+                guest.kubeadm.files.extend(KEYS.map(str::to_owned));
+            }
+            Action::Renew(node) => {
+                let guest = self.guest_mut(node);
+                guest.certificates.clear();
+                guest.etcd_client = wanted.etcd_client().cloned();
+            }
+            Action::AwaitEtcd(_) => self.members_answer(wanted),
+            Action::AwaitApi => self.api_shows(wanted),
+            Action::Forget { peer, .. } => {
+                self.etcd
+                    .members
+                    .get_or_insert_default()
+                    .retain(|member| member.peer != *peer);
+            }
+            Action::Reset(node) => {
+                // Where nobody has founded a cluster its CA is spared.
+                let spared = self.etcd.members.is_none();
+                let guest = self.guest_mut(node);
+                (guest.kubeadm, guest.kubelet) = Default::default();
+                guest.certificates.clear();
+                (guest.kubeconfigs, guest.sans) = Default::default();
+                guest.ca = guest.ca.take().filter(|_| spared);
+                self.etcd.statuses.remove(node);
+            }
+            Action::DeleteNode(node) => self
+                .api_mut()
+                .nodes
+                .retain(|known| known.name != node.as_str()),
+            Action::Remove(node) | Action::SetAside(node) => {
+                self.domains.remove(node);
+                self.nodes.remove(node);
+            }
+            Action::Drain(node) => self.leaves(node, Some(Leaving::Drained)),
+            Action::Stay(node) => self.leaves(node, None),
+            Action::Connectivity => {}
+            Action::Trust => self.trust_next(),
+            Action::Authority(node) => self.guest_mut(node).ca = Some(CA.to_owned()),
+            Action::Balance(node) => {
+                let ca = self.ca(wanted);
+                let held = self.endpoint_holders().next().is_some();
+                let guest = self.guest_mut(node);
+                guest.balancing = Some(ca);
+                guest.endpoint |= !held;
+            }
+            Action::Init(node) => {
+                self.joined(wanted, node);
+                self.etcd.quorum = true;
+                let api = self.api_mut();
+                api.unfounded.clear();
+                api.endpoint = Named::of(wanted);
+                self.trusts(self.ca(wanted));
+            }
+            Action::Save(node) => drop(self.saved.insert(node.clone())),
+            Action::Certify(node) => {
+                self.guest_mut(node).sans = Some(certified(wanted));
+            }
+            Action::Repoint(node) => {
+                let servers = self.guest_mut(node).kubeconfigs.values_mut();
+                servers.for_each(|named| *named = server(wanted));
+            }
+            Action::Endpoint => self.api_mut().endpoint = Named::of(wanted),
+            Action::Configuration => self.api_mut().told = KubeadmSettings::of(wanted).ok(),
+            Action::Upgrade(node) => {
+                let mut nodes = self.api_mut().nodes.iter_mut();
+                if let Some(known) = nodes.find(|known| known.name == node.as_str()) {
+                    known.kubelet = wanted.kubernetes.tag();
+                    known.leaving = Some(Leaving::Draining);
+                }
+            }
+            Action::Addons => {
+                let addons = &mut self.api_mut().addons;
+                addons.extend(addons::outdated(wanted, addons));
+            }
+            Action::Kubeconfig(_) => {
+                let ca = self.ca(wanted);
+                // What was seen until now is another cluster's.
+                if self.trusted.as_ref().is_some_and(|trusted| *trusted != ca) {
+                    self.api = Api::Silent("it was another cluster's".to_owned());
+                }
+                self.trusts(ca);
+                self.api_shows(wanted);
+            }
+            Action::FoundEtcd(node) | Action::JoinEtcd(node) => {
+                self.made_whole(wanted, node);
+                if let Some(planned) = wanted.node(node) {
+                    self.votes(planned);
+                }
+                self.etcd.quorum = true;
+            }
+            Action::JoinControlPlane(node) | Action::JoinWorker(node) => self.joined(wanted, node),
+            Action::Kubelet(node) => {
+                let guest = self.guest_mut(node);
+                (guest.kubelet, guest.pinned) = (true, false);
+            }
+            Action::Register(node) | Action::Mark(node) => {
+                self.known(wanted, node, matches!(action, Action::Mark(_)));
+            }
+            Action::Label(node) => {
+                let planned = wanted.node(node);
+                let mut nodes = self.api_mut().nodes.iter_mut();
+                let known = nodes.find(|known| known.name == node.as_str());
+                if let Some((known, planned)) = known.zip(planned) {
+                    known.bear(planned);
+                }
+            }
+            Action::Settle => {
+                self.checks = vec![Check {
+                    name: "all",
+                    missing: None,
+                }];
+            }
+            Action::Manifests => {
+                self.api_mut().manifests = Some(fingerprint::of_manifests(&wanted.manifests));
+            }
+        }
+    }
+
+    fn guest_mut(&mut self, node: &NodeName) -> &mut NodeObservation {
+        let inside = self
+            .nodes
+            .entry(node.clone())
+            .or_insert_with(|| Inside::Answers(Box::default()));
+        if matches!(inside, Inside::Silent(_)) {
+            *inside = Inside::Answers(Box::default());
+        }
+        match inside {
+            Inside::Answers(guest) => guest,
+            Inside::Silent(_) => unreachable!("replaced above"),
+        }
+    }
+
+    fn api_mut(&mut self) -> &mut ApiObservation {
+        if matches!(self.api, Api::Silent(_)) {
+            self.api = Api::Answers(Box::default());
+        }
+        match &mut self.api {
+            Api::Answers(seen) => seen,
+            Api::Silent(_) => unreachable!("replaced above"),
+        }
+    }
+
+    fn leaves(&mut self, node: &NodeName, leaving: Option<Leaving>) {
+        let mut nodes = self.api_mut().nodes.iter_mut();
+        if let Some(known) = nodes.find(|known| known.name == node.as_str()) {
+            known.leaving = leaving;
+        }
+    }
+
+    fn api_answers(&mut self) {
+        self.api_mut().ready = true;
+    }
+
+    /// What an API that was silent shows: whoever has joined, and what was applied.
+    fn api_shows(&mut self, wanted: &Plan) {
+        if self.api.seen().is_some() {
+            return;
+        }
+        let joined = wanted.nodes.iter();
+        let joined = joined.filter(|node| node.joins() && self.stage(node) == Some(Stage::Whole));
+        let joined: Vec<_> = joined.collect();
+        for node in joined {
+            self.known(wanted, &node.name, node.role == NodeRole::ControlPlane);
+        }
+        let api = self.api_mut();
+        api.manifests = Some(fingerprint::of_manifests(&wanted.manifests));
+        api.endpoint = Named::of(wanted);
+        self.api_answers();
+    }
+
+    /// The cluster's CA: as the lab knows it where anybody has that.
+    fn ca(&self, wanted: &Plan) -> String {
+        let all = || wanted.control_plane().chain(wanted.nodes.iter());
+        let mut own = all().filter_map(|node| self.guest(&node.name)?.ca.as_ref());
+        let trusted = own.find(|ca| self.trusted.as_ref() == Some(*ca));
+        let first = || all().find_map(|node| self.guest(&node.name)?.ca.as_ref());
+        let ca = trusted.or_else(first).cloned();
+        ca.unwrap_or_else(|| CA.to_owned())
+    }
+
+    /// The lab has a kubeconfig of the cluster with that CA.
+    fn trusts(&mut self, ca: String) {
+        self.trusted = Some(ca.clone());
+        self.kubeconfig = Kubeconfig::Usable { ca };
+    }
+
+    /// Everybody trusts the CA that came in the place of another one.
+    fn trust_next(&mut self) {
+        let mut nodes = self.nodes.values();
+        let next = nodes.find_map(|inside| match inside {
+            Inside::Answers(guest) if guest.rotating => guest.ca.clone(),
+            _ => None,
+        });
+        let Some(next) = next else {
+            return;
+        };
+        for inside in self.nodes.values_mut() {
+            if let Inside::Answers(guest) = inside {
+                let known = guest.ca.iter_mut().chain(&mut guest.balancing);
+                known.for_each(|ca| ca.clone_from(&next));
+            }
+        }
+        self.trusts(next);
+    }
+
+    /// What is on the disk of a node that is off cannot be seen: one that was made before is taken to be what the cluster
+    /// counts on, one that was not, or is given up, is blank.
+    fn started(&mut self, wanted: &Plan, node: &NodeName) {
+        let made = self.domain(node) != DomainState::Undefined && !self.run.lost.contains(node);
+        self.domains.insert(node.clone(), DomainState::Running);
+        self.guest_mut(node);
+        if made && matches!(self.kubeconfig, Kubeconfig::Usable { .. }) {
+            self.guest_mut(node).configure(wanted.node(node));
+            self.expect(wanted, &Action::Load(node.clone()));
+            self.made_whole(wanted, node);
+        }
+    }
+
+    fn made_whole(&mut self, wanted: &Plan, node: &NodeName) {
+        let Some(planned) = wanted.node(node) else {
+            return;
+        };
+        let kubeconfig = match planned.role {
+            NodeRole::LoadBalancer | NodeRole::Etcd => None,
+            NodeRole::ControlPlane => Some("admin.conf"),
+            NodeRole::Worker => Some("kubelet.conf"),
+        };
+        let ca = self.ca(wanted);
+        let guest = self.guest_mut(node);
+        if planned.role != NodeRole::Etcd {
+            guest.ca.get_or_insert(ca);
+        }
+        (guest.kubeadm.busy, guest.kubeadm.emptied) = (false, false);
+        guest.kubeadm.founds = false;
+        let files = whole(planned).into_iter();
+        guest.kubeadm.files = files.map(str::to_owned).collect();
+        guest.kubeadm.data = planned.has_member();
+        guest.etcd_client = wanted.etcd_client().cloned();
+        guest.kubelet = planned.role != NodeRole::LoadBalancer;
+        let kubeconfig = kubeconfig.map(|file| (file.to_owned(), server(wanted)));
+        guest.kubeconfigs = kubeconfig.into_iter().collect();
+        if planned.role == NodeRole::ControlPlane {
+            guest.sans = Some(certified(wanted));
+        }
+    }
+
+    fn joined(&mut self, wanted: &Plan, node: &NodeName) {
+        self.made_whole(wanted, node);
+        if let Some(planned) = wanted.node(node) {
+            let control_plane = planned.role == NodeRole::ControlPlane;
+            if planned.has_member() {
+                self.votes(planned);
+            }
+            self.known(wanted, node, control_plane);
+        }
+        self.api_answers();
+    }
+
+    fn known(&mut self, wanted: &Plan, node: &NodeName, control_plane: bool) {
+        let api = self.api_mut();
+        api.nodes.retain(|known| known.name != node.as_str());
+        let planned = wanted.node(node);
+        let mut known = NodeStatus {
+            name: node.to_string(),
+            ready: true,
+            control_plane,
+            address: planned.map(|planned| planned.address.to_string()),
+            kubelet: wanted.kubernetes.tag(),
+            pod_cidr: planned.and_then(|planned| Some(planned.pod_subnet?.to_string())),
+            ..NodeStatus::default()
+        };
+        if let Some(planned) = planned {
+            known.bear(planned);
+            known.labels = planned.kubelet_labels();
+        }
+        api.nodes.push(known);
+    }
+
+    /// The member on a node is there, votes and answers.
+    fn votes(&mut self, node: &NodePlan) {
+        let peer = etcd::peer_url(node.address);
+        let id = u64::from(node.address.to_bits());
+        let cluster = self.etcd.cluster;
+        let members = self.etcd.members.get_or_insert_default();
+        members.retain(|member| member.peer != peer);
+        members.push(Member {
+            id,
+            name: node.name.to_string(),
+            peer,
+            learner: false,
+        });
+        let leader = members.first().map_or(0, |member| member.id);
+        let status = MemberStatus {
+            id,
+            cluster,
+            leader,
+            term: 2,
+            revision: 1,
+            raft_index: 1,
+            learner: false,
+            version: String::new(),
+            errors: Vec::new(),
+            size: 0,
+        };
+        self.etcd.statuses.insert(node.name.clone(), status);
+    }
+
+    /// Whoever has data answers in the end, but for those who are given up.
+    fn members_answer(&mut self, wanted: &Plan) {
+        let data: Vec<_> = wanted
+            .etcd_nodes()
+            .filter(|node| {
+                let data = |guest: &NodeObservation| guest.kubeadm.data;
+                !self.run.gives_up(&node.name) && self.guest(&node.name).is_some_and(data)
+            })
+            .collect();
+        // Whoever starts says nothing before it has a quorum; that of a backup is one by itself.
+        let alone = data.len() <= wanted.etcd_nodes().count() / 2;
+        let gives_up = !self.run.lost.is_empty() && !self.run.backup;
+        if self.etcd.members.is_none() && gives_up && alone {
+            return;
+        }
+        for node in data {
+            let listed = self.etcd.members.is_some() && self.etcd.member(node).is_none();
+            if !listed {
+                self.votes(node);
+            }
+        }
+        let voters = self.etcd.voters();
+        let answering = voters.clone().filter(|member| self.etcd.answers(member));
+        let enough = answering.count() > voters.count() / 2;
+        self.etcd.quorum = enough || self.run.lost.is_empty();
+    }
+}

@@ -1,0 +1,255 @@
+//! What each action does to the model, whole or up to where something dies.
+
+use std::fmt::Write as _;
+
+use super::kubeadm::{Stage, member};
+use super::model::{Data, Machine, Model, State, dead, failed};
+use crate::clients::etcd;
+use crate::clients::kubernetes::Named;
+use crate::name::NodeName;
+use crate::plan::NodeRole;
+use crate::plan::render::kubeadm::sans;
+use crate::reconcile::observe::state::kubeadm::KEYS;
+use crate::reconcile::{Action, ReconcileError, fingerprint};
+
+/// The CA of a backup whose cluster nobody here remembers.
+const OF_BACKUP: u64 = u64::MAX;
+
+impl Model {
+    /// Carries out an action up to where something dies.
+    pub(super) fn carry_out(&self, action: &Action) -> Result<(), ReconcileError> {
+        let (kill, before) = {
+            let mut state = self.state.borrow_mut();
+            if state.dead {
+                return Err(dead());
+            }
+            let number = state.acted;
+            state.acted += 1;
+            let kill = state.kills.iter().position(|kill| kill.action == number);
+            let kill = kill.map(|at| state.kills.swap_remove(at));
+            let _ = writeln!(state.trace, "{number}. {action} {kill:?}");
+            (kill, state.clone())
+        };
+        self.check(action, &before);
+        let stages = self.stages(action);
+        let told = match kill {
+            Some(kill) if kill.stage < stages.len().max(1) => {
+                let (done, left) = stages.split_at(kill.stage.min(stages.len()));
+                let told = self.go(action, done);
+                self.die(action, left, kill.node);
+                told
+            }
+            kill => {
+                let told = self.go(action, &stages).and_then(|()| self.whole(action));
+                if kill.is_some() {
+                    self.state.borrow_mut().dead = true;
+                }
+                told
+            }
+        };
+        let after = self.state.borrow();
+        let (had, has) = (self.quorum(&before), self.quorum(&after));
+        let killed_node = kill.is_some_and(|kill| kill.node);
+        assert!(
+            !had || has || killed_node,
+            "{action} cost etcd its quorum\n{}",
+            after.trace
+        );
+        if !killed_node {
+            self.nobody_is_lost(action, &before, &after);
+        }
+        told
+    }
+
+    fn go(&self, action: &Action, stages: &[Stage]) -> Result<(), ReconcileError> {
+        for stage in stages {
+            self.stage(action.node().unwrap(), *stage)?;
+        }
+        Ok(())
+    }
+
+    /// regent dies; kubeadm goes on, unless its node dies too.
+    fn die(&self, action: &Action, left: &[Stage], node: bool) {
+        let mut state = self.state.borrow_mut();
+        state.dead = true;
+        let Some(machine) = action.node().and_then(|node| state.machines.get_mut(node)) else {
+            return;
+        };
+        if node {
+            (machine.runs, machine.balancing) = (false, None);
+        } else if left.contains(&Stage::Listed) && matches!(action, Action::JoinEtcd(_)) {
+            // regent itself has etcd list the member, and only then begins kubeadm.
+        } else if matches!(
+            action,
+            Action::Init(_)
+                | Action::FoundEtcd(_)
+                | Action::JoinEtcd(_)
+                | Action::JoinControlPlane(_)
+                | Action::JoinWorker(_)
+                | Action::Restore(_)
+        ) {
+            let regents = match action {
+                Action::JoinEtcd(_) => Stage::Promote,
+                _ => Stage::Kubeconfig,
+            };
+            let kubeadms = left.iter().filter(|stage| **stage != regents);
+            machine.busy = kubeadms.copied().collect();
+        }
+    }
+
+    /// Actions that are done or not.
+    fn whole(&self, action: &Action) -> Result<(), ReconcileError> {
+        if let Action::Await(node) = action {
+            let left = std::mem::take(&mut self.machine(node).busy);
+            // A kubeadm that fails has failed; the next look sees what is there.
+            let _ = self.go(action, &left);
+            return Ok(());
+        }
+        let lives = self.api_lives(&self.state.borrow());
+        let mut guard = self.state.borrow_mut();
+        let state = &mut *guard;
+        let ca = self.authority(state);
+        match action {
+            Action::Start(node) => {
+                let machine = state.machines.entry(node.clone()).or_default();
+                if machine.mute {
+                    return Err(failed(node, "runs and does not answer"));
+                }
+                (machine.runs, machine.defined) = (true, true);
+                let alone = self
+                    .known(node)
+                    .is_some_and(|node| node.role == NodeRole::Etcd);
+                machine.kubelet = alone || machine.files.contains("kubelet.conf");
+                machine.busy.clear();
+            }
+            Action::Configure(node) => {
+                let mark = fingerprint::of_node(self.planned(node));
+                state.machines.get_mut(node).unwrap().configured = Some(mark);
+            }
+            Action::Load(node) => state.machines.get_mut(node).unwrap().loaded = true,
+            Action::Renew(node) => {
+                let machine = state.machines.get_mut(node).unwrap();
+                (machine.ended, machine.ending) = (false, false);
+            }
+            Action::Forget { peer, .. } => state.members.retain(|member| member.peer != *peer),
+            Action::Reset(node) => {
+                let planned = self.planned(node);
+                let founded = match planned.external_etcd {
+                    true => self.others_have_keys(state, node),
+                    false => !state.members.is_empty(),
+                };
+                let machine = state.machines.get_mut(node).unwrap();
+                let spared = !founded && planned.role == NodeRole::ControlPlane;
+                machine
+                    .files
+                    .retain(|file| spared && file.starts_with("pki/ca."));
+                machine.ca = machine.ca.filter(|_| spared);
+                (machine.data, machine.kubelet, machine.foreign) = (None, false, false);
+                (machine.emptied, machine.ended, machine.ending) = (false, false, false);
+            }
+            Action::DeleteNode(node) if lives => {
+                state.nodes.remove(node.as_str());
+                state.drained.remove(node.as_str());
+            }
+            Action::Drain(node) if lives => {
+                state.drained.insert(node.to_string());
+            }
+            Action::Stay(node) if lives => {
+                state.drained.remove(node.as_str());
+            }
+            Action::Remove(node) | Action::SetAside(node) => {
+                state.machines.remove(node);
+            }
+            Action::Balance(node) => {
+                state.machines.get_mut(node).unwrap().balancing = ca;
+            }
+            Action::Revive(node) => {
+                let machine = self.founded(state, node);
+                machine.kubelet = true;
+            }
+            Action::Recover(node) => {
+                let known = state.kubeconfig.flatten().or(Some(OF_BACKUP));
+                let machine = self.founded(state, node);
+                machine.files.extend(KEYS.map(str::to_owned));
+                machine.ca = known;
+            }
+            Action::Kubeconfig(node) => {
+                let machine = &state.machines[node];
+                (state.kubeconfig, state.lab_server) = (Some(machine.ca), machine.server);
+            }
+            Action::Save(node) => drop(state.saved.insert(node.clone())),
+            Action::Certify(node) => {
+                let names = sans(&self.plan).into_iter().collect();
+                state.machines.get_mut(node).unwrap().sans = names;
+            }
+            Action::Repoint(node) => {
+                state.machines.get_mut(node).unwrap().server = Some(self.plan.network.endpoint);
+            }
+            Action::Endpoint if lives => state.named = Named::of(&self.plan),
+            Action::Kubelet(node) => state.machines.get_mut(node).unwrap().kubelet = true,
+            Action::Register(node) if lives => {
+                state.nodes.entry(node.to_string()).or_default();
+            }
+            Action::Mark(node) if lives => {
+                state.nodes.insert(node.to_string(), true);
+            }
+            Action::Manifests if lives => {
+                state.manifests = Some(fingerprint::of_manifests(&self.plan.manifests));
+            }
+            Action::AwaitApi if lives => {}
+            Action::Settle => {
+                drop(guard);
+                let missing = self.missing();
+                if !missing.is_empty() {
+                    return Err(ReconcileError::Unhealthy {
+                        after: std::time::Duration::ZERO,
+                        checks: missing,
+                    });
+                }
+            }
+            Action::AwaitEtcd(_)
+            | Action::Connectivity
+            | Action::Trust
+            | Action::Configuration
+            | Action::Label(_)
+            | Action::Upgrade(_)
+            | Action::Addons
+            | Action::Authority(_)
+            | Action::Init(_)
+            | Action::Restore(_)
+            | Action::FoundEtcd(_)
+            | Action::JoinEtcd(_)
+            | Action::JoinControlPlane(_)
+            | Action::JoinWorker(_)
+            | Action::Await(_) => {}
+            Action::DeleteNode(_)
+            | Action::Drain(_)
+            | Action::Stay(_)
+            | Action::Register(_)
+            | Action::Mark(_)
+            | Action::Endpoint
+            | Action::Manifests
+            | Action::AwaitApi => {
+                return Err(ReconcileError::Mismatch(
+                    "the API does not answer".to_owned(),
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    /// etcd is a new cluster of one member, on this node.
+    fn founded<'s>(&self, state: &'s mut State, node: &NodeName) -> &'s mut Machine {
+        state.drawn += 1;
+        let (drawn, peer) = (state.drawn, etcd::peer_url(self.planned(node).address));
+        state.cluster = drawn;
+        state.members = vec![member(drawn, node, &peer, false)];
+        let machine = state.machines.get_mut(node).unwrap();
+        machine.data = Some(Data {
+            cluster: drawn,
+            member: drawn,
+            anew: false,
+        });
+        machine
+    }
+}

@@ -1,0 +1,296 @@
+//! The preflight: everything that could stop an operation on a running cluster, checked before its first change.
+//!
+//! [`Scope`] lists the nodes that the operation deletes, drains and joins. Each submodule checks one concern for that
+//! scope and returns [`Finding`]s. A dry run reports them; a real run calls [`require`], which refuses to start.
+
+mod admission;
+mod data;
+mod drains;
+mod flag_files;
+mod node_addresses;
+mod scope;
+mod tools;
+
+pub(super) use admission::require_rejoin;
+pub(crate) use admission::{Rotation, require_for_rotation};
+pub(super) use data::guard_disk;
+pub(super) use scope::Operation;
+
+use std::time::{Duration, Instant};
+
+use futures::future::join_all;
+
+use crate::clients::kubernetes::{Kubernetes, KubernetesError, NodeStatus, patiently};
+use crate::event::{Event, chain};
+use crate::infra::provider::DomainState;
+use crate::infra::site::{Site, SkippableCheck};
+use crate::name::NodeName;
+use crate::plan::{NodePlan, Plan};
+use crate::reconcile::actions::setup;
+use crate::reconcile::{ReconcileError, Refusal};
+use scope::Scope;
+
+/// The wait for the API, and for pods that a webhook or a budget needs, after a node has started or was drained.
+const RECOVERY: Duration = Duration::from_secs(120);
+
+/// The wait for a load balancer to drop an API server that has just stopped.
+const API_RETRY: Duration = Duration::from_secs(2);
+
+const PAUSE: Duration = Duration::from_secs(1);
+
+/// A reason not to start an operation.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Finding {
+    refusal: Refusal,
+    concern: Concern,
+    /// How long to wait for it to clear by itself. None if only the user can clear it.
+    wait: Option<Duration>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Concern {
+    /// Data or a pod would be lost. No option skips this check.
+    Loss,
+    Skippable(SkippableCheck),
+}
+
+impl Finding {
+    fn new(concern: Concern, node: Option<&NodeName>, problem: String, fix: String) -> Self {
+        let refusal = Refusal {
+            node: node.cloned(),
+            seen: problem,
+            mend: fix,
+        };
+        Self {
+            refusal,
+            concern,
+            wait: None,
+        }
+    }
+
+    fn may_clear_within(self, wait: Duration) -> Self {
+        let wait = Some(wait);
+        Self { wait, ..self }
+    }
+}
+
+/// The result of one pass of all checks.
+#[derive(Debug, Default)]
+pub(super) struct Report {
+    findings: Vec<Finding>,
+    /// Consequences that the user should know of, and that stop nothing.
+    warnings: Vec<String>,
+    /// Why the checks that need the API did not run.
+    api_error: Option<String>,
+    /// Nodes that stay in the cluster and are powered off. The operation starts them first.
+    stopped: Vec<NodeName>,
+}
+
+impl Report {
+    /// Emits the warnings and returns the refusals.
+    pub(super) fn conclude(self, site: &Site) -> Vec<Refusal> {
+        let skipped = self.api_error.map(|error| {
+            format!("the preflight could not inspect the cluster, so each step checks for itself: {error}")
+        });
+        for warning in self.warnings.into_iter().chain(skipped) {
+            site.events.warn(warning);
+        }
+        self.findings.into_iter().map(|it| it.refusal).collect()
+    }
+
+    /// Fails with the `others` and all findings, if there are any.
+    fn into_result(
+        self,
+        site: &Site,
+        mut others: Vec<Refusal>,
+        usage: bool,
+    ) -> Result<(), ReconcileError> {
+        let loses = self.findings.iter().any(|it| it.concern == Concern::Loss);
+        others.extend(self.conclude(site));
+        match others {
+            none if none.is_empty() => Ok(()),
+            all if loses && usage => Err(ReconcileError::DataAtRisk(all)),
+            all => Err(ReconcileError::Refused(all)),
+        }
+    }
+
+    /// Whether some finding stays until the user acts.
+    fn is_final(&self) -> bool {
+        self.findings.iter().any(|it| it.wait.is_none())
+    }
+
+    /// Whether there is nothing to refuse and nothing left unchecked.
+    fn is_clear(&self) -> bool {
+        self.findings.is_empty() && self.api_error.is_none()
+    }
+
+    fn skip(&mut self, site: &Site) {
+        self.findings.retain(|finding| match finding.concern {
+            Concern::Loss => true,
+            Concern::Skippable(check) => !site.overrides.skip.contains(&check),
+        });
+    }
+}
+
+/// Runs every check once. Changes nothing.
+pub(super) async fn check(
+    site: &Site,
+    operation: &Operation<'_>,
+) -> Result<Report, ReconcileError> {
+    let record = site.lab.record();
+    let domains = site.provider.nodes().await?.into_iter().collect();
+    let mut report = Report::default();
+    let mut scope = Scope::of(operation, &record, &domains, &[]);
+    if scope.is_empty() && !operation.may_find_outdated_nodes(&record) {
+        return Ok(report);
+    }
+    let mut api = None;
+    if record.plan.is_some() {
+        report.stopped = scope.stopped(&domains);
+        let is_running = |node: &NodePlan| domains.get(&node.name) == Some(&DomainState::Running);
+        let is_off = !record.nodes().any(is_running);
+        match connect(site, is_off).await {
+            Ok((kubernetes, nodes)) => {
+                scope = Scope::of(operation, &record, &domains, &nodes);
+                api = Some(kubernetes);
+            }
+            // Without a node to delete or drain, this is a repair, and the API is what it repairs.
+            Err(_) if !scope.is_disruptive() => {}
+            Err(error) => report.api_error = Some(error),
+        }
+    }
+    let workloads = async {
+        match &api {
+            Some(kubernetes) => check_workloads(site, kubernetes, &scope).await,
+            None => Ok(Report::default()),
+        }
+    };
+    let (workloads, files, tools) = futures::join!(
+        workloads,
+        flag_files::check(site, api.as_ref(), &scope),
+        tools::check(site, &scope),
+    );
+    match workloads {
+        Ok(found) => (report.findings, report.warnings) = (found.findings, found.warnings),
+        Err(error) => report.api_error = Some(chain(&error)),
+    }
+    report
+        .findings
+        .extend(node_addresses::check(scope.wanted, &scope.created()));
+    report.findings.extend(files.into_iter().chain(tools));
+    report.skip(site);
+    Ok(report)
+}
+
+async fn connect(site: &Site, is_off: bool) -> Result<(Kubernetes, Vec<NodeStatus>), String> {
+    if is_off {
+        return Err("no node is running".to_owned());
+    }
+    let connected = async {
+        let kubernetes = Kubernetes::connect(&site.kubeconfig()).await?;
+        let nodes = patiently(API_RETRY, || kubernetes.nodes()).await?;
+        Ok((kubernetes, nodes))
+    };
+    connected
+        .await
+        .map_err(|error: KubernetesError| chain(&error))
+}
+
+/// The checks that depend on what runs in the cluster.
+async fn check_workloads(
+    site: &Site,
+    kubernetes: &Kubernetes,
+    scope: &Scope<'_>,
+) -> Result<Report, KubernetesError> {
+    let inventory = match scope.is_disruptive() {
+        true => patiently(API_RETRY, || kubernetes.inventory()).await?,
+        false => Default::default(),
+    };
+    let mut report = drains::check(&inventory, scope);
+    let (data, admission) = futures::join!(
+        data::check(site, &inventory, scope),
+        admission::check(site, kubernetes, &inventory, scope),
+    );
+    report.findings.extend(data);
+    match admission {
+        Ok(findings) => report.findings.extend(findings),
+        // What was found so far still stands.
+        Err(error) => report.warnings.push(format!(
+            "the preflight could not check admission control: {}",
+            chain(&error)
+        )),
+    }
+    Ok(report)
+}
+
+/// Refuses an operation that cannot finish or would lose data, naming the `others` reasons too.
+///
+/// A finding that may clear by itself gets its time. Stopped nodes are started for that, since a webhook or a replica
+/// may be on one of them, and the operation would start them anyway.
+pub(super) async fn require(
+    site: &Site,
+    operation: &Operation<'_>,
+    others: Vec<Refusal>,
+) -> Result<(), ReconcileError> {
+    let mut report = check(site, operation).await?;
+    let mut at_least = None;
+    if others.is_empty() && !report.is_final() && !report.is_clear() {
+        at_least = start(site, &report.stopped).await.then_some(RECOVERY);
+    }
+    let began = Instant::now();
+    let mut told = None;
+    while others.is_empty() && !report.is_final() && !report.is_clear() {
+        let waits = report.findings.iter().filter_map(|it| it.wait);
+        let limit = waits.min().max(at_least).unwrap_or_default();
+        if began.elapsed() >= limit {
+            break;
+        }
+        let first = report.findings.first().map(|it| it.refusal.seen.clone());
+        if let Some(what) = first.filter(|what| told.as_ref() != Some(what)) {
+            told = Some(what.clone());
+            let subject = "waiting".to_owned();
+            site.events.emit(Event::Observed { subject, what });
+        }
+        tokio::time::sleep(PAUSE).await;
+        report = check(site, operation).await?;
+    }
+    report.into_result(site, others, operation.loss_is_usage_error(site))
+}
+
+/// Starts stopped nodes, and returns whether any started. The operation itself reports those that do not.
+async fn start(site: &Site, stopped: &[NodeName]) -> bool {
+    let Some(image) = site.lab.record().image.filter(|_| !stopped.is_empty()) else {
+        return false;
+    };
+    if site.provider.ensure_network().await.is_err() {
+        return false;
+    }
+    let started = stopped.iter().map(|node| setup::start(site, &image, node));
+    join_all(started).await.iter().any(Result::is_ok)
+}
+
+/// Refuses at once what only the user can clear. `up` calls this before it builds an image or records its target.
+pub(super) async fn screen(
+    site: &Site,
+    operation: &Operation<'_>,
+    others: Vec<Refusal>,
+) -> Result<(), ReconcileError> {
+    let report = check(site, operation).await?;
+    // A webhook that is down while every node runs is not worth a build either.
+    let is_down = |it: &Finding| it.concern == Concern::Skippable(SkippableCheck::Admission);
+    if report.is_final() || !others.is_empty() {
+        report.into_result(site, others, operation.loss_is_usage_error(site))
+    } else if report.stopped.is_empty() && report.findings.iter().any(is_down) {
+        require(site, operation, others).await
+    } else {
+        Ok(())
+    }
+}
+
+/// Why a new cluster could not start with its flags. Needs neither a lab nor an image.
+pub(crate) fn check_new_cluster(plan: &Plan) -> Vec<Refusal> {
+    let created: Vec<_> = plan.nodes.iter().filter(|node| !node.adopted).collect();
+    let mut findings = node_addresses::check(plan, &created);
+    findings.extend(flag_files::check_new_cluster(plan));
+    findings.into_iter().map(|it| it.refusal).collect()
+}

@@ -1,0 +1,212 @@
+//! The data check: refuses to delete a node's disk while user data is on it, unless the user names that data.
+//!
+//! The API shows where data can be ([`Inventory::local_data`]), and the node shows where files really are. The
+//! preflight runs the check for every node of an operation, and [`guard_disk`] repeats it right before each deletion.
+
+use std::collections::BTreeSet;
+
+use futures::future::join_all;
+
+use super::scope::{Disk, Scope};
+use super::{Concern, Finding};
+use crate::clients::kubernetes::{
+    Confidence, DataKind, Inventory, Kubernetes, LocalData, patiently,
+};
+use crate::infra::node::quoted;
+use crate::infra::provider::DomainState;
+use crate::infra::site::Site;
+use crate::name::NodeName;
+use crate::reconcile::ReconcileError;
+use crate::reconcile::actions::control_plane::ASK;
+use crate::reconcile::actions::load_balancer::NOTICED;
+use crate::reconcile::observe::ObserveTimeouts;
+
+const HAS_FILES: &str = include_str!("../scripts/has-files.sh");
+
+/// How many pods and workloads a finding names for one path.
+const NAMED: usize = 5;
+
+pub(super) async fn check(site: &Site, inventory: &Inventory, scope: &Scope<'_>) -> Vec<Finding> {
+    let nodes = scope.leaving.iter();
+    // The volumes of an adopted node that is not Ready are stranded already.
+    let nodes =
+        nodes.filter(|(node, disk)| **disk == Disk::Deleted || scope.drained.contains(*node));
+    let found = nodes.map(|(node, disk)| on_node(site, inventory, node, *disk));
+    let mut findings: Vec<_> = join_all(found).await.into_iter().flatten().collect();
+    if scope.changes_version() {
+        for finding in &mut findings {
+            finding.refusal.mend +=
+                "; `upgrade: {strategy: in-place}` in cluster.yaml upgrades without deleting disks";
+        }
+    }
+    findings
+}
+
+/// Refuses to give up a node while it holds user data. An adopted node keeps its disk, but its volumes would be stranded.
+///
+/// # Errors
+/// Also when the API does not answer, since then nothing is known.
+pub(in crate::reconcile) async fn guard_disk(
+    site: &Site,
+    kubernetes: &Kubernetes,
+    node: &NodeName,
+) -> Result<(), ReconcileError> {
+    let disk = match site.lab.record().node(node) {
+        Some(node) if !node.joins() => return Ok(()),
+        Some(node) if node.adopted => Disk::Kept,
+        _ => Disk::Deleted,
+    };
+    let inventory = patiently(NOTICED, || kubernetes.inventory()).await?;
+    let findings = on_node(site, &inventory, node, disk).await;
+    // A node whose disk is already gone has nothing left to lose.
+    if findings.is_empty() || state(site, node).await? == DomainState::Undefined {
+        return Ok(());
+    }
+    let refusals = findings.into_iter().map(|it| it.refusal);
+    Err(ReconcileError::DataAtRisk(refusals.collect()))
+}
+
+async fn state(site: &Site, node: &NodeName) -> Result<DomainState, ReconcileError> {
+    let mut nodes = site.provider.nodes().await?.into_iter();
+    let found = nodes.find(|(name, _)| name == node);
+    Ok(found.map_or(DomainState::Undefined, |(_, state)| state))
+}
+
+async fn on_node(site: &Site, inventory: &Inventory, node: &NodeName, disk: Disk) -> Vec<Finding> {
+    let mut places = inventory.local_data(node.as_str());
+    places.retain(|data| !site.overrides.discard.contains(&name(node, data)));
+    if disk == Disk::Kept {
+        let is_volume = |data: &LocalData| matches!(data.kind, DataKind::Volume { .. });
+        places.retain(|data| is_volume(data) && data.confidence == Confidence::Certain);
+    }
+    let uncertain = places
+        .iter()
+        .filter(|it| it.confidence < Confidence::Certain);
+    let paths: BTreeSet<_> = uncertain.filter_map(|it| it.path.as_deref()).collect();
+    let with_files = paths_with_files(site, node, paths.into_iter().map(|it| it.as_str())).await;
+    let findings = places.iter().filter_map(|data| {
+        let path = data.path.as_ref().map_or("", |path| path.as_str());
+        let verified = match (data.confidence, &with_files) {
+            (Confidence::Certain, _) => true,
+            // The script reads lines, so it cannot be asked about such a path.
+            _ if path.contains('\n') => false,
+            (_, Some(with_files)) => with_files.contains(path).then_some(true)?,
+            (Confidence::Likely, None) => false,
+            (Confidence::Possible, None) => return None,
+        };
+        Some(finding(node, data, disk, verified))
+    });
+    findings.collect()
+}
+
+/// Those of the paths that hold files on the node. None if the node cannot be asked.
+async fn paths_with_files(
+    site: &Site,
+    node: &NodeName,
+    paths: impl Iterator<Item = &str>,
+) -> Option<BTreeSet<String>> {
+    let input: String = paths.flat_map(|path| [path, "\n"]).collect();
+    if input.is_empty() {
+        return Some(BTreeSet::new());
+    }
+    if state(site, node).await.ok()? != DomainState::Running {
+        return None;
+    }
+    let command = site.node(node)?.command(["sh", "-c", HAS_FILES]);
+    let deadline = ASK.max(ObserveTimeouts::to_act(site.plan.driver).node);
+    let output = command.stdin(input).deadline(deadline).run().await.ok()?;
+    Some(output.lines().map(str::to_owned).collect())
+}
+
+/// The name by which `--discard-data` gives the data up.
+fn name(node: &NodeName, data: &LocalData) -> String {
+    match &data.kind {
+        DataKind::HostPath(_) => {
+            let path = data.path.as_ref().map_or("", |path| path.as_str());
+            format!("{node}:{path}")
+        }
+        DataKind::Volume { name, .. } => format!("pv/{name}"),
+        DataKind::StaticPod(pod) => format!("pod/{pod}"),
+    }
+}
+
+fn finding(node: &NodeName, data: &LocalData, disk: Disk, verified: bool) -> Finding {
+    let path = data.path.as_ref().map(|path| quoted([path.as_str()]));
+    let discard = format!("`--discard-data {}`", quoted([name(node, data)]));
+    let (what, fix) = match &data.kind {
+        DataKind::HostPath(users) => (
+            format!(
+                "{}, a hostPath volume of {}",
+                path.unwrap_or_default(),
+                abridged(users)
+            ),
+            format!("move the files off the node, or give them up with {discard}"),
+        ),
+        DataKind::Volume { name, claim } => {
+            let volume = match claim {
+                Some(claim) => format!("the volume of claim {claim} ({name})"),
+                None => format!("the unclaimed volume {name}"),
+            };
+            let at = path.map(|path| format!(" in {path}")).unwrap_or_default();
+            let annotate = format!("`regent kubectl annotate pv {name} regent/given-up=yes`");
+            (
+                format!("{volume}{at}"),
+                format!(
+                    "move the data and delete the volume, or give it up with {discard} or {annotate}"
+                ),
+            )
+        }
+        DataKind::StaticPod(pod) => (
+            format!("the manifest of static pod {pod}"),
+            format!("save the manifest from /etc/kubernetes/manifests, then pass {discard}"),
+        ),
+    };
+    let problem = match (disk, verified) {
+        (Disk::Kept, _) => format!("the node would leave the cluster with {what}"),
+        (Disk::Deleted, true) => format!("deleting its disk would destroy {what}"),
+        (Disk::Deleted, false) => {
+            format!("its disk cannot be inspected, and deleting it may destroy {what}")
+        }
+    };
+    Finding::new(Concern::Loss, Some(node), problem, fix)
+}
+
+/// The first few names, and how many more there are.
+pub(super) fn abridged(names: &[String]) -> String {
+    let first: Vec<_> = names.iter().take(NAMED).map(String::as_str).collect();
+    match names.len().saturating_sub(NAMED) {
+        0 => first.join(", "),
+        more => format!("{} and {more} more", first.join(", ")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The CLI adds the lab's flags only to a quoted command that starts with `regent`.
+    #[test]
+    fn the_fix_can_be_pasted() {
+        let data = |kind| LocalData {
+            kind,
+            path: Some("/srv/my db".into()),
+            confidence: Confidence::Certain,
+        };
+        let fix = |kind| {
+            finding(&"w1".parse().unwrap(), &data(kind), Disk::Deleted, true)
+                .refusal
+                .mend
+        };
+        let (name, claim) = ("data".to_owned(), None);
+        let of_volume = fix(DataKind::Volume { name, claim });
+        assert!(
+            of_volume.contains("`regent kubectl annotate pv data regent/given-up=yes`"),
+            "{of_volume}"
+        );
+        let of_path = fix(DataKind::HostPath(Vec::new()));
+        assert!(
+            of_path.contains("`--discard-data 'w1:/srv/my db'`"),
+            "{of_path}"
+        );
+    }
+}

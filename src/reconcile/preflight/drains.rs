@@ -1,0 +1,106 @@
+//! Checks that every drain of an operation can finish, and loses no pod.
+
+use std::collections::BTreeSet;
+
+use jiff::Timestamp;
+
+use super::data::abridged;
+use super::scope::Scope;
+use super::{Concern, Finding, Report};
+use crate::clients::kubernetes::{BlockedDrain, Inventory, Outlook};
+use crate::infra::site::SkippableCheck;
+use crate::name::NodeName;
+use crate::reconcile::actions::drain::{self, STALL};
+
+pub(super) fn check(inventory: &Inventory, scope: &Scope<'_>) -> Report {
+    let mut report = Report::default();
+    for node in &scope.drained {
+        let unmanaged = inventory.unmanaged_pods(node.as_str());
+        if !unmanaged.is_empty() {
+            let pods = unmanaged.join(", ");
+            report.findings.push(Finding::new(
+                Concern::Loss,
+                Some(node),
+                format!("the drain would delete pods that no controller creates again: {pods}"),
+                "delete them if they are not needed, or run them from a Deployment".to_owned(),
+            ));
+        }
+        report.warnings.extend(warnings(inventory, scope, node));
+    }
+    let nodes = scope.drained.iter().map(NodeName::as_str);
+    let mut reported = BTreeSet::new();
+    for (node, blocked) in inventory.blocked_drains(nodes, Timestamp::now()) {
+        let node = scope.drained.iter().find(|name| name.as_str() == node);
+        if reported.insert((node, blocked.budget.clone())) {
+            report
+                .findings
+                .extend(budget(node, &blocked, scope.in_flux));
+        }
+    }
+    report
+}
+
+/// The finding for a budget. While the cluster is `in_flux`, only a budget that can never allow the eviction counts.
+fn budget(node: Option<&NodeName>, blocked: &BlockedDrain, in_flux: bool) -> Option<Finding> {
+    let (why, fix, wait) = match &blocked.outlook {
+        Outlook::NoSpareReplica => (
+            "it requires every replica".to_owned(),
+            "add a replica or relax the budget",
+            None,
+        ),
+        Outlook::Overlaps(other) => (
+            format!(
+                "{other} selects the same pod, and the API server evicts no pod with two budgets"
+            ),
+            "delete one of the budgets or narrow its selector",
+            None,
+        ),
+        _ if in_flux => return None,
+        Outlook::NoOtherNode => (
+            "evicted replicas must run again first, and no other node would take them".to_owned(),
+            "add a node that can run them, or relax the budget",
+            None,
+        ),
+        Outlook::ReplicasUnhealthy => (
+            "too few of its other replicas are healthy".to_owned(),
+            "repair those replicas or relax the budget",
+            Some(std::time::Duration::ZERO),
+        ),
+        Outlook::Recovering => (
+            "it allows no disruption at the moment".to_owned(),
+            "try again when its replicas are Ready",
+            Some(STALL),
+        ),
+    };
+    let BlockedDrain { budget, pod, .. } = blocked;
+    let finding = Finding::new(
+        Concern::Skippable(SkippableCheck::Budgets),
+        node,
+        format!("PodDisruptionBudget {budget} blocks the eviction of pod {pod}: {why}"),
+        format!(
+            "{fix}; if an operator moves the pod when its node is cordoned, pass `--skip-check budgets`"
+        ),
+    );
+    Some(Finding { wait, ..finding })
+}
+
+fn warnings(inventory: &Inventory, scope: &Scope<'_>, node: &NodeName) -> Vec<String> {
+    let pods = inventory.evictable_pods(node.as_str());
+    let limit = drain::configured_timeout(scope.wanted);
+    let slow = pods
+        .iter()
+        .filter(|it| limit.is_some_and(|limit| it.pod.grace_period > limit));
+    let slow: Vec<_> = slow.map(|it| it.pod.to_string()).collect();
+    let with_scratch = pods
+        .iter()
+        .filter(|it| it.has_scratch_space && it.pod.namespace != "kube-system");
+    let with_scratch: Vec<_> = with_scratch.map(|it| it.pod.to_string()).collect();
+    let all = [
+        ("`drainTimeout` is shorter than the grace period of", slow),
+        ("the drain discards the emptyDir volumes of", with_scratch),
+    ];
+    let found = all.into_iter().filter(|(_, pods)| !pods.is_empty());
+    found
+        .map(|(what, pods)| format!("{node}: {what} {}", abridged(&pods)))
+        .collect()
+}

@@ -1,0 +1,219 @@
+//! Checks that a node which is created will have the files that its flags name.
+//!
+//! A new node has its image's files, those that regent and kubeadm write, and those that regent copies from a
+//! control-plane peer (`recipe::owners_files`). A component that lacks a file does not start.
+
+use camino::Utf8Path;
+
+use super::node_addresses::{Setting, extra_args, patches};
+use super::scope::Scope;
+use super::tools::failing;
+use super::{Concern, Finding};
+use crate::clients::kubernetes::Kubernetes;
+use crate::infra::site::{Site, SkippableCheck};
+use crate::plan::{NodePlan, NodeRole, Plan, is_kubeadms, is_written};
+use crate::reconcile::actions::control_plane;
+use crate::reconcile::actions::control_plane_files::beside_certificates;
+use crate::reconcile::observe::state::kubeadm::{DERIVED, KEYS};
+
+/// How the names of flags end whose value is a file to read.
+const FILE_FLAGS: [&str; 8] = [
+    "file",
+    "config",
+    "conf",
+    "cert",
+    "key",
+    "authority",
+    "bundle",
+    "crl",
+];
+
+/// Directories with the system's CA certificates, which kubeadm mounts into static pods.
+const TRUST_STORES: [&str; 3] = [
+    "/etc/ssl/certs",
+    "/etc/ca-certificates",
+    "/usr/share/ca-certificates",
+];
+
+/// Places that a node fills as it boots, and that kubelet can read.
+const MADE_AT_BOOT: [&str; 4] = ["/dev", "/etc/resolv.conf", "/run", "/var/lib/kubelet"];
+
+/// The flags of the `created` nodes that name a file which neither regent nor kubeadm writes.
+fn foreign_files<'a>(plan: &'a Plan, created: &[&NodePlan]) -> Vec<Setting<'a>> {
+    let mut settings = extra_args(plan);
+    settings.retain(|setting| {
+        let (flag, path) = (setting.flag, Utf8Path::new(setting.value));
+        let reads = FILE_FLAGS.iter().any(|end| flag.ends_with(end))
+            && !is_written(flag)
+            && flag != "log-file";
+        let lacks =
+            |node: &&NodePlan| setting.reaches(node) && node.files.iter().all(|it| it.path != path);
+        let provided: &[&str] = match setting.component {
+            "kubelet" => &MADE_AT_BOOT,
+            _ => &TRUST_STORES,
+        };
+        reads
+            && path.is_absolute()
+            && created.iter().any(lacks)
+            && !is_made_by_kubeadm(path)
+            && !provided.iter().any(|it| path.starts_with(it))
+            && !is_patched_in(plan, setting)
+    });
+    settings
+}
+
+fn is_made_by_kubeadm(path: &Utf8Path) -> bool {
+    match path.strip_prefix("/etc/kubernetes").map(Utf8Path::as_str) {
+        Ok(file) if file.starts_with("pki/") => KEYS.contains(&file) || DERIVED.contains(&file),
+        _ => is_kubeadms(path),
+    }
+}
+
+/// Whether a patch mentions the file or its directory. It may bring the file, as with an init container.
+fn is_patched_in(plan: &Plan, setting: &Setting<'_>) -> bool {
+    let path = Utf8Path::new(setting.value);
+    let directory = path.parent().filter(|it| *it != "/").unwrap_or(path);
+    patches(plan, setting.component).any(|(_, text)| text.contains(directory.as_str()))
+}
+
+/// A new cluster has no peer to copy from. Its image may not be built yet, so kubelet's files are checked later.
+pub(super) fn check_new_cluster(plan: &Plan) -> Vec<Finding> {
+    if plan.adopted().next().is_some() {
+        return Vec::new();
+    }
+    let created: Vec<_> = plan.nodes.iter().collect();
+    let files = foreign_files(plan, &created).into_iter();
+    let of_static_pods = files.filter(|setting| setting.component != "kubelet");
+    of_static_pods
+        .map(|setting| not_on_new_nodes(&setting))
+        .collect()
+}
+
+pub(super) async fn check(
+    site: &Site,
+    kubernetes: Option<&Kubernetes>,
+    scope: &Scope<'_>,
+) -> Vec<Finding> {
+    let (plan, created) = (scope.wanted, scope.created());
+    let (of_kubelet, of_static_pods): (Vec<_>, Vec<_>) = foreign_files(plan, &created)
+        .into_iter()
+        .partition(|it| it.component == "kubelet");
+    let mut findings = Vec::new();
+    if let Some(image) = site.lab.record().image.filter(|it| it.is_there()) {
+        let in_image = |path: &str| {
+            image
+                .root
+                .join(path.trim_start_matches('/'))
+                .symlink_metadata()
+                .is_ok()
+        };
+        let missing = of_kubelet.iter().filter(|it| !in_image(it.value));
+        findings.extend(missing.map(not_on_new_nodes));
+    }
+    let creates_control_plane = created.iter().any(|it| it.role == NodeRole::ControlPlane);
+    let may_copy = !of_static_pods.is_empty() || plan.adopted().next().is_some();
+    match (kubernetes, scope.recorded) {
+        (Some(kubernetes), Some(now)) if creates_control_plane && may_copy => {
+            findings.extend(from_peer(site, kubernetes, (now, plan), &of_static_pods).await);
+        }
+        // A cluster that began from a backup has the backup's files.
+        (_, None) if site.provider.nodes().await.is_ok_and(|it| it.is_empty()) => {
+            findings.extend(check_new_cluster(plan));
+        }
+        _ => {}
+    }
+    findings
+}
+
+/// Checks that new flags name files that are copied, and that the peer has everything that is copied.
+async fn from_peer(
+    site: &Site,
+    kubernetes: &Kubernetes,
+    (now, wanted): (&Plan, &Plan),
+    settings: &[Setting<'_>],
+) -> Vec<Finding> {
+    let (Ok(mut copied), Ok(peer)) =
+        futures::join!(kubernetes.read_by_servers(), control_plane::member(site))
+    else {
+        return Vec::new();
+    };
+    copied.extend(beside_certificates(&wanted.extra_args));
+    let running = extra_args(now);
+    let is_new = |it: &&Setting<'_>| {
+        running
+            .iter()
+            .all(|old| (old.component, old.value) != (it.component, it.value))
+    };
+    let mut findings = Vec::new();
+    let mut needed = copied.clone();
+    for setting in settings.iter().filter(is_new) {
+        match copied
+            .iter()
+            .any(|it| Utf8Path::new(setting.value).starts_with(it))
+        {
+            true => needed.push(setting.value.to_owned()),
+            false => findings.push(not_on_new_nodes(setting)),
+        }
+    }
+    needed.sort();
+    needed.dedup();
+    let missing = failing(site, &peer, "test -e", needed.iter().map(String::as_str)).await;
+    findings.extend(missing.into_iter().map(|path| {
+        Finding::new(
+            Concern::Skippable(SkippableCheck::Flags),
+            Some(&peer),
+            format!("{path} is missing; a flag or volume of the control plane names it, and new nodes get it from this node"),
+            "put it on every control-plane node".to_owned(),
+        )
+    }));
+    findings
+}
+
+fn not_on_new_nodes(setting: &Setting<'_>) -> Finding {
+    let fix = match setting.component {
+        "apiServer" | "controllerManager" => {
+            "remove the flag, or put the file in /etc/kubernetes/pki on the running control-plane nodes and name it there: new nodes get a copy"
+        }
+        _ => "remove the flag",
+    };
+    Finding::new(
+        Concern::Skippable(SkippableCheck::Flags),
+        None,
+        format!(
+            "{} names {}, which a new node would not have",
+            setting.origin, setting.value
+        ),
+        fix.to_owned(),
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::plan::derive::tests::planned;
+
+    #[test]
+    fn a_new_cluster_has_only_the_files_that_are_made_for_it() {
+        for (flag, value, is_missing) in [
+            ("audit-policy-file", "/etc/kubernetes/audit.yaml", true),
+            ("oidc-ca-file", "/etc/kubernetes/pki/oidc.crt", true),
+            ("oidc-ca-file", "/etc/ssl/certs/ca-certificates.crt", false),
+            (
+                "kubelet-certificate-authority",
+                "/etc/kubernetes/pki/ca.crt",
+                false,
+            ),
+            ("audit-log-path", "/var/log/audit.log", false),
+            ("etcd-prefix", "/cluster", false),
+        ] {
+            let plan = planned(|spec| {
+                spec.kubeadm.extra_args.api_server = [(flag.to_owned(), value.to_owned())].into();
+            });
+            assert_eq!(
+                !check_new_cluster(&plan).is_empty(),
+                is_missing,
+                "{flag}={value}"
+            );
+        }
+    }
+}

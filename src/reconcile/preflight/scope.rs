@@ -1,0 +1,196 @@
+//! Works out which nodes an operation deletes, drains and joins. Pure.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::clients::kubernetes::NodeStatus;
+use crate::config::KubernetesVersion;
+use crate::infra::lab::Record;
+use crate::infra::provider::DomainState;
+use crate::infra::site::Site;
+use crate::name::NodeName;
+use crate::plan::{NodePlan, Plan};
+use crate::reconcile::operations::{recreation, upgrade};
+
+pub(super) type Domains = BTreeMap<NodeName, DomainState>;
+
+/// What the user asked for.
+#[derive(Debug, Clone)]
+pub(in crate::reconcile) struct Operation<'a> {
+    /// The plan that the cluster is brought to.
+    pub(in crate::reconcile) wanted: &'a Plan,
+    /// Nodes to recreate although the plan does not ask for it.
+    pub(in crate::reconcile) recreate: Vec<NodeName>,
+    /// Whether they are recreated for a new image.
+    pub(in crate::reconcile) renewal: bool,
+    /// Nodes whose disks are set aside, not deleted.
+    pub(in crate::reconcile) lost: BTreeSet<NodeName>,
+}
+
+impl<'a> Operation<'a> {
+    /// Bringing the cluster to a plan, and nothing else.
+    pub(in crate::reconcile) fn to(wanted: &'a Plan) -> Self {
+        Self {
+            wanted,
+            recreate: Vec::new(),
+            renewal: false,
+            lost: BTreeSet::new(),
+        }
+    }
+
+    /// Whether the API may show nodes that an upgrade has yet to reach.
+    pub(super) fn may_find_outdated_nodes(&self, record: &Record) -> bool {
+        let replaces = !self.recreate.is_empty() && !self.renewal;
+        !replaces && (record.is_upgraded_by(self.wanted) || !record.earlier.is_empty())
+    }
+
+    /// Whether possible data loss exits with 2. Upgrades and renewals are released with exit code 4 for it.
+    pub(super) fn loss_is_usage_error(&self, site: &Site) -> bool {
+        !self.renewal && !site.lab.record().is_upgraded_by(self.wanted)
+    }
+}
+
+/// The nodes that an operation touches.
+#[derive(Debug)]
+pub(super) struct Scope<'a> {
+    pub(super) wanted: &'a Plan,
+    pub(super) recorded: Option<&'a Plan>,
+    /// Nodes that leave the cluster, for good or to come back, and whether their disk is deleted.
+    pub(super) leaving: BTreeMap<NodeName, Disk>,
+    /// Nodes that are upgraded in place.
+    pub(super) upgraded: BTreeSet<NodeName>,
+    /// Leaving and upgraded nodes that are Ready, and so have their pods evicted.
+    pub(super) drained: BTreeSet<NodeName>,
+    /// Nodes that are created, new or after leaving.
+    pub(super) joining: BTreeSet<NodeName>,
+    /// Whether the cluster gains capacity before the first drain, or a drain was interrupted.
+    pub(super) in_flux: bool,
+    lost: &'a BTreeSet<NodeName>,
+}
+
+/// What happens to the disk of a leaving node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Disk {
+    /// It is deleted. The node may be running or not.
+    Deleted,
+    /// It stays: the node is adopted.
+    Kept,
+}
+
+impl<'a> Scope<'a> {
+    /// `nodes` are the API's; without them, nodes that an upgrade has yet to reach are taken to be all.
+    pub(super) fn of(
+        operation: &'a Operation<'a>,
+        record: &'a Record,
+        domains: &Domains,
+        nodes: &[NodeStatus],
+    ) -> Self {
+        let (wanted, recorded) = (operation.wanted, record.plan.as_ref());
+        let mut recreated: BTreeSet<_> = recreation::others(recorded, wanted).into_iter().collect();
+        recreated.extend(operation.recreate.iter().cloned());
+        let mut upgraded = BTreeSet::new();
+        if operation.may_find_outdated_nodes(record) {
+            for (name, version) in outdated(wanted, recorded, nodes) {
+                match upgrade::is_in_place(wanted, version) {
+                    true => upgraded.insert(name),
+                    false => recreated.insert(name),
+                };
+            }
+        }
+        let exists = |name: &NodeName| domains.contains_key(name) && !operation.lost.contains(name);
+        let removed = domains.keys().filter(|name| wanted.node(name).is_none());
+        let leaving = removed.chain(&recreated).filter(|name| exists(name));
+        let leaving = leaving.filter_map(|name| match record.node(name) {
+            Some(node) if !node.joins() => None,
+            Some(node) if node.adopted => Some((name.clone(), Disk::Kept)),
+            _ => Some((name.clone(), Disk::Deleted)),
+        });
+        let leaving: BTreeMap<_, _> = leaving.collect();
+        let ready: BTreeSet<_> = nodes
+            .iter()
+            .filter(|it| it.ready)
+            .map(|it| &*it.name)
+            .collect();
+        let drained = leaving.keys().chain(&upgraded);
+        let drained = drained.filter(|name| ready.contains(name.as_str()));
+        let is_new = |node: &&NodePlan| {
+            let is_recorded = recorded.is_some_and(|plan| plan.node(&node.name).is_some());
+            let is_known = nodes.iter().any(|known| known.name == node.name.as_str());
+            !node.adopted && !(exists(&node.name) && (is_recorded || is_known))
+        };
+        let added = wanted.nodes.iter().filter(is_new);
+        let added: BTreeSet<_> = added.map(|node| node.name.clone()).collect();
+        Self {
+            wanted,
+            recorded,
+            drained: drained.cloned().collect(),
+            leaving,
+            upgraded,
+            in_flux: !added.is_empty() || nodes.iter().any(|node| node.leaving.is_some()),
+            joining: &added | &recreated,
+            lost: &operation.lost,
+        }
+    }
+
+    /// Whether there is nothing to check.
+    pub(super) fn is_empty(&self) -> bool {
+        !self.is_disruptive() && self.joining.is_empty() && !self.changes_configuration()
+    }
+
+    /// Whether pods are evicted or disks deleted.
+    pub(super) fn is_disruptive(&self) -> bool {
+        !self.leaving.is_empty() || !self.upgraded.is_empty()
+    }
+
+    /// Whether the cluster's version changes.
+    pub(super) fn changes_version(&self) -> bool {
+        let now = self.recorded;
+        now.is_some_and(|now| now.kubernetes != self.wanted.kubernetes)
+    }
+
+    /// Whether kubeadm's configuration in the cluster is rewritten.
+    pub(super) fn changes_configuration(&self) -> bool {
+        let differs = |now: &Plan| {
+            let wanted = self.wanted;
+            now.extra_args != wanted.extra_args
+                || now.extra_sans != wanted.extra_sans
+                || now.control_plane_endpoint() != wanted.control_plane_endpoint()
+        };
+        self.changes_version() || self.recorded.is_some_and(differs)
+    }
+
+    /// The plans of the joining nodes.
+    pub(super) fn created(&self) -> Vec<&'a NodePlan> {
+        let nodes = self.wanted.nodes.iter();
+        nodes.filter(|it| self.joining.contains(&it.name)).collect()
+    }
+
+    /// Recorded nodes that are powered off and that the operation would start.
+    pub(super) fn stopped(&self, domains: &Domains) -> Vec<NodeName> {
+        let stays = |name: &&NodeName| {
+            let in_both = |plan: &Plan| plan.node(name).and(self.wanted.node(name)).is_some();
+            self.recorded.is_some_and(in_both) && !self.lost.contains(*name)
+        };
+        let off = domains.iter().filter(|(_, it)| **it == DomainState::Off);
+        off.map(|(name, _)| name).filter(stays).cloned().collect()
+    }
+}
+
+/// The nodes that run another version than the wanted one, with that version.
+fn outdated(
+    wanted: &Plan,
+    recorded: Option<&Plan>,
+    nodes: &[NodeStatus],
+) -> Vec<(NodeName, KubernetesVersion)> {
+    if let (true, Some(now)) = (nodes.is_empty(), recorded) {
+        let all = now.nodes.iter().filter(|node| node.joins());
+        let all =
+            all.filter(|it| now.kubernetes != wanted.kubernetes && wanted.node(&it.name).is_some());
+        return all.map(|it| (it.name.clone(), now.kubernetes)).collect();
+    }
+    let outdated = upgrade::outdated(wanted, nodes).into_iter();
+    let versions = outdated.filter_map(|name| {
+        let known = nodes.iter().find(|known| known.name == name.as_str())?;
+        Some((name, KubernetesVersion::any(&known.kubelet)?))
+    });
+    versions.collect()
+}

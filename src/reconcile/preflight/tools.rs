@@ -1,0 +1,110 @@
+//! Checks that adopted nodes have the programs that regent's scripts call. Nodes made from regent's image always do.
+
+use futures::future::join_all;
+
+use super::scope::Scope;
+use super::{Concern, Finding};
+use crate::infra::node::quoted;
+use crate::infra::site::{Site, SkippableCheck};
+use crate::name::NodeName;
+use crate::plan::{NodePlan, NodeRole};
+use crate::reconcile::actions::control_plane::ASK;
+
+/// A program, and the package that has it on Debian and on the RHEL family.
+type Tool = (&'static str, &'static str);
+
+const SYSTEMD_RUN: Tool = ("systemd-run", "systemd");
+const KUBEADM: Tool = ("kubeadm", "kubeadm");
+const TAR: Tool = ("tar", "tar");
+
+/// Stopping a control plane's processes.
+const TO_STOP: &[Tool] = &[
+    ("pgrep", "procps or procps-ng"),
+    ("pkill", "procps or procps-ng"),
+];
+
+/// Replacing a node's binaries and images in place.
+const TO_UPGRADE: &[Tool] = &[
+    SYSTEMD_RUN,
+    TAR,
+    ("ctr", "containerd"),
+    ("kubelet", "kubelet"),
+];
+
+/// Writing the next static pods aside.
+const TO_UPGRADE_CONTROL_PLANE: &[Tool] =
+    &[("unshare", "util-linux"), ("mount", "mount or util-linux")];
+
+/// Creating a bootstrap token for other nodes and handing them files.
+const TO_ADMIT: &[Tool] = &[KUBEADM, SYSTEMD_RUN, TAR];
+
+pub(super) async fn check(site: &Site, scope: &Scope<'_>) -> Vec<Finding> {
+    let adopted = scope.recorded.into_iter().flat_map(|plan| plan.adopted());
+    let findings = adopted.map(async |node| {
+        let tools = needed(node, scope);
+        let missing = failing(
+            site,
+            &node.name,
+            "command -v",
+            tools.iter().map(|(it, _)| *it),
+        )
+        .await;
+        let missing = tools
+            .into_iter()
+            .filter(|(tool, _)| missing.iter().any(|it| it == tool));
+        let findings = missing.map(|(tool, package)| {
+            Finding::new(
+                Concern::Skippable(SkippableCheck::Tools),
+                Some(&node.name),
+                format!("this operation runs `{tool}`, which is not on root's PATH"),
+                format!("install the package {package}"),
+            )
+        });
+        findings.collect::<Vec<_>>()
+    });
+    join_all(findings).await.into_iter().flatten().collect()
+}
+
+fn needed(node: &NodePlan, scope: &Scope<'_>) -> Vec<Tool> {
+    let control_plane = node.role == NodeRole::ControlPlane;
+    let upgraded = scope.upgraded.contains(&node.name);
+    let leaves = scope.leaving.contains_key(&node.name);
+    let joins = scope.created().iter().any(|node| node.joins());
+    let groups = [
+        (
+            control_plane && (upgraded || scope.drained.contains(&node.name)),
+            TO_STOP,
+        ),
+        (upgraded, TO_UPGRADE),
+        (control_plane && upgraded, TO_UPGRADE_CONTROL_PLANE),
+        (control_plane && joins && !leaves, TO_ADMIT),
+        (leaves, &[KUBEADM]),
+    ];
+    let groups = groups.into_iter().filter(|(applies, _)| *applies);
+    let mut tools: Vec<_> = groups.flat_map(|(_, tools)| tools).copied().collect();
+    tools.sort_unstable();
+    tools.dedup();
+    tools
+}
+
+/// The words for which a shell `test` fails on a node. Empty if the node does not answer: the operation reports that itself.
+pub(super) async fn failing<'a>(
+    site: &Site,
+    node: &NodeName,
+    test: &'static str,
+    words: impl Iterator<Item = &'a str>,
+) -> Vec<String> {
+    let words = quoted(words);
+    let Some(session) = site.node(node).filter(|_| !words.is_empty()) else {
+        return Vec::new();
+    };
+    let script = format!(
+        r#"for word in {words}; do {test} "$word" >/dev/null || printf '%s\n' "$word"; done"#
+    );
+    let output = session.script(script).deadline(ASK).run().await;
+    output
+        .unwrap_or_default()
+        .lines()
+        .map(str::to_owned)
+        .collect()
+}

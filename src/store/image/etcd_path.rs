@@ -1,0 +1,157 @@
+//! etcd's supported upgrade paths, and the patch releases that regent builds to follow them.
+//!
+//! A rolling upgrade to a minor version needs every member at a minimum patch release of the previous one. kubeadm ignores this: 1.36 deploys
+//! etcd 3.6.8 and 1.37 deploys 3.7.0, whose upgrade guide requires 3.6.11.
+
+use std::fmt;
+use std::sync::Arc;
+
+use camino::{Utf8Path, Utf8PathBuf};
+
+use super::lock::Lock;
+use super::node_image::ImageError;
+use super::parts::etcd_image;
+use crate::config::{KubernetesVersion, Versions};
+use crate::event::Events;
+use crate::store::{Derivation, Store};
+
+/// A release of etcd 3.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct EtcdVersion {
+    pub(crate) minor: u16,
+    pub(crate) patch: u16,
+}
+
+impl EtcdVersion {
+    const fn new(minor: u16, patch: u16) -> Self {
+        Self { minor, patch }
+    }
+
+    /// Parses `3.6.8`, `v3.6.8` or `3.6.8-0`.
+    pub(crate) fn parse(text: &str) -> Option<Self> {
+        let release = text.trim_start_matches('v').split(['-', '+']).next()?;
+        let (minor, patch) = release.strip_prefix("3.")?.split_once('.')?;
+        Some(Self::new(minor.parse().ok()?, patch.parse().ok()?))
+    }
+
+    /// The release that kubeadm deploys, for the Kubernetes versions that regent builds.
+    pub(crate) fn of(kubernetes: KubernetesVersion) -> Option<Self> {
+        Self::parse(Versions::known().built.get(&kubernetes)?.get("etcd")?)
+    }
+}
+
+impl fmt::Display for EtcdVersion {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "3.{}.{}", self.minor, self.patch)
+    }
+}
+
+/// The precondition of a rolling upgrade to one minor version of etcd.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct UpgradePath {
+    /// The oldest release that a member may run when the upgrade starts.
+    pub(crate) minimum: EtcdVersion,
+    /// The release to which regent patches older members first. Its module is in `images/go`.
+    pub(crate) via: Option<EtcdVersion>,
+}
+
+/// From the checklists of <https://etcd.io/docs/v3.7/upgrades/>. regent never deploys 3.5, so it builds no patch release of it.
+const PATHS: [UpgradePath; 2] = [
+    UpgradePath {
+        minimum: EtcdVersion::new(5, 32),
+        via: None,
+    },
+    UpgradePath {
+        minimum: EtcdVersion::new(6, 11),
+        via: Some(EtcdVersion::new(6, 18)),
+    },
+];
+
+impl UpgradePath {
+    /// The path to the minor version of `target`.
+    pub(crate) fn to(target: EtcdVersion) -> Option<Self> {
+        let mut paths = PATHS.into_iter();
+        paths.find(|path| path.minimum.minor + 1 == target.minor)
+    }
+}
+
+/// The container image of an intermediate etcd release. No node image contains it: it is built only for clusters that need it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct PatchImage(pub(crate) EtcdVersion);
+
+impl PatchImage {
+    /// Every image that regent can build.
+    pub(crate) fn all() -> impl Iterator<Item = Self> {
+        PATHS.into_iter().filter_map(|path| path.via.map(Self))
+    }
+
+    /// Its name in a static pod. The name tells it apart from an image that a cluster's owner has pinned.
+    pub(crate) fn reference(self) -> String {
+        format!("regent.internal/etcd:{}", self.0)
+    }
+
+    pub(crate) fn derivation(self, lock: &Lock) -> Result<Arc<Derivation>, ImageError> {
+        etcd_image(lock, &self.0.to_string(), self.reference())
+    }
+
+    /// The path of its archive in a store, whether or not it has been built.
+    pub(crate) fn archive(self, store: &Utf8Path) -> Result<Utf8PathBuf, ImageError> {
+        let (lock, _) = Lock::current()?;
+        Ok(store.join(self.derivation(&lock)?.path().as_str()))
+    }
+
+    /// Builds it, unless the store has it.
+    pub(crate) fn realise(self, store: &Utf8Path, events: &Events) -> Result<(), ImageError> {
+        let (lock, _) = Lock::current()?;
+        Store::open(store)?.realise_all(&[self.derivation(&lock)?], events)?;
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::embedded;
+    use super::*;
+
+    /// Fails when a Kubernetes version is added whose etcd has no entry in `PATHS`.
+    #[test]
+    fn every_upgrade_has_a_supported_etcd_path() {
+        let built = Versions::known().built.keys();
+        let releases: Vec<_> = built.map(|one| EtcdVersion::of(*one).unwrap()).collect();
+        for target in &releases {
+            let path = UpgradePath::to(*target).unwrap();
+            let previous = |source: &&EtcdVersion| source.minor + 1 == target.minor;
+            for source in releases.iter().filter(previous) {
+                let patched = path.via.unwrap_or(*source).max(*source);
+                assert!(patched >= path.minimum, "{source} to {target}");
+                assert_eq!(patched.minor, source.minor);
+            }
+        }
+    }
+
+    #[test]
+    fn every_patch_image_has_a_locked_module() {
+        let (lock, _) = Lock::current().unwrap();
+        for image in PatchImage::all() {
+            let files = embedded::directory(&format!("go/etcd-{}", image.0));
+            let server = format!("go.etcd.io/etcd/server/v3 v{}", image.0);
+            let locked = files.iter().filter(|file| file.content.contains(&server));
+            assert_eq!(locked.count(), 2, "go.mod and go.sum of {image:?}");
+            let closure = Derivation::closure(&[image.derivation(&lock).unwrap()]);
+            let binary = format!("etcd-{}", image.0);
+            assert!(closure.iter().any(|part| part.name() == binary));
+            assert!(!closure.iter().any(|part| part.name().contains("kube")));
+        }
+    }
+
+    #[test]
+    fn versions_are_parsed_as_members_and_tags_spell_them() {
+        for text in ["3.6.8", "v3.6.8", "3.6.8-0", "3.6.8+fips"] {
+            assert_eq!(EtcdVersion::parse(text), Some(EtcdVersion::new(6, 8)));
+        }
+        for text in ["", "3.6", "4.0.0", "3.6.x", "3.6.8.1", "3.99999.0"] {
+            assert_eq!(EtcdVersion::parse(text), None, "{text}");
+        }
+        assert!(EtcdVersion::new(6, 8) < EtcdVersion::new(6, 11));
+    }
+}

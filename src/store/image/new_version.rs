@@ -1,0 +1,292 @@
+//! `regent lock --update --kubernetes VERSION`: the recipes of one version more.
+
+use std::collections::BTreeMap;
+use std::fmt::Write as _;
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+
+use camino::{Utf8Path, Utf8PathBuf};
+use serde::Deserialize;
+
+use super::golang::GoToolchain;
+use super::lock::Lock;
+use super::node_image::ImageError;
+use super::recipe::{self, ModuleRecipe};
+use crate::config::KubernetesVersion;
+use crate::event::Events;
+use crate::program;
+use crate::store::{BuildError, FileError, at, write_atomically};
+
+/// Why a version could not be added.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum NewVersionError {
+    /// A file operation failed.
+    #[error(transparent)]
+    File(#[from] FileError),
+    /// The current directory has no recipes.
+    #[error(
+        "there is no {VERSIONS} here: versions are compiled in, so a new one is added to a checkout of regent"
+    )]
+    NoCheckout,
+    /// The recipes are wrong.
+    #[error(transparent)]
+    Image(#[from] Box<ImageError>),
+    /// What came is not the Go of the lock file.
+    #[error(transparent)]
+    Toolchain(#[from] BuildError),
+    /// Go is missing or failed; an unknown version is told so, too.
+    #[error("`{command}` failed: {said}")]
+    Go {
+        /// What was run.
+        command: String,
+        /// What it said.
+        said: String,
+    },
+    /// kubeadm's sources do not say what goes with this version.
+    #[error("{path} does not say which {name} goes with this version")]
+    Unsaid {
+        /// The file.
+        path: Utf8PathBuf,
+        /// What was looked for.
+        name: &'static str,
+    },
+}
+
+/// Every version that regent builds, in a checkout of regent.
+pub(super) const VERSIONS: &str = "images/versions.json";
+
+/// Where kubeadm's sources name the images that it asks for, and how.
+const CONSTANTS: &str = "cmd/kubeadm/app/constants/constants.go";
+const NAMED: [(&str, &str); 3] = [
+    ("coredns", "CoreDNSVersion"),
+    ("etcd", "DefaultEtcdVersion"),
+    ("pause", "PauseVersion"),
+];
+
+/// What `go mod download -json` says of a module that it has.
+#[derive(Debug, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Module {
+    dir: Utf8PathBuf,
+    go_mod: Utf8PathBuf,
+}
+
+/// What it says of one that it cannot have.
+#[derive(Debug, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Refused {
+    error: String,
+}
+
+/// Adds a version to the recipes below the current directory: what kubeadm of that version asks for besides, and a Go module, locked by
+/// its `go.sum`, of everything that is not there yet. Returns what goes with it. regent has to be compiled anew afterwards.
+///
+/// # Errors
+/// When this is no checkout of regent, or Go cannot have the version.
+pub fn add_version(
+    version: KubernetesVersion,
+    events: &Events,
+) -> Result<BTreeMap<String, String>, NewVersionError> {
+    let list = Utf8Path::new(VERSIONS);
+    if !list.exists() {
+        return Err(NewVersionError::NoCheckout);
+    }
+    let (lock, _) = Lock::current().map_err(|error| Box::new(ImageError::from(error)))?;
+    let scratch = tempfile::tempdir().map_err(at(std::env::temp_dir()))?;
+    let machines = program::find("go").unwrap_or("go".into());
+    events.note(format!("fetching Go {}", lock.go.version));
+    let go = toolchain(
+        Command::new(machines),
+        &GoToolchain(lock.go),
+        scratch.path(),
+    )?;
+    let name = format!("k8s.io/kubernetes@{}", version.tag());
+    let said = run(&mut Command::new(&go), &["mod", "download", "-json", &name])?;
+    let kubernetes: Module = serde_json::from_str(&said).map_err(|_| NewVersionError::Go {
+        command: format!("go mod download -json {name}"),
+        said,
+    })?;
+    let constants = read(&kubernetes.dir.join(CONSTANTS))?;
+    let mut others = BTreeMap::new();
+    for (part, constant) in NAMED {
+        let found = constant_of(&constants, constant).ok_or_else(|| NewVersionError::Unsaid {
+            path: kubernetes.dir.join(CONSTANTS),
+            name: part,
+        })?;
+        others.insert(part.to_owned(), found);
+    }
+    let staging = staging(&read(&kubernetes.go_mod)?, version);
+    let recipe = recipe::with(version, &others).map_err(Box::new)?;
+    for (directory, module) in &recipe.modules {
+        let path = Utf8Path::new("images/go").join(directory);
+        if !path.exists() {
+            events.note(format!("locking the modules of {directory}"));
+            lock_module(&path, module, &staging, &go)?;
+        }
+    }
+    // What stands there, which may be more than was compiled in.
+    let mut versions = recipe::versions(&read(list)?).map_err(Box::new)?;
+    versions.built.insert(version, others.clone());
+    write_atomically(list, versions.to_string().as_bytes())?;
+    Ok(others)
+}
+
+/// The Go of the lock file, which will compile what is locked here. The machine's may be too old to know tools, as Debian 12's is, or so new that it
+/// takes what that one cannot compile.
+fn toolchain(
+    mut machines: Command,
+    locked: &GoToolchain,
+    scratch: &Path,
+) -> Result<Utf8PathBuf, NewVersionError> {
+    machines.env("GOMODCACHE", scratch);
+    let module = locked.module();
+    let said = run(
+        &mut machines,
+        &["mod", "download", "-modcacherw", "-json", &module],
+    )?;
+    Ok(locked.unpacked(&said)?.join("bin/go"))
+}
+
+/// Makes the Go module of some binaries, whole or not at all.
+fn lock_module(
+    path: &Utf8Path,
+    module: &ModuleRecipe,
+    staging: &str,
+    go: &Utf8Path,
+) -> Result<(), NewVersionError> {
+    let parent = path.parent().unwrap_or(path);
+    let directory = tempfile::tempdir_in(parent).map_err(at(parent))?;
+    let name = path.file_name().unwrap_or_default();
+    let scratch = Utf8Path::from_path(directory.path())
+        .unwrap_or(parent)
+        .join(name);
+    fs::create_dir(&scratch).map_err(at(&scratch))?;
+    let name = name.rsplit_once('-').map_or(name, |(name, _)| name);
+    // The oldest Go that knows tools; `go get` raises it to what is needed.
+    let mut text = format!("module regent/images/{name}\n\ngo 1.24.0\n");
+    let mut get = vec!["get".to_owned(), "-tool".to_owned()];
+    for package in module.binaries.values() {
+        get.push(format!("{package}@v{}", module.version));
+    }
+    if get.iter().any(|package| package.starts_with("k8s.io/")) {
+        text.push_str(staging);
+    }
+    let file = scratch.join("go.mod");
+    fs::write(&file, text).map_err(at(&file))?;
+    run(Command::new(go).current_dir(&scratch), &get)?;
+    run(Command::new(go).current_dir(&scratch), &["mod", "tidy"])?;
+    Ok(fs::rename(&scratch, path).map_err(at(path))?)
+}
+
+/// Runs a Go, which fetches no other one, whatever a module asks for.
+fn run(go: &mut Command, arguments: &[impl AsRef<str>]) -> Result<String, NewVersionError> {
+    let arguments: Vec<&str> = arguments.iter().map(AsRef::as_ref).collect();
+    let failed = |said: String| NewVersionError::Go {
+        command: format!("go {}", arguments.join(" ")),
+        said,
+    };
+    let output = go
+        .args(&arguments)
+        .env("GOFLAGS", "-mod=mod")
+        .env("GOTOOLCHAIN", "local")
+        .output()
+        .map_err(|error| failed(error.to_string()))?;
+    let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).trim().to_owned();
+    match output.status.success() {
+        true => Ok(text(&output.stdout)),
+        false => Err(failed(match serde_json::from_slice(&output.stdout) {
+            Ok(Refused { error }) => error,
+            Err(_) => text(&output.stderr),
+        })),
+    }
+}
+
+fn read(path: &Utf8Path) -> Result<String, FileError> {
+    fs::read_to_string(path).map_err(at(path))
+}
+
+/// The version in Go's `NAME = "v1.14.6"`, without `v` and without the number of the image's build, `-0`.
+fn constant_of(source: &str, name: &str) -> Option<String> {
+    let line = source.lines().find_map(|line| {
+        let (constant, value) = line.split_once('=')?;
+        (constant.trim() == name).then_some(value)
+    });
+    let version = line?.trim().trim_matches('"').trim_start_matches('v');
+    let version = version.split('-').next().unwrap_or_default();
+    (!version.is_empty()).then(|| version.to_owned())
+}
+
+/// Kubernetes' module takes its own parts from its source tree; to others they are modules, of the same version but for the `0`.
+fn staging(go_mod: &str, version: KubernetesVersion) -> String {
+    let mut text = "\nreplace (\n".to_owned();
+    for line in go_mod.lines().filter(|line| line.contains("=> ./staging/")) {
+        let name = line.trim_start_matches("replace").trim();
+        let name = name.split(' ').next().unwrap_or_default();
+        let (minor, patch) = (version.minor, version.patch);
+        let _ = writeln!(text, "\t{name} => {name} v0.{minor}.{patch}");
+    }
+    text + ")\n"
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::lock::LockedGo;
+    use super::*;
+
+    /// Debian 12's Go: it knows no tools, and unpacks a toolchain as any module, without anything that runs.
+    const OLD: &str = r#"
+case "$*" in "mod download "*) ;; *) echo "flag provided but not defined: $2" >&2; exit 2 ;; esac
+mkdir -p "$GOMODCACHE/go/bin" "$GOMODCACHE/go/pkg/tool/linux_amd64"
+printf '#!/bin/sh\necho "$GOTOOLCHAIN $*"\n' >"$GOMODCACHE/go/bin/go"
+echo "{\"Dir\": \"$GOMODCACHE/go\", \"Sum\": \"h1:x=\"}"
+"#;
+
+    #[test]
+    fn an_old_go_is_enough() {
+        let scratch = tempfile::tempdir().unwrap();
+        let fetched = |sum: &str| {
+            let mut old = Command::new("sh");
+            old.args(["-euc", OLD, "go"]);
+            let locked = LockedGo {
+                version: "1.26.8".into(),
+                sum: sum.into(),
+            };
+            toolchain(old, &GoToolchain(locked), scratch.path())
+        };
+        let go = fetched("h1:x=").unwrap();
+        let said = run(&mut Command::new(go), &["get", "-tool"]).unwrap();
+        assert_eq!(said, "local get -tool");
+        let error = fetched("h1:y=").unwrap_err();
+        assert!(matches!(error, NewVersionError::Toolchain(_)), "{error}");
+    }
+
+    #[test]
+    fn kubeadm_says_what_goes_with_a_version() {
+        let source = "\t// CoreDNSVersion is the version of CoreDNS\n\tCoreDNSVersion = \"v1.14.6\"\n\
+                      \tDefaultEtcdVersion = \"3.7.0-0\"\n\tPauseVersion = \"3.10.2\"\n\tEmpty = \"\"\n";
+        let found = NAMED.map(|(_, constant)| constant_of(source, constant));
+        assert_eq!(
+            found,
+            ["1.14.6", "3.7.0", "3.10.2"].map(|version| Some(version.to_owned()))
+        );
+        assert_eq!(constant_of(source, "Version"), None);
+        assert_eq!(constant_of(source, "Empty"), None);
+    }
+
+    #[test]
+    fn parts_of_kubernetes_are_modules_of_its_version() {
+        let go_mod = "require k8s.io/utils v0.0.0\nreplace (\n\tk8s.io/api => ./staging/src/k8s.io/api\n)\n\
+                      replace k8s.io/kms => ./staging/src/k8s.io/kms\n";
+        let version = KubernetesVersion {
+            major: 1,
+            minor: 37,
+            patch: 2,
+        };
+        assert_eq!(
+            staging(go_mod, version),
+            "\nreplace (\n\tk8s.io/api => k8s.io/api v0.37.2\n\tk8s.io/kms => k8s.io/kms v0.37.2\n)\n"
+        );
+    }
+}

@@ -1,0 +1,242 @@
+use jiff::civil::date;
+
+use super::*;
+use crate::clients::kubernetes::authority::Authority;
+
+fn node(name: &str, control_plane: bool) -> NodeStatus {
+    NodeStatus {
+        name: name.to_owned(),
+        ready: true,
+        control_plane,
+        address: Some(format!(
+            "192.0.2.{}",
+            name.len() + usize::from(name.as_bytes()[1])
+        )),
+        kubelet: "v1.37.2".to_owned(),
+        ..NodeStatus::default()
+    }
+}
+
+fn pod(name: &str, node: &str) -> PodStatus {
+    PodStatus {
+        name: format!("{name}-{node}"),
+        uid: String::new(),
+        node: Some(node.to_owned()),
+        ready: true,
+        terminating: false,
+        containers: Vec::new(),
+    }
+}
+
+/// As regent makes it.
+fn good() -> Seen {
+    let masters = ["m1", "m2", "m3"];
+    let nodes = masters.map(|name| node(name, true)).into_iter();
+    Seen {
+        nodes: nodes.chain([node("w1", false)]).collect(),
+        by_kubeadm: true,
+        endpoint: Some("api.example.com:6443".to_owned()),
+        serving: masters.map(str::to_owned).into(),
+        members: masters.map(|on| pod("etcd", on)).into(),
+        left: Some(BTreeSet::new()),
+        dns: vec![pod("coredns", "m1"), pod("coredns", "w1")],
+        flags: vec![
+            "kube-apiserver".to_owned(),
+            "--etcd-servers=https://127.0.0.1:2379".to_owned(),
+            "--default-unreachable-toleration-seconds=10".to_owned(),
+            "--node-monitor-grace-period=20s".to_owned(),
+        ],
+        shown: vec![Some(vec![1]), Some(vec![2]), Some(vec![3])],
+        unproven: 0,
+        uploaded: Some(false),
+        certified_until: Some("2027-11-01T00:00:00Z".parse().unwrap()),
+    }
+}
+
+/// What is not as it should be, by its subject.
+fn wrong(change: impl FnOnce(&mut Seen)) -> Vec<(String, String)> {
+    let mut seen = good();
+    change(&mut seen);
+    let findings = examine(&seen, "2026-12-20T00:00:00Z".parse().unwrap());
+    let wrong = findings
+        .into_iter()
+        .filter_map(|finding| match finding.state {
+            State::Fine { .. } => None,
+            State::Doubtful { what, .. } | State::Missing { what, .. } => {
+                Some((finding.subject, what))
+            }
+        });
+    wrong.collect()
+}
+
+/// Right after `up` the member of the node that had joined last was called a defect.
+#[test]
+fn a_member_is_waited_for_while_its_kubelet_reports() {
+    let mut seen = good();
+    let waits = |seen: &Seen| starting::may_be_starting(&seen.members, &seen.nodes);
+    assert!(!waits(&seen));
+    seen.members[1].ready = false;
+    assert!(waits(&seen));
+    seen.nodes[1].ready = false;
+    assert!(!waits(&seen));
+}
+
+#[test]
+fn each_defect_is_named_with_what_it_means() {
+    assert_eq!(wrong(|_| {}), []);
+    type Change = fn(&mut Seen);
+    let cases: [(&str, &str, Change); 20] = [
+        ("certificates", "1 of 4 new connections met", |seen| {
+            seen.unproven = 1;
+        }),
+        ("connections", "1 of 3 new ones got no answer", |seen| {
+            seen.shown[1] = None;
+        }),
+        (
+            "connections",
+            "1 of 3 API servers answered all 20",
+            |seen| {
+                seen.shown = vec![Some(vec![1]); 20];
+            },
+        ),
+        (
+            "connections",
+            "2 of 3 API servers answered all 20",
+            |seen| {
+                seen.shown = vec![Some(vec![1]); 19];
+                seen.shown.push(Some(vec![2]));
+            },
+        ),
+        ("endpoint", "there is none", |seen| seen.endpoint = None),
+        ("endpoint", "kubeadm has not made", |seen| {
+            (seen.by_kubeadm, seen.endpoint) = (false, None);
+        }),
+        ("endpoint", "is m1's own address", |seen| {
+            let own = seen.nodes[0].address.clone().unwrap();
+            seen.endpoint = Some(format!("{own}:6443"));
+        }),
+        ("endpoint", "is m2's own address", |seen| {
+            seen.endpoint = Some("m2".to_owned());
+        }),
+        (
+            "etcd",
+            "etcd-m2 is not ready; 2 of 2 members that are needed: none can be lost",
+            |seen| {
+                seen.members[1].ready = false;
+            },
+        ),
+        (
+            "etcd",
+            "a member at 192.0.2.9, which has no pod any more: 3 of 4 have to answer, and 3 do, of which none can be lost",
+            |seen| seen.left = Some(["192.0.2.9".to_owned()].into()),
+        ),
+        ("etcd", "no member is there", |seen| seen.members.clear()),
+        ("API servers", "m3 does not serve", |seen| {
+            seen.serving.retain(|name| name != "m3");
+        }),
+        ("nodes", "w1 is not Ready", |seen| {
+            seen.nodes[3].ready = false;
+        }),
+        (
+            "DNS",
+            "every CoreDNS is on m1: without that node no pod finds a name for 30 s",
+            |seen| {
+                seen.dns[1].node = Some("m1".to_owned());
+            },
+        ),
+        ("DNS", "no CoreDNS is ready", |seen| seen.dns.clear()),
+        ("lost workers", "after 350 s", |seen| seen.flags.truncate(2)),
+        ("versions", "v1.36.3 and v1.37.2", |seen| {
+            seen.nodes[3].kubelet = "v1.36.3".to_owned();
+        }),
+        ("certificates", "until 2027-01-02", |seen| {
+            seen.certified_until = Some("2027-01-02T00:00:00Z".parse().unwrap());
+        }),
+        ("certificates", "was not seen", |seen| {
+            seen.certified_until = None;
+        }),
+        ("control plane", "no node has the role", |seen| {
+            for node in &mut seen.nodes {
+                node.control_plane = false;
+            }
+        }),
+    ];
+    for (subject, what, change) in cases {
+        let wrong = wrong(change);
+        assert!(
+            matches!(&*wrong, [(of, said)] if of == subject && said.contains(what)),
+            "{subject}, {what}: {wrong:?}"
+        );
+    }
+}
+
+/// A member whose node is gone has no pod, and counts for etcd's quorum all the same.
+#[test]
+fn what_was_not_looked_at_is_said() {
+    let seen = Seen {
+        left: None,
+        ..good()
+    };
+    let findings = examine(&seen, "2026-12-20T00:00:00Z".parse().unwrap());
+    let etcd = findings.iter().find(|finding| finding.subject == "etcd");
+    assert!(matches!(&etcd.unwrap().state, State::Fine { what } if what.contains("not looked at")));
+}
+
+/// One that reboots has its pod all the while.
+#[test]
+fn etcd_s_log_names_members_without_a_pod() {
+    let Seen { nodes, members, .. } = good();
+    let complaint = |address: &str| {
+        format!(
+            r#"{{"level":"warn","msg":"prober detected unhealthy status","error":"dial tcp {address}:2380: connect: no route to host"}}"#
+        )
+    };
+    let reboots = complaint(nodes[1].address.as_ref().unwrap());
+    let other = r#"{"level":"info","msg":"established TCP streaming connection"}"#;
+    let gone = complaint("192.0.2.9");
+    let log = [&*reboots, other, &gone, &gone].join("\n");
+    let left = left::named(&log, &nodes, &members);
+    assert_eq!(left, ["192.0.2.9".to_owned()].into());
+}
+
+/// The guide's older way, and what a tutorial leaves.
+#[test]
+fn etcd_may_be_elsewhere_and_one_node_has_everything() {
+    let external = wrong(|seen| {
+        seen.members.clear();
+        seen.flags[1] = "--etcd-servers=https://192.0.2.9:2379".to_owned();
+    });
+    assert_eq!(external, []);
+    let tutorial = wrong(|seen| {
+        seen.nodes.drain(1..3);
+        seen.members.truncate(1);
+        (seen.endpoint, seen.serving) = (None, ["m1".to_owned()].into());
+        seen.shown = vec![Some(vec![1]); 20];
+    });
+    assert_eq!(tutorial[2].1, "there is one member, which cannot be lost");
+    let subjects: Vec<_> = tutorial.iter().map(|(subject, _)| &**subject).collect();
+    assert_eq!(subjects, ["control plane", "endpoint", "etcd"]);
+}
+
+/// As with Vagrant, where kubelets name the network that leads out.
+#[test]
+fn an_api_server_is_where_it_says() {
+    let flags = ["kube-apiserver", "--advertise-address=192.168.56.10"];
+    let api_servers = BTreeMap::from([("m1".to_owned(), flags.map(str::to_owned).into())]);
+    let nodes = located(vec![node("m1", true), node("w1", false)], &api_servers);
+    assert_eq!(nodes[0].address.as_deref(), Some("192.168.56.10"));
+    assert_eq!(nodes[1], node("w1", false));
+}
+
+/// Somebody has renewed that of one node, and the other answers later.
+#[test]
+fn the_certificate_that_ends_first_counts() {
+    let authority = Authority::new();
+    let shown = |year| {
+        let leaf = authority.leaf(Vec::new(), Some(date(year, 1, 2)));
+        Some(leaf.certificate.der().to_vec())
+    };
+    let end = first_end(&[shown(2028), None, shown(2027), shown(2028)]);
+    assert_eq!(end, Some("2027-01-02T00:00:00Z".parse().unwrap()));
+    assert_eq!(first_end(&[None]), None);
+}

@@ -1,0 +1,340 @@
+//! The pods that ask: made before the load, read over SSH after it. What is tested is not what tells.
+
+use std::collections::BTreeSet;
+use std::net::Ipv4Addr;
+use std::time::Duration;
+
+use futures::future::join_all;
+use ipnet::Ipv4Net;
+use regent_load::Load;
+use serde_json::{Value, json};
+
+use super::{Dependency, Question, every, questions};
+use crate::config::{Connect, Driver};
+use crate::infra::node::{Node, NodeError};
+use crate::infra::site::Site;
+use crate::name::NodeName;
+use crate::plan::Plan;
+use crate::reconcile::{self, ReconcileError};
+use crate::verify::api::{Api, ApiError};
+use crate::verify::clock::Clock;
+
+/// The image of the clients, which every node of regent's has (`images/go/probe`).
+const IMAGE: &str = "regent.internal/probe:1";
+
+/// The label of the clients.
+const LABEL: &str = "regent-inside";
+
+/// What the cluster's DNS is asked for, in its domain.
+const NAME: &str = "kubernetes.default.svc";
+
+/// A question that hangs longer than any budget says nothing more.
+pub(in crate::verify) const GIVEN_UP: Duration = Duration::from_secs(5);
+
+/// Pods that do nothing start in 2 to 4 s, and a Service's rules follow within 2 s; a busy machine may take ten times as
+/// long.
+const PATIENCE: Duration = Duration::from_secs(60);
+
+/// So many good answers in a row show that a client has begun.
+const SETTLED: usize = 5;
+
+/// Shows the last words of a client's logs.
+const LAST: &str = r#"tail -n 60 "$@""#;
+
+/// Shows what comes to them in the next 2 s. What is there already is of before, whatever the clock said that it was written by.
+const NEXT: &str = r#"timeout 2 tail -q -s 0.2 -n 0 -f "$@" || true"#;
+
+/// Shows all of them.
+const ALL: &str = r#"zcat -f "$@""#;
+
+/// Why there are no clients inside.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub(in crate::verify) enum ClientsError {
+    /// The API refused.
+    #[error(transparent)]
+    Api(#[from] ApiError),
+    /// A node that somebody else has set up did not take their image.
+    #[error(transparent)]
+    Image(#[from] Box<ReconcileError>),
+    /// A client did not get good answers.
+    #[error("the client in the cluster on {node} got no good answers within {} s: {last}", PATIENCE.as_secs())]
+    NotGood {
+        /// Its node.
+        node: NodeName,
+        /// What was missing at the last look.
+        last: String,
+    },
+    /// What a client has seen could not be read.
+    #[error("what the client in the cluster on {node} saw cannot be read")]
+    Unread {
+        /// Its node.
+        node: NodeName,
+        /// Why.
+        source: NodeError,
+    },
+}
+
+/// One client on every node that runs pods.
+pub(in crate::verify) struct Clients<'a> {
+    site: &'a Site,
+    namespace: &'a str,
+}
+
+impl<'a> Clients<'a> {
+    /// The clients of a run.
+    pub(in crate::verify) fn of(site: &'a Site, namespace: &'a str) -> Self {
+        Self { site, namespace }
+    }
+
+    /// The nodes that have one.
+    pub(in crate::verify) fn nodes(&self) -> impl Iterator<Item = &'a NodeName> {
+        let planned = self.site.plan.nodes.iter();
+        planned.filter(|node| node.joins()).map(|node| &node.name)
+    }
+
+    /// Makes them, and waits until each gets good answers to everything.
+    pub(in crate::verify) async fn start(&self, api: &Api, load: Load) -> Result<(), ClientsError> {
+        for node in self.site.plan.adopted() {
+            let given = reconcile::give_image(self.site, &node.name, IMAGE).await;
+            given.map_err(Box::new)?;
+        }
+        let service = api.make_service(self.namespace, service()).await?;
+        let clients = clients(&self.site.plan, service, load);
+        api.make_daemon_set(self.namespace, clients).await?;
+        let all_served = async {
+            let begun = join_all(self.nodes().map(|node| self.served(node, LAST))).await;
+            begun.into_iter().collect::<Result<(), ClientsError>>()
+        };
+        api.await_pods(self.namespace, all_served).await
+    }
+
+    /// Waits until the clients on nodes that are back get good answers again, wherever their pods come from; says which do not.
+    pub(in crate::verify) async fn again(&self, back: &[NodeName]) -> Vec<ClientsError> {
+        let there = self.nodes().filter(|node| back.contains(node));
+        let served = join_all(there.map(|node| self.served(node, NEXT))).await;
+        served.into_iter().filter_map(Result::err).collect()
+    }
+
+    /// Waits until a client gets good answers to everything, by what is `shown` of its logs.
+    async fn served(&self, node: &NodeName, shown: &str) -> Result<(), ClientsError> {
+        let mut last = "nothing seen yet".to_owned();
+        let good = async {
+            while let Err(missing) = self.answered(node, shown).await {
+                last = missing;
+                tokio::time::sleep(Duration::from_millis(300)).await;
+            }
+        };
+        let waited = tokio::time::timeout(PATIENCE, good).await;
+        waited.map_err(|_| ClientsError::NotGood {
+            node: node.clone(),
+            last,
+        })
+    }
+
+    /// Whether a client's last answers are good; what is missing otherwise.
+    async fn answered(&self, node: &NodeName, shown: &str) -> Result<(), String> {
+        let log = self.log(node, shown).await;
+        settled(&log.map_err(|error| error.to_string())?, node)
+    }
+
+    /// Reads what the clients saw, but for those on the nodes of `hit`; what could not be read is told beside it.
+    pub(in crate::verify) async fn read(
+        &self,
+        hit: &BTreeSet<NodeName>,
+        clock: &Clock,
+    ) -> (Vec<Question>, Vec<ClientsError>) {
+        let others = self.nodes().filter(|node| !hit.contains(*node));
+        let read = join_all(others.map(|node| async move {
+            let ahead = self.ahead(node).await?;
+            let log = self.log(node, ALL).await?;
+            Ok((node, questions(&log, node, clock, ahead)))
+        }));
+        let (mut asked, mut unread) = (Vec::new(), Vec::new());
+        for (node, read) in self
+            .nodes()
+            .filter(|node| !hit.contains(*node))
+            .zip(read.await)
+        {
+            match read {
+                Ok((_, questions)) => asked.extend(questions),
+                Err(source) => unread.push(ClientsError::Unread {
+                    node: node.clone(),
+                    source,
+                }),
+            }
+        }
+        (asked, unread)
+    }
+
+    async fn log(&self, node: &NodeName, shown: &str) -> Result<String, NodeError> {
+        let Some(session) = self.site.node(node) else {
+            return Ok(String::new());
+        };
+        // kubelet begins a new file after 10 MB, which is an hour, and packs the older ones.
+        let script = format!(
+            "set -- /var/log/pods/{}_{LABEL}-*/*/*.log*\n[ ! -e \"$1\" ] || {shown}\n",
+            self.namespace
+        );
+        session.script(script).deadline(PATIENCE).run().await
+    }
+
+    /// How far a node's clock is ahead of this machine's, in microseconds. That of a container here is the same one.
+    async fn ahead(&self, node: &NodeName) -> Result<i64, NodeError> {
+        let session: Option<&Node> = self.site.node(node);
+        let Plan {
+            driver, connect, ..
+        } = &self.site.plan;
+        let same = *driver == Driver::Lxc && *connect != Connect::Machines;
+        let Some(session) = session.filter(|_| !same) else {
+            return Ok(0);
+        };
+        let before = jiff::Timestamp::now().as_microsecond();
+        let said = session.script("date +%s%N").run().await?;
+        let after = jiff::Timestamp::now().as_microsecond();
+        let there = said.trim().parse::<i64>().unwrap_or_default() / 1000;
+        Ok(there - (before + after) / 2)
+    }
+}
+
+/// Whether the last answers in a client's log are good; what is missing otherwise.
+fn settled(log: &str, node: &NodeName) -> Result<(), String> {
+    let clock = Clock::start();
+    // All of it is older than this clock, before which there is no time: each answer is put as long after its epoch as it is after 1970.
+    let mut asked = questions(log, node, &clock, -clock.wall().as_microsecond());
+    // One of three that hangs is seen only among the answers of those that were asked long after it.
+    asked.sort_by_key(|asked| asked.end);
+    for of in Dependency::ALL {
+        let last = asked.iter().rev().filter(|asked| asked.of == of);
+        let last: Vec<_> = last.take(SETTLED).collect();
+        if let Some(bad) = last.iter().find(|asked| !asked.good()) {
+            let took = bad.end.since(bad.start).as_secs_f64();
+            return Err(format!("{of}: {} after {took:.1} s", bad.outcome));
+        }
+        if last.len() < SETTLED {
+            return Err(format!("{of}: {} of {SETTLED} answers", last.len()));
+        }
+    }
+    Ok(())
+}
+
+/// An address of the cluster's Services, counted from the first of their range: kubeadm gives the first to the API and the
+/// tenth to DNS.
+fn service_address(range: Ipv4Net, number: u32) -> Ipv4Addr {
+    Ipv4Addr::from_bits(range.network().to_bits().saturating_add(number))
+}
+
+fn service() -> Value {
+    json!({
+        "apiVersion": "v1",
+        "kind": "Service",
+        "metadata": {"name": LABEL},
+        "spec": {"selector": {"app": LABEL}, "ports": [{"port": 80, "targetPort": 8080}]},
+    })
+}
+
+/// One on every node, which stays there while that is drained (`kubectl drain --ignore-daemonsets`).
+fn clients(plan: &Plan, service: Ipv4Addr, load: Load) -> Value {
+    let range = plan.network.service_subnet;
+    let arguments = [
+        format!("-dns={}:53", service_address(range, 10)),
+        format!("-name={NAME}.{}", plan.network.domain()),
+        format!("-api={}:443", service_address(range, 1)),
+        format!("-service={service}:80"),
+        format!("-every={}ms", every(load).as_millis()),
+        format!("-patience={}ms", GIVEN_UP.as_millis()),
+    ];
+    let labels = json!({"app": LABEL});
+    json!({
+        "apiVersion": "apps/v1",
+        "kind": "DaemonSet",
+        "metadata": {"name": LABEL},
+        "spec": {"selector": {"matchLabels": labels}, "template": {"metadata": {"labels": labels}, "spec": {
+            "terminationGracePeriodSeconds": 0,
+            // It stays where it is, whatever becomes of its node.
+            "tolerations": [{"operator": "Exists"}],
+            "containers": [{
+                "name": "probe",
+                "image": IMAGE,
+                "imagePullPolicy": "Never",
+                "args": arguments,
+                // Without a request it has a hundredth of what a component of the cluster has, and on a busy node it misses its turns.
+                "resources": {"requests": {"cpu": "100m"}},
+            }],
+        }}},
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::{Read as _, Write as _};
+    use std::process::{Command, Stdio};
+
+    use super::*;
+    use crate::config::ClusterSpec;
+    use crate::plan::derive::{self, ReferencedFiles};
+
+    /// A node that is back has everything in its logs that its client was answered before.
+    #[test]
+    fn what_was_answered_before_shows_nothing() {
+        let mut log = tempfile::NamedTempFile::new().unwrap();
+        writeln!(log, "before").unwrap();
+        let mut shown = Command::new("sh")
+            .args(["-euc", NEXT, "sh"])
+            .arg(log.path())
+            .stdout(Stdio::piped())
+            .spawn()
+            .unwrap();
+        while shown.try_wait().unwrap().is_none() {
+            writeln!(log, "next").unwrap();
+            std::thread::sleep(Duration::from_millis(50));
+        }
+        let mut said = String::new();
+        let mut stdout = shown.stdout.take().unwrap();
+        stdout.read_to_string(&mut said).unwrap();
+        assert!(
+            said.starts_with("next\n") && !said.contains("before"),
+            "{said}"
+        );
+    }
+
+    /// Whoever looks does so when all of it is over.
+    #[test]
+    fn who_gets_late_answers_is_not_served() {
+        let begun = Clock::start().wall().as_microsecond() - 10_000_000;
+        let line = |of: Dependency, after_us: i64, took_us: i64, outcome: &str| {
+            let at = (begun + after_us) * 1000;
+            format!("now stdout F {} {at} {took_us} {outcome}\n", of.word())
+        };
+        let good = |took_us: i64, times: i64| -> String {
+            let turns = (0..times).flat_map(|turn| Dependency::ALL.map(|of| (turn, of)));
+            let lines = turns.map(|(turn, of)| line(of, turn * 100_000, took_us, "good"));
+            lines.collect()
+        };
+        let told = |log: &str| settled(log, &"w1".parse().unwrap());
+        assert_eq!(told(&good(2000, 5)), Ok(()));
+        let late = told(&good(4_000_000, 5)).unwrap_err();
+        assert_eq!(late, "cluster DNS: good after 4.0 s");
+        let few = told(&good(2000, 4)).unwrap_err();
+        assert_eq!(few, "cluster DNS: 4 of 5 answers");
+        // Begun long before the others, and given up among them.
+        let hung = line(Dependency::PodService, -4_700_000, 5_000_000, "timeout");
+        let hung = told(&(good(2000, 5) + &hung)).unwrap_err();
+        assert_eq!(hung, "pod to Service: timeout after 5.0 s");
+    }
+
+    #[test]
+    fn a_client_asks_what_its_cluster_has() {
+        let plan = derive::plan(
+            &ClusterSpec::new("demo".parse().unwrap()),
+            Driver::Lxc,
+            ReferencedFiles::default(),
+        );
+        let clients = clients(&plan, Ipv4Addr::new(10, 96, 7, 7), Load::default());
+        let arguments = &clients["spec"]["template"]["spec"]["containers"][0]["args"];
+        assert_eq!(arguments[0], "-dns=10.96.0.10:53");
+        assert_eq!(arguments[2], "-api=10.96.0.1:443");
+        assert_eq!(arguments[3], "-service=10.96.7.7:80");
+        assert_eq!(arguments[4], "-every=100ms");
+    }
+}

@@ -1,0 +1,237 @@
+//! What happens to the cluster: a fault with its hold and its healing, or a command.
+
+use std::time::{Duration, Instant};
+
+use futures::future::join_all;
+
+use super::Run;
+use crate::event::chain;
+use crate::infra::site::Site;
+use crate::name::NodeName;
+use crate::verify::evidence::Proof;
+use crate::verify::inject::{InjectError, Injector, each};
+use crate::verify::left;
+use crate::verify::observation::{Occurrence, Phase};
+use crate::verify::operation::{Operation, in_brief};
+use crate::verify::recovery::{hosts_pods, recovery};
+
+/// Between two looks whether a fault lasts: each costs the machine under load a command or two.
+const LOOK: Duration = Duration::from_secs(5);
+
+impl Run<'_> {
+    /// The fault, its hold, its healing, and around them the command that it is to strike. What goes wrong here stands in the record: the run goes
+    /// on to its checks.
+    pub(super) async fn inject(&mut self) {
+        if self.operation.is_some() || self.during.is_some() {
+            self.boots = left::boots(self.site).await;
+        }
+        let under_way = match self.during {
+            Some(operation) => match self.begin(operation).await {
+                Some(under_way) => Some(under_way),
+                None => return,
+            },
+            None => None,
+        };
+        let injector = Injector {
+            site: self.site,
+            etcd: &self.etcd,
+            api: &self.api,
+            endpoint: &self.endpoint,
+            namespace: &self.namespace,
+            amid_command: under_way.is_some(),
+        };
+        let began = self.step(self.what());
+        match injector.choose(self.scenario).await {
+            Ok(chosen) => {
+                // Somebody may have closed the worker before: then nothing has to move.
+                let empty = |node| !hosts_pods(&self.recorder.all(), node);
+                let nothing_moves = self.record.workload.is_some() && chosen.hit().any(empty);
+                self.record.choose(chosen, self.scenario, nothing_moves);
+                if let Some(command) = self.during {
+                    let command = in_brief(&command.scenario().target());
+                    let during = format!(" during `{command}`");
+                    self.record.fault.words.push_str(&during);
+                }
+            }
+            Err(error) => {
+                self.record.trouble.push(chain(&error));
+                return self.come_to_end(under_way).await;
+            }
+        }
+        self.phase(Phase::Fault);
+        if let Some(operation) = self.operation {
+            return self.operate(operation, began).await;
+        }
+        let applied = injector.inject(self.scenario, &self.record.fault).await;
+        self.record.phases.applied = Some(self.recorder.clock.now());
+        match applied {
+            Ok(applied) => {
+                self.record.phases.fault = Some(self.recorder.clock.at(applied.before));
+                self.record.proofs = applied.proofs;
+            }
+            Err(error) => self.record.trouble.push(chain(&error)),
+        }
+        if let Some(under_way) = &under_way {
+            under_way.is_struck();
+        }
+        self.done("fault", began);
+
+        let hit: Vec<_> = self.record.fault.hit().cloned().collect();
+        if let Some(fault) = self.record.phases.fault {
+            let began = self.step("hold");
+            let from = self.recorder.clock.instant(fault);
+            let ended = self.hold(&injector, &hit, from).await;
+            // A command may bring back whom it finds dead.
+            if under_way.is_none() {
+                self.record.violations.extend(ended);
+            }
+            self.done("hold", began);
+        }
+        let heals = !hit.is_empty() && self.scenario.heal;
+        if heals {
+            let began = self.step("heal");
+            self.record.phases.heal = Some(self.recorder.clock.now());
+            self.phase(Phase::Heal);
+            let (clock, phases) = (&self.recorder.clock, &mut self.record.phases);
+            let back = async {
+                each(hit.iter().map(|node| injector.revert(node))).await?;
+                phases.ready = Some(clock.now());
+                each(hit.iter().map(|node| injector.serving(node))).await?;
+                phases.serving = Some(clock.now());
+                Ok::<_, InjectError>(())
+            };
+            let back = back.await;
+            let trouble = match back {
+                Ok(()) => self.served_again(&hit).await,
+                Err(error) => vec![chain(&error)],
+            };
+            self.record.trouble.extend(trouble);
+            self.done("heal", began);
+        }
+        self.come_to_end(under_way).await;
+        if heals {
+            self.phase(Phase::Settle);
+            self.pause(self.scenario.settle).await;
+        }
+    }
+
+    /// The step in which it happens.
+    fn what(&self) -> &'static str {
+        match self.operation {
+            Some(_) => "command",
+            None => "fault",
+        }
+    }
+
+    /// The command, and the load after it.
+    async fn operate(&mut self, operation: &Operation, began: Instant) {
+        let lent = match self.site.lab.lend() {
+            Ok(lent) => lent,
+            Err(error) => return self.record.trouble.push(chain(&error)),
+        };
+        let ended = operation.run(self.site.events.clone(), &self.site.interrupt);
+        let ended = ended.await;
+        drop(lent);
+        match ended {
+            Ok(ended) => {
+                self.record.phases.fault = Some(self.recorder.clock.at(ended.begun));
+                self.record.phases.applied = Some(self.recorder.clock.now());
+                self.record.proofs = vec![Proof {
+                    what: self.record.fault.words.clone(),
+                    holds: true,
+                }];
+                self.record.trouble.extend(ended.trouble);
+                self.record.operation = Some(ended.record);
+            }
+            Err(error) => {
+                let why = format!("the command could not be run: {error}");
+                return self.record.trouble.push(why);
+            }
+        }
+        self.done(self.what(), began);
+        self.look_at_what_is_left().await;
+        self.pause(self.scenario.settle).await;
+    }
+
+    /// Opens the cluster again, as a command that has ended has left it.
+    pub(super) async fn look_at_what_is_left(&mut self) {
+        match left::open(self.site).await {
+            Ok((site, etcd)) => {
+                self.note_made_anew(&site).await;
+                (self.left, self.etcd) = (Some(site), etcd);
+            }
+            Err(error) => self.record.trouble.push(chain(&error)),
+        }
+        self.phase(Phase::Ended);
+    }
+
+    /// Notes which nodes of servers the command has made anew, begun or ended: nobody told of that meanwhile.
+    async fn note_made_anew(&self, site: &Site) {
+        let after = left::boots(site).await;
+        let at = self.recorder.clock.now();
+        let phases = &self.record.phases;
+        let begun = phases.command.or(phases.fault).unwrap_or(at);
+        for (node, running) in left::made_anew(&self.boots, &after) {
+            let change = if running { "made anew" } else { "undefined" };
+            let what = Occurrence::Domain {
+                node: node.to_string(),
+                change: change.to_owned(),
+                running,
+            };
+            self.recorder.note(at, at.since(begun), what);
+        }
+    }
+
+    /// Holds the fault, and looks whether it lasts; says what ended it. What has ended is not held any longer: the run shows nothing.
+    async fn hold(&self, injector: &Injector<'_>, hit: &[NodeName], from: Instant) -> Vec<String> {
+        let look = async |at_last| {
+            let each = hit
+                .iter()
+                .map(|node| injector.lasts(self.scenario, node, at_last));
+            let ended = join_all(each).await.into_iter().filter_map(Result::err);
+            ended.collect::<Vec<_>>()
+        };
+        let looks = async {
+            loop {
+                tokio::time::sleep(LOOK).await;
+                let ended = look(false).await;
+                if !ended.is_empty() {
+                    return ended;
+                }
+            }
+        };
+        tokio::select! {
+            ended = looks => return ended,
+            () = self.held(from) => {}
+        }
+        match self.site.interrupt.is_cancelled() {
+            true => Vec::new(),
+            false => look(true).await,
+        }
+    }
+
+    /// Waits until the hold is over; that of a lost worker is when its pods are Ready elsewhere.
+    async fn held(&self, from: Instant) {
+        let end = from + self.longest_hold();
+        loop {
+            let rest = end.saturating_duration_since(Instant::now());
+            self.pause(rest.min(Duration::from_secs(1))).await;
+            let mut so_far = self.record.clone();
+            so_far.phases.end = self.recorder.clock.now();
+            let moved = recovery(&so_far, &self.recorder.all())
+                .pods_elsewhere_ms
+                .is_some();
+            if moved || Instant::now() >= end || self.site.interrupt.is_cancelled() {
+                return;
+            }
+        }
+    }
+
+    /// The hold, at most: for a lost worker half as long again as its pods may take, to see by how much they miss it.
+    pub(super) fn longest_hold(&self) -> Duration {
+        match self.record.workload {
+            Some(_) => self.site.plan.budgets.pods_elsewhere.0 * 3 / 2,
+            None => self.scenario.hold,
+        }
+    }
+}
