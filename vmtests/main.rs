@@ -25,62 +25,13 @@ macro_rules! eprintln {
     ($($argument:tt)*) => { $crate::print_line(std::io::stderr(), format_args!($($argument)*)) };
 }
 
-mod backup_scenarios;
-mod balancer_scenarios;
-mod baseline_scenarios;
-mod bench;
-mod certificate_scenarios;
-mod cluster;
-mod command_scenarios;
-mod etcd_scenarios;
-mod external_scenarios;
-mod failpoints;
-mod faults;
-mod gate;
-mod key_scenarios;
-mod lab;
-mod lab_scenarios;
-mod lanes;
-mod leader_lost;
-mod life_scenarios;
-mod login_scenarios;
-mod long_suite;
-mod machine_scenarios;
-mod matrix_scenarios;
-mod migration_scenarios;
-mod operations;
-mod other_host;
-mod own_cluster;
-mod peer_scenarios;
-mod place;
-mod platform_scenarios;
-mod process;
-mod program;
-mod quorum_scenarios;
-mod rack;
-mod recovery_scenarios;
-mod released_scenarios;
-mod remote_scenarios;
-mod reports;
-mod retry;
-mod runner;
-mod runner_tests;
-mod safety_scenarios;
+mod harness;
 mod scenarios;
-mod server_scenarios;
-mod servers;
-mod settings_scenarios;
-mod snapshot_scenarios;
-mod soak;
-mod space_scenarios;
-mod spinners;
-mod tally;
-mod verdicts;
-mod version_scenarios;
 
 fn main() -> std::process::ExitCode {
     regent::infra::host_checks::set_umask();
-    lab::Part::play().unwrap_or_else(|| runner::main(scenarios::ALL, soak::ALL))
+    harness::lab::Part::play()
+        .unwrap_or_else(|| harness::runner::main(scenarios::ALL, scenarios::soak::ALL))
 }
 
 fn print_line(mut output: impl std::io::Write, line: std::fmt::Arguments<'_>) {

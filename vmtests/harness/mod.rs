@@ -1,0 +1,22 @@
+//! What scenarios run on and with: the runner, labs, servers, and the binary under test.
+
+pub mod bench;
+pub mod cluster;
+pub mod gate;
+pub mod lab;
+pub mod lanes;
+pub mod long_suite;
+pub mod other_host;
+pub mod own_cluster;
+pub mod place;
+pub mod process;
+pub mod program;
+pub mod rack;
+pub mod reports;
+pub mod retry;
+pub mod runner;
+pub mod runner_tests;
+pub mod servers;
+pub mod spinners;
+pub mod tally;
+pub mod verdicts;

@@ -1,0 +1,322 @@
+//! Servers that somebody has, in a [rack](crate::harness::rack), and regent as he calls it.
+
+mod with_a_cluster;
+
+use std::fs;
+use std::os::unix::fs::symlink;
+use std::process::Command;
+
+use camino::{Utf8Path, Utf8PathBuf};
+
+use crate::harness::lab::{Result, State};
+use crate::harness::other_host::write_client;
+use crate::harness::place;
+use crate::harness::process::says;
+use crate::harness::program::{at, deploy, evidence_stays};
+use crate::harness::rack::systems::{DEBIAN, System};
+use crate::harness::rack::{self, NETWORK, Rack, Server};
+use crate::scenarios::expect;
+
+/// Somebody has logged in to a server before, and regent may run there as well, with its labs.
+const IS_USED: &str = "touch /run/motd.dynamic; mkdir -p /var/lib/regent/labs /run/regent/labs";
+
+/// Has root's key let in `admin` instead, as somebody who has used `sudo` before: that leaves a file.
+const HAS_AN_ADMIN: &str = "
+useradd --create-home admin
+mv /root/.ssh /home/admin
+touch /home/admin/.sudo_as_admin_successful
+chown -R admin: /home/admin
+echo 'admin ALL=(ALL) NOPASSWD: ALL' >/etc/sudoers.d/admin
+";
+
+/// All that a server's owner would mind: files, addresses, routes, rules, settings of the network, units, processes but those of a login. An address that has just come is
+/// `tentative` for a second or two.
+const SHAPE: &str = "
+find / -xdev \\( -path /tmp -o -path /var/log -o -path /var/tmp \\) -prune -o -printf '%p %m %s\\n' | grep -v '^/root/\\|^/ ' | sort
+find /var/lib -xdev -printf '%p %m %s\\n' | grep -v ' /var/lib/systemd' | sort
+ip -o address | sed 's/ tentative\\| *valid_lft.*//g'
+ip route
+nft --stateless list ruleset
+grep -rs '' /proc/sys/net | grep -v -e conntrack_count -e /neigh/ | sort
+systemctl list-units --all --no-legend --plain --type service,socket,timer | awk '{print $1, $3}' | grep -v '^user\\|^systemd-'
+find /sys/fs/cgroup -type d -name '*regent*'
+ps -e -o comm= >/tmp/processes; grep -vE '^(sshd|systemd|\\(|dbus)|<defunct>' /tmp/processes | sort -u
+";
+
+/// Has a container of its owner's be on the bridge that pods have too.
+const JOINS_THE_BRIDGE: &str = "
+ip link show cni0 >/dev/null 2>&1 || ip link add cni0 type bridge
+ip link add owners type veth peer name inside
+ip link set owners master cni0
+";
+
+/// Has it go, which fails if somebody else has done that, and the bridge where that is not a node's too.
+const LEAVES_THE_BRIDGE: &str = "
+ip link delete owners
+[ -d /var/lib/regent-node ] || ip link delete cni0
+";
+
+/// The servers.
+pub struct Servers {
+    rack: Rack,
+    all: Vec<Server>,
+    /// Each as a cluster's file names it.
+    named: Vec<String>,
+    /// Where in the rack's networks regent runs.
+    place: &'static str,
+    /// This machine as it was before.
+    state: State,
+    /// What their owner has: a configuration of `ssh`, a file.
+    directory: tempfile::TempDir,
+    shape: Vec<String>,
+}
+
+impl Servers {
+    /// Starts three, with Debian 13.
+    pub fn start() -> Result<Self> {
+        Self::of(&[&DEBIAN; 3])
+    }
+
+    /// Starts one of each system. Those behind the third are for workers.
+    pub fn of(systems: &[&System]) -> Result<Self> {
+        let (state, rack) = (State::new()?, Rack::new()?);
+        let mut all = Vec::new();
+        for (number, system) in (1..).zip(systems) {
+            let server = rack.boot(&format!("server{number}"), 20 + number, system)?;
+            rack.on(&server, IS_USED)?;
+            all.push(server);
+        }
+        let mut servers = Self {
+            rack,
+            named: all.iter().map(Server::address).collect(),
+            all,
+            place: "switch",
+            state,
+            directory: tempfile::tempdir()?,
+            shape: Vec::new(),
+        };
+        servers.remember()?;
+        let directory = servers.directory()?;
+        evidence_stays(directory)?;
+        for file in ["key", "known_hosts"] {
+            symlink(servers.rack.directory().join(file), directory.join(file))?;
+        }
+        write_client(directory)?;
+        Ok(servers)
+    }
+
+    /// Has the second of them let in somebody who has `sudo`, and not root.
+    pub fn with_an_admin(mut self) -> Result<Self> {
+        self.on(1, HAS_AN_ADMIN)?;
+        self.named[1].insert_str(0, "admin@");
+        self.remember()?;
+        Ok(self)
+    }
+
+    /// Has the configuration of `ssh` name no key. Theirs is `key` in their owner's directory.
+    pub fn without_a_key(self) -> Result<Self> {
+        let directory = self.directory()?;
+        let known = format!("UserKnownHostsFile {directory}/known_hosts\n");
+        fs::write(directory.join("ssh_config"), known)?;
+        Ok(self)
+    }
+
+    /// Gives one of them a [second interface](Rack::uplink); its address there.
+    pub fn uplink(&self, server: usize) -> Result<String> {
+        self.rack.uplink(&self.all[server])
+    }
+
+    /// Has regent run where nothing but second interfaces are reached, and starts a jump host that has one; its address. Nobody can run anything there.
+    pub fn jump_host(&mut self) -> Result<String> {
+        self.place = "office";
+        let gate = self.rack.boot("gate", 3, &DEBIAN)?;
+        self.rack.on(&gate, "chsh --shell /bin/false")?;
+        self.rack.uplink(&gate)
+    }
+
+    /// The same, and the configuration of `ssh` has it go that way to all of them.
+    pub fn behind_a_jump_host(mut self) -> Result<Self> {
+        let (hosts, gate) = (self.addresses().0.join(" "), self.jump_host()?);
+        let path = self.directory()?.join("ssh_config");
+        let jump = format!("Host {hosts}\n  ProxyJump root@{gate}\n");
+        fs::write(&path, fs::read_to_string(&path)? + &jump)?;
+        Ok(self)
+    }
+
+    /// Takes what they are now for what they were at first.
+    pub fn remember(&mut self) -> Result {
+        self.shape = self.shapes()?;
+        Ok(())
+    }
+
+    /// What each is like now.
+    fn shapes(&self) -> Result<Vec<String>> {
+        let all = self.all.iter();
+        all.map(|server| self.rack.on(server, SHAPE)).collect()
+    }
+
+    /// Fails where one of them is not as it was at first.
+    pub fn are_as_before(&self) -> Result {
+        for ((node, before), now) in self.all.iter().zip(&self.shape).zip(self.shapes()?) {
+            let of = |text: &str, other: &str| -> Vec<String> {
+                let other: std::collections::BTreeSet<_> = other.lines().collect();
+                let lines = text.lines().filter(|line| !other.contains(line));
+                lines.take(20).map(str::to_owned).collect()
+            };
+            let (gone, new) = (of(before, &now), of(&now, before));
+            if !gone.is_empty() || !new.is_empty() {
+                return Err(format!("{}: gone {gone:#?}, new {new:#?}", node.name).into());
+            }
+        }
+        Ok(())
+    }
+
+    /// `regent ARGS…` from within their network, for a cluster of this name on all of them.
+    pub fn regent(&self, cluster: &str, args: &[&str]) -> Result<Command> {
+        fs::write(self.cluster_file()?, self.file(cluster))?;
+        self.command(args)
+    }
+
+    /// The same with an endpoint that somebody in their network has.
+    pub fn with_a_taken_endpoint(&self, cluster: &str, args: &[&str]) -> Result<Command> {
+        let command = self.regent(cluster, args)?;
+        let (_, free) = self.addresses();
+        let taken = rack::address(1);
+        self.edit(&format!("address: {free}"), &format!("address: {taken}"))?;
+        Ok(command)
+    }
+
+    /// Does something while the first of them has a container of its owner's, on the bridge that pods have too. It must still be there afterwards.
+    pub fn beside_a_container<T>(&self, work: impl FnOnce() -> Result<T>) -> Result<T> {
+        self.on(0, JOINS_THE_BRIDGE)?;
+        let done = work()?;
+        self.on(0, LEAVES_THE_BRIDGE)?;
+        Ok(done)
+    }
+
+    /// Runs a script on one of them, the first being 0.
+    pub fn on(&self, server: usize, script: &str) -> Result<String> {
+        self.rack.on(&self.all[server], script)
+    }
+
+    /// Has all have a directory of the first one's `/var/lib`, as the same files of this machine's.
+    pub fn share(&self, directory: &str) -> Result {
+        let shares = |other| {
+            self.rack
+                .call("share", other, &[&self.all[0].name, directory])
+        };
+        self.all[1..]
+            .iter()
+            .try_for_each(|other| shares(other).map(drop))
+    }
+
+    /// One of them loses its power for good, the first being 0.
+    pub fn lose(&self, server: usize) -> Result {
+        self.rack.call("cut", &self.all[server], &[]).map(drop)
+    }
+
+    /// Does something while the last of them does not answer.
+    pub fn while_one_sleeps<T>(&self, work: impl FnOnce() -> Result<T>) -> Result<T> {
+        let last = self.all.last().ok_or("no server")?;
+        self.while_these_sleep(std::slice::from_ref(last), work)
+    }
+
+    /// The same while none does, nor takes any of this machine's processors.
+    pub fn while_all_sleep<T>(&self, work: impl FnOnce() -> Result<T>) -> Result<T> {
+        self.while_these_sleep(&self.all, work)
+    }
+
+    fn while_these_sleep<T>(&self, some: &[Server], work: impl FnOnce() -> Result<T>) -> Result<T> {
+        let each = |verb| {
+            some.iter()
+                .try_for_each(|server| self.rack.call(verb, server, &[]).map(drop))
+        };
+        each("freeze")?;
+        let done = work();
+        each("thaw")?;
+        done
+    }
+
+    /// Where the cluster's file is.
+    pub fn cluster_file(&self) -> Result<Utf8PathBuf> {
+        Ok(self.directory()?.join("cluster.yaml"))
+    }
+
+    /// Replaces something in that file.
+    pub fn edit(&self, from: &str, to: &str) -> Result {
+        let path = self.cluster_file()?;
+        let text = fs::read_to_string(&path)?;
+        expect(text.contains(from), format!("`{from}` in {text}"))?;
+        Ok(fs::write(path, text.replace(from, to))?)
+    }
+
+    /// Applies a manifest that has a deployment `app`, and waits until that is rolled out.
+    pub fn deploys(&self, manifest: &str) -> Result {
+        deploy(manifest, self.directory()?, |args| {
+            says(self.command(args)?)
+        })
+    }
+
+    /// Their addresses, and a free one.
+    pub fn addresses(&self) -> (Vec<String>, String) {
+        let addresses = self.all.iter().map(Server::address);
+        (addresses.collect(), rack::address(10))
+    }
+
+    /// `regent ARGS…` with the file that is there.
+    pub fn command(&self, args: &[&str]) -> Result<Command> {
+        let mut command = self.program(env!("CARGO_BIN_EXE_regent"))?;
+        command.arg("-f").arg(self.cluster_file()?).args(args);
+        Ok(command)
+    }
+
+    /// A program as their owner starts it: from within their network, or from before the jump host.
+    pub fn program(&self, program: &str) -> Result<Command> {
+        let (directory, (_, store)) = (self.directory()?, place::directories());
+        let path = std::env::var("PATH").unwrap_or_default();
+        let mut command = self.rack.from(self.place, program);
+        command
+            .current_dir(directory)
+            .env("PATH", format!("{directory}:{path}"))
+            .env("REGENT_STATE", directory.join("state"))
+            .env("REGENT_STORE", store);
+        Ok(command)
+    }
+
+    /// `regent verify`, which does what `regent ARGS` does while clients use the cluster. Three servers that unpack images have the same two cores
+    /// as their clients: single requests then take over a second, and none fails.
+    pub fn under_load(&self, args: &str) -> Result<Command> {
+        let during = at(&self.cluster_file()?, &format!("exec @regent {args}"));
+        let file = fs::read_to_string(self.cluster_file()?)?;
+        let name = file.lines().find_map(|line| line.strip_prefix("name: "));
+        let mut verify =
+            self.command(&["verify", "--json", "--budget", "10s", "--during", &during])?;
+        verify.args(["--i-know-this-is", name.ok_or("a file without a name")?]);
+        Ok(verify)
+    }
+
+    fn file(&self, cluster: &str) -> String {
+        let (control_plane, workers) = self.named.split_at(3);
+        let workers = match workers {
+            [] => "count: 0".to_owned(),
+            some => format!("machines: [{}]", some.join(", ")),
+        };
+        format!(
+            "apiVersion: regent/v1\nname: {cluster}\nnetwork: {{cidr: {NETWORK}}}\ncontrolPlane: {{machines: [{}]}}\nworkers: {{{workers}}}\n\
+             loadBalancer: {{on: controlPlane, address: {}}}\n",
+            control_plane.join(", "),
+            self.addresses().1
+        )
+    }
+
+    /// Where their owner works.
+    pub fn directory(&self) -> Result<&Utf8Path> {
+        Ok(self.directory.path().try_into()?)
+    }
+
+    /// Takes them away.
+    pub fn end(self) -> Result {
+        self.rack.end()?;
+        self.state.nothing_is_left()
+    }
+}

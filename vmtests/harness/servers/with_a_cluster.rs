@@ -1,0 +1,219 @@
+//! Servers on which somebody has made a cluster, by the script `rack/tutorial`. Of regent's it has only what cannot be downloaded here: Kubernetes'
+//! programs and images.
+
+use camino::{Utf8Path, Utf8PathBuf};
+use regent::config::{Driver, KubernetesVersion};
+use regent::event::Events;
+use regent::store::image::{self, NodeImage};
+
+use super::Servers;
+use crate::harness::lab::Result;
+use crate::harness::place;
+use crate::harness::rack::systems::{DEBIAN, System, WITH_CONTAINERD};
+use crate::harness::rack::{FILES, Server};
+
+/// What a cluster may call its endpoint.
+const NAMED: &str = "api.rack.example";
+
+/// The machine before the servers, where there is one.
+fn balancer() -> Server {
+    Server {
+        name: "balancer".to_owned(),
+        number: 11,
+    }
+}
+
+/// The archives of those of Kubernetes' images whose names begin so.
+fn archives(
+    image: &NodeImage,
+    version: KubernetesVersion,
+    begin: &str,
+) -> Result<Vec<Utf8PathBuf>> {
+    let mut names = image::references(version)?;
+    names.retain(|name| name.starts_with(&format!("registry.k8s.io/{begin}")));
+    names.dedup();
+    let archives = names.iter().filter_map(|name| image.archive(name));
+    Ok(archives.map(Utf8Path::to_owned).collect())
+}
+
+impl Servers {
+    /// Three servers, of which the first so many are ready for kubeadm.
+    fn for_kubeadm(image: &NodeImage, ready: usize) -> Result<Self> {
+        let mut systems = [&DEBIAN; 3];
+        systems[..ready].fill(&WITH_CONTAINERD);
+        let servers = Self::of(&systems)?;
+        for server in &servers.all[..ready] {
+            servers.prepare(server, image, KubernetesVersion::default())?;
+        }
+        Ok(servers)
+    }
+
+    fn prepare(&self, server: &Server, image: &NodeImage, version: KubernetesVersion) -> Result {
+        let images = archives(image, version, "")?;
+        self.download(server, image, &["kubeadm", "kubectl", "kubelet"])?;
+        self.rack.put(server, "/root/images", &images)?;
+        self.tutorial(server, &["prepare"]).map(drop)
+    }
+
+    fn download(&self, server: &Server, image: &NodeImage, programs: &[&str]) -> Result {
+        let files = ["tutorial", "kubeadm.yaml", "pod-network.yaml"];
+        let files = files.map(|file| Utf8Path::new(FILES).join(file));
+        self.rack.put(server, "/root", &files)?;
+        let bin = image.root.join("usr/bin");
+        let programs: Vec<_> = programs.iter().map(|name| bin.join(name)).collect();
+        self.rack.put(server, "/root/programs", &programs)
+    }
+
+    /// Does steps of the tutorial on a server; what they say.
+    fn tutorial(&self, server: &Server, steps: &[&str]) -> Result<String> {
+        let steps = steps.iter().map(|step| format!("/root/tutorial {step}\n"));
+        self.rack.on(server, &steps.collect::<String>())
+    }
+
+    /// Has the cluster begin on the first server, which knows it by an endpoint.
+    fn begin_at(&self, endpoint: &str) -> Result {
+        let steps = [&format!("endpoint {endpoint}"), "nftables", "init"];
+        self.tutorial(&self.all[0], &steps).map(drop)
+    }
+
+    /// Has a server join, as a step on the first tells it.
+    fn joins(&self, server: usize, invitation: &str) -> Result {
+        let join = self.tutorial(&self.all[0], &[invitation])?;
+        self.on(server, &join).map(drop)
+    }
+
+    /// Has a server know another one by the endpoint's name.
+    fn knows(&self, server: usize, other: &Server) -> Result {
+        let known = format!("echo '{} {NAMED}' >>/etc/hosts", other.address());
+        self.on(server, &known).map(drop)
+    }
+
+    /// Three servers, with somebody's cluster on the first of them: no endpoint, and kube-proxy works by iptables.
+    pub fn with_a_cluster(image: &NodeImage) -> Result<Self> {
+        Self::with_a_cluster_by(image, &["init"])
+    }
+
+    /// The same on three servers with this system, which must have containerd.
+    pub fn with_a_cluster_on(image: &NodeImage, system: &System) -> Result<Self> {
+        let servers = Self::of(&[system; 3])?;
+        servers.prepare(&servers.all[0], image, KubernetesVersion::default())?;
+        servers.begin_by(&["init"])
+    }
+
+    /// The same, with more of its owner's: a key for its Secrets, another domain, less patience with its nodes, patches.
+    pub fn with_a_hardened_cluster(image: &NodeImage) -> Result<Self> {
+        Self::with_a_cluster_by(image, &["harden", "patch", "init"])
+    }
+
+    fn with_a_cluster_by(image: &NodeImage, steps: &[&str]) -> Result<Self> {
+        Self::for_kubeadm(image, 1)?.begin_by(steps)
+    }
+
+    /// Runs these steps of the tutorial on the first server, which serves its own images.
+    fn begin_by(self, steps: &[&str]) -> Result<Self> {
+        let first = &self.all[0];
+        let pulls = format!("pull_from {}", first.address());
+        self.tutorial(first, &[&["serve_images", &pulls], steps].concat())?;
+        Ok(self)
+    }
+
+    /// The same, whose nodes know the first of them, the only control-plane node, by a name besides.
+    pub fn with_a_named_cluster(image: &NodeImage) -> Result<Self> {
+        let servers = Self::for_kubeadm(image, 1)?;
+        servers.knows(0, &servers.all[0])?;
+        servers.begin_at(NAMED)?;
+        Ok(servers)
+    }
+
+    /// The same, whose second server is a worker.
+    pub fn with_a_worker(image: &NodeImage) -> Result<Self> {
+        let servers = Self::for_kubeadm(image, 2)?;
+        servers.tutorial(&servers.all[0], &["nftables", "init"])?;
+        servers.joins(1, "invite_worker")?;
+        Ok(servers)
+    }
+
+    /// The same with somebody's cluster on the first so many of them, which everybody knows by the address of the first.
+    pub fn behind_the_first(image: &NodeImage, nodes: usize) -> Result<Self> {
+        let servers = Self::for_kubeadm(image, nodes)?;
+        servers.begin_at(&format!("{}:6443", servers.all[0].address()))?;
+        (1..nodes).try_for_each(|server| servers.joins(server, "invite"))?;
+        Ok(servers)
+    }
+
+    /// Starts a load balancer that leads to all of them.
+    fn balance(&self, image: &NodeImage) -> Result<Server> {
+        let Server { name, number } = balancer();
+        let balancer = self.rack.boot(&name, number, &WITH_CONTAINERD)?;
+        self.download(&balancer, image, &["kubeadm", "etcd"])?;
+        let balance = format!("balance {}", self.addresses().0.join(" "));
+        self.tutorial(&balancer, &[&balance])?;
+        Ok(balancer)
+    }
+
+    /// The same with somebody's cluster on the first two of them, behind a load balancer that leads to all; that one's address.
+    pub fn with_a_load_balancer(image: &NodeImage) -> Result<(Self, String)> {
+        let servers = Self::for_kubeadm(image, 2)?;
+        let balancer = servers.balance(image)?;
+        (0..2).try_for_each(|server| servers.knows(server, &balancer))?;
+        servers.begin_at(&format!("{NAMED}:8443"))?;
+        servers.joins(1, "invite")?;
+        Ok((servers, balancer.address()))
+    }
+
+    /// Runs a script on that load balancer.
+    pub fn on_the_balancer(&self, script: &str) -> Result {
+        self.rack.on(&balancer(), script).map(drop)
+    }
+
+    /// Three servers with somebody's cluster on the first of them, whose load balancer and whose etcd are on another machine.
+    pub fn with_an_external_etcd(image: &NodeImage) -> Result<Self> {
+        let servers = Self::for_kubeadm(image, 1)?;
+        let other = servers.balance(image)?;
+        let client = servers.tutorial(&other, &["serve_etcd"])?;
+        let uses = format!("use_etcd {} {client}", other.address());
+        servers.tutorial(&servers.all[0], &[&uses])?;
+        servers.begin_at(&format!("{}:8443", other.address()))?;
+        Ok(servers)
+    }
+
+    /// Five servers, with somebody's cluster of an older Kubernetes on the first of them. The last is his registry, which has kube-proxy of that
+    /// version, and of the one that `image` is of.
+    pub fn with_an_older_cluster(image: &NodeImage, old: KubernetesVersion) -> Result<Self> {
+        Self::older(image, old, 1)
+    }
+
+    /// The same with the second of them as its worker.
+    pub fn with_an_older_cluster_of_two(image: &NodeImage, old: KubernetesVersion) -> Result<Self> {
+        let servers = Self::older(image, old, 2)?;
+        servers.joins(1, "invite_worker")?;
+        Ok(servers)
+    }
+
+    fn older(image: &NodeImage, old: KubernetesVersion, ready: usize) -> Result<Self> {
+        let (_, store) = place::directories();
+        let older = image::realise(&store, old, Driver::Lxc, &Events::none())?;
+        let mut systems = [&WITH_CONTAINERD; 5];
+        systems[ready..4].fill(&DEBIAN);
+        let servers = Self::of(&systems)?;
+        let registry = &servers.all[4];
+        servers.download(registry, image, &[])?;
+        for (image, version) in [(&older, old), (image, KubernetesVersion::default())] {
+            let proxy = archives(image, version, "kube-proxy")?;
+            servers.rack.put(registry, "/root/images", &proxy)?;
+        }
+        servers.tutorial(registry, &["import", "serve_images"])?;
+        for server in &servers.all[..ready] {
+            servers.prepare(server, &older, old)?;
+            servers.tutorial(server, &[&format!("pull_from {}", registry.address())])?;
+        }
+        servers.tutorial(&servers.all[0], &["init"])?;
+        Ok(servers)
+    }
+
+    /// Has Kubernetes go from the first of them, as its owner would take it out. What a regent has that runs there must still be there.
+    pub fn clear_first(&self) -> Result {
+        self.on(0, "ls -d /var/lib/regent/labs /run/regent/labs")?;
+        self.tutorial(&self.all[0], &["clear"]).map(drop)
+    }
+}

@@ -1,0 +1,225 @@
+//! Scenarios of a cluster's life: nodes come and go by editing the file, while somebody uses it.
+
+use std::fmt;
+use std::time::{Duration, Instant};
+
+use camino::Utf8Path;
+use regent::store::image::NodeImage;
+
+use crate::harness::cluster::Seen;
+use crate::harness::lab::Result;
+use crate::harness::process::says;
+use crate::harness::program::{FAILED, Program, ROLLOUT, USAGE};
+use crate::scenarios::expect;
+use crate::scenarios::operations::file;
+
+/// A node answers within seconds of its start, on a busy machine too.
+const BOOTED: Duration = Duration::from_secs(60);
+
+/// Two pods with an image that every node has, one of which must always be there; and one that nobody would make again.
+const APP: &str = "\
+apiVersion: apps/v1
+kind: Deployment
+metadata: {name: app, namespace: default}
+spec:
+  replicas: 2
+  selector: {matchLabels: {app: app}}
+  template:
+    metadata: {labels: {app: app}}
+    spec:
+      topologySpreadConstraints:
+      - {maxSkew: 1, topologyKey: kubernetes.io/hostname, whenUnsatisfiable: ScheduleAnyway, labelSelector: {matchLabels: {app: app}}}
+      containers: [{name: pause, image: \"registry.k8s.io/pause:3.10.1\"}]
+---
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata: {name: app, namespace: default}
+spec: {minAvailable: 1, selector: {matchLabels: {app: app}}}
+---
+apiVersion: v1
+kind: Pod
+metadata: {name: alone, namespace: default}
+spec:
+  nodeName: w2
+  containers: [{name: pause, image: \"registry.k8s.io/pause:3.10.1\"}]
+";
+
+/// A worker comes; it and a control-plane node go, pods first; the control-plane node comes back, and the first one is
+/// replaced. The API answers throughout.
+pub fn nodes_come_and_go(program: &Program) -> Seen {
+    program.is_as_planned()?;
+    let more = program.other_file("workers: { count: 1 }", "workers: { count: 2 }")?;
+    says(program.command_with(&more, &["up"])?)?;
+    program.deploys(APP)?;
+    let names = "--output=jsonpath={.items[*].spec.nodeName}";
+    let on = program.says(&["kubectl", "get", "pods", "--selector=app=app", names])?;
+    expect(
+        on.contains("w1") && on.contains("w2"),
+        format!("a pod on each worker: {on}"),
+    )?;
+
+    let refused = program.refuses(&["up"], USAGE)?;
+    expect(refused.contains("default/alone"), refused)?;
+    program.says(&["kubectl", "delete", "pod", "alone", "--now"])?;
+    // w2 was on its way out, and stays.
+    says(program.command_with(&more, &["up"])?)?;
+    let fewer = program.other_file("controlPlane: { count: 2 }", "controlPlane: { count: 1 }")?;
+
+    let gone = during(program, &fewer, "@regent up")?;
+    let nodes = "--output=jsonpath={.items[*].metadata.name}";
+    let left = program.says(&["kubectl", "get", "nodes", nodes])?;
+    expect(left == "m1 w1", format!("m1 and w1 are left: {left}"))?;
+    program.says(&ROLLOUT)?;
+    let status = says(program.command_with(&fewer, &["status"])?)?;
+    expect(!status.contains("w2") && !status.contains("m2"), status)?;
+
+    // What `init` gave others to join with has ended by now.
+    for secrets in [
+        "secret/kubeadm-certs",
+        "secrets --field-selector=type=bootstrap.kubernetes.io/token",
+    ] {
+        let words = [
+            "kubectl",
+            "delete",
+            "--ignore-not-found",
+            "--namespace=kube-system",
+        ];
+        program.says(&[&words[..], &secrets.split(' ').collect::<Vec<_>>()].concat())?;
+    }
+    let file = program.file()?;
+    let back = during(program, &file, "@regent up")?;
+    program.is_healthy()?;
+    // The first of all, whose CA the others were made with.
+    let new = during(program, &file, "@regent replace m1")?;
+    program.is_healthy()?;
+    program.says(&["kubectl", "delete", "deployment,pdb", "app"])?;
+    let larger = program.other_file(
+        "workers: { count: 1 }",
+        "workers: { count: 1, memory: 3GiB }",
+    )?;
+    let sized = during(program, &larger, "@regent up")?;
+    let memory = program.says(&["ssh", "w1", "free -b | awk '/Mem/ {print $2}'"])?;
+    expect(
+        memory.trim() == (3_u64 << 30).to_string(),
+        format!("w1 has 3 GiB, not {memory}"),
+    )?;
+    program.says(&["up"])?;
+    Ok(format!(
+        "m2 and w2 gone: {gone}; m2 back: {back}; m1 replaced: {new}; w1 larger: {sized}"
+    ))
+}
+
+/// From one control-plane node to three, to five, and back to three. There are no workers: five of them are enough for two processors.
+pub fn the_control_plane_grows_and_shrinks(_: &NodeImage) -> Seen {
+    let program = Program::with(&control_plane(1))?;
+    program.down_after(grows_and_shrinks(&program))
+}
+
+fn control_plane(count: u8) -> String {
+    file(&format!(
+        "controlPlane: {{ count: {count} }}\nworkers: {{ count: 0 }}\n"
+    ))
+}
+
+fn grows_and_shrinks(program: &Program) -> Seen {
+    program.says(&["up"])?;
+    let mut told = Vec::new();
+    for count in [3, 5, 3] {
+        program.write(&control_plane(count))?;
+        let cost = during(program, &program.file()?, "exec @regent up")?;
+        program.is_healthy()?;
+        told.push(format!("{count} control-plane nodes: {cost}"));
+    }
+    Ok(told.join("; "))
+}
+
+/// etcd on a node that joins is stopped as it begins, so that its member stays a learner that nobody hears of. The others go on, `up`
+/// says what it waited for, and the next one takes the member out and has the node join.
+pub fn a_learner_never_starts(program: &Program) -> Seen {
+    program.is_as_planned()?;
+    let fewer = program.other_file("controlPlane: { count: 2 }", "controlPlane: { count: 1 }")?;
+    says(program.command_with(&fewer, &["up"])?)?;
+    let stop = "until pkill -STOP -x etcd; do sleep 0.02; done";
+    let (told, stopped) = std::thread::scope(|scope| {
+        let up = scope.spawn(|| refuses_of(program, &["up"]));
+        let begun = Instant::now();
+        // The node has yet to boot.
+        let stopped = loop {
+            match program.says(&["ssh", "m2", stop]) {
+                Ok(_) => break Ok(()),
+                Err(error) if begun.elapsed() > BOOTED => break Err(error),
+                Err(_) => std::thread::sleep(Duration::from_millis(200)),
+            }
+        };
+        (up.join(), stopped)
+    });
+    stopped?;
+    let told = told.map_err(|_| "the operator panicked")??;
+    expect(
+        told.contains("kubeadm join") && told.contains("not started"),
+        told,
+    )?;
+    // The others go on.
+    program.note("beside-a-learner")?;
+    let begun = Instant::now();
+    program.says(&["up"])?;
+    let took = begun.elapsed();
+    program.is_healthy()?;
+    program.keeps(&["beside-a-learner".to_owned()])?;
+    Ok(format!(
+        "named, and a voter {took:.1?} after `up` was begun again"
+    ))
+}
+
+/// What `regent` says when it fails, for another thread.
+fn refuses_of(program: &Program, args: &[&str]) -> std::result::Result<String, String> {
+    program
+        .refuses(args, FAILED)
+        .map_err(|error| error.to_string())
+}
+
+/// What something cost that was done under load.
+pub struct Cost {
+    /// How long it took, in seconds.
+    pub took: f64,
+    /// The longest that a kind of client was without the cluster, in seconds.
+    pub outage: f64,
+    /// How many acknowledged writes there are, and how many of them were lost.
+    writes: [u64; 2],
+}
+
+impl Cost {
+    /// Reads a verdict.
+    pub fn of(verdict: &serde_json::Value) -> Result<Self> {
+        let at = |phase: &str| verdict["phases"][phase].as_f64().ok_or("no such phase");
+        let probes = verdict["probes"].as_object().ok_or("no probes")?;
+        let outages = probes
+            .values()
+            .filter_map(|probe| probe["outage_ms"].as_f64());
+        let writes = ["acknowledged", "lost"].map(|of| verdict["ledger"][of].as_u64());
+        Ok(Self {
+            took: (at("applied_us")? - at("fault_us")?) / 1e6,
+            outage: outages.fold(0.0, f64::max) / 1e3,
+            writes: writes.map(Option::unwrap_or_default),
+        })
+    }
+}
+
+impl fmt::Display for Cost {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self {
+            took,
+            outage,
+            writes: [of, lost],
+        } = self;
+        write!(
+            f,
+            "{took:.1} s, without the cluster {outage:.2} s at most, {lost} of {of} acknowledged writes lost"
+        )
+    }
+}
+
+/// Does something under load: the verdict is a pass.
+pub fn during(program: &Program, file: &Utf8Path, script: &str) -> Result<Cost> {
+    Cost::of(&program.passes_during(file, script)?)
+}

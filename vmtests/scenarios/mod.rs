@@ -1,0 +1,318 @@
+//! The scenarios.
+
+pub mod backup;
+pub mod baseline;
+pub mod certificate;
+pub mod commands;
+pub mod etcd;
+pub mod etcd_space;
+pub mod external_etcd;
+pub mod failpoints;
+pub mod faults;
+pub mod keys;
+pub mod labs;
+pub mod leader_lost;
+pub mod lifecycle;
+pub mod load_balancers;
+pub mod login;
+pub mod matrix;
+pub mod migration;
+pub mod on_servers;
+pub mod operations;
+pub mod peer;
+pub mod platform;
+pub mod quorum;
+pub mod recovery;
+pub mod released;
+pub mod remote_host;
+pub mod safety;
+pub mod settings;
+pub mod snapshot;
+pub mod soak;
+pub mod versions;
+pub mod virtual_machines;
+
+use std::error::Error;
+use std::fs::Permissions;
+use std::os::unix::fs::PermissionsExt as _;
+use std::time::{Duration, Instant};
+
+use regent::infra::fault::{self, Impairment};
+use regent::verify::{self, Fault, Target};
+
+use crate::harness::cluster::{Cluster, Seen};
+use crate::harness::runner::{Scenario, suite};
+
+/// The scenarios of CI: one for each capability. The first is the main one.
+///
+/// CI may take twice as long as `./setup vmtest`, so repetitions and slow variants belong in [`crate::scenarios::soak`].
+pub const ALL: &[Scenario] = suite![
+    Shared(failover_of_the_etcd_leader),
+    Shared(up_again_changes_nothing),
+    Shared(the_commands_see_the_cluster),
+    Shared(platform::case_e2e),
+    Shared(platform::case_pod_to_lb),
+    Shared(platform::case_dns),
+    Shared(platform::case_dns_outside),
+    Shared(recovery::damage_on_every_node_is_mended),
+    Shared(keys::tokens_get_another_key),
+    Commands(failpoints::killed_at_every_step),
+    Commands(commands::case_secrets),
+    Commands(commands::case_other_file),
+    Commands(safety::preflight_protects_workloads),
+    Commands(commands::a_change_is_rehearsed),
+    Commands(matrix::a_matrix_runs_one_cell),
+    Commands(etcd_space::etcd_is_out_of_space),
+    Commands(snapshot::a_snapshot_brings_the_lab_back),
+    Commands(quorum::one_of_two_members_is_lost),
+    Commands(backup::a_backup_recreates_the_cluster),
+    Commands(settings::a_changed_flag_recreates_the_control_plane),
+    Alone(labs::a_lab_comes_and_goes),
+    Parallel(on_servers::adopted_cluster_gets_two_more_nodes),
+    Parallel(external_etcd::a_load_balancer_and_a_node_of_etcd_are_lost),
+    Machines(virtual_machines::a_vm_boots_and_survives_a_power_cut),
+    Parallel(on_servers::servers_are_load_balancers),
+    Parallel(labs::faults_bite_and_heal),
+];
+
+/// The power of the node with the etcd leader is cut while clients read, write and watch. Others are elected, the
+/// load balancer drops the dead API server, and nothing that was acknowledged is lost.
+async fn failover_of_the_etcd_leader(cluster: &Cluster) -> Seen {
+    cluster
+        .survives(verify::Scenario::power_cut(Target::EtcdLeader))
+        .await
+}
+
+/// `up` on a healthy cluster looks, and does nothing.
+async fn up_again_changes_nothing(cluster: &Cluster) -> Seen {
+    cluster.is_as_planned().await?;
+    Ok("unchanged".to_owned())
+}
+
+/// Everything that a user does with a running cluster works from the command line.
+async fn the_commands_see_the_cluster(cluster: &Cluster) -> Seen {
+    let nodes = cluster.regent(&["kubectl", "get", "nodes", "--no-headers"], 0)?;
+    let ready = nodes
+        .lines()
+        .filter(|line| line.contains(" Ready "))
+        .count();
+    expect(ready == 5, format!("5 nodes are Ready, not {ready}"))?;
+
+    // `status` gives etcd 0.7 s, then 2 s.
+    patiently(|| {
+        let status = cluster.regent(&["status", "--json"], 0)?;
+        let status: serde_json::Value = serde_json::from_str(&status)?;
+        let leaders = status["nodes"].as_array().map_or(0, |nodes| {
+            nodes.iter().filter(|node| node["etcd"] == "leader").count()
+        });
+        expect(
+            leaders == 1,
+            format!("there is one etcd leader, not {leaders}"),
+        )
+    })?;
+
+    let name = cluster.regent(&["ssh", "master1", "hostname"], 0)?;
+    expect(
+        name == "m1\n",
+        format!("master1 calls itself m1, not {name:?}"),
+    )?;
+    // The exit code is the command's own.
+    cluster.regent(&["ssh", "w1", "exit 7"], 7)?;
+    cluster.regent(&["exec", "--", "sh", "-c", "exit 9"], 9)?;
+
+    let kubeconfig = cluster.regent(&["exec", "--", "sh", "-c", "cat \"$KUBECONFIG\""], 0)?;
+    let printed = cluster.regent(&["kubeconfig"], 0)?;
+    expect(
+        kubeconfig == printed,
+        "exec and kubeconfig mean the same file",
+    )?;
+    let signed = cluster.regent(&["kubeconfig", "--user", "ada", "--ttl", "8h"], 0)?;
+    is_adas_for_a_day(cluster, &signed).await?;
+
+    // Two that need no lab, and take this one for any cluster.
+    let regent = env!("CARGO_BIN_EXE_regent");
+    let probed = ["exec", "--", regent, "probe", "--for", "3s", "--json"];
+    let probed = cluster.regent(&probed, 0)?;
+    let probed: serde_json::Value =
+        serde_json::from_str(probed.lines().last().unwrap_or_default())?;
+    let acknowledged = probed["ledger"]["acknowledged"].as_u64().unwrap_or(0);
+    expect(
+        acknowledged > 30 && probed["watch"]["delivered"].as_u64() >= Some(acknowledged),
+        format!("clients write and watch for 3 s: {probed}"),
+    )?;
+
+    let examined = cluster.regent(&["exec", "--", regent, "doctor", "--cluster"], 0)?;
+    expect(!examined.contains("doubtful"), examined)?;
+
+    let begun = Instant::now();
+    let machines = examined_as_machines(cluster, regent, &[])?;
+    let took = begun.elapsed();
+    let taken = machines.matches("/etc/kubernetes/kubelet.conf is there");
+    expect(
+        taken.count() == 5 && !machines.contains("says nothing"),
+        machines,
+    )?;
+    what_is_harmless_is_mended(cluster, regent).await?;
+
+    let journal = cluster.regent(&["logs", "m1", "--unit", "kubelet", "--lines", "5"], 0)?;
+    expect(journal.contains("kubelet"), "kubelet's journal is there")?;
+    cluster.regent(&["logs", "m7"], 2)?;
+    // These scenarios hold the lab's lock; whoever else wants to change it is told so.
+    cluster.regent(&["up"], 4)?;
+    Ok(format!(
+        "kubectl, status, ssh, exec, kubeconfig, probe, doctor, logs; six machines examined in {took:.1?}"
+    ))
+}
+
+/// A kubeconfig that was signed for somebody is hers, and ends after eight hours.
+async fn is_adas_for_a_day(cluster: &Cluster, kubeconfig: &str) -> Result<(), Box<dyn Error>> {
+    const ASK: &str = "
+        umask 077
+        cd $(mktemp -d)
+        cat >ada.conf <<'END'
+KUBECONFIG
+END
+        sed -n 's/^ *client-certificate-data: //p' ada.conf | base64 -d >ada.crt
+        ends_within() { ! openssl x509 -noout -checkend $1 -in ada.crt >/dev/null; }
+        if ends_within 28000; then echo 'too soon: '; fi
+        if ! ends_within 28801; then echo 'too late: '; fi
+        kubectl --kubeconfig ada.conf auth whoami --output 'jsonpath={.status.userInfo.username}'
+        rm -r $PWD";
+    let ask = ASK.replace("KUBECONFIG", kubeconfig.trim_end());
+    let said = cluster.node("m1")?.script(ask).run().await?;
+    expect(said == "ada", format!("ada's for eight hours: {said}"))
+}
+
+/// A load balancer, which needs to hand on no packets, does so after `--fix`, and not before.
+async fn what_is_harmless_is_mended(cluster: &Cluster, regent: &str) -> Result<(), Box<dyn Error>> {
+    const FINDING: &str = "does not hand on packets";
+    let lb1 = cluster.node("lb1")?;
+    let before = lb1.script("sysctl -n net.ipv4.ip_forward; sysctl -qw net.ipv4.ip_forward=0");
+    let before = before.run().await?;
+    let found = examined_as_machines(cluster, regent, &[])?;
+    let left = examined_as_machines(cluster, regent, &["--fix"])?;
+    let back =
+        format!("rm /etc/sysctl.d/90-ip-forward.conf; sysctl -w net.ipv4.ip_forward={before}");
+    lb1.script(back).run().await?;
+    let is_mended = found.contains(FINDING) && !left.contains(FINDING);
+    expect(is_mended, format!("{found}\nand then\n{left}"))
+}
+
+/// What `regent doctor --ssh` says of all nodes, which are machines that `ssh` reaches, and no longer free.
+fn examined_as_machines(
+    cluster: &Cluster,
+    regent: &str,
+    more: &[&str],
+) -> Result<String, Box<dyn Error>> {
+    let directory = tempfile::tempdir()?;
+    let [key, config] = ["key", "config"].map(|name| directory.path().join(name));
+    std::fs::write(&key, &cluster.site.lab.secrets().client.private)?;
+    std::fs::set_permissions(&key, Permissions::from_mode(0o600))?;
+    let options = format!(
+        "IdentityFile {}\nUser root\nStrictHostKeyChecking no\nUserKnownHostsFile /dev/null\n",
+        key.display()
+    );
+    std::fs::write(&config, options)?;
+    let config = config.to_str().ok_or("a path")?;
+    let nodes = cluster.site.plan.nodes.iter();
+    let hosts: Vec<_> = nodes.map(|node| node.address.to_string()).collect();
+    let doctor = [
+        "exec",
+        "--",
+        regent,
+        "doctor",
+        "--ssh-config",
+        config,
+        "--ssh",
+    ];
+    let hosts = hosts.iter().map(String::as_str);
+    cluster.regent(
+        &doctor
+            .into_iter()
+            .chain(hosts)
+            .chain(more.iter().copied())
+            .collect::<Vec<_>>(),
+        1,
+    )
+}
+
+/// While a worker loses one packet in a hundred, which alone passes and is proven however few it gets, somebody deletes an acknowledged write and takes CoreDNS away: the
+/// verdict is a failure, and says so of both. Nobody does before the fault, however long a busy machine takes to come so far:
+/// clients that are badly served hold it up.
+pub async fn a_cluster_that_breaks_its_word_fails(cluster: &Cluster) -> Seen {
+    const NAMESPACES: &str =
+        "kubectl --kubeconfig /etc/kubernetes/admin.conf get namespaces --output name";
+    // Namespaces of runs before may still be there, and that of a load which was too much.
+    const SABOTAGE: &str = "
+        export KUBECONFIG=/etc/kubernetes/admin.conf
+        turns=40
+        until load=$(kubectl get namespaces --output name | grep -Fvx 'BEFORE' | tail -n 1) &&
+            load=${load#namespace/} && kubectl --namespace \"$load\" get configmap w-000100; do
+            turns=$((turns - 1))
+            [ $turns -gt 0 ] || { echo 'the load did not come so far' >&2; exit 1; }
+            sleep 0.5
+        done
+        kubectl --namespace \"$load\" delete configmap w-000100
+        kubectl --namespace kube-system scale deployment coredns --replicas=0
+        sleep 12
+        kubectl --namespace kube-system scale deployment coredns --replicas=5";
+    let loss = Impairment::PacketLoss(1);
+    let fault = Fault::Node {
+        fault: fault::Fault::Within(loss),
+        target: Target::Node("w1".parse()?),
+    };
+    let m1 = cluster.node("m1")?;
+    let scenario = verify::Scenario::new(fault);
+    let before = m1.script(NAMESPACES).run().await?;
+    let sabotage = SABOTAGE.replace("BEFORE", before.trim());
+    let sabotage = async {
+        let patience = Duration::from_secs(240);
+        cluster
+            .until_impaired(&"w1".parse()?, loss, patience)
+            .await?;
+        Ok::<_, Box<dyn std::error::Error>>(m1.script(sabotage).deadline(patience).run().await?)
+    };
+    let (verdict, sabotaged) = futures::join!(cluster.verdict(&scenario), sabotage);
+    sabotaged?;
+    let verdict = verdict?;
+    expect(
+        verdict.verdict == verify::Ruling::Fail,
+        format!("a failure, not {}", verify::headline(&verdict)),
+    )?;
+    for reason in ["acknowledged writes lost: 1 (w-000100)", "cluster DNS"] {
+        expect(
+            verdict.reasons.iter().any(|said| said.contains(reason)),
+            format!("`{reason}` among {:?}", verdict.reasons),
+        )?;
+    }
+    let etcd = std::fs::read_to_string(format!("evidence/{}/bundle/m1/etcd.txt", verdict.run))?;
+    for told in ["\"msg\":", "\netcd_server_has_leader "] {
+        expect(etcd.contains(told), format!("{told:?} in the bundle"))?;
+    }
+    Ok(verdict.reasons.join("; "))
+}
+
+/// A machine that others use takes at most so long for what a quiet one has done at once.
+const PATIENCE: Duration = Duration::from_secs(60);
+
+/// Tries something until it goes well, or is still wrong after a while.
+pub fn patiently<T>(
+    mut attempt: impl FnMut() -> Result<T, Box<dyn Error>>,
+) -> Result<T, Box<dyn Error>> {
+    let begun = Instant::now();
+    loop {
+        match attempt() {
+            Err(_) if begun.elapsed() < PATIENCE => std::thread::sleep(Duration::from_millis(100)),
+            ended => return ended,
+        }
+    }
+}
+
+/// Fails with what should have been, unless it is.
+pub fn expect(holds: bool, what: impl Into<String>) -> Result<(), Box<dyn std::error::Error>> {
+    if holds {
+        Ok(())
+    } else {
+        Err(format!("expected: {}", what.into()).into())
+    }
+}

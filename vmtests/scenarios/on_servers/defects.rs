@@ -1,0 +1,324 @@
+//! What goes wrong with clusters that somebody has made, each thing made real.
+
+use std::time::{Duration, Instant};
+
+use regent::store::image::NodeImage;
+
+use super::{SETTLED, is_unchanged};
+use crate::harness::cluster::Seen;
+use crate::harness::lab::Result;
+use crate::harness::process::{finish, refuses, said, says};
+use crate::harness::program::FAILED;
+use crate::harness::servers::Servers;
+use crate::scenarios::expect;
+use crate::scenarios::recovery::END;
+
+const AS_ADMIN: &str = "export KUBECONFIG=/etc/kubernetes/admin.conf";
+
+/// Something that is wrong with a cluster of two control-plane nodes.
+struct Defect {
+    /// What makes it so.
+    by: &'static str,
+    /// What `regent doctor --cluster` says of it.
+    named: &'static str,
+    /// The step of `up` that mends it.
+    step: &'static str,
+}
+
+const TWO: Defect = Defect {
+    by: "",
+    named: "2 nodes survive no more losses than 1",
+    step: "join control plane",
+};
+
+const CROWDED: Defect = Defect {
+    by: "kubectl cordon server2
+        kubectl --namespace kube-system rollout restart deployment/coredns
+        kubectl --namespace kube-system rollout status deployment/coredns --timeout 60s
+        kubectl uncordon server2",
+    named: "every CoreDNS is on server1",
+    step: "settle",
+};
+
+const NO_KEYS: Defect = Defect {
+    by: "kubectl --namespace kube-system delete secret kubeadm-certs",
+    named: "kubeadm-certs is gone",
+    step: "join control plane",
+};
+
+const NO_ADMIN: Defect = Defect {
+    by: "rm /etc/kubernetes/admin.conf",
+    named: "server2 lacks admin.conf",
+    step: "restore",
+};
+
+impl Defect {
+    /// It is made real on the second server, adopted, named, and gone when a third node has joined.
+    fn is_mended(&self, image: &NodeImage) -> Seen {
+        let servers = adopted_after(image, self.by)?;
+        names(
+            &servers,
+            &[self.named, &format!("by its step `{}`", self.step)],
+        )?;
+        let (took, done) = a_third_joins(&servers)?;
+        expect(done.contains(self.step), done)?;
+        let mended = examined(&servers)?;
+        expect(
+            mended.contains("DNS") && !mended.contains(self.named),
+            mended,
+        )?;
+        servers.end()?;
+        Ok(format!("mended in {took:.1?}"))
+    }
+}
+
+/// A cluster of two behind a load balancer, on whose second server its administrator has done something.
+fn adopted_after(image: &NodeImage, script: &str) -> Result<Servers> {
+    let (servers, _) = Servers::with_a_load_balancer(image)?;
+    servers.on(1, &format!("{AS_ADMIN}\n{script}"))?;
+    says(servers.command(&["adopt", "--ssh", &servers.addresses().0[0]])?)?;
+    Ok(servers)
+}
+
+/// How long that took, and what was said.
+fn a_third_joins(servers: &Servers) -> Result<(Duration, String)> {
+    let joins = format!(
+        "controlPlane:\n  machines: [{}]\n",
+        servers.addresses().0[2]
+    );
+    servers.edit("controlPlane:\n", &joins)?;
+    let begun = Instant::now();
+    let up = finish(servers.command(&["up"])?)?;
+    expect(up.status.success(), said(&up))?;
+    Ok((begun.elapsed(), said(&up)))
+}
+
+/// Two control-plane nodes, of which none may be lost.
+pub fn somebody_s_two_nodes_get_a_third(image: &NodeImage) -> Seen {
+    TWO.is_mended(image)
+}
+
+/// No pod finds a name without the first.
+pub fn somebody_s_coredns_are_on_one_node(image: &NodeImage) -> Seen {
+    CROWDED.is_mended(image)
+}
+
+/// What `--upload-certs` had left is gone.
+pub fn somebody_s_keys_to_join_by_are_gone(image: &NodeImage) -> Seen {
+    NO_KEYS.is_mended(image)
+}
+
+/// Nobody could look after the cluster from the second.
+pub fn somebody_s_node_has_no_admin_conf(image: &NodeImage) -> Seen {
+    NO_ADMIN.is_mended(image)
+}
+
+/// Its owner wants CoreDNS on one node. That keeps nobody from joining, stays, and is named.
+pub fn somebody_s_coredns_are_pinned(image: &NodeImage) -> Seen {
+    const PINS: &str = r#"kubectl --namespace kube-system patch deployment/coredns \
+            --patch '{"spec": {"template": {"spec": {"nodeSelector": {"kubernetes.io/hostname": "server1"}}}}}'
+        kubectl --namespace kube-system rollout status deployment/coredns --timeout 60s"#;
+    let servers = adopted_after(image, PINS)?;
+    let asked = "kubectl --namespace kube-system get deployment/coredns --output jsonpath={.spec}";
+    let spec = || servers.on(0, &format!("{AS_ADMIN}\n{asked}"));
+    let before = spec()?;
+    let (took, _) = a_third_joins(&servers)?;
+    expect(spec()? == before, format!("CoreDNS is still {before}"))?;
+    names(&servers, &[CROWDED.named])?;
+    servers.end()?;
+    Ok(format!("a third node in {took:.1?}"))
+}
+
+/// An autoscaler wants more CoreDNS than there will be nodes, and all are on one. They are spread, and again when it has left two on one node;
+/// their number stays.
+pub fn somebody_s_coredns_are_autoscaled(image: &NodeImage) -> Seen {
+    const SCALES: &str = "kubectl --namespace kube-system scale deployment/coredns --replicas 4
+        kubectl --namespace kube-system autoscale deployment/coredns --min 4 --max 4";
+    const SHRINKS: &str = r#"system="kubectl --namespace kube-system" dns="pods --selector k8s-app=kube-dns"
+        $system rollout status deployment/coredns --timeout 60s
+        nodes='{{range .items}}{{if not .metadata.deletionTimestamp}}{{println .spec.nodeName}}{{end}}{{end}}'
+        fullest=$($system get $dns --output go-template="$nodes" | sort | uniq -d | sed -n 1p)
+        $system annotate $dns --field-selector spec.nodeName=$fullest controller.kubernetes.io/pod-deletion-cost=1
+        $system patch hpa/coredns --patch '{"spec": {"minReplicas": 2, "maxReplicas": 2}}'
+        $system wait deployment/coredns --for jsonpath={.status.replicas}=2 --timeout 60s"#;
+    let servers = adopted_after(image, &format!("{SCALES}\n{}", CROWDED.by))?;
+    let asked = "kubectl --namespace kube-system get deployment/coredns --output jsonpath={.spec.replicas}{.spec.strategy}";
+    let numbers = || servers.on(0, &format!("{AS_ADMIN}\n{asked}"));
+    let before = numbers()?;
+    names(&servers, &[CROWDED.named])?;
+    let (took, _) = a_third_joins(&servers)?;
+    let (now, mended) = (numbers()?, examined(&servers)?);
+    expect(now == before, format!("{before}, not {now}"))?;
+    let crowded = "every CoreDNS is on";
+    expect(!mended.contains(crowded), mended)?;
+    servers.on(0, &format!("{AS_ADMIN}\n{SHRINKS}"))?;
+    names(&servers, &[crowded])?;
+    says(servers.command(&["up"])?)?;
+    let mended = examined(&servers)?;
+    expect(!mended.contains(crowded), mended)?;
+    servers.end()?;
+    Ok(format!("spread in {took:.1?}"))
+}
+
+/// On the first control-plane node: etcd counts a member on a server from which somebody has tried to join in vain.
+const FIRST: &str = "
+cd /etc/kubernetes/pki/etcd
+kubectl --namespace kube-system exec etcd-server1 -- etcdctl --cacert $PWD/ca.crt --cert $PWD/server.crt --key $PWD/server.key \\
+    member add server3 --peer-urls https://THIRD:2380";
+
+/// On the second: its administrator's kubeconfig is gone, and its API server's certificate has ended.
+const SECOND: &str = "
+end apiserver.crt ca
+rm /etc/kubernetes/admin.conf
+sha256sum /var/lib/kubelet/config.yaml";
+
+/// A cluster of two control-plane nodes with all of that at once is described; `regent doctor --cluster` names each defect, and `up` with a third node mends all.
+pub fn a_bad_state_is_named_and_mended(image: &NodeImage) -> Seen {
+    let (servers, _) = Servers::with_a_load_balancer(image)?;
+    let (addresses, _) = servers.addresses();
+    let [first, second, third] = &*addresses else {
+        return Err(format!("three servers, not {addresses:?}").into());
+    };
+    let spoils = [
+        AS_ADMIN,
+        CROWDED.by,
+        NO_KEYS.by,
+        &FIRST.replace("THIRD", third),
+    ]
+    .join("\n");
+    servers.on(0, &spoils)?;
+    let kubelet = servers.on(1, &format!("{END}\n{SECOND}"))?;
+    // Its etcd founded the cluster, and would begin anew with a static pod of regent's.
+    let etcd = "sha256sum /etc/kubernetes/manifests/etcd.yaml";
+    let gone = "rm /etc/kubernetes/scheduler.conf /etc/kubernetes/kubelet.conf";
+    let founder = servers.on(0, &format!("{gone}\n{etcd}"))?;
+
+    let regent = |args: &[&str]| says(servers.command(args)?);
+    let lacking = refuses(servers.command(&["adopt", "--ssh", second])?, FAILED)?;
+    expect(lacking.contains("no /etc/kubernetes/admin.conf"), lacking)?;
+    regent(&["adopt", "--ssh", first])?;
+    let left = format!("it counts a member at {third}");
+    let told = names(
+        &servers,
+        &[
+            TWO.named,
+            CROWDED.named,
+            "met an API server whose certificate has ended",
+            &left,
+            NO_ADMIN.named,
+            "server1 lacks scheduler.conf, kubelet.conf",
+            NO_KEYS.named,
+        ],
+    )?;
+
+    let (took, done) = a_third_joins(&servers)?;
+    for step in ["restore", "forget member", "join control plane", "settle"] {
+        let as_told = told.contains(&format!("by its step `{step}`")) && done.contains(step);
+        expect(as_told, format!("`{step}` in both {told} and {done}"))?;
+    }
+    let mended = examined(&servers)?;
+    expect(!mended.contains("missing"), mended)?;
+    let now = "test -s /etc/kubernetes/admin.conf; sha256sum /var/lib/kubelet/config.yaml";
+    let now = servers.on(1, now)?;
+    expect(kubelet == now, format!("{kubelet} before, then {now}"))?;
+    let now = servers.on(
+        0,
+        &format!(
+            "test -s /etc/kubernetes/scheduler.conf; test -s /etc/kubernetes/kubelet.conf; {etcd}"
+        ),
+    )?;
+    expect(founder == now, format!("{founder} before, then {now}"))?;
+    servers.end()?;
+    Ok(format!("seven defects named, mended in {took:.1?}"))
+}
+
+/// Has every certificate that kubeadm has made be one that has ended, and the controllers start with theirs. The API server runs on.
+const A_YEAR_LATER: &str = "
+/root/tutorial configure 'kind: ClusterConfiguration' 'certificateValidityPeriod: 1s'
+kubeadm certs renew all --config /root/kubeadm.yaml
+pkill --exact 'kube-(controller|scheduler)'
+turns=100
+while kubectl --kubeconfig /etc/kubernetes/admin.conf get nodes; do [ $((turns -= 1)) -gt 0 ]; sleep 0.1; done";
+
+/// Nobody has looked after a cluster for a year, and now nobody is let in. It is described as it is, and `up` has it serve again.
+pub fn somebody_s_certificates_have_all_ended(image: &NodeImage) -> Seen {
+    const FILES: &str = "find /etc/kubernetes -type f -exec sha256sum {} + | sort";
+    let servers = Servers::with_a_cluster(image)?;
+    let regent = |args: &[&str]| says(servers.command(args)?);
+    servers.on(0, A_YEAR_LATER)?;
+    let before = servers.on(0, FILES)?;
+    let to_do = regent(&["adopt", "--ssh", &servers.addresses().0[0]])?;
+    expect(to_do.contains("kubeadm certs renew"), to_do)?;
+    let file = std::fs::read_to_string(servers.cluster_file()?)?;
+    expect(
+        file.contains("The last day of") && !file.contains("patched"),
+        file,
+    )?;
+    names(
+        &servers,
+        &[
+            "certificates of server1 have ended",
+            "by its step `renew certificates`",
+        ],
+    )?;
+    expect(
+        servers.on(0, FILES)? == before,
+        "no file is changed by looking",
+    )?;
+    let begun = Instant::now();
+    regent(&["up"])?;
+    let took = begun.elapsed();
+    servers.on(
+        0,
+        "kubectl --kubeconfig /etc/kubernetes/admin.conf get nodes",
+    )?;
+    is_unchanged(&servers)?;
+    servers.end()?;
+    Ok(format!("mended in {took:.1?}"))
+}
+
+/// Somebody has deleted one of three control-plane nodes, and left its member. That stays while it lives, and goes when its server is gone.
+pub fn somebody_s_member_has_no_node(image: &NodeImage) -> Seen {
+    let servers = Servers::behind_the_first(image, 3)?;
+    let (addresses, _) = servers.addresses();
+    servers.on(
+        2,
+        "systemctl stop kubelet; pkill --exact 'kube-(apiserver|controller|scheduler)'",
+    )?;
+    servers.on(
+        0,
+        "export KUBECONFIG=/etc/kubernetes/admin.conf; kubectl delete node server3
+        kubectl delete pods --all-namespaces --force --field-selector spec.nodeName=server3",
+    )?;
+    says(servers.command(&["adopt", "--ssh", &addresses[0]])?)?;
+    let lives = refuses(servers.command(&["up"])?, FAILED)?;
+    expect(lives.contains("its member of etcd still listens"), lives)?;
+    servers.lose(2)?;
+    let left = format!("it counts a member at {}", addresses[2]);
+    names(&servers, &[&left, "by its step `forget member`"])?;
+    let up = finish(servers.command(&["up"])?)?;
+    let is_gone = up.status.success() && said(&up).contains("server3: forget member");
+    expect(is_gone, said(&up))?;
+    is_unchanged(&servers)?;
+    servers.end()?;
+    Ok("kept while it lived, then taken out".to_owned())
+}
+
+/// What `regent doctor --cluster` says, however it ends.
+pub fn examined(servers: &Servers) -> Result<String> {
+    let mut examine = servers.command(&["doctor", "--cluster"])?;
+    examine.env_remove("KUBECONFIG");
+    Ok(said(&finish(examine)?))
+}
+
+/// Waits until the cluster shows all of these: etcd complains of a member once in a while.
+fn names(servers: &Servers, defects: &[&str]) -> Result<String> {
+    let begun = Instant::now();
+    loop {
+        let told = examined(servers)?;
+        if defects.iter().all(|defect| told.contains(defect)) {
+            return Ok(told);
+        }
+        expect(begun.elapsed() < SETTLED, format!("{defects:?} in {told}"))?;
+    }
+}

@@ -1,0 +1,163 @@
+//! A cluster whose owner has given it more than a tutorial does, and which needs files of his: a key for its Secrets, a policy for its log. Or less.
+
+use std::fs;
+use std::time::Instant;
+
+use regent::store::image::NodeImage;
+
+use super::adopted::{has_two_more, reach_services};
+use super::life::is_backed_up;
+use super::{has_nodes, is_adopted, is_unchanged};
+use crate::harness::cluster::Seen;
+use crate::harness::lab::Result;
+use crate::harness::process::{refuses, says};
+use crate::harness::program::{APP, ROLLOUT, USAGE, at};
+use crate::harness::servers::Servers;
+use crate::harness::verdicts::goes_well;
+use crate::scenarios::expect;
+
+const BACKUP: [&str; 4] = ["--from", "before.age", "--identity", "key.txt"];
+
+/// Prints the word of the Secret, which is `plain`.
+const READS: &str = "kubectl get secret sealed --output=jsonpath={.data.word} | grep -qx cGxhaW4=";
+
+/// Holds on a node whose etcd has Secrets by a key of regent's, and that lacks their owner's.
+const OTHER_KEY: &str = "grep -q k8s:enc:aescbc:v1:key1: /var/lib/etcd/member/snap/db && ! grep -rq secretbox /var/lib/etcd/member/snap/db /etc/kubernetes";
+
+/// Holds on a node whose static pods have what their owner's patches say, but for what may be secret.
+const PATCHED: &str = "cd /etc/kubernetes/manifests && grep -q failureThreshold:.20 etcd.yaml && grep -q memory:.5Gi kube-apiserver.yaml \
+    && grep -q quota-backend-bytes=3221225472 etcd.yaml && grep -q maxPods:.77 /var/lib/kubelet/config.yaml \
+    && grep -q GOGC kube-apiserver.yaml && ! grep -q OWN_TOKEN kube-apiserver.yaml";
+
+/// Takes a node's API server away, and waits until that has ended.
+const LOSES_ITS_SERVER: &str = "rm /etc/kubernetes/manifests/kube-apiserver.yaml
+timeout 60 sh -c 'while pgrep -x kube-apiserver; do sleep 0.2; done'";
+
+/// Three servers with such a cluster on the first, adopted, with a Secret and a backup.
+fn adopted(image: &NodeImage) -> Result<Servers> {
+    let servers = Servers::with_a_hardened_cluster(image)?;
+    is_adopted(&servers, &servers.addresses().0[0])?;
+    let secret = "kubectl create secret generic sealed --from-literal=word=plain";
+    says(servers.command(&secret.split(' ').collect::<Vec<_>>())?)?;
+    servers.deploys(APP)?;
+    is_backed_up(&servers, image)?;
+    Ok(servers)
+}
+
+/// The API servers of these nodes read that Secret, each by itself, and are patched as the first one was.
+fn read_it(servers: &Servers, nodes: &[usize]) -> Result {
+    let (addresses, _) = servers.addresses();
+    nodes.iter().try_for_each(|number| {
+        let own = format!(
+            "kubectl --kubeconfig /etc/kubernetes/admin.conf --server https://{}:6443",
+            addresses[*number]
+        );
+        let reads = format!("{} && {PATCHED}", READS.replace("kubectl", &own));
+        says(servers.command(&["ssh", &format!("m{number}"), &reads])?).map(drop)
+    })
+}
+
+/// Its twin has its patches and reads its Secret, by another key, and so do the nodes that join it, also one that has lost its API server's static pod. Its key cannot be taken away.
+pub fn somebody_s_secrets_are_read_everywhere(image: &NodeImage) -> Seen {
+    let servers = adopted(image)?;
+    let regent = |args: &[&str]| says(servers.command(args)?);
+    let reads = at(
+        &servers.cluster_file()?,
+        &format!("@regent {READS} && @regent ssh server1 '{OTHER_KEY} && {PATCHED}'"),
+    );
+    let rehearse = [
+        &["rehearse", "--json", "--budget", "30s"],
+        &BACKUP[..],
+        &[&reads],
+    ]
+    .concat();
+    goes_well(|| servers.command(&rehearse))?;
+
+    has_two_more(&servers)?;
+    let begun = Instant::now();
+    regent(&["up"])?;
+    let took = begun.elapsed();
+    regent(&["ssh", "m2", LOSES_ITS_SERVER])?;
+    regent(&["up"])?;
+    read_it(&servers, &[1, 2])?;
+    is_unchanged(&servers)?;
+    servers.edit(
+        "encryption-provider-config:",
+        "# encryption-provider-config:",
+    )?;
+    let refused = refuses(servers.command(&["up"])?, USAGE)?;
+    expect(refused.contains("kubeadm.extraArgs"), refused)?;
+    servers.end()?;
+    Ok(format!("highly available in {took:.1?}"))
+}
+
+/// Its only node is gone, of which a backup was made. It comes back on two other servers, behind an endpoint, with its Secret, its Services and its application.
+pub fn somebody_s_cluster_comes_back_elsewhere(image: &NodeImage) -> Seen {
+    let servers = adopted(image)?;
+    let regent = |args: &[&str]| says(servers.command(args)?);
+    regent(&["down"])?;
+    // The server is the registry, too.
+    servers.on(0, "kubeadm reset --force >/dev/null 2>&1")?;
+    let (addresses, _) = servers.addresses();
+    has_two_more(&servers)?;
+    servers.edit(
+        &format!("  adopted:\n    server1: \"{}\"\n", addresses[0]),
+        "",
+    )?;
+    let begun = Instant::now();
+    regent(&[&["up"], &BACKUP[..]].concat())?;
+    let took = begun.elapsed();
+    read_it(&servers, &[1, 2])?;
+    reach_services(&servers, &["m1", "m2"])?;
+    regent(&["kubectl", "rollout", "restart", "deployment/app"])?;
+    regent(&ROLLOUT)?;
+    let taints = regent(&["kubectl", "get", "nodes", "--output=jsonpath={..taints}"])?;
+    expect(
+        taints.is_empty(),
+        format!("all take pods, as it did: {taints}"),
+    )?;
+    is_unchanged(&servers)?;
+    has_nodes(&servers, "node/m1\nnode/m2\n")?;
+    regent(&["down"])?;
+    servers.end()?;
+    Ok(format!("in {took:.1?}"))
+}
+
+/// A cluster without kube-proxy, as one with Cilium may be, is described with a comment on that. Its plan has nothing to do, and whatever would change
+/// something is refused, until it has kube-proxy again and is described anew.
+pub fn somebody_s_cluster_is_only_described(image: &NodeImage) -> Seen {
+    let servers = Servers::with_a_cluster(image)?;
+    let regent = |args: &[&str]| says(servers.command(args)?);
+    let admin = "export KUBECONFIG=/etc/kubernetes/admin.conf; kubectl --namespace kube-system";
+    let gone = "get daemonset kube-proxy --output yaml >/root/proxy.yaml; kubectl delete -f /root/proxy.yaml";
+    servers.on(0, &format!("{admin} {gone}"))?;
+    let files = "find /etc/kubernetes -type f -exec sha256sum {} + | sort";
+    let before = servers.on(0, files)?;
+    let first = &servers.addresses().0[0];
+
+    regent(&["adopt", "--ssh", first])?;
+    let file = fs::read_to_string(servers.cluster_file()?)?;
+    expect(file.contains("#   - it has no kube-proxy"), file)?;
+    let plan = regent(&["plan"])?;
+    expect(plan.contains("nothing to do"), plan)?;
+    has_two_more(&servers)?;
+    for command in [&["up"][..], &["backup"], &["replace", "server1"]] {
+        let refused = refuses(servers.command(command)?, USAGE)?;
+        expect(refused.contains("`changes: refused`"), refused)?;
+    }
+    let now = servers.on(0, files)?;
+    expect(now == before, format!("{before} before, then {now}"))?;
+
+    servers.on(0, &format!("{admin} create -f /root/proxy.yaml"))?;
+    fs::remove_file(servers.cluster_file()?)?;
+    is_adopted(&servers, first)?;
+    let file = fs::read_to_string(servers.cluster_file()?)?;
+    let refusing = file.replace("\nname:", "\nchanges: refused\nname:");
+    fs::write(servers.cluster_file()?, refusing)?;
+    regent(&["kubectl", "get", "nodes"])?;
+    let refused = refuses(servers.command(&["rotate", "ca"])?, USAGE)?;
+    expect(refused.contains("`changes: refused`"), refused)?;
+    servers.edit("changes: refused\n", "")?;
+    servers.end()?;
+    Ok(String::new())
+}

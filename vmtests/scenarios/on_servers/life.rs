@@ -1,0 +1,156 @@
+//! The whole life of a cluster that somebody has made as a tutorial has it.
+
+use std::process::Command;
+use std::time::{Duration, Instant};
+
+use regent::store::image::NodeImage;
+
+use super::adopted::{has_two_more, reach_services};
+use super::leaving::is_ended;
+use super::{has_nodes, is_unchanged, is_upgraded};
+use crate::harness::cluster::Seen;
+use crate::harness::lab::Result;
+use crate::harness::process::{refuses, says};
+use crate::harness::program::{APP, FAILED, ROLLOUT, USAGE, judged, note};
+use crate::harness::servers::Servers;
+use crate::scenarios::backup::age_key;
+use crate::scenarios::expect;
+use crate::scenarios::lifecycle::Cost;
+use crate::scenarios::migration::{none_failed, up_amid_clients};
+use crate::scenarios::versions::newest;
+
+/// Its owner has given the scheduler a flag, in its static pod.
+const BY_HAND: &str = "
+sed -i '/- kube-scheduler$/a\\    - --profiling=false' /etc/kubernetes/manifests/kube-scheduler.yaml
+export KUBECONFIG=/etc/kubernetes/admin.conf
+until kubectl --namespace kube-system get pod kube-scheduler-server1 --output yaml | grep -q -e --profiling=false; do sleep 0.2; done
+kubectl --namespace kube-system wait --for condition=Ready --timeout 90s pod/kube-scheduler-server1
+";
+
+/// It is adopted, and gets two more control-plane nodes amid clients. The server on which it began loses its power for good, and another takes its place.
+/// Then it goes to the next version of Kubernetes under load. What was stored at each step is there in the end, and its pods run.
+pub fn somebody_s_cluster_outlives_its_first_node(image: &NodeImage) -> Seen {
+    let [old, new] = newest()?;
+    let servers = Servers::with_an_older_cluster(image, old)?;
+    let regent = |args: &[&str]| says(servers.command(args)?);
+    let (addresses, _) = servers.addresses();
+    servers.on(0, BY_HAND)?;
+    let found = regent(&["adopt", "--ssh", &addresses[0]])?;
+    expect(found.contains("nothing is to be done"), found)?;
+    is_unchanged(&servers)?;
+    servers.deploys(APP)?;
+    note("adopted", regent)?;
+
+    has_two_more(&servers)?;
+    may_do_without(&servers)?;
+    let (clients, moved) = up_amid_clients(servers.directory()?, |args| servers.command(args))?;
+    let requests = none_failed(&clients, 0)?;
+    note("moved", regent)?;
+
+    servers.lose(0)?;
+    note("cut", regent)?;
+    let replaced = first_is_replaced(&servers)?;
+    // They all ran there.
+    regent(&ROLLOUT)?;
+
+    let cost = is_upgraded(&servers, old, new)?;
+    is_unchanged(&servers)?;
+    regent(&["kubectl", "get", "configmap", "adopted", "moved", "cut"])?;
+    regent(&ROLLOUT)?;
+    reach_services(&servers, &["m1", "m2", "m3"])?;
+    let proxy = "kubectl exec --namespace=kube-system daemonset/kube-proxy -- kube-proxy --version";
+    let proxy = regent(&proxy.split(' ').collect::<Vec<_>>())?;
+    expect(proxy.contains(&new.tag()), proxy)?;
+    is_ended(&servers)?;
+    servers.end()?;
+    Ok(format!(
+        "highly available in {moved:.1?}, no request failed of {requests}; its first node replaced in {replaced:.1?}; {new} in {cost}"
+    ))
+}
+
+/// The file's comment names that flag, and nobody joins until its owner says that they may do without.
+fn may_do_without(servers: &Servers) -> Result {
+    let file = std::fs::read_to_string(servers.cluster_file()?)?;
+    let named = [
+        "#   - --profiling of kube-scheduler",
+        "#   - apiServer.extraVolumes\n#\n",
+    ];
+    expect(named.iter().all(|named| file.contains(named)), file)?;
+    let refused = refuses(servers.command(&["up"])?, USAGE)?;
+    expect(refused.contains("no node may join"), refused)?;
+    servers.edit("\njoining: refused\n", "\n")
+}
+
+/// The file names the fourth server in the place of the first, which is gone; how long that took.
+fn first_is_replaced(servers: &Servers) -> Result<Duration> {
+    let (addresses, _) = servers.addresses();
+    let [first, _, third, fourth, _] = &*addresses else {
+        return Err(format!("five servers, not {addresses:?}").into());
+    };
+    servers.edit(&format!("  adopted:\n    server1: \"{first}\"\n"), "")?;
+    servers.edit(&format!("{third}]"), &format!("{third}, {fourth}]"))?;
+    let begun = Instant::now();
+    says(servers.command(&["up", "--lost", "server1"])?)?;
+    let took = begun.elapsed();
+    has_nodes(servers, "node/m1\nnode/m2\nnode/m3\n")?;
+    Ok(took)
+}
+
+/// Such a cluster is backed up as it is, and what the next version of Kubernetes would cost it is found out in its twin. The cluster and its file stay as they are.
+pub fn somebody_s_upgrade_is_rehearsed(image: &NodeImage) -> Seen {
+    let [old, new] = newest()?;
+    let servers = Servers::with_an_older_cluster(image, old)?;
+    let regent = |args: &[&str]| says(servers.command(args)?);
+    let (addresses, _) = servers.addresses();
+    regent(&["adopt", "--ssh", &addresses[0]])?;
+    is_backed_up(&servers, image)?;
+    let rehearse = |to: &str, more: &[&str]| {
+        servers.command(&[&["rehearse", "upgrade", "--to", to], more].concat())
+    };
+    let same = refuses(rehearse(&old.to_string(), &[])?, USAGE)?;
+    expect(same.contains("already"), same)?;
+    let to = new.to_string();
+    let single = refuses(rehearse(&to, &[])?, FAILED)?;
+    expect(single.contains("in-place"), single)?;
+    servers.edit("\nworkers:", "\nupgrade: {strategy: in-place}\nworkers:")?;
+
+    let verdict = judged(|| rehearse(&to, &["--json", "--keep"]));
+    let version = "--output=jsonpath={.items[*].status.nodeInfo.kubeletVersion}";
+    let twin = regent(&["--twin", "kubectl", "get", "nodes", version]);
+    regent(&["--twin", "down"])?;
+    let verdict = verdict?;
+    let versions = [regent(&["kubectl", "get", "nodes", version])?, twin?];
+    expect(versions == [old.tag(), new.tag()], format!("{versions:?}"))?;
+    // Its only node is drained, and its only API server starts anew: that is what its owner is to learn, also where a busy host makes the run void.
+    let told =
+        verdict["verdict"] != "pass" && verdict["reasons"].to_string().contains("cluster DNS");
+    let done = verdict["operation"]["status"] == 0 && verdict["ledger"]["lost"] == 0;
+    expect(told && done, verdict["reasons"].to_string())?;
+    servers.end()?;
+    Ok(format!("{new} in {}", Cost::of(&verdict)?))
+}
+
+/// Its only node makes a backup that has etcd's data and its keys, and keeps no program of regent's.
+pub(super) fn is_backed_up(servers: &Servers, image: &NodeImage) -> Result {
+    let here = |script: &str| {
+        let mut shell = Command::new("sh");
+        shell
+            .args(["-euc", script])
+            .current_dir(servers.directory()?);
+        shell.env("BIN", image.root.join("usr/bin"));
+        says(shell)
+    };
+    let (_, recipient) = age_key(servers.directory()?, image, "key.txt")?;
+    let backup = format!("\nbackup: {{recipient: {recipient}}}\nworkers:");
+    servers.edit("\nworkers:", &backup)?;
+    says(servers.command(&["up"])?)?;
+    says(servers.command(&["backup", "--out", "before.age"])?)?;
+    let has = here(
+        "$BIN/age -d -i key.txt before.age | tar -xf -; sha256sum -c SHA256SUMS; tar -tf kubernetes.tar",
+    )?;
+    expect(
+        has.contains("etcd.db: OK") && has.contains("pki/ca.key"),
+        has,
+    )?;
+    servers.on(0, "test ! -e /var/lib/regent/lent").map(drop)
+}

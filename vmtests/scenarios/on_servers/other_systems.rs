@@ -1,0 +1,67 @@
+//! Clusters on servers that have another system than their nodes.
+
+use std::time::Instant;
+
+use regent::store::image::NodeImage;
+
+use super::m1_is_cut;
+use super::speed::comes_and_goes;
+use crate::harness::cluster::Seen;
+use crate::harness::lab::Result;
+use crate::harness::process::{finish, refuses, said, says};
+use crate::harness::program::FAILED;
+use crate::harness::rack::systems::{OLDER_DEBIAN, UBUNTU_S_PROGRAMS};
+use crate::harness::servers::Servers;
+use crate::scenarios::expect;
+
+/// Servers that have Debian 12, and only what its installer puts there, become a cluster: a node brings what it runs.
+pub fn servers_have_an_older_debian(_: &NodeImage) -> Seen {
+    let servers = Servers::of(&[&OLDER_DEBIAN; 3])?;
+    let release = servers.on(0, "cat /etc/debian_version")?;
+    expect(release.starts_with("12."), release)?;
+    let took = comes_and_goes(&servers)?;
+    an_image_is_cut_off(&servers)?;
+    servers.end()?;
+    Ok(format!("up in {took:.1?}"))
+}
+
+/// The same with the programs that Ubuntu has in the place of Debian's, one server by its `sudo`. A node finds names by what systemd-resolved asks.
+pub fn servers_have_ubuntu_s_programs(_: &NodeImage) -> Seen {
+    let servers = Servers::of(&[&UBUNTU_S_PROGRAMS; 3])?.with_an_admin()?;
+    let has = servers.on(
+        1,
+        "sudo --version 2>&1; readlink -f $(command -v dd); cat /etc/resolv.conf",
+    )?;
+    let programs = ["sudo-rs", "coreutils", "nameserver 127.0.0.53"];
+    expect(programs.iter().all(|program| has.contains(program)), has)?;
+    let regent = |args: &[&str]| says(servers.regent("xi", args)?);
+    let begun = Instant::now();
+    regent(&["up"])?;
+    let took = begun.elapsed();
+    let asks = regent(&["ssh", "m2", "grep ^nameserver /etc/resolv.conf"])?;
+    expect(!asks.contains(" 127."), asks)?;
+    m1_is_cut(&servers)?;
+    regent(&["node", "start", "m1"])?;
+    regent(&["up"])?;
+    regent(&["down"])?;
+    servers.are_as_before()?;
+    servers.end()?;
+    Ok(format!("up in {took:.1?}"))
+}
+
+/// Every server hears only the first 20 MB of an image; the next `up` sends the rest.
+fn an_image_is_cut_off(servers: &Servers) -> Result {
+    const DD: &str = "/usr/local/bin/dd";
+    let on_all = |script: &str| (0..3).try_for_each(|at| servers.on(at, script).map(drop));
+    on_all(&format!(
+        r#"printf '#!/bin/sh\nhead -c 20000000 | /bin/dd "$@"\n' >{DD}; chmod +x {DD}"#
+    ))?;
+    let cut = refuses(servers.regent("xi", &["up"])?, FAILED)?;
+    expect(cut.contains("the image was cut off"), cut)?;
+    on_all(&format!("rm {DD}"))?;
+    let up = finish(servers.regent("xi", &["up"])?)?;
+    let goes_on = up.status.success() && said(&up).contains("sending the last");
+    expect(goes_on, said(&up))?;
+    says(servers.regent("xi", &["down"])?)?;
+    servers.are_as_before()
+}

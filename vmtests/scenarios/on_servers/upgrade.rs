@@ -1,0 +1,169 @@
+//! The next version of Kubernetes on nodes that somebody has set up, where they are.
+
+use std::time::Instant;
+
+use regent::config::KubernetesVersion;
+use regent::store::image::NodeImage;
+
+use super::adopted::{has_two_more, reach_services};
+use super::{is_adopted, is_of, is_unchanged, is_upgraded};
+use crate::harness::cluster::Seen;
+use crate::harness::lab::Result;
+use crate::harness::process::{finish, killed, refuses, said, says};
+use crate::harness::program::{APP, FAILED, ROLLOUT, note};
+use crate::harness::servers::Servers;
+use crate::scenarios::expect;
+use crate::scenarios::versions::newest;
+
+/// Kubernetes' programs are a package's, and kubelet has a setting of this node alone.
+const HIS_OWN: &str = "
+mkdir -p /root/package/DEBIAN /root/package/usr/bin
+cp /usr/bin/kubeadm /usr/bin/kubectl /usr/bin/kubelet /root/package/usr/bin
+printf '%s\\n' 'Package: kubernetes' 'Version: 1' 'Architecture: all' 'Maintainer: somebody' 'Description: programs' >/root/package/DEBIAN/control
+dpkg-deb --build -Znone /root/package /root/kubernetes.deb >/dev/null
+rm -r /root/package
+dpkg --install /root/kubernetes.deb >/dev/null
+echo 'maxPods: 77' >>/var/lib/kubelet/config.yaml
+";
+
+/// Its API server has a flag that the ConfigMap has not, and so has its etcd: one of 3.6, which 3.7 has no more.
+const BY_HAND: &str = "
+sed -i '/- kube-apiserver$/a\\    - --service-node-port-range=20000-20099' kube-apiserver.yaml
+sed -i '/^    - etcd$/a\\    - --experimental-compaction-batch-limit=1000' etcd.yaml
+";
+
+/// Has static pods be edited. They all begin anew: kubelet would take a minute for each.
+const EDITED: &str = "
+systemctl stop kubelet
+pkill -KILL --exact 'etcd|kube-(apiserver|controller|scheduler)'
+cd /etc/kubernetes/manifests
+EDIT
+systemctl start kubelet
+until curl -skf https://127.0.0.1:6443/readyz; do sleep 0.5; done
+";
+
+/// What stands for settings that the next version has no more, and how it is told of: a file, a line more in it, the words. The kubelet that runs does not
+/// read them.
+const ENDED: [[&str; 3]; 2] = [
+    [
+        "/etc/default/kubelet",
+        "KUBELET_EXTRA_ARGS=--v 2 --ended=true",
+        "unknown flag: --ended",
+    ],
+    [
+        "/var/lib/kubelet/config.yaml",
+        "featureGates: {Ended: true}",
+        "unrecognized feature gate: Ended",
+    ],
+];
+
+const IN_PLACE: [&str; 2] = ["\nworkers:", "\nupgrade: {strategy: in-place}\nworkers:"];
+
+/// A tutorial's cluster of a control-plane node and a worker comes to the next version without any node of regent's. What would not start is refused,
+/// and taken back; what its owner had set stays; his package brings no older kubelet back, until its node has left.
+pub fn somebody_s_nodes_are_upgraded(image: &NodeImage) -> Seen {
+    let [old, new] = newest()?;
+    let servers = Servers::with_an_older_cluster_of_two(image, old)?;
+    let regent = |args: &[&str]| says(servers.command(args)?);
+    let (addresses, _) = servers.addresses();
+    let edit = |script| servers.on(0, &EDITED.replace("EDIT", script));
+    servers.on(0, HIS_OWN)?;
+    edit(BY_HAND)?;
+    servers.on(1, HIS_OWN)?;
+    is_adopted(&servers, &addresses[0])?;
+    servers.deploys(APP)?;
+    note("before", regent)?;
+
+    servers.edit(&old.to_string(), &new.to_string())?;
+    let anew = refuses(servers.command(&["up"])?, FAILED)?;
+    expect(anew.contains("{strategy: in-place}"), anew)?;
+    servers.edit(IN_PLACE[0], IN_PLACE[1])?;
+    is_refused_and_taken_back(&servers, old)?;
+    edit("sed -i /compaction-batch-limit/d etcd.yaml")?;
+
+    let begun = Instant::now();
+    for point in ["upgrade server1/during:2000", "upgrade server1/after"] {
+        let mut up = servers.command(&["up"])?;
+        up.env("REGENT_FAILPOINT", point);
+        let up = finish(up)?;
+        expect(killed(&up), said(&up))?;
+    }
+    let closed = refuses(servers.command(&["rollback"])?, FAILED)?;
+    expect(closed.contains("no way back"), closed)?;
+    regent(&["up"])?;
+    let took = begun.elapsed();
+    is_of(&servers, new)?;
+    is_unchanged(&servers)?;
+    regent(&["kubectl", "get", "configmap", "before"])?;
+    regent(&ROLLOUT)?;
+    has_what_was_set(&servers)?;
+
+    let kubelet = |first: &str| servers.on(1, &format!("{first}\nkubelet --version"));
+    let installed = kubelet("dpkg --install /root/kubernetes.deb >/dev/null")?;
+    expect(installed.contains(&new.tag()), installed)?;
+    let worker = format!("  adopted:\n    server2: \"{}\"\n", addresses[1]);
+    servers.edit(&worker, "  count: 0\n")?;
+    regent(&["up"])?;
+    let left = kubelet("dpkg-divert --list '*kube*'; dpkg --verify kubernetes; ls /usr/bin/kube*")?;
+    let as_before = format!(
+        "/usr/bin/kubeadm\n/usr/bin/kubectl\n/usr/bin/kubelet\nKubernetes {}\n",
+        old.tag()
+    );
+    expect(left == as_before, left)?;
+    servers.end()?;
+    Ok(format!("{new} in {took:.1?}, killed twice on the way"))
+}
+
+/// Nothing ends on a node whose kubelet or etcd would not start again, or that has a static pod twice, and the cluster can stay what it is.
+fn is_refused_and_taken_back(servers: &Servers, old: KubernetesVersion) -> Result {
+    const RUNS: &str = "pgrep --exact 'kubelet|etcd|kube-apiserver'";
+    let before = servers.on(0, RUNS)?;
+    let pod = "/etc/kubernetes/manifests/kube-scheduler.yaml";
+    servers.on(0, &format!("cp {pod} {pod}.bak"))?;
+    let refused = refuses(servers.command(&["up"])?, FAILED)?;
+    expect(refused.contains(&format!("{pod}.bak is a copy")), refused)?;
+    servers.on(0, &format!("rm {pod}.bak; touch {pod}"))?;
+    for [file, line, words] in ENDED {
+        servers.on(0, &format!("echo '{line}' >>{file}"))?;
+        let refused = refuses(servers.command(&["up"])?, FAILED)?;
+        expect(refused.contains(words), refused)?;
+        servers.on(0, &format!("sed -i '$d' {file}"))?;
+    }
+    let refused = refuses(servers.command(&["up"])?, FAILED)?;
+    let words = "etcd.yaml: flag provided but not defined: -experimental-compaction-batch-limit";
+    expect(refused.contains(words), refused)?;
+    says(servers.command(&["rollback"])?)?;
+    is_of(servers, old)?;
+    let now = servers.on(0, RUNS)?;
+    expect(now == before, format!("{before} before, then {now}"))
+}
+
+/// The API server gives out the ports that its owner has chosen, and both kubelets take as many pods.
+fn has_what_was_set(servers: &Servers) -> Result {
+    let kubectl = |args: &str| {
+        let args: Vec<_> = ["kubectl"].into_iter().chain(args.split(' ')).collect();
+        says(servers.command(&args)?)
+    };
+    let port =
+        kubectl("create service nodeport app --tcp=80 -o=jsonpath={.spec.ports[0].nodePort}")?;
+    expect(port.starts_with("200"), port)?;
+    let pods = kubectl("get nodes -o=jsonpath={.items[*].status.capacity.pods}")?;
+    expect(pods == "77 77", pods)
+}
+
+/// Such a cluster with two control-plane nodes of regent's beside its own comes to the next version while clients use it. All API servers need a volume
+/// that the file has no words for.
+pub fn somebody_s_node_is_upgraded_beside_others(image: &NodeImage) -> Seen {
+    let [old, new] = newest()?;
+    let servers = Servers::with_an_older_cluster(image, old)?;
+    let (addresses, _) = servers.addresses();
+    is_adopted(&servers, &addresses[0])?;
+    has_two_more(&servers)?;
+    servers.edit(IN_PLACE[0], IN_PLACE[1])?;
+    says(servers.command(&["up"])?)?;
+    let cost = is_upgraded(&servers, old, new)?;
+    is_unchanged(&servers)?;
+    reach_services(&servers, &["server1", "m1", "m2"])?;
+    servers.end()?;
+    Ok(format!("{new} in {cost}"))
+}

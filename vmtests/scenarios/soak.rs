@@ -1,0 +1,277 @@
+//! The long suite, `just soak`: repetitions, slow variants, and scenarios that judge timing and so need an idle machine.
+//! A scenario that CI runs too does more work here (see `in_full`).
+//!
+//! CI covers these only with tests that need no lab:
+//!
+//! - Upgrades of Kubernetes: building a second version takes over half as long as the whole first run.
+//! - A lab on another host: its nodes are virtual machines, which boot slowly under emulation.
+//! - Rotation of the Secrets key: API servers reload it once a minute, so it takes four minutes.
+
+use std::time::{Duration, Instant};
+
+use regent::infra::fault::{self, Impairment};
+use regent::verify::{self, Fault, Target};
+
+use crate::harness::cluster::{Cluster, Seen};
+use crate::harness::own_cluster;
+use crate::harness::runner::{Scenario, suite};
+use crate::harness::spinners::Spinners;
+use crate::scenarios::backup;
+use crate::scenarios::baseline;
+use crate::scenarios::certificate;
+use crate::scenarios::commands;
+use crate::scenarios::etcd;
+use crate::scenarios::etcd_space;
+use crate::scenarios::external_etcd;
+use crate::scenarios::failpoints;
+use crate::scenarios::keys;
+use crate::scenarios::labs;
+use crate::scenarios::leader_lost;
+use crate::scenarios::lifecycle;
+use crate::scenarios::load_balancers;
+use crate::scenarios::login;
+use crate::scenarios::matrix;
+use crate::scenarios::migration;
+use crate::scenarios::on_servers;
+use crate::scenarios::operations;
+use crate::scenarios::peer;
+use crate::scenarios::platform;
+use crate::scenarios::quorum;
+use crate::scenarios::recovery;
+use crate::scenarios::released;
+use crate::scenarios::remote_host;
+use crate::scenarios::safety;
+use crate::scenarios::settings;
+use crate::scenarios::snapshot;
+use crate::scenarios::versions;
+use crate::scenarios::virtual_machines;
+use crate::scenarios::{self, expect};
+
+/// Every long scenario.
+pub const ALL: &[Scenario] = suite![
+    Alone(failpoints::each_failpoint_from_nothing),
+    Alone(operations::operations_killed_at_every_point),
+    Alone(leader_lost::the_leader_is_lost_amid_operations),
+    Alone(matrix::the_whole_matrix),
+    Alone(matrix::the_short_matrix),
+    Alone(matrix::the_matrix_of_twins),
+    Alone(baseline::a_worse_cluster_is_told_from_another_run),
+    Alone(baseline::a_gate_waits_for_its_machine),
+    Alone(baseline::forty_gates_pass_what_is_unchanged),
+    Alone(operations::an_upgrade_in_place_is_killed_with_the_leader),
+    Alone(operations::a_rotation_is_killed_with_the_leader),
+    Alone(operations::an_upgrade_by_new_nodes_is_killed_with_the_leader),
+    Commands(lifecycle::a_learner_never_starts),
+    Commands(safety::drain_waits_for_a_slow_pod),
+    Alone(safety::preflight_time_by_cluster_size),
+    Shared(no_false_alarm_under_full_load),
+    Shared(ten_leaders_lost_in_a_row),
+    Shared(failover_of_an_etcd_follower),
+    Shared(soft_kill_of_the_etcd_leader),
+    Shared(a_killed_node_comes_back),
+    Shared(a_worker_loses_packets),
+    Alone(load_balancers::load_balancers_are_lost),
+    Alone(load_balancers::control_plane_nodes_balance),
+    Alone(versions::every_version_of_kubernetes),
+    Alone(versions::nodes_stay_as_kubernetes_changes),
+    Alone(versions::another_debian_comes_node_by_node),
+    Alone(versions::a_version_that_does_not_start),
+    Alone(quorum::a_lost_quorum_is_restored),
+    Alone(external_etcd::etcd_has_nodes_of_its_own),
+    Alone(external_etcd::the_user_says_which_of_two_clusters),
+    Alone(own_cluster::the_other_choices_make_a_cluster),
+    Machines(remote_host::a_lab_on_another_host),
+    Machines(etcd::etcd_keeps_its_word),
+    Machines(virtual_machines::a_control_plane_loses_power),
+    Shared(a_worker_is_lost),
+    Shared(the_load_balancer_restarts),
+    Commands(lifecycle::nodes_come_and_go),
+    Alone(lifecycle::the_control_plane_grows_and_shrinks),
+    Commands(settings::a_flag_reaches_a_running_cluster),
+    Alone(keys::certificates_change_under_load),
+    Commands(quorum::the_whole_control_plane_loses_power),
+    Alone(migration::one_becomes_three),
+    Alone(peer::new_nodes_work_like_their_peers),
+    Alone(on_servers::a_server_is_gone_for_good),
+    Alone(on_servers::a_server_outlives_its_tester),
+    Alone(on_servers::servers_behind_a_jump_host),
+    Alone(on_servers::somebody_s_cluster_becomes_highly_available),
+    Alone(on_servers::somebody_s_cluster_behind_a_jump_host),
+    Alone(on_servers::somebody_s_first_node_is_replaced),
+    Alone(on_servers::somebody_s_cluster_outlives_its_first_node),
+    Alone(on_servers::somebody_s_cluster_is_rehearsed_on),
+    Alone(on_servers::somebody_s_data_is_rehearsed_on),
+    Alone(on_servers::somebody_s_loss_of_a_node_is_rehearsed),
+    Alone(on_servers::a_replacement_on_servers_is_rehearsed),
+    Alone(on_servers::somebody_s_secrets_are_read_everywhere),
+    Alone(on_servers::somebody_s_cluster_comes_back_elsewhere),
+    Alone(on_servers::somebody_s_cluster_is_only_described),
+    Alone(on_servers::somebody_s_upgrade_is_rehearsed),
+    Alone(on_servers::somebody_s_nodes_are_upgraded),
+    Alone(on_servers::somebody_s_node_is_upgraded_beside_others),
+    Alone(on_servers::somebody_s_load_balancer_stays),
+    Alone(on_servers::somebody_s_load_balancer_is_examined),
+    Alone(on_servers::a_bad_state_is_named_and_mended),
+    Alone(on_servers::somebody_s_certificates_have_all_ended),
+    Alone(on_servers::somebody_s_member_has_no_node),
+    Alone(on_servers::somebody_s_cluster_has_aged),
+    Alone(on_servers::somebody_s_worker_goes_to_another_cluster),
+    Alone(on_servers::somebody_s_quorum_is_lost),
+    Alone(on_servers::somebody_s_last_member_is_silent),
+    Alone(on_servers::somebody_s_two_nodes_get_a_third),
+    Alone(on_servers::somebody_s_coredns_are_on_one_node),
+    Alone(on_servers::somebody_s_coredns_are_pinned),
+    Alone(on_servers::somebody_s_coredns_are_autoscaled),
+    Alone(on_servers::somebody_s_keys_to_join_by_are_gone),
+    Alone(on_servers::somebody_s_node_has_no_admin_conf),
+    Alone(on_servers::servers_are_load_balancers),
+    Alone(on_servers::somebody_s_endpoint_is_no_single_node),
+    Alone(on_servers::somebody_s_etcd_is_external),
+    Alone(on_servers::somebody_s_inventory_leads_to_his_nodes),
+    Alone(login::adopted_with_fish_noise_and_another_kubeconfig),
+    Alone(on_servers::six_servers_are_looked_at),
+    Alone(on_servers::unlike_servers_become_a_cluster),
+    Alone(on_servers::servers_become_a_cluster),
+    Alone(on_servers::five_servers_become_a_cluster),
+    Alone(on_servers::servers_have_an_older_debian),
+    Alone(on_servers::servers_have_ubuntu_s_programs),
+    Alone(on_servers::servers_go_on_to_the_next_kubernetes),
+    Alone(backup::a_backup_brings_everything_back),
+    Alone(released::a_released_lab_keeps_working),
+    Alone(labs::killed_at_any_moment),
+    Shared(scenarios::a_cluster_that_breaks_its_word_fails),
+    Shared(platform::services_survive_a_restart_of_kube_proxy),
+    Shared(platform::a_dead_backend_does_not_outlast_its_endpoint),
+    Shared(platform::case_propagation),
+    Shared(platform::case_reboot),
+    Shared(recovery::case_mark),
+    Shared(recovery::deleted_dns_comes_back),
+    Shared(recovery::ended_certificates_are_renewed),
+    Shared(keys::authorities_are_replaced),
+    Shared(recovery::case_lost_disk),
+    Shared(recovery::case_stale),
+    Alone(labs::labs_do_not_see_each_other),
+    Alone(labs::dead_daemons_are_started_again),
+    Alone(labs::case_foreign),
+    Alone(certificate::rewritten_certificates_keep_the_cross_certificate),
+    Commands(commands::case_added_node),
+    Commands(settings::labels_and_names_reach_a_running_cluster),
+    Commands(commands::two_operators_at_once),
+    Commands(commands::a_killed_verification_leaves_a_known_fault),
+    Commands(commands::case_exit_hang),
+    Commands(commands::case_proxy),
+    Commands(commands::case_umask),
+    Commands(commands::kubectl_needs_a_kubeconfig),
+    Commands(commands::case_crd),
+    Alone(versions::one_node_stays_as_kubernetes_changes),
+    Machines(virtual_machines::machines_boot_and_lose_power),
+    Machines(virtual_machines::a_machine_suffers_as_a_server),
+    Commands(commands::a_change_is_rehearsed),
+    Commands(commands::case_sighup),
+    Commands(matrix::a_matrix_is_gone_on_with),
+    Commands(matrix::a_matrix_goes_on_from_a_snapshot),
+    Commands(etcd_space::etcd_is_out_of_space),
+    Commands(snapshot::a_snapshot_brings_the_lab_back),
+    Shared(recovery::case_readd),
+];
+
+/// How often the leader is lost.
+const LOSSES: usize = 10;
+
+/// How long the processors are kept busy.
+const BUSY: Duration = Duration::from_secs(600);
+
+/// A worker loses power: its pods must become Ready on the other one.
+async fn a_worker_is_lost(cluster: &Cluster) -> Seen {
+    let lost = verify::Scenario::power_cut(Target::AnyWorker);
+    let verdict = cluster.passes(lost).await?;
+    let recovery = &verdict.recovery;
+    // None is Ready elsewhere before Kubernetes gives up those on the lost worker.
+    expect(
+        recovery.not_ready_ms.is_some() && recovery.not_ready_ms < recovery.pods_elsewhere_ms,
+        format!("the pods move once the worker is given up: {recovery:?}"),
+    )?;
+    Ok(verify::headline(&verdict))
+}
+
+/// haproxy restarts: every connection ends, and clients come back.
+async fn the_load_balancer_restarts(cluster: &Cluster) -> Seen {
+    cluster
+        .survives(verify::Scenario::restart_load_balancer())
+        .await
+}
+
+/// A control-plane node without the leader loses power: no election, but its API server is gone.
+async fn failover_of_an_etcd_follower(cluster: &Cluster) -> Seen {
+    cluster
+        .survives(verify::Scenario::power_cut(Target::EtcdFollower))
+        .await
+}
+
+/// A killed control-plane node is started from its disk: Ready within 30 s, its API server balanced again, its
+/// member in the quorum.
+async fn a_killed_node_comes_back(cluster: &Cluster) -> Seen {
+    let m2 = "m2".parse()?;
+    cluster.kill(&m2).await?;
+    // The node lease is renewed every 10 s; with fast tuning 20 s of silence make it not Ready.
+    cluster
+        .until_ready(&m2, false, Duration::from_secs(60))
+        .await?;
+    cluster.start(&m2).await?;
+    let took = cluster
+        .until_ready(&m2, true, Duration::from_secs(30))
+        .await?;
+    cluster.healthy(Duration::from_secs(60)).await?;
+    // A pod whose control groups are taken away while kubelet makes them comes 10 s later, if it is unlucky.
+    let taken = "journalctl -b -u kubelet -o cat | grep 'devices/kubepods.*no such file' || true";
+    let taken = cluster.node("m2")?.script(taken).run().await?;
+    expect(taken.is_empty(), format!("control groups stay: {taken}"))?;
+    Ok(format!("Ready {:.1} s after its start", took.as_secs_f64()))
+}
+
+/// The same node as in the main scenario, but its peers see their connections closed.
+async fn soft_kill_of_the_etcd_leader(cluster: &Cluster) -> Seen {
+    cluster
+        .survives(verify::Scenario::kill(Target::EtcdLeader))
+        .await
+}
+
+/// A worker loses a fifth of what it receives, which its own counters prove; nobody else notices much.
+async fn a_worker_loses_packets(cluster: &Cluster) -> Seen {
+    let loss = Fault::Node {
+        fault: fault::Fault::Within(Impairment::PacketLoss(20)),
+        target: Target::Node("w1".parse()?),
+    };
+    cluster.survives(verify::Scenario::new(loss)).await
+}
+
+/// What holds once must hold each time: the leader's power is cut again and again, and every cut is within budget.
+async fn ten_leaders_lost_in_a_row(cluster: &Cluster) -> Seen {
+    for loss in 1..=LOSSES {
+        let seen = cluster
+            .survives(verify::Scenario::power_cut(Target::EtcdLeader))
+            .await
+            .map_err(|error| format!("loss {loss} of {LOSSES}: {error}"))?;
+        println!("        {loss} of {LOSSES}: {seen}");
+    }
+    Ok(format!("{LOSSES} of {LOSSES}"))
+}
+
+/// A machine with more to do than it can is slow, not dead: the load balancer must not take a server out.
+async fn no_false_alarm_under_full_load(cluster: &Cluster) -> Seen {
+    let began = Instant::now();
+    let spinners = Spinners::start();
+    // The load is the subject, so there is nothing to wait for but its time.
+    tokio::time::sleep(BUSY).await;
+    drop(spinners);
+    let log = cluster.balancer_log(began.elapsed()).await?;
+    let alarms: Vec<_> = log.lines().filter(|line| line.contains(" DOWN")).collect();
+    let failures = log.matches("failed, reason").count();
+    match alarms.first() {
+        None => Ok(format!(
+            "no server was taken out in {} s; {failures} single checks failed",
+            BUSY.as_secs()
+        )),
+        Some(first) => Err(format!("{} false alarms, the first: {first}", alarms.len()).into()),
+    }
+}
