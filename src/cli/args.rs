@@ -103,6 +103,9 @@ pub struct Global {
     /// Write JSON: the result, or one event a line, on standard output; an error as one object on standard error
     #[arg(long, global = true, help_heading = "Global options")]
     pub json: bool,
+    /// Show every step, remote command and planner decision
+    #[arg(short, long, global = true, help_heading = "Global options")]
+    pub verbose: bool,
     /// Where labs keep their state
     #[arg(
         long,
