@@ -82,6 +82,8 @@ pub use report::{Beside, Comparison, Difference, compare, compare_matrices, serv
 pub use run::{during, evaluate, lasting_rate_hz, run, run_name};
 pub use scenario::{Fault, Scenario, Target, checked_hold};
 pub use series::{Figure, Series, goes_on, is_bearable, series};
+#[allow(unused_imports, reason = "callers are moving to it")]
+pub(crate) use summary::brief;
 pub use summary::{headline, summary, went_through};
 pub use two_members::TwoMembers;
 pub use verdict::{HealingReport, ProbeReport, Ruling, Verdict};

@@ -1,7 +1,7 @@
 //! A verdict in words, for a terminal.
 
 use std::collections::BTreeMap;
-use std::fmt::Write;
+use std::fmt::{Display, Write};
 
 use super::budget::ENDLESS;
 use super::ledger::{Ledger, WatchReport};
@@ -61,22 +61,65 @@ pub(super) fn is_emulated(verdict: &Verdict) -> bool {
 /// With the processors busier than this, 3 of 20 runs of a sound cluster missed a budget.
 const SATURATED: f64 = 0.9;
 
-/// Returns the verdict as a short text: the headline, its reasons, and what was measured.
+const SATURATED_NOTE: &str = "  note: this host's CPUs were saturated, which lengthens all times but cannot explain lost data\n";
+
+/// Whether the run was void before any load was sent, so that there are no measurements to show.
+pub(super) fn never_started(verdict: &Verdict) -> bool {
+    verdict.verdict == Ruling::Void && verdict.probes.values().all(|probe| probe.samples == 0)
+}
+
+/// Whether an overloaded host may be why the run did not pass.
+fn may_be_overloaded(verdict: &Verdict) -> bool {
+    let busy = verdict.tester.busy_share;
+    verdict.verdict != Ruling::Pass && busy.is_some_and(|busy| busy > SATURATED)
+}
+
+/// Returns the default output of a run: the headline, a short table, the reasons, and the headline again.
+///
+/// A run that never started has only its headline and reasons. [`summary`] is the `--verbose` form.
+#[allow(dead_code, reason = "callers are moving to it")]
+pub(crate) fn brief(verdict: &Verdict) -> String {
+    if never_started(verdict) {
+        return summary(verdict);
+    }
+    let headline = headline(verdict);
+    let mut text = format!("{headline}\n\n");
+    let mut row = |probe: &str, requests: &dyn Display, failed: &dyn Display, outage: &str| {
+        let _ = writeln!(text, "  {probe:<18} {requests:>8} {failed:>7} {outage:>9}");
+    };
+    row("probe", &"requests", &"failed", "outage");
+    for (probe, report) in &verdict.probes {
+        let outage = verdict.outage_ms(*probe);
+        let outage = outage.map_or(ENDLESS.to_owned(), seconds);
+        row(probe.title(), &report.samples, &report.failed, &outage);
+    }
+    text.push('\n');
+    for reason in &verdict.reasons {
+        let _ = writeln!(text, "  {reason}");
+    }
+    if may_be_overloaded(verdict) {
+        text.push_str(SATURATED_NOTE);
+    }
+    if !verdict.reasons.is_empty() {
+        text.push('\n');
+    }
+    text + &headline + "\n"
+}
+
+/// Returns the verdict in full: the headline, its reasons, and every measurement.
 pub fn summary(verdict: &Verdict) -> String {
     let mut text = headline(verdict);
     text.push('\n');
     // Without load there is nothing to tabulate, and the headline has the first reason.
-    let never_started =
-        verdict.verdict == Ruling::Void && verdict.probes.values().all(|probe| probe.samples == 0);
+    let never_started = never_started(verdict);
     for reason in verdict.reasons.iter().skip(never_started.into()) {
         let _ = writeln!(text, "  {reason}");
     }
     if never_started {
         return text;
     }
-    let busy = verdict.tester.busy_share;
-    if verdict.verdict != Ruling::Pass && busy.is_some_and(|busy| busy > SATURATED) {
-        text.push_str("  note: this machine had no processor to spare, which makes all times longer; it explains no lost data\n");
+    if may_be_overloaded(verdict) {
+        text.push_str(SATURATED_NOTE);
     }
     probes_seen(&mut text, &verdict.probes, |probe, _| {
         verdict.outage_ms(probe)
