@@ -30,10 +30,11 @@ const LEAVES: [&str; 8] = [
 ];
 
 /// Separate crates, and code that only tests use.
-const EXEMPT: [&str; 7] = [
+const EXEMPT: [&str; 8] = [
     "verify/load/",
     "verify/linearizable/",
     "tests",
+    "test_server",
     "fake_cluster",
     "simulation",
     "fixture",

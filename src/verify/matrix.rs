@@ -64,7 +64,7 @@ struct Row {
     during: Option<String>,
     after: Option<String>,
     twin: Option<Overrides>,
-    #[serde(default, deserialize_with = "crate::spec::boolean")]
+    #[serde(default, deserialize_with = "crate::config::boolean")]
     short: bool,
 }
 

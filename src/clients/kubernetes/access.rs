@@ -169,7 +169,7 @@ users: [{name: one, user: {}}]
     /// The same where the environment names one, which only another process can have without the other tests.
     #[test]
     fn case_proxy_of_the_environment() {
-        let test = "kubernetes::access::tests::only_the_kubeconfig_names_a_proxy";
+        let test = "clients::kubernetes::access::tests::only_the_kubeconfig_names_a_proxy";
         for proxy in ["http://proxy:3128", r"http://CORP\ada:pw@proxy:3128"] {
             let mut again = std::process::Command::new(std::env::current_exe().unwrap());
             again.args(["--exact", test]).env("HTTPS_PROXY", proxy);

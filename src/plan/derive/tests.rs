@@ -320,7 +320,7 @@ fn nothing_impure_is_in_reach() {
         "HashMap",
         "HashSet",
     ];
-    let mut pending = vec!["spec", "plan", "render"]
+    let mut pending = vec!["config", "plan"]
         .into_iter()
         .map(|module| {
             camino::Utf8PathBuf::from(concat!(env!("CARGO_MANIFEST_DIR"), "/src")).join(module)
