@@ -1,10 +1,12 @@
-//! Failpoints, for tests of interruptions: `up` kills itself, as a power cut would end it.
+//! Failpoints for tests of interruptions: `up` kills itself, as a power cut would.
 //!
-//! `REGENT_FAILPOINT='join worker w1/after'` has it die right after that action; `…/before` right before it,
-//! `…/during:1500` 1500 ms after it began. `each:FILE` stands for every one of them that the file does not name yet; the
-//! point where it dies is added to the file first. With `list:FILE` it dies nowhere, and the file gets every point it came to.
+//! * `REGENT_FAILPOINT='join worker w1/after'` kills it right after that action, `…/before` right before it, and
+//!   `…/during:1500` 1500 ms after its start.
+//! * `each:FILE` kills it at the first point that the file does not list yet, after adding that point to the file.
+//! * `list:FILE` never kills it, and adds every point that it reaches to the file.
 //!
-//! A rotation of authorities, which is no action of `up`, can die after each of its steps: `show authorities m1/after`.
+//! A CA rotation is not an action of `up`, but has a point after each of its steps, such as `show authorities
+//! m1/after`.
 
 use std::fmt;
 use std::fs::{self, File};
@@ -17,16 +19,16 @@ use tokio_util::task::AbortOnDropHandle;
 
 use crate::reconcile::Action;
 
-/// The variable.
+/// The environment variable that sets a failpoint.
 const VARIABLE: &str = "REGENT_FAILPOINT";
 
-/// With `each`: long enough that an action has begun, short enough that most have not ended.
-const AMID: Duration = Duration::from_millis(700);
+/// The `during` delay of `each` and `list`: long enough for an action to start, and too short for most to finish.
+const DEFAULT_DELAY: Duration = Duration::from_millis(700);
 
-static SET: LazyLock<Option<Failpoints>> =
+static CONFIGURED: LazyLock<Option<Failpoints>> =
     LazyLock::new(|| Failpoints::parse(&std::env::var(VARIABLE).ok()?));
 
-/// Where in an action.
+/// A moment relative to an action.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Moment {
     Before,
@@ -34,14 +36,14 @@ pub(super) enum Moment {
     After,
 }
 
-/// Where to die.
+/// Where the process is killed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Failpoints {
-    /// Here: an action as it is shown, and when.
+    /// At one moment of the action with this display name.
     At(String, Moment),
-    /// Wherever this file does not say that one has died before.
+    /// At every point that this file does not list yet.
     Each(Utf8PathBuf),
-    /// Nowhere: this file gets the points.
+    /// Nowhere. The points are added to this file.
     List(Utf8PathBuf),
 }
 
@@ -72,54 +74,54 @@ impl Failpoints {
         Some(Self::At(action.to_owned(), moment))
     }
 
-    /// When during this action, if there is a point.
-    fn amid(&self, action: &str) -> Option<Duration> {
+    /// The delay of this action's `during` point, if it has one.
+    fn delay_during(&self, action: &str) -> Option<Duration> {
         match self {
             Self::At(set, Moment::During(after)) if set == action => Some(*after),
             Self::At(..) => None,
-            Self::Each(_) | Self::List(_) => Some(AMID),
+            Self::Each(_) | Self::List(_) => Some(DEFAULT_DELAY),
         }
     }
 
-    /// Whether to die here; of `each` and `list` it is noted.
+    /// Whether to kill the process here. `each` and `list` also record the point.
     fn hit(&self, action: &str, moment: Moment) -> bool {
         match self {
             Self::At(set, when) => set == action && *when == moment,
-            Self::Each(file) => first_note(file, &format!("{action}/{moment}")),
+            Self::Each(file) => append_if_new(file, &format!("{action}/{moment}")),
             Self::List(file) => {
-                first_note(file, &format!("{action}/{moment}"));
+                append_if_new(file, &format!("{action}/{moment}"));
                 false
             }
         }
     }
 }
 
-/// Whether a file now has a line that it had not.
-fn first_note(file: &Utf8Path, line: &str) -> bool {
+/// Appends a line unless the file has it. Returns whether it was appended.
+fn append_if_new(file: &Utf8Path, line: &str) -> bool {
     let noted = fs::read_to_string(file).unwrap_or_default();
-    noted.lines().all(|known| known != line) && note(file, line).is_ok()
+    noted.lines().all(|known| known != line) && append_line(file, line).is_ok()
 }
 
-/// Adds a line to a file, for good.
-fn note(file: &Utf8Path, line: &str) -> std::io::Result<()> {
+/// Appends a line to a file and syncs it.
+fn append_line(file: &Utf8Path, line: &str) -> std::io::Result<()> {
     let mut file = File::options().create(true).append(true).open(file)?;
     file.write_all(format!("{line}\n").as_bytes())?;
     file.sync_all()
 }
 
-/// Ends this process without a word if that is where it is to end.
+/// Kills this process if a failpoint is set at this moment of the action.
 pub(super) fn pass(action: &impl fmt::Display, moment: Moment) {
-    if let Some(set) = SET.as_ref()
+    if let Some(set) = CONFIGURED.as_ref()
         && set.hit(&action.to_string(), moment)
     {
         kill();
     }
 }
 
-/// The same at a moment during the action, as long as the returned value lives.
+/// Arms the action's `during` failpoint until the returned handle is dropped.
 pub(super) fn pass_during(action: &Action) -> Option<AbortOnDropHandle<()>> {
-    let (set, action) = (SET.as_ref()?, action.to_string());
-    let after = set.amid(&action)?;
+    let (set, action) = (CONFIGURED.as_ref()?, action.to_string());
+    let after = set.delay_during(&action)?;
     Some(AbortOnDropHandle::new(tokio::spawn(async move {
         tokio::time::sleep(after).await;
         if set.hit(&action, Moment::During(after)) {
@@ -130,7 +132,7 @@ pub(super) fn pass_during(action: &Action) -> Option<AbortOnDropHandle<()>> {
 
 fn kill() {
     let own = rustix::process::getpid();
-    // What fails to end itself goes on, and the test sees that.
+    // If the signal fails, the process continues and the test notices.
     let _ = rustix::process::kill_process(own, rustix::process::Signal::KILL);
 }
 
@@ -140,11 +142,11 @@ mod tests {
 
     #[test]
     fn a_failpoint_is_an_action_and_a_moment() {
-        let amid = Moment::During(Duration::from_millis(1500));
+        let during = Moment::During(Duration::from_millis(1500));
         for (text, action, moment) in [
             ("join worker w1/after", "join worker w1", Moment::After),
             ("settle/before", "settle", Moment::Before),
-            ("init m1/during:1500", "init m1", amid),
+            ("init m1/during:1500", "init m1", during),
         ] {
             let set = Failpoints::parse(text).unwrap();
             assert!(set.hit(action, moment), "{text}");
@@ -164,7 +166,7 @@ mod tests {
         assert!(set.hit("init m1", Moment::Before));
         assert!(!set.hit("init m1", Moment::Before));
         assert!(set.hit("init m1", Moment::After));
-        assert_eq!(set.amid("init m1"), Some(AMID));
+        assert_eq!(set.delay_during("init m1"), Some(DEFAULT_DELAY));
         assert_eq!(
             fs::read_to_string(file).unwrap(),
             "init m1/before\ninit m1/after\n"
@@ -172,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn a_list_has_every_point_and_ends_nothing() {
+    fn a_list_records_every_point_and_kills_nothing() {
         let directory = tempfile::tempdir().unwrap();
         let file = directory.path().join("passed");
         let set = Failpoints::parse(&format!("list:{}", file.display())).unwrap();

@@ -1,4 +1,5 @@
-//! Fingerprints of what was written, kept where it was written, so that a later look knows whether it is still so.
+//! Fingerprints of applied files and manifests. Each is stored next to what it describes, so that a later observation
+//! can tell whether that is up to date.
 
 use crate::plan::NodePlan;
 use crate::sha256::Sha256;

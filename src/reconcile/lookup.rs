@@ -1,4 +1,4 @@
-//! From names to the plan's and the site's parts.
+//! Looks up a node's plan, SSH session and API server by name, with small helpers that many actions share.
 
 use std::net::SocketAddrV4;
 
@@ -7,7 +7,7 @@ use futures::future::try_join_all;
 
 use crate::clients::kubernetes::Kubernetes;
 use crate::config::layout::API_PORT;
-use crate::infra::node::{Node, NodeFile};
+use crate::infra::node::{Node, NodeFile, script_file};
 use crate::infra::site::Site;
 use crate::name::NodeName;
 use crate::plan::NodePlan;
@@ -15,23 +15,23 @@ use crate::reconcile::ReconcileError;
 use crate::reconcile::actions::control_plane::key_or_certificate;
 use crate::reconcile::observe::ObserveTimeouts;
 
-/// Returns the session of a node.
+/// Returns a node's SSH session.
 pub(super) fn session<'a>(site: &'a Site, name: &NodeName) -> Result<&'a Node, ReconcileError> {
     site.node(name).ok_or_else(|| no_such(name))
 }
 
-/// Returns the planned nodes that do not answer now.
+/// Returns the planned nodes that do not answer on SSH now.
 pub(super) async fn silent(site: &Site) -> Result<Vec<NodeName>, ReconcileError> {
     let asked = site.plan.nodes.iter().map(async |node| {
-        let patience = ObserveTimeouts::to_act(site.plan.driver).node;
-        let asked = session(site, &node.name)?.script("true").deadline(patience);
+        let timeout = ObserveTimeouts::to_act(site.plan.driver).node;
+        let asked = session(site, &node.name)?.script("true").deadline(timeout);
         Ok::<_, ReconcileError>(asked.run().await.is_err().then(|| node.name.clone()))
     });
     let silent = try_join_all(asked).await?;
     Ok(silent.into_iter().flatten().collect())
 }
 
-/// Whether a script says yes on a node: it ends well.
+/// Whether a script exits with status 0 on a node.
 pub(super) async fn holds(
     site: &Site,
     name: &NodeName,
@@ -41,17 +41,16 @@ pub(super) async fn holds(
     Ok(asked.status == 0)
 }
 
-/// Reads keys and certificates of a node in one command, to bring them to others. Their paths need no quotes.
+/// Reads keys and certificates from a node in one command, to copy them to other nodes.
 pub(super) async fn keys_and_certificates(
     from: &Node,
     paths: Vec<Utf8PathBuf>,
 ) -> Result<Vec<NodeFile>, ReconcileError> {
     let all: Vec<_> = paths.iter().map(|path| path.as_str()).collect();
-    let all = all.join(" ");
-    let script = format!("stat -L -c %s -- {all}\ncat -- {all}");
-    let said = from.script(script).run_bytes().await?;
-    let contents = taken_apart(&said, paths.len()).ok_or_else(|| {
-        let name = from.name();
+    let script = script_file!("scripts/read-files-with-sizes.sh").with(&all);
+    let output = from.script(script).run_bytes().await?;
+    let contents = split_by_sizes(&output, paths.len()).ok_or_else(|| {
+        let (name, all) = (from.name(), all.join(" "));
         ReconcileError::Mismatch(format!("{name}: files changed while they were read: {all}"))
     })?;
     let files = paths.into_iter().zip(contents);
@@ -59,9 +58,9 @@ pub(super) async fn keys_and_certificates(
     Ok(files.collect())
 }
 
-/// So many sizes, each on a line, and then the files.
-fn taken_apart(said: &[u8], files: usize) -> Option<Vec<Vec<u8>>> {
-    let mut rest = said;
+/// Splits output that has one size per line for each file, followed by the files' contents.
+fn split_by_sizes(output: &[u8], files: usize) -> Option<Vec<Vec<u8>>> {
+    let mut rest = output;
     let mut sizes = Vec::new();
     for _ in 0..files {
         let end = rest.iter().position(|byte| *byte == b'\n')?;
@@ -78,7 +77,7 @@ fn taken_apart(said: &[u8], files: usize) -> Option<Vec<Vec<u8>>> {
     rest.is_empty().then_some(contents)
 }
 
-/// Returns a client of a node's own API server, whichever the load balancer would take.
+/// Returns a client of a node's own API server, bypassing the load balancer.
 pub(super) async fn api_server(site: &Site, node: &NodePlan) -> Result<Kubernetes, ReconcileError> {
     let server = SocketAddrV4::new(node.address, API_PORT);
     Ok(Kubernetes::connect_to(&site.kubeconfig(), server).await?)
@@ -89,7 +88,7 @@ pub(super) fn planned<'a>(site: &'a Site, name: &NodeName) -> Result<&'a NodePla
     site.plan.node(name).ok_or_else(|| no_such(name))
 }
 
-/// Returns the plan of a node that is planned, or on its way out.
+/// Returns the plan of a node that is planned or being removed.
 pub(super) fn known(site: &Site, name: &NodeName) -> Result<NodePlan, ReconcileError> {
     let leaving = leaving(site);
     let mut nodes = site.plan.nodes.iter().chain(&leaving);
@@ -97,7 +96,7 @@ pub(super) fn known(site: &Site, name: &NodeName) -> Result<NodePlan, ReconcileE
     node.cloned().ok_or_else(|| no_such(name))
 }
 
-/// Returns the nodes that the cluster was last brought to and that the plan has no more.
+/// Returns the nodes of the last applied plan that the current plan no longer has.
 pub(super) fn leaving(site: &Site) -> Vec<NodePlan> {
     let recorded = site.lab.record().plan;
     let mut nodes = recorded.map(|plan| plan.nodes).unwrap_or_default();
@@ -105,7 +104,7 @@ pub(super) fn leaving(site: &Site) -> Vec<NodePlan> {
     nodes
 }
 
-/// The error for a node whose data stays, and why.
+/// The error that says why a node and its data were left unchanged.
 pub(super) fn kept(node: &NodeName, why: impl Into<String>) -> ReconcileError {
     ReconcileError::Kept {
         node: node.clone(),
@@ -113,22 +112,22 @@ pub(super) fn kept(node: &NodeName, why: impl Into<String>) -> ReconcileError {
     }
 }
 
-/// The error for a name that is in none of them.
+/// The error for an unknown node name.
 pub(super) fn no_such(name: &NodeName) -> ReconcileError {
     ReconcileError::Mismatch(format!("no node {name}"))
 }
 
 #[cfg(test)]
 mod tests {
-    use super::taken_apart;
+    use super::split_by_sizes;
 
     #[test]
-    fn files_are_told_apart_by_their_sizes() {
-        let files = |said: &str| taken_apart(said.as_bytes(), 2);
+    fn files_are_split_by_their_sizes() {
+        let files = |output: &str| split_by_sizes(output.as_bytes(), 2);
         let [first, second] = ["a\n1\n", "b"].map(|text| text.as_bytes().to_vec());
         assert_eq!(files("4\n1\na\n1\nb"), Some(vec![first, second]));
         assert_eq!(files("0\n0\n"), Some(vec![Vec::new(), Vec::new()]));
-        // One grew, or shrank, in between.
+        // A file grew or shrank between the two commands.
         for changed in ["4\n1\na\n1\nbc", "4\n1\na\n1\n", "4\n", ""] {
             assert_eq!(files(changed), None, "{changed:?}");
         }

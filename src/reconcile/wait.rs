@@ -1,20 +1,20 @@
-//! Waiting for what comes by itself, with an end.
+//! Polls for a condition, with a deadline.
 
 use std::time::{Duration, Instant};
 
 use crate::name::NodeName;
 use crate::reconcile::ReconcileError;
 
-/// It did not come in its time.
+/// A wait that has timed out.
 pub(super) struct Late {
-    /// How long it was waited for.
+    /// How long the wait took.
     pub(super) after: Duration,
-    /// What was missing at the last try.
+    /// The last attempt's error.
     pub(super) last: String,
 }
 
 impl Late {
-    /// As an error of a node's etcd member.
+    /// Converts this into the error for an etcd member that has not caught up.
     pub(super) fn behind(self, node: &NodeName) -> ReconcileError {
         ReconcileError::Behind {
             node: node.clone(),
@@ -24,7 +24,7 @@ impl Late {
     }
 }
 
-/// Tries until it succeeds, or its time is over; at least once.
+/// Retries until `attempt` succeeds or `limit` has passed. Tries at least once.
 pub(super) async fn until<T>(
     limit: Duration,
     pause: Duration,

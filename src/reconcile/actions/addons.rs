@@ -1,5 +1,5 @@
-//! What every cluster here has beyond what kubeadm makes: DNS that survives the loss of any node, and each node's
-//! range of pods in its API object.
+//! Cluster settings beyond kubeadm's: a CoreDNS that survives the loss of any node, each Node's pod CIDR, and the
+//! images of the add-ons.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -9,23 +9,22 @@ use serde_json::{Value, json};
 use crate::clients::kubernetes::{
     Kubernetes, KubernetesError, NodeStatus, PodStatus, Rollout, patiently,
 };
-use crate::config::Connect;
+use crate::infra::provider::Capabilities;
 use crate::plan::{CONTROL_PLANE, Plan};
 use crate::reconcile::ReconcileError;
 use crate::reconcile::actions::load_balancer::NOTICED;
 use crate::store::image;
 
-/// kubeadm's names for CoreDNS's deployment, container and ConfigMap, for kube-proxy's daemon set and container, and for the service in
-/// front of CoreDNS.
+/// kubeadm's names for the objects and containers of CoreDNS and kube-proxy, and for the DNS Service.
 const COREDNS: &str = "coredns";
 pub(in crate::reconcile) const PROXY: &str = "kube-proxy";
 const SERVICE: &str = "kube-dns";
 
-/// Pods ask the CoreDNS of their own node, and another one only where theirs is not ready: the loss of a node is then
-/// noticed by nobody who is left. Stable since Kubernetes 1.35, on by default since 1.34.
-const NEAREST: &str = "PreferSameNode";
+/// Pods use their own node's CoreDNS while it is ready, so the loss of a node does not affect DNS on the others. Stable
+/// since Kubernetes 1.35, and on by default since 1.34.
+const TRAFFIC_DISTRIBUTION: &str = "PreferSameNode";
 
-/// Makes it so. Idempotent: what is so already is not touched, and no pod restarts.
+/// Applies the CoreDNS settings and the pod CIDRs. If they are in place already, no pod restarts.
 pub(in crate::reconcile) async fn ensure(
     plan: &Plan,
     kubernetes: &Kubernetes,
@@ -33,55 +32,54 @@ pub(in crate::reconcile) async fn ensure(
     let nodes = kubernetes.nodes().await?;
     let closed = closed(plan, &nodes).count();
     match kubernetes.dns().await? {
-        // Where somebody has said which nodes it runs on, one for every node would find no room.
+        // The owner has pinned CoreDNS to some nodes, so one replica per node could not be scheduled.
         Some(dns) if dns.pinned => {}
         Some(dns) if plan.may_be_somebodys() && kubernetes.is_autoscaled(COREDNS).await? => {
             let open = replicas(plan).saturating_sub(closed);
-            let patch = autoscaled(plan, open, dns.wanted);
+            let patch = autoscaled_patch(plan, open, dns.wanted);
             kubernetes.patch_deployment(COREDNS, patch).await?;
             if open > 1 {
-                part(kubernetes).await?;
+                spread_over_nodes(kubernetes).await?;
             }
         }
         _ => {
-            let patch = deployment(plan, closed);
+            let patch = per_node_patch(plan, closed);
             kubernetes.patch_deployment(COREDNS, patch).await?;
         }
     }
-    let nearest = json!({ "spec": { "trafficDistribution": NEAREST } });
+    let nearest = json!({ "spec": { "trafficDistribution": TRAFFIC_DISTRIBUTION } });
     kubernetes.patch_service(SERVICE, nearest).await?;
-    let corefile = match plan.connect {
-        // Machines that exist are in a network with names.
-        Connect::Machines => None,
-        _ => {
+    let corefile = match Capabilities::of(plan).outside_network {
+        true => None,
+        false => {
             kubernetes
                 .config_value("kube-system", COREDNS, "Corefile")
                 .await?
         }
     };
-    if let Some(text) = corefile.and_then(|text| without_outside(&text)) {
+    if let Some(text) = corefile.and_then(|text| without_forwarding(&text)) {
         let patch = json!({ "data": { "Corefile": text } });
         kubernetes.patch_config(COREDNS, patch).await?;
     }
-    give_ranges(plan, kubernetes, &nodes).await
+    assign_pod_cidrs(plan, kubernetes, &nodes).await
 }
 
-/// Has one CoreDNS leave where several serve, all on one node: who scales down does not mind how they were spread.
-async fn part(kubernetes: &Kubernetes) -> Result<(), KubernetesError> {
+/// Evicts one CoreDNS pod if all of several are on the same node. A scale-down ignores spread constraints.
+async fn spread_over_nodes(kubernetes: &Kubernetes) -> Result<(), KubernetesError> {
     let is_rolled_out = kubernetes.dns().await?.is_some_and(Rollout::complete);
     let pods = kubernetes.dns_pods().await?;
     let [one, _, ..] = &*pods else {
         return Ok(());
     };
-    let serves_beside = |pod: &PodStatus| pod.ready && !pod.terminating && pod.node == one.node;
-    if is_rolled_out && pods.iter().all(serves_beside) {
+    let is_on_same_node = |pod: &PodStatus| pod.ready && !pod.terminating && pod.node == one.node;
+    if is_rolled_out && pods.iter().all(is_on_same_node) {
         kubernetes.evict("kube-system", &one.name).await?;
     }
     Ok(())
 }
 
-/// Has the API object of each of these nodes say the range of its pods.
-pub(in crate::reconcile) async fn give_ranges(
+/// Sets the planned pod CIDR on each of these Nodes that has none.
+pub(in crate::reconcile) async fn assign_pod_cidrs(
     plan: &Plan,
     kubernetes: &Kubernetes,
     nodes: &[NodeStatus],
@@ -93,8 +91,7 @@ pub(in crate::reconcile) async fn give_ranges(
     Ok(())
 }
 
-/// Returns those of these add-ons, by their containers, whose images are of another version than the planned one, with the planned
-/// images. Somebody's own images are left alone.
+/// Returns the planned image, by container name, of each add-on that runs another version. Custom images are skipped.
 pub(in crate::reconcile) fn outdated(
     plan: &Plan,
     addons: &BTreeMap<String, String>,
@@ -106,7 +103,7 @@ pub(in crate::reconcile) fn outdated(
     outdated.collect()
 }
 
-/// Returns those images of theirs that are somebody's own, such as from his mirror.
+/// Returns the add-ons' custom images, such as those from a mirror.
 pub(in crate::reconcile) fn foreign<'a>(
     plan: &Plan,
     addons: &'a BTreeMap<String, String>,
@@ -115,18 +112,17 @@ pub(in crate::reconcile) fn foreign<'a>(
     addons.values().filter(is_foreign).collect()
 }
 
-/// The image of the planned version that is called as this one, but for its tag.
+/// The planned version's image that differs from this one at most in its tag.
 fn planned_image(plan: &Plan, image: &str) -> Option<String> {
     let without_tag = |image: &str| image.rsplit_once(':').map(|(name, _)| name.to_owned());
     let mut references = image::references(plan.kubernetes).ok()?.into_iter();
     references.find(|planned| without_tag(planned) == without_tag(image))
 }
 
-/// A pod of kube-proxy ends and another one begins within seconds; rules in the kernel stay meanwhile.
-const FOLLOWED: Duration = Duration::from_secs(180);
+/// A kube-proxy pod is replaced within seconds, and its rules stay in the kernel meanwhile.
+const ROLLOUT_TIMEOUT: Duration = Duration::from_secs(180);
 
-/// Has the add-ons have the images of the planned version, pod by pod, and waits until kube-proxy's pods are new. CoreDNS is looked at by
-/// the health checks.
+/// Rolls the add-ons out with the planned version's images, and waits for kube-proxy. The health checks cover CoreDNS.
 pub(in crate::reconcile) async fn upgrade(
     plan: &Plan,
     kubernetes: &Kubernetes,
@@ -149,26 +145,29 @@ pub(in crate::reconcile) async fn upgrade(
     };
     let began = Instant::now();
     loop {
-        // What is so already changes nothing.
-        let follow = || kubernetes.patch_daemons(PROXY, patch.clone());
-        let rollout = patiently(NOTICED, follow).await?;
+        // Repeating the patch changes nothing, and returns the rollout's status.
+        let apply = || kubernetes.patch_daemons(PROXY, patch.clone());
+        let rollout = patiently(NOTICED, apply).await?;
         if rollout.complete() {
             return Ok(());
         }
-        if began.elapsed() > FOLLOWED {
+        if began.elapsed() > ROLLOUT_TIMEOUT {
             let Rollout {
                 available, wanted, ..
             } = rollout;
             return Err(ReconcileError::Unhealthy {
                 after: began.elapsed(),
-                checks: vec![format!("kube-proxy: {available} of {wanted} are new")],
+                checks: vec![format!(
+                    "kube-proxy: rollout incomplete, {available} of {wanted} pods are available"
+                )],
             });
         }
         tokio::time::sleep(Duration::from_millis(500)).await;
     }
 }
 
-/// Returns the nodes that take no new CoreDNS: somebody has cordoned them, or given them a taint that the file does not have.
+/// Returns the Nodes that accept no new CoreDNS pod: those that a user has cordoned, or that have a taint which is not
+/// in `cluster.yaml`.
 pub(in crate::reconcile) fn closed<'n>(
     plan: &'n Plan,
     nodes: &'n [NodeStatus],
@@ -176,7 +175,7 @@ pub(in crate::reconcile) fn closed<'n>(
     let keeps_out = |taint: &String| {
         let (key, rest) = taint.split_once('=').unwrap_or((taint, ""));
         let mut planned = plan.nodes.iter().flat_map(|node| &node.taints);
-        // Kubernetes' own come and go with a node's condition.
+        // Kubernetes sets and removes its own taints as node conditions change.
         let own = key.starts_with("node.") || TOLERATED.contains(&key);
         !own && !rest.ends_with(":PreferNoSchedule") && !planned.any(|taint| taint.key == key)
     };
@@ -189,19 +188,20 @@ pub(in crate::reconcile) fn closed<'n>(
     })
 }
 
-/// The taints that kubeadm has CoreDNS tolerate.
+/// The taints that kubeadm's CoreDNS tolerates.
 const TOLERATED: [&str; 2] = ["CriticalAddonsOnly", CONTROL_PLANE];
 
-/// How many CoreDNS there are to be. Each node's pods ask the one beside them.
+/// The wanted number of CoreDNS replicas: one per Kubernetes node.
 pub(in crate::reconcile) fn replicas(plan: &Plan) -> usize {
     plan.nodes.iter().filter(|node| node.joins()).count()
 }
 
-/// One CoreDNS on every node, but for the closed ones that have none. kubeadm's deployment stays what it is, a deployment: its own upgrades expect that.
+/// The patch for one CoreDNS pod on every node except the `closed` ones. CoreDNS stays a Deployment, because kubeadm's
+/// upgrades expect one.
 ///
-/// A second pod on a node is worth nothing there, so the rule is a hard one; a new pod then finds room only after an
-/// old one has gone (`maxSurge` 0), and those that find none do not hold up the others.
-fn deployment(plan: &Plan, closed: usize) -> Value {
+/// A second pod on a node adds nothing, so the anti-affinity is required. A new pod then fits only after an old one is
+/// gone (`maxSurge: 0`), and pods that cannot be scheduled must not block the rollout.
+fn per_node_patch(plan: &Plan, closed: usize) -> Value {
     let mut pod = pod(plan);
     pod["affinity"]["podAntiAffinity"] = json!({ "requiredDuringSchedulingIgnoredDuringExecution": [{
         "labelSelector": { "matchLabels": { "k8s-app": SERVICE } },
@@ -214,13 +214,13 @@ fn deployment(plan: &Plan, closed: usize) -> Value {
     } })
 }
 
-/// As many CoreDNS as somebody's autoscaler says, evenly on the `open` nodes. With the rules for one on each, more would never find room, and of fewer
-/// a rollout could end all at once.
+/// The patch for a CoreDNS that an autoscaler sizes: spread evenly over the `open` nodes. With the one-per-node rules,
+/// extra replicas could never be scheduled, and a rollout could stop all of a few replicas at once.
 ///
-/// * By `minDomains` the second pod waits for a second node, which may only just be joining.
-/// * One may lack, as kubeadm has it: by rules of his own a new one may find no room beside the old ones.
-/// * A horizontal autoscaler rests while none is `wanted`.
-fn autoscaled(plan: &Plan, open: usize, wanted: i32) -> Value {
+/// * `minDomains` makes the second pod wait for a second node, which may still be joining.
+/// * One pod may be unavailable, as in kubeadm's Deployment: the owner's own rules may leave no room for a surge.
+/// * A HorizontalPodAutoscaler does nothing while `wanted` is zero.
+fn autoscaled_patch(plan: &Plan, open: usize, wanted: i32) -> Value {
     let mut pod = pod(plan);
     pod["topologySpreadConstraints"] = json!([{
         "labelSelector": { "matchLabels": { "k8s-app": SERVICE } },
@@ -239,21 +239,21 @@ fn autoscaled(plan: &Plan, open: usize, wanted: i32) -> Value {
     patch
 }
 
-/// A CoreDNS, however many there are.
+/// The pod settings that both patches share.
 ///
-/// * It tolerates the taints that the plan gives nodes, beside those that kubeadm has it tolerate; without any its tolerations stay.
-/// * kubeadm looks every 10 s whether one is ready: after a start that is often 10 s too late.
+/// * The pod tolerates the planned taints in addition to kubeadm's. Without planned taints, its tolerations stay.
+/// * kubeadm probes readiness every 10 s, which often delays a new pod by that long.
 fn pod(plan: &Plan) -> Value {
     let taints = plan.nodes.iter().flat_map(|node| &node.taints);
-    let wished: BTreeSet<_> = taints.map(|taint| (&taint.key, &taint.effect)).collect();
+    let planned: BTreeSet<_> = taints.map(|taint| (&taint.key, &taint.effect)).collect();
     let mut tolerations = vec![
         json!({ "key": TOLERATED[0], "operator": "Exists" }),
         json!({ "key": TOLERATED[1], "effect": "NoSchedule" }),
     ];
-    let any = !wished.is_empty();
-    let wished = wished.into_iter();
+    let any = !planned.is_empty();
+    let planned = planned.into_iter();
     tolerations.extend(
-        wished.map(|(key, effect)| json!({ "key": key, "operator": "Exists", "effect": effect })),
+        planned.map(|(key, effect)| json!({ "key": key, "operator": "Exists", "effect": effect })),
     );
     let container = json!({ "name": COREDNS, "readinessProbe": { "periodSeconds": 2 } });
     let mut pod = json!({ "containers": [container] });
@@ -263,25 +263,25 @@ fn pod(plan: &Plan) -> Value {
     pod
 }
 
-/// Returns kubeadm's Corefile without its way outside; none if it has another one, which is then somebody's wish.
+/// Returns kubeadm's Corefile without forwarding to outside resolvers. None if the Corefile was customised.
 ///
-/// There are no names outside a lab. Where nobody answers there, CoreDNS tries for 2 s and fails; as the authority for
-/// everything it says at once that there is no such name, and nobody asks twice. So it does of an address without a name: there is
-/// nobody left to hand that on to.
-fn without_outside(corefile: &str) -> Option<String> {
+/// A lab has no outside resolver, so CoreDNS would try for 2 s and fail. As the authority for every zone it answers
+/// NXDOMAIN at once, and clients do not retry. The same holds for reverse lookups, which have no plugin to fall through
+/// to.
+fn without_forwarding(corefile: &str) -> Option<String> {
     const FORWARD: &str = "    forward . /etc/resolv.conf {\n       max_concurrent 1000\n    }\n";
     const ZONES: &str = " in-addr.arpa ip6.arpa {\n";
-    const HANDED_ON: &str = "       fallthrough in-addr.arpa ip6.arpa\n";
+    const FALLTHROUGH: &str = "       fallthrough in-addr.arpa ip6.arpa\n";
     if !corefile.contains(FORWARD) || !corefile.contains(ZONES) {
         return None;
     }
     let zones = ZONES.replace("ip6.arpa {", "ip6.arpa . {");
-    let own = corefile.replace(FORWARD, "").replace(HANDED_ON, "");
+    let own = corefile.replace(FORWARD, "").replace(FALLTHROUGH, "");
     Some(own.replace(ZONES, &zones))
 }
 
-/// Returns the planned nodes whose API object does not say the range of their pods, with the range. kubeadm's own
-/// controller would number the ranges in the order in which nodes come.
+/// Returns the planned nodes whose Node has no pod CIDR, each with its planned one. Kubernetes' own allocator would
+/// assign CIDRs in the order in which nodes join.
 pub(in crate::reconcile) fn without_range(
     plan: &Plan,
     nodes: &[NodeStatus],

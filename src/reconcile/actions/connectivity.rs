@@ -1,28 +1,28 @@
-//! Proof that every node reaches every other on every port the recipe needs, before kubeadm begins: afterwards a
-//! missing connection shows only as a timeout somewhere else.
+//! Checks before kubeadm runs that the nodes reach each other on every port that they need. Later, a blocked connection
+//! would only show as a timeout elsewhere.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
-use std::fmt::Write as _;
 use std::time::{Duration, Instant};
 
 use futures::future::try_join_all;
 use tokio::time::sleep;
 
+use crate::infra::node::script_file;
 use crate::infra::site::Site;
 use crate::name::NodeName;
-use crate::plan::{NodePlan, Plan};
+use crate::plan::Plan;
 use crate::reconcile::ReconcileError;
 use crate::reconcile::lookup::{session, silent};
 
-/// A connection that the recipe needs.
+/// A TCP connection that the cluster needs between two nodes.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Link {
-    /// Who connects.
+    /// The client node.
     pub from: NodeName,
-    /// Who listens.
+    /// The server node.
     pub to: NodeName,
-    /// On which TCP port.
+    /// The server's TCP port.
     pub port: u16,
 }
 
@@ -32,7 +32,7 @@ impl fmt::Display for Link {
     }
 }
 
-/// Returns every link that the recipe needs.
+/// Returns every connection that the cluster needs.
 pub(in crate::reconcile) fn links(plan: &Plan) -> Vec<Link> {
     let mut links = Vec::new();
     for from in &plan.nodes {
@@ -47,21 +47,22 @@ pub(in crate::reconcile) fn links(plan: &Plan) -> Vec<Link> {
     links
 }
 
-/// A connection on the same network takes milliseconds; one repeated SYN (1 s) is forgiven.
+/// A connection on the same network takes milliseconds. This allows for one retransmitted SYN (1 s).
 const CONNECT_SECONDS: u32 = 2;
 
-/// Listeners end by themselves, in case nobody ends them: long enough for every node to have tried every link.
+/// Listeners stop by themselves if regent dies. This is long enough for every node to try every connection.
 const LISTEN_SECONDS: u32 = 30;
 
-/// What somebody else has set up has no listener in its place, and may just be starting again, as after a renewal: kubelet waits up to 20 s before it
-/// does.
-const STARTS: Duration = Duration::from_secs(60);
-const TRY_AGAIN: Duration = Duration::from_secs(1);
+/// An adopted node gets no test listeners, and its components may be restarting, as after a renewal. kubelet waits up
+/// to 20 s before it restarts one.
+const RESTART_TIMEOUT: Duration = Duration::from_secs(60);
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Listens on every port that nothing serves yet, lets every node try every link, and names those that fail. Where somebody else has
-/// set a node up everything is served, and there may be nothing to try with. Who does not answer is told elsewhere, and keeps nobody from
-/// joining.
-pub(in crate::reconcile) async fn prove(site: &Site) -> Result<(), ReconcileError> {
+/// Starts listeners on the ports that nothing serves yet, tries every connection, and reports those that fail.
+///
+/// Adopted nodes serve their ports already and may lack `socat`, so they are only targets. Unreachable nodes are
+/// reported elsewhere, and must not keep others from joining.
+pub(in crate::reconcile) async fn check(site: &Site) -> Result<(), ReconcileError> {
     let silent = silent(site).await?;
     let mut links = links(&site.plan);
     links.retain(|link| !silent.contains(&link.from) && !silent.contains(&link.to));
@@ -84,17 +85,13 @@ pub(in crate::reconcile) async fn prove(site: &Site) -> Result<(), ReconcileErro
     )
     .await?;
     let failed = failing(site, &links).await;
-    try_join_all(
-        served
-            .keys()
-            .map(|node| run(site, node, unlisten(&format!("{}-*", prefix())))),
-    )
-    .await?;
+    try_join_all(served.keys().map(|node| run(site, node, stop_listeners()))).await?;
     let mut failed = failed?;
     let begun = Instant::now();
     let is_starting = |link: &Link| adopted.contains(&link.to);
-    while !failed.is_empty() && failed.iter().all(is_starting) && begun.elapsed() < STARTS {
-        sleep(TRY_AGAIN).await;
+    while !failed.is_empty() && failed.iter().all(is_starting) && begun.elapsed() < RESTART_TIMEOUT
+    {
+        sleep(RETRY_INTERVAL).await;
         failed = failing(site, &failed).await?;
     }
     if failed.is_empty() {
@@ -104,7 +101,7 @@ pub(in crate::reconcile) async fn prove(site: &Site) -> Result<(), ReconcileErro
     }
 }
 
-/// Has every node try its links at once.
+/// Tries all links in parallel, and returns those that fail.
 async fn failing(site: &Site, links: &[Link]) -> Result<Vec<Link>, ReconcileError> {
     let mut tried: BTreeMap<&NodeName, Vec<&Link>> = BTreeMap::new();
     for link in links {
@@ -126,53 +123,41 @@ async fn run(site: &Site, node: &NodeName, script: String) -> Result<String, Rec
         .await?)
 }
 
-/// What this process's listeners are called: what a killed one has left, or is still doing on a node, is not in the way.
-fn prefix() -> String {
+/// The prefix of this process's listener units. It differs from that of a killed run, whose commands may still be
+/// running.
+fn unit_prefix() -> String {
     format!("regent-listen-{}", std::process::id())
 }
 
-/// A transient unit for each listener: it has a name to be stopped by, and an end of its own. Those of a run that was
-/// killed would end at any moment. It listens at the node's own address, if nobody does: haproxy may have the port at the endpoint's.
+/// The script that makes a node accept connections on these ports.
 fn listen(plan: &Plan, node: &NodeName, ports: &[u16]) -> String {
-    let mut script = unlisten("regent-listen-*");
-    let prefix = prefix();
-    let Some(NodePlan { address, .. }) = plan.node(node) else {
-        return script;
+    let Some(node) = plan.node(node) else {
+        return String::new();
     };
-    for port in ports {
-        let listens = format!("socat -u OPEN:/dev/null TCP:{address}:{port} 2>/dev/null");
-        let _ = writeln!(
-            script,
-            "{listens} || systemd-run --quiet --collect --unit={prefix}-{port} -p RuntimeMaxSec={LISTEN_SECONDS} \
-             socat -u TCP-LISTEN:{port},bind={address},fork,reuseaddr OPEN:/dev/null"
-        );
-        let _ = writeln!(
-            script,
-            "n=0; until {listens}; do n=$((n+1)); [ $n -lt 100 ]; sleep 0.05; done"
-        );
-    }
-    script
+    let address = node.address.to_string();
+    let arguments = [unit_prefix(), address, LISTEN_SECONDS.to_string()];
+    let ports = ports.iter().map(u16::to_string);
+    script_file!("../scripts/listen-on-ports.sh").with(arguments.into_iter().chain(ports))
 }
 
-fn unlisten(units: &str) -> String {
-    format!("systemctl stop '{units}.service' 2>/dev/null || true\n")
+fn stop_listeners() -> String {
+    let prefix = unit_prefix();
+    format!("systemctl stop '{prefix}-*.service' 2>/dev/null || true")
 }
 
-/// Tries all links at once and prints `TO PORT` for each that fails.
+/// The script that tries these links and prints `TO PORT` for each that fails.
 fn connect(plan: &Plan, links: &[&Link]) -> String {
-    let mut script = String::new();
+    let mut arguments = vec![CONNECT_SECONDS.to_string()];
     for link in links {
         if let Some(to) = plan.node(&link.to) {
-            let (address, port) = (to.address, link.port);
-            let _ = writeln!(
-                script,
-                "(socat -u OPEN:/dev/null TCP:{address}:{port},connect-timeout={CONNECT_SECONDS} 2>/dev/null || echo {} {port}) &",
-                link.to
-            );
+            arguments.extend([
+                to.name.to_string(),
+                to.address.to_string(),
+                link.port.to_string(),
+            ]);
         }
     }
-    script.push_str("wait\n");
-    script
+    script_file!("../scripts/try-connections.sh").with(arguments)
 }
 
 fn failures(links: &[&Link], output: &str) -> Vec<Link> {

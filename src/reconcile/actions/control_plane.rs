@@ -1,4 +1,4 @@
-//! Control-plane nodes: the certificate authority, who is a member, and those who join.
+//! Control-plane nodes: finds a working one, creates and reads the cluster's CA, and joins further nodes.
 
 use std::fs::File;
 use std::io;
@@ -9,7 +9,8 @@ use camino::Utf8PathBuf;
 use crate::certificate;
 use crate::clients::kubernetes;
 use crate::config::CertificateMode;
-use crate::infra::node::NodeFile;
+use crate::infra::node::{NodeFile, script_file};
+use crate::infra::provider::Capabilities;
 use crate::infra::site::Site;
 use crate::name::NodeName;
 use crate::plan::render;
@@ -17,25 +18,25 @@ use crate::plan::render::kubeadm::{
     CertificateKey, DISCOVERY, InitSecrets, JoinSecrets, Token, discovery,
 };
 use crate::plan::{NodePlan, NodeRole};
-use crate::reconcile::actions::kubeadm::{self, Invocation};
-use crate::reconcile::actions::membership::served;
+use crate::reconcile::actions::kubeadm::{self, CONFIG, Invocation};
 use crate::reconcile::actions::{
-    control_plane_files, encryption, etcd_data, etcd_join_order, external_etcd, renew,
+    control_plane_files, encryption, etcd_data, etcd_join_order, external_etcd, renew, shell,
 };
 use crate::reconcile::lookup::{api_server, holds, kept, keys_and_certificates, planned, session};
 use crate::reconcile::observe::state::kubeadm::whole;
 use crate::reconcile::operations::adopted;
 use crate::reconcile::{ReconcileError, wait};
 
-/// The certificate of the cluster's CA, which recognises it.
+/// The cluster's CA certificate, which also identifies the cluster.
 pub(in crate::reconcile) const CA: &str = "/etc/kubernetes/pki/ca.crt";
 
-/// The administrator's kubeconfig.
+/// The admin kubeconfig.
 pub(in crate::reconcile) const ADMIN: &str = "/etc/kubernetes/admin.conf";
 
-/// What control-plane nodes share, exactly: with one missing `join` fails before it touches the cluster, with one more
-/// it finds certificates for another node's name (`certificate etcd/server is invalid`). Those of etcd only where it is stacked.
-const SHARED: [&str; 8] = [
+/// Exactly the files that control-plane nodes share; etcd's only if it is stacked. With one missing, `kubeadm join`
+/// fails before it changes the cluster. With one more, it finds certificates for another node's name (`certificate
+/// etcd/server is invalid`).
+const SHARED_PKI_FILES: [&str; 8] = [
     "ca.crt",
     "ca.key",
     "sa.key",
@@ -46,32 +47,34 @@ const SHARED: [&str; 8] = [
     "etcd/ca.key",
 ];
 
-/// A question to a node that lives is answered in milliseconds.
+/// The timeout of a quick command. A running node answers in milliseconds.
 pub(in crate::reconcile) const ASK: Duration = Duration::from_secs(10);
 
 const PAUSE: Duration = Duration::from_millis(500);
 
-/// Whether the CA certificate of a node is of another cluster than the lab's kubeconfig, where there is one.
+/// Whether a node's CA certificate differs from the one that regent's kubeconfig trusts. False without a kubeconfig.
 pub(in crate::reconcile) fn is_foreign(trusted: Option<&str>, ca: &[u8]) -> bool {
     trusted.is_some_and(|trusted| certificate::fingerprint(ca).as_deref() != Some(trusted))
 }
 
-/// Returns a control-plane node that is a member of the cluster and answers; the first in the plan's order, so that
-/// nothing hangs on a particular one.
+/// Returns the first control-plane node, in the plan's order, that has joined this cluster and is reachable.
 pub async fn member(site: &Site) -> Result<NodeName, ReconcileError> {
     member_of(site, site.plan.control_plane()).await
 }
 
-/// Returns a member whose own API server is ready. Phases of `kubeadm init` ask that one, and one that has just started refuses the administrator
-/// until it has read who may do what: kubeadm then gives up (`EnsureAdminClusterRoleBindingImpl` in its `phases/kubeconfig`). Where none is ready in
-/// its time kubeadm may try on any, and says why.
+/// Returns a control-plane node whose own API server is ready, or any joined one after a timeout, so that kubeadm
+/// reports the cause.
+///
+/// Phases of `kubeadm init` use the local API server. One that has just started denies the admin until it has loaded
+/// the RBAC rules, and kubeadm then gives up (`EnsureAdminClusterRoleBindingImpl` in its `phases/kubeconfig`).
 async fn serving(site: &Site) -> Result<NodeName, ReconcileError> {
     let any = member(site).await?;
     let is_ready = async |name: &NodeName| {
         let api = api_server(site, planned(site, name)?).await?;
         Ok::<_, ReconcileError>(api.ready().await)
     };
-    let serving = wait::until(served(site.plan.driver), PAUSE, async || {
+    let timeout = Capabilities::of(&site.plan).timeouts.api_start;
+    let serving = wait::until(timeout, PAUSE, async || {
         let mut nodes = site.plan.control_plane();
         while let Ok(name) = member_of(site, nodes.by_ref()).await {
             if is_ready(&name).await.unwrap_or(false) {
@@ -83,7 +86,7 @@ async fn serving(site: &Site) -> Result<NodeName, ReconcileError> {
     Ok(serving.await.unwrap_or(any))
 }
 
-/// Returns a member of some nodes.
+/// Like [`member`], among the given nodes.
 pub(in crate::reconcile) async fn member_of(
     site: &Site,
     nodes: impl Iterator<Item = &NodePlan>,
@@ -91,7 +94,7 @@ pub(in crate::reconcile) async fn member_of(
     Ok(member_with_ca(site, nodes).await?.0)
 }
 
-/// The same, and the certificate (PEM) of the cluster's CA that it has.
+/// Like [`member_of`], and also returns that node's CA certificate (PEM).
 async fn member_with_ca(
     site: &Site,
     nodes: impl Iterator<Item = &NodePlan>,
@@ -103,12 +106,10 @@ async fn member_with_ca(
             true => kubeadm::HAS_DATA,
             false => "",
         };
-        let whole = format!(
-            "{}{data}\ncat {CA}\n! systemctl is-active -q regent-kubeadm",
-            is_whole(node)
-        );
+        let print_ca = script_file!("../scripts/print-ca-if-idle.sh").with([CA]);
+        let script = format!("{}{data}\n{print_ca}", require_kubeadm_files(node));
         let asked = session(site, &node.name)?
-            .script(whole)
+            .script(script)
             .deadline(ASK)
             .output();
         match asked.await {
@@ -120,13 +121,17 @@ async fn member_with_ca(
         }
     }
     Err(last.map_or_else(
-        || ReconcileError::Mismatch("no control-plane node is a member".to_owned()),
+        || {
+            ReconcileError::Mismatch(
+                "no control-plane node has fully joined the cluster".to_owned(),
+            )
+        },
         Into::into,
     ))
 }
 
-/// Returns the cluster's CA certificate (PEM), from a member if there is one.
-pub(in crate::reconcile) async fn authority(site: &Site) -> Result<Vec<u8>, ReconcileError> {
+/// Returns the cluster's CA certificate (PEM), preferably from a fully joined node.
+pub(in crate::reconcile) async fn read_ca(site: &Site) -> Result<Vec<u8>, ReconcileError> {
     if let Ok((_, ca)) = member_with_ca(site, site.plan.control_plane()).await {
         return Ok(ca);
     }
@@ -140,17 +145,17 @@ pub(in crate::reconcile) async fn authority(site: &Site) -> Result<Vec<u8>, Reco
         }
     }
     other.ok_or_else(|| {
-        ReconcileError::Mismatch("no control-plane node has the certificate authority".to_owned())
+        ReconcileError::Mismatch(format!("no control-plane node has the CA certificate {CA}"))
     })
 }
 
-/// Creates the cluster's certificate authority on the node where `init` will be.
-pub(in crate::reconcile) async fn make_authority(
+/// Creates the cluster's CA on the node where `kubeadm init` will run.
+pub(in crate::reconcile) async fn create_ca(
     site: &Site,
     node: &NodeName,
 ) -> Result<(), ReconcileError> {
-    let arguments = "init phase certs ca --config CONFIG";
-    let config = init_config(site, node, &draw()?)?;
+    let arguments = &format!("init phase certs ca --config {CONFIG}");
+    let config = init_config(site, node, &random_secrets()?)?;
     kubeadm::run(
         site,
         node,
@@ -165,8 +170,8 @@ pub(in crate::reconcile) async fn make_authority(
     .await
 }
 
-/// Whether a cluster has begun on a node: etcd has data there, or an API server is to run whose etcd is elsewhere.
-pub(in crate::reconcile) async fn has_begun(
+/// Whether a cluster was initialized on the node: it has etcd data or, with an external etcd, an API server manifest.
+pub(in crate::reconcile) async fn is_initialized(
     site: &Site,
     node: &NodePlan,
 ) -> Result<bool, ReconcileError> {
@@ -177,33 +182,34 @@ pub(in crate::reconcile) async fn has_begun(
     holds(site, &node.name, script).await
 }
 
-/// Asks whether a control-plane node has every file that kubeadm leaves there.
-pub(in crate::reconcile) fn is_whole(node: &NodePlan) -> String {
-    let files = whole(node).join(" ");
-    format!("cd /etc/kubernetes\nfor file in {files}; do test -s $file; done\n")
+/// The script that fails unless a control-plane node has every file that kubeadm creates there.
+pub(in crate::reconcile) fn require_kubeadm_files(node: &NodePlan) -> String {
+    script_file!("../scripts/require-kubeadm-files.sh").with(whole(node))
 }
 
-/// Looks again before a cluster is begun, or an external etcd: it may not have begun on another node of the same role that answers,
-/// unless this one goes on with its own.
-pub(in crate::reconcile) async fn alone(
+/// Refuses to initialize a cluster or an external etcd if another node of the same role has one. A node may resume its
+/// own.
+pub(in crate::reconcile) async fn refuse_second_cluster(
     site: &Site,
     node: &NodeName,
 ) -> Result<(), ReconcileError> {
     let plan = planned(site, node)?;
-    if has_begun(site, plan).await? {
+    if is_initialized(site, plan).await? {
         return Ok(());
     }
     let others = site.plan.nodes_with(plan.role);
     for other in others.filter(|other| other.name != *node) {
-        if has_begun(site, other).await? {
-            let why = format!("a new cluster was about to begin on {node}");
+        if is_initialized(site, other).await? {
+            let why = format!(
+                "it has an existing cluster, so regent does not initialize a new one on {node}"
+            );
             return Err(kept(&other.name, why));
         }
     }
     Ok(())
 }
 
-/// Fetches the administrator's kubeconfig; one whose certificate has ended is renewed first.
+/// Fetches the admin kubeconfig from a node. An expired one is renewed first.
 pub(in crate::reconcile) async fn fetch_kubeconfig(
     site: &Site,
     node: &NodeName,
@@ -218,7 +224,7 @@ pub(in crate::reconcile) async fn fetch_kubeconfig(
     keep_kubeconfig(site, node, &text)
 }
 
-/// Has what a node has for a kubeconfig be the lab's.
+/// Stores a node's kubeconfig as regent's own.
 pub(in crate::reconcile) fn keep_kubeconfig(
     site: &Site,
     node: &NodeName,
@@ -230,7 +236,7 @@ pub(in crate::reconcile) fn keep_kubeconfig(
         .map_err(|source| ReconcileError::File { path, source })
 }
 
-/// What a node has for a kubeconfig, for use on this machine.
+/// Rewrites a node's kubeconfig for use on this machine.
 pub(in crate::reconcile) fn addressed(
     site: &Site,
     node: &NodeName,
@@ -240,9 +246,11 @@ pub(in crate::reconcile) fn addressed(
     text.map_err(|why| ReconcileError::Mismatch(format!("{node} has no usable kubeconfig: {why}")))
 }
 
-/// Mints a bootstrap token and, where certificates are uploaded, a certificate key: for the joins at hand, since both
-/// are short-lived.
-pub(in crate::reconcile) async fn mint(site: &Site) -> Result<JoinSecrets, ReconcileError> {
+/// Creates a bootstrap token and, if certificates are uploaded, a certificate key. Both expire soon, so they only serve
+/// this run's joins.
+pub(in crate::reconcile) async fn create_join_secrets(
+    site: &Site,
+) -> Result<JoinSecrets, ReconcileError> {
     let member = serving(site).await?;
     let created = session(site, &member)?
         .script("kubeadm token create --ttl 30m")
@@ -254,9 +262,13 @@ pub(in crate::reconcile) async fn mint(site: &Site) -> Result<JoinSecrets, Recon
     if site.plan.certificates == CertificateMode::Copy {
         return join_secrets(site, token, None).await;
     }
-    let secrets = InitSecrets { token, ..draw()? };
-    let arguments =
-        "init phase upload-certs --upload-certs --skip-certificate-key-print --config CONFIG";
+    let secrets = InitSecrets {
+        token,
+        ..random_secrets()?
+    };
+    let arguments = &format!(
+        "init phase upload-certs --upload-certs --skip-certificate-key-print --config {CONFIG}"
+    );
     let config = init_config(site, &member, &secrets)?;
     let run = Invocation {
         what: "kubeadm init phase upload-certs",
@@ -269,7 +281,7 @@ pub(in crate::reconcile) async fn mint(site: &Site) -> Result<JoinSecrets, Recon
     join_secrets(site, secrets.token, Some(secrets.certificate_key)).await
 }
 
-/// Joins the node to the cluster, as what it is planned to be.
+/// Runs `kubeadm join` on a control-plane node or a worker.
 pub(in crate::reconcile) async fn join(
     site: &Site,
     node: &NodeName,
@@ -281,47 +293,47 @@ pub(in crate::reconcile) async fn join(
         copy_certificates(site, node).await?;
     }
     if plan.role == NodeRole::ControlPlane {
-        control_plane_files::bring_what_servers_read(site, node).await?;
+        control_plane_files::copy_control_plane_files(site, node).await?;
     }
-    control_plane_files::bring_registries(site, node).await?;
+    control_plane_files::copy_registry_settings(site, node).await?;
     adopted::spare_proxy(site, node).await?;
-    external_etcd::admit(site, plan).await?;
+    external_etcd::copy_client_credentials(site, plan).await?;
     encryption::copy(site, plan).await?;
     let mut first = kubeadm::write(DISCOVERY, &discovery(&site.plan, &secrets.ca)?);
     if plan.has_member() {
         first.push_str(etcd_data::WITHOUT_LOG);
     }
     let config = render::kubeadm::join(&site.plan, plan, secrets)?;
-    let ahead = plan.has_member() && etcd_join_order::may_go_ahead(site).await;
-    let turn = match plan.has_member() {
+    let use_endpoint = plan.has_member() && etcd_join_order::kubelet_may_use_endpoint(site).await;
+    let join_etcd = match plan.has_member() {
         true => {
             let member = planned(site, &member(site).await?)?;
-            Some(etcd_join_order::turn(
+            Some(etcd_join_order::add_and_promote_learner(
                 &site.plan,
                 plan,
                 member.address,
-                ahead,
+                use_endpoint,
             ))
         }
         false => None,
     };
+    let arguments = match join_etcd {
+        Some(_) => etcd_join_order::arguments_before_etcd(),
+        None => format!("join --config {CONFIG}"),
+    };
     let attach = renew::cross::keep(site, plan, &secrets.ca, renew::CERTIFICATE).await?;
-    let then = attach.into_iter().chain(turn.clone());
-    let then = then.reduce(|attach, turn| format!("{attach} && {turn}"));
+    let then = shell::all_of(attach.into_iter().chain(join_etcd));
     let run = Invocation {
         what: "kubeadm join",
-        arguments: &match turn {
-            Some(_) => etcd_join_order::before(),
-            None => "join --config CONFIG".to_owned(),
-        },
-        then: then.as_deref(),
+        arguments: &arguments,
+        then: Some(&then),
         config,
-        api: (plan.role == NodeRole::ControlPlane && !ahead).then_some(plan.address),
+        api: (plan.role == NodeRole::ControlPlane && !use_endpoint).then_some(plan.address),
     };
     kubeadm::run_after(site, node, &first, run).await
 }
 
-/// A file of kubeadm's, with the mode that it gives it: keys are root's alone.
+/// A PKI file with the mode that kubeadm gives it: only root can read a key.
 pub(in crate::reconcile) fn key_or_certificate(path: Utf8PathBuf, content: Vec<u8>) -> NodeFile {
     let mode = match path.extension() {
         Some("key") => 0o600,
@@ -334,29 +346,29 @@ pub(in crate::reconcile) fn key_or_certificate(path: Utf8PathBuf, content: Vec<u
     }
 }
 
-/// Streams the shared certificates and keys from a member to the node, through regent's memory only.
+/// Copies the shared certificates and keys from a joined node. They pass only through regent's memory.
 async fn copy_certificates(site: &Site, node: &NodeName) -> Result<(), ReconcileError> {
     let from = member(site).await?;
     let source = session(site, &from)?;
     let stacked = planned(site, node)?.has_member();
-    let shared = SHARED.iter();
+    let shared = SHARED_PKI_FILES.iter();
     let shared = shared.filter(|name| stacked || !name.starts_with("etcd/"));
     let paths = shared.map(|name| Utf8PathBuf::from("/etc/kubernetes/pki").join(name));
     let files = keys_and_certificates(source, paths.collect()).await?;
     Ok(session(site, node)?.push(&files).await?)
 }
 
-pub(in crate::reconcile) fn draw() -> Result<InitSecrets, ReconcileError> {
-    drawn(InitSecrets::draw)
+pub(in crate::reconcile) fn random_secrets() -> Result<InitSecrets, ReconcileError> {
+    with_randomness(InitSecrets::draw)
 }
 
-/// What is drawn from this machine's source of random bytes.
-pub(in crate::reconcile) fn drawn<T>(
-    draw: impl FnOnce(&mut File) -> io::Result<T>,
+/// Runs a generator with this machine's source of random bytes.
+pub(in crate::reconcile) fn with_randomness<T>(
+    generate: impl FnOnce(&mut File) -> io::Result<T>,
 ) -> Result<T, ReconcileError> {
     let random = File::open("/dev/urandom");
     random
-        .and_then(|mut random| draw(&mut random))
+        .and_then(|mut random| generate(&mut random))
         .map_err(ReconcileError::Randomness)
 }
 
@@ -372,7 +384,7 @@ pub(in crate::reconcile) fn init_config(
     })
 }
 
-/// The same for a node on which etcd has its data.
+/// The kubeadm configuration for a node that already has etcd data.
 pub(in crate::reconcile) fn restored_config(
     site: &Site,
     node: &NodeName,
@@ -387,7 +399,7 @@ pub(in crate::reconcile) async fn join_secrets(
     token: Token,
     key: Option<CertificateKey>,
 ) -> Result<JoinSecrets, ReconcileError> {
-    let ca = authority(site).await?;
+    let ca = read_ca(site).await?;
     let certificate_key = key.filter(|_| site.plan.certificates == CertificateMode::Upload);
     Ok(JoinSecrets {
         token,

@@ -1,4 +1,4 @@
-//! Acting: from an action to the module that carries it out.
+//! Maps each planned action to the module that performs it.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 use tokio::sync::{Mutex, OnceCell};
 
 use crate::clients::kubernetes::{KubeadmSettings, Kubernetes, KubernetesError, patiently};
-use crate::config::Driver;
 use crate::event::{Event, chain};
+use crate::infra::provider::Capabilities;
 use crate::infra::site::Site;
 use crate::name::NodeName;
 use crate::plan::render::kubeadm::JoinSecrets;
@@ -27,51 +27,33 @@ use crate::reconcile::operations::{rotate, upgrade};
 use crate::reconcile::{Action, ReconcileError, lookup, preflight, wait};
 use crate::store::image::NodeImage;
 
-/// Looks at a site and acts on it, with what the actions of one run share.
+/// Observes a site and performs actions on it. Holds the state that the actions of one run share.
 pub(in crate::reconcile) struct Reconciler<'a> {
     pub(in crate::reconcile) site: &'a Site,
     pub(in crate::reconcile) image: &'a NodeImage,
-    /// Nodes whose etcd members are given up for good.
+    /// The nodes whose etcd members the user has declared permanently lost.
     pub(in crate::reconcile) lost: BTreeSet<NodeName>,
-    /// What etcd begins from where nobody has its data any more.
+    /// The backup to restore if no node has etcd data.
     pub(in crate::reconcile) backup: Option<OpenedBackup>,
-    /// For the joins of this run; never stored.
+    /// The secrets for this run's joins. They are never stored.
     secrets: OnceCell<JoinSecrets>,
-    /// What etcd went on with, where it had lost its quorum.
+    /// The data from which etcd was restored after a lost quorum.
     pub(in crate::reconcile) survivor: OnceCell<Survivor>,
-    /// Whose turn it is to be given the files of another version, of a lab's nodes.
+    /// Lets only one lab node at a time receive the files of a new version.
     files: Mutex<()>,
-    /// The look with which settling has just ended, and which the loop need not repeat.
+    /// The observation that ended the last `settle`, which the control loop need not repeat.
     settled: Mutex<Option<ObservedState>>,
 }
 
-/// How long a cluster may take after its last join until every check holds, and how often that is looked at.
-struct Settling {
-    patience: Duration,
-    pause: Duration,
-}
+/// A restarted API server is back in the load balancer within 20 s. The rest is room for a busy host.
+const API_RESTART_TIMEOUT: Duration = Duration::from_secs(90);
 
-impl Settling {
-    /// Among containers, CoreDNS and the load balancer's checks follow within seconds; a machine under load may need more.
-    /// A virtual machine may be emulated: CoreDNS was ready 190 s after the join, and each look costs it a second.
-    fn of(driver: Driver) -> Self {
-        let (patience, pause) = match driver {
-            Driver::Lxc => (Duration::from_secs(180), Duration::from_millis(300)),
-            Driver::Qemu => (Duration::from_secs(600), Duration::from_secs(3)),
-        };
-        Self { patience, pause }
-    }
-}
-
-/// An API server that was ended is back, and known to the load balancer, within 20 s; on a busy machine later.
-const SERVES: Duration = Duration::from_secs(90);
-
-/// Looks at everything, to act on it.
+/// Observes the whole site, with the timeouts of a run that changes it.
 pub(in crate::reconcile) async fn look(site: &Site) -> Result<ObservedState, ReconcileError> {
-    // What is wrong with the kubeconfig the look finds out itself.
+    // The observation reports a broken kubeconfig itself.
     let kubernetes = Kubernetes::connect(&site.kubeconfig()).await.ok();
-    let patience = ObserveTimeouts::to_act(site.plan.driver);
-    observe(site, kubernetes.as_ref(), patience).await
+    let timeouts = ObserveTimeouts::to_act(site.plan.driver);
+    observe(site, kubernetes.as_ref(), timeouts).await
 }
 
 /// Lets a check pass that could not reach the API. Only for steps that delete no data themselves.
@@ -100,7 +82,7 @@ impl Worked for Reconciler<'_> {
         }
     }
 
-    /// Carries out an action, and says so before and after.
+    /// Performs an action, and emits an event before and after it.
     async fn act(&self, action: &Action) -> Result<Outcome, ReconcileError> {
         let (step, node) = (action.name().to_owned(), action.node().cloned());
         self.site.events.emit(Event::StepStarted {
@@ -110,7 +92,7 @@ impl Worked for Reconciler<'_> {
         let started = Instant::now();
         failpoint::pass(action, Moment::Before);
         let _during = failpoint::pass_during(action);
-        let outcome = self.carry_out(action).await?;
+        let outcome = self.dispatch(action).await?;
         failpoint::pass(action, Moment::After);
         self.site.events.emit(Event::StepFinished {
             step,
@@ -135,7 +117,7 @@ impl<'a> Reconciler<'a> {
         }
     }
 
-    /// One in which what these nodes have is given up for good.
+    /// A reconciler that treats the data of these nodes as permanently lost.
     pub(in crate::reconcile) fn without(
         site: &'a Site,
         image: &'a NodeImage,
@@ -147,34 +129,36 @@ impl<'a> Reconciler<'a> {
         }
     }
 
-    /// Refuses to give up a node that is the only way to the API for others, or that holds user data. An adopted node keeps its disk.
-    async fn spare(&self, node: &NodeName) -> Result<(), ReconcileError> {
-        endpoint_reachability::without(self.site, node).await?;
-        let adopted = lookup::known(self.site, node).is_ok_and(|plan| plan.adopted);
-        match adopted {
+    /// Refuses to remove a node that is other nodes' only way to the API, or whose disk holds user data. An adopted
+    /// node keeps its disk.
+    async fn check_removable(&self, node: &NodeName) -> Result<(), ReconcileError> {
+        endpoint_reachability::check_not_needed(self.site, node).await?;
+        let keeps_disk =
+            lookup::known(self.site, node).is_ok_and(|plan| !plan.kind().is_recreatable());
+        match keeps_disk {
             true => Ok(()),
             false => preflight::guard_disk(self.site, &self.kubernetes().await?, node).await,
         }
     }
 
-    /// Ends a node, with its disk.
+    /// Removes a node and its disk.
     async fn remove(&self, node: &NodeName) -> Result<(), ReconcileError> {
         match self.site.lab.record().plan {
-            Some(_) => self.spare(node).await?,
+            Some(_) => self.check_removable(node).await?,
             // Until the first `up` has finished there may be no API yet.
-            None => unless_api_is_down(self.spare(node).await)?,
+            None => unless_api_is_down(self.check_removable(node).await)?,
         }
         let kubernetes = self.kubernetes().await.ok();
         membership::remove(self.site, kubernetes.as_ref(), node).await
     }
 
-    /// Has a node join. One that had left for an upgrade when regent died still has the disk of the version before: that goes, and the next look finds
-    /// the node missing.
+    /// Joins a node. If regent died after the node left for an upgrade, it still has the old version's disk. It is then
+    /// removed instead, and the next round creates it.
     async fn join(&self, node: &NodeName) -> Result<(), ReconcileError> {
         let site = self.site;
         if upgrade::is_of_another(site, self.image, lookup::planned(site, node)?).await? {
             site.events.note(format!(
-                "{node} is made anew first: its disk has another Kubernetes than {}",
+                "{node}: recreating the node before it joins, because its disk does not have Kubernetes {}",
                 site.plan.kubernetes
             ));
             let without = site.without(std::slice::from_ref(node));
@@ -187,43 +171,50 @@ impl<'a> Reconciler<'a> {
         if let Ok(kubernetes) = self.kubernetes().await
             && let Ok(nodes) = kubernetes.nodes().await
         {
-            let _ = addons::give_ranges(&site.plan, &kubernetes, &nodes).await;
+            let _ = addons::assign_pod_cidrs(&site.plan, &kubernetes, &nodes).await;
         }
         Ok(())
     }
 
-    /// Gives the control plane its time, so that the next node's turn comes when this one serves again. What is missing then the next look sees.
-    async fn until_it_serves(&self) {
-        let serves = wait::until(SERVES, Duration::from_millis(500), async || {
-            let seen = self.look().await.map_err(|error| chain(&error))?;
-            seen.serves().then_some(()).ok_or_else(String::new)
-        });
+    /// Waits for the control plane to serve again, before the next node restarts. After a timeout, the next observation
+    /// shows what is missing.
+    async fn wait_for_control_plane(&self) {
+        let serves = wait::until(
+            API_RESTART_TIMEOUT,
+            Duration::from_millis(500),
+            async || {
+                let seen = self.look().await.map_err(|error| chain(&error))?;
+                seen.serves().then_some(()).ok_or_else(String::new)
+            },
+        );
         let _ = serves.await;
     }
 
-    /// What nodes of this run join with. Where there is nothing yet, a member of `site` makes it.
+    /// Returns this run's join secrets. The first call creates them on a control-plane node of `site`.
     async fn join_secrets(&self, site: &Site) -> Result<&JoinSecrets, ReconcileError> {
         let mint = async || {
-            // So that a CoreDNS starts on each node as it joins. Somebody else's are changed only where they keep the cluster from being healthy.
+            // Lets a CoreDNS pod start on each node as it joins. An adopted cluster's add-ons are changed only if they
+            // keep it unhealthy.
             if let (None, Ok(kubernetes)) = (site.plan.adopted().next(), self.kubernetes().await) {
                 let _ = addons::ensure(&self.site.plan, &kubernetes).await;
             }
-            control_plane::mint(site).await
+            control_plane::create_join_secrets(site).await
         };
         self.secrets.get_or_try_init(mint).await
     }
 
-    /// Makes that before it is needed, while nodes boot, of which `others` knows nothing. What fails now is tried again when one joins.
+    /// Creates the join secrets while new nodes boot. `others` is the site without those nodes. A failure is retried at
+    /// the first join.
     pub(in crate::reconcile) async fn prepare_joins(&self, others: &Site) {
         let _ = self.join_secrets(others).await;
     }
 
-    /// The client of the cluster's API, which an action needs.
+    /// A client of the cluster's API.
     async fn kubernetes(&self) -> Result<Kubernetes, ReconcileError> {
         Ok(Kubernetes::connect(&self.site.kubeconfig()).await?)
     }
 
-    async fn carry_out(&self, action: &Action) -> Result<Outcome, ReconcileError> {
+    async fn dispatch(&self, action: &Action) -> Result<Outcome, ReconcileError> {
         let site = self.site;
         let done = match action {
             Action::Start(node) => return setup::start(site, self.image, node).await,
@@ -236,13 +227,15 @@ impl<'a> Reconciler<'a> {
                 force_new_cluster::set_aside(site, node, &self.lost, self.backup.is_some()).await
             }
             Action::Revive(node) => {
-                let survivor = force_new_cluster::revive(site, node).await?;
-                // There is one in a run.
+                let survivor = force_new_cluster::force_new_cluster(site, node).await?;
+                // A run restores etcd at most once.
                 let _ = self.survivor.set(survivor);
                 Ok(())
             }
             Action::Recover(node) => {
-                let none = || ReconcileError::Mismatch("there is no backup".to_owned());
+                let none = || {
+                    ReconcileError::Mismatch("cannot restore etcd: no backup was given".to_owned())
+                };
                 let backup = self.backup.as_ref().ok_or_else(none)?;
                 let _ = self
                     .survivor
@@ -254,17 +247,17 @@ impl<'a> Reconciler<'a> {
                 let served = self.look().await?.serves();
                 renew::renew(site, node).await?;
                 if served {
-                    self.until_it_serves().await;
+                    self.wait_for_control_plane().await;
                 }
                 Ok(())
             }
             Action::Trust => rotate::trust(site).await.map(drop),
             Action::Forget { node, peer } => {
-                // Of who is to go the disk is next.
+                // A node that is no longer planned loses its disk next.
                 if site.plan.node(node).is_none() {
-                    unless_api_is_down(self.spare(node).await)?;
+                    unless_api_is_down(self.check_removable(node).await)?;
                 }
-                membership::forget(site, node, peer).await
+                membership::remove_etcd_member(site, node, peer).await
             }
             Action::Reset(node) => membership::reset(site, node).await,
             Action::DeleteNode(node) => {
@@ -275,24 +268,24 @@ impl<'a> Reconciler<'a> {
             Action::Remove(node) => self.remove(node).await,
             Action::Drain(node) => {
                 let kubernetes = self.kubernetes().await?;
-                // Also of somebody else's, which keeps its disk: their pods would run nowhere any more.
+                // This includes an adopted node: it keeps its disk, but pods that need its data could not run anywhere.
                 unless_api_is_down(preflight::guard_disk(site, &kubernetes, node).await)?;
-                endpoint_reachability::without(site, node).await?;
+                endpoint_reachability::check_not_needed(site, node).await?;
                 drain::drain(site, &kubernetes, node).await
             }
             Action::Stay(node) => {
                 let kubernetes = self.kubernetes().await?;
                 Ok(patiently(NOTICED, || kubernetes.stay(node.as_str())).await?)
             }
-            Action::Connectivity => connectivity::prove(site).await,
-            Action::Authority(node) => control_plane::make_authority(site, node).await,
+            Action::Connectivity => connectivity::check(site).await,
+            Action::Authority(node) => control_plane::create_ca(site, node).await,
             Action::Balance(node) => load_balancer::balance(site, node).await,
             Action::Init(node) => {
                 node_settings::remember_before_init(site, node).await?;
                 let secrets = init::init(site, node).await?;
-                // Already set only if this run has minted before, and then those are as good.
+                // If this run has created secrets before, those are still valid.
                 let _ = self.secrets.set(secrets);
-                self.begin_addons().await
+                self.configure_addons_early().await
             }
             Action::Save(node) => endpoint::save(site, node).await,
             Action::Certify(node) => endpoint::certify(site, node).await,
@@ -309,7 +302,7 @@ impl<'a> Reconciler<'a> {
             }
             Action::Addons => addons::upgrade(&site.plan, &self.kubernetes().await?).await,
             Action::Kubeconfig(node) => control_plane::fetch_kubeconfig(site, node).await,
-            Action::FoundEtcd(node) => external_etcd::found(site, node).await,
+            Action::FoundEtcd(node) => external_etcd::bootstrap(site, node).await,
             Action::JoinEtcd(node) => external_etcd::join(site, node).await,
             Action::JoinControlPlane(node) | Action::JoinWorker(node) => self.join(node).await,
             Action::Kubelet(node) => membership::start_kubelet(site, node).await,
@@ -328,11 +321,11 @@ impl<'a> Reconciler<'a> {
         done.map(|()| action.outcome())
     }
 
-    /// Says at once how many CoreDNS there will be, so that each starts as its node joins.
-    async fn begin_addons(&self) -> Result<(), ReconcileError> {
+    /// Sets the number of CoreDNS replicas right after `kubeadm init`, so that each pod starts as its node joins.
+    async fn configure_addons_early(&self) -> Result<(), ReconcileError> {
         let kubernetes = self.kubernetes().await?;
         let started = Instant::now();
-        // The load balancer has yet to notice the API server; who joins would wait for that too.
+        // The load balancer has yet to see the API server. Joining nodes would wait for that too.
         while addons::ensure(&self.site.plan, &kubernetes).await.is_err()
             && started.elapsed() < NOTICED
         {
@@ -342,14 +335,14 @@ impl<'a> Reconciler<'a> {
     }
 
     async fn settle(&self) -> Result<(), ReconcileError> {
-        let Settling { patience, pause } = Settling::of(self.site.plan.driver);
+        let timeouts = Capabilities::of(&self.site.plan).timeouts;
         let started = Instant::now();
         let mut last = Vec::new();
         loop {
             let looked = Instant::now();
             let world = self.look().await?;
-            // What is waited for has the processors for two thirds of the time.
-            let pause = pause.max(looked.elapsed() * 2);
+            // Leaves the CPUs to the cluster for at least two thirds of the time.
+            let pause = timeouts.settle_interval.max(looked.elapsed() * 2);
             let missing: Vec<String> = world
                 .checks
                 .iter()
@@ -359,13 +352,13 @@ impl<'a> Reconciler<'a> {
                 *self.settled.lock().await = Some(world);
                 return Ok(());
             }
-            if started.elapsed() > patience {
+            if started.elapsed() > timeouts.settle {
                 return Err(ReconcileError::Unhealthy {
                     after: started.elapsed(),
                     checks: missing,
                 });
             }
-            // A request that fails is made again at the next look.
+            // A failed request is repeated in the next iteration.
             let _ = addons::ensure(&self.site.plan, &self.kubernetes().await?).await;
             if missing != last {
                 let what = missing.join("; ");

@@ -1,4 +1,4 @@
-//! A node on its way out: its pods move, then what the others ask for on it ends in order.
+//! Drains a node: cordons it, evicts its pods, and then stops its control plane gracefully.
 
 use std::time::{Duration, Instant};
 
@@ -6,6 +6,7 @@ use crate::clients::kubernetes::{
     Fate, HostedPod, Kubernetes, KubernetesError, Leaving, NodeStatus, patiently,
 };
 use crate::event::chain;
+use crate::infra::node::script_file;
 use crate::infra::site::Site;
 use crate::name::NodeName;
 use crate::plan::{NodeRole, Plan};
@@ -20,13 +21,13 @@ pub(in crate::reconcile) const STALL: Duration = Duration::from_secs(180);
 
 const PAUSE: Duration = Duration::from_millis(500);
 
-/// A busy kubelet misses its turns for seconds; one that has ended comes back when its node does.
-const UNREADY: Duration = Duration::from_secs(60);
+/// A busy kubelet misses heartbeats for seconds. A node that is NotReady for longer is left as it is.
+const NOT_READY_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// A pod that leaves is out of its Services at once, and kube-proxy follows within a second.
-const HEARD: Duration = Duration::from_secs(2);
+/// A terminating pod leaves its Services at once, and kube-proxy follows within a second.
+const ENDPOINT_PROPAGATION: Duration = Duration::from_secs(2);
 
-/// Has every pod leave that another node can have, as disruption budgets allow, and then the API server, scheduler and
+/// Evicts every pod that can move, within disruption budgets. Then stops the node's API server, scheduler and
 /// controller manager.
 pub(in crate::reconcile) async fn drain(
     site: &Site,
@@ -37,18 +38,18 @@ pub(in crate::reconcile) async fn drain(
     if !evicted(site, kubernetes, node, configured_timeout(&site.plan)).await? {
         return Ok(());
     }
-    // Who lingers does so meanwhile.
-    withdraw(site, kubernetes, node).await?;
-    heard(kubernetes, node, began).await;
+    // Lingering pods finish meanwhile.
+    stop_control_plane(site, kubernetes, node).await?;
+    wait_for_endpoint_propagation(kubernetes, node, began).await;
     Ok(patiently(NOTICED, || {
         kubernetes.leave(node.as_str(), Leaving::Drained)
     })
     .await?)
 }
 
-/// Who still watches there is sent elsewhere: once the node's etcd is no member any more, he would hear nothing until the node ends (2.8 s,
-/// measured). Requests that were under way as it was told to end have another second.
-const CUT: &str = "sleep 1; pkill -KILL -x --ns $$ --nslist net kube-apiserver || true";
+/// Closes the remaining watches, so that their clients move to another API server. Once the node's etcd member is
+/// removed, they would get no events until the node stops (measured: 2.8 s). Requests in flight get one more second.
+const KILL_API_SERVER: &str = "sleep 1; pkill -KILL -x --ns $$ --nslist net kube-apiserver || true";
 
 /// The `drainTimeout` of cluster.yaml.
 pub(in crate::reconcile) fn configured_timeout(plan: &Plan) -> Option<Duration> {
@@ -92,15 +93,15 @@ impl Deadline {
     }
 }
 
-/// The pods that would be gone for good.
+/// The pods that eviction would delete permanently, because no controller recreates them.
 fn lost(pods: &[HostedPod]) -> Vec<String> {
     let lost = pods.iter().filter(|pod| pod.fate == Fate::Lost);
     lost.map(ToString::to_string).collect()
 }
 
-/// Has every pod leave that another node can have, as disruption budgets allow, and no other come; whether they have. A node that does not
-/// answer any more, or whose kubelet does not, is left as it is: nobody there ends a pod.
-pub(in crate::reconcile) async fn empty(
+/// Cordons the node and evicts every pod that can move, within disruption budgets. Returns false if the node or its
+/// kubelet is down, because nothing there can stop a pod.
+pub(in crate::reconcile) async fn drain_pods(
     site: &Site,
     kubernetes: &Kubernetes,
     node: &NodeName,
@@ -108,12 +109,12 @@ pub(in crate::reconcile) async fn empty(
     let began = Instant::now();
     let emptied = evicted(site, kubernetes, node, configured_timeout(&site.plan)).await?;
     if emptied {
-        heard(kubernetes, node, began).await;
+        wait_for_endpoint_propagation(kubernetes, node, began).await;
     }
     Ok(emptied)
 }
 
-/// The same, within so long, but does not wait for who only lingers.
+/// Like [`drain_pods`], with the given timeout, and without waiting for lingering pods.
 pub(in crate::reconcile) async fn evicted(
     site: &Site,
     kubernetes: &Kubernetes,
@@ -137,8 +138,8 @@ pub(in crate::reconcile) async fn evicted(
     let mut deadline = Deadline::new(timeout, &found);
     let mut unready = None;
     loop {
-        // A question that the API did not answer is asked again.
-        let left = match evict(&evicting, node, &found).await {
+        // A failed request is retried.
+        let left = match evict_pods(&evicting, node, &found).await {
             Ok(left) => left,
             Err(error) => vec![chain(&error)],
         };
@@ -151,7 +152,7 @@ pub(in crate::reconcile) async fn evicted(
             unready = None;
         } else {
             let since = unready.get_or_insert_with(Instant::now).elapsed();
-            if since > UNREADY || !holds(site, node, "true").await.unwrap_or(false) {
+            if since > NOT_READY_TIMEOUT || !holds(site, node, "true").await.unwrap_or(false) {
                 return Ok(false);
             }
         }
@@ -166,9 +167,10 @@ pub(in crate::reconcile) async fn evicted(
     }
 }
 
-/// Waits, where somebody lingers on a node, until everybody has heard that he has left: he was asked to after `since`.
-async fn heard(kubernetes: &Kubernetes, node: &NodeName, since: Instant) {
-    while since.elapsed() < HEARD {
+/// If pods linger on the node, waits until kube-proxy has removed them from their Services. Their eviction started
+/// after `since`.
+async fn wait_for_endpoint_propagation(kubernetes: &Kubernetes, node: &NodeName, since: Instant) {
+    while since.elapsed() < ENDPOINT_PROPAGATION {
         let pods = kubernetes.hosted(node.as_str()).await;
         if pods.is_ok_and(|pods| pods.iter().all(|pod| pod.fate != Fate::Lingers)) {
             return;
@@ -177,8 +179,8 @@ async fn heard(kubernetes: &Kubernetes, node: &NodeName, since: Instant) {
     }
 }
 
-/// Asks every pod to leave that was `found` on the cordoned node and is still there; returns those, each with what is known of why.
-async fn evict(
+/// Evicts the pods that were `found` on the cordoned node and are still there. Returns the state of each remaining pod.
+async fn evict_pods(
     kubernetes: &Kubernetes,
     node: &NodeName,
     found: &[HostedPod],
@@ -187,55 +189,35 @@ async fn evict(
     for pod in kubernetes.hosted(node.as_str()).await? {
         match pod.fate {
             Fate::Stays | Fate::Lingers => {}
-            Fate::Leaves => left.push(format!("{pod} has not ended")),
-            // It names the node, or tolerates the cordon as operators of pod networks do; so would the next.
+            Fate::Leaves => left.push(format!("{pod} is still terminating")),
+            // This is a replacement that names the node or tolerates the cordon, as CNI operators do. So would the next
+            // one.
             Fate::Replaced if found.iter().all(|first| first.uid != pod.uid) => {}
-            Fate::Replaced => left.push(asked(kubernetes, &pod).await?),
-            // It came after the node was looked at: whoever put it there may take it away.
-            Fate::Lost => left.push(format!("{pod} has no controller that would make it again")),
+            Fate::Replaced => left.push(evict_pod(kubernetes, &pod).await?),
+            // The pod was created after the check above. Its creator must remove it.
+            Fate::Lost => left.push(format!("{pod} has no controller to recreate it")),
         }
     }
     Ok(left)
 }
 
-async fn asked(kubernetes: &Kubernetes, pod: &HostedPod) -> Result<String, KubernetesError> {
+async fn evict_pod(kubernetes: &Kubernetes, pod: &HostedPod) -> Result<String, KubernetesError> {
     Ok(match kubernetes.evict(&pod.namespace, &pod.name).await? {
-        None => format!("{pod} was asked to leave"),
-        Some(why) => format!("{pod} may not leave: {why}"),
+        None => format!("{pod} is being evicted"),
+        Some(why) => format!("{pod} cannot be evicted: {why}"),
     })
 }
 
-/// Ends what others ask for on a control-plane node; says `ended` where the scheduler and the controller manager have. Told to end, an API server takes
-/// itself out of the `kubernetes` Service, and a scheduler gives up its lease, all within a second; cut, they are missed until that runs out, 15 s
-/// later. A controller manager keeps its lease: that is given up for it. An API server then waits for its watches to
-/// end, up to a minute: nobody waits for that. etcd runs on: it is still a member.
-///
-/// The API server ends last: the scheduler needs it to give up its lease. And it closes kept connections on which it has read no request yet: the
-/// less there is to do beside it, the shorter one lies there unread, and the fewer are lost so.
-///
-/// Others of these names are in somebody's containers, or a lab's, on a server that he has set up: they have a network of their own.
-const WITHDRAW: &str = r#"
-systemctl stop kubelet
-own="--ns $$ --nslist net"
-pkill -TERM -x $own "kube-(controller|scheduler)" || true
-turns=10
-while [ $turns -gt 0 ] && pgrep -x $own "kube-(controller|scheduler)" >/dev/null; do
-    turns=$((turns - 1))
-    sleep 0.1
-done
-pkill -TERM -x $own kube-apiserver || true
-[ $turns -eq 0 ] || echo ended
-"#;
+/// If an API server cannot leave the `kubernetes` Service itself, the others remove it when its lease expires.
+const LEAVE_SERVICE_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// An API server that cannot take itself out is taken out by the others when its lease ends, which is then waited for.
-const WITHDRAWN: Duration = Duration::from_secs(20);
-
-async fn withdraw(
+/// Stops the load balancer, API server, scheduler and controller manager of a control-plane node. etcd keeps running.
+async fn stop_control_plane(
     site: &Site,
     kubernetes: &Kubernetes,
     node: &NodeName,
 ) -> Result<(), ReconcileError> {
-    // One that came with an `up` which did not end well, and is in no plan any more, has no member of etcd left, nor an API server.
+    // A node that a failed `up` created, and that is in no plan, has no etcd member or API server left.
     let Ok(planned) = known(site, node) else {
         return Ok(());
     };
@@ -245,24 +227,25 @@ async fn withdraw(
     if adopted::is_elsewhere(site, &planned).await? {
         return Ok(());
     }
-    // Clients of its load balancer would be sent to the API server that ends.
+    // Otherwise the node's own load balancer would send clients to the API server that is stopping.
     load_balancer::hand_over(site, node).await?;
     load_balancer::leave_out(site, node).await;
-    let said = session.script(WITHDRAW).run().await?;
-    if said.contains("ended") {
-        // Where this fails, the others wait until the leases run out.
+    let stop = script_file!("../scripts/stop-drained-control-plane.sh").plain();
+    let output = session.script(stop).run().await?;
+    if output.contains("ended") {
+        // If this fails, the other nodes wait until the leases expire.
         let _ = patiently(NOTICED, || kubernetes.release_leases(node.as_str())).await;
     }
     let began = Instant::now();
-    // The question itself may be on a connection to the API server that is ending.
+    // This request may itself use a connection to the API server that is stopping.
     let servers = || patiently(NOTICED, || kubernetes.servers());
     let address = planned.address.to_string();
-    // Whether it is out is of the cluster's clients inside; with the node it goes in any case.
-    while servers().await?.contains(&address) && began.elapsed() < WITHDRAWN {
+    // Only in-cluster clients depend on this, so a timeout is no error.
+    while servers().await?.contains(&address) && began.elapsed() < LEAVE_SERVICE_TIMEOUT {
         tokio::time::sleep(PAUSE).await;
     }
-    // What fails here ends with the node.
-    let _ = session.script(CUT).run().await;
+    // If this fails, the API server stops with its node.
+    let _ = session.script(KILL_API_SERVER).run().await;
     Ok(())
 }
 

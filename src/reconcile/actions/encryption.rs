@@ -1,14 +1,14 @@
-//! The key that API servers encrypt Secrets with: one for all control-plane nodes, which kubeadm knows nothing of.
+//! The key with which API servers encrypt Secrets. All control-plane nodes share it, and kubeadm does not copy it.
 
 use crate::infra::site::Site;
 use crate::plan::NodePlan;
 use crate::plan::render::kubeadm::{SECRETS_KEY, SecretsKey, encryption};
 use crate::reconcile::ReconcileError;
-use crate::reconcile::actions::control_plane::{drawn, key_or_certificate, member};
+use crate::reconcile::actions::control_plane::{key_or_certificate, member, with_randomness};
 use crate::reconcile::lookup::{holds, session};
 
-/// Draws the key on the first control-plane node, unless an earlier run did.
-pub(in crate::reconcile) async fn begin(
+/// Generates the key on the first control-plane node, unless an earlier run did.
+pub(in crate::reconcile) async fn create_key(
     site: &Site,
     node: &NodePlan,
 ) -> Result<(), ReconcileError> {
@@ -18,13 +18,13 @@ pub(in crate::reconcile) async fn begin(
     keep(site, node, &[draw(1)?]).await
 }
 
-/// Draws a key with a number.
+/// Generates a key with the given serial number.
 pub(in crate::reconcile) fn draw(number: u32) -> Result<SecretsKey, ReconcileError> {
-    drawn(|random| SecretsKey::draw(number, random))
+    with_randomness(|random| SecretsKey::draw(number, random))
 }
 
-/// Brings a further one what the others have, through regent's memory only. The first of a cluster that has not encrypted Secrets so far
-/// gets a key by which it can read, and writes none by it: nobody else could read them.
+/// Copies the keys from another control-plane node, through regent's memory only. If no other node encrypts Secrets
+/// yet, this one gets a key that only decrypts: the others could not read what it encrypted.
 pub(in crate::reconcile) async fn copy(site: &Site, node: &NodePlan) -> Result<(), ReconcileError> {
     if node.secrets.is_none() {
         return Ok(());
@@ -32,7 +32,7 @@ pub(in crate::reconcile) async fn copy(site: &Site, node: &NodePlan) -> Result<(
     let member = member(site).await?;
     let mut others: Vec<_> = site.plan.control_plane().collect();
     others.retain(|other| other.name != node.name && !other.secrets.is_none());
-    // A member before somebody who may be of another cluster.
+    // Prefers a joined node: another one may belong to a different cluster.
     others.sort_by_key(|other| other.name != member);
     match others.first() {
         Some(other) => {
@@ -43,7 +43,7 @@ pub(in crate::reconcile) async fn copy(site: &Site, node: &NodePlan) -> Result<(
     }
 }
 
-/// Gives a node these keys; its API server encrypts with the first.
+/// Writes these keys to a node. Its API server encrypts with the first.
 pub(in crate::reconcile) async fn keep(
     site: &Site,
     node: &NodePlan,
@@ -53,7 +53,7 @@ pub(in crate::reconcile) async fn keep(
     push(site, node, text.into_bytes()).await
 }
 
-/// Gives a node such a file.
+/// Writes an EncryptionConfiguration file to a node.
 pub(in crate::reconcile) async fn push(
     site: &Site,
     node: &NodePlan,

@@ -1,4 +1,4 @@
-//! Carrying out what changes the place at which the API servers are reached.
+//! The actions that move a cluster to another control plane endpoint.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -10,54 +10,33 @@ use camino::Utf8DirEntry;
 use crate::clients::kubernetes::{KubeadmSettings, Kubernetes, patiently, server};
 use crate::config::layout::API_PORT;
 use crate::file;
-use crate::infra::node::sending;
+use crate::infra::node::{script_file, sending};
 use crate::infra::site::Site;
 use crate::name::NodeName;
 use crate::plan::NodeRole;
 use crate::plan::render::backup::{ETCD, pack};
 use crate::plan::render::kubeadm::ASIDE;
 use crate::reconcile::actions::load_balancer::NOTICED;
-use crate::reconcile::actions::{endpoint_reachability, renew};
+use crate::reconcile::actions::{endpoint_reachability, renew, shell};
 use crate::reconcile::lookup::{planned, session};
 use crate::reconcile::observe::look_at_etcd;
 use crate::reconcile::{ReconcileError, wait};
 
-/// Between two questions to a load balancer.
-const ASK_AGAIN: Duration = Duration::from_millis(500);
+/// The pause between two requests to a load balancer.
+const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
-/// For [`ETCD`] where somebody else has set the node up: etcd's own program, in its container, which sees of the node's files only etcd's.
-const CONTAINED: &str = r#"
-etcdctl() {
-    for container in $(ctr --namespace k8s.io containers list | awk '$2 ~ "/etcd:" { print $1 }'); do
-        ! ctr --namespace k8s.io tasks exec --exec-id "regent-$$" "$container" etcdctl "$@" || return 0
-    done
-    return 1
-}
-"#;
+/// The space that etcd may need during a snapshot: two WAL segments (`SegmentSizeBytes` in its `server/storage/wal`).
+const WAL_RESERVE_MIB: u64 = 128;
 
-/// After [`ETCD`]; `DIRECTORY` stands for where the snapshot is for a moment, `MEGABYTES` for the room that it needs: an etcd whose disk is full ends.
-const SNAPSHOT: &str = "
-mkdir -p DIRECTORY
-[ $(df --output=avail --block-size=1M DIRECTORY | tail -n 1) -ge MEGABYTES ] || { echo 'a snapshot of etcd needs MEGABYTES MiB free in DIRECTORY' >&2; exit 1; }
-snapshot=$(mktemp -d DIRECTORY/snapshot.XXXXXX)
-trap 'rm -rf $snapshot' EXIT
-etcd snapshot save $snapshot/etcd.db >/dev/null 2>$snapshot/log || { cat $snapshot/log >&2; exit 1; }
-cat $snapshot/etcd.db
-";
-
-/// What etcd may need meanwhile, in MiB: two files of its log (`SegmentSizeBytes` in its `server/storage/wal`).
-const FOR_THE_LOG: u64 = 128;
-
-/// That script, for a database of so many bytes.
+/// The script that prints a snapshot of a database of `size` bytes. It needs [`ETCD`], and stores the file in `directory`
+/// meanwhile.
 fn snapshot(directory: &str, size: u64) -> String {
-    let room = (size >> 20) + FOR_THE_LOG;
-    SNAPSHOT
-        .replace("DIRECTORY", directory)
-        .replace("MEGABYTES", &room.to_string())
+    let needed = (size >> 20) + WAL_RESERVE_MIB;
+    script_file!("../scripts/print-etcd-snapshot.sh").with([directory, &needed.to_string()])
 }
 
-/// Keeps what kubeadm made on a node in the lab's directory: `/etc/kubernetes` as a tar file and, of a control-plane node,
-/// a snapshot of etcd beside it.
+/// Saves a node's `/etc/kubernetes` as a tar file in the lab's directory, and for a control-plane node an etcd snapshot
+/// too.
 pub(in crate::reconcile) async fn save(site: &Site, node: &NodeName) -> Result<(), ReconcileError> {
     let keep = |name: String, content: Vec<u8>| {
         let directory = site.lab.paths().saved();
@@ -68,25 +47,28 @@ pub(in crate::reconcile) async fn save(site: &Site, node: &NodeName) -> Result<(
     };
     let plan = planned(site, node)?;
     if plan.role == NodeRole::ControlPlane {
-        let (program, directory) = match plan.adopted {
-            true => (CONTAINED, "/var/lib/etcd"),
-            false => ("", "/var/lib/regent"),
+        let (etcdctl, directory) = match plan.kind().has_regent_image() {
+            true => ("", "/var/lib/regent"),
+            false => (
+                script_file!("../scripts/etcdctl-in-container.sh").text,
+                "/var/lib/etcd",
+            ),
         };
         let etcd = look_at_etcd(site, &[]).await;
         let size = etcd.statuses.get(node).map_or(0, |status| status.size);
         let snapshot = snapshot(directory, size);
         let snapshot = session(site, node)?
-            .script(format!("{program}{ETCD}{snapshot}"))
+            .script(shell::with_prelude(&[etcdctl, ETCD], &snapshot))
             .deadline(sending(size))
             .at_most(usize::MAX);
         keep(format!("{node}.db"), snapshot.run_bytes().await?)?;
     }
-    // Last: it stands for all of it.
+    // The tar file is written last, so its presence means that the node is completely saved.
     let files = session(site, node)?.script(pack());
     keep(format!("{node}.tar"), files.run_bytes().await?)
 }
 
-/// The nodes of which everything is kept.
+/// The nodes that [`save`] has completed.
 pub(in crate::reconcile) fn saved(site: &Site) -> BTreeSet<NodeName> {
     let entries = site.lab.paths().saved().read_dir_utf8();
     let entries = entries.into_iter().flatten().flatten();
@@ -94,7 +76,7 @@ pub(in crate::reconcile) fn saved(site: &Site) -> BTreeSet<NodeName> {
     entries.filter_map(node).collect()
 }
 
-/// Forgets what was kept: the cluster is back where it was.
+/// Deletes what [`save`] wrote, once the cluster is back at its old endpoint.
 pub(in crate::reconcile) fn forget_saved(site: &Site) -> Result<(), ReconcileError> {
     let path = site.lab.paths().saved();
     match std::fs::remove_dir_all(&path) {
@@ -105,28 +87,26 @@ pub(in crate::reconcile) fn forget_saved(site: &Site) -> Result<(), ReconcileErr
     }
 }
 
-/// Has the API server's certificate carry every planned name. It is made aside and moved over the old one: the running API
-/// server takes it within half a second, and is never without one.
+/// Reissues the API server's certificate with every planned name. The new files are moved over the old ones, so the
+/// running API server always has a certificate. It loads the new one within half a second.
 pub(in crate::reconcile) async fn certify(
     site: &Site,
     node: &NodeName,
 ) -> Result<(), ReconcileError> {
-    let prepare = format!(
-        "rm -rf {ASIDE}\nmkdir -m 700 -p {ASIDE}\nln -s /etc/kubernetes/pki/ca.crt /etc/kubernetes/pki/ca.key {ASIDE}\n"
-    );
+    let prepare = script_file!("../scripts/prepare-staging-pki.sh").with([ASIDE]);
     session(site, node)?.script(prepare).run().await?;
     renew::certify(site, node).await
 }
 
-/// Nobody is sent to a load balancer of somebody else's that does not lead to the cluster.
-async fn leads(site: &Site) -> Result<(), ReconcileError> {
+/// Fails unless the cluster's API is ready through the external load balancer.
+async fn check_external_balancer(site: &Site) -> Result<(), ReconcileError> {
     let plan = &site.plan;
     let through = Kubernetes::connect_through(&site.kubeconfig(), plan).await?;
-    let leads = wait::until(NOTICED, ASK_AGAIN, async || {
+    let ready = wait::until(NOTICED, RETRY_INTERVAL, async || {
         let ready = through.ready().await;
         ready.then_some(()).ok_or_else(String::new)
     });
-    leads.await.map_err(|_| {
+    ready.await.map_err(|_| {
         let servers = plan.control_plane().map(|node| node.address.to_string());
         ReconcileError::Unbalanced {
             endpoint: plan.endpoint(),
@@ -135,59 +115,38 @@ async fn leads(site: &Site) -> Result<(), ReconcileError> {
     })
 }
 
-/// `follow KEY OLD NEW`: root's own kubeconfig may be a copy of the administrator's, and may have other clusters beside this one. It is
-/// changed before that is: then the old value is known.
-pub(in crate::reconcile) const FOLLOW: &str = r#"
-follow() {
-    [ -z "$2" ] || [ ! -s /root/.kube/config ] || sed -i --follow-symlinks "s|^\( *$1: \)$2\$|\1$3|" /root/.kube/config
-}
-"#;
+/// Shell text that defines `follow KEY OLD NEW`, which updates a value in root's own kubeconfig.
+pub(in crate::reconcile) const FOLLOW: &str =
+    concat!("\n", include_str!("../scripts/follow-root-kubeconfig.sh"));
 
-/// On a control-plane node, before the administrator's kubeconfig changes, which has the old place. kubeadm before 1.33 had the kubelet of who joined
-/// know that too; later ones have it know its own API server, `OWN`, unless a feature gate is off.
-const OWN_SERVER: &str = r#"
-named() { [ ! -s $1 ] || sed -n 's/^ *server: //p' $1; }
-old=$(named admin.conf)
-if [ -n "$old" ] && [ "$old" != OWN ] && [ "$(named kubelet.conf)" = "$old" ]; then
-    sed -i 's#^\( *server: \).*#\1OWN#' kubelet.conf
-    systemctl restart kubelet
-fi
-"#;
-
-/// Has a node's kubeconfigs name the planned place, but for those of a control-plane node that are for its own API server.
-/// A kubelet whose kubeconfig changes starts again; its pods do not.
+/// Points a node's kubeconfigs at the planned endpoint, except those that use a control-plane node's own API server.
+/// kubelet restarts if its kubeconfig changes; its pods keep running.
 pub(in crate::reconcile) async fn repoint(
     site: &Site,
     node: &NodeName,
 ) -> Result<(), ReconcileError> {
     if site.plan.external_balancer() {
-        leads(site).await?;
+        check_external_balancer(site).await?;
     }
     let plan = planned(site, node)?;
-    endpoint_reachability::by_the_endpoint(site, plan).await?;
-    let (first, files, then) = match plan.role {
-        NodeRole::Worker => (String::new(), "kubelet.conf", "systemctl restart kubelet\n"),
-        _ => {
-            let own = format!("https://{}", SocketAddrV4::new(plan.address, API_PORT));
-            let first = OWN_SERVER.replace("OWN", &own);
-            (first, "super-admin.conf admin.conf", "")
-        }
+    endpoint_reachability::check_reaches_endpoint(site, plan).await?;
+    let own_server = match plan.role {
+        NodeRole::Worker => String::new(),
+        _ => format!("https://{}", SocketAddrV4::new(plan.address, API_PORT)),
     };
-    let server = server(&site.plan);
-    // Of somebody else's servers each has its own way to look names up.
-    let known = site.plan.called_host().map_or_else(String::new, |host| {
-        format!("getent ahostsv4 {host} >/dev/null || {{ echo 'it does not know {host}' >&2; exit 1; }}\n")
-    });
-    let script = format!(
-        "{known}{FOLLOW}cd /etc/kubernetes\n{first}for file in {files}; do\n[ -s $file ] || continue\n\
-         follow server \"$(sed -n 's/^ *server: //p' $file)\" {server}\n\
-         sed -i 's#^\\( *server: \\).*#\\1{server}#' $file\ndone\n{then}"
-    );
+    let host = site.plan.called_host().unwrap_or_default();
+    let repoint = script_file!("../scripts/repoint-kubeconfigs.sh").with([
+        &server(&site.plan),
+        host,
+        &own_server,
+    ]);
+    let script = shell::with_prelude(&[FOLLOW], &repoint);
     session(site, node)?.script(script).run().await?;
     Ok(())
 }
 
-/// Has the cluster's objects name the planned place. kubeadm's configuration comes last: where it is so, all of it is.
+/// Writes the planned endpoint into the cluster's objects. `kubeadm-config` is updated last, so it shows that all are
+/// done.
 pub(in crate::reconcile) async fn announce(
     site: &Site,
     kubernetes: &Kubernetes,

@@ -1,5 +1,7 @@
-//! Who in somebody's cluster would be without its API after the next step, for what its owner has set up: a firewall, a proxy, a virtual address, a
-//! network for pods that knows one API server. The nodes are asked, since only they know what their programs were told in the end.
+//! Refuses a step that would cut part of an adopted cluster off from its API.
+//!
+//! The causes are in the owner's setup: a firewall, a proxy, a virtual IP, or a CNI plugin that is pinned to one API
+//! server. The checks run on the nodes, because only there are the processes' effective settings known.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -8,9 +10,10 @@ use futures::future::join_all;
 use ipnet::IpNet;
 
 use crate::config::Endpoint;
+use crate::infra::node::script_file;
 use crate::infra::site::Site;
 use crate::name::NodeName;
-use crate::plan::{NodePlan, NodeRole};
+use crate::plan::{NodeKind, NodePlan, NodeRole};
 use crate::reconcile::actions::control_plane;
 use crate::reconcile::actions::control_plane::ASK;
 use crate::reconcile::error::refuse;
@@ -18,46 +21,34 @@ use crate::reconcile::lookup::{api_server, holds, known, session};
 use crate::reconcile::operations::adopted;
 use crate::reconcile::{ReconcileError, Refusal};
 
-/// Prints `closed` unless `$place` takes a connection within ten tries. Fails on a node that lacks what it tries with.
-pub(in crate::reconcile) const TRIES: &str = r#"
-timeout 10 bash -c :
-turns=10
-until timeout 1 bash -c ": </dev/tcp/$place" 2>/dev/null; do
-    turns=$((turns - 1))
-    if [ $turns -eq 0 ]; then echo closed; break; fi
-    sleep 1
-done"#;
+/// Shell text that prints `closed` unless `$place` (`ADDRESS/PORT`) accepts a connection within ten tries.
+pub(in crate::reconcile) const TRIES: &str =
+    concat!("\n", include_str!("../scripts/try-tcp-port.sh"));
 
-/// Prints for each of the `$programs` that has a proxy its name and what it reaches without. The proxy's URL may have a password.
-const PROXIED: &str = r#"
-told() { for name; do tr '\0' '\n' <"/proc/$pid/environ" | sed -n "s/^$name=//p"; done | grep -m 1 . || true; }
-for pid in $(pgrep -x --ns $$ --nslist net "$programs"); do
-    [ -z "$(told HTTPS_PROXY https_proxy)" ] || echo "$(cat "/proc/$pid/comm")=$(told NO_PROXY no_proxy)"
-done"#;
+/// The deadline for [`TRIES`].
+const TRIES_TIMEOUT: Duration = Duration::from_secs(40);
 
-/// For those ten tries.
-const ASKED: Duration = Duration::from_secs(40);
-
-/// Refuses to lead a node to a load balancer that it would not get to. For a control-plane node all are asked that answer: it is led first, and then
-/// every kube-proxy at once.
-pub(in crate::reconcile) async fn by_the_endpoint(
+/// Refuses to point a node at a load balancer that it cannot reach. For a control-plane node, every reachable adopted
+/// node is checked: that node moves first, and then every kube-proxy at once.
+pub(in crate::reconcile) async fn check_reaches_endpoint(
     site: &Site,
-    led: &NodePlan,
+    repointed: &NodePlan,
 ) -> Result<(), ReconcileError> {
     if site.plan.endpoint == Endpoint::None {
         return Ok(());
     }
     let asked = site.plan.adopted();
-    let asked = asked.filter(|node| node.name == led.name || led.role == NodeRole::ControlPlane);
-    let said = join_all(asked.map(async |node| match kept_away(site, node).await {
-        Err(_) if node.name != led.name => Ok(Vec::new()),
-        said => said,
+    let asked = asked
+        .filter(|node| node.name == repointed.name || repointed.role == NodeRole::ControlPlane);
+    let output = join_all(asked.map(async |node| match obstacles(site, node).await {
+        Err(_) if node.name != repointed.name => Ok(Vec::new()),
+        output => output,
     }));
-    let refusals: Result<Vec<_>, _> = said.await.into_iter().collect();
+    let refusals: Result<Vec<_>, _> = output.await.into_iter().collect();
     refuse(refusals?.concat())
 }
 
-async fn kept_away(site: &Site, node: &NodePlan) -> Result<Vec<Refusal>, ReconcileError> {
+async fn obstacles(site: &Site, node: &NodePlan) -> Result<Vec<Refusal>, ReconcileError> {
     let endpoint = site.plan.endpoint();
     let (address, port) = (endpoint.ip().to_string(), endpoint.port());
     let host = site.plan.called_host().unwrap_or(&address);
@@ -65,31 +56,36 @@ async fn kept_away(site: &Site, node: &NodePlan) -> Result<Vec<Refusal>, Reconci
         NodeRole::Worker => "kubelet|kube-proxy",
         _ => "kube-proxy",
     };
-    let script = format!("place={address}/{port} programs='{programs}'{TRIES}{PROXIED}");
-    let said = session(site, &node.name)?.script(script).deadline(ASKED);
+    let proxied = script_file!("../scripts/list-proxied-processes.sh").with([programs]);
+    let script = format!("place={address}/{port}{TRIES}{proxied}");
+    let output = session(site, &node.name)?
+        .script(script)
+        .deadline(TRIES_TIMEOUT);
     let refusal = |line: &str| {
         let (seen, mend) = match line.split_once('=') {
-            Some((_, exceptions)) if is_excepted(host, port, exceptions) => return None,
+            Some((_, exceptions)) if matches_no_proxy(host, port, exceptions) => return None,
             Some((program, _)) => (
-                format!("its {program} would ask a proxy for the control plane endpoint"),
-                format!("have it run with {host} in its NO_PROXY"),
+                format!(
+                    "its {program} would send requests for the control plane endpoint to a proxy"
+                ),
+                format!("add {host} to its NO_PROXY"),
             ),
             None => (
-                format!("it does not get through to the control plane endpoint, {endpoint}"),
-                "have firewalls and the load balancer let it".to_owned(),
+                format!("it cannot connect to the control plane endpoint, {endpoint}"),
+                "allow that connection in the firewalls and the load balancer".to_owned(),
             ),
         };
         Some(Refusal {
             node: Some(node.name.clone()),
             seen,
-            mend: format!("{mend}, then `regent up` goes on"),
+            mend: format!("{mend}, then run `regent up` to resume"),
         })
     };
-    Ok(said.run().await?.lines().filter_map(refusal).collect())
+    Ok(output.run().await?.lines().filter_map(refusal).collect())
 }
 
-/// Whether `NO_PROXY` has a place, as Go reads it (`golang.org/x/net/http/httpproxy`).
-fn is_excepted(host: &str, port: u16, exceptions: &str) -> bool {
+/// Whether `NO_PROXY` matches a host and port, by Go's rules (`golang.org/x/net/http/httpproxy`).
+fn matches_no_proxy(host: &str, port: u16, exceptions: &str) -> bool {
     exceptions
         .to_lowercase()
         .split(',')
@@ -106,79 +102,81 @@ fn is_excepted(host: &str, port: u16, exceptions: &str) -> bool {
         })
 }
 
-/// Prints the programs that were told to find the API at `$address` or `$name`, as Cilium's are by `k8sServiceHost`.
-const TOLD: &str = r#"
-for file in $(grep -lszxF -e "KUBERNETES_SERVICE_HOST=$address" -e "KUBERNETES_SERVICE_HOST=$name" /proc/[0-9]*/environ); do
-    cat "${file%/*}/comm" 2>/dev/null || true
-done | sort -u"#;
-
-/// Refuses to have a control-plane node leave by which alone others get to the API, whether it is ready or not. By a server that is dead, or is
-/// another cluster's, nobody does.
-pub(in crate::reconcile) async fn without(
+/// Refuses to remove an adopted control-plane node, Ready or not, through which alone others reach the API. A server
+/// that is down, or belongs to another cluster, serves no such clients.
+pub(in crate::reconcile) async fn check_not_needed(
     site: &Site,
     name: &NodeName,
 ) -> Result<(), ReconcileError> {
     let node = known(site, name).ok();
-    let Some(node) = node.filter(|node| node.adopted && node.role == NodeRole::ControlPlane) else {
+    let Some(node) =
+        node.filter(|node| node.kind() == NodeKind::Adopted && node.role == NodeRole::ControlPlane)
+    else {
         return Ok(());
     };
+    // An adopted node that the user has declared lost has no server in its plan.
     let is_given_up = node.machine.is_none();
     if is_given_up || is_dead(site, &node).await? || adopted::is_elsewhere(site, &node).await? {
         return Ok(());
     }
-    let mut refusals = Vec::from_iter(last_holder(site, &node).await?);
-    refusals.extend(only_server(site, &node).await?);
+    let mut refusals = Vec::from_iter(holds_virtual_ip(site, &node).await?);
+    refusals.extend(pinned_clients(site, &node).await?);
     refuse(refusals)
 }
 
-/// Fails for a node that serves the API and cannot be asked.
+/// Whether the node is down. Fails if SSH does not work although its API server is ready.
 async fn is_dead(site: &Site, node: &NodePlan) -> Result<bool, ReconcileError> {
     let asked = session(site, &node.name)?.script("true").deadline(ASK);
     match asked.run().await {
-        Err(shut) if api_server(site, node).await?.ready().await => Err(shut.into()),
-        said => Ok(said.is_err()),
+        Err(error) if api_server(site, node).await?.ready().await => Err(error.into()),
+        output => Ok(output.is_err()),
     }
 }
 
-async fn last_holder(site: &Site, node: &NodePlan) -> Result<Option<Refusal>, ReconcileError> {
+async fn holds_virtual_ip(site: &Site, node: &NodePlan) -> Result<Option<Refusal>, ReconcileError> {
     let endpoint = site.plan.network.endpoint;
-    let is_last = site.plan.control_plane().all(|other| !other.adopted);
-    let is_somebodys = site.plan.external_balancer() && endpoint != node.address;
-    if !is_last || !is_somebodys {
+    let is_last = site
+        .plan
+        .control_plane()
+        .all(|other| other.kind() != NodeKind::Adopted);
+    let is_virtual_ip = site.plan.external_balancer() && endpoint != node.address;
+    if !is_last || !is_virtual_ip {
         return Ok(None);
     }
     let has = session(site, &node.name)?.script(format!("ip -o -4 address show to {endpoint}"));
     let seen = format!(
-        "it has {endpoint}, the control plane endpoint, as by kube-vip or keepalived, which regent has given no other node"
+        "it holds the control plane endpoint's address {endpoint}, probably through kube-vip or keepalived, which regent has not set up on any other node"
     );
-    let refusal = stays(node, seen, "have another machine take that address");
+    let refusal = cannot_remove(node, seen, "move that address to another machine");
     Ok((!has.run().await?.is_empty()).then_some(refusal))
 }
 
-async fn only_server(site: &Site, node: &NodePlan) -> Result<Vec<Refusal>, ReconcileError> {
+async fn pinned_clients(site: &Site, node: &NodePlan) -> Result<Vec<Refusal>, ReconcileError> {
     let NodePlan { name, address, .. } = node;
     if !holds(site, name, "pgrep -x --ns $$ --nslist net kube-apiserver").await? {
         return Ok(Vec::new());
     }
-    // What runs on every node runs there.
+    // A DaemonSet's pods run on any other node too.
     let other = control_plane::member(site).await?;
-    let told = session(site, &other)?.script(format!("address={address} name={name}{TOLD}"));
+    let list = script_file!("../scripts/list-pinned-api-clients.sh")
+        .with([address.to_string(), name.to_string()]);
+    let told = session(site, &other)?.script(list);
     let mend = format!(
-        "have the KUBERNETES_SERVICE_HOST and KUBERNETES_SERVICE_PORT of its pods name {}",
+        "point KUBERNETES_SERVICE_HOST and KUBERNETES_SERVICE_PORT in those pods at {}",
         site.plan.called_endpoint()
     );
     let refusal = |program| {
-        let seen = format!("{program} on {other} knows no other API server than this one");
-        stays(node, seen, &mend)
+        let seen = format!("{program} on {other} uses only this node's API server");
+        cannot_remove(node, seen, &mend)
     };
     Ok(told.run().await?.lines().map(refusal).collect())
 }
 
-fn stays(node: &NodePlan, seen: String, mend: &str) -> Refusal {
+fn cannot_remove(node: &NodePlan, seen: String, mend: &str) -> Refusal {
     Refusal {
         node: Some(node.name.clone()),
         seen,
-        mend: format!("it stays; {mend}, then `regent up` goes on"),
+        mend: format!("the node was not removed: {mend}, then run `regent up` to resume"),
     }
 }
 
@@ -187,7 +185,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn exceptions_from_a_proxy_are_read_as_go_does() {
+    fn no_proxy_is_matched_as_in_go() {
         for (host, exceptions, wanted) in [
             ("192.0.2.10", "", false),
             ("192.0.2.10", "192.0.2.11,2.10,192.0.2.*", false),
@@ -199,7 +197,11 @@ mod tests {
             ("api.example.org", "Example.org", true),
             ("api.example.org", "*.example.org", true),
         ] {
-            assert_eq!(is_excepted(host, 6443, exceptions), wanted, "{exceptions}");
+            assert_eq!(
+                matches_no_proxy(host, 6443, exceptions),
+                wanted,
+                "{exceptions}"
+            );
         }
     }
 }

@@ -13,11 +13,11 @@ use crate::clients::kubernetes::{Kubernetes, patiently};
 use crate::event::{Events, chain};
 use crate::infra::lab::Record;
 use crate::infra::node::NodeFile;
+use crate::infra::provider::Capabilities;
 use crate::infra::site::Site;
 use crate::name::NodeName;
 use crate::plan::{ImageArchive, NodePlan, NodeRole, Plan};
 use crate::reconcile::actions::load_balancer::{self, NOTICED};
-use crate::reconcile::actions::membership::served;
 use crate::reconcile::actions::{images, in_place, kubeadm};
 use crate::reconcile::lookup::session;
 use crate::reconcile::observe::state::Etcd;
@@ -82,7 +82,7 @@ pub(in crate::reconcile) async fn before_upgrade(
     patch(now, &pending, store(image)).await
 }
 
-/// What [`before_upgrade`] would refuse, as far as members answer now. Changes nothing.
+/// The refusals that [`before_upgrade`] would raise for the members that answer now. Changes nothing.
 pub(in crate::reconcile) async fn refusals(site: &Site, now: &Plan, wanted: &Plan) -> Vec<Refusal> {
     match pending_for_upgrade(site, now, wanted).await {
         Err(ReconcileError::Refused(refusals)) => refusals,
@@ -325,7 +325,8 @@ async fn patch_member(
     }
     restart(site, name, "after.yaml").await?;
     let client = client(site, ObserveTimeouts::to_act(site.plan.driver).etcd).await?;
-    let started = wait::until(served(site.plan.driver), PAUSE, async || {
+    let timeout = Capabilities::of(&site.plan).timeouts.api_start;
+    let started = wait::until(timeout, PAUSE, async || {
         match client.status(client_address(node.address)).await {
             Ok(status) if EtcdVersion::parse(&status.version) == Some(via) => Ok(()),
             Ok(status) => Err(format!("it still runs {}", status.version)),

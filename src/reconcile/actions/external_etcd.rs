@@ -1,5 +1,6 @@
-//! An external etcd on nodes of its own, as kubeadm's guide has it ("Set up a High Availability etcd Cluster with kubeadm"): there
-//! kubelet alone runs the static pod that kubeadm writes. And what API servers show an etcd that is not on their node.
+//! An external etcd on dedicated nodes, as in kubeadm's guide "Set up a High Availability etcd Cluster with kubeadm": a
+//! standalone kubelet runs the static pod that kubeadm writes. Also gives API servers their credentials for an external
+//! etcd.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -13,37 +14,37 @@ use crate::infra::site::Site;
 use crate::name::NodeName;
 use crate::plan::NodePlan;
 use crate::plan::render::kubeadm::etcd_member;
-use crate::reconcile::actions::kubeadm::{self, Invocation};
-use crate::reconcile::actions::{control_plane, etcd_data, etcd_patch};
+use crate::reconcile::actions::kubeadm::{self, CONFIG, Invocation};
+use crate::reconcile::actions::{control_plane, etcd_data, etcd_patch, shell};
 use crate::reconcile::lookup::{kept, planned, session};
 use crate::reconcile::observe::{ObserveTimeouts, client, credentials, etcd_below, look_at_etcd};
 use crate::reconcile::{ReconcileError, wait};
 
-/// kubeadm's phases that make a member's files, of the CA that is there; each takes what it finds. Then its static pod.
-const CERTIFICATES: [&str; 4] = [
+/// kubeadm's phases for a member's certificates, which reuse existing files, and for its static pod.
+const CERTIFICATE_PHASES: [&str; 4] = [
     "certs etcd-server",
     "certs etcd-peer",
     "certs etcd-healthcheck-client",
     "certs apiserver-etcd-client",
 ];
-const POD: &str = "etcd local";
+const POD_PHASE: &str = "etcd local";
 
-/// etcd takes one learner at a time, and only after it has been connected to all members for 5 s; with six nodes to join, the last
-/// waits for five others.
-pub(in crate::reconcile) const LET_IN: Duration = Duration::from_secs(180);
+/// etcd accepts one learner at a time, and only after all members have been connected for 5 s. When six nodes join, the
+/// last waits for five others.
+pub(in crate::reconcile) const ADD_LEARNER_TIMEOUT: Duration = Duration::from_secs(180);
 
-/// A member starts within seconds, and has all data within seconds more unless that is gigabytes.
-const CAUGHT_UP: Duration = Duration::from_secs(120);
+/// A member starts within seconds, and catches up within seconds more unless the data is gigabytes.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(120);
 
 const PAUSE: Duration = Duration::from_millis(300);
 
-/// Makes etcd's CA and its first member. Looks again before: no other node may have data.
-pub(in crate::reconcile) async fn found(
+/// Creates etcd's CA and its first member, after checking again that no other node has data.
+pub(in crate::reconcile) async fn bootstrap(
     site: &Site,
     node: &NodeName,
 ) -> Result<(), ReconcileError> {
-    control_plane::alone(site, node).await?;
-    make_member(site, node, Origin::Founds).await?;
+    control_plane::refuse_second_cluster(site, node).await?;
+    start_member(site, node, Origin::Bootstraps).await?;
     let client = client(site, ObserveTimeouts::to_act(site.plan.driver).etcd).await?;
     let at = etcd::client_address(planned(site, node)?.address);
     let leads = async || match client.status(at).await {
@@ -51,18 +52,18 @@ pub(in crate::reconcile) async fn found(
         Ok(_) => Err("it has no leader".to_owned()),
         Err(error) => Err(chain(&error)),
     };
-    until(node, CAUGHT_UP, leads).await
+    until(node, CATCH_UP_TIMEOUT, leads).await
 }
 
-/// Makes a further member, with the CA of the others: first as a learner, which costs them nothing while it catches up.
+/// Adds a member with the others' CA. It joins as a learner, which does not count for the quorum until it is promoted.
 pub(in crate::reconcile) async fn join(site: &Site, node: &NodeName) -> Result<(), ReconcileError> {
     let plan = planned(site, node)?;
     Box::pin(etcd_patch::before_join(site, node)).await?;
-    copy_authority(site, node).await?;
+    copy_ca(site, node).await?;
     let client = client(site, ObserveTimeouts::to_act(site.plan.driver).api).await?;
     let peer = etcd::peer_url(plan.address);
-    let members = until(node, LET_IN, async || {
-        let_in(site, &client, node, &peer).await
+    let members = until(node, ADD_LEARNER_TIMEOUT, async || {
+        add_learner(site, &client, node, &peer).await
     })
     .await?;
     let own = members.iter().find(|member| member.peer == peer);
@@ -72,46 +73,56 @@ pub(in crate::reconcile) async fn join(site: &Site, node: &NodeName) -> Result<(
         .map(
             |member| match (member.peer == peer, member.name.is_empty()) {
                 (true, _) => format!("{node}={peer}"),
-                // One that has never started has no name yet.
+                // A member that has never started has no name yet.
                 (_, true) => format!("{:x}={}", member.id, member.peer),
                 _ => format!("{}={}", member.name, member.peer),
             },
         )
         .collect();
-    make_member(site, node, Origin::Joins(&cluster.join(","))).await?;
-    until(node, CAUGHT_UP, async || {
-        let other = another(site, node).await?;
+    start_member(site, node, Origin::Joins(&cluster.join(","))).await?;
+    promote_learner(site, &client, node, own).await
+}
+
+/// Promotes the node's learner to a voting member. etcd refuses that until the learner has caught up.
+async fn promote_learner(
+    site: &Site,
+    client: &Client,
+    node: &NodeName,
+    member_id: u64,
+) -> Result<(), ReconcileError> {
+    until(node, CATCH_UP_TIMEOUT, async || {
+        let other = other_member(site, node).await?;
         client
-            .promote(other, own)
+            .promote(other, member_id)
             .await
             .map_err(|error| chain(&error))
     })
     .await
 }
 
-/// Has etcd list a new member, unless it does already.
-async fn let_in(
+/// Adds the node as a learner unless etcd lists it already. Returns all members.
+async fn add_learner(
     site: &Site,
     client: &Client,
     node: &NodeName,
     peer: &str,
 ) -> Result<Vec<Member>, String> {
-    let other = another(site, node).await?;
-    let said = |error| chain(&error);
+    let other = other_member(site, node).await?;
+    let describe = |error| chain(&error);
     let list = client.members(other, Consistency::Linearizable);
-    let mut list = list.await.map_err(said)?;
+    let mut list = list.await.map_err(describe)?;
     if list.members.iter().all(|member| member.peer != peer) {
-        // What etcd refuses it may remember (see `in_turn`).
+        // etcd may remember a member that it has refused (see `etcd_join_order`).
         if list.members.iter().any(|member| member.learner) {
-            return Err("another one is being let in".to_owned());
+            return Err("another learner has not been promoted yet".to_owned());
         }
-        list = client.add_learner(other, peer).await.map_err(said)?;
+        list = client.add_learner(other, peer).await.map_err(describe)?;
     }
     Ok(list.members)
 }
 
-/// Where another member answers that takes changes of members.
-async fn another(site: &Site, node: &NodeName) -> Result<SocketAddr, String> {
+/// The client address of another member that accepts membership changes.
+async fn other_member(site: &Site, node: &NodeName) -> Result<SocketAddr, String> {
     let seen = look_at_etcd(site, &[node]).await;
     let mut others = site.plan.etcd_nodes().filter(|other| other.name != *node);
     let other = others.find(|other| seen.takes_changes(&other.name));
@@ -120,7 +131,7 @@ async fn another(site: &Site, node: &NodeName) -> Result<SocketAddr, String> {
     Ok(etcd::client_address(other.address))
 }
 
-/// Tries until it succeeds, or its time is over.
+/// Retries until `attempt` succeeds or `limit` has passed.
 async fn until<T>(
     node: &NodeName,
     limit: Duration,
@@ -133,51 +144,55 @@ async fn until<T>(
 /// Where a member's data comes from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in crate::reconcile) enum Origin<'a> {
-    /// It founds a cluster.
-    Founds,
-    /// Others have it: etcd's initial cluster, `NAME=PEER-URL` by commas.
+    /// The member bootstraps a new cluster.
+    Bootstraps,
+    /// The member joins this initial cluster: comma-separated `NAME=PEER-URL` entries.
     Joins(&'a str),
-    /// It is there.
+    /// The node has the data already.
     Kept {
-        /// Whether its static pod is there too, which then stays as it is.
+        /// Whether the static pod exists too. It is then left unchanged.
         pod: bool,
     },
 }
 
-/// Has kubeadm make what a member needs beside its data, and kubelet start it.
-pub(in crate::reconcile) async fn make_member(
+/// Lets kubeadm create a member's certificates and static pod, and starts kubelet.
+pub(in crate::reconcile) async fn start_member(
     site: &Site,
     node: &NodeName,
     origin: Origin<'_>,
 ) -> Result<(), ReconcileError> {
-    let (plan, planned, secrets) = (&site.plan, planned(site, node)?, control_plane::draw()?);
+    let (plan, planned, secrets) = (
+        &site.plan,
+        planned(site, node)?,
+        control_plane::random_secrets()?,
+    );
     let joined = match origin {
         Origin::Joins(cluster) => Some(cluster),
-        Origin::Founds | Origin::Kept { .. } => None,
+        Origin::Bootstraps | Origin::Kept { .. } => None,
     };
-    let phase = |phase| format!("kubeadm init phase {phase} --config CONFIG");
-    let mut then = Vec::from(CERTIFICATES.map(phase));
-    then.extend((origin == Origin::Founds).then(|| etcd_data::found(plan, planned)));
-    then.extend((origin != Origin::Kept { pod: true }).then(|| phase(POD)));
+    let phase = |phase| format!("kubeadm init phase {phase} --config {CONFIG}");
+    let mut then = Vec::from(CERTIFICATE_PHASES.map(phase));
+    then.extend((origin == Origin::Bootstraps).then(|| etcd_data::bootstrap(plan, planned)));
+    then.extend((origin != Origin::Kept { pod: true }).then(|| phase(POD_PHASE)));
     then.push("systemctl start containerd && systemctl restart kubelet".to_owned());
     let run = Invocation {
         what: "kubeadm init phase etcd",
-        arguments: "init phase certs etcd-ca --config CONFIG",
-        then: Some(&then.join(" && ")),
+        arguments: &format!("init phase certs etcd-ca --config {CONFIG}"),
+        then: Some(&shell::all_of(then)),
         config: etcd_member(plan, planned, &secrets, joined)?,
         api: None,
     };
     kubeadm::run(site, node, run).await
 }
 
-/// Brings the CA of another node's member, through regent's memory only.
-async fn copy_authority(site: &Site, node: &NodeName) -> Result<(), ReconcileError> {
-    let mut last = ReconcileError::Mismatch("no other node has the CA of etcd".to_owned());
+/// Copies etcd's CA from another member, through regent's memory only.
+async fn copy_ca(site: &Site, node: &NodeName) -> Result<(), ReconcileError> {
+    let mut last = ReconcileError::Mismatch("no other node has etcd's CA".to_owned());
     for other in site.plan.etcd_nodes().filter(|other| other.name != *node) {
         let source = session(site, &other.name)?;
-        match futures::try_join!(source.read(AUTHORITY[0]), source.read(AUTHORITY[1])) {
+        match futures::try_join!(source.read(CA_FILES[0]), source.read(CA_FILES[1])) {
             Ok((certificate, key)) => {
-                return bring(site, node, AUTHORITY, [certificate, key]).await;
+                return push_private(site, node, CA_FILES, [certificate, key]).await;
             }
             Err(error) => last = error.into(),
         }
@@ -185,13 +200,13 @@ async fn copy_authority(site: &Site, node: &NodeName) -> Result<(), ReconcileErr
     Err(last)
 }
 
-const AUTHORITY: [&str; 2] = [
+const CA_FILES: [&str; 2] = [
     "/etc/kubernetes/pki/etcd/ca.crt",
     "/etc/kubernetes/pki/etcd/ca.key",
 ];
 
-/// Writes files of which some are secret.
-async fn bring<const N: usize>(
+/// Writes files that only root can read.
+async fn push_private<const N: usize>(
     site: &Site,
     node: &NodeName,
     paths: [&str; N],
@@ -206,26 +221,26 @@ async fn bring<const N: usize>(
     Ok(session(site, node)?.push(&files).await?)
 }
 
-/// Brings a control-plane node what its API server shows an external etcd; nothing where it has a member itself.
-pub(in crate::reconcile) async fn admit(
+/// Gives a control-plane node the client credentials for an external etcd. Does nothing if etcd is stacked.
+pub(in crate::reconcile) async fn copy_client_credentials(
     site: &Site,
     node: &NodePlan,
 ) -> Result<(), ReconcileError> {
     if !node.external_etcd {
         return Ok(());
     }
-    let patience = ObserveTimeouts::to_act(site.plan.driver).node;
+    let timeout = ObserveTimeouts::to_act(site.plan.driver).node;
     let Identity {
         authority,
         certificate,
         key,
-    } = credentials(site, patience).await?;
+    } = credentials(site, timeout).await?;
     let contents = [authority, certificate, key];
-    bring(site, &node.name, Identity::FILES, contents).await
+    push_private(site, &node.name, Identity::FILES, contents).await
 }
 
-/// Refuses to begin a cluster in an etcd that existed before and has one.
-pub(in crate::reconcile) async fn is_vacant(
+/// Refuses to initialize a cluster in a pre-existing etcd that already has data under the cluster's prefix.
+pub(in crate::reconcile) async fn check_prefix_is_empty(
     site: &Site,
     node: &NodeName,
 ) -> Result<(), ReconcileError> {
@@ -237,9 +252,9 @@ pub(in crate::reconcile) async fn is_vacant(
         return Ok(());
     }
     let why = format!(
-        "the etcd of `etcd.external` has a cluster's data below {prefix}/; if it is of no use, remove it \
-             (`etcdctl del --prefix {prefix}/`), else have another place: `kubeadm: {{extraArgs: {{apiServer: \
-             {{etcd-prefix: /{}}}}}}}`",
+        "the etcd in `etcd.external` already has a cluster's data below {prefix}/; if you do not need it, delete it \
+         (`etcdctl del --prefix {prefix}/`), or else choose another prefix: `kubeadm: {{extraArgs: {{apiServer: \
+         {{etcd-prefix: /{}}}}}}}`",
         site.plan.cluster
     );
     Err(kept(node, why))

@@ -1,9 +1,9 @@
-//! Archives of images, to a node's containerd.
+//! Imports image archives into a node's containerd.
 
 use std::fs::File;
 use std::io;
 
-use crate::infra::node::sending;
+use crate::infra::node::{script_file, sending};
 use crate::infra::site::Site;
 use crate::name::NodeName;
 use crate::plan::ImageArchive;
@@ -13,54 +13,28 @@ use crate::reconcile::observe::{ObserveTimeouts, look};
 use crate::reconcile::operations::upgrade;
 use crate::sha256::Sha256;
 
-/// Takes an archive from standard input, checks its hash, imports it, and leaves a mark. Nothing of it stays but that.
-/// Arguments: its hash, and the names that its images have then; without one of them the next look would load it again.
-///
-/// A node answers before its containerd does, and somebody may have stopped that. Since 2.0 an import takes five times as long unless it is
-/// `--local`, which earlier ones do not know (measured with 89 MB: 12 s, 2.4 s).
-const IMPORT: &str = r#"
-sum=$1
-shift
-[ -d /var/lib/regent/images ] || mkdir -p /var/lib/regent/images
-cd /var/lib/regent
-trap 'rm -f archive.part' EXIT
-cat >archive.part
-sha256sum --check --strict --quiet - <<END
-$sum  archive.part
-END
-systemctl start containerd
-ctr --namespace k8s.io images import --local archive.part 2>/dev/null || ctr --namespace k8s.io images import archive.part
-there=$(ctr --namespace k8s.io images list --quiet)
-for name; do
-for image in $there; do [ "$image" != "$name" ] || continue 2; done
-echo "containerd does not have $name after the import" >&2
-exit 1
-done
-: >"images/$sum"
-"#;
-
 /// Loads the archives that the node does not have.
 pub(in crate::reconcile) async fn load(site: &Site, name: &NodeName) -> Result<(), ReconcileError> {
-    let patience = ObserveTimeouts::to_act(site.plan.driver);
+    let timeouts = ObserveTimeouts::to_act(site.plan.driver);
     let seen = look::at(
         session(site, name)?,
         planned(site, name)?,
         &site.plan,
-        patience,
+        timeouts,
     )
     .await;
     for archive in &site.plan.images {
-        if !seen.as_ref().is_ok_and(|guest| guest.loaded(archive)) {
+        if !seen.as_ref().is_ok_and(|observed| observed.loaded(archive)) {
             import(site, name, archive).await?;
         }
     }
     Ok(())
 }
 
-/// Has a node that somebody else has set up have an image of regent's own.
+/// Imports one of regent's images on an adopted node, unless the node has it.
 ///
 /// # Errors
-/// When the store or the node does not have it afterwards.
+/// When the store lacks the image, or the import fails.
 pub async fn give_image(
     site: &Site,
     name: &NodeName,
@@ -77,13 +51,13 @@ pub async fn give_image(
     import(site, name, &archive).await
 }
 
-/// Refuses to go on where a new node could not have its images: an archive is gone, or is another one by now.
+/// Fails if an archive is missing or has changed, because a new node could then not get its images.
 pub(in crate::reconcile) fn check(archives: &[ImageArchive]) -> Result<(), ReconcileError> {
     for archive in archives {
         let found = File::open(&archive.source).and_then(Sha256::of_all);
         let found = found.map_err(|error| unreadable(archive, error))?;
         if found.to_string() != archive.sha256 {
-            let other = io::Error::other("it is another one than the nodes have");
+            let other = io::Error::other("the archive has changed since the nodes imported it");
             return Err(unreadable(archive, other));
         }
     }
@@ -92,10 +66,12 @@ pub(in crate::reconcile) fn check(archives: &[ImageArchive]) -> Result<(), Recon
 
 fn unreadable(archive: &ImageArchive, source: io::Error) -> ReconcileError {
     let (path, source) = match archive.source.as_str() {
-        // It is there, as far as anybody knows.
+        // The file may well exist.
         "" => (
             &archive.file,
-            io::Error::other("an earlier regent has not recorded where it is; `regent up` does"),
+            io::Error::other(
+                "an earlier version of regent did not record its location; run `regent up` to record it",
+            ),
         ),
         _ => (&archive.source, source),
     };
@@ -114,7 +90,10 @@ async fn import(
     let file = tokio::fs::File::open(&archive.source).await;
     let file = file.map_err(unreadable)?;
     let length = file.metadata().await.map_err(unreadable)?.len();
-    let words = ["sh", "-eu", "-c", IMPORT, "import", &archive.sha256];
+    // Standard input carries the archive, so the script is an argument. Its first line names it in errors.
+    let script = script_file!("../scripts/import-image-archive.sh").text;
+    let script = format!(": import-image-archive.sh\n{script}");
+    let words = ["sh", "-eu", "-c", &script, "import", &archive.sha256];
     let words = words
         .into_iter()
         .chain(archive.names.iter().map(String::as_str));
@@ -132,9 +111,9 @@ mod tests {
     use super::*;
     use crate::event::chain;
 
-    /// The archive lay beside the file, and `replace` said that there was none.
+    /// The archive may be next to `cluster.yaml`, so the error must not claim that it is missing.
     #[test]
-    fn what_an_earlier_regent_has_recorded_is_told() {
+    fn an_archive_without_a_recorded_path_is_explained() {
         let archive = ImageArchive {
             file: "app.tar".into(),
             source: Default::default(),
@@ -142,8 +121,8 @@ mod tests {
             names: Default::default(),
             versioned: false,
         };
-        let told = chain(&check(&[archive]).unwrap_err());
-        let told_all = told.contains("app.tar") && told.contains("`regent up`");
-        assert!(told_all, "{told}");
+        let message = chain(&check(&[archive]).unwrap_err());
+        let is_complete = message.contains("app.tar") && message.contains("`regent up`");
+        assert!(is_complete, "{message}");
     }
 }

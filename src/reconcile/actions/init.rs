@@ -1,4 +1,4 @@
-//! The first control-plane node: `kubeadm init`, or what is missing of it.
+//! Runs `kubeadm init` on the first control-plane node, or the phases that an interrupted one has left.
 
 use crate::clients::kubernetes::Kubernetes;
 use crate::config::CertificateMode;
@@ -8,15 +8,16 @@ use crate::plan::Plan;
 use crate::plan::render::kubeadm::JoinSecrets;
 use crate::reconcile::ReconcileError;
 use crate::reconcile::actions::control_plane::{
-    alone, draw, fetch_kubeconfig, has_begun, init_config, is_whole, join_secrets, restored_config,
+    fetch_kubeconfig, init_config, is_initialized, join_secrets, random_secrets,
+    refuse_second_cluster, require_kubeadm_files, restored_config,
 };
-use crate::reconcile::actions::kubeadm::{self, Invocation};
-use crate::reconcile::actions::{encryption, etcd_data, external_etcd};
+use crate::reconcile::actions::kubeadm::{self, CONFIG, Invocation};
+use crate::reconcile::actions::{encryption, etcd_data, external_etcd, shell};
 use crate::reconcile::lookup::{holds, planned};
 
-/// Its phases that start the node's pods, and those that need an API.
-const OF_NODE: [&str; 4] = ["preflight", "etcd", "control-plane", "kubelet-start"];
-const OF_CLUSTER: [&str; 8] = [
+/// The phases that start the node's pods, and those that need the API.
+const NODE_PHASES: [&str; 4] = ["preflight", "etcd", "control-plane", "kubelet-start"];
+const CLUSTER_PHASES: [&str; 8] = [
     "wait-control-plane",
     "upload-config",
     "upload-certs",
@@ -27,59 +28,64 @@ const OF_CLUSTER: [&str; 8] = [
     "show-join-command",
 ];
 
-/// The configuration that the first member's static pod is made of. The cluster keeps another one, which has no flag of regent's for etcd.
-const FOUNDED: &str = "/run/regent/founded.yaml";
+/// The configuration for the first member's static pod. The one that the cluster stores lacks regent's etcd flag.
+const ETCD_CONFIG: &str = "/run/regent/founded.yaml";
 
-/// Makes the node the first of the cluster; returns what others need to join.
+/// Initializes the cluster on the node, and returns the secrets with which other nodes join.
 pub(in crate::reconcile) async fn init(
     site: &Site,
     name: &NodeName,
 ) -> Result<JoinSecrets, ReconcileError> {
-    let (plan, node, secrets) = (&site.plan, planned(site, name)?, draw()?);
-    alone(site, name).await?;
-    external_etcd::admit(site, node).await?;
-    let begun = has_begun(site, node).await?;
-    if !begun {
-        external_etcd::is_vacant(site, name).await?;
-        encryption::begin(site, node).await?;
+    let (plan, node, secrets) = (&site.plan, planned(site, name)?, random_secrets()?);
+    refuse_second_cluster(site, name).await?;
+    external_etcd::copy_client_credentials(site, node).await?;
+    let initialized = is_initialized(site, node).await?;
+    if !initialized {
+        external_etcd::check_prefix_is_empty(site, name).await?;
+        encryption::create_key(site, node).await?;
     }
-    // Of a node that has all only the cluster's objects are missing. Static pods that were written anew meanwhile, and a kubelet that starts
-    // again, would have a new etcd begin beside the old one: seen, and then none ran for three minutes.
-    let whole = begun && holds(site, name, is_whole(node)).await?;
+    // A node with all its files lacks only the cluster's objects. Rewriting its static pods and restarting kubelet
+    // would start a second etcd next to the first, after which neither ran for three minutes.
+    let has_all_files = initialized && holds(site, name, require_kubeadm_files(node)).await?;
     let (mut first, mut then) = (String::new(), None);
-    // Every phase but the first does what is still to do, and takes what is there. The first wants an empty node.
-    let skipped = match (begun, whole) {
-        // etcd gets its data and then its static pod while kubelet starts, between two halves of kubeadm's work.
+    // Every phase reuses what exists, except preflight, which requires an empty node.
+    let skipped = match (initialized, has_all_files) {
+        // Between the two halves of `kubeadm init`, while kubelet starts, etcd gets its data and then its static pod.
         (false, _) if node.has_member() => {
-            first = kubeadm::write(FOUNDED, &restored_config(site, name, &draw()?)?);
-            let found = etcd_data::found(plan, node);
-            let rest = without(plan, &[&OF_NODE[..], &["certs", "kubeconfig"]].concat());
-            then = Some(format!(
-                "{found} && kubeadm init phase etcd local --config {FOUNDED} && kubeadm {rest}"
-            ));
-            [&["etcd"], &OF_CLUSTER[..]].concat()
+            first = kubeadm::write(
+                ETCD_CONFIG,
+                &restored_config(site, name, &random_secrets()?)?,
+            );
+            let rest =
+                arguments_skipping(plan, &[&NODE_PHASES[..], &["certs", "kubeconfig"]].concat());
+            then = Some(shell::all_of([
+                etcd_data::bootstrap(plan, node),
+                format!("kubeadm init phase etcd local --config {ETCD_CONFIG}"),
+                format!("kubeadm {rest}"),
+            ]));
+            [&["etcd"], &CLUSTER_PHASES[..]].concat()
         }
         (false, _) => Vec::new(),
         (true, false) => vec!["preflight"],
-        (true, true) => [&OF_NODE[..], &needless(site).await].concat(),
+        (true, true) => [&NODE_PHASES[..], &completed_phases(site).await].concat(),
     };
     let run = Invocation {
         what: "kubeadm init",
-        arguments: &without(plan, &skipped),
+        arguments: &arguments_skipping(plan, &skipped),
         then: then.as_deref(),
-        config: match begun {
+        config: match initialized {
             true => restored_config(site, name, &secrets)?,
             false => init_config(site, name, &secrets)?,
         },
-        api: (!whole).then_some(node.address),
+        api: (!has_all_files).then_some(node.address),
     };
     kubeadm::run_after(site, name, &first, run).await?;
     fetch_kubeconfig(site, name).await?;
     join_secrets(site, secrets.token, Some(secrets.certificate_key)).await
 }
 
-/// The arguments of kubeadm for all phases but these.
-fn without(plan: &Plan, phases: &[&str]) -> String {
+/// kubeadm's arguments for all phases except these.
+fn arguments_skipping(plan: &Plan, phases: &[&str]) -> String {
     let skipped = match phases {
         [] => String::new(),
         _ => format!(" --skip-phases={}", phases.join(",")),
@@ -88,11 +94,11 @@ fn without(plan: &Plan, phases: &[&str]) -> String {
         CertificateMode::Upload => " --upload-certs --skip-certificate-key-print",
         CertificateMode::Copy => "",
     };
-    format!("init{skipped} --config CONFIG{uploaded} --skip-token-print")
+    format!("init{skipped} --config {CONFIG}{uploaded} --skip-token-print")
 }
 
-/// See [`Founded::needless`](crate::clients::kubernetes::Founded::needless); nothing is where the API does not say.
-async fn needless(site: &Site) -> Vec<&'static str> {
+/// See [`Founded::needless`](crate::clients::kubernetes::Founded::needless). Empty if the API does not answer.
+async fn completed_phases(site: &Site) -> Vec<&'static str> {
     let Ok(kubernetes) = Kubernetes::connect(&site.kubeconfig()).await else {
         return Vec::new();
     };

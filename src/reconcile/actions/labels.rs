@@ -1,4 +1,4 @@
-//! Labels and taints of nodes that are in the cluster already.
+//! Updates the labels and taints of nodes that have already joined.
 
 use std::time::Duration;
 
@@ -11,12 +11,12 @@ use crate::reconcile::control_loop::recorded;
 use crate::reconcile::lookup::planned;
 use crate::reconcile::{ReconcileError, wait};
 
-/// CoreDNS follows node by node, each within seconds.
-const FOLLOWED: Duration = Duration::from_secs(180);
+/// CoreDNS rolls out node by node, each within seconds.
+const ROLLOUT_TIMEOUT: Duration = Duration::from_secs(180);
 
 const PAUSE: Duration = Duration::from_millis(300);
 
-/// Gives a Node the planned labels and taints, and takes those away that were planned before.
+/// Gives a Node its planned labels and taints, and removes those that only the previous plan had.
 pub(in crate::reconcile) async fn label(
     site: &Site,
     kubernetes: &Kubernetes,
@@ -24,7 +24,7 @@ pub(in crate::reconcile) async fn label(
 ) -> Result<(), ReconcileError> {
     let (wanted, recorded) = (planned(site, node)?, recorded(site)?);
     let before = recorded.as_ref().and_then(|plan| plan.node(node));
-    // CoreDNS tolerates a taint before it comes, and until it has gone.
+    // CoreDNS must tolerate a taint before it is added, and until it is removed.
     let mut both = site.plan.clone();
     let taints = recorded.iter().flat_map(|plan| &plan.nodes);
     let taints = taints.flat_map(|node| node.taints.iter().cloned());
@@ -32,28 +32,28 @@ pub(in crate::reconcile) async fn label(
         first.taints.extend(taints);
     }
     let tainted = both.nodes.iter().any(|node| !node.taints.is_empty());
-    let labelled = wait::until(FOLLOWED, PAUSE, async || {
-        let told = |error| chain(&error);
+    let labelled = wait::until(ROLLOUT_TIMEOUT, PAUSE, async || {
+        let describe = |error| chain(&error);
         if tainted {
-            addons::ensure(&both, kubernetes).await.map_err(told)?;
-            let nodes = kubernetes.nodes().await.map_err(told)?;
+            addons::ensure(&both, kubernetes).await.map_err(describe)?;
+            let nodes = kubernetes.nodes().await.map_err(describe)?;
             let closed = addons::closed(&both, &nodes).count();
-            let dns = kubernetes.dns().await.map_err(told)?;
-            // How many find room where somebody has pinned them is his affair.
-            let follows = |dns: Rollout| match dns.pinned {
+            let dns = kubernetes.dns().await.map_err(describe)?;
+            // If the owner has pinned CoreDNS, not every replica may be schedulable.
+            let is_rolled_out = |dns: Rollout| match dns.pinned {
                 true => dns.observed && dns.available > 0,
                 false => dns.complete_but(closed),
             };
-            if !dns.is_some_and(follows) {
-                return Err("CoreDNS is not rolled out".to_owned());
+            if !dns.is_some_and(is_rolled_out) {
+                return Err("the CoreDNS rollout is not complete".to_owned());
             }
         }
-        kubernetes.label(wanted, before).await.map_err(told)
+        kubernetes.label(wanted, before).await.map_err(describe)
     });
     labelled.await.map_err(|late| {
         ReconcileError::Mismatch(format!(
-            "{node} has not its labels and taints after {} s: {}",
-            FOLLOWED.as_secs(),
+            "cannot set the labels and taints of {node} within {} s: {}",
+            ROLLOUT_TIMEOUT.as_secs(),
             late.last
         ))
     })

@@ -1,4 +1,4 @@
-//! Configuration as code: the spec's manifests, applied last.
+//! Applies the manifests that `cluster.yaml` lists, as the last step of `up`.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -14,23 +14,24 @@ use crate::reconcile::actions::control_plane;
 use crate::reconcile::lookup::session;
 use crate::reconcile::{ReconcileError, fingerprint};
 
-/// The ConfigMap in `kube-system` that remembers what was applied.
+/// The ConfigMap in `kube-system` that records what was applied.
 const RECORD: &str = "regent";
 const KEY: &str = "manifests";
 
 /// A large set of manifests with custom resources takes several round trips.
-const APPLY: Duration = Duration::from_secs(120);
+const APPLY_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// How long what a manifest needs may take to be served: a new kind within a second or two, a webhook's pods longer.
-const SERVED: Duration = Duration::from_secs(90);
+/// How long a manifest's dependencies may take to be served: a second or two for a new kind, longer for a webhook's
+/// pods.
+const RETRY_TIMEOUT: Duration = Duration::from_secs(90);
 
-/// What exists of the manifests is asked beside everything else that `up` looks at, which has a few seconds in all.
-const LOOKED: Duration = Duration::from_secs(2);
+/// The check for missing objects is part of `up`'s observation, which has only a few seconds in total.
+const OBSERVE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Between two tries.
+/// The pause between two attempts.
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// Returns the fingerprint of the manifests applied last; none where these are, and an object of theirs is not there any more.
+/// Returns the recorded fingerprint if it is that of these manifests and none of their objects is missing.
 pub(in crate::reconcile) async fn applied(
     kubernetes: &Kubernetes,
     manifests: &[(String, String)],
@@ -40,19 +41,19 @@ pub(in crate::reconcile) async fn applied(
         return Ok(None);
     }
     let mut lasting = objects(manifests);
-    lasting.retain(|object| !ends_by_itself(object));
-    let looked = tokio::time::timeout(LOOKED, kubernetes.lacks_any(&lasting));
+    lasting.retain(|object| !deletes_itself(object));
+    let looked = tokio::time::timeout(OBSERVE_TIMEOUT, kubernetes.lacks_any(&lasting));
     let lacks = looked.await.unwrap_or(false);
     Ok(applied.filter(|_| !lacks))
 }
 
-/// A job that says when it goes is not missed.
-fn ends_by_itself(object: &Value) -> bool {
+/// A Job with a TTL is expected to disappear.
+fn deletes_itself(object: &Value) -> bool {
     object["kind"] == "Job" && !object["spec"]["ttlSecondsAfterFinished"].is_null()
 }
 
-/// Applies the plan's manifests, file by file in order (server-side, so that a second time changes nothing), and
-/// remembers them. A file that needs what another one brings, such as a kind or a namespace, is tried again.
+/// Applies the plan's manifests in order and records their fingerprint. Server-side apply makes a repeat change
+/// nothing. A file that needs a kind or a namespace from another file is retried.
 pub(in crate::reconcile) async fn apply(
     site: &Site,
     kubernetes: &Kubernetes,
@@ -60,7 +61,7 @@ pub(in crate::reconcile) async fn apply(
     let fingerprint = fingerprint::of_manifests(&site.plan.manifests);
     let applied = kubernetes.config_value("kube-system", RECORD, KEY).await?;
     let manifests = match applied.as_ref() == Some(&fingerprint) {
-        true => &lacking(kubernetes, &site.plan.manifests).await,
+        true => &with_missing_objects(kubernetes, &site.plan.manifests).await,
         false => &site.plan.manifests,
     };
     let member = control_plane::member(site).await?;
@@ -70,14 +71,17 @@ pub(in crate::reconcile) async fn apply(
         .await?)
 }
 
-/// The documents of which objects are gone, each in its file: what somebody has edited of the others stays.
-async fn lacking(kubernetes: &Kubernetes, manifests: &[(String, String)]) -> Vec<(String, String)> {
+/// Reduces each file to the documents that have missing objects, so that users' edits to the other objects stay.
+async fn with_missing_objects(
+    kubernetes: &Kubernetes,
+    manifests: &[(String, String)],
+) -> Vec<(String, String)> {
     let mut files = Vec::new();
     for (name, text) in manifests {
         let mut gone = Vec::new();
         for document in yaml::documents(text).unwrap_or_default() {
-            let mut lasting = listed(document.value);
-            lasting.retain(|object| !ends_by_itself(object));
+            let mut lasting = flatten_list(document.value);
+            lasting.retain(|object| !deletes_itself(object));
             if kubernetes.lacks_any(&lasting).await {
                 gone.push(document.text);
             }
@@ -89,32 +93,34 @@ async fn lacking(kubernetes: &Kubernetes, manifests: &[(String, String)]) -> Vec
     files
 }
 
-/// Round by round, until nothing is left that another try could change.
+/// Applies files in rounds, until all are accepted or another attempt cannot help.
 async fn apply_all(
     session: &Node,
     member: &NodeName,
     manifests: &[(String, String)],
 ) -> Result<(), ReconcileError> {
-    let (begun, brought) = (Instant::now(), namespaces(manifests));
+    let (begun, created) = (Instant::now(), namespaces(manifests));
     let mut left: Vec<_> = manifests.iter().collect();
     loop {
         let (tried, mut refused) = (left.len(), Vec::new());
         for manifest in left {
             let (name, text) = manifest;
-            if let Err(said) = apply_one(session, name, text).await? {
-                refused.push((manifest, said));
+            if let Err(message) = apply_one(session, name, text).await? {
+                refused.push((manifest, message));
             }
         }
         if refused.is_empty() {
             return Ok(());
         }
-        // What was taken may be what another file needs.
-        let hopeless =
-            refused.len() == tried && refused.iter().any(|(_, said)| !may_pass(said, &brought));
-        if hopeless || begun.elapsed() > SERVED {
+        // A file that was accepted in this round may provide what another one needs.
+        let hopeless = refused.len() == tried
+            && refused
+                .iter()
+                .any(|(_, message)| !is_transient(message, &created));
+        if hopeless || begun.elapsed() > RETRY_TIMEOUT {
             let mut all = Vec::new();
-            for (manifest, said) in refused {
-                all.extend(in_detail(session, manifest, said).await?);
+            for (manifest, message) in refused {
+                all.extend(errors_by_document(session, manifest, message).await?);
             }
             return match all.is_empty() {
                 true => Ok(()),
@@ -129,19 +135,19 @@ async fn apply_all(
     }
 }
 
-/// Of a file that was refused, each document that still is, by itself: `FILE:LINE`, and what was said.
-async fn in_detail(
+/// Applies each document of a rejected file separately. Returns `FILE:LINE` and the error of each that still fails.
+async fn errors_by_document(
     session: &Node,
     (name, text): &(String, String),
-    said: String,
+    message: String,
 ) -> Result<Vec<(String, String)>, ReconcileError> {
     let Ok(documents) = yaml::documents(text) else {
-        return Ok(vec![(name.clone(), said)]);
+        return Ok(vec![(name.clone(), message)]);
     };
     let mut found = Vec::new();
     for document in documents {
-        if let Err(said) = apply_one(session, name, document.text).await? {
-            found.push((format!("{name}:{}", document.line), said));
+        if let Err(message) = apply_one(session, name, document.text).await? {
+            found.push((format!("{name}:{}", document.line), message));
         }
     }
     Ok(found)
@@ -153,19 +159,19 @@ fn objects(manifests: &[(String, String)]) -> Vec<Value> {
         .iter()
         .flat_map(|(_, text)| yaml::documents(text).unwrap_or_default());
     documents
-        .flat_map(|document| listed(document.value))
+        .flat_map(|document| flatten_list(document.value))
         .collect()
 }
 
-/// An object itself, or what a `List` holds.
-fn listed(mut object: Value) -> Vec<Value> {
+/// The object itself, or the items of a `List`.
+fn flatten_list(mut object: Value) -> Vec<Value> {
     match object.get_mut("items").map(Value::take) {
-        Some(Value::Array(items)) => items.into_iter().flat_map(listed).collect(),
+        Some(Value::Array(items)) => items.into_iter().flat_map(flatten_list).collect(),
         _ => vec![object],
     }
 }
 
-/// The namespaces that the manifests bring.
+/// The namespaces that the manifests create.
 fn namespaces(manifests: &[(String, String)]) -> BTreeSet<String> {
     let mut objects = objects(manifests);
     objects.retain(|object| object["kind"] == "Namespace" && object["apiVersion"] == "v1");
@@ -173,8 +179,8 @@ fn namespaces(manifests: &[(String, String)]) -> BTreeSet<String> {
     names.filter_map(Value::as_str).map(str::to_owned).collect()
 }
 
-/// Applies a text of a file; what kubectl said where it did not take all of it. It comes by standard input: it may hold secrets, and the file's name
-/// may be any.
+/// Applies YAML text, and returns kubectl's error if any of it is rejected. The text goes through standard input,
+/// because it may contain secrets and the file may have any name.
 async fn apply_one(
     session: &Node,
     name: &str,
@@ -191,21 +197,20 @@ async fn apply_one(
             "-",
         ])
         .stdin(text)
-        .deadline(APPLY)
+        .deadline(APPLY_TIMEOUT)
         .output()
         .await?;
     if applied.status == 0 {
         return Ok(Ok(()));
     }
-    let said = String::from_utf8_lossy(&applied.stderr);
-    Ok(Err(said.trim().replace("STDIN", name)))
+    let message = String::from_utf8_lossy(&applied.stderr);
+    Ok(Err(message.trim().replace("STDIN", name)))
 }
 
-/// Whether every reason that kubectl gives is one that may pass by itself, or with another file, which may bring one of
-/// these namespaces.
-fn may_pass(said: &str, brought: &BTreeSet<String>) -> bool {
-    /// The words of the API server and of kubectl.
-    const PASSING: [&str; 17] = [
+/// Whether all of kubectl's errors may go away with time, or once another file has created one of these namespaces.
+fn is_transient(message: &str, created: &BTreeSet<String>) -> bool {
+    /// Fragments of the API server's and kubectl's messages.
+    const TRANSIENT_ERRORS: [&str; 17] = [
         "no matches for kind",
         "ensure CRDs are installed first",
         "the server could not find the requested resource",
@@ -219,7 +224,8 @@ fn may_pass(said: &str, brought: &BTreeSet<String>) -> bool {
         "Too many requests",
         "storage is (re)initializing",
         "because it is being terminated",
-        // What a pod needs, of the same manifests or of a controller that has just heard of its namespace.
+        // A pod's dependencies, which come from the same manifests or from a controller that has just seen the
+        // namespace.
         "error looking up service account",
         "no PriorityClass with name",
         "pod rejected: RuntimeClass",
@@ -228,19 +234,22 @@ fn may_pass(said: &str, brought: &BTreeSet<String>) -> bool {
     let missing_namespace = |line: &str| {
         let name = line.split_once("namespaces \"");
         let name = name.and_then(|(_, rest)| rest.strip_suffix("\" not found"));
-        name.is_some_and(|name| brought.contains(name))
+        name.is_some_and(|name| created.contains(name))
     };
-    // A definition's group is a domain: nobody brings another kind of `apps/v1`.
+    // A CRD's group always contains a dot, so no manifest can add a kind to `apps/v1`.
     let no_kind = |line: &str| {
         let version = line.split_once("\" in version \"");
         let group = version.and_then(|(_, version)| version.split(['/', '"']).next());
         line.contains("no matches for kind") && group.is_some_and(|group| !group.contains('.'))
     };
     let passes = |line: &str| {
-        let passing = PASSING.iter().any(|passing| line.contains(passing));
+        let passing = TRANSIENT_ERRORS
+            .iter()
+            .any(|passing| line.contains(passing));
         (passing && !no_kind(line)) || missing_namespace(line)
     };
-    said.lines()
+    message
+        .lines()
         .filter(|line| !line.trim().is_empty() && !line.starts_with("Warning: "))
         .all(passes)
 }
@@ -252,7 +261,7 @@ mod tests {
     #[test]
     fn case_crd() {
         let later = "apiVersion: v1\nkind: Namespace\nmetadata: {name: later}\n";
-        let brought = namespaces(&[("2.yaml".to_owned(), format!("kind: X\n---\n{later}"))]);
+        let created = namespaces(&[("2.yaml".to_owned(), format!("kind: X\n---\n{later}"))]);
         let no_kind = "error: resource mapping not found for name: \"a\" namespace: \"\" from \"1.yaml\": no matches for kind \"Widget\" in version \"example.com/v1\"\nensure CRDs are installed first";
         let no_account = "Error from server (Forbidden): error when creating \"1.yaml\": pods \"a\" is forbidden: error looking up service account later/default: serviceaccount \"default\" not found";
         let no_namespace = "Error from server (NotFound): error when creating \"1.yaml\": namespaces \"later\" not found";
@@ -263,16 +272,16 @@ mod tests {
             &format!("{no_kind}\n{no_namespace}"),
             &format!("Warning: v1 is deprecated\n{no_namespace}"),
         ] {
-            assert!(may_pass(passing, &brought), "{passing}");
+            assert!(is_transient(passing, &created), "{passing}");
         }
         let list = "apiVersion: v1\nkind: List\nitems:\n- {apiVersion: v1, kind: Namespace, metadata: {name: later}}\n";
         let listed = namespaces(&[("2.yaml".to_owned(), list.to_owned())]);
-        assert!(may_pass(no_namespace, &listed));
+        assert!(is_transient(no_namespace, &listed));
         for lasting in [
             "The ConfigMap \"a\" is invalid: metadata.name: Invalid value",
             &format!("{no_kind}\nThe Pod \"b\" is invalid: spec.containers: Required value"),
             "Error from server (NotFound): services \"b\" not found",
-            // Misspelt, and of a version that Kubernetes serves no more.
+            // Misspelt kinds, and an API version that Kubernetes no longer serves.
             &no_kind
                 .replace("Widget", "Deploymnt")
                 .replace("example.com/", "apps/"),
@@ -282,10 +291,10 @@ mod tests {
             &no_kind
                 .replace("Widget", "CronJob")
                 .replace("example.com/v1", "batch/v1beta1"),
-            // No file brings it.
+            // No file creates this namespace.
             "Error from server (NotFound): namespaces \"nowhere\" not found",
         ] {
-            assert!(!may_pass(lasting, &brought), "{lasting}");
+            assert!(!is_transient(lasting, &created), "{lasting}");
         }
     }
 }

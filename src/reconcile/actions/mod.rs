@@ -27,4 +27,5 @@ pub(super) mod recover;
 pub(super) mod renew;
 pub(super) mod serving;
 pub(super) mod setup;
+mod shell;
 pub(super) mod twin;

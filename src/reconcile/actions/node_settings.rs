@@ -16,7 +16,7 @@ use crate::reconcile::actions::serving;
 use crate::reconcile::lookup::planned;
 use crate::reconcile::{Outcome, ReconcileError, wait};
 
-/// How often a joining node's Node is looked for. Pods can be scheduled there until its cordon and taints are back.
+/// The interval of checks for a joining node's Node. Pods can be scheduled there until its cordon and taints are back.
 const POLL: Duration = Duration::from_millis(100);
 
 /// How long a Node may take to appear after `kubeadm join` has ended.
@@ -192,7 +192,7 @@ fn report(site: &Site, node: &NodePlan, settings: &LabelsAndTaints) {
     let name = &node.name;
     if settings.cordoned {
         site.events.note(format!(
-            "{name} stays cordoned, as it was before; `kubectl uncordon {name}` lets it take pods"
+            "{name} stays cordoned, as it was before; run `kubectl uncordon {name}` to let it take pods"
         ));
     }
     let copied = settings.customisations();

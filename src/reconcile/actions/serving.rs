@@ -6,19 +6,20 @@ use std::time::{Duration, Instant};
 use futures::future::join_all;
 
 use crate::clients::kubernetes::{Kubernetes, KubernetesError};
-use crate::config::Driver;
 use crate::event::chain;
+use crate::infra::provider::Capabilities;
 use crate::infra::site::Site;
 use crate::name::NodeName;
+use crate::plan::{NodeKind, Plan};
 use crate::reconcile::{Outcome, ReconcileError};
 
 const PAUSE: Duration = Duration::from_millis(500);
 
-/// A kubelet requests its certificate within seconds of registering; on an emulated processor it takes longer.
-fn timeout(driver: Driver) -> Duration {
-    match driver {
-        Driver::Lxc => Duration::from_secs(30),
-        Driver::Qemu => Duration::from_secs(120),
+/// A kubelet requests its certificate within seconds of registering. A virtual machine may be emulated and take longer.
+fn timeout(plan: &Plan) -> Duration {
+    match Capabilities::of(plan).own_kernel {
+        false => Duration::from_secs(30),
+        true => Duration::from_secs(120),
     }
 }
 
@@ -38,7 +39,7 @@ pub(in crate::reconcile) async fn ensure(
 ) -> Result<Outcome, ReconcileError> {
     // The API server answers 503 for a kubelet that it cannot reach. This client does not retry that.
     let kubernetes = &Kubernetes::connect_to_evict(&site.kubeconfig()).await?;
-    let deadline = Instant::now() + timeout(site.plan.driver);
+    let deadline = Instant::now() + timeout(&site.plan);
     let (mut review, mut waiting) = (Review::default(), new);
     let mut outcome = Outcome::Unchanged;
     loop {
@@ -79,7 +80,11 @@ impl Review {
     /// Approves each pending CSR that is exactly its node's. The CSRs of adopted nodes are left to the cluster's owner.
     async fn run(&mut self, site: &Site, kubernetes: &Kubernetes) -> Result<(), KubernetesError> {
         for request in kubernetes.serving_requests().await? {
-            let mut own = site.plan.nodes.iter().filter(|node| !node.adopted);
+            let mut own = site
+                .plan
+                .nodes
+                .iter()
+                .filter(|node| node.kind() != NodeKind::Adopted);
             let Some(node) = own.find(|node| request.node() == Some(node.name.as_str())) else {
                 continue;
             };

@@ -1,11 +1,10 @@
-//! The same set-up on every machine: start it, write its files, make them take effect.
+//! The steps that every node shares: starts it, writes its generated files, and makes them take effect.
 
 use std::time::Duration;
 
-use crate::config::Driver;
 use crate::infra::fault;
-use crate::infra::node::NodeFile;
-use crate::infra::provider::{Boot, NodeMedia};
+use crate::infra::node::{NodeFile, script_file};
+use crate::infra::provider::{Boot, Capabilities, NodeMedia};
 use crate::infra::site::Site;
 use crate::name::NodeName;
 use crate::plan::render;
@@ -16,28 +15,25 @@ use crate::reconcile::lookup::{known, no_such, planned, session};
 use crate::reconcile::{Outcome, ReconcileError, fingerprint};
 use crate::store::image::NodeImage;
 
-/// An emulated virtual machine answers after 26 s alone, about a minute where several boot at once on two cores, and after
-/// 115 s was the slowest seen, beside other work.
-const MACHINE: Duration = Duration::from_secs(240);
+/// Three times a container's boot time on a busy host. A virtual machine with KVM also boots within it.
+const HUNG_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// A container answers after 2 to 6 s.
-const CONTAINER: Duration = Duration::from_secs(90);
-
-/// Three times what a container takes to boot on a busy machine; a virtual machine whose processors are real boots within it as well.
-const SILENT: Duration = Duration::from_secs(20);
-
-/// How long a node may take until it answers. One that ran before may have been started a moment ago by somebody who did not wait; or it
-/// hangs.
-fn patience(started: bool, driver: Driver, accelerator: Option<Accelerator>) -> Duration {
-    match (started, driver) {
-        (false, Driver::Lxc) => SILENT,
-        (false, Driver::Qemu) if accelerator == Some(Accelerator::Kvm) => SILENT,
-        (true, Driver::Lxc) => CONTAINER,
-        (_, Driver::Qemu) => MACHINE,
+/// How long a node may take to answer on SSH. A node that this run has not `started` either hangs, or another process
+/// has just started it.
+fn ssh_timeout(
+    started: bool,
+    capabilities: Capabilities,
+    accelerator: Option<Accelerator>,
+) -> Duration {
+    let may_be_emulated = capabilities.own_kernel && accelerator != Some(Accelerator::Kvm);
+    match started || may_be_emulated {
+        true => capabilities.timeouts.boot,
+        false => HUNG_TIMEOUT,
     }
 }
 
-/// Makes the node's domain exist and run, and waits until it answers. A busy one that answers late was only waited for.
+/// Creates and starts the node if needed, and waits for SSH. Waiting for a slow node that was already running is no
+/// change.
 pub(in crate::reconcile) async fn start(
     site: &Site,
     image: &NodeImage,
@@ -55,11 +51,11 @@ pub(in crate::reconcile) async fn start(
     let started = site.provider.ensure_node(node, &media).await?;
     let healed = fault::reverted(site, name, was_off)?;
     let accelerator = site.provider.accelerator(name).await.ok().flatten();
-    let patience = patience(started, site.plan.driver, accelerator);
+    let timeout = ssh_timeout(started, Capabilities::of(&site.plan), accelerator);
     let session = session(site, name)?;
-    let Err(source) = session.wait_reachable(patience).await else {
+    let Err(source) = session.wait_reachable(timeout).await else {
         if started {
-            // It may have stood still for days, in a snapshot.
+            // The node may have been frozen in a snapshot for days.
             fault::set_clock(session, site.plan.driver).await?;
         }
         return Ok(match started || healed {
@@ -83,35 +79,28 @@ pub(in crate::reconcile) async fn start(
     })
 }
 
-/// Makes written files take effect; each part does nothing where nothing changed.
-const APPLY: &str = r"
-systemctl daemon-reload
-sysctl --quiet --system >/dev/null 2>&1 || true
-";
-
-/// The same of the network: networkd's, or on a machine that exists what regent adds to it.
-fn network(node: &NodePlan) -> &'static str {
-    match node.machine {
-        None => "networkctl reload\n",
-        Some(_) => {
-            "systemctl enable --quiet --no-reload pod-routes\nsystemctl restart pod-routes\n"
-        }
+/// The script that makes a node's written files take effect, and then records their fingerprint.
+fn apply_files(node: &NodePlan) -> String {
+    let network = match node.kind().is_on_server() {
+        true => "pod-routes",
+        false => "networkd",
+    };
+    let mut script = script_file!("../scripts/apply-node-files.sh").with([network]);
+    if node.role == NodeRole::ControlPlane {
+        script += &apply_backup_timer(node);
     }
+    script
+        + &script_file!("../scripts/record-node-fingerprint.sh").with([fingerprint::of_node(node)])
 }
 
-/// The backups' timer runs where it is planned, and nothing of it is left where it is not.
-fn backups(node: &NodePlan) -> String {
+/// The script that starts the backup timer if it is planned, and otherwise removes it.
+fn apply_backup_timer(node: &NodePlan) -> String {
     let [script, service, timer] = render::backup::FILES;
-    let planned = node.files.iter().any(|file| file.path == timer);
-    match planned {
-        true => {
-            format!("systemctl enable --quiet --no-reload {TIMER}\nsystemctl restart {TIMER}\n")
-        }
-        false => format!(
-            "[ ! -e {timer} ] || systemctl disable --quiet --now {TIMER}\n\
-             rm -f {script} {service} {timer}\n"
-        ),
-    }
+    let wanted = match node.files.iter().any(|file| file.path == timer) {
+        true => "enable",
+        false => "remove",
+    };
+    script_file!("../scripts/apply-backup-timer.sh").with([wanted, TIMER, script, service, timer])
 }
 
 /// Writes the node's planned files and makes them take effect.
@@ -131,40 +120,31 @@ pub(in crate::reconcile) async fn configure(
         })
         .collect();
     session.push(&files).await?;
-    let mut apply = format!("{APPLY}{}", network(node));
-    if node.role == NodeRole::ControlPlane {
-        apply.push_str(&backups(node));
-    }
-    apply.push_str(&mark(node));
-    session.script(apply).run().await?;
+    session.script(apply_files(node)).run().await?;
     Ok(())
-}
-
-/// Notes what the node was configured with. A note that is cut short is that of no plan.
-fn mark(node: &NodePlan) -> String {
-    let (mark, path) = (fingerprint::of_node(node), "/var/lib/regent/configured");
-    format!(
-        "[ -d /var/lib/regent ] || mkdir -p /var/lib/regent\necho {mark} >{path}\nsync {path}\n"
-    )
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::config::Driver;
+    use crate::plan::derive::tests::planned;
 
-    /// Who hangs is given up soon, unless it may be slow.
+    /// A hung node is given up early, unless it may just be slow.
     #[test]
-    fn only_an_emulated_machine_that_ran_before_is_waited_for_as_one_that_boots() {
-        let before = |driver, accelerator| patience(false, driver, accelerator);
-        assert_eq!(before(Driver::Lxc, None), SILENT);
-        assert_eq!(before(Driver::Qemu, Some(Accelerator::Kvm)), SILENT);
+    fn a_running_node_gets_the_boot_timeout_only_if_it_is_emulated() {
+        let timeout = |started, driver, accelerator| {
+            let mut plan = planned(|_| {});
+            plan.driver = driver;
+            ssh_timeout(started, Capabilities::of(&plan), accelerator)
+        };
+        let (kvm, emulated) = (Some(Accelerator::Kvm), Some(Accelerator::Emulated));
+        assert_eq!(timeout(false, Driver::Lxc, None), HUNG_TIMEOUT);
+        assert_eq!(timeout(false, Driver::Qemu, kvm), HUNG_TIMEOUT);
         assert_eq!(
-            before(Driver::Qemu, Some(Accelerator::Emulated)),
-            patience(true, Driver::Qemu, Some(Accelerator::Emulated))
+            timeout(false, Driver::Qemu, emulated),
+            timeout(true, Driver::Qemu, emulated)
         );
-        assert_eq!(
-            patience(true, Driver::Qemu, Some(Accelerator::Kvm)),
-            MACHINE
-        );
+        assert_eq!(timeout(true, Driver::Qemu, kvm), Duration::from_secs(240));
     }
 }

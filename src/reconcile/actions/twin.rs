@@ -1,4 +1,5 @@
-//! A cluster's data as its twin has it: without what is of somebody's servers, and without its key for Secrets.
+//! Adapts a cluster's restored data to its twin: removes what depends on the real servers, and replaces the encryption
+//! key for Secrets.
 
 use crate::clients::kubernetes::{Kubernetes, patiently};
 use crate::event::chain;
@@ -8,8 +9,9 @@ use crate::reconcile::actions::load_balancer::NOTICED;
 use crate::reconcile::operations::rotate::reencrypt;
 use crate::reconcile::{ReconcileError, defragment};
 
-/// Takes out of a backup's data what would keep a lab from being well: somebody's network for pods, which would take the place of the lab's; kube-proxy
-/// and kubeadm's configuration, which need programs and files of his servers; and the Nodes that have other names here. Labels and taints stay.
+/// Removes the restored objects that would keep a lab unhealthy: the cluster's CNI plugin, which would replace the
+/// lab's; kube-proxy and kubeadm's configuration, which need binaries and files of the real servers; and Nodes that
+/// have other names in the twin. Labels and taints are kept.
 pub(in crate::reconcile) async fn forget_servers(site: &Site) -> Result<(), ReconcileError> {
     let kubernetes = Kubernetes::connect(&site.kubeconfig()).await?;
     patiently(NOTICED, || kubernetes.forget_servers()).await?;
@@ -17,7 +19,7 @@ pub(in crate::reconcile) async fn forget_servers(site: &Site) -> Result<(), Reco
         let name = node.name.clone();
         let own = twin_name(&name).ok().and_then(|own| site.plan.node(&own));
         if let Some(own) = own {
-            // kubeadm taints a control-plane node again, too.
+            // kubeadm would also taint a control-plane node again.
             site.lab.will_bear(&own.name, node.into())?;
         }
         if own.is_none_or(|own| own.name.as_str() != name) {
@@ -27,10 +29,11 @@ pub(in crate::reconcile) async fn forget_servers(site: &Site) -> Result<(), Reco
     Ok(())
 }
 
-/// Parts a twin's Secrets from the cluster's: they may be `deleted`, and a key of its own takes the place of the cluster's. etcd forgets what they were.
+/// Separates a twin's Secrets from the cluster's. They are optionally `deleted`, the twin gets its own encryption key,
+/// and etcd's history of them is discarded.
 ///
 /// # Errors
-/// When the API, a control-plane node or a member of etcd does not answer.
+/// When the API, a control-plane node or an etcd member does not answer.
 pub async fn part_secrets(site: &Site, deleted: bool) -> Result<(), ReconcileError> {
     let (events, encrypted) = (&site.events, !site.plan.secrets().is_none());
     if deleted {
@@ -40,19 +43,21 @@ pub async fn part_secrets(site: &Site, deleted: bool) -> Result<(), ReconcileErr
     }
     if encrypted {
         events.note(
-            "the twin gets its own key for Secrets, for which API servers look once a minute",
+            "giving the twin its own encryption key for Secrets; API servers reload keys once a minute",
         );
         match reencrypt(site).await {
-            Ok(count) => events.note(format!("Secrets encrypted anew in the twin: {count}")),
-            // One that guards Secrets seldom has its image in a twin.
+            Ok(count) => events.note(format!("Secrets re-encrypted in the twin: {count}")),
+            // The image of an admission webhook for Secrets is seldom available in a twin.
             Err(error) if chain(&error).contains("webhook") => {
                 let why = chain(&error);
-                events.warn(format!("the twin keeps the cluster's key, too: {why}"));
+                events.warn(format!(
+                    "cannot re-encrypt the Secrets, so the twin also keeps the cluster's key: {why}"
+                ));
             }
             Err(error) => return Err(error),
         }
     } else if !deleted {
-        events.warn("the cluster does not encrypt its Secrets, and its twin has them as they are: `--without-secrets` deletes them");
+        events.warn("the cluster does not encrypt its Secrets, so the twin has them unencrypted; use `--without-secrets` to delete them");
         return Ok(());
     }
     defragment(site).await.map(drop)

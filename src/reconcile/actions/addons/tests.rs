@@ -3,7 +3,7 @@ use crate::config::Taint;
 use crate::plan::derive::tests::planned;
 use crate::reconcile::operations::upgrade::tests::of;
 
-/// As kubeadm 1.37 makes it.
+/// The Corefile of kubeadm 1.37.
 const COREFILE: &str = "\
 .:53 {
     errors
@@ -39,7 +39,7 @@ fn node(name: &str, range: Option<&str>) -> NodeStatus {
 }
 
 #[test]
-fn addons_follow_the_version_and_somebody_s_own_stay() {
+fn addons_follow_the_version_and_custom_images_stay() {
     let plan = of("1.36");
     let addons = |coredns: &str, proxy: &str| {
         let images = [(COREDNS, coredns), (PROXY, proxy)];
@@ -57,10 +57,10 @@ fn addons_follow_the_version_and_somebody_s_own_stay() {
     assert_ne!(found[COREDNS], dns);
 }
 
-/// A name outside was answered after 2 s, and an address outside with an error.
+/// Lookups of outside names and addresses must be answered at once, not after a 2 s timeout.
 #[test]
 fn case_dns_outside() {
-    let text = without_outside(COREFILE).unwrap();
+    let text = without_forwarding(COREFILE).unwrap();
     let changed: Vec<_> = text.lines().skip(6).take(6).collect();
     let expected = [
         "    kubernetes cluster.local in-addr.arpa ip6.arpa . {",
@@ -71,12 +71,12 @@ fn case_dns_outside() {
         "    cache 30 {",
     ];
     assert_eq!(changed, expected);
-    assert_eq!(without_outside(&text), None);
+    assert_eq!(without_forwarding(&text), None);
     let own = COREFILE.replace("/etc/resolv.conf", "198.18.0.1");
-    assert_eq!(without_outside(&own), None);
+    assert_eq!(without_forwarding(&own), None);
 }
 
-/// Both replicas were on the node that was cut: no answer for 31 s.
+/// Replicas must be on different nodes: with all of them on a failed node, DNS is down for 31 s.
 #[test]
 fn case_dns() {
     let taint = |value: &str| Taint {
@@ -88,7 +88,7 @@ fn case_dns() {
         spec.control_plane.taints = vec![taint("a")];
         spec.workers.taints = vec![taint("b")];
     });
-    let patch = deployment(&plan, 0);
+    let patch = per_node_patch(&plan, 0);
     assert_eq!(patch["spec"]["replicas"], 5);
     let tolerations = patch["spec"]["template"]["spec"]["tolerations"].as_array();
     let tolerations = tolerations.unwrap();
@@ -103,20 +103,20 @@ fn case_dns() {
 fn autoscaled_pods_wait_for_a_second_node_only_where_there_is_one() {
     let plan = planned(|_| {});
     for (open, nodes) in [(5, 2), (2, 2), (1, 1), (0, 1)] {
-        let pod = &autoscaled(&plan, open, 2)["spec"]["template"]["spec"];
+        let pod = &autoscaled_patch(&plan, open, 2)["spec"]["template"]["spec"];
         assert_eq!(pod["topologySpreadConstraints"][0]["minDomains"], nodes);
     }
 }
 
 #[test]
-fn an_autoscaler_s_number_stays_unless_it_is_none() {
-    let replicas = |wanted| autoscaled(&planned(|_| {}), 3, wanted)["spec"]["replicas"].as_i64();
+fn autoscaled_replicas_stay_unless_they_are_zero() {
+    let replicas =
+        |wanted| autoscaled_patch(&planned(|_| {}), 3, wanted)["spec"]["replicas"].as_i64();
     assert_eq!([0, 1, 7].map(replicas), [Some(1), None, None]);
 }
 
-/// They kept CoreDNS from ever being complete.
 #[test]
-fn nodes_that_somebody_has_closed_are_not_waited_for() {
+fn cordoned_and_tainted_nodes_do_not_block_the_rollout() {
     let plan = planned(|_| {});
     let tainted = |name: &str, taint: &str| NodeStatus {
         taints: vec![taint.to_owned()],
@@ -136,7 +136,7 @@ fn nodes_that_somebody_has_closed_are_not_waited_for() {
         closed(plan, &nodes).map(|node| node.name.clone()).collect()
     };
     assert_eq!(closed(&plan), ["w1", "w2"]);
-    let patch = deployment(&plan, 2);
+    let patch = per_node_patch(&plan, 2);
     let unavailable = &patch["spec"]["strategy"]["rollingUpdate"]["maxUnavailable"];
     assert_eq!(*unavailable, 3);
     assert!(patch["spec"]["template"]["spec"]["tolerations"].is_null());
@@ -149,7 +149,7 @@ fn nodes_that_somebody_has_closed_are_not_waited_for() {
     assert_eq!(closed(&tainted), ["w2"]);
 }
 
-/// kubeadm-config names a range of pods, and no node had one.
+/// If kubeadm-config has a pod subnet, every Node must have a pod CIDR.
 #[test]
 fn case_e2e() {
     let plan = planned(|_| {});

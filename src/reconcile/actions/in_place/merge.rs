@@ -1,7 +1,7 @@
-//! A static pod for another version of Kubernetes, with all that its owner has given it.
+//! A three-way merge that upgrades a static pod and keeps its owner's edits.
 //!
-//! kubeadm's own upgrade writes the file anew, and what was edited there is gone. Here kubeadm of each version writes the pod aside, and only what
-//! differs between these two is done to the owner's: a merge of three, as version control has it.
+//! kubeadm's own upgrade rewrites the manifest and drops manual edits. Here the old and the new kubeadm each render the
+//! pod, and only the differences between the two are applied to the node's manifest.
 
 use serde_json::{Map, Value};
 
@@ -9,20 +9,20 @@ use crate::store::image::PatchImage;
 
 const IMAGE: &str = "/spec/containers/0/image";
 
-/// One static pod, three times.
+/// The three versions of one static pod.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Versions<'a> {
-    /// As kubeadm of the version before writes it.
+    /// As the old kubeadm renders it.
     pub(super) before: &'a Value,
-    /// As the node has it.
+    /// As it is on the node.
     pub(super) own: &'a Value,
-    /// As kubeadm of the next version writes it, told the same.
+    /// As the new kubeadm renders it from the same configuration.
     pub(super) after: &'a Value,
 }
 
 impl Versions<'_> {
-    /// The pod that the node is to have. Where owner and kubeadm have changed the same, the owner's holds; but the image is the next one, from
-    /// whichever registry his was. Done to its own result it changes nothing.
+    /// The merged pod. In a conflict the owner's value wins, except that the image becomes the new kubeadm's, whichever
+    /// registry the old one came from. Merging the result again changes nothing.
     pub(super) fn merged(self) -> Value {
         let Self { before, own, after } = self;
         let mut pod = merge(Some(before), Some(own), Some(after)).unwrap_or_default();
@@ -34,14 +34,15 @@ impl Versions<'_> {
         pod
     }
 
-    /// Whether the owner has chosen a version of his own, which neither kubeadm has. The etcd to which regent patched a member is no such choice.
+    /// Whether the owner has pinned a version that neither kubeadm uses. An etcd release that regent patched in is not
+    /// a pin.
     pub(super) fn is_pinned(self) -> bool {
         let is_patched = PatchImage::all().any(|patch| patch.reference() == image(self.own));
         !is_patched && ![tag(self.before), tag(self.after)].contains(&tag(self.own))
     }
 }
 
-/// The image of a static pod's program.
+/// The image of a static pod's first container.
 pub(super) fn image(pod: &Value) -> &str {
     let image = pod.pointer(IMAGE).and_then(Value::as_str);
     image.unwrap_or_default()
@@ -51,7 +52,7 @@ fn tag(pod: &Value) -> Option<&str> {
     Some(image(pod).split('@').next()?.rsplit_once(':')?.1)
 }
 
-/// A static pod's program and its flags. What kubelet puts in as it starts them is left out.
+/// A static pod's command and arguments, without those in which kubelet expands variables.
 pub(super) fn command(pod: &Value) -> impl Iterator<Item = &str> {
     let lists = ["command", "args"].map(|key| pod["spec"]["containers"][0][key].as_array());
     let words = lists.into_iter().flatten().flatten();
@@ -59,7 +60,7 @@ pub(super) fn command(pod: &Value) -> impl Iterator<Item = &str> {
     words.filter(|word| !word.contains("$("))
 }
 
-/// What stands at one place afterwards; none is what does not stand there.
+/// Merges one value. None stands for an absent value.
 fn merge(before: Option<&Value>, own: Option<&Value>, after: Option<&Value>) -> Option<Value> {
     use Value::{Array, Object};
     match (before, own, after) {
@@ -85,7 +86,7 @@ fn merge(before: Option<&Value>, own: Option<&Value>, after: Option<&Value>) -> 
     }
 }
 
-/// The item of a list that is called as this one: flags are by what stands before `=`, and containers, volumes and ports by their `name`.
+/// Finds the list item that corresponds to `item`: flags match up to `=`, and containers, volumes and ports by `name`.
 fn named<'a>(list: &'a [Value], item: &Value) -> Option<&'a Value> {
     fn name(item: &Value) -> Option<&str> {
         match item {
@@ -93,9 +94,9 @@ fn named<'a>(list: &'a [Value], item: &Value) -> Option<&'a Value> {
             _ => item["name"].as_str(),
         }
     }
-    let is_namesake = |other: &&Value| name(item).is_some() && name(other) == name(item);
+    let has_same_name = |other: &&Value| name(item).is_some() && name(other) == name(item);
     let same = list.iter().find(|other| *other == item);
-    same.or_else(|| list.iter().find(is_namesake))
+    same.or_else(|| list.iter().find(has_same_name))
 }
 
 #[cfg(test)]
@@ -112,7 +113,7 @@ mod tests {
         } })
     }
 
-    /// Also a second time, as after a run that was killed.
+    /// Merges, and checks that a second merge, as after an interrupted run, changes nothing.
     fn merged(before: &Value, own: &Value, after: &Value) -> Value {
         let once = |own| Versions { before, own, after }.merged();
         let merged = once(own);
@@ -121,14 +122,14 @@ mod tests {
     }
 
     #[test]
-    fn flags_change_as_kubeadm_has_them_unless_their_owner_has_others() {
+    fn flags_follow_kubeadm_unless_the_owner_changed_them() {
         for (before, own, after, wanted) in [
             ("--a=1", "--a=1 --own=1", "--a=1", "--a=1 --own=1"),
             ("--a=1", "--a=1 --own=1", "--a=2", "--a=2 --own=1"),
             ("--a=1", "--a=1 --own=1", "--new=1", "--own=1 --new=1"),
             ("--a=1", "--a=9", "--a=2 --new=1", "--a=9 --new=1"),
             ("--a=1", "--a=1 --new=9", "--a=1 --new=1", "--a=1 --new=9"),
-            // What he has taken out stays out, and what he has twice stays twice.
+            // A removed flag stays removed, and a repeated one stays repeated.
             ("--a=1 --b=1", "--b=1", "--a=2 --b=2", "--b=2"),
             ("--a=1", "--a=9 --a=1", "--a=2", "--a=9 --a=2"),
             (
@@ -139,14 +140,14 @@ mod tests {
             ),
         ] {
             let [before, own] = [before, own].map(|flags| pod("etcd:1", flags));
-            let told = merged(&before, &own, &pod("etcd:2", after));
-            assert_eq!(told, pod("etcd:2", wanted), "{own}");
+            let result = merged(&before, &own, &pod("etcd:2", after));
+            assert_eq!(result, pod("etcd:2", wanted), "{own}");
         }
     }
 
     #[test]
-    fn volumes_and_containers_of_his_own_stay() {
-        let his = |mut pod: Value| {
+    fn custom_volumes_and_containers_stay() {
+        let customised = |mut pod: Value| {
             for (list, item) in [
                 ("volumes", json!({ "name": "audit", "emptyDir": {} })),
                 ("containers", json!({ "name": "beside", "image": "own:1" })),
@@ -159,12 +160,12 @@ mod tests {
         let (before, mut after) = (pod("etcd:1", "--a=1"), pod("etcd:2", "--a=1"));
         after["spec"]["volumes"][0]["hostPath"]["type"] = json!("Directory");
         after["spec"]["priority"] = json!(7);
-        let told = merged(&before, &his(before.clone()), &after);
-        assert_eq!(told, his(after));
+        let result = merged(&before, &customised(before.clone()), &after);
+        assert_eq!(result, customised(after));
     }
 
     #[test]
-    fn the_image_is_the_next_one_from_wherever_his_was() {
+    fn the_image_is_upgraded_from_any_registry() {
         let of = |image| pod(image, "--a=1");
         for (own, after, wanted, pinned) in [
             ("mirror:5000/etcd:1", "etcd:2", "etcd:2", false),

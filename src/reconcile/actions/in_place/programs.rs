@@ -1,7 +1,10 @@
-//! Kubernetes' programs on a node that somebody else has set up. They usually come from packages: dpkg, where there is one, is told to keep those beside regent's, so
-//! that none of its upgrades brings an older kubelet back. A node that leaves the cluster gets them again (`release` in `node.sh`).
+//! Upgrades Kubernetes' binaries on an adopted node.
+//!
+//! They usually come from packages. Where dpkg exists, the packaged files are diverted, so that no package upgrade
+//! brings an older kubelet back. A node that leaves the cluster gets them back (`release` in `node.sh`).
 
-use super::{give, needed, starts};
+use super::{give, needed_images, refuse_if_rejected};
+use crate::infra::node::{ScriptFile, script_file};
 use crate::infra::site::Site;
 use crate::plan::NodePlan;
 use crate::plan::render::kubeadm::upgrade_arguments;
@@ -11,54 +14,17 @@ use crate::reconcile::lookup::session;
 use crate::reconcile::operations::adopted::{self, LENT};
 use crate::store::image::NodeImage;
 
-/// kubeadm looks whether the node can have the next version, pulls what it lacks, and takes out those flags of its own that the next kubelet does not
-/// know.
-const CHECK: &str = r#"
-started=$(systemctl show --property ExecStart --value kubelet | sed -n "s/^{ path=\([^ ]*\) .*/\1/p")
-if ! [ "$started" -ef "$(command -v kubelet)" ]; then
-    echo "kubelet.service starts $started, and regent would replace the kubelet that root finds by that name: have both be the same"
-    exit 1
-fi
-LENT/kubeadm upgrade node ARGUMENTS
-"#;
+/// A path that cannot exist, at which a trial run of kubelet stops.
+const MISSING_KUBECONFIG: &str = "/dev/null/none";
 
-/// Starts the next kubelet as the unit would, with a kubeconfig that cannot be there. It reads that after it has checked its flags and its configuration,
-/// also against the machine's cgroups, and before it does anything (`run` in `cmd/kubelet/app/server.go`).
-const TRY: &str = r#"
-show() { systemctl show --property "$1" --value kubelet; }
-set -f -- "--property=Environment=$(show Environment)"
-for file in $(show EnvironmentFiles | cut -d ' ' -f 1); do set -- "$@" "--property=EnvironmentFile=-$file"; done
-words=$(show ExecStart | sed -n 's/.* argv\[\]=[^ ]*\(.*\) ; ignore_errors=.*/\1/p')
-systemd-run --quiet --wait --pipe --collect --property RuntimeMaxSec=30 "$@" LENT/kubelet $words --bootstrap-kubeconfig= --kubeconfig=NOWHERE
-"#;
+/// Copies the new binaries next to the installed ones. Takes their directory.
+pub(super) const STAGE: ScriptFile = script_file!("../../scripts/stage-new-binaries.sh");
 
-const NOWHERE: &str = "/dev/null/none";
+/// Moves the staged binaries into place.
+pub(super) const ACTIVATE: ScriptFile = script_file!("../../scripts/activate-new-binaries.sh");
 
-/// While the old ones still run: a disk may be full.
-pub(super) const STAGE: &str = r#"
-for program in kubeadm kubectl kubelet; do
-    path=$(command -v $program) || continue
-    if [ ! -e $path.before-regent ]; then
-        cp -a $path $path.new
-        mv $path.new $path.before-regent
-    fi
-    if command -v dpkg-divert >/dev/null; then
-        dpkg-divert --quiet --local --no-rename --divert $path.before-regent --add $path
-    fi
-    cp LENT/$program $path.new
-    sync $path.new $path.before-regent
-done
-"#;
-
-/// kubelet comes last: by its version the node is known to be done.
-pub(super) const REPLACE: &str = r#"
-for program in kubeadm kubectl kubelet; do
-    path=$(command -v $program) || continue
-    mv -f $path.new $path
-done
-"#;
-
-/// Brings a node the images that it lacks and the programs, and refuses what would not start there. Nothing that runs is changed.
+/// Copies the missing images and the new binaries to the node, and refuses settings that the new version rejects.
+/// Running components are not changed.
 pub(super) async fn prepare(
     site: &Site,
     image: &NodeImage,
@@ -66,7 +32,7 @@ pub(super) async fn prepare(
 ) -> Result<(), ReconcileError> {
     let name = &node.name;
     let own_proxy = adopted::takes_own_proxy(site).await?;
-    let archives = needed(&site.plan, image, node)?;
+    let archives = needed_images(&site.plan, image, node)?;
     for reference in archives.iter().flat_map(|archive| &archive.names) {
         if own_proxy || !reference.contains("/kube-proxy:") {
             images::give_image(site, name, reference).await?;
@@ -76,21 +42,31 @@ pub(super) async fn prepare(
         give(site, image, name, program, &format!("{LENT}/{program}")).await?;
     }
     let arguments = upgrade_arguments(&site.plan, node);
-    let check = CHECK.replace("ARGUMENTS", &arguments).replace("LENT", LENT);
+    let arguments = [LENT].into_iter().chain(arguments.split_whitespace());
+    let check = script_file!("../../scripts/check-adopted-node-upgrade.sh").with(arguments);
     kubeadm::outlive(site, name, "kubeadm upgrade node", &check).await?;
-    let tried = TRY.replace("LENT", LENT).replace("NOWHERE", NOWHERE);
-    let said = session(site, name)?.script(tried).output().await?;
-    let said = String::from_utf8_lossy(&said.stderr);
-    starts(site, node, "what its kubelet is told", ended_early(&said))
+    let kubelet = format!("{LENT}/kubelet");
+    let tried =
+        script_file!("../../scripts/try-new-kubelet.sh").with([&kubelet, MISSING_KUBECONFIG]);
+    let output = session(site, name)?.script(tried).output().await?;
+    let output = String::from_utf8_lossy(&output.stderr);
+    refuse_if_rejected(
+        site,
+        node,
+        "the node's kubelet settings",
+        startup_error(&output),
+    )
 }
 
-/// Why a kubelet that was tried has not come to its kubeconfig, in its own words. At a feature gate that it does not know it panics.
-fn ended_early(said: &str) -> Option<&str> {
+/// The error with which a trial kubelet exited before it reached its kubeconfig. It panics on an unknown feature gate.
+fn startup_error(output: &str) -> Option<&str> {
     let marks = [r#""command failed" err=""#, "panic: "];
-    let marked = marks.iter().find_map(|mark| said.split_once(mark));
-    let why = marked.map_or(said, |(_, why)| why).lines().next();
-    let why = why.unwrap_or("it says nothing").trim_end_matches('"');
-    (!why.contains(NOWHERE)).then_some(why)
+    let marked = marks.iter().find_map(|mark| output.split_once(mark));
+    let why = marked.map_or(output, |(_, why)| why).lines().next();
+    let why = why
+        .unwrap_or("kubelet printed no error")
+        .trim_end_matches('"');
+    (!why.contains(MISSING_KUBECONFIG)).then_some(why)
 }
 
 #[cfg(test)]
@@ -101,7 +77,7 @@ mod tests {
 
     use camino::Utf8Path;
 
-    use super::{REPLACE, STAGE, ended_early};
+    use super::{ACTIVATE, STAGE, startup_error};
     use crate::program;
 
     /// Runs the real scripts with a `PATH` that has coreutils and no dpkg, as on the RHEL family.
@@ -120,7 +96,7 @@ mod tests {
         for tool in ["cp", "mv", "sync"] {
             symlink(program::find(tool).unwrap(), bin.join(tool)).unwrap();
         }
-        let script = format!("{STAGE}{REPLACE}").replace("LENT", lent.as_str());
+        let script = STAGE.with([&lent]) + &ACTIVATE.plain();
         let mut shell = Command::new("/bin/sh");
         let output = shell
             .args(["-euc", &script])
@@ -136,21 +112,21 @@ mod tests {
     }
 
     #[test]
-    fn a_kubelet_is_well_that_misses_nothing_but_its_kubeconfig() {
-        let said = |why: &str| {
+    fn a_kubelet_that_only_misses_its_kubeconfig_would_start() {
+        let output = |why: &str| {
             format!(
                 "Flag --v is deprecated\nE1227 13:20:17 run.go:72] \"command failed\" err=\"{why}\"\n"
             )
         };
-        let well = said("failed to run Kubelet: stat /dev/null/none: not a directory");
-        assert_eq!(ended_early(&well), None);
+        let healthy = output("failed to run Kubelet: stat /dev/null/none: not a directory");
+        assert_eq!(startup_error(&healthy), None);
         let why = "failed to validate kubelet configuration, error: kubelet is configured to not run on a host using cgroup v1";
-        assert_eq!(ended_early(&said(why)), Some(why));
+        assert_eq!(startup_error(&output(why)), Some(why));
         let panicked = "panic: unrecognized feature gate: Ended\n\ngoroutine 1 [running]:\n";
         assert_eq!(
-            ended_early(panicked),
+            startup_error(panicked),
             Some("unrecognized feature gate: Ended")
         );
-        assert!(ended_early("").is_some());
+        assert!(startup_error("").is_some());
     }
 }

@@ -1,57 +1,45 @@
-//! The static pods of a cluster that somebody else has made, which have more than the file says: each is [merged](super::merge), and its next
-//! program is asked whether it takes the flags.
+//! Upgrades the static pods of an adopted cluster, which may have edits that `cluster.yaml` does not describe. Each pod
+//! is [merged](super::merge), and its flags are tried with the new binary.
 
 use serde_json::Value;
 
 use super::merge::{self, Versions};
-use super::{give, starts};
+use super::{etcd_topology, give, refuse_if_rejected};
 use crate::config::yaml;
-use crate::infra::node::NodeFile;
+use crate::infra::node::{NodeFile, script_file};
 use crate::infra::site::Site;
 use crate::plan::NodePlan;
 use crate::reconcile::ReconcileError;
-use crate::reconcile::actions::control_plane::{draw, restored_config};
+use crate::reconcile::actions::control_plane::{random_secrets, restored_config};
 use crate::reconcile::actions::kubeadm;
 use crate::reconcile::lookup::session;
 use crate::reconcile::observe::state::kubeadm::{STATIC_PODS, made_on};
 use crate::reconcile::operations::adopted::LENT;
 use crate::store::image::NodeImage;
 
-/// Has kubeadm write the static pods of its own version into the directory in which it lies, where kubelet does not look.
-const WRITE_ASIDE: &str = r#"
-for when in before after; do
-    cd LENT/$when
-    mkdir -p manifests
-    sed "s/^kubernetesVersion:.*/kubernetesVersion: $(./kubeadm version --output short)/" ../kubeadm.yaml >kubeadm.yaml
-    unshare --mount sh -ec "mount --bind manifests /etc/kubernetes/manifests; PHASES"
-done
-"#;
+/// Where a node keeps its original manifests, with their comments.
+const ORIGINALS: &str = "/var/lib/regent/manifests-before-upgrade";
 
-const CONTROL_PLANE: &str = "./kubeadm init phase control-plane all --config kubeadm.yaml";
-const ETCD: &str = "./kubeadm init phase etcd local --config kubeadm.yaml";
-
-/// Where a node keeps the files of its static pods as they were, with their comments.
-const KEPT: &str = "/var/lib/regent/manifests-before-upgrade";
-
-/// Makes a node's next static pods ready, and changes nothing that runs; the script that puts them in their place.
+/// Prepares a node's new manifests without changing anything that runs. Returns the script that installs them.
 pub(super) async fn prepare(
     site: &Site,
     image: &NodeImage,
     node: &NodePlan,
 ) -> Result<String, ReconcileError> {
-    write_aside(site, image, node).await?;
-    let (mut files, mut script) = (Vec::new(), String::new());
-    // etcd's comes last: by the others a node is known to have begun.
+    render_defaults(site, image, node).await?;
+    let (mut files, mut changed) = (Vec::new(), Vec::new());
+    // etcd comes last, because the other manifests show that an upgrade has started.
     for file in made_on(node, &STATIC_PODS).into_iter().rev() {
         let (_, before) = &read(site, node, &format!("{LENT}/before/{file}")).await?;
         let (_, after) = &read(site, node, &format!("{LENT}/after/{file}")).await?;
         let (text, own) = read(site, node, &format!("/etc/kubernetes/{file}")).await?;
         let own = &own;
         let versions = Versions { before, own, after };
-        // It may be a later one, whose data no earlier one reads.
+        // The pinned etcd may be newer, and an older one cannot read its data.
         if file.ends_with("/etcd.yaml") && versions.is_pinned() {
             let (name, own) = (&node.name, merge::image(own));
-            let stays = format!("{name}: etcd stays {own}, which somebody has chosen there");
+            let stays =
+                format!("{name}: etcd stays at {own}, because its manifest pins that image");
             site.events.warn(stays);
             continue;
         }
@@ -59,19 +47,17 @@ pub(super) async fn prepare(
         if merged == *own {
             continue;
         }
-        takes_flags(site, node, file, &merged).await?;
+        check_flags(site, node, file, &merged).await?;
         let name = file.trim_start_matches("manifests/");
         files.extend([
-            private(format!("{KEPT}/{name}"), text),
+            private(format!("{ORIGINALS}/{name}"), text),
             private(format!("{LENT}/{name}"), yaml::to_string(&merged)?),
         ]);
-        // kubelet passes over a name that begins with a dot.
-        let new = format!("/etc/kubernetes/manifests/.{name}");
-        script +=
-            &format!("cp {LENT}/{name} {new}\nsync {new}\nmv -f {new} /etc/kubernetes/{file}\n");
+        changed.push(name);
     }
     session(site, &node.name)?.push(&files).await?;
-    Ok(script)
+    let arguments = [LENT].into_iter().chain(changed);
+    Ok(script_file!("../../scripts/install-static-pods.sh").with(arguments))
 }
 
 fn private(path: String, text: String) -> NodeFile {
@@ -82,8 +68,9 @@ fn private(path: String, text: String) -> NodeFile {
     }
 }
 
-/// Both kubeadms are told the same, so it does not matter what that lacks.
-async fn write_aside(
+/// Lets the old and the new kubeadm render their static pods. Both get the same configuration, so its gaps do not
+/// matter.
+async fn render_defaults(
     site: &Site,
     image: &NodeImage,
     node: &NodePlan,
@@ -94,14 +81,11 @@ async fn write_aside(
         let path = format!("{LENT}/{when}/kubeadm");
         give(site, image, name, "kubeadm", &path).await?;
     }
-    let config = restored_config(site, name, &draw()?)?;
+    let config = restored_config(site, name, &random_secrets()?)?;
     let config = private(format!("{LENT}/kubeadm.yaml"), config);
     session(site, name)?.push(&[config]).await?;
-    let phases = match node.has_member() {
-        true => format!("{CONTROL_PLANE}; {ETCD}"),
-        false => CONTROL_PLANE.to_owned(),
-    };
-    let script = WRITE_ASIDE.replace("PHASES", &phases).replace("LENT", LENT);
+    let script = script_file!("../../scripts/render-default-static-pods.sh")
+        .with([LENT, etcd_topology(node)]);
     kubeadm::outlive(site, name, "kubeadm init phase", &script).await
 }
 
@@ -115,7 +99,7 @@ pub(in crate::reconcile) async fn static_pod_image(
     Ok((text, merge::image(&pod).to_owned()))
 }
 
-/// A static pod's file, and what it says.
+/// Reads a static pod's manifest, as text and parsed.
 async fn read(site: &Site, node: &NodePlan, path: &str) -> Result<(String, Value), ReconcileError> {
     let text = session(site, &node.name)?.read(path).await?;
     let text = String::from_utf8_lossy(&text).into_owned();
@@ -125,18 +109,22 @@ async fn read(site: &Site, node: &NodePlan, path: &str) -> Result<(String, Value
         documents.map_err(|not| no_pod(&format!("line {}: {}", not.line, not.message)))?;
     let pod = documents.into_iter().next().map(|document| document.value);
     let pod = pod.filter(|pod| !merge::image(pod).is_empty());
-    Ok((text, pod.ok_or_else(|| no_pod("it is no pod"))?))
+    Ok((
+        text,
+        pod.ok_or_else(|| no_pod("not a Pod with a container image"))?,
+    ))
 }
 
-/// How Kubernetes' programs and etcd say that they do not take a flag.
-const NOT_TAKEN: [&str; 3] = [
+/// The messages with which Kubernetes' components and etcd reject a flag.
+const REJECTION_MESSAGES: [&str; 3] = [
     "unknown flag",
     "flag provided but not defined",
     "unrecognized feature gate",
 ];
 
-/// Refuses a pod whose program would end at once. It is asked in a container that sees nothing of the node; who cannot be asked so takes all.
-async fn takes_flags(
+/// Refuses a pod whose binary rejects its flags. The binary runs in a container without access to the node. If it
+/// cannot run that way, the flags are accepted.
+async fn check_flags(
     site: &Site,
     node: &NodePlan,
     file: &str,
@@ -146,11 +134,13 @@ async fn takes_flags(
     let run = ["ctr", "--namespace", "k8s.io", "run", "--rm"].into_iter();
     let run = run.chain([merge::image(pod), &id]);
     let run = run.chain(merge::command(pod)).chain(["--version"]);
-    let said = session(site, &node.name)?.command(run).output().await?;
-    let said = String::from_utf8_lossy(&said.stderr);
-    let why = said.lines().find_map(|line| {
-        let at = NOT_TAKEN.iter().find_map(|words| line.find(words))?;
+    let output = session(site, &node.name)?.command(run).output().await?;
+    let output = String::from_utf8_lossy(&output.stderr);
+    let why = output.lines().find_map(|line| {
+        let at = REJECTION_MESSAGES
+            .iter()
+            .find_map(|words| line.find(words))?;
         Some(line[at..].trim_end_matches('"'))
     });
-    starts(site, node, &format!("/etc/kubernetes/{file}"), why)
+    refuse_if_rejected(site, node, &format!("/etc/kubernetes/{file}"), why)
 }

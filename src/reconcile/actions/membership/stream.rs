@@ -1,8 +1,9 @@
-//! The streams by which etcd's leader writes to a member that has fallen silent.
+//! Detects a blocked stream from etcd's leader to an unreachable member.
 //!
-//! Under load their buffers are full within seconds, and a write then waits for up to 5 s (`DefaultConnWriteTimeout` in etcd's `rafthttp`). That
-//! costs nobody anything, unless the member is removed meanwhile: the leader waits for that write to end (`streamWriter.stop`) before it applies
-//! anything else. Measured with etcd 3.7.0: no read and no write for 2.6 s.
+//! Under load the stream's buffer fills within seconds, and a write then blocks for up to 5 s
+//! (`DefaultConnWriteTimeout` in etcd's `rafthttp`). That is harmless unless the member is removed meanwhile: the
+//! leader then waits for the write (`streamWriter.stop`) before it applies anything else. With etcd 3.7.0 that stopped
+//! all reads and writes for 2.6 s.
 
 use std::time::Duration;
 
@@ -12,13 +13,14 @@ use crate::plan::NodePlan;
 use crate::reconcile::lookup::leaving;
 use crate::reconcile::observe::state::Etcd;
 
-/// How long a stream may be [jammed](is_jammed) before etcd closes it: the rest of its buffer, and then the write.
-pub(super) const JAMMED: Duration = Duration::from_secs(10);
+/// How long a stream can stay [jammed](is_jammed) before etcd closes it: the time to fill the buffer, plus the write
+/// timeout.
+pub(super) const JAM_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A node that is well answers within milliseconds.
-const LOOK: Duration = Duration::from_secs(2);
+/// A healthy node answers within milliseconds.
+const CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Whether the leader waits to write to a node's member, or is about to. Where it cannot be asked, it does not.
+/// Whether the leader's writes to a node's member block, or are about to. False if the leader's node cannot be checked.
 pub(super) async fn is_jammed(site: &Site, seen: &Etcd, to: &NodePlan) -> bool {
     if seen.member(to).is_none_or(|member| seen.answers(member)) {
         return false;
@@ -33,11 +35,11 @@ pub(super) async fn is_jammed(site: &Site, seen: &Etcd, to: &NodePlan) -> bool {
         "ss -Htnm state established sport = :{PEER_PORT} dst {}",
         to.address
     );
-    let sockets = leader.script(sockets).deadline(LOOK).run().await;
+    let sockets = leader.script(sockets).deadline(CHECK_TIMEOUT).run().await;
     sockets.is_ok_and(|sockets| sockets.lines().any(is_nearly_full))
 }
 
-/// By a line of `ss --memory`, where `w` is what is queued and `tb` the room for that, in bytes.
+/// Parses a line of `ss --memory`, in which `w` is the queued bytes and `tb` the buffer's size.
 fn is_nearly_full(socket: &str) -> bool {
     let bytes = |name: &str| {
         let mut fields = socket.split(',');

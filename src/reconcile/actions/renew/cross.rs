@@ -1,6 +1,8 @@
-//! Keeps the cross certificate of a rotated CA behind the API server's certificate, which kubeadm always writes without it.
+//! Keeps a rotated CA's cross certificate appended to the API server's certificate. kubeadm always writes that file
+//! without it.
 //!
-//! Clients that still trust only the previous CA need it to verify API servers. Each control-plane node keeps it in [`CROSS`].
+//! Clients that still trust only the previous CA need it to verify API servers. Each control-plane node keeps it in
+//! [`CROSS`].
 
 use futures::future::join_all;
 use jiff::Timestamp;

@@ -13,7 +13,7 @@ use crate::reconcile::actions::load_balancer::NOTICED;
 const KEYS: [&str; 2] = ["certificateValidityPeriod", "encryptionAlgorithm"];
 
 /// How long a repair waits for the settings. A working API server answers in milliseconds.
-const ANSWER: Duration = Duration::from_secs(5);
+const READ_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The lifetime and key type of new certificates.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -32,7 +32,7 @@ impl Settings {
             let api = Kubernetes::connect(&site.kubeconfig()).await?;
             api.cluster_configuration().await
         };
-        match tokio::time::timeout(ANSWER, read).await {
+        match tokio::time::timeout(READ_TIMEOUT, read).await {
             Ok(Ok(configuration)) => Self::of(&configuration),
             Ok(Err(_)) | Err(_) => {
                 site.events.note(
@@ -81,13 +81,14 @@ mod tests {
 
     use super::*;
     use crate::plan::derive::tests::planned;
-    use crate::reconcile::actions::control_plane::draw;
+    use crate::reconcile::actions::control_plane::random_secrets;
 
     #[test]
     fn only_the_certificate_settings_change() {
         let plan = planned(|_| {});
         let node = plan.control_plane().next().unwrap();
-        let file = crate::plan::render::kubeadm::init(&plan, node, &draw().unwrap()).unwrap();
+        let file =
+            crate::plan::render::kubeadm::init(&plan, node, &random_secrets().unwrap()).unwrap();
         let values = |text: &str| {
             let documents = yaml::documents(text).unwrap().into_iter();
             Vec::from_iter(documents.map(|document| document.value))

@@ -1,0 +1,33 @@
+#!/bin/sh
+# Starts or reloads haproxy and keepalived if their files have changed, and waits until the endpoint accepts connections.
+# A reload keeps existing connections.
+# Usage: reload-load-balancer.sh OWN-ADDRESS ENDPOINT-ADDRESS CA-FILE INTERFACE-FILE
+# Needs services-are-current.sh.
+set -eu
+own=$1 endpoint=$2 ca_file=$3 interface_file=$4
+
+# Usage: ensure SERVICE FILE...
+ensure() {
+	runs "$1" && return
+	systemctl enable --quiet --no-reload "$1"
+	systemctl reload-or-restart "$1"
+	service=$1
+	shift
+	sha256sum "$@" >"/var/lib/regent/$service.sums"
+}
+
+haproxy -c -q -f /etc/haproxy/haproxy.cfg
+# A killed "regent up" may have left test listeners on the port.
+systemctl stop 'regent-listen-*.service' 2>/dev/null || true
+# shellcheck disable=SC2046 # The second word is the interface.
+set -- $(ip -o -4 address show to "$own")
+echo "interface ${2-}" >"$interface_file"
+mkdir -p /var/lib/regent
+ensure haproxy /etc/haproxy/haproxy.cfg "$ca_file"
+ensure keepalived /etc/keepalived/keepalived.conf "$interface_file"
+tries=0
+until socat -u OPEN:/dev/null "TCP:$endpoint:6443,connect-timeout=1" 2>/dev/null; do
+	tries=$((tries + 1))
+	[ $tries -lt 30 ] || { echo "no load balancer has taken the address $endpoint" >&2; exit 1; }
+	sleep 0.1
+done

@@ -1,0 +1,29 @@
+#!/bin/sh
+# Removes what kubeadm left on the node: files, containers and etcd's data.
+# Usage: reset-kubeadm-node.sh all|keep-ca
+#
+# With keep-ca the cluster's CA stays, and a node with etcd data is refused. The caller defines two functions:
+# archive_data_without_wal (archive-etcd-data-without-wal.sh) and clear_interrupted_restore (keep-data-before-restore.sh).
+set -eu
+mode=$1
+
+# shellcheck disable=SC2174 # Only the directory itself must be private.
+mkdir -p -m 700 /var/log/regent
+set +e
+if [ "$mode" = keep-ca ]; then
+	if ls /var/lib/etcd/member/wal/*.wal >/dev/null 2>&1; then echo 'cannot reset the node: it has etcd data' >&2; exit 1; fi
+	rm -rf /run/regent/authority && mkdir -p /run/regent/authority
+	cd /etc/kubernetes/pki 2>/dev/null && [ -s ca.crt ] && [ -s ca.key ] && cp -p ca.crt ca.key /run/regent/authority
+fi
+cd /
+# regent has removed the member already. kubeadm would not check the quorum, and would skip an unreachable member.
+kubeadm reset --force --skip-phases=remove-etcd-member >/var/log/regent/kubeadm-reset.log 2>&1
+archive_data_without_wal
+rm -rf /etc/kubernetes/pki /etc/kubernetes/*.conf /etc/kubernetes/manifests/* /etc/cni/net.d/.kubernetes* /var/lib/etcd/member
+clear_interrupted_restore
+if [ "$mode" = keep-ca ]; then
+	mkdir -p /etc/kubernetes/pki
+	find /run/regent/authority -type f -exec mv {} /etc/kubernetes/pki \;
+fi
+systemctl stop kubelet
+exit 0

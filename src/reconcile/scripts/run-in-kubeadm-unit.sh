@@ -1,0 +1,18 @@
+#!/bin/sh
+# Runs shell text as the transient unit regent-kubeadm and waits for it. The unit continues if this script is killed.
+# Usage: run-in-kubeadm-unit.sh TEXT
+#
+# The text goes through a file that only root can read. On the unit's command line, systemd would expand its dollar
+# signs and the process list would show it. The unit deletes the file as soon as its shell has opened it.
+set -eu
+[ -d /run/regent ] || mkdir -m 700 /run/regent
+file=$(mktemp /run/regent/unit.XXXXXX)
+printf 'rm -f %s\n%s\n' "$file" "$1" >"$file"
+
+systemctl reset-failed regent-kubeadm 2>/dev/null || true
+systemd-run --quiet --wait --collect --unit=regent-kubeadm -p Environment=HOME=/root sh "$file" || {
+	status=$?
+	# The unit may never have started.
+	rm -f "$file"
+	exit $status
+}

@@ -1,0 +1,26 @@
+#!/bin/sh
+# The body of the regent-kubeadm unit: runs the caller's function "steps" with its output in the log, and then deletes
+# kubeadm's configuration, which contains secrets. Exits with the status of "steps". Runs without "set -e".
+#
+# Usage: run-kubeadm-steps.sh KUBEADM-CONFIG sync|nosync OWN-API-SERVER POLL-SECONDS
+# OWN-API-SERVER is HOST:PORT, or empty if kubelet does not have to start one.
+config=$1 flush=$2 own_api=$3 pause=$4
+
+# Restart kubelet once the local API server is ready. kubelet uses only that server and has to start it first. By then
+# its requests for a certificate, for registration and for its CSINode have failed and back off (measured: 9 s, 6 s and
+# 14 s, in sequence). A restarted kubelet completes all three in 2 s. This job ends with the unit.
+if [ -n "$own_api" ]; then
+	(
+		until [ -e /etc/kubernetes/manifests/kube-apiserver.yaml ] &&
+			curl -skf -o /dev/null --max-time 1 "https://$own_api/readyz"; do
+			sleep "$pause"
+		done
+		systemctl restart kubelet
+	) >/dev/null 2>&1 &
+fi
+
+status=0
+steps >/var/log/regent/kubeadm.log 2>&1 || status=$?
+rm -f "$config"
+[ "$flush" != sync ] || sync
+exit $status

@@ -1,0 +1,11 @@
+#!/bin/sh
+# Opens TCP connections in parallel, and prints "NODE PORT" for each one that fails.
+# Usage: try-connections.sh TIMEOUT-SECONDS [NODE ADDRESS PORT]...
+set -eu
+seconds=$1
+shift
+while [ $# -gt 0 ]; do
+	(socat -u OPEN:/dev/null "TCP:$2:$3,connect-timeout=$seconds" 2>/dev/null || echo "$1 $3") &
+	shift 3
+done
+wait

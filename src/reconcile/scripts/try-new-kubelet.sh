@@ -1,0 +1,16 @@
+#!/bin/sh
+# Starts a new kubelet with the flags and environment of kubelet.service, but with a kubeconfig that cannot exist.
+# Usage: try-new-kubelet.sh KUBELET MISSING-KUBECONFIG
+#
+# kubelet reads its kubeconfig after it has validated its flags, its configuration and the host's cgroups, and before it
+# changes anything ("run" in cmd/kubelet/app/server.go).
+set -eu
+kubelet=$1 kubeconfig=$2
+
+show() { systemctl show --property "$1" --value kubelet; }
+
+set -f -- "--property=Environment=$(show Environment)"
+for file in $(show EnvironmentFiles | cut -d ' ' -f 1); do set -- "$@" "--property=EnvironmentFile=-$file"; done
+words=$(show ExecStart | sed -n 's/.* argv\[\]=[^ ]*\(.*\) ; ignore_errors=.*/\1/p')
+# shellcheck disable=SC2086 # The unit's arguments, one per word.
+systemd-run --quiet --wait --pipe --collect --property RuntimeMaxSec=30 "$@" "$kubelet" $words --bootstrap-kubeconfig= --kubeconfig="$kubeconfig"

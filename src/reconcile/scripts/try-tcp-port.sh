@@ -1,0 +1,13 @@
+#!/bin/sh
+# Fragment: prints "closed" unless $place, written as address/port, accepts a connection within ten tries.
+# The first command fails on a node that lacks timeout or bash.
+# shellcheck disable=SC2154 # The caller sets $place.
+{
+	timeout 10 bash -c :
+	turns=10
+	until timeout 1 bash -c ": </dev/tcp/$place" 2>/dev/null; do
+		turns=$((turns - 1))
+		if [ $turns -eq 0 ]; then echo closed; break; fi
+		sleep 1
+	done
+}
