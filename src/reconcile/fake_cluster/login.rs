@@ -1,5 +1,5 @@
-//! The shell of a node that carries out its commands. It forks for each: a program that enters the node's namespaces and a shell of its own cost
-//! more than most commands do.
+//! The long-running shell that executes an in-memory node's commands. It forks for each one, because entering the
+//! node's namespaces and starting a new shell would cost more than most commands do.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -14,17 +14,17 @@ use tokio::sync::{Mutex, watch};
 
 use crate::infra::node::Output;
 
-/// See the module. It ends when it is dropped, and what it has begun goes on.
+/// A node's shell. It exits when this is dropped, and commands that it has started keep running.
 pub(super) struct Login {
     numbers: Mutex<ChildStdin>,
-    /// Commands that have ended, with their statuses.
+    /// The exit statuses of finished commands, by command number.
     ended: watch::Receiver<BTreeMap<usize, u32>>,
     /// The node's `/tmp`.
     files: Utf8PathBuf,
 }
 
 impl Login {
-    /// Begins it with what runs `programs/login` in the node.
+    /// Spawns `shell`, which must run `programs/login` in the node.
     pub(super) fn new(mut shell: Command, files: Utf8PathBuf) -> Self {
         let shell = shell.stdin(Stdio::piped()).stdout(Stdio::piped());
         let mut shell = shell.stderr(Stdio::null()).spawn().unwrap();
@@ -47,7 +47,7 @@ impl Login {
         }
     }
 
-    /// Carries out a command line to its end.
+    /// Runs a command line and waits for it.
     pub(super) async fn run(&self, line: &str, input: Vec<u8>) -> Output {
         static COMMANDS: AtomicUsize = AtomicUsize::new(0);
         let number = COMMANDS.fetch_add(1, Ordering::Relaxed);
@@ -55,7 +55,7 @@ impl Login {
         let [read, said, errors] = ["in", "out", "err"].map(|kind| file.with_extension(kind));
         let (script, input) = match (line, line.strip_prefix("sh -eu -c ")) {
             ("sh -eu", _) => (input, Vec::new()),
-            // It tells itself from others by the number of its process.
+            // This gets a process of its own, because such a script may rely on its process ID.
             (_, Some(words)) => (format!("exec sh -eu /opt/given {words}").into(), input),
             _ => (format!("exec {line}").into(), input),
         };

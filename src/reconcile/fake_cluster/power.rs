@@ -1,4 +1,4 @@
-//! A node in memory starts, and loses its power; where its programs run.
+//! Starts in-memory nodes and cuts their power, and sets up the namespaces in which their commands run.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -25,10 +25,10 @@ use crate::name::NodeName;
 use crate::plan::{NodePlan, Plan};
 use crate::program;
 
-/// Nobody needs a right for it.
+/// An unprivileged port for the nodes' SSH servers.
 pub(super) const SSH: u16 = 2222;
 
-/// What stands for a node's programs, and what its shells begin with.
+/// The stand-ins for a node's binaries, and the files that its shells load.
 const PROGRAMS: [(&str, &str); 15] = [
     ("curl", include_str!("programs/curl")),
     ("df", include_str!("programs/df")),
@@ -47,7 +47,7 @@ const PROGRAMS: [(&str, &str); 15] = [
     ("systemd-run", include_str!("programs/systemd-run")),
 ];
 
-/// The functions in `programs/often` that stand for programs.
+/// The functions in `programs/often` that are also installed as executables.
 const OFTEN: [&str; 9] = [
     "ctr",
     "haproxy",
@@ -60,10 +60,10 @@ const OFTEN: [&str; 9] = [
     "systemctl",
 ];
 
-/// The directories that are the same on every node.
+/// The directories that all nodes share.
 const COMMON: [&str; 5] = ["cluster", "dev", "opt", "proc", "usr"];
 
-/// What happens when a node starts or loses its power.
+/// The callback that starts a node or cuts its power.
 pub(super) fn power(
     paths: &LabPaths,
     anchor: u32,
@@ -106,11 +106,11 @@ pub(super) fn power(
     }
 }
 
-/// Carries out commands in the anchor's namespaces, with a node's disk for their root.
+/// Runs commands in the anchor's namespaces, with a node's disk as their root.
 fn shell(anchor: u32, disk: &Utf8Path, node: &NodePlan) -> Shell {
-    // The disk as the anchor's namespace has it, with all mounts.
+    // The disk as seen in the anchor's namespace, with all mounts.
     let root = format!("--root=/proc/{anchor}/root{disk}");
-    // By its path, or this whole process is forked for it: the standard library looks for a name in the new `PATH` itself.
+    // Without an absolute path, the standard library would fork this whole process to search the new `PATH`.
     let mut login = tokio::process::Command::new(program::find("nsenter").unwrap());
     login
         .args(["--target", &anchor.to_string(), "--user", "--mount"])
@@ -123,7 +123,7 @@ fn shell(anchor: u32, disk: &Utf8Path, node: &NodePlan) -> Shell {
         .env("ADDRESS", node.address.to_string());
     let login = Arc::new(Login::new(login, disk.join("tmp")));
     Arc::new(move |line: &str| {
-        // Whoever is late here is ended by the test.
+        // Drops the `timeout` wrapper: the test ends a command that takes too long.
         let bounded = line.strip_prefix(&format!("exec {CLEAN_ENV} timeout -k 5 "));
         let bounded = bounded.and_then(|line| line.split_once(' '));
         let line = bounded.map_or(line, |(_, line)| line).to_owned();
@@ -134,7 +134,7 @@ fn shell(anchor: u32, disk: &Utf8Path, node: &NodePlan) -> Shell {
     })
 }
 
-/// Has a node's disk be gone, and the kubelet that it was given, where its own namespace has that.
+/// Wipes a node's disk, and removes the upgraded kubelet from its overlay.
 fn remove(truth: &Truth, anchor: u32, disk: &Utf8Path) {
     wipe(disk);
     if truth.plan.upgrade == UpgradeStrategy::InPlace {
@@ -142,7 +142,7 @@ fn remove(truth: &Truth, anchor: u32, disk: &Utf8Path) {
     }
 }
 
-/// Has a disk have what a new one has.
+/// Resets a disk to the state of a new one.
 pub(super) fn wipe(disk: &Utf8Path) {
     for directory in ["etc", "var"] {
         fs::remove_dir_all(disk.join(directory)).unwrap();
@@ -150,7 +150,7 @@ pub(super) fn wipe(disk: &Utf8Path) {
     }
 }
 
-/// Listens for SSH. The server of before the power cut ends on another thread, soon.
+/// Binds the SSH port. Retries while the server from before the power cut shuts down on another thread.
 fn listen(address: Ipv4Addr) -> std::net::TcpListener {
     let mut tries = 500;
     loop {
@@ -163,9 +163,9 @@ fn listen(address: Ipv4Addr) -> std::net::TcpListener {
     }
 }
 
-/// Starts what starts with a node; returns whether it has been in the cluster.
+/// Starts the services that start at boot. Returns whether the node has been part of the cluster.
 fn boot(disk: &Utf8Path, node: &NodeName) -> bool {
-    // Without it every program looks for its libraries in some dozen places.
+    // Without this cache, every binary searches dozens of paths for its libraries.
     let _ = fs::copy("/etc/ld.so.cache", disk.join("etc/ld.so.cache"));
     let units = disk.join("run/units");
     fs::create_dir_all(&units).unwrap();
@@ -190,7 +190,7 @@ fn boot(disk: &Utf8Path, node: &NodeName) -> bool {
     kubelet || balancer || member
 }
 
-/// Makes a node's directory; returns what mounts there what it does not have of its own.
+/// Creates a node's directory. Returns the script that mounts the shared directories in it.
 fn made(disk: &Utf8Path, common: &Utf8Path, upgrade: UpgradeStrategy) -> String {
     let make = |directory: String| fs::create_dir_all(directory).unwrap();
     for directory in ["common", "etc", "var", "run", "tmp"] {
@@ -205,7 +205,7 @@ fn made(disk: &Utf8Path, common: &Utf8Path, upgrade: UpgradeStrategy) -> String 
     }
     let mut script = format!("mount --rbind {common} {disk}/common\n");
     if own {
-        // Its programs are changed where they are, and this machine's are not.
+        // An overlay lets an upgrade replace the node's binaries without touching the host's.
         let (changed, work) = (format!("{disk}-usr/changed"), format!("{disk}-usr/work"));
         script.push_str(&format!(
             "mount -t overlay -o lowerdir=/usr,upperdir={changed},workdir={work} overlay {disk}/usr\n"
@@ -217,7 +217,7 @@ fn made(disk: &Utf8Path, common: &Utf8Path, upgrade: UpgradeStrategy) -> String 
     script
 }
 
-/// Namespaces in which a node's directory has what every root has.
+/// The process that holds the namespaces in which each node's directory is a complete root file system.
 pub(super) struct Anchor(pub(super) Child);
 
 impl Anchor {
@@ -234,7 +234,7 @@ impl Anchor {
             .map(|(name, text)| (programs.join(name), text))
             .collect();
         program::make(&all);
-        // What all have alike is put together once: each mount is a program.
+        // The shared directories are assembled once, because each mount starts a process.
         let common = root.join("common");
         for directory in COMMON {
             fs::create_dir_all(common.join(directory)).unwrap();
