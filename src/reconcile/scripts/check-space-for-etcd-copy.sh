@@ -7,6 +7,6 @@ needed=$(du -sk /var/lib/etcd/. | cut -f 1)
 free=$(df -k --output=avail /var/lib/regent | tail -n 1)
 # shellcheck disable=SC2086 # Word splitting strips the padding of df.
 if [ $((needed + 1048576)) -gt $free ]; then
-	echo "there is no room in /var/lib/regent for a copy of etcd's data: it needs $((needed / 1024)) MiB plus 1024 MiB in reserve, and $((free / 1024)) MiB are free" >&2
+	echo "there is no room for a copy of etcd's data in /var/lib/regent: it needs $((needed / 1024)) MiB plus 1024 MiB in reserve, and $((free / 1024)) MiB are free" >&2
 	exit 1
 fi

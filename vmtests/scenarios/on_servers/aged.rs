@@ -73,7 +73,10 @@ fn nobody_is_led_astray(servers: &Servers) -> Result {
     servers.on(1, &format!("iptables --insert {rule}"))?;
     excepts(&addresses[0])?;
     let refused = refuses(servers.command(&["up"])?, FAILED)?;
-    let named = ["does not get through", "its kube-proxy would ask a proxy"];
+    let named = [
+        "cannot connect to the control plane endpoint",
+        "its kube-proxy would send requests for the control plane endpoint to a proxy",
+    ];
     let is_told = named.iter().all(|words| refused.contains(words));
     expect(is_told && !refused.contains("user:secret"), refused)?;
     let proxy = servers.on(0, &format!("{kubectl} get configmap kube-proxy -o yaml"))?;
@@ -94,7 +97,10 @@ fn the_first_is_needed(servers: &Servers) -> Result {
     servers.deploys(&APP.replace("{containers: [{", &told))?;
     servers.edit(&format!("  adopted:\n    server1: \"{first}\"\n"), "")?;
     let refused = refuses(servers.command(&["up"])?, FAILED)?;
-    expect(refused.contains("pause on m1 knows no other"), refused)
+    expect(
+        refused.contains("pause on m1 uses only this node's API server"),
+        refused,
+    )
 }
 
 /// The first server, the only adopted node, has the address of the load balancer as if by kube-vip, and tells no neighbour. It does not leave, ready
@@ -113,7 +119,7 @@ pub(super) fn the_last_holder_stays(servers: &Servers, endpoint: &str) -> Result
     for state in ["true", NOT_READY] {
         servers.on(0, state)?;
         let refused = refuses(servers.command(&["up"])?, FAILED)?;
-        expect(refused.contains("as by kube-vip"), refused)?;
+        expect(refused.contains("probably through kube-vip"), refused)?;
     }
     servers.on(0, &format!("ip address delete {endpoint}/32 dev lo"))?;
     fs::write(servers.cluster_file()?, file)?;

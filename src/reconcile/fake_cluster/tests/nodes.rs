@@ -335,7 +335,7 @@ fn a_drain_that_is_forbidden_is_taken_back() {
         let w2 = "w2".parse().unwrap();
         let late = evicted(&site, &kubernetes, &w2, Some(Duration::ZERO)).await;
         let late = late.unwrap_err().to_string();
-        let why = "s: default/app-w2 may not leave: Cannot evict pod as it would violate the pod's disruption budget";
+        let why = "s: default/app-w2 cannot be evicted: Cannot evict pod as it would violate the pod's disruption budget";
         assert!(
             late.starts_with("w2 is not drained after ") && late.ends_with(why),
             "{late}"

@@ -150,7 +150,7 @@ fn who_is_left_goes_on_though_it_has_booted() {
         fs::write(&database, "").unwrap();
         let aside = bench.act(Action::SetAside("m2".parse().unwrap())).await;
         let told = aside.unwrap_err().to_string();
-        assert!(told.contains("nobody else has data"), "{told}");
+        assert!(told.contains("no other node has data"), "{told}");
         fs::write(&database, whole).unwrap();
         revive().await.unwrap();
         fs::remove_file(lost).unwrap();
