@@ -38,7 +38,7 @@ pub async fn report(site: &Site, record: &Record, differs: Option<String>) -> Re
     if let Some(refused) = refused {
         // Without a client the recipe takes it that there is no kubeconfig, and there is one.
         for check in &mut status.checks {
-            if check.name == "API" && check.missing.is_some() {
+            if check.is(crate::reconcile::CheckKind::Api) && check.missing.is_some() {
                 check.missing = Some(refused.clone());
             }
         }

@@ -1,4 +1,4 @@
-//! Why the recipe stopped.
+//! The errors of reconciliation.
 
 use std::io;
 use std::net::SocketAddrV4;
@@ -16,112 +16,113 @@ use crate::infra::provider::ProviderError;
 use crate::name::NodeName;
 use crate::plan::Change;
 use crate::reconcile::actions::connectivity::Link;
+use crate::reconcile::observe::health;
 use crate::reconcile::planner::Refusal;
 use crate::store::image::{ImageError, LockError};
 
-/// Why the recipe stopped. What was done until then stays; `up` again goes on from there.
+/// Why reconciliation stopped. Finished steps stay in place, and the next `up` resumes from there.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ReconcileError {
-    /// Something on a node failed.
+    /// A command or connection to a node failed.
     #[error(transparent)]
     Node(#[from] NodeError),
-    /// etcd did not answer as hoped.
+    /// A request to etcd failed.
     #[error(transparent)]
     Etcd(#[from] EtcdError),
-    /// What regent will not do by itself.
+    /// regent refuses to continue automatically.
     #[error("{}", lines(.0))]
     Refused(Vec<Refusal>),
     /// The operation would delete user data or pods that nothing recreates. Other reasons to refuse it are listed too.
     #[error("{}", lines(.0))]
     DataAtRisk(Vec<Refusal>),
-    /// Several things failed, each on its own.
+    /// Several independent failures.
     #[error("{}", lines(&.0.iter().map(|error| chain(error)).collect::<Vec<_>>()))]
     Several(Vec<Self>),
-    /// A node that runs does not answer.
-    #[error("{node} runs and does not answer{}", .console.as_ref().map(|said| format!("; its console said last:\n{said}")).unwrap_or_default())]
+    /// A running node does not answer.
+    #[error("{node} is running but does not answer{}", .console.as_ref().map(|output| format!("; last console output:\n{output}")).unwrap_or_default())]
     Silent {
         /// The node.
         node: NodeName,
-        /// The end of its console, where it has one.
+        /// The last console output, if the node has a console.
         console: Option<String>,
-        /// What the last try to reach it met.
+        /// The error of the last connection attempt.
         source: Box<NodeError>,
     },
-    /// A kubelet was started and its Node does not appear.
-    #[error("{node}: its kubelet was restarted, and after {}s the API does not know the Node: {last}", .after.as_secs())]
+    /// A kubelet was restarted, but did not register its Node.
+    #[error("{node}: the kubelet was restarted, but has not registered its Node after {}s: {last}", .after.as_secs())]
     Unregistered {
         /// The node.
         node: NodeName,
         /// How long regent waited.
         after: Duration,
-        /// What the last look saw.
+        /// The last observed state.
         last: String,
     },
-    /// An archive of images cannot be read any more.
+    /// An image archive cannot be read.
     #[error("cannot read {path}")]
     Archive {
-        /// Which.
+        /// The archive.
         path: Utf8PathBuf,
-        /// Why.
+        /// The cause.
         #[source]
         source: io::Error,
     },
-    /// Something with a domain or the network failed.
+    /// The provider failed to manage a node or the network.
     #[error(transparent)]
     Provider(#[from] ProviderError),
-    /// A node was started and did not come up.
-    #[error("{node} does not come up; its console said last:\n{console}")]
+    /// A node was started but did not boot.
+    #[error("{node} did not boot; last console output:\n{console}")]
     Boot {
         /// The node.
         node: NodeName,
-        /// The end of its console.
+        /// The last console output.
         console: String,
-        /// What the last try to reach it met.
+        /// The error of the last connection attempt.
         source: Box<NodeError>,
     },
     /// The lab's record could not be read or written.
     #[error(transparent)]
     Lab(Box<LabError>),
-    /// The lock file in force cannot be read.
+    /// The lock file cannot be read.
     #[error(transparent)]
     LockFile(#[from] LockError),
-    /// What nodes of a version are made of is not known.
+    /// The node image of a version cannot be determined or built.
     #[error(transparent)]
     Image(Box<ImageError>),
-    /// The API did not answer as hoped.
+    /// A request to the Kubernetes API failed.
     #[error(transparent)]
     Kubernetes(#[from] KubernetesError),
     /// A kubeadm run failed.
     #[error("{node}: {what} failed\n{log}")]
     Kubeadm {
-        /// Where.
+        /// The node.
         node: NodeName,
-        /// `kubeadm init`, `kubeadm join`…
+        /// The command, such as `kubeadm init` or `kubeadm join`.
         what: &'static str,
-        /// The end of its log; kubeadm prints no secret there unless asked to.
+        /// The end of its log. kubeadm prints no secret there unless asked to.
         log: String,
     },
-    /// What would have been done to a node might lose data, as things are now.
-    #[error("nothing was done to {node}: {why}")]
+    /// An action was skipped, because it could lose data in the current state.
+    #[error("{node} was left unchanged: {why}")]
     Kept {
-        /// Which.
+        /// The node.
         node: NodeName,
-        /// What speaks against it.
+        /// Why the action is unsafe.
         why: String,
     },
-    /// A member of etcd's has not come back in time.
+    /// An etcd member did not catch up in time.
     #[error("{node}'s etcd member has not caught up after {} s: {last}", after.as_secs())]
     Behind {
-        /// Its node.
+        /// The member's node.
         node: NodeName,
-        /// How long it was waited for.
+        /// How long regent waited.
         after: Duration,
-        /// What was last seen of it.
+        /// The member's last observed state.
         last: String,
     },
-    /// Pods of a node that is to go have no controller.
-    #[error("{node} is to go, and pods on it that nothing would make again: {}", .pods.join(", "))]
+    /// A node that is being removed runs pods without a controller.
+    #[error("cannot drain {node}: no controller would recreate these pods: {}", .pods.join(", "))]
     WouldLose {
         /// The node.
         node: NodeName,
@@ -129,48 +130,48 @@ pub enum ReconcileError {
         pods: Vec<String>,
     },
     /// A node that is to be deleted has volumes on its disk. Kept for compatibility: regent reports this as [`Self::DataAtRisk`].
-    #[error("{node} is to go with its disk, which has the only copy of volumes in use: {}", .volumes.join(", "))]
+    #[error("cannot delete {node}: its disk has the only copy of these volumes in use: {}", .volumes.join(", "))]
     Volumes {
         /// The node.
         node: NodeName,
         /// The volumes, `namespace/claim (volume)`.
         volumes: Vec<String>,
     },
-    /// Something keeps a Node that was deleted.
-    #[error("the Node {node} was deleted, and is kept by {finalizers}")]
+    /// Finalizers block the deletion of a Node.
+    #[error("the deletion of Node {node} is blocked by finalizers: {finalizers}")]
     Finalizers {
         /// The node.
         node: NodeName,
-        /// Who was to do something before.
+        /// The finalizers' names.
         finalizers: String,
     },
-    /// Pods of a node that is to go have not left it.
+    /// A drain did not finish in time.
     #[error("{node} is not drained after {}s: {}", .after.as_secs(), .left.join("; "))]
     Drain {
         /// The node.
         node: NodeName,
         /// How long regent waited.
         after: Duration,
-        /// The pods that were left, each with what is known of why.
+        /// The remaining pods, each with the reason if known.
         left: Vec<String>,
     },
-    /// Nodes that must reach each other do not.
+    /// Nodes that must reach each other cannot.
     #[error("no connection: {}", .0.iter().map(Link::to_string).collect::<Vec<_>>().join(", "))]
     Connectivity(Vec<Link>),
-    /// A load balancer that is not regent's does not lead to the cluster.
-    #[error("the load balancer at {endpoint} does not lead to this cluster's API servers")]
+    /// An external load balancer does not forward to the cluster.
+    #[error("the load balancer at {endpoint} does not forward to this cluster's API servers")]
     Unbalanced {
-        /// Where it should be.
+        /// The load balancer's address.
         endpoint: SocketAddrV4,
         /// The API servers' addresses.
         servers: String,
     },
-    /// Manifests were not applied, whole or in part.
+    /// Some or all manifests could not be applied.
     #[error("{}", lines(&.refused.iter().map(|(file, said)| format!("manifests: {file}: {said}")).collect::<Vec<_>>()))]
     Manifests {
-        /// Where kubectl ran.
+        /// The node on which kubectl ran.
         node: NodeName,
-        /// The files, and what was said about each.
+        /// Each rejected file, with its error message.
         refused: Vec<(String, String)>,
     },
     /// The cluster did not become healthy in time.
@@ -178,38 +179,38 @@ pub enum ReconcileError {
     Unhealthy {
         /// How long regent waited.
         after: Duration,
-        /// The checks that did not hold, as last seen.
+        /// The checks that failed in the last observation.
         checks: Vec<String>,
     },
-    /// The same step was found undone again and again after it had reported success.
-    #[error("still to do after {rounds} rounds: {left}")]
+    /// A step kept coming back although it reported success.
+    #[error("the cluster did not converge after {rounds} rounds; still pending: {left}")]
     NotConverging {
-        /// How often regent looked.
+        /// The number of rounds.
         rounds: usize,
-        /// What was left.
+        /// The pending actions.
         left: String,
     },
-    /// The plan has changed in a way that this version cannot carry out on a running cluster.
-    #[error("the running cluster cannot become this: {}", .0.iter().map(Change::to_string).collect::<Vec<_>>().join("; "))]
+    /// The plan has changes that this version of regent cannot apply to a running cluster.
+    #[error("these changes cannot be applied to a running cluster: {}", .0.iter().map(Change::to_string).collect::<Vec<_>>().join("; "))]
     Changed(Vec<Change>),
     /// A file of the lab could not be read or written.
-    #[error("{path}")]
+    #[error("cannot access {path}")]
     File {
-        /// Which.
+        /// The file.
         path: camino::Utf8PathBuf,
-        /// Why.
+        /// The cause.
         #[source]
         source: std::io::Error,
     },
-    /// A generated document could not be written as text.
-    #[error("cannot write a kubeadm document")]
+    /// A generated document could not be serialised.
+    #[error("cannot serialise a kubeadm document")]
     Render(#[from] yaml::Error),
-    /// The operating system gave no randomness.
-    #[error("no randomness from the operating system")]
+    /// The operating system's random number generator failed.
+    #[error("cannot get random bytes from the operating system")]
     Randomness(#[source] std::io::Error),
-    /// An action names a node that the plan does not have, or needs a member where there is none: the caller's plan
-    /// and site do not belong together.
-    #[error("the plan and the site do not fit: {0}")]
+    /// The cluster is not in the state that an action needs: for example, the plan lacks the action's node, or no node
+    /// is an etcd member.
+    #[error("unexpected cluster state: {0}")]
     Mismatch(String),
 }
 
@@ -225,7 +226,7 @@ impl From<LabError> for ReconcileError {
     }
 }
 
-/// Refuses what something speaks against.
+/// Fails if there is any refusal.
 pub(super) fn refuse(refusals: Vec<Refusal>) -> Result<(), ReconcileError> {
     match refusals.is_empty() {
         true => Ok(()),
@@ -239,7 +240,12 @@ fn lines<T: ToString>(all: &[T]) -> String {
 }
 
 impl ReconcileError {
-    /// All of them as one; none where there are none.
+    /// Whether the cluster stayed unhealthy with an etcd member that does not vote or answer, while etcd has a quorum.
+    pub(crate) fn has_unhealthy_etcd_member(&self) -> bool {
+        matches!(self, Self::Unhealthy { checks, .. } if checks.iter().any(|line| health::reports_unhealthy_member(line)))
+    }
+
+    /// Combines errors into one. Returns `None` if there are none.
     pub(super) fn all(mut errors: Vec<Self>) -> Option<Self> {
         match errors.len() {
             0 => None,

@@ -1,6 +1,8 @@
-//! The HA recipe: from running nodes to a cluster, by looking ([`observe`]: the [`ObservedState`]), deciding ([`next`], pure) and
-//! acting, until there is nothing left to do. Every action is idempotent, and what was done is found out by looking, never
-//! remembered: killing regent at any point and running it again ends in the same place.
+//! Brings a cluster to its plan. The control loop observes the cluster ([`observe`], giving an [`ObservedState`]), asks
+//! the pure planner for the next actions ([`next`]), runs them, and repeats until nothing is left to do.
+//!
+//! Every action is idempotent, and progress is observed, never remembered. If regent is killed at any point, the next
+//! run reaches the same result.
 
 mod actions;
 mod control_loop;
@@ -26,7 +28,7 @@ pub use actions::twin::part_secrets;
 pub use control_loop::{Outcome, check_reachable, unreachable};
 pub use error::ReconcileError;
 pub use observe::disks::examine_disks;
-pub(crate) use observe::health::SICK_MEMBER;
+pub(crate) use observe::health::CheckKind;
 pub use observe::health::{Check, check as health};
 pub use observe::state::{
     Api, ApiObservation, Etcd, Inside, Kubeadm, Kubeconfig, NodeObservation, ObservedState,

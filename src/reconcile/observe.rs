@@ -1,5 +1,5 @@
-//! Looking: what stands on the machine and in the cluster right now. Changes nothing, and waits for nothing longer than a
-//! part that lives takes to answer.
+//! Observes the current state of the nodes and the cluster. Observation changes nothing, and waits no longer than a
+//! live component needs to answer.
 
 mod api;
 mod certificates;
@@ -34,25 +34,25 @@ use crate::reconcile::observe::state::{Api, Inside, ObservedState};
 pub(super) use api::is_without_rights;
 pub(super) use identity::credentials;
 #[cfg(test)]
-pub(super) use members::{Said, put_together};
+pub(super) use members::{MemberAnswers, merge_answers};
 pub(super) use members::{below as etcd_below, client, look as look_at_etcd};
 
-/// How long each part may take to answer before it counts as silent.
+/// How long each component may take to answer before it counts as unreachable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ObserveTimeouts {
-    /// A kernel, to answer the first packet of a connection: it does within milliseconds however busy its programs are.
+    /// For a kernel to answer a connection's first packet. That takes milliseconds, however busy the node is.
     pub(super) kernel: Duration,
-    /// A node, from the first packet to the end of its look.
+    /// For a node, from the first packet to the end of its observation.
     pub(super) node: Duration,
-    /// An etcd member.
+    /// For an etcd member.
     pub(super) etcd: Duration,
-    /// The API.
+    /// For the API.
     pub(super) api: Duration,
 }
 
 impl ObserveTimeouts {
-    /// For `up`, which acts on what it takes for silence. A look takes 50 ms on a quiet container and has taken a second
-    /// on a busy one; an emulated machine is twenty times slower.
+    /// Timeouts for `up`, which acts on a missing answer. Observing a container takes 50 ms when it is idle, and has
+    /// taken a second when it was busy. An emulated machine is twenty times slower.
     pub fn to_act(driver: Driver) -> Self {
         let factor = match driver {
             Driver::Lxc => 1,
@@ -67,12 +67,12 @@ impl ObserveTimeouts {
         }
     }
 
-    /// For `status`, whose user waits for it: who is dead is not waited for, who is merely slow is.
+    /// Timeouts for `status`, where a user is waiting: short for dead nodes, but still long enough for slow ones.
     pub fn to_tell(driver: Driver) -> Self {
         match driver {
             Driver::Lxc => Self {
                 kernel: Duration::from_millis(700),
-                // A quorum that is lost is not waited for either.
+                // A lost quorum is not waited for either.
                 etcd: Duration::from_millis(700),
                 ..Self::to_act(driver)
             },
@@ -80,27 +80,34 @@ impl ObserveTimeouts {
         }
     }
 
-    /// What comes of a connection to a port of that machine where nothing listens. None: silence.
-    async fn knock(self, address: Ipv4Addr) -> Option<Result<(), ErrorKind>> {
-        let knock = timeout(self.kernel, TcpStream::connect((address, UNUSED)));
-        Some(knock.await.ok()?.map(drop).map_err(|error| error.kind()))
+    /// Connects to an unused port of the machine. Returns `None` on a timeout.
+    async fn probe_kernel(self, address: Ipv4Addr) -> Option<Result<(), ErrorKind>> {
+        let probe_kernel = timeout(self.kernel, TcpStream::connect((address, UNUSED_PORT)));
+        Some(
+            probe_kernel
+                .await
+                .ok()?
+                .map(drop)
+                .map_err(|error| error.kind()),
+        )
     }
 
-    /// Whether the kernel of the machine at `address` itself answers: that there is no way to it says another one.
+    /// Whether the kernel at `address` itself answers. "No route to host" comes from another machine.
     pub(super) async fn lives(self, address: Ipv4Addr) -> bool {
-        let answer = self.knock(address).await;
+        let answer = self.probe_kernel(address).await;
         matches!(answer, Some(Ok(()) | Err(ErrorKind::ConnectionRefused)))
     }
 
-    /// Awaits the answer of a program on the machine at `address`, for so long if the kernel below it lives. None: silence.
+    /// Awaits a response from the machine at `address` for up to `limit`, but only while its kernel answers. Returns
+    /// `None` on a timeout.
     pub(super) async fn heard<T>(
         self,
         address: Ipv4Addr,
         limit: Duration,
         answer: impl Future<Output = T>,
     ) -> Option<T> {
-        // To be refused is an answer.
-        let kernel = async { self.knock(address).await.is_some() };
+        // A refused connection is an answer too.
+        let kernel = async { self.probe_kernel(address).await.is_some() };
         let answer = pin!(timeout(limit, answer));
         match select(answer, pin!(kernel)).await {
             Either::Left((answer, _)) => answer.ok(),
@@ -110,25 +117,25 @@ impl ObserveTimeouts {
     }
 }
 
-/// A TCP port that nothing listens on (IANA's `discard`): what listens may mind whoever leaves without a word, as
-/// OpenSSH's `PerSourcePenalties` do.
-const UNUSED: u16 = 9;
+/// A TCP port that nothing listens on (IANA's `discard`). A real service may penalise clients that disconnect at once,
+/// as OpenSSH's `PerSourcePenalties` does.
+const UNUSED_PORT: u16 = 9;
 
-/// Looks at everything at the same time.
+/// Observes the nodes, etcd and the API concurrently.
 ///
 /// # Errors
-/// When libvirt does not say which domains there are. Everything else that is silent is part of the world.
+/// If the provider cannot list the nodes. Any other missing answer is part of the observed state.
 pub async fn observe(
     site: &Site,
     kubernetes: Option<&Kubernetes>,
-    patience: ObserveTimeouts,
+    timeouts: ObserveTimeouts,
 ) -> Result<ObservedState, ReconcileError> {
     let domains: BTreeMap<_, _> = site.provider.nodes().await?.into_iter().collect();
     let lost = CancellationToken::new();
     let (nodes, etcd, api) = futures::join!(
-        nodes(site, &domains, patience),
+        nodes(site, &domains, timeouts),
         async {
-            let etcd = members::seen(site, &domains, patience).await;
+            let etcd = members::observe(site, &domains, timeouts).await;
             if etcd.members.is_some() && !etcd.quorum {
                 lost.cancel();
             }
@@ -136,16 +143,16 @@ pub async fn observe(
         },
         async {
             if !may_answer(&site.plan, &domains) {
-                return Api::Silent("no node runs".to_owned());
+                return Api::Silent("no node is running".to_owned());
             }
             tokio::select! {
-                api = api::seen(site, kubernetes, patience) => api,
-                // Without etcd's quorum API servers hang, and there is nothing that they could say.
+                api = api::observe(site, kubernetes, timeouts) => api,
+                // Without etcd's quorum, API servers hang.
                 () = lost.cancelled() => Api::Silent("etcd has no quorum".to_owned()),
             }
         },
     );
-    let mut world = ObservedState {
+    let mut observed = ObservedState {
         nodes,
         etcd,
         api,
@@ -155,35 +162,35 @@ pub async fn observe(
         domains,
         ..ObservedState::default()
     };
-    world.checks = health::checks(&site.plan, &world);
-    Ok(world)
+    observed.checks = health::checks(&site.plan, &observed);
+    Ok(observed)
 }
 
-/// Whether a node may run that answers for the API: to say that nobody has an address takes the kernel three seconds. Servers that exist may run
-/// although `ssh` does not reach them.
+/// Whether any node could answer for the API. The kernel takes three seconds to report an unreachable address. A server
+/// may be running even if `ssh` cannot reach it.
 fn may_answer(plan: &Plan, domains: &BTreeMap<NodeName, DomainState>) -> bool {
     let runs = |state: &DomainState| *state == DomainState::Running;
-    domains.values().any(runs) || plan.nodes.iter().any(|node| node.machine.is_some())
+    domains.values().any(runs) || plan.nodes.iter().any(|node| node.kind().is_on_server())
 }
 
-/// Looks at every planned node that runs.
+/// Observes every planned node that is running.
 async fn nodes(
     site: &Site,
     domains: &BTreeMap<NodeName, DomainState>,
-    patience: ObserveTimeouts,
+    timeouts: ObserveTimeouts,
 ) -> BTreeMap<NodeName, Inside> {
     let running = site.plan.nodes.iter().filter_map(|node| {
         let runs = domains.get(&node.name) == Some(&DomainState::Running);
         Some((node, site.nodes.get(&node.name).filter(|_| runs)?))
     });
-    let looks = running.map(|(node, session)| async move {
-        let inside = match look::at(session, node, &site.plan, patience).await {
+    let observations = running.map(|(node, session)| async move {
+        let inside = match look::at(session, node, &site.plan, timeouts).await {
             Ok(guest) => Inside::Answers(Box::new(guest)),
             Err(why) => Inside::Silent(why),
         };
         (node.name.clone(), inside)
     });
-    join_all(looks).await.into_iter().collect()
+    join_all(observations).await.into_iter().collect()
 }
 
 #[cfg(test)]
@@ -191,7 +198,7 @@ mod tests {
     use super::*;
     use crate::plan::derive::tests::planned;
 
-    /// `up` asked in vain for three seconds before it started the nodes of a snapshot, or of a lab that had lost all power.
+    /// Otherwise `up` waits three seconds before it starts the nodes of a snapshot, or of a lab after a power cut.
     #[test]
     fn the_api_is_asked_only_where_a_node_may_run() {
         let mut plan = planned(|_| {});

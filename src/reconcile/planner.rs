@@ -1,5 +1,17 @@
-//! Deciding: from what is wanted, what was recorded and what was seen to what can be done now. Pure; the recipe's order
-//! stands here and nowhere else.
+//! The planner: a pure function from the desired plan, the recorded plan and the observed state to the next actions.
+//!
+//! [`rules`] lists the rules in order. The first rule that chooses actions, or refuses for the whole cluster, ends the
+//! round. The rules keep these safety conditions, which comments cite by number:
+//!
+//! 1. A node whose data belongs to a voting etcd member is never reset. Its missing files are regenerated.
+//! 2. An etcd member is removed before its data, and only if the other members keep a quorum without it.
+//! 3. At most one member is removed per round, because the quorum is computed from one observation.
+//! 4. No new cluster is created while a node may hold the data or the keys of an existing one.
+//! 5. A member that may still have data is given up only if the user names it, and its node is stopped first.
+//! 6. An adopted node is never reset, and its static pods are never regenerated.
+//! 7. A node is treated as another cluster's only if the CAs show beyond doubt which cluster is the lab's.
+//! 8. Clients switch to a new endpoint only after every API server's certificate is valid for it.
+//! 9. A node that runs pods is drained before it is removed, and the last copy of the cluster's data is never removed.
 
 mod action;
 mod adopted;
@@ -16,13 +28,15 @@ mod leave;
 mod lost;
 mod peer;
 mod quorum;
+mod refusal;
+mod rules;
 #[cfg(test)]
 mod simulation;
 #[cfg(test)]
 mod tests;
 mod version;
 
-pub use action::{Action, Refusal};
+pub use action::Action;
 pub(super) use adopted::before_up;
 use balancers::balance;
 #[cfg(test)]
@@ -32,90 +46,84 @@ pub(super) use expect::foresee;
 pub(super) use expect::preview;
 pub use expect::steps;
 use facts::Facts;
+pub use refusal::Refusal;
+use refusal::{RefusalKind, ResetReason};
+pub(super) use rules::Decision;
 
 use crate::infra::provider::DomainState;
 use crate::plan::{NodePlan, NodeRole, Plan};
 use crate::reconcile::fingerprint;
-use crate::reconcile::observe::state::{Kubeconfig, NodeObservation, ObservedState, Stage};
+use crate::reconcile::observe::state::{Api, Kubeconfig, NodeObservation, ObservedState, Stage};
 
-/// What can be done now, all of it at the same time, and what is not done for good reason. Both are empty when the cluster
-/// is as wanted.
+/// The planner's result for one round. Both lists are empty when the cluster matches the plan.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Next {
-    /// What to do.
+    /// The actions to run now, concurrently.
     pub actions: Vec<Action>,
-    /// What regent will not do by itself, and who must do what.
+    /// What regent will not do automatically, and what the user must do instead.
     pub refusals: Vec<Refusal>,
 }
 
-/// Decides. `recorded` is the plan that the cluster was last brought to; none where that is not known.
-pub fn next(wanted: &Plan, recorded: Option<&Plan>, world: &ObservedState) -> Next {
+impl Next {
+    fn refuse(&mut self, kind: RefusalKind<'_>) {
+        self.refusals.push(kind.into());
+    }
+
+    /// Whether a refusal concerns the whole cluster, and so blocks every later rule.
+    fn refuses_cluster(&self) -> bool {
+        self.refusals.iter().any(|refusal| refusal.node.is_none())
+    }
+}
+
+/// Chooses the next actions. `recorded` is the plan that was last applied, if known.
+pub fn next(wanted: &Plan, recorded: Option<&Plan>, observed: &ObservedState) -> Next {
+    decide(wanted, recorded, observed).next
+}
+
+/// Like [`next`], but also returns which rules led to the result.
+pub(super) fn decide(wanted: &Plan, recorded: Option<&Plan>, observed: &ObservedState) -> Decision {
     let facts = Facts {
         wanted,
         recorded,
-        world,
+        observed,
     };
-    match facts.misled() {
-        true => authority::lead_back(&facts),
-        false => decide(&facts),
+    let mut decision = Decision::default();
+    if facts.api_is_other_cluster() {
+        // Actions use the lab's kubeconfig too, so it is corrected first. Until then the API counts as unreachable.
+        decision.apply(rules::RESTORE_ACCESS, &facts);
+        let observed = &ObservedState {
+            api: Api::Silent("the lab's kubeconfig points to another cluster".to_owned()),
+            ..observed.clone()
+        };
+        decision.apply_all(&Facts { observed, ..facts });
+    } else {
+        decision.apply_all(&facts);
     }
+    decision
 }
 
-fn decide(facts: &Facts<'_>) -> Next {
-    let mut next = Next::default();
-    // Each rule needs what those before it bring about.
-    let rules: [fn(&Facts<'_>, &mut Next); 19] = [
-        endpoint::no_way_back,
-        version::left_behind,
-        begin,
-        configure,
-        wait,
-        authority::dispute,
-        authority::trust,
-        adopted::elsewhere,
-        peer::astray,
-        members,
-        leave::recorded,
-        prepare,
-        external::join,
-        endpoint::serve,
-        found,
-        endpoint::announce,
-        version::announce,
-        join,
-        finish,
-    ];
-    for rule in rules {
-        rule(facts, &mut next);
-        // What is refused of the whole cluster, everything after it needs.
-        let whole = next.refusals.iter().any(|refusal| refusal.node.is_none());
-        if !next.actions.is_empty() || whole {
-            break;
-        }
-    }
-    next
-}
-
-/// What nobody asked for goes, what is asked for starts.
-fn begin(facts: &Facts<'_>, next: &mut Next) {
-    let world = facts.world;
+/// Starts every planned node that is not running or does not answer.
+fn start_nodes(facts: &Facts<'_>, next: &mut Next) {
+    let observed = facts.observed;
     for node in facts.nodes() {
-        let up = world.domain(&node.name) == DomainState::Running && facts.guest(node).is_some();
+        let up = observed.domain(&node.name) == DomainState::Running && facts.guest(node).is_some();
         if !up {
             next.actions.push(Action::Start(node.name.clone()));
         }
     }
 }
 
-fn configure(facts: &Facts<'_>, next: &mut Next) {
-    for node in facts.nodes().filter(|node| !node.adopted) {
+/// Writes the planned files and loads the planned images.
+fn configure_nodes(facts: &Facts<'_>, next: &mut Next) {
+    for node in facts.nodes().filter(|node| node.kind().has_regent_image()) {
         let guest = facts.guest(node);
         let is_of = |node: &NodePlan| guest.is_some_and(|guest| guest.has_files_of(node));
-        // Who leaves is asked and answered until the end; only the load balancer sends nobody there.
+        // While a node leaves, the others keep their old files so that they can still reach it. Only load balancers are
+        // updated at once, to stop sending it requests.
         let still = || {
             node.role != NodeRole::LoadBalancer
                 && facts.leaving().next().is_some()
-                && facts.before(node).is_some_and(is_of)
+                && facts.recorded_node(node).is_some_and(is_of)
         };
         if !is_of(node) && !still() {
             next.actions.push(Action::Configure(node.name.clone()));
@@ -128,29 +136,27 @@ fn configure(facts: &Facts<'_>, next: &mut Next) {
     }
 }
 
-fn wait(facts: &Facts<'_>, next: &mut Next) {
+/// Waits for kubeadm runs that an earlier `up` started.
+fn await_kubeadm(facts: &Facts<'_>, next: &mut Next) {
     let busy = facts.nodes().filter(|node| facts.at(node, Stage::Busy));
     next.actions
         .extend(busy.map(|node| Action::Await(node.name.clone())));
-    // It may be waiting for the API at the control plane endpoint.
+    // kubeadm may be waiting for the API at the control plane endpoint.
     if let (Some(ca), false) = (facts.authority(), next.actions.is_empty()) {
         balance(facts, ca, next);
     }
 }
 
-/// Of a node that is neither blank nor whole.
-const UNFINISHED: &str = "kubeadm has not finished there, or something of it is gone";
-
-/// What is of no use goes: from etcd, from the API, from the nodes; control-plane nodes with more care than workers.
-fn members(facts: &Facts<'_>, next: &mut Next) {
-    // What a renewal leaves as it is the health checks name.
-    let ended = |node: &NodePlan| {
-        let renewed = facts.world.run.renewed.contains(&node.name);
+/// Repairs damaged nodes, and removes unusable leftovers from etcd, the API and the nodes.
+fn repair_nodes(facts: &Facts<'_>, next: &mut Next) {
+    // A node is renewed once per run. The health checks report any certificate that is still expired afterwards.
+    let has_expired = |node: &NodePlan| {
+        let renewed = facts.observed.run.renewed.contains(&node.name);
         let guest = facts.guest(node).filter(|_| facts.at(node, Stage::Whole));
         guest.is_some_and(|guest| !renewed && guest.ended().next().is_some())
     };
-    // They have what API servers show an external etcd.
-    let etcd_first = facts.with(NodeRole::Etcd).any(ended);
+    // External etcd nodes go first: they hold the API servers' client certificate for etcd.
+    let etcd_first = facts.with(NodeRole::Etcd).any(has_expired);
     for node in facts.nodes().filter(|node| facts.at(node, Stage::Whole)) {
         if facts
             .guest(node)
@@ -159,28 +165,28 @@ fn members(facts: &Facts<'_>, next: &mut Next) {
             next.actions.push(Action::Kubelet(node.name.clone()));
         }
         match node.role {
-            _ if !ended(node) => {}
+            _ if !has_expired(node) => {}
             NodeRole::ControlPlane if etcd_first => {}
             NodeRole::ControlPlane | NodeRole::Etcd => {
                 next.actions.push(Action::Renew(node.name.clone()));
             }
-            // Its kubelet's, which nobody but the API can renew, for those whom it still knows.
-            NodeRole::Worker => next.reset(node, "its kubelet's certificate has ended"),
+            // Only the API can renew a kubelet's certificate, and only while that certificate is valid.
+            NodeRole::Worker => next.reset(node, ResetReason::KubeletCertificateExpired),
             NodeRole::LoadBalancer => {}
         }
     }
-    control_plane::settle_members(facts, next);
-    external::settle_servers(facts, next);
-    leave::unwanted(facts, next);
-    let (Some(api), Some(_)) = (facts.world.api.seen(), facts.authority()) else {
-        // A worker that began and did not finish has nothing that is needed.
+    control_plane::repair_members(facts, next);
+    external::repair_api_servers(facts, next);
+    leave::remove_unplanned(facts, next);
+    let (Some(api), Some(_)) = (facts.observed.api.seen(), facts.authority()) else {
+        // An incomplete worker has nothing worth keeping.
         let workers = facts.with(NodeRole::Worker);
         for node in workers.filter(|node| facts.at(node, Stage::Partial)) {
-            next.reset(node, UNFINISHED);
+            next.reset(node, ResetReason::Incomplete);
         }
         return;
     };
-    // Who serves is not seen.
+    // Without the list of Nodes, regent cannot tell which workers are in service.
     if api.hides_nodes() {
         return;
     }
@@ -189,13 +195,13 @@ fn members(facts: &Facts<'_>, next: &mut Next) {
     for node in facts.with(NodeRole::Worker) {
         let mut actions = next.actions.iter();
         let resets = actions.any(|action| matches!(action, Action::Reset(_)));
-        match facts.world.stage(node) {
-            // Its pods may still serve.
+        match facts.observed.stage(node) {
+            // Its pods may still be serving, so only one such worker is taken down at a time.
             Some(Stage::Partial) if facts.serves(node) && (resets || away) => {}
-            Some(Stage::Partial) => next.reset(node, UNFINISHED),
-            // It belongs to a cluster that is no more, unless this one's API says otherwise.
-            Some(Stage::Whole) if facts.foreign(node) && !facts.serves(node) => {
-                next.reset(node, "it is of another cluster");
+            Some(Stage::Partial) => next.reset(node, ResetReason::Incomplete),
+            // The worker belongs to a former cluster, unless this cluster's API shows it in service.
+            Some(Stage::Whole) if facts.is_foreign(node) && !facts.serves(node) => {
+                next.reset(node, ResetReason::OtherCluster);
             }
             Some(Stage::Blank) if api.node(&node.name).is_some() => {
                 next.actions.push(Action::DeleteNode(node.name.clone()));
@@ -205,14 +211,14 @@ fn members(facts: &Facts<'_>, next: &mut Next) {
     }
 }
 
-/// What must hold before any kubeadm: every node can reach every other, and the load balancer verifies API servers by
+/// Establishes what kubeadm needs: every node can reach every other, and the load balancers verify API servers against
 /// the cluster's CA.
-fn prepare(facts: &Facts<'_>, next: &mut Next) {
-    let joining = facts.nodes().any(|node| facts.outside(node));
+fn prepare_join(facts: &Facts<'_>, next: &mut Next) {
+    let joining = facts.nodes().any(|node| facts.has_to_join(node));
     if joining {
-        // Who could not leave has kept the others' files as they were, and who comes is in none of them.
+        // If a node could not leave, the others still have their old files, which do not list the joining node.
         let old = facts.nodes().filter(|node| {
-            let guest = facts.guest(node).filter(|_| !node.adopted);
+            let guest = facts.guest(node).filter(|_| node.kind().has_regent_image());
             guest.is_some_and(|guest| !guest.has_files_of(node))
         });
         next.actions
@@ -221,78 +227,83 @@ fn prepare(facts: &Facts<'_>, next: &mut Next) {
             return;
         }
     }
-    if joining && !facts.world.run.connected {
+    if joining && !facts.observed.run.connected {
         next.actions.push(Action::Connectivity);
     }
     let Some(ca) = facts.authority() else {
-        if !next.refusals.is_empty() || facts.withheld() {
+        if !next.refusals.is_empty() || facts.data_may_be_hidden() {
             return;
         }
-        // The CA is made where the first `init` will be.
+        // The CA is created on the node that will run `kubeadm init`.
         let first = facts.control_plane().next();
         next.actions
             .extend(first.map(|node| Action::Authority(node.name.clone())));
         return;
     };
-    // That proof listens where haproxy and etcd will.
+    // The connectivity check listens on the ports that haproxy and etcd will use.
     if !next.actions.contains(&Action::Connectivity) {
         balance(facts, ca, next);
-        external::found(facts, next);
+        external::bootstrap(facts, next);
     }
 }
 
-/// The first control-plane node, what `init` leaves in the API, and regent's own access to it.
-fn found(facts: &Facts<'_>, next: &mut Next) {
-    let world = facts.world;
-    let Some(sound) = facts.sound() else {
-        // What was refused may be why there is none; an external etcd that is not there has failed by now.
+/// Initialises the first control-plane node and kubeadm's objects in the API, and fetches regent's kubeconfig.
+fn bootstrap(facts: &Facts<'_>, next: &mut Next) {
+    let observed = facts.observed;
+    let Some(healthy) = facts.healthy_control_plane() else {
+        // Condition 4: a refusal may be the reason why no node is usable. If an external etcd has no quorum at this
+        // point, its setup has already failed.
         let first = facts.wanted.control_plane().next();
-        let waits = first.is_some_and(|node| node.external_etcd) && !world.etcd.quorum;
-        if !next.refusals.is_empty() || facts.withheld() || waits {
+        let waits = first.is_some_and(|node| node.external_etcd) && !observed.etcd.quorum;
+        if !next.refusals.is_empty() || facts.data_may_be_hidden() || waits {
             return;
         }
         next.actions
             .extend(control_plane::first(facts).map(Action::Init));
         return;
     };
-    let trusted = match &world.kubeconfig {
+    let trusted = match &observed.kubeconfig {
         Kubeconfig::Usable { ca } => Some(ca.as_str()) == facts.authority(),
         Kubeconfig::Missing | Kubeconfig::Unusable(_) => false,
     };
-    match world.api.seen() {
-        _ if !trusted => next.actions.push(Action::Kubeconfig(sound.name.clone())),
+    match observed.api.seen() {
+        _ if !trusted => next.actions.push(Action::Kubeconfig(healthy.name.clone())),
         None => next.actions.push(Action::AwaitApi),
         Some(api) if !api.unfounded.is_empty() => {
-            adopted::complete(facts, next, sound, &api.unfounded);
+            adopted::complete(facts, next, healthy, &api.unfounded);
         }
         Some(_) => {}
     }
 }
 
-/// Everybody else comes in; who is in and is not known to the API is helped.
-fn join(facts: &Facts<'_>, next: &mut Next) {
-    let Some(api) = facts.world.api.seen() else {
+/// Joins the remaining nodes, and brings the Nodes of joined ones in line with the plan.
+fn join_nodes(facts: &Facts<'_>, next: &mut Next) {
+    let Some(api) = facts.observed.api.seen() else {
         return;
     };
-    let silent = facts.world.etcd.silent();
+    let silent = facts.observed.etcd.silent();
     for node in facts.nodes() {
         let (name, known) = (node.name.clone(), api.node(&node.name));
-        match (node.role, facts.world.stage(node)) {
+        match (node.role, facts.observed.stage(node)) {
             (NodeRole::LoadBalancer | NodeRole::Etcd, _)
             | (_, None | Some(Stage::Busy | Stage::Partial)) => {}
             (NodeRole::Worker, Some(Stage::Blank)) => next.actions.push(Action::JoinWorker(name)),
-            // kubeadm asks every member, and gives up after two minutes.
+            // kubeadm contacts every etcd member, and gives up after two minutes.
             (NodeRole::ControlPlane, Some(Stage::Blank))
                 if node.has_member() && !silent.is_empty() =>
             {
-                next.refusals
-                    .push(Refusal::to_join(name, &silent, &lost::way_on(facts)));
+                next.refuse(RefusalKind::EtcdJoinBlocked {
+                    node: &name,
+                    silent: &silent,
+                    alternatives: &lost::alternatives(facts),
+                });
             }
             (NodeRole::ControlPlane, Some(Stage::Blank)) => {
                 let joins = |action: &Action| matches!(action, Action::JoinControlPlane(_));
-                let somebody = next.actions.iter().any(joins);
-                // In a lab two API servers that start take the processors from those who serve. A server has its own.
-                if facts.recorded.is_none() || node.machine.is_some() || !somebody {
+                let another_joins = next.actions.iter().any(joins);
+                // In a lab, two starting API servers would take CPU time from those in service. A server has its own
+                // CPUs.
+                if facts.recorded.is_none() || node.kind().is_on_server() || !another_joins {
                     next.actions.push(Action::JoinControlPlane(name));
                 }
             }
@@ -302,7 +313,7 @@ fn join(facts: &Facts<'_>, next: &mut Next) {
                     next.actions.push(Action::Mark(name));
                 }
                 Some(known) if known.leaving.is_some() => next.actions.push(Action::Stay(name)),
-                Some(known) if !known.bears(node, facts.before(node)) => {
+                Some(known) if !known.bears(node, facts.recorded_node(node)) => {
                     next.actions.push(Action::Label(name));
                 }
                 Some(_) => {}
@@ -311,38 +322,42 @@ fn join(facts: &Facts<'_>, next: &mut Next) {
     }
 }
 
+/// Renews expiring certificates, waits for health, upgrades in place, and applies add-ons and manifests.
 fn finish(facts: &Facts<'_>, next: &mut Next) {
-    let Facts { wanted, world, .. } = facts;
+    let Facts {
+        wanted, observed, ..
+    } = facts;
     if !next.refusals.is_empty() {
         return;
     }
-    // One after the other: a renewal ends a node's API server for a moment. Who is sick elsewhere keeps nobody from it: certificates end on one day.
+    // One node at a time, because a renewal briefly stops its API server. An unhealthy worker does not block it: all
+    // certificates expire on the same day.
     let mut nodes = facts.nodes().filter(|node| node.role != NodeRole::Worker);
-    let ending = nodes.find(|node| {
+    let expiring = nodes.find(|node| {
         let guest = facts.guest(node);
-        !world.run.renewed.contains(&node.name)
-            && !world.run.given_up.contains(&node.name)
+        !observed.run.renewed.contains(&node.name)
+            && !observed.run.given_up.contains(&node.name)
             && guest.is_some_and(|guest| guest.ending().next().is_some())
     });
-    if let Some(node) = ending.filter(|_| world.serves()) {
+    if let Some(node) = expiring.filter(|_| observed.serves()) {
         next.actions.push(Action::Renew(node.name.clone()));
         return;
     }
-    // Whatever is missing then has been said, and waiting does not bring it.
-    if !world.run.given_up.is_empty() {
+    // The failure has already been reported, and waiting would not fix it.
+    if !observed.run.given_up.is_empty() {
         return;
     }
-    let applied = world.api.seen().and_then(|api| api.manifests.as_deref());
+    let applied = observed.api.seen().and_then(|api| api.manifests.as_deref());
     let unapplied = !wanted.manifests.is_empty()
         && applied != Some(&*fingerprint::of_manifests(&wanted.manifests));
-    // Without a network for pods no node is ready.
+    // No node becomes Ready until the manifests have installed the CNI plugin.
     if unapplied && !wanted.network.cni.is_bridge() {
         next.actions.push(Action::Manifests);
-    } else if !world.healthy() {
+    } else if !observed.healthy() {
         next.actions.push(Action::Settle);
     } else if let outdated @ [_, ..] = &*version::outdated(facts) {
         next.actions.extend_from_slice(outdated);
-    } else if version::leaves_addons(facts) {
+    } else if version::addons_are_outdated(facts) {
         next.actions.push(Action::Addons);
     } else if unapplied {
         next.actions.push(Action::Manifests);

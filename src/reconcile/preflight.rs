@@ -289,7 +289,11 @@ pub(super) async fn screen(
 
 /// Why a new cluster could not start with its flags. Needs neither a lab nor an image.
 pub(crate) fn check_new_cluster(plan: &Plan) -> Vec<Refusal> {
-    let created: Vec<_> = plan.nodes.iter().filter(|node| !node.adopted).collect();
+    let created: Vec<_> = plan
+        .nodes
+        .iter()
+        .filter(|node| node.kind().has_regent_image())
+        .collect();
     let mut findings = node_addresses::check(plan, &created);
     findings.extend(flag_files::check_new_cluster(plan));
     findings.into_iter().map(|it| it.refusal).collect()

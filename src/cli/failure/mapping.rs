@@ -14,7 +14,7 @@ use crate::infra::site::SiteError;
 use crate::ops::OpsError;
 use crate::plan::KUBERNETES;
 use crate::plan::derive::NoTwin;
-use crate::reconcile::{BackupError, ReconcileError, SICK_MEMBER};
+use crate::reconcile::{BackupError, ReconcileError};
 use crate::store::image::{ImageError, LockError, NewVersionError, ResolveError};
 use crate::store::{FetchError, FileError, StoreError};
 use crate::verify::{EvidenceError, MatrixError, VerifyError};
@@ -360,9 +360,7 @@ impl From<ReconcileError> for Failure {
             ReconcileError::Drain { .. } => Self::operation(error).hint(
                 "run the same command to resume, or `regent up` with the node in cluster.yaml to keep it; `drainTimeout` there sets the limit",
             ),
-            ReconcileError::Unhealthy { ref checks, .. }
-                if checks.iter().any(|check| check.contains(SICK_MEMBER)) =>
-            {
+            _ if error.has_unhealthy_etcd_member() => {
                 Self::operation(error).hint(
                     "etcd goes on without that member, and `regent logs NODE` says what its own says; if it never comes back, \
                      `regent replace NODE` makes the node anew, with the others' data",

@@ -1,4 +1,4 @@
-//! What the cluster's API shows, and what the lab keeps to ask it with.
+//! Observes the cluster's API, and the lab's kubeconfig for it.
 
 use std::time::Duration;
 
@@ -9,32 +9,32 @@ use crate::infra::site::Site;
 use crate::reconcile::actions::manifests;
 use crate::reconcile::observe::state::{Api, ApiObservation, Kubeconfig};
 
-/// How often, and how long apart, rights are looked for.
-const LOOKS: u32 = 3;
+/// How often, and at which interval, the admin's permissions are checked.
+const PERMISSION_CHECKS: u32 = 3;
 const PAUSE: Duration = Duration::from_millis(400);
 
 /// kubeadm's labels of the controller managers and schedulers.
 const CONTROLLERS: &str = "component in (kube-controller-manager, kube-scheduler)";
 
-pub(super) async fn seen(
+pub(super) async fn observe(
     site: &Site,
     kubernetes: Option<&Kubernetes>,
-    patience: ObserveTimeouts,
+    timeouts: ObserveTimeouts,
 ) -> Api {
     let Some(kubernetes) = kubernetes else {
-        return Api::Silent("there is no kubeconfig to ask it with".to_owned());
+        return Api::Silent("the lab has no kubeconfig".to_owned());
     };
-    // Dozens of kilobytes, which would be part of every future around it.
-    let question = Box::pin(ask(site, kubernetes));
-    match patience
-        .heard(site.plan.network.endpoint, patience.api, question)
+    // This future takes dozens of kilobytes, which would be added to every enclosing future.
+    let request = Box::pin(ask(site, kubernetes));
+    match timeouts
+        .heard(site.plan.network.endpoint, timeouts.api, request)
         .await
     {
         Some(Ok(seen)) => Api::Answers(Box::new(seen)),
-        // The administrator's rights are a part of `kubeadm init`'s work.
+        // `kubeadm init` creates the admin's role binding.
         Some(Err(error)) if error.is_forbidden() && is_without_rights(kubernetes).await => {
             Api::Answers(Box::new(ApiObservation {
-                unfounded: vec!["the administrator's rights".to_owned()],
+                unfounded: vec!["RBAC binding for the admin user".to_owned()],
                 ..ApiObservation::default()
             }))
         }
@@ -43,10 +43,10 @@ pub(super) async fn seen(
     }
 }
 
-/// Whether the administrator really has no rights. An API server that has just started knows nobody's for a moment, and
-/// says itself that it is not ready; so does the next one that the load balancer may hand the question to.
+/// Whether the admin really lacks permissions. An API server that has just started briefly denies every request, and
+/// reports not ready. The load balancer may send the next request to another such server.
 pub(in crate::reconcile) async fn is_without_rights(kubernetes: &Kubernetes) -> bool {
-    for _ in 0..LOOKS {
+    for _ in 0..PERMISSION_CHECKS {
         let forbidden = kubernetes
             .nodes()
             .await
@@ -59,7 +59,8 @@ pub(in crate::reconcile) async fn is_without_rights(kubernetes: &Kubernetes) -> 
     true
 }
 
-/// Questions that are asked at the same time have a connection each, which costs both sides more than several answers.
+/// Reads the API's state in a few sequential groups. Each concurrent request needs its own connection, which costs both
+/// sides more than several responses.
 async fn ask(site: &Site, kubernetes: &Kubernetes) -> Result<ApiObservation, KubernetesError> {
     let applied = async {
         if site.plan.manifests.is_empty() {
@@ -98,7 +99,7 @@ async fn ask(site: &Site, kubernetes: &Kubernetes) -> Result<ApiObservation, Kub
     })
 }
 
-/// What the lab keeps.
+/// The state of the lab's kubeconfig.
 pub(super) fn kubeconfig(site: &Site) -> Kubeconfig {
     let path = site.kubeconfig();
     if !path.exists() {

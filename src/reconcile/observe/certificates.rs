@@ -1,4 +1,4 @@
-//! The certificates that a node has: what they are for, and when they end.
+//! Parses a node's certificates: their subjects, names and expiry.
 
 use std::collections::BTreeSet;
 
@@ -9,43 +9,43 @@ use jiff::Timestamp;
 use crate::certificate::names_of;
 use crate::plan::NodeRole;
 
-/// What is read of a certificate.
+/// The fields of a certificate that regent uses.
 pub(super) struct Certificate {
     pub(super) subject: String,
     pub(super) end: Timestamp,
-    /// Of an API server's: the names and addresses that it is for.
+    /// The names and addresses of an API server's certificate.
     pub(super) sans: Option<BTreeSet<String>>,
-    /// Whether it is an authority's.
-    signs: bool,
+    /// Whether this is a CA certificate.
+    is_ca: bool,
 }
 
-/// Those of a node.
+/// A node's certificates.
 pub(super) struct Certificates {
     pub(super) authorities: Vec<Certificate>,
     pub(super) others: Vec<Certificate>,
 }
 
-/// Reads the certificates of a node's files, those of authorities first. What stands behind another certificate, as after `regent rotate ca`, is none of
-/// them.
+/// Parses the certificates of a node's files, which list the CAs first. A CA that follows a leaf certificate, as after
+/// `regent rotate ca`, is ignored.
 pub(super) fn certificates(text: &str, role: NodeRole) -> Certificates {
-    let text = unpacked(text, role);
+    let text = decode_embedded(text, role);
     let blocks = x509_parser::pem::Pem::iter_from_buffer(text.as_bytes());
     let all = blocks.flatten().filter_map(|block| certificate(&block));
     let mut authorities: Vec<_> = all.collect();
-    let first = authorities.iter().position(|one| !one.signs);
+    let first = authorities.iter().position(|one| !one.is_ca);
     let mut others = authorities.split_off(first.unwrap_or(authorities.len()));
-    others.retain(|one| !one.signs);
+    others.retain(|one| !one.is_ca);
     Certificates {
         authorities,
         others,
     }
 }
 
-/// The text with what kubeconfigs have for a certificate: a PEM text in base64, on one line. A worker needs none but kubelet's, and a copy that
-/// somebody has left there is of no importance.
-fn unpacked(text: &str, role: NodeRole) -> String {
+/// Decodes the certificates from kubeconfigs, each a base64-encoded PEM text on one line. They are dropped on other
+/// nodes than the control plane: a worker needs only kubelet's, and a copied admin.conf does not matter.
+fn decode_embedded(text: &str, role: NodeRole) -> String {
     let lines = text.lines().map(|line| {
-        // A line of a PEM text is shorter.
+        // Lines of PEM text are shorter.
         let inner = match line.len() > 76 {
             true => STANDARD.decode(line).unwrap_or_default(),
             false => Vec::new(),
@@ -65,7 +65,7 @@ fn certificate(block: &x509_parser::pem::Pem) -> Option<Certificate> {
     let sans = names_of(&certificate).filter(|_| subject == API_SERVER);
     Some(Certificate {
         end: Timestamp::from_second(certificate.validity().not_after.timestamp()).ok()?,
-        signs: certificate.is_ca(),
+        is_ca: certificate.is_ca(),
         subject,
         sans,
     })
@@ -82,7 +82,7 @@ mod tests {
     use crate::clients::kubernetes::authority::Authority;
 
     #[test]
-    fn an_api_server_s_certificate_says_what_it_is_for() {
+    fn an_api_server_certificate_lists_its_names() {
         let names = vec![
             SanType::DnsName("demo-api".try_into().unwrap()),
             SanType::IpAddress("198.18.0.11".parse().unwrap()),

@@ -1,4 +1,5 @@
-//! What nodes lack on their disks, of which no API knows: the part of `regent doctor --cluster` that needs a way in. Pure.
+//! Finds missing files and expired certificates on nodes, which the API cannot show. This is the pure part of `regent
+//! doctor --cluster` that needs SSH access.
 
 use crate::infra::host_checks::{Finding, doubtful, finding, fine, missing};
 use crate::plan::{NodePlan, Plan};
@@ -8,52 +9,56 @@ use crate::reconcile::{Next, ObservedState, next};
 
 const SUBJECT: &str = "kubeadm's files";
 
-/// A finding for each node of the recorded plan that lacks some, or whose certificates have ended, with the step of `up` that mends it; one for all where none does.
-pub fn examine_disks(plan: &Plan, world: &ObservedState) -> Vec<Finding> {
-    let next = next(plan, Some(plan), world);
+/// Returns a finding for each node with missing files or expired certificates, naming the step of `up` that repairs it.
+/// If all nodes are fine, returns a single finding.
+pub fn examine_disks(plan: &Plan, observed: &ObservedState) -> Vec<Finding> {
+    let next = next(plan, Some(plan), observed);
     let nodes = plan.nodes.iter().filter(|node| node.joins());
     let wrong = nodes.filter_map(|node| {
         let name = &node.name;
-        let Some(guest) = world.guest(name) else {
-            let what = format!("{name} does not answer, so its disk was not looked at");
-            return Some(doubtful(what, mend(node, &next)));
+        let Some(guest) = observed.guest(name) else {
+            let what = format!("{name} does not answer, so its disk was not checked");
+            return Some(doubtful(what, fix(node, &next)));
         };
         let mut lacking = whole(node);
         lacking.retain(|file| !guest.kubeadm.files.contains(*file));
         let means = match *lacking {
-            [] => return ended(node, guest).map(|what| missing(what, mend(node, &next))),
-            ["admin.conf"] => "while the others are gone nobody can work on the cluster from there",
+            [] => return expired(node, guest).map(|what| missing(what, fix(node, &next))),
+            ["if the other control-plane nodes fail, the cluster cannot be administered from this one"] => "while the others are gone nobody can work on the cluster from there",
             _ => {
-                "what needs that does not start again, so the node would not come back from a boot"
+                "the components that need them cannot restart, so the node would not survive a reboot"
             }
         };
         let what = format!("{name} lacks {}: {means}", lacking.join(", "));
-        Some(missing(what, mend(node, &next)))
+        Some(missing(what, fix(node, &next)))
     });
     match wrong
         .map(|state| finding(SUBJECT, state))
         .collect::<Vec<_>>()
     {
-        none if none.is_empty() => vec![finding(SUBJECT, fine("every node has all"))],
+        none if none.is_empty() => vec![finding(SUBJECT, fine("complete on every node"))],
         some => some,
     }
 }
 
-fn ended(node: &NodePlan, guest: &NodeObservation) -> Option<String> {
+fn expired(node: &NodePlan, guest: &NodeObservation) -> Option<String> {
     let first = guest.ended().map(|(_, end)| end).min()?.strftime("%F");
     Some(format!(
-        "certificates of {} have ended, the first on {first}: what needs them makes no new connection, and does not start again",
+        "certificates on {} have expired, the first on {first}: the components that use them cannot reconnect or \
+         restart",
         node.name
     ))
 }
 
-fn mend(node: &NodePlan, next: &Next) -> String {
+fn fix(node: &NodePlan, next: &Next) -> String {
     let own = Some(&node.name);
     let refusal = next.refusals.iter().find(|one| one.node.as_ref() == own);
     match (refusal, next.actions.iter().find(|one| one.node() == own)) {
         (Some(refusal), _) => refusal.mend.clone(),
-        (None, Some(action)) => format!("`regent up`, by its step `{}`", action.name()),
-        (None, None) => "`regent up --dry-run` shows what comes before, and what then".to_owned(),
+        (None, Some(action)) => format!("run `regent up` (step `{}`)", action.name()),
+        (None, None) => {
+            "run `regent up --dry-run` to see the steps that would repair it".to_owned()
+        }
     }
 }
 
@@ -67,16 +72,17 @@ mod tests {
     #[test]
     fn a_missing_file_is_named_with_the_step_that_makes_it() {
         let plan = planned(|_| {});
-        let mut world = after_up(&plan);
+        let mut observed = after_up(&plan);
         assert_eq!(
-            examine_disks(&plan, &world),
-            [finding(SUBJECT, fine("every node has all"))]
+            examine_disks(&plan, &observed),
+            [finding(SUBJECT, fine("complete on every node"))]
         );
-        if let Some(Inside::Answers(guest)) = world.nodes.get_mut(&"m2".parse().unwrap()) {
+        if let Some(Inside::Answers(guest)) = observed.nodes.get_mut(&"m2".parse().unwrap()) {
             guest.kubeadm.files.remove("admin.conf");
         }
-        let what = "m2 lacks admin.conf: while the others are gone nobody can work on the cluster from there";
-        let lacking = missing(what, "`regent up`, by its step `restore`");
-        assert_eq!(examine_disks(&plan, &world), [finding(SUBJECT, lacking)]);
+        let what = "m2 lacks admin.conf: if the other control-plane nodes fail, the cluster cannot be administered from this \
+         one";
+        let lacking = missing(what, "run `regent up` (step `restore`)");
+        assert_eq!(examine_disks(&plan, &observed), [finding(SUBJECT, lacking)]);
     }
 }

@@ -1,6 +1,7 @@
-//! The named checks that say whether a cluster is as it should be; `up`, `status` and `verify` share them. Pure: they
-//! judge what one look saw. What the API says of a node counts only if that node has reported since it booted, and of a pod
-//! only if its containers are there: after a cut of everything the API still shows what was.
+//! The health checks that `up`, `status` and `verify` share. They are pure functions of one observation.
+//!
+//! After a power cut the API still shows the old state. So a Node's status counts only if the node has reported since
+//! it booted, and a pod's only if its containers are running.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,36 +19,76 @@ use crate::reconcile::observe::state::{
 };
 use crate::reconcile::observe::{ObserveTimeouts, observe};
 
-/// One check's outcome.
+/// The result of one health check.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Check {
     /// What was checked: `domains`, `load balancer`, `etcd`, `API`, `controllers`, `nodes`, `DNS`, `kube-proxy`,
     /// `certificates`.
     pub name: &'static str,
-    /// What is missing, in one line; empty when the check holds.
+    /// The problem in one line, or `None` if the check passes.
     pub missing: Option<String>,
 }
 
+/// The health checks.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum CheckKind {
+    Domains,
+    LoadBalancer,
+    Etcd,
+    Api,
+    Controllers,
+    Nodes,
+    Dns,
+    KubeProxy,
+    Certificates,
+}
+
+impl CheckKind {
+    /// The checks that cover the control plane, as opposed to workers and their pods.
+    pub(super) const CONTROL_PLANE: [Self; 4] =
+        [Self::LoadBalancer, Self::Etcd, Self::Api, Self::Controllers];
+
+    /// The stable name, which programs read from JSON output.
+    fn name(self) -> &'static str {
+        match self {
+            Self::Domains => "domains",
+            Self::LoadBalancer => "load balancer",
+            Self::Etcd => "etcd",
+            Self::Api => "API",
+            Self::Controllers => "controllers",
+            Self::Nodes => "nodes",
+            Self::Dns => "DNS",
+            Self::KubeProxy => "kube-proxy",
+            Self::Certificates => "certificates",
+        }
+    }
+}
+
 impl Check {
-    /// Whether the check holds.
+    /// Whether this is the result of that check.
+    pub(crate) fn is(&self, kind: CheckKind) -> bool {
+        self.name == kind.name()
+    }
+
+    /// Whether the check passes.
     pub fn ok(&self) -> bool {
         self.missing.is_none()
     }
 }
 
-/// Looks, and runs every check, in the order in which they depend on each other. The same look finds the nodes whose files are not as `up` left
-/// them, of those that answer.
+/// Observes the cluster and runs every check, in dependency order. Also returns the reachable nodes whose files have
+/// changed since `up` wrote them.
 pub async fn check(site: &Site, kubernetes: &Kubernetes) -> (Vec<Check>, Vec<NodeName>) {
-    let patience = ObserveTimeouts::to_act(site.plan.driver);
-    match observe(site, Some(kubernetes), patience).await {
-        Ok(world) => {
-            let changed = changed(&site.plan, &world);
-            (world.checks, changed)
+    let timeouts = ObserveTimeouts::to_act(site.plan.driver);
+    match observe(site, Some(kubernetes), timeouts).await {
+        Ok(observed) => {
+            let changed = changed(&site.plan, &observed);
+            (observed.checks, changed)
         }
         Err(error) => {
             let check = Check {
-                name: "domains",
+                name: CheckKind::Domains.name(),
                 missing: Some(chain(&error)),
             };
             (vec![check], Vec::new())
@@ -55,10 +96,12 @@ pub async fn check(site: &Site, kubernetes: &Kubernetes) -> (Vec<Check>, Vec<Nod
     }
 }
 
-/// What somebody else has set up has no files of `up`.
-fn changed(plan: &Plan, world: &ObservedState) -> Vec<NodeName> {
+/// The nodes whose files differ from the plan. `up` writes no files to adopted nodes.
+fn changed(plan: &Plan, observed: &ObservedState) -> Vec<NodeName> {
     let is_changed = |node: &&NodePlan| {
-        let guest = world.guest(&node.name).filter(|_| !node.adopted);
+        let guest = observed
+            .guest(&node.name)
+            .filter(|_| node.kind().has_regent_image());
         guest.is_some_and(|guest| !guest.has_files_of(node))
     };
     names(plan.nodes.iter().filter(is_changed))
@@ -66,32 +109,32 @@ fn changed(plan: &Plan, world: &ObservedState) -> Vec<NodeName> {
         .collect()
 }
 
-/// The check that a cluster without a load balancer has no use for.
-const BALANCER: &str = "load balancer";
-
-/// Runs every check on what a look saw.
-pub(in crate::reconcile) fn checks(plan: &Plan, world: &ObservedState) -> Vec<Check> {
+/// Runs every check on an observation.
+pub(in crate::reconcile) fn checks(plan: &Plan, observed: &ObservedState) -> Vec<Check> {
     let named = [
-        ("domains", domains(plan, world)),
-        (BALANCER, balancer(plan, world)),
-        ("etcd", members(plan, world)),
-        ("API", ready(world)),
-        ("controllers", controllers(plan, world)),
-        ("nodes", nodes(plan, world)),
-        ("DNS", dns(plan, world)),
-        ("kube-proxy", proxies(plan, world)),
-        ("certificates", certificates(plan, world)),
+        (CheckKind::Domains, domains(plan, observed)),
+        (CheckKind::LoadBalancer, balancer(plan, observed)),
+        (CheckKind::Etcd, members(plan, observed)),
+        (CheckKind::Api, ready(observed)),
+        (CheckKind::Controllers, controllers(plan, observed)),
+        (CheckKind::Nodes, nodes(plan, observed)),
+        (CheckKind::Dns, dns(plan, observed)),
+        (CheckKind::KubeProxy, proxies(plan, observed)),
+        (CheckKind::Certificates, certificates(plan, observed)),
     ];
     let balanced = plan.load_balancers().next().is_some();
     named
         .into_iter()
-        .filter(|(name, _)| *name != BALANCER || balanced)
-        .map(|(name, missing)| Check { name, missing })
+        .filter(|(kind, _)| *kind != CheckKind::LoadBalancer || balanced)
+        .map(|(kind, missing)| Check {
+            name: kind.name(),
+            missing,
+        })
         .collect()
 }
 
-/// Returns nothing when the list is empty, else `WHAT: a, b`.
-fn some<T: ToString>(what: &str, names: impl IntoIterator<Item = T>) -> Option<String> {
+/// Formats `WHAT: a, b`, or returns `None` for an empty list.
+fn listed<T: ToString>(what: &str, names: impl IntoIterator<Item = T>) -> Option<String> {
     let names: Vec<String> = names.into_iter().map(|name| name.to_string()).collect();
     if names.is_empty() {
         None
@@ -100,8 +143,8 @@ fn some<T: ToString>(what: &str, names: impl IntoIterator<Item = T>) -> Option<S
     }
 }
 
-/// All that is missing, in one line.
-fn together(missing: impl IntoIterator<Item = Option<String>>) -> Option<String> {
+/// Joins all problems into one line.
+fn join_problems(missing: impl IntoIterator<Item = Option<String>>) -> Option<String> {
     let missing: Vec<String> = missing.into_iter().flatten().collect();
     (!missing.is_empty()).then(|| missing.join("; "))
 }
@@ -110,70 +153,70 @@ fn names<'a>(nodes: impl Iterator<Item = &'a NodePlan>) -> impl Iterator<Item = 
     nodes.map(|node| &node.name)
 }
 
-fn domains(plan: &Plan, world: &ObservedState) -> Option<String> {
-    let off = names(plan.nodes.iter()).filter(|name| world.domain(name) != DomainState::Running);
-    let silent = world
+fn domains(plan: &Plan, observed: &ObservedState) -> Option<String> {
+    let off = names(plan.nodes.iter()).filter(|name| observed.domain(name) != DomainState::Running);
+    let silent = observed
         .nodes
         .iter()
         .filter_map(|(name, inside)| match inside {
             Inside::Silent(why) => Some(format!("{name} ({why})")),
             Inside::Answers(_) => None,
         });
-    let unplanned = world
+    let unplanned = observed
         .domains
         .keys()
         .filter(|name| plan.node(name).is_none());
-    together([
-        some("not running", off),
-        some("does not answer", silent),
-        some("unplanned", unplanned),
+    join_problems([
+        listed("not running", off),
+        listed("does not answer", silent),
+        listed("unplanned", unplanned),
     ])
 }
 
-fn balancer(plan: &Plan, world: &ObservedState) -> Option<String> {
+fn balancer(plan: &Plan, observed: &ObservedState) -> Option<String> {
     let each = plan.load_balancers().map(|node| {
-        let Some(guest) = world.guest(&node.name) else {
+        let Some(guest) = observed.guest(&node.name) else {
             return Some(format!("{} does not answer", node.name));
         };
         let down = names(plan.control_plane()).filter(|name| !guest.servers.contains(name));
-        some(&format!("{}: server not up", node.name), down)
+        listed(&format!("{}: server not up", node.name), down)
     });
-    let holders: Vec<_> = world.endpoint_holders().collect();
+    let holders: Vec<_> = observed.endpoint_holders().collect();
     let address = plan.network.endpoint;
-    // Who does not answer may have it, and is named already.
+    // An unreachable load balancer may hold the address, and is already reported.
     let all_answer = plan
         .load_balancers()
-        .all(|node| world.guest(&node.name).is_some());
+        .all(|node| observed.guest(&node.name).is_some());
     let held = match holders.len() {
         0 if !all_answer => None,
-        0 => Some(format!("nobody has the endpoint's address {address}")),
+        0 => Some(format!("no load balancer holds the endpoint's address {address}")),
         1 => None,
-        _ => some(
-            &format!("more than one has the endpoint's address {address}"),
+        _ => listed(
+            &format!("more than one node holds the endpoint's address {address}"),
             holders,
         )
         .map(|held| {
             format!(
-                "{held}, since they do not hear one another: VRRP, IP protocol 112, which a firewall has to let through"
+                "{held}; they do not receive each other's VRRP packets, so allow IP protocol 112 in the firewall"
             )
         }),
     };
-    together(each.chain([held]))
+    join_problems(each.chain([held]))
 }
 
-/// Reads haproxy's statistics, CSV with a header line: of each server its fields by name.
+/// Parses haproxy's statistics, CSV with a header line, into each server's fields by name.
 pub(in crate::reconcile) fn statistics(csv: &str) -> impl Iterator<Item = BTreeMap<&str, &str>> {
     let mut lines = csv.lines();
     let header = lines.next().unwrap_or_default().trim_start_matches("# ");
     lines.map(move |line| header.split(',').zip(line.split(',')).collect())
 }
 
-/// Reads from haproxy's statistics the servers with the status `UP` by a health check that was done. At its start haproxy takes all
-/// for up, and says `INI` of their checks.
+/// The servers that haproxy reports as `UP` after a completed health check. At startup haproxy treats all servers as
+/// up, with the check status `INI`.
 pub(in crate::reconcile) fn servers(csv: &str) -> BTreeSet<NodeName> {
     let up = |server: BTreeMap<&str, &str>| {
         let up = server.get("status")?.starts_with("UP");
-        // With an asterisk while the next one is under way.
+        // An asterisk marks a check in progress.
         let check = server.get("check_status")?.trim_start_matches("* ");
         let done = !check.is_empty() && check != "INI";
         (up && done).then(|| server.get("svname")?.parse().ok())?
@@ -181,11 +224,16 @@ pub(in crate::reconcile) fn servers(csv: &str) -> BTreeSet<NodeName> {
     statistics(csv).filter_map(up).collect()
 }
 
-/// What is said of nodes whose members do not vote or do not answer, beside a quorum; their names follow.
-pub(crate) const SICK_MEMBER: &str = "no healthy voting member";
+/// Precedes the names of nodes whose members do not vote or answer, while etcd has a quorum.
+const UNHEALTHY_MEMBER: &str = "no healthy voting member";
 
-fn members(plan: &Plan, world: &ObservedState) -> Option<String> {
-    let etcd = &world.etcd;
+/// Whether a failed check's line reports such a member. The public [`Check`] and errors carry only text.
+pub(in crate::reconcile) fn reports_unhealthy_member(line: &str) -> bool {
+    line.contains(UNHEALTHY_MEMBER)
+}
+
+fn members(plan: &Plan, observed: &ObservedState) -> Option<String> {
+    let etcd = &observed.etcd;
     if etcd.members.is_none() {
         return Some("no member answers".to_owned());
     }
@@ -195,19 +243,20 @@ fn members(plan: &Plan, world: &ObservedState) -> Option<String> {
         let needed = of / 2 + 1;
         if answer >= needed {
             return Some(format!(
-                "{answer} of {of} voting members answer, and agreed on nothing in time: they elect a leader, or the machine is busy"
+                "{answer} of {of} voting members answer, but a quorum read timed out: they are electing a leader, \
+                 or the machine is busy"
             ));
         }
         return Some(format!(
-            "no quorum: {answer} of {of} voting members answer, and {needed} must; `regent up` starts what is off, and says what \
-             else can be done"
+            "no quorum: {answer} of {of} voting members answer, and {needed} are needed; run `regent up` to start \
+             stopped nodes and see the other options"
         ));
     }
     if plan.existing_etcd.is_some() {
         let members = plan.members().into_iter();
         let silent = members.filter(|(name, _)| !etcd.statuses.contains_key(name));
         let silent = silent.map(|(name, at)| format!("{name} (https://{at})"));
-        return together([some("does not answer", silent), alarms(plan, world)]);
+        return join_problems([listed("does not answer", silent), alarms(plan, observed)]);
     }
     let healthy = |node: &NodePlan| {
         let status = etcd.statuses.get(&node.name);
@@ -220,51 +269,53 @@ fn members(plan: &Plan, world: &ObservedState) -> Option<String> {
     };
     let missing = names(plan.etcd_nodes().filter(|node| !healthy(node)));
     let unplanned = etcd.unplanned(&[plan]).into_iter();
-    together([
-        some(SICK_MEMBER, missing),
-        some("unplanned member", unplanned.map(|member| &member.peer)),
-        alarms(plan, world),
+    join_problems([
+        listed(UNHEALTHY_MEMBER, missing),
+        listed("unplanned member", unplanned.map(|member| &member.peer)),
+        alarms(plan, observed),
     ])
 }
 
-fn alarms(plan: &Plan, world: &ObservedState) -> Option<String> {
-    let alarms = world.etcd.statuses.iter().flat_map(|(node, status)| {
+fn alarms(plan: &Plan, observed: &ObservedState) -> Option<String> {
+    let alarms = observed.etcd.statuses.iter().flat_map(|(node, status)| {
         let errors = status.errors.iter();
-        errors.map(move |error| format!("{node} says {}", error.trim()))
+        errors.map(move |error| format!("{node} reports {}", error.trim()))
     });
-    let alarms = some("alarm", alarms)?;
-    // Somebody else's etcd is not regent's to work on.
+    let alarms = listed("alarm", alarms)?;
+    // regent does not maintain an existing etcd.
     Some(
         match alarms.contains("NOSPACE") && plan.existing_etcd.is_none() {
-            true => format!("{alarms}; `regent etcd defrag` makes room and ends it"),
+            true => format!("{alarms}; run `regent etcd defrag` to free space and clear the alarm"),
             false => alarms,
         },
     )
 }
 
-fn ready(world: &ObservedState) -> Option<String> {
-    match &world.api {
+fn ready(observed: &ObservedState) -> Option<String> {
+    match &observed.api {
         Api::Silent(why) => Some(why.clone()),
-        Api::Answers(api) if api.ready => some("kubeadm's work is missing", &api.unfounded),
+        Api::Answers(api) if api.ready => {
+            listed("objects of `kubeadm init` are missing", &api.unfounded)
+        }
         Api::Answers(_) => Some("/readyz through the load balancer is not ok".to_owned()),
     }
 }
 
-/// Without an answer of the API nothing is known of what stands in it; that is said once, by its own check.
-fn in_api(world: &ObservedState) -> Result<&ApiObservation, Option<String>> {
-    world
+/// The API's state, or the result for a check that needs it. Only the API check reports why it does not answer.
+fn api_state(observed: &ObservedState) -> Result<&ApiObservation, Option<String>> {
+    observed
         .api
         .seen()
-        .ok_or_else(|| Some("the API does not say".to_owned()))
+        .ok_or_else(|| Some("unknown, because the API does not answer".to_owned()))
 }
 
-/// The static pods beside a control-plane node's API server.
+/// The static pods that run next to each API server.
 const CONTROLLERS: [&str; 2] = ["kube-controller-manager", "kube-scheduler"];
 
-/// Without them no pod is scheduled and no dead node noticed, while everything else goes on as if all were well. They say
-/// that they are ready only 10 s after their start, so that they run has to do.
-fn controllers(plan: &Plan, world: &ObservedState) -> Option<String> {
-    let api = match in_api(world) {
+/// Without the controllers no pod is scheduled and no dead node is noticed, although everything else looks healthy.
+/// They report ready only 10 s after they start, so running is enough.
+fn controllers(plan: &Plan, observed: &ObservedState) -> Option<String> {
+    let api = match api_state(observed) {
         Ok(api) => api,
         Err(missing) => return missing,
     };
@@ -272,13 +323,13 @@ fn controllers(plan: &Plan, world: &ObservedState) -> Option<String> {
         .flat_map(|node| CONTROLLERS.map(|controller| format!("{controller}-{node}")));
     let runs = |name: &String| {
         let mut pods = api.controller_pods.iter();
-        pods.any(|pod| pod.name == *name && runs(world, pod))
+        pods.any(|pod| pod.name == *name && runs(observed, pod))
     };
-    some("does not run", wanted.filter(|name| !runs(name)))
+    listed("not running", wanted.filter(|name| !runs(name)))
 }
 
-fn nodes(plan: &Plan, world: &ObservedState) -> Option<String> {
-    let api = match in_api(world) {
+fn nodes(plan: &Plan, observed: &ObservedState) -> Option<String> {
+    let api = match api_state(observed) {
         Ok(api) => api,
         Err(missing) => return missing,
     };
@@ -288,13 +339,13 @@ fn nodes(plan: &Plan, world: &ObservedState) -> Option<String> {
     let without_network =
         |name: &&NodeName| api.node(name).is_some_and(|node| node.without_network);
     let (without_network, unready): (Vec<_>, Vec<_>) = unready.partition(without_network);
-    // Cordoned or tainted by hand is not sick.
+    // A node that was cordoned or tainted by hand is not unhealthy.
     let unmarked = names(plan.control_plane())
         .filter(|name| api.node(name).is_some_and(|node| !node.control_plane));
-    let old = names(wanted()).filter(|name| ready(name) && !world.reported(api, name));
-    // As after a Node was deleted that its kubelet has registered again.
+    let old = names(wanted()).filter(|name| ready(name) && !observed.reported(api, name));
+    // This happens when a kubelet registers a deleted Node again.
     let without_range = addons::without_range(plan, &api.nodes).into_iter();
-    // Such a node is ready, and yet kubelet ends pods there and takes no others.
+    // Such a node is Ready, but its kubelet evicts pods and accepts no new ones.
     let pressed = names(wanted())
         .filter_map(|name| api.node(name))
         .flat_map(|node| {
@@ -302,34 +353,31 @@ fn nodes(plan: &Plan, world: &ObservedState) -> Option<String> {
             let pressures = conditions.filter(|condition| condition.ends_with("Pressure"));
             pressures.map(|pressure| format!("{} ({pressure})", node.name))
         });
-    together([
-        some("not ready", unready),
-        some("without a network for pods", without_network),
-        some("has not reported since it booted", old),
-        some("short of resources", pressed),
-        some(
-            "without the range of its pods",
-            without_range.map(|(name, _)| name),
-        ),
-        some("without the label of a control-plane node", unmarked),
+    join_problems([
+        listed("not ready", unready),
+        listed("CNI plugin not ready", without_network),
+        listed("has not reported since it booted", old),
+        listed("short of resources", pressed),
+        listed("no pod CIDR", without_range.map(|(name, _)| name)),
+        listed("no control-plane label", unmarked),
     ])
 }
 
-fn dns(plan: &Plan, world: &ObservedState) -> Option<String> {
-    let api = match in_api(world) {
+fn dns(plan: &Plan, observed: &ObservedState) -> Option<String> {
+    let api = match api_state(observed) {
         Ok(api) => api,
         Err(missing) => return missing,
     };
     let Some(rollout) = api.dns else {
         return Some("no deployment kube-system/coredns".to_owned());
     };
-    let living = || api.dns_pods.iter().filter(|pod| lives(world, pod));
+    let living = || api.dns_pods.iter().filter(|pod| lives(observed, pod));
     let lives = i32::try_from(living().count()).unwrap_or(i32::MAX);
     let available = rollout.available.min(lives);
     let has_none = |node: &&NodeStatus| !living().any(|pod| pod.node.as_ref() == Some(&node.name));
     let closed = addons::closed(plan, &api.nodes).filter(has_none).count();
-    // The deployment may have been scaled down. Who has made a cluster without regent may want fewer, and how many find room where somebody has pinned
-    // them is his affair. All need one.
+    // The Deployment may have been scaled down. An adopted cluster's owner may want fewer replicas, and pinned replicas
+    // may not all fit. Every cluster needs at least one.
     let planned = i32::try_from(addons::replicas(plan)).unwrap_or(0);
     let wanted = match plan.adopted().next() {
         _ if rollout.pinned => 1,
@@ -338,64 +386,68 @@ fn dns(plan: &Plan, world: &ObservedState) -> Option<String> {
     };
     let wanted = (wanted - i32::try_from(closed).unwrap_or(0)).max(1);
     if !rollout.observed {
-        Some("the deployment coredns has changed and its controller has not reported".to_owned())
+        Some("the Deployment coredns has changed, and its controller has not observed the change yet".to_owned())
     } else if available < wanted {
         Some(format!("coredns {available} of {wanted}"))
     } else {
-        // A cluster stays as it was found until it is made highly available, and a single CoreDNS is its owner's choice.
-        let has_own = plan.control_plane().any(|node| !node.adopted);
+        // An adopted cluster is left as it is until it is made highly available. A single CoreDNS replica is the
+        // owner's choice.
+        let has_own = plan
+            .control_plane()
+            .any(|node| node.kind().has_regent_image());
         let may_part =
             has_own && !rollout.pinned && lives > 1 && addons::replicas(plan) > closed + 1;
         let on: BTreeSet<_> = living().filter_map(|pod| pod.node.as_ref()).collect();
         let only = on.first().filter(|_| may_part && on.len() == 1);
-        only.map(|only| format!("every coredns is on {only}"))
+        only.map(|only| format!("all coredns pods are on {only}"))
     }
 }
 
-/// Without it a node's Services are dead, or stay as they were.
-fn proxies(plan: &Plan, world: &ObservedState) -> Option<String> {
-    let api = match in_api(world) {
+/// Without kube-proxy, a node's Services stop working or are no longer updated.
+fn proxies(plan: &Plan, observed: &ObservedState) -> Option<String> {
+    let api = match api_state(observed) {
         Ok(api) => api,
         Err(missing) => return missing,
     };
     let hosts = plan.nodes.iter().filter(|node| node.joins());
     let without = hosts.filter(|node| {
         let mut pods = api.proxy_pods.iter();
-        !pods.any(|pod| pod.node.as_deref() == Some(node.name.as_str()) && lives(world, pod))
+        !pods.any(|pod| pod.node.as_deref() == Some(node.name.as_str()) && lives(observed, pod))
     });
-    some("does not run", names(without))
+    listed("not running", names(without))
 }
 
-/// Whether a pod is ready now. One that the API shows as ready and whose containers are not on its node is of before: of
-/// before the node's last boot, or of before it was reset and joined again.
-fn lives(world: &ObservedState, pod: &PodStatus) -> bool {
-    pod.ready && !pod.terminating && runs(world, pod)
+/// Whether a pod is ready now. If the API shows it as ready but its containers are not running, the status is stale: it
+/// dates from before the node's last boot or reset.
+fn lives(observed: &ObservedState, pod: &PodStatus) -> bool {
+    pod.ready && !pod.terminating && runs(observed, pod)
 }
 
-/// Whether all containers of a pod are on its node. Of one that somebody else has added there is only the API's word.
-fn runs(world: &ObservedState, pod: &PodStatus) -> bool {
+/// Whether all containers of a pod are running on its node. For a node that regent does not manage, only the API's
+/// status is available.
+fn runs(observed: &ObservedState, pod: &PodStatus) -> bool {
     let node: Option<NodeName> = pod.node.as_deref().and_then(|node| node.parse().ok());
     if node
         .as_ref()
-        .is_some_and(|node| !world.domains.contains_key(node))
+        .is_some_and(|node| !observed.domains.contains_key(node))
     {
         return !pod.containers.is_empty();
     }
-    let guest = node.and_then(|node| world.guest(&node));
+    let guest = node.and_then(|node| observed.guest(&node));
     let there = |container| guest.is_some_and(|guest| guest.containers.contains(container));
     !pod.containers.is_empty() && pod.containers.iter().all(there)
 }
 
-/// An expired certificate shows as errors everywhere else; here it is named.
-fn certificates(plan: &Plan, world: &ObservedState) -> Option<String> {
+/// Names expired certificates, which otherwise show only as errors in other checks.
+fn certificates(plan: &Plan, observed: &ObservedState) -> Option<String> {
     let expired = names(plan.nodes.iter()).flat_map(|name| {
-        let ended = world
+        let ended = observed
             .guest(name)
             .into_iter()
             .flat_map(NodeObservation::ended);
-        ended.map(move |(subject, end)| format!("{name}: {subject} ended {end}"))
+        ended.map(move |(subject, end)| format!("{name}: {subject} expired {end}"))
     });
-    some("expired", expired)
+    listed("expired", expired)
 }
 
 #[cfg(test)]

@@ -1,5 +1,5 @@
-//! What etcd's members are asked with: a client's certificate, as a node of this cluster has it. Somebody may have begun another
-//! cluster on one of the nodes; whose answer comes first says nothing.
+//! Fetches a client certificate for etcd from a node of this cluster. A node may belong to another cluster, so the
+//! first answer is not necessarily the right one.
 
 use std::collections::BTreeMap;
 use std::pin::pin;
@@ -19,37 +19,37 @@ use crate::name::NodeName;
 use crate::plan::{NodePlan, NodeRole};
 use crate::reconcile::ReconcileError;
 
-/// The certificate of the cluster's CA, on every node that is in it.
+/// The cluster's CA certificate, which every joined node has.
 const AUTHORITY: &str = "/etc/kubernetes/pki/ca.crt";
 
-/// What a node has.
-struct Shown {
+/// The credentials found on one node.
+struct NodeCredentials {
     identity: Identity,
-    /// Whose node it is: the fingerprint of its cluster's CA; that of an external etcd has one of its own.
+    /// The fingerprint of the CA that identifies the node's cluster. An external etcd has its own CA.
     authority: Option<String>,
 }
 
-/// What etcd's clients show.
+/// Client credentials for etcd.
 ///
 /// # Errors
-/// When no node of the cluster has it and answers.
+/// If no reachable node of the cluster has them.
 pub(in crate::reconcile) async fn credentials(
     site: &Site,
-    patience: Duration,
+    time_limit: Duration,
 ) -> Result<Identity, ReconcileError> {
-    let found = identity(site, patience, |_| true).await;
+    let found = identity(site, time_limit, |_| true).await;
     found.ok_or_else(|| {
         ReconcileError::Mismatch(
-            "no node that answers has a valid client certificate for etcd".to_owned(),
+            "no reachable node has a valid client certificate for etcd".to_owned(),
         )
     })
 }
 
-/// An API server's, as a node with a member has it; of an etcd that existed before as the cluster's file names it, else as a
-/// control-plane node has it. It stays in memory.
+/// Reads an API server's credentials from a node with a member. For an existing etcd, uses the files that
+/// `cluster.yaml` names, or else a control-plane node's. The credentials stay in memory.
 pub(super) async fn identity(
     site: &Site,
-    patience: Duration,
+    time_limit: Duration,
     runs: impl Fn(&NodeName) -> bool,
 ) -> Option<Identity> {
     let existing = site.plan.existing_etcd.as_ref();
@@ -67,8 +67,8 @@ pub(super) async fn identity(
     let nodes: Vec<_> = nodes
         .filter(|node| node.has_member() || (existing.is_some() && node.external_etcd))
         .collect();
-    let apart = nodes.iter().any(|node| node.role == NodeRole::Etcd);
-    let trusted = kubernetes::trusted(&site.kubeconfig()).filter(|_| !apart);
+    let external_etcd = nodes.iter().any(|node| node.role == NodeRole::Etcd);
+    let trusted = kubernetes::trusted(&site.kubeconfig()).filter(|_| !external_etcd);
     let asked = nodes
         .iter()
         .enumerate()
@@ -77,21 +77,21 @@ pub(super) async fn identity(
         let session = site.nodes.get(&node.name)?;
         Some(Box::pin(async move { (at, fetch(session, node).await) }))
     });
-    // Where the lab knows the cluster's CA, the first answer is nearly always enough.
+    // If the lab knows the cluster's CA, the first answer is nearly always enough.
     let late = match trusted {
-        Some(_) => LATE,
+        Some(_) => STAGGER,
         None => Duration::ZERO,
     };
-    let asked = in_turn(asked.collect(), late);
-    let answers = hear(asked, trusted.as_deref(), nodes.len(), patience);
-    timeout(patience, answers).await.ok().flatten()
+    let asked = staggered(asked.collect(), late);
+    let answers = collect_answers(asked, trusted.as_deref(), nodes.len(), time_limit);
+    timeout(time_limit, answers).await.ok().flatten()
 }
 
-/// A node that lives shows its files within milliseconds.
-const LATE: Duration = Duration::from_millis(200);
+/// A live node returns its files within milliseconds.
+const STAGGER: Duration = Duration::from_millis(200);
 
-/// Asks one after the other: the next one when an answer was not enough, or has not come in time.
-fn in_turn<F: Future>(asked: Vec<F>, late: Duration) -> impl Stream<Item = F::Output> {
+/// Starts the requests one at a time: the next one when an answer was not enough, or is late.
+fn staggered<F: Future>(asked: Vec<F>, late: Duration) -> impl Stream<Item = F::Output> {
     let begun = (asked.into_iter(), FuturesUnordered::new());
     stream::unfold(begun, move |(mut left, mut asked)| async move {
         loop {
@@ -108,84 +108,89 @@ fn in_turn<F: Future>(asked: Vec<F>, late: Duration) -> impl Stream<Item = F::Ou
     })
 }
 
-/// Hears the nodes, until it is clear whose word counts. Where the lab knows the cluster's CA that is the first that has it; where
-/// it does not, or most nodes have another one, those who are silent are not waited for to the end.
-async fn hear(
-    asked: impl Stream<Item = (usize, Result<Option<Shown>, NodeError>)>,
+/// Collects answers until the choice is clear. If the lab knows the cluster's CA, the first node that has it wins. If
+/// not, or if most nodes have another CA, silent nodes get only half the timeout.
+async fn collect_answers(
+    asked: impl Stream<Item = (usize, Result<Option<NodeCredentials>, NodeError>)>,
     trusted: Option<&str>,
     nodes: usize,
-    patience: Duration,
+    time_limit: Duration,
 ) -> Option<Identity> {
-    let (mut asked, soon) = (pin!(asked), Instant::now() + patience / 2);
-    let (mut shown, mut heard) = (BTreeMap::new(), 0);
+    let (mut asked, soon) = (pin!(asked), Instant::now() + time_limit / 2);
+    let (mut found, mut answered) = (BTreeMap::new(), 0);
     loop {
         let next = asked.next();
-        let outvoted = most(&shown).is_some_and(|(alike, _)| alike * 2 > nodes);
-        let answer = match outvoted || (trusted.is_none() && !shown.is_empty()) {
+        let outvoted = largest_group(&found).is_some_and(|(alike, _)| alike * 2 > nodes);
+        let answer = match outvoted || (trusted.is_none() && !found.is_empty()) {
             true => timeout_at(soon, next).await.ok().flatten(),
             false => next.await,
         };
-        let over = answer.is_none() && (trusted.is_none() || outvoted || heard == nodes);
+        let over = answer.is_none() && (trusted.is_none() || outvoted || answered == nodes);
         match answer {
             Some((at, Ok(one))) => {
-                heard += 1;
-                shown.extend(one.map(|one| (at, one)));
+                answered += 1;
+                found.extend(one.map(|one| (at, one)));
             }
             Some((_, Err(_))) => {}
-            None => return chosen(&shown, trusted, nodes, over).map(|one| one.identity.clone()),
+            None => return chosen(&found, trusted, nodes, over).map(|one| one.identity.clone()),
         }
-        if let Some(one) = chosen(&shown, trusted, nodes, false) {
+        if let Some(one) = chosen(&found, trusted, nodes, false) {
             return Some(one.identity.clone());
         }
     }
 }
 
-/// One of those who are most, and how many they are.
-fn most(shown: &BTreeMap<usize, Shown>) -> Option<(usize, &Shown)> {
-    let alike = |one: &Shown| {
-        let all = shown.values();
+/// The size of the largest group of nodes with one CA, and one of its members.
+fn largest_group(found: &BTreeMap<usize, NodeCredentials>) -> Option<(usize, &NodeCredentials)> {
+    let alike = |one: &NodeCredentials| {
+        let all = found.values();
         all.filter(|other| other.authority == one.authority).count()
     };
-    // The first of equals.
-    let counted = shown.values().rev().map(|one| (alike(one), one));
+    // On a tie, the first node wins.
+    let counted = found.values().rev().map(|one| (alike(one), one));
     counted.max_by_key(|(alike, _)| *alike)
 }
 
-/// Whose word counts, as soon as that is clear: whoever is of the cluster that the lab trusts. Where it trusts none, or in the end, when it
-/// is `over`, those who are most.
+/// Chooses the credentials of a node with the trusted CA, or of a majority if the lab trusts none. Once the wait is
+/// `over`, the largest group wins.
 fn chosen<'a>(
-    shown: &'a BTreeMap<usize, Shown>,
+    found: &'a BTreeMap<usize, NodeCredentials>,
     trusted: Option<&str>,
     nodes: usize,
     over: bool,
-) -> Option<&'a Shown> {
-    let is_trusted = |one: &&Shown| trusted.is_some() && one.authority.as_deref() == trusted;
-    if let Some(found) = shown.values().find(is_trusted) {
+) -> Option<&'a NodeCredentials> {
+    let is_trusted =
+        |one: &&NodeCredentials| trusted.is_some() && one.authority.as_deref() == trusted;
+    if let Some(found) = found.values().find(is_trusted) {
         return Some(found);
     }
-    let (alike, one) = most(shown)?;
+    let (alike, one) = largest_group(found)?;
     let clear = trusted.is_none() && alike * 2 > nodes;
     (clear || over).then_some(one)
 }
 
-/// What a node shows, if it has all that it takes.
-async fn fetch(session: &Node, node: &NodePlan) -> Result<Option<Shown>, NodeError> {
+/// Reads a node's credentials, if they are complete.
+async fn fetch(session: &Node, node: &NodePlan) -> Result<Option<NodeCredentials>, NodeError> {
     let own = match node.role {
         NodeRole::Etcd => Identity::FILES[0],
         _ => AUTHORITY,
     };
-    // One program for all files: each costs a node milliseconds. It says whose lines follow, and goes on after a file that is missing.
+    // One process reads all files, because each costs the node milliseconds. `tail` prints each file's name, and
+    // continues after a missing file.
     let read = ["tail", "--verbose", "--lines=+1", own].into_iter();
     let read = session
         .command(read.chain(Identity::FILES))
         .output()
         .await?;
-    Ok(told(&String::from_utf8_lossy(&read.stdout), own))
+    Ok(parse_credentials(
+        &String::from_utf8_lossy(&read.stdout),
+        own,
+    ))
 }
 
-/// Reads files, each after `==> PATH <==`; `own` has the node's CA. No member of etcd takes a certificate that has ended, and another node may have one
-/// that has not.
-fn told(text: &str, own: &str) -> Option<Shown> {
+/// Parses files that each follow a line `==> PATH <==`. `own` is the path of the node's CA. An expired certificate is
+/// skipped: etcd would reject it, and another node may have a valid one.
+fn parse_credentials(text: &str, own: &str) -> Option<NodeCredentials> {
     let file = |path: &str| {
         let name = format!("==> {path} <==");
         let lines = text.lines().skip_while(|line| *line != name).skip(1);
@@ -203,7 +208,7 @@ fn told(text: &str, own: &str) -> Option<Shown> {
     if end.is_some_and(|end| end <= Timestamp::now()) {
         return None;
     }
-    Some(Shown {
+    Some(NodeCredentials {
         identity,
         authority: file(own).and_then(|pem| certificate::fingerprint(&pem)),
     })
@@ -218,9 +223,9 @@ mod tests {
     use super::*;
     use crate::clients::kubernetes::authority::Authority;
 
-    /// Nodes by their places, each with its key and the cluster that it is of.
-    fn shown(nodes: &[(usize, &str)]) -> BTreeMap<usize, Shown> {
-        let shown = |(at, of): &(usize, &str)| {
+    /// Nodes by position, each with its own key and its cluster's CA.
+    fn found(nodes: &[(usize, &str)]) -> BTreeMap<usize, NodeCredentials> {
+        let found = |(at, of): &(usize, &str)| {
             let identity = Identity {
                 authority: Vec::new(),
                 certificate: Vec::new(),
@@ -229,36 +234,36 @@ mod tests {
             let authority = Some((*of).to_owned());
             (
                 *at,
-                Shown {
+                NodeCredentials {
                     identity,
                     authority,
                 },
             )
         };
-        nodes.iter().map(shown).collect()
+        nodes.iter().map(found).collect()
     }
 
     #[test]
-    fn files_are_told_apart() {
+    fn concatenated_files_are_split() {
         let [authority, certificate, key] = Identity::FILES;
         let text = |last: &str| {
             let first = format!("==> {authority} <==\na\nb.c\n\n==> {certificate} <==\nd\n");
             format!("{first}\n==> {key} <==\n{last}")
         };
-        let identity = told(&text("e\n"), AUTHORITY).unwrap().identity;
+        let identity = parse_credentials(&text("e\n"), AUTHORITY).unwrap().identity;
         let files = [identity.authority, identity.certificate, identity.key];
         assert_eq!(files, [&b"a\nb.c\n"[..], b"d\n", b"e"]);
-        assert!(told(&text(""), AUTHORITY).is_none());
+        assert!(parse_credentials(&text(""), AUTHORITY).is_none());
         let without_key = text("e\n").replace(key, "/other");
-        assert!(told(&without_key, AUTHORITY).is_none());
+        assert!(parse_credentials(&without_key, AUTHORITY).is_none());
     }
 
-    /// Where the first node's had, an etcd that was well seemed to be silent.
+    /// Otherwise an expired certificate on the first node makes a healthy etcd look unreachable.
     #[test]
-    fn a_certificate_that_has_ended_is_not_asked_with() {
+    fn an_expired_client_certificate_is_skipped() {
         let ca = Authority::new();
         let [authority, certificate, key] = Identity::FILES;
-        for (until, shown) in [(None, true), (Some(date(2020, 1, 1)), false)] {
+        for (until, found) in [(None, true), (Some(date(2020, 1, 1)), false)] {
             let leaf = ca.leaf(Vec::new(), until);
             let files = [
                 (authority, ca.pem()),
@@ -266,36 +271,39 @@ mod tests {
                 (key, leaf.key.serialize_pem()),
             ];
             let text = files.map(|(path, pem)| format!("==> {path} <==\n{pem}\n"));
-            assert_eq!(told(&text.concat(), AUTHORITY).is_some(), shown);
+            assert_eq!(
+                parse_credentials(&text.concat(), AUTHORITY).is_some(),
+                found
+            );
         }
     }
 
     #[test]
-    fn who_answers_first_decides_nothing() {
+    fn the_first_answer_does_not_decide() {
         let word = |nodes: &[(usize, &str)], trusted, over| {
-            let shown = shown(nodes);
-            let one = chosen(&shown, trusted, 3, over)?;
+            let found = found(nodes);
+            let one = chosen(&found, trusted, 3, over)?;
             String::from_utf8(one.identity.key.clone()).ok()
         };
         let (ours, lab) = ("ours", Some("ours"));
-        // m2 was reset and begun anew by hand.
+        // m2 was reset and initialised as a new cluster by hand.
         assert_eq!(word(&[(1, "other")], lab, false), None);
         assert_eq!(word(&[(1, "other"), (2, ours)], lab, false).unwrap(), "2");
-        // The lab has no kubeconfig: more than half of all nodes are enough, and half of those who answer in the end.
+        // The lab has no kubeconfig: a majority of all nodes decides at once, and half of the answers after the wait.
         assert_eq!(word(&[(1, "other")], None, false), None);
         assert_eq!(word(&[(0, ours), (1, "other")], None, false), None);
         assert_eq!(word(&[(0, ours), (2, ours)], None, false).unwrap(), "0");
         let all = [(0, "other"), (1, ours), (2, ours)];
         assert_eq!(word(&all, None, true).unwrap(), "1");
         assert_eq!(word(&all[..2], None, true).unwrap(), "0");
-        // Its kubeconfig is of a cluster that nobody is of.
+        // The lab's kubeconfig trusts a CA that no node has.
         assert_eq!(word(&all, Some("a third"), false), None);
         assert_eq!(word(&all, Some("a third"), true).unwrap(), "1");
     }
 
-    /// Who comes later is asked when the first is late, or of no use.
+    /// Later nodes are asked only if the first answer is late or unusable.
     #[tokio::test]
-    async fn one_answer_that_is_enough_is_the_only_one_asked_for() {
+    async fn no_further_node_is_asked_after_a_sufficient_answer() {
         for (late, silent, enough, asked) in [
             (60_000, false, 1, 1),
             (60_000, false, 2, 2),
@@ -311,33 +319,33 @@ mod tests {
                     }
                 })
             });
-            let heard = pin!(in_turn(nodes.collect(), Duration::from_millis(late)));
-            assert_eq!(heard.take(enough).count().await, enough);
+            let answered = pin!(staggered(nodes.collect(), Duration::from_millis(late)));
+            assert_eq!(answered.take(enough).count().await, enough);
             assert_eq!(begun.get(), asked, "{late} {silent} {enough}");
         }
     }
 
-    /// A silent node may be the one that the lab trusts; nobody else is taken for it.
+    /// A silent node may be the one with the trusted CA, so no other node is chosen in its place.
     #[tokio::test]
-    async fn who_is_silent_may_be_the_one() {
-        let hear = async |trusted, nodes: usize, silent: bool| {
+    async fn a_silent_node_may_have_the_trusted_ca() {
+        let collect_answers = async |trusted, nodes: usize, silent: bool| {
             let asked: FuturesUnordered<_> = (0..nodes)
                 .map(|at| async move {
                     if silent && at == 0 {
                         std::future::pending::<()>().await;
                     }
-                    let of = shown(&[(at, "other")]).remove(&at).unwrap();
+                    let of = found(&[(at, "other")]).remove(&at).unwrap();
                     (at, Ok(Some(of)))
                 })
                 .collect();
-            let patience = Duration::from_millis(200);
-            let heard = hear(asked, trusted, nodes, patience);
-            timeout(patience, heard).await.ok().flatten().is_some()
+            let time_limit = Duration::from_millis(200);
+            let answered = collect_answers(asked, trusted, nodes, time_limit);
+            timeout(time_limit, answered).await.ok().flatten().is_some()
         };
-        assert!(!hear(Some("ours"), 2, true).await);
-        assert!(hear(Some("ours"), 2, false).await);
-        assert!(hear(None, 2, true).await);
-        // The others are more than half of all.
-        assert!(hear(Some("ours"), 3, true).await);
+        assert!(!collect_answers(Some("ours"), 2, true).await);
+        assert!(collect_answers(Some("ours"), 2, false).await);
+        assert!(collect_answers(None, 2, true).await);
+        // The other nodes are a majority.
+        assert!(collect_answers(Some("ours"), 3, true).await);
     }
 }

@@ -1,4 +1,4 @@
-//! etcd: every member asked at once, and the answers put together.
+//! Queries all etcd members concurrently, and merges their answers.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -19,15 +19,15 @@ use crate::reconcile::ReconcileError;
 use crate::reconcile::lookup::leaving;
 use crate::reconcile::observe::state::Etcd;
 
-/// What one node's member says: of itself, of all, and of all by a quorum.
-pub(in crate::reconcile) struct Said {
+/// One member's answers: its status, its local member list, and the list from a quorum read.
+pub(in crate::reconcile) struct MemberAnswers {
     pub(in crate::reconcile) node: NodeName,
     pub(in crate::reconcile) status: Option<MemberStatus>,
     pub(in crate::reconcile) own: Option<MemberList>,
     pub(in crate::reconcile) agreed: Option<MemberList>,
 }
 
-/// Where members may be: on those nodes that are planned, and on those that are on their way out.
+/// The possible members' addresses: on planned nodes and on leaving ones.
 fn members(site: &Site) -> Vec<(NodeName, SocketAddr)> {
     let leaving = leaving(site).into_iter();
     let leaving = leaving.filter(NodePlan::has_member);
@@ -35,39 +35,39 @@ fn members(site: &Site) -> Vec<(NodeName, SocketAddr)> {
     site.plan.members().into_iter().chain(leaving).collect()
 }
 
-/// Asks the members on every node that runs, and those that are on none.
-pub(super) async fn seen(
+/// Queries the members on all running nodes, and those of an existing etcd.
+pub(super) async fn observe(
     site: &Site,
     domains: &BTreeMap<NodeName, DomainState>,
-    patience: ObserveTimeouts,
+    timeouts: ObserveTimeouts,
 ) -> Etcd {
     let runs = |node: &NodeName| domains.get(node) == Some(&DomainState::Running);
     let mut asked = members(site);
     asked.retain(|(node, _)| runs(node) || site.plan.existing_etcd.is_some());
-    match identity(site, patience.node, runs).await {
-        Some(identity) => match Client::new(&identity, patience.etcd) {
-            Ok(client) => put_together(ask_all(site, &client, &asked, runs).await),
+    match identity(site, timeouts.node, runs).await {
+        Some(identity) => match Client::new(&identity, timeouts.etcd) {
+            Ok(client) => merge_answers(ask_all(site, &client, &asked, runs).await),
             Err(_) => Etcd::default(),
         },
         None => Etcd::default(),
     }
 }
 
-/// A client of etcd's members.
+/// A client for etcd's members.
 ///
 /// # Errors
-/// When no node has a client's certificate and answers.
+/// If no reachable node has a client certificate.
 pub(in crate::reconcile) async fn client(
     site: &Site,
-    patience: Duration,
+    timeout: Duration,
 ) -> Result<Client, ReconcileError> {
-    Ok(Client::new(&credentials(site, patience).await?, patience)?)
+    Ok(Client::new(&credentials(site, timeout).await?, timeout)?)
 }
 
-/// Reads what etcd has below a path, at most `limit` keys (0: all), from the first member that answers.
+/// Reads at most `limit` keys (0 for all) under a path, from the first member that answers.
 ///
 /// # Errors
-/// When none does.
+/// If no member answers.
 pub(in crate::reconcile) async fn below(
     site: &Site,
     path: &str,
@@ -85,7 +85,7 @@ pub(in crate::reconcile) async fn below(
     Err(last)
 }
 
-/// So many values at a time: each has 1.5 MB at most (etcd's `--max-request-bytes`).
+/// The number of values per request. Each is at most 1.5 MB (etcd's `--max-request-bytes`).
 const PAGE: u64 = 25;
 
 async fn pages(
@@ -103,50 +103,50 @@ async fn pages(
         let how = Consistency::Linearizable;
         let (_, page) = client.range(at, (&from, to), how, 0, left).await?;
         let last = page.last().map(|last| last.key.clone());
-        let whole = page.len() as u64 == left;
+        let is_full = page.len() as u64 == left;
         all.extend(page);
-        match last.filter(|_| whole && (limit == 0 || (all.len() as u64) < limit)) {
+        match last.filter(|_| is_full && (limit == 0 || (all.len() as u64) < limit)) {
             Some(last) => from = [&*last, &[0]].concat(),
             None => return Ok(all),
         }
     }
 }
 
-/// Looks at etcd alone, but for the members on some nodes: what an action does before it removes anything.
+/// Observes only etcd, skipping the members on the nodes `but`. Actions call this before they remove anything.
 pub(in crate::reconcile) async fn look(site: &Site, but: &[&NodeName]) -> Etcd {
-    let patience = ObserveTimeouts::to_act(site.plan.driver).etcd;
+    let timeout = ObserveTimeouts::to_act(site.plan.driver).etcd;
     let mut asked = members(site);
     asked.retain(|(node, _)| !but.contains(&node));
-    match client(site, patience).await {
-        Ok(client) => put_together(ask_all(site, &client, &asked, |_| true).await),
+    match client(site, timeout).await {
+        Ok(client) => merge_answers(ask_all(site, &client, &asked, |_| true).await),
         Err(_) => Etcd::default(),
     }
 }
 
-/// Asks members, and then those that they list on nodes which no plan has any more and that may answer: they came with an `up` that is taken back, and
-/// their votes count.
+/// Queries the given members, and then any listed members that are in no plan and may answer. Those joined during an
+/// `up` that was rolled back, and their votes count.
 async fn ask_all(
     site: &Site,
     client: &Client,
     asked: &[(NodeName, SocketAddr)],
     may_answer: impl Fn(&NodeName) -> bool,
-) -> Vec<Said> {
-    let mut said = ask(client, asked).await;
+) -> Vec<MemberAnswers> {
+    let mut answers = ask(client, asked).await;
     if site.plan.existing_etcd.is_some() {
-        return said;
+        return answers;
     }
-    let (known, mut others) = (members(site), listed(&said));
+    let (known, mut others) = (members(site), listed(&answers));
     others.retain(|(node, at)| {
         let mut known = known.iter();
         may_answer(node) && known.all(|(name, place)| name != node && place != at)
     });
-    said.extend(ask(client, &others).await);
-    said
+    answers.extend(ask(client, &others).await);
+    answers
 }
 
-/// The members that others list, and where they answer.
-fn listed(said: &[Said]) -> Vec<(NodeName, SocketAddr)> {
-    let lists = said
+/// The members that appear in any member list, with their client addresses.
+fn listed(answers: &[MemberAnswers]) -> Vec<(NodeName, SocketAddr)> {
+    let lists = answers
         .iter()
         .flat_map(|one| one.own.iter().chain(&one.agreed));
     let members = lists.flat_map(|list| &list.members);
@@ -154,15 +154,15 @@ fn listed(said: &[Said]) -> Vec<(NodeName, SocketAddr)> {
         let name: NodeName = member.name.parse().ok()?;
         Some((name, member.client_address()?))
     });
-    // Each list has them.
+    // The lists overlap.
     let places: BTreeMap<_, _> = places.collect();
     places.into_iter().collect()
 }
 
-async fn ask(client: &Client, members: &[(NodeName, SocketAddr)]) -> Vec<Said> {
+async fn ask(client: &Client, members: &[(NodeName, SocketAddr)]) -> Vec<MemberAnswers> {
     let asked = members.iter().map(|(node, at)| async {
         let (status, [own, agreed]) = client.account(*at).await;
-        Said {
+        MemberAnswers {
             node: node.clone(),
             status,
             own,
@@ -172,28 +172,29 @@ async fn ask(client: &Client, members: &[(NodeName, SocketAddr)]) -> Vec<Said> {
     join_all(asked).await
 }
 
-impl Said {
-    /// How much was written to it: revisions go on where a cluster is restored, raft's term and index begin again there. None has
-    /// least.
+impl MemberAnswers {
+    /// How much was written to the member. The revision comes first, because it survives a restore, while raft's term
+    /// and index start again. `None` sorts lowest.
     fn progress(&self) -> Option<(u64, u64, u64)> {
         let status = self.status.as_ref()?;
         Some((status.revision, status.term, status.raft_index))
     }
 
-    /// Whether a list has the member that answered.
+    /// Whether a list contains this member.
     fn is_in(&self, list: &MemberList) -> bool {
         let id = self.status.as_ref().map(|status| status.id);
         list.members.iter().any(|member| Some(member.id) == id)
     }
 
-    /// Whether it agrees with a quorum that another is no part of.
+    /// Whether this member has a quorum in a cluster that does not list `other`.
     fn is_apart_from(&self, other: &Self) -> bool {
         let agreed = self.agreed.as_ref();
         other.status.is_some() && agreed.is_some_and(|list| !other.is_in(list))
     }
 
-    /// Whether it waits for a quorum of the very cluster in which others have one without it. Who was taken out is told so, and
-    /// ends: these others have lost their data and begun anew. kubeadm's members then have the identifiers that they had.
+    /// Whether this member waits for a quorum in the same cluster in which `other` has one without it. A removed member
+    /// is notified and exits, so `other` must have lost its data and bootstrapped again. With kubeadm, it then has its
+    /// old IDs.
     fn is_left_out_by(&self, other: &Self) -> bool {
         let (Some(own), Some(agreed)) = (&self.own, &other.agreed) else {
             return false;
@@ -203,57 +204,64 @@ impl Said {
     }
 }
 
-/// The cluster is the one that most members agree on, of equals the one that was written to most; unless somebody remembers it who is
-/// left out there. Where nobody agrees it is what the most advanced remembers.
-pub(in crate::reconcile) fn put_together(said: Vec<Said>) -> Etcd {
-    let alike = |one: &Said| {
-        let all = said.iter().filter(|other| other.agreed.is_some());
+/// Merges the answers. The cluster is the one that most members agree on, or on a tie the one with the most writes. If
+/// a member that it left out remembers the original cluster, that member's list counts, without a quorum. If there is
+/// no quorum at all, the most advanced member's list counts.
+pub(in crate::reconcile) fn merge_answers(answers: Vec<MemberAnswers>) -> Etcd {
+    let alike = |one: &MemberAnswers| {
+        let all = answers.iter().filter(|other| other.agreed.is_some());
         all.filter(|other| !other.is_apart_from(one) && !one.is_apart_from(other))
             .count()
     };
-    let most = |all: &mut dyn Iterator<Item = usize>| all.max_by_key(|at| said[*at].progress());
-    let all = || 0..said.len();
-    let agreeing = all().filter(|at| said[*at].agreed.is_some());
-    let agreeing = agreeing.max_by_key(|at| (alike(&said[*at]), said[*at].progress()));
+    let most = |all: &mut dyn Iterator<Item = usize>| all.max_by_key(|at| answers[*at].progress());
+    let all = || 0..answers.len();
+    let agreeing = all().filter(|at| answers[*at].agreed.is_some());
+    let agreeing = agreeing.max_by_key(|at| (alike(&answers[*at]), answers[*at].progress()));
     let left_out = agreeing.and_then(|agreeing| {
-        most(&mut all().filter(|at| said[*at].is_left_out_by(&said[agreeing])))
+        most(&mut all().filter(|at| answers[*at].is_left_out_by(&answers[agreeing])))
     });
-    let remembering = || most(&mut all().filter(|at| said[*at].own.is_some()));
-    let teller = left_out.or(agreeing).or_else(remembering);
+    let remembering = || most(&mut all().filter(|at| answers[*at].own.is_some()));
+    let source = left_out.or(agreeing).or_else(remembering);
     let quorum = agreeing.is_some() && left_out.is_none();
-    let list = teller.and_then(|at| match quorum {
-        true => said[at].agreed.clone(),
-        false => said[at].own.clone(),
+    let list = source.and_then(|at| match quorum {
+        true => answers[at].agreed.clone(),
+        false => answers[at].own.clone(),
     });
-    let apart: Vec<_> = said
+    let apart: Vec<_> = answers
         .iter()
-        .map(|one| teller.is_some_and(|at| one.is_apart_from(&said[at])))
+        .map(|one| source.is_some_and(|at| one.is_apart_from(&answers[at])))
         .collect();
-    let status = |(said, apart): (Said, bool)| {
-        let mut status = said.status?;
+    let status = |(answers, apart): (MemberAnswers, bool)| {
+        let mut status = answers.status?;
         if apart {
-            status.cluster = ITS_OWN;
+            status.cluster = REBOOTSTRAPPED_CLUSTER;
         }
-        Some((said.node, status))
+        Some((answers.node, status))
     };
     Etcd {
         quorum,
         cluster: list.as_ref().map_or(0, |list| list.cluster),
         members: list.map(|list| list.members),
-        statuses: said.into_iter().zip(apart).filter_map(status).collect(),
+        statuses: answers.into_iter().zip(apart).filter_map(status).collect(),
     }
 }
 
-/// What stands for the cluster of a member that has begun anew with the identifiers of the old one.
-const ITS_OWN: u64 = 0;
+/// The cluster ID given to a member that bootstrapped again with the old cluster's IDs.
+const REBOOTSTRAPPED_CLUSTER: u64 = 0;
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::clients::etcd::Member;
 
-    /// What the member on a node says, which has a revision and knows of members by their numbers; with a quorum of them or without.
-    fn said(node: u64, cluster: u64, revision: u64, members: &[u64], agreed: bool) -> Said {
+    /// The answers of a member with this revision and these member IDs, with or without a quorum.
+    fn answers(
+        node: u64,
+        cluster: u64,
+        revision: u64,
+        members: &[u64],
+        agreed: bool,
+    ) -> MemberAnswers {
         let member = |id: &u64| Member {
             id: *id,
             name: format!("m{id}"),
@@ -264,7 +272,7 @@ mod tests {
             cluster,
             members: members.iter().map(member).collect(),
         };
-        Said {
+        MemberAnswers {
             node: format!("m{node}").parse().unwrap(),
             status: Some(MemberStatus {
                 id: node,
@@ -283,12 +291,12 @@ mod tests {
         }
     }
 
-    /// In whatever order they answer.
-    fn in_any_order(said: impl Fn() -> Vec<Said>, check: impl Fn(Etcd)) {
-        for at in 0..said().len() {
-            let mut turned = said();
+    /// Runs the check for each rotation of the answers.
+    fn in_any_order(answers: impl Fn() -> Vec<MemberAnswers>, check: impl Fn(Etcd)) {
+        for at in 0..answers().len() {
+            let mut turned = answers();
             turned.rotate_left(at);
-            check(put_together(turned));
+            check(merge_answers(turned));
         }
     }
 
@@ -300,50 +308,62 @@ mod tests {
     #[test]
     fn the_cluster_is_what_most_members_agree_on() {
         let m1 = "m1".parse().unwrap();
-        // m1 was begun anew by mistake and agrees with itself; the second time with the identifiers that kubeadm gives it again.
+        // m1 was bootstrapped again by mistake and is its own quorum. In the second case it has its old IDs, as kubeadm
+        // gives them.
         for cluster in [9, 7] {
-            let said = || {
+            let answers = || {
                 vec![
-                    said(1, cluster, 99, &[1], true),
-                    said(2, 7, 5, &[1, 2, 3], true),
-                    said(3, 7, 5, &[1, 2, 3], true),
+                    answers(1, cluster, 99, &[1], true),
+                    answers(2, 7, 5, &[1, 2, 3], true),
+                    answers(3, 7, 5, &[1, 2, 3], true),
                 ]
             };
-            in_any_order(said, |etcd| {
+            in_any_order(answers, |etcd| {
                 assert!(etcd.quorum);
                 assert_eq!((etcd.cluster, ids(&etcd)), (7, vec![1, 2, 3]));
                 assert!(etcd.stray(&m1));
                 assert_eq!(etcd.silent(), ["m1"]);
             });
         }
-        // No quorum: what the most advanced remembers.
-        let said = || vec![said(1, 7, 4, &[1], false), said(2, 7, 5, &[1, 2, 3], false)];
-        in_any_order(said, |etcd| {
+        // Without a quorum, the most advanced member's list counts.
+        let answers = || {
+            vec![
+                answers(1, 7, 4, &[1], false),
+                answers(2, 7, 5, &[1, 2, 3], false),
+            ]
+        };
+        in_any_order(answers, |etcd| {
             assert!(!etcd.quorum);
             assert_eq!(ids(&etcd), [1, 2, 3]);
         });
-        assert_eq!(put_together(vec![]), Etcd::default());
+        assert_eq!(merge_answers(vec![]), Etcd::default());
     }
 
-    /// Of two members the first has lost its data and founded a cluster with the old identifiers, which may be older than what was lost.
+    /// The first of two members lost its data and bootstrapped with the old IDs. Its revision may exceed the lost
+    /// data's.
     #[test]
-    fn who_has_begun_anew_is_no_quorum_beside_who_remembers() {
+    fn a_rebootstrapped_member_is_not_the_quorum() {
         for revision in [3, 99] {
-            let said = || {
+            let answers = || {
                 vec![
-                    said(1, 7, revision, &[1], true),
-                    said(2, 7, 50, &[1, 2], false),
+                    answers(1, 7, revision, &[1], true),
+                    answers(2, 7, 50, &[1, 2], false),
                 ]
             };
-            in_any_order(said, |etcd| {
+            in_any_order(answers, |etcd| {
                 assert!(!etcd.quorum);
                 assert_eq!(ids(&etcd), [1, 2]);
                 assert_eq!(etcd.silent(), ["m1"]);
                 assert_eq!(etcd.progress(&"m1".parse().unwrap()), None);
             });
         }
-        // m2 was taken out, and has heard of it; it ends within a second.
-        let said = || vec![said(1, 7, 50, &[1], true), said(2, 7, 50, &[1], false)];
-        in_any_order(said, |etcd| assert!(etcd.quorum && ids(&etcd) == [1]));
+        // m2 was removed and knows it. It exits within a second.
+        let answers = || {
+            vec![
+                answers(1, 7, 50, &[1], true),
+                answers(2, 7, 50, &[1], false),
+            ]
+        };
+        in_any_order(answers, |etcd| assert!(etcd.quorum && ids(&etcd) == [1]));
     }
 }

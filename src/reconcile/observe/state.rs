@@ -1,5 +1,5 @@
-//! The model of the world: everything that [`crate::reconcile::planner::next`] and the health checks decide from, as one look saw it.
-//! Silence is a value: a node that does not answer hides no other.
+//! The observed state: the input of the [planner](crate::reconcile::planner::next) and of the health checks. A missing
+//! answer is a value, so one unreachable node does not hide the others.
 
 mod etcd;
 pub(in crate::reconcile) mod kubeadm;
@@ -14,77 +14,78 @@ use crate::clients::kubernetes::{KubeadmSettings, Lease, Named, NodeStatus, PodS
 use crate::infra::provider::DomainState;
 use crate::name::NodeName;
 use crate::plan::{ImageArchive, NodePlan, PlannedFile};
-use crate::reconcile::{Action, Check, fingerprint};
+use crate::reconcile::{Action, Check, CheckKind, fingerprint};
 use crate::sha256::Sha256;
 
 pub use etcd::Etcd;
 pub use kubeadm::{Kubeadm, Stage};
 
-/// Everything that one look saw.
+/// The result of one observation.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct ObservedState {
     /// Every domain of the lab, planned or not.
     pub domains: BTreeMap<NodeName, DomainState>,
-    /// Every planned node whose domain runs, from inside.
+    /// The inside of every planned node whose domain is running.
     pub nodes: BTreeMap<NodeName, Inside>,
-    /// etcd.
+    /// etcd's members and quorum.
     pub etcd: Etcd,
-    /// The cluster's API through the load balancer; why it does not answer.
+    /// The API's state as seen through the load balancer, or why it does not answer.
     pub api: Api,
-    /// The administrator's kubeconfig as the lab keeps it.
+    /// The state of the lab's admin kubeconfig.
     pub kubeconfig: Kubeconfig,
-    /// The CA certificate that it trusts, by its fingerprint, also where it is of no other use: what recognises the cluster.
+    /// The fingerprint of the CA that the kubeconfig trusts, even if it is otherwise unusable. It identifies the
+    /// cluster.
     pub trusted: Option<String>,
-    /// The health checks, as far as this look allows.
+    /// The results of the health checks.
     pub checks: Vec<Check>,
-    /// Nodes of which the lab keeps what kubeadm made on them.
+    /// Nodes whose kubeadm files are saved in the lab.
     pub saved: BTreeSet<NodeName>,
-    /// What this run of `up` has learnt already.
+    /// The progress of the current `up`.
     pub run: ReconcileProgress,
 }
 
-/// What a run of `up` knows beside what it sees.
+/// What a run of `up` knows in addition to its observations.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct ReconcileProgress {
-    /// Connectivity was proven for the nodes that are there now.
+    /// The connectivity check has passed for the current nodes.
     pub connected: bool,
-    /// etcd's members were given time to come back.
+    /// regent has waited for etcd's members to come back.
     pub waited: bool,
-    /// Nodes on which an action failed: nothing more is done to them.
+    /// Nodes on which an action failed. They are skipped for the rest of the run.
     pub given_up: BTreeSet<NodeName>,
-    /// Nodes whose etcd members the user gives up for good, and with them what no other has.
+    /// Nodes whose etcd members the user has declared permanently lost, with any data that only they have.
     pub lost: BTreeSet<NodeName>,
-    /// Those of them that were ended for certain: what has their names now is new.
+    /// Lost nodes that were set aside. A node that now has such a name is a replacement.
     pub set_aside: BTreeSet<NodeName>,
-    /// There is a backup for etcd to begin from.
+    /// etcd is to start from a backup.
     pub backup: bool,
-    /// Clients may go on to use what the next version of Kubernetes does not serve.
+    /// The user accepts that clients still use APIs that the next Kubernetes version removes.
     pub removed_apis: bool,
-    /// Nodes whose certificates are new.
+    /// Nodes whose certificates were renewed in this run.
     pub renewed: BTreeSet<NodeName>,
-    /// Everybody who answers trusts the CA that the cluster has now.
+    /// Every reachable node trusts the cluster's current CA.
     pub rotated: bool,
 }
 
 impl ReconcileProgress {
-    /// Whether what the node has is given up, and may still come back.
+    /// Whether the node is declared lost, but could still come back with its data.
     pub(in crate::reconcile) fn gives_up(&self, node: &NodeName) -> bool {
         self.lost.contains(node) && !self.set_aside.contains(node)
     }
 
-    /// What an action that was carried out means for it.
+    /// Records a successful action.
     pub(in crate::reconcile) fn after(&mut self, action: &Action) {
         match action {
             Action::Connectivity => self.connected = true,
             Action::AwaitEtcd(_) => self.waited = true,
             Action::Trust => self.rotated = true,
             Action::Renew(node) => drop(self.renewed.insert(node.clone())),
-            // A new one comes in its place.
+            // A new node replaces it.
             Action::SetAside(node) => {
                 self.given_up.remove(node);
                 self.set_aside.insert(node.clone());
             }
-            // Members come, or begin anew.
+            // These start or restart members, which need time again.
             Action::Start(_)
             | Action::Restore(_)
             | Action::Revive(_)
@@ -100,86 +101,84 @@ impl ReconcileProgress {
     }
 }
 
-/// A node from inside.
+/// The result of observing a running node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Inside {
-    /// It did not answer in time; what the try met.
+    /// The node did not answer in time, with the error.
     Silent(String),
-    /// It did.
+    /// The node answered.
     Answers(Box<NodeObservation>),
 }
 
-/// What a node that answers has.
+/// The state of a reachable node.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct NodeObservation {
     /// The fingerprint of the planned files it was configured with.
     pub configured: Option<String>,
-    /// SHA-256 of each planned file, by its path, as it is now; empty where it is gone.
+    /// The current SHA-256 of each planned file, by path. It is empty for a missing file.
     pub files: BTreeMap<Utf8PathBuf, String>,
-    /// What of kubeadm's is there.
+    /// kubeadm's state.
     pub kubeadm: Kubeadm,
-    /// The server that each kubeconfig names, by its path, but for those of a control-plane node that are for its own API
-    /// server.
+    /// The server of each kubeconfig, by path. Excludes those that point at a control-plane node's own API server.
     pub kubeconfigs: BTreeMap<String, String>,
-    /// The address that the control plane endpoint's name has there. Looked for only where the cluster calls it by one.
+    /// The address to which the node resolves the endpoint's name. Observed only if the endpoint has a name.
     pub place: Option<Ipv4Addr>,
-    /// Names and addresses in the API server's certificate; none where there is none to read.
+    /// The names and addresses in the API server's certificate, if it is readable.
     pub sans: Option<BTreeSet<String>>,
-    /// Whether kubelet runs, and containerd below it.
+    /// Whether both kubelet and containerd are running.
     pub kubelet: bool,
-    /// The fingerprint of the cluster's CA certificate, where the node has it.
+    /// The fingerprint of the node's cluster CA certificate, if it has one.
     pub ca: Option<String>,
-    /// Whether it trusts a CA, the cluster's or etcd's, that came in the place of another one, which some node may still trust.
+    /// Whether the node trusts a new cluster or etcd CA, while other nodes may still trust the old one.
     pub rotating: bool,
-    /// Whether kubelet's kubeconfig has a certificate of its own, beside the one that kubelet renews.
+    /// Whether kubelet's kubeconfig embeds a certificate instead of using the one that kubelet renews.
     pub pinned: bool,
-    /// SHA-256 of the certificate that its API server shows etcd. Looked for only where that existed before.
+    /// The SHA-256 of the API server's client certificate for etcd. Observed only with an existing etcd.
     pub etcd_client: Option<String>,
-    /// The containers that its runtime runs, by their identifiers.
+    /// The IDs of the running containers.
     pub containers: BTreeSet<String>,
-    /// The archives of images that were loaded, by their SHA-256, and what images there are. Looked for only where the plan
-    /// has any.
+    /// The SHA-256 of each loaded image archive. Observed only if the plan has archives.
     pub archives: BTreeSet<String>,
-    /// Every image, by its whole name; as above.
+    /// The full name of every image. Observed only if the plan has archives.
     pub images: BTreeSet<String>,
-    /// The backups that it keeps. Looked for only where the plan has any.
+    /// The node's backups. Observed only if the plan has backups.
     pub backups: Backups,
-    /// On a load balancer whose haproxy and keepalived run with what is on its disk: SHA-256 of the CA certificate by which haproxy knows
-    /// API servers.
+    /// On a load balancer whose haproxy and keepalived run with their current files: the SHA-256 of the CA certificate
+    /// against which haproxy verifies API servers.
     pub balancing: Option<String>,
-    /// On a load balancer: whether it has the control plane endpoint's address.
+    /// On a load balancer: whether it holds the control plane endpoint's address.
     pub endpoint: bool,
-    /// On a load balancer: the servers whose health check has held since haproxy started.
+    /// On a load balancer: the servers that are up after a completed health check.
     pub servers: BTreeSet<NodeName>,
-    /// When it booted, by its own clock.
+    /// The boot time, by the node's clock.
     pub booted: Option<Timestamp>,
-    /// Its clock.
+    /// The current time, by the node's clock.
     pub now: Option<Timestamp>,
-    /// What ends before this has ended by its clock and by regent's: one of them may be wrong.
+    /// The earlier of the node's clock and regent's. Either may be wrong, so expiry is judged by this time.
     pub past: Option<Timestamp>,
-    /// The control plane's certificates, those in its kubeconfigs and kubelet's: subject and end.
+    /// The subject and expiry of the control plane's, the kubeconfigs' and kubelet's certificates.
     pub certificates: Vec<(String, Timestamp)>,
-    /// Those of the authorities that the node has, likewise.
+    /// The subject and expiry of the node's CA certificates.
     pub authorities: Vec<(String, Timestamp)>,
 }
 
 /// The backups that a node keeps.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Backups {
-    /// The name of the newest.
+    /// The name of the newest backup.
     pub newest: Option<String>,
-    /// Whether the last try to make one failed.
+    /// Whether the last backup attempt failed.
     pub failed: bool,
 }
 
 impl NodeObservation {
-    /// The certificates whose time is over.
+    /// The expired certificates.
     pub(in crate::reconcile) fn ended(&self) -> impl Iterator<Item = &(String, Timestamp)> {
         let all = self.certificates.iter();
         all.filter(|(_, end)| self.past.is_some_and(|past| *end <= past))
     }
 
-    /// The certificates of kubeadm's that have not ended and will within the month. Kubelets renew their own.
+    /// kubeadm's certificates that are valid but expire within a month. Kubelets renew their own.
     pub(in crate::reconcile) fn ending(&self) -> impl Iterator<Item = &(String, Timestamp)> {
         let all = self.certificates.iter();
         all.filter(|(subject, end)| {
@@ -188,7 +187,7 @@ impl NodeObservation {
         })
     }
 
-    /// Whether it has the files that are planned for a node, as `up` has written them.
+    /// Whether the node has its planned files, unchanged since `up` wrote them.
     pub(in crate::reconcile) fn has_files_of(&self, node: &NodePlan) -> bool {
         let as_planned = |file: &PlannedFile| {
             let now = self.files.get(&file.path);
@@ -198,45 +197,45 @@ impl NodeObservation {
             && node.files.iter().all(as_planned)
     }
 
-    /// Has it have the files that are planned for a node.
+    /// Marks the node as having its planned files.
     pub(in crate::reconcile) fn configure(&mut self, node: Option<&NodePlan>) {
         self.configured = node.map(fingerprint::of_node);
         self.files.clear();
     }
 
-    /// Whether a moment is over, or comes within the month.
+    /// Whether a time is in the past or within the next month.
     pub(in crate::reconcile) fn is_soon(&self, moment: Timestamp) -> bool {
         let month = self.past.and_then(|past| past.checked_add(MONTH).ok());
         month.is_some_and(|month| moment <= month)
     }
 
-    /// Whether an archive was loaded and all of it is still there.
+    /// Whether an archive was loaded and all its images are still present.
     pub(in crate::reconcile) fn loaded(&self, archive: &ImageArchive) -> bool {
         let loaded = archive.versioned || self.archives.contains(&archive.sha256);
         loaded && archive.names.is_subset(&self.images)
     }
 }
 
-/// How long before their end kubeadm's certificates are renewed; they are good for a year.
+/// How long before their expiry kubeadm's certificates are renewed. They are valid for a year.
 const MONTH: SignedDuration = SignedDuration::from_hours(30 * 24);
 
 /// The cluster's API.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Api {
-    /// It does not answer; why.
+    /// The API does not answer, with the reason.
     Silent(String),
-    /// It does.
+    /// The API answers.
     Answers(Box<ApiObservation>),
 }
 
 impl Default for Api {
     fn default() -> Self {
-        Self::Silent("nobody has asked".to_owned())
+        Self::Silent("not queried".to_owned())
     }
 }
 
 impl Api {
-    /// What the API shows, where it answers.
+    /// The API's state, if it answers.
     pub fn seen(&self) -> Option<&ApiObservation> {
         match self {
             Self::Silent(_) => None,
@@ -245,32 +244,32 @@ impl Api {
     }
 }
 
-/// What the API shows.
+/// The cluster's state according to its API.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct ApiObservation {
-    /// Whether the API server that answered says that it is ready.
+    /// Whether the API server that answered reports ready.
     pub ready: bool,
     /// Every Node.
     pub nodes: Vec<NodeStatus>,
-    /// What of `kubeadm init`'s work in the API is missing.
+    /// The objects of `kubeadm init` that are missing.
     pub unfounded: Vec<String>,
-    /// Where the API servers are, as that work names it.
+    /// The endpoint that those objects name.
     pub endpoint: Named,
-    /// What kubeadm's configuration has for who joins.
+    /// kubeadm's stored configuration, which joining nodes use.
     pub told: Option<KubeadmSettings>,
-    /// The images of CoreDNS and kube-proxy, by their containers.
+    /// The images of CoreDNS and kube-proxy, by container name.
     pub addons: BTreeMap<String, String>,
     /// The leases that kubelets renew.
     pub leases: BTreeMap<String, Lease>,
-    /// CoreDNS; none where there is no such deployment.
+    /// The CoreDNS Deployment, if it exists.
     pub dns: Option<Rollout>,
-    /// Its pods.
+    /// The pods of CoreDNS.
     pub dns_pods: Vec<PodStatus>,
     /// The pods of the controller managers and schedulers.
     pub controller_pods: Vec<PodStatus>,
     /// The pods of kube-proxy, one on every node.
     pub proxy_pods: Vec<PodStatus>,
-    /// The fingerprint of the planned manifests, where they were applied and everything that they bring is still there.
+    /// The fingerprint of the planned manifests, if they were applied and all their objects still exist.
     pub manifests: Option<String>,
 }
 
@@ -280,19 +279,19 @@ impl ApiObservation {
         self.nodes.iter().find(|node| node.name == name.as_str())
     }
 
-    /// Whether no Node is seen because whoever asks may see none: what was founded has at least one.
+    /// Whether the Node list is empty only for lack of permission. An initialised cluster has at least one Node.
     pub fn hides_nodes(&self) -> bool {
         self.nodes.is_empty() && !self.unfounded.is_empty()
     }
 }
 
-/// The administrator's kubeconfig as the lab keeps it.
+/// The state of the lab's admin kubeconfig.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub enum Kubeconfig {
     /// There is none.
     #[default]
     Missing,
-    /// It is of no use; why.
+    /// It cannot be used, with the reason.
     Unusable(String),
     /// It can be used.
     Usable {
@@ -302,26 +301,25 @@ pub enum Kubeconfig {
 }
 
 impl ObservedState {
-    /// Whether every health check held.
+    /// Whether every health check passed.
     pub fn healthy(&self) -> bool {
         !self.checks.is_empty() && self.checks.iter().all(Check::ok)
     }
 
-    /// Whether the whole control plane serves, whatever is wrong with workers and what runs on them.
+    /// Whether the whole control plane is healthy, regardless of workers and their pods.
     pub fn serves(&self) -> bool {
-        let named =
-            |check: &&Check| ["load balancer", "etcd", "API", "controllers"].contains(&check.name);
+        let named = |check: &&Check| CheckKind::CONTROL_PLANE.iter().any(|kind| check.is(*kind));
         let mut needed = self.checks.iter().filter(named).peekable();
         self.healthy() || (needed.peek().is_some() && needed.all(Check::ok))
     }
 
-    /// A node's domain.
+    /// The state of a node's domain.
     pub fn domain(&self, node: &NodeName) -> DomainState {
         let state = self.domains.get(node).copied();
         state.unwrap_or(DomainState::Undefined)
     }
 
-    /// A node from inside, where it runs and answers.
+    /// A node's state, if it is running and answers.
     pub fn guest(&self, node: &NodeName) -> Option<&NodeObservation> {
         match self.nodes.get(node)? {
             Inside::Answers(guest) if self.domain(node) == DomainState::Running => Some(guest),
@@ -329,19 +327,19 @@ impl ObservedState {
         }
     }
 
-    /// The nodes that have the control plane endpoint's address; one, if all is well.
+    /// The nodes that hold the control plane endpoint's address. A healthy cluster has exactly one.
     pub fn endpoint_holders(&self) -> impl Iterator<Item = &NodeName> {
         let holds = |name: &&NodeName| self.guest(name).is_some_and(|guest| guest.endpoint);
         self.nodes.keys().filter(holds)
     }
 
-    /// How far a node is, where it answers.
+    /// A node's join stage, if it answers.
     pub fn stage(&self, node: &NodePlan) -> Option<Stage> {
         Some(self.guest(&node.name)?.kubeadm.stage(node))
     }
 
-    /// Whether a node's kubelet has renewed its lease since the node booted, and lately: else what the API says of it may
-    /// be of before. Both times are by the node's clock.
+    /// Whether a node's kubelet has renewed its lease recently and since the node booted. Otherwise the Node's status
+    /// may be stale. Both times are by the node's clock.
     pub fn reported(&self, api: &ApiObservation, node: &NodeName) -> bool {
         let (Some(guest), Some(lease)) = (self.guest(node), api.leases.get(node.as_str())) else {
             return false;

@@ -272,14 +272,14 @@ mod tests {
     fn another_version_comes_node_by_node_and_last_to_the_addons() {
         let text = upgraded(&of("1.35"), &of("1.36"));
         let order = [
-            "kubeadm's configuration has what the file says",
+            "update kubeadm's configuration from cluster.yaml",
             "m1: remove",
             "m1: kubeadm join",
             "m2: remove",
             "m3: kubeadm join",
             "w1: cordon",
             "w2: kubeadm join",
-            "CoreDNS and kube-proxy of the new version",
+            "upgrade CoreDNS and kube-proxy",
         ];
         assert_in_order(&text, &order);
         assert!(!text.contains("lb1"), "{text}");
@@ -291,9 +291,9 @@ mod tests {
         (wanted.upgrade, wanted.workers_at_once) = (UpgradeStrategy::InPlace, 2);
         let text = upgraded(&of("1.35"), &wanted);
         let lines: Vec<_> = text.lines().map(str::trim_start).collect();
-        let upgrade = |node: &str| format!("{node}: cordon, kubeadm upgrade, another kubelet");
+        let upgrade = |node: &str| format!("{node}: cordon, kubeadm upgrade, replace the kubelet");
         let expected = [
-            "1  kubeadm's configuration has what the file says, for who joins".to_owned(),
+            "1  update kubeadm's configuration from cluster.yaml, for joining nodes".to_owned(),
             format!("2  {}", upgrade("m1")),
             "3  m1: uncordon".to_owned(),
             format!("4  {}", upgrade("m2")),
@@ -304,7 +304,7 @@ mod tests {
             upgrade("w2"),
             "9  w1: uncordon".to_owned(),
             "w2: uncordon".to_owned(),
-            "10  CoreDNS and kube-proxy of the new version, pod by pod".to_owned(),
+            "10  upgrade CoreDNS and kube-proxy, one pod at a time".to_owned(),
         ];
         assert_eq!(lines, expected);
         // There is no way back for kubeadm.
@@ -324,7 +324,10 @@ mod tests {
             ..ReconcileProgress::default()
         };
         let text = Preview::of_first(&plan(1), run).to_string();
-        assert!(text.contains("the keys of a backup"), "{text}");
+        assert!(
+            text.contains("the keys and etcd's data from the backup"),
+            "{text}"
+        );
         assert!(!text.contains("create the cluster's CA"), "{text}");
     }
 

@@ -1,111 +1,113 @@
-//! What can be done, and what is refused.
+//! The actions that the planner can choose.
 
 use std::fmt;
 
 use crate::name::NodeName;
 use crate::reconcile::control_loop::Outcome;
 
-/// One thing to do. Idempotent: doing it twice ends where doing it once does.
+/// One step of `up`. Every action is idempotent.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Action {
-    /// The node's domain runs and the node answers.
+    /// Starts the node and waits until it answers.
     Start(NodeName),
-    /// The node has its files.
+    /// Writes the node's planned files.
     Configure(NodeName),
-    /// The node has the images of every archive.
+    /// Loads every image archive into the node's container runtime.
     Load(NodeName),
-    /// A kubeadm that an earlier run began has ended.
+    /// Waits for a kubeadm run that an earlier `up` started.
     Await(NodeName),
-    /// etcd's members on these nodes answer, or have had their time.
+    /// Waits until the etcd members on these nodes answer, or a timeout passes.
     AwaitEtcd(Vec<NodeName>),
-    /// The API answers through the load balancer.
+    /// Waits until the API answers through the load balancer.
     AwaitApi,
-    /// A node whose etcd member is given up is off for certain, and its disk where nothing boots from it.
+    /// Stops a node whose etcd member is given up, and moves its disk to where nothing boots from it.
     SetAside(NodeName),
-    /// etcd's data on the node is that of a cluster of one member.
+    /// Turns the node's etcd data into a single-member cluster.
     Revive(NodeName),
-    /// etcd's data on the node, and the cluster's keys, are those of a backup.
+    /// Restores etcd's data and the cluster's keys on the node from a backup.
     Recover(NodeName),
-    /// What is missing of kubeadm's on a control-plane node with etcd's data is made anew; the data stays.
+    /// Regenerates kubeadm's missing files on a control-plane node, and keeps etcd's data.
     Restore(NodeName),
-    /// Every certificate that kubeadm made on a control-plane node is new; kubelet's too, where that has ended.
+    /// Renews kubeadm's certificates on a control-plane node, and the kubelet's if it has expired.
     Renew(NodeName),
-    /// An etcd member is out of the cluster, by its peer URL.
+    /// Removes an etcd member, identified by its peer URL.
     Forget {
-        /// The node that it is on, or was.
+        /// The node that runs or ran the member.
         node: NodeName,
-        /// Its peer URL.
+        /// The member's peer URL.
         peer: String,
     },
-    /// What kubeadm left on the node is gone.
+    /// Removes kubeadm's state from the node.
     Reset(NodeName),
-    /// The API knows no such Node.
+    /// Deletes the Node object.
     DeleteNode(NodeName),
-    /// The node is gone with its disk.
+    /// Deletes the node and its disk.
     Remove(NodeName),
-    /// Nothing that the cluster needs runs on a node any more that is to go.
+    /// Cordons a leaving node and evicts its pods.
     Drain(NodeName),
-    /// A node that was to go is used as before.
+    /// Returns a cordoned node to service.
     Stay(NodeName),
-    /// Every node reaches every node that it will talk to, on every port.
+    /// Checks that nodes can reach each other on every port that they will use.
     Connectivity,
-    /// The cluster's CA exists, before anything trusts it.
+    /// Creates the cluster's CA, before anything has to trust it.
     Authority(NodeName),
-    /// Every node that answers trusts the CAs that came in the place of others.
+    /// Makes every reachable node trust the new CAs of an unfinished rotation.
     Trust,
-    /// haproxy runs on the node with the cluster's CA, and keepalived; some load balancer has the endpoint's address.
+    /// Runs haproxy with the cluster's CA, and keepalived, and waits until a load balancer holds the endpoint's
+    /// address.
     Balance(NodeName),
-    /// `kubeadm init` on the first control-plane node; where etcd has data already, what of it is still to do.
+    /// Runs `kubeadm init` on the first control-plane node, or only its missing phases if etcd already has data.
     Init(NodeName),
-    /// The lab keeps what kubeadm made on the node, and of a control-plane node a snapshot of etcd.
+    /// Saves the node's kubeadm files in the lab, with an etcd snapshot for a control-plane node.
     Save(NodeName),
-    /// The API server's certificate has every planned name.
+    /// Reissues the API server's certificate with every planned name.
     Certify(NodeName),
-    /// The node's kubeconfigs name the planned place of the API servers.
+    /// Points the node's kubeconfigs at the planned endpoint.
     Repoint(NodeName),
-    /// The cluster's own objects name it.
+    /// Points the cluster's own objects at the planned endpoint.
     Endpoint,
-    /// Who joins gets the planned version of Kubernetes, names and flags.
+    /// Updates kubeadm's stored configuration, which gives joining nodes their version, names and flags.
     Configuration,
-    /// What runs on the node is of the planned version of Kubernetes; the node stays, without pods until it is used again.
+    /// Upgrades the node in place to the planned Kubernetes version. It stays cordoned until [`Self::Stay`].
     Upgrade(NodeName),
-    /// CoreDNS and kube-proxy are of that version.
+    /// Upgrades CoreDNS and kube-proxy to the planned version.
     Addons,
-    /// The lab has the administrator's kubeconfig, fetched from the node.
+    /// Fetches the admin kubeconfig from the node into the lab.
     Kubeconfig(NodeName),
-    /// An external etcd exists, with a CA of its own: a cluster of one member, on the node.
+    /// Creates an external etcd on the node: its own CA and its first member.
     FoundEtcd(NodeName),
-    /// The node has a further member of an external etcd, with its vote.
+    /// Adds the node to the external etcd as a voting member.
     JoinEtcd(NodeName),
-    /// `kubeadm join` of a further control-plane node.
+    /// Runs `kubeadm join` for another control-plane node.
     JoinControlPlane(NodeName),
-    /// `kubeadm join` of a worker.
+    /// Runs `kubeadm join` for a worker.
     JoinWorker(NodeName),
-    /// The node's kubelet runs.
+    /// Starts the node's kubelet.
     Kubelet(NodeName),
-    /// The API knows the Node of a kubelet that runs.
+    /// Restarts a running kubelet, so that it registers its Node.
     Register(NodeName),
-    /// The Node has the label and taint of a control-plane node.
+    /// Gives the Node the control-plane label and taint.
     Mark(NodeName),
-    /// The Node has the planned labels and taints.
+    /// Gives the Node its planned labels and taints.
     Label(NodeName),
-    /// Every health check holds.
+    /// Waits until every health check passes.
     Settle,
-    /// The user's manifests are applied.
+    /// Applies the user's manifests.
     Manifests,
 }
 
-/// Names the kinds of actions, and lists the names: who adds one without a test or without a word in docs/recipe.md is told so.
+/// Defines the actions' names and a list of them. Tests use the list to find an action that has no test, or no entry in
+/// docs/recipe.md.
 macro_rules! names {
     ($($kind:pat => $name:literal,)+) => {
-        /// Its name, for events and messages.
+        /// The action's stable name, used in events and messages.
         pub fn name(&self) -> &'static str {
             match self {
                 $($kind => $name,)+
             }
         }
 
-        /// The names of all kinds.
+        /// The names of all actions.
         #[cfg(test)]
         pub(in crate::reconcile) const NAMES: &[&str] = &[$($name),+];
     };
@@ -155,7 +157,7 @@ impl Action {
         Self::Manifests => "manifests",
     }
 
-    /// The node it works on; none for the whole cluster.
+    /// The action's node, or `None` for a cluster-wide action.
     pub fn node(&self) -> Option<&NodeName> {
         match self {
             Self::Start(node)
@@ -201,21 +203,21 @@ impl Action {
         }
     }
 
-    /// What it destroys, if anything.
+    /// Describes what the action destroys, if anything.
     pub fn destroys(&self) -> Option<&'static str> {
         match self {
-            Self::Reset(_) => Some("what kubeadm and etcd keep on the node"),
-            Self::Forget { .. } => Some("an etcd member's place in the cluster"),
-            Self::DeleteNode(_) => Some("the Node, and with it its pods"),
-            Self::Remove(_) => Some("the node with its disk"),
-            Self::SetAside(_) => Some("the node's place in the cluster; its disk is kept"),
-            Self::Revive(_) => Some("what only the lost members have"),
+            Self::Reset(_) => Some("kubeadm's files and etcd's data on the node"),
+            Self::Forget { .. } => Some("the node's etcd membership"),
+            Self::DeleteNode(_) => Some("the Node and its pods"),
+            Self::Remove(_) => Some("the node and its disk"),
+            Self::SetAside(_) => Some("the node's cluster membership; its disk is kept"),
+            Self::Revive(_) => Some("any writes that only the lost members had"),
             _ => None,
         }
     }
 
-    /// What a run has done that carried it out. Some only wait for what the cluster does by itself: a kubelet that starts again,
-    /// for one, has its pods unready until it has asked them.
+    /// Whether the action counts as a change. Some only wait for the cluster to recover by itself: a restarted kubelet,
+    /// for example, reports its pods as not ready until it has probed them.
     pub(in crate::reconcile) fn outcome(&self) -> Outcome {
         match self {
             Self::AwaitEtcd(_) | Self::AwaitApi | Self::Settle => Outcome::Unchanged,
@@ -223,69 +225,74 @@ impl Action {
         }
     }
 
-    /// What it does, in a line of a plan.
+    /// Describes the action in one line of a preview.
     pub fn describe(&self) -> String {
         match self {
             Self::Start(node) => format!("{node}: start"),
             Self::Configure(node) => format!("{node}: write files"),
             Self::Load(node) => format!("{node}: load images"),
-            Self::Await(node) => format!("{node}: wait for the kubeadm that runs there"),
+            Self::Await(node) => format!("{node}: wait for the running kubeadm to finish"),
             Self::AwaitEtcd(_) => "wait for etcd's members".to_owned(),
             Self::AwaitApi => "wait for the API".to_owned(),
             Self::SetAside(node) => {
-                format!("{node}: end it for certain, keep its disk aside")
+                format!("{node}: force off, and set its disk aside")
             }
             Self::Revive(node) => {
-                format!("{node}: make its etcd data a cluster of one member, which others can join")
+                format!(
+                    "{node}: restart etcd from its data as a single member, which others can join"
+                )
             }
             Self::Recover(node) => {
                 format!(
-                    "{node}: make etcd's data, a cluster of one member, and the keys of a backup"
+                    "{node}: restore the keys and etcd's data from the backup, as a single member"
                 )
             }
             Self::Restore(node) => {
-                format!("{node}: make anew what is missing of kubeadm's, keep etcd's data")
+                format!("{node}: regenerate kubeadm's missing files, keep etcd's data")
             }
-            Self::Renew(node) => format!("{node}: kubeadm certs renew, static pods start again"),
-            Self::Forget { node, peer } => format!("{node}: take the member {peer} out of etcd"),
+            Self::Renew(node) => format!("{node}: kubeadm certs renew, restart static pods"),
+            Self::Forget { node, peer } => format!("{node}: remove etcd member {peer}"),
             Self::Reset(node) => format!("{node}: kubeadm reset"),
             Self::DeleteNode(node) => format!("{node}: delete the Node"),
             Self::Remove(node) => format!("{node}: remove with its disk"),
-            Self::Drain(node) => format!("{node}: cordon, have its pods move to other nodes"),
+            Self::Drain(node) => format!("{node}: cordon and drain"),
             Self::Stay(node) => format!("{node}: uncordon"),
-            Self::Connectivity => "prove that every node reaches every other".to_owned(),
+            Self::Connectivity => "check that every node can reach every other".to_owned(),
             Self::Authority(node) => format!("{node}: create the cluster's CA"),
             Self::Trust => {
-                "go on with `regent rotate ca`: every node trusts the new CAs".to_owned()
+                "resume `regent rotate ca`: make every node trust the new CAs".to_owned()
             }
-            Self::Balance(node) => format!("{node}: haproxy, keepalived"),
+            Self::Balance(node) => format!("{node}: start or reload haproxy and keepalived"),
             Self::Init(node) => format!("{node}: kubeadm init"),
-            Self::Save(node) => format!("{node}: keep a copy of what kubeadm made, and of etcd"),
+            Self::Save(node) => format!("{node}: back up kubeadm's files and any etcd data"),
             Self::Certify(node) => {
-                format!("{node}: serving certificate with the endpoint's names, without a restart")
+                format!(
+                    "{node}: add the endpoint's names to the serving certificate, without a restart"
+                )
             }
-            Self::Repoint(node) => format!("{node}: kubeconfigs name the endpoint"),
+            Self::Repoint(node) => format!("{node}: point kubeconfigs at the endpoint"),
             Self::Endpoint => {
-                "kubeadm's configuration, cluster-info and kube-proxy name the endpoint".to_owned()
+                "point kubeadm's configuration, cluster-info and kube-proxy at the endpoint"
+                    .to_owned()
             }
             Self::Configuration => {
-                "kubeadm's configuration has what the file says, for who joins".to_owned()
+                "update kubeadm's configuration from cluster.yaml, for joining nodes".to_owned()
             }
             Self::Upgrade(node) => {
-                format!("{node}: cordon, kubeadm upgrade, another kubelet")
+                format!("{node}: cordon, kubeadm upgrade, replace the kubelet")
             }
-            Self::Addons => "CoreDNS and kube-proxy of the new version, pod by pod".to_owned(),
+            Self::Addons => "upgrade CoreDNS and kube-proxy, one pod at a time".to_owned(),
             Self::Kubeconfig(node) => format!("{node}: fetch the kubeconfig"),
-            Self::FoundEtcd(node) => format!("{node}: etcd's CA and its first member"),
-            Self::JoinEtcd(node) => format!("{node}: a further etcd member"),
+            Self::FoundEtcd(node) => format!("{node}: create etcd's CA and first member"),
+            Self::JoinEtcd(node) => format!("{node}: add an etcd member"),
             Self::JoinControlPlane(node) => {
                 format!("{node}: kubeadm join, as control-plane node")
             }
             Self::JoinWorker(node) => format!("{node}: kubeadm join, as worker"),
             Self::Kubelet(node) => format!("{node}: start kubelet"),
             Self::Register(node) => format!("{node}: restart kubelet, which registers the Node"),
-            Self::Mark(node) => format!("{node}: label and taint of a control-plane node"),
-            Self::Label(node) => format!("{node}: labels and taints"),
+            Self::Mark(node) => format!("{node}: set the control-plane label and taint"),
+            Self::Label(node) => format!("{node}: set labels and taints"),
             Self::Settle => "wait until every node is Ready and CoreDNS is rolled out".to_owned(),
             Self::Manifests => "apply the manifests".to_owned(),
         }
@@ -301,46 +308,12 @@ impl fmt::Display for Action {
     }
 }
 
-/// Something that regent will not do by itself, since it might lose data, or could not do.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Refusal {
-    /// Which node it is about; none for the whole cluster.
-    pub node: Option<NodeName>,
-    /// What was seen.
-    pub seen: String,
-    /// What to do about it.
-    pub mend: String,
-}
-
-impl Refusal {
-    /// Of a node whose member etcd would not take in now, with the way on without those that are silent.
-    pub(super) fn to_join(node: NodeName, silent: &[&str], way_on: &str) -> Self {
-        Self {
-            node: Some(node),
-            seen: format!(
-                "it cannot join etcd while the member on {} does not answer",
-                silent.join(", ")
-            ),
-            mend: format!("see `regent status` and the log of that node{way_on}"),
-        }
-    }
-}
-
-impl fmt::Display for Refusal {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match &self.node {
-            Some(node) => write!(f, "{node}: {}; {}", self.seen, self.mend),
-            None => write!(f, "{}; {}", self.seen, self.mend),
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn the_recipe_explains_every_step() {
+    fn the_documentation_lists_every_action() {
         let recipe = include_str!("../../../docs/recipe.md");
         for name in Action::NAMES {
             assert!(recipe.contains(&format!("**{name}**")), "{name}");

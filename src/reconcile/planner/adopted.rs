@@ -1,104 +1,94 @@
-//! Nodes that somebody else has set up: regent could not make them anew, so it clears nothing away there, and founds nothing.
+//! Rules for adopted nodes. regent cannot recreate them, so it never resets them or runs `kubeadm init` there
+//! (condition 6).
 
-use super::{Action, Facts, Next, Refusal};
+use super::{Action, Facts, Next, Refusal, RefusalKind, ResetReason};
 use crate::clients::etcd::Member;
 use crate::clients::kubernetes::NodeStatus;
 use crate::config::Endpoint;
 use crate::infra::provider::DomainState;
 use crate::name::NodeName;
-use crate::plan::{NodePlan, NodeRole, Plan};
+use crate::plan::{NodeKind, NodePlan, NodeRole, Plan};
 use crate::reconcile::observe::state::kubeadm::{STATIC_PODS, made_on};
 use crate::reconcile::observe::state::{Kubeadm, ObservedState};
 
-/// The world before the first `up`: empty, or the cluster that somebody else has made. Where regent brings the load balancers, that one has its
-/// endpoint at a node's own address until then.
+/// The state before the first `up`: empty, or the adopted cluster. If regent adds the load balancers, that cluster's
+/// endpoint is still a single node's address.
 pub(in crate::reconcile) fn before_up(wanted: &Plan) -> ObservedState {
-    let mut world = ObservedState::default();
-    let Some(first) = wanted.control_plane().find(|node| node.adopted) else {
-        return world;
+    let mut observed = ObservedState::default();
+    let Some(first) = wanted
+        .control_plane()
+        .find(|node| node.kind() == NodeKind::Adopted)
+    else {
+        return observed;
     };
     let mut made = wanted.clone();
-    made.nodes.retain(|node| node.adopted);
+    made.nodes.retain(|node| node.kind() == NodeKind::Adopted);
     if wanted.load_balancers().next().is_some() {
         (made.endpoint, made.network.endpoint) = (Endpoint::None, first.address);
     }
     for node in &made.nodes {
         let name = node.name.clone();
-        world.domains.insert(name.clone(), DomainState::Running);
+        observed.domains.insert(name.clone(), DomainState::Running);
         let joined = match node.role {
             NodeRole::ControlPlane => Action::Init(name),
             _ => Action::JoinWorker(name),
         };
-        world.expect(&made, &joined);
+        observed.expect(&made, &joined);
     }
-    // regent is let in there by the first `up`.
-    (world.kubeconfig, world.trusted) = Default::default();
-    world
+    // The first `up` fetches the kubeconfig.
+    (observed.kubeconfig, observed.trusted) = Default::default();
+    observed
 }
 
 impl Next {
-    /// A node begins anew, for what was seen of it.
-    pub(super) fn reset(&mut self, node: &NodePlan, seen: impl Into<String>) {
-        let name = node.name.clone();
-        if !node.adopted {
-            return self.actions.push(Action::Reset(name));
+    /// Resets a node so that it can join again, or refuses if regent cannot recreate it.
+    pub(super) fn reset(&mut self, node: &NodePlan, reason: ResetReason) {
+        match node.kind().is_recreatable() {
+            true => self.actions.push(Action::Reset(node.name.clone())),
+            false => self.refuse(RefusalKind::AdoptedNodeNeedsReset {
+                node: &node.name,
+                reason,
+            }),
         }
-        self.refusals.push(Refusal {
-            seen: seen.into(),
-            mend: format!(
-                "nothing was removed, since somebody else has set it up; mend it there, or take `{name}` out of `adopted`, and it leaves the \
-                 cluster"
-            ),
-            node: Some(name),
-        });
     }
 }
 
-/// A node that its owner has had join or begin another cluster is none of this one's business: every later rule would have its kubelet,
-/// kubeconfigs or certificates be this one's.
-pub(super) fn elsewhere(facts: &Facts<'_>, next: &mut Next) {
+/// Refuses to continue if an adopted node now belongs to another cluster. Later rules would take over its kubelet,
+/// kubeconfigs or certificates.
+pub(super) fn refuse_foreign_nodes(facts: &Facts<'_>, next: &mut Next) {
     let adopted = facts.wanted.adopted();
-    for NodePlan { name, .. } in adopted.filter(|node| facts.foreign(node)) {
-        next.refusals.push(Refusal {
-            node: None,
-            seen: format!("{name} is of another cluster now, by its /etc/kubernetes/pki/ca.crt"),
-            mend: format!("take `{name}` out of `adopted`: this cluster forgets it, and nothing is done there; or have it join this one again"),
-        });
+    for NodePlan { name, .. } in adopted.filter(|node| facts.is_foreign(node)) {
+        next.refuse(RefusalKind::AdoptedNodeInOtherCluster { name });
     }
 }
 
-/// Why static pods that somebody's node lacks are not written anew: they may have had flags and volumes that the file has no words for, and without
-/// its `--etcd-prefix` an API server shows an empty cluster.
-pub(super) fn without_static_pods(node: &NodePlan, found: &Kubeadm) -> Option<Refusal> {
+/// Refuses to regenerate an adopted node's static pods. They may have had flags and volumes that `cluster.yaml` cannot
+/// express: without its `--etcd-prefix`, for example, an API server shows an empty cluster.
+pub(super) fn refuse_missing_static_pods(node: &NodePlan, found: &Kubeadm) -> Option<Refusal> {
     let mut missing = made_on(node, &STATIC_PODS);
     missing.retain(|file| !found.files.contains(*file));
-    let name = &node.name;
-    (node.adopted && !missing.is_empty()).then(|| Refusal {
-        node: Some(name.clone()),
-        seen: format!("it lacks {} in /etc/kubernetes, and regent does not know what its owner had there", missing.join(", ")),
-        mend: format!("put that back, or have `kubeadm init phase` write it there; or take `{name}` out of `adopted`, and it leaves the cluster"),
-    })
+    let refusal = RefusalKind::StaticPodsMissing {
+        node: &node.name,
+        files: &missing,
+    };
+    (!node.kind().is_recreatable() && !missing.is_empty()).then(|| refusal.into())
 }
 
-/// Makes what is missing of `kubeadm init`'s work in the API, on a node that is whole.
+/// Recreates the missing objects of `kubeadm init` from a fully joined node, unless the cluster is adopted.
 pub(super) fn complete(facts: &Facts<'_>, next: &mut Next, on: &NodePlan, missing: &[String]) {
     if facts.wanted.adopted().next().is_none() {
         return next.actions.push(Action::Init(on.name.clone()));
     }
-    next.refusals.push(Refusal {
-        node: None,
-        seen: format!("the cluster has no {}", missing.join(", ")),
-        mend: format!(
-            "`kubeadm init phase` on {} makes it, with the configuration of whoever has made the cluster",
-            on.name
-        ),
+    next.refuse(RefusalKind::InitObjectsMissing {
+        objects: missing,
+        run_on: &on.name,
     });
 }
 
-/// Whether a member that nobody planned may be of a node that whoever has made the cluster has had join, and has not deleted since.
-pub(super) fn is_somebodys(facts: &Facts<'_>, name: &NodeName, member: &Member) -> bool {
-    let api = facts.world.api.seen();
-    // A member need not have its node's name.
+/// Whether an unplanned member may belong to a node that the cluster's owner joined and has not deleted.
+pub(super) fn was_joined_by_owner(facts: &Facts<'_>, name: &NodeName, member: &Member) -> bool {
+    let api = facts.observed.api.seen();
+    // A member's name may differ from its node's.
     let is_there = |node: &NodeStatus| {
         let address = node.address.as_ref();
         node.name == name.as_str()
@@ -109,19 +99,6 @@ pub(super) fn is_somebodys(facts: &Facts<'_>, name: &NodeName, member: &Member) 
     facts.wanted.adopted().next().is_some() && is_named_so && !is_deleted
 }
 
-/// Why such a member stays.
-pub(super) fn unnamed(name: NodeName) -> Refusal {
-    let seen =
-        "it is a control-plane node that somebody has had join, and the file does not name it";
-    Refusal {
-        seen: seen.to_owned(),
-        mend: format!(
-            "name it, with its machine, below `adopted`; or take it out there: `kubeadm reset` on {name}"
-        ),
-        node: Some(name),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -130,31 +107,31 @@ mod tests {
     use crate::plan::ExistingEtcd;
     use crate::reconcile::observe::state::Api;
     use crate::reconcile::planner::fixture::{
-        blank, change, cluster, delete_node, forget_member, name, no_quorum, wished,
+        blank, change, cluster, delete_node, forget_member, name, no_quorum, plan_with,
     };
     use crate::reconcile::planner::{next, steps};
 
-    /// A healthy cluster of which somebody else has made one node.
+    /// A healthy cluster with one adopted node.
     fn adopted(node: &str) -> (Plan, ObservedState) {
-        let (mut plan, mut world) = cluster(3, 1);
-        world.checks.clear();
+        let (mut plan, mut observed) = cluster(3, 1);
+        observed.checks.clear();
         let node = plan.nodes.iter_mut().find(|one| one.name == name(node));
         node.unwrap().adopted = true;
-        (plan, world)
+        (plan, observed)
     }
 
-    fn refused(plan: &Plan, world: &ObservedState) -> String {
-        let Next { actions, refusals } = next(plan, None, world);
+    fn refused(plan: &Plan, observed: &ObservedState) -> String {
+        let Next { actions, refusals } = next(plan, None, observed);
         assert_eq!(actions, []);
-        let told: Vec<_> = refusals.iter().map(ToString::to_string).collect();
-        told.join("\n")
+        let message: Vec<_> = refusals.iter().map(ToString::to_string).collect();
+        message.join("\n")
     }
 
-    /// `regent plan` had kubeadm found a cluster on the server of one that runs.
+    /// The preview must not run `kubeadm init` on a server of an existing cluster.
     #[test]
-    fn the_first_up_finds_somebody_s_cluster() {
-        let way = |change: fn(&mut ClusterSpec)| -> Vec<String> {
-            let plan = wished(|spec| {
+    fn the_first_up_starts_from_the_adopted_cluster() {
+        let sequence = |change: fn(&mut ClusterSpec)| -> Vec<String> {
+            let plan = plan_with(|spec| {
                 spec.network.cidr = "192.0.2.0/24".parse().unwrap();
                 (spec.network.cni, spec.workers.count) = (PodNetwork::None, 0);
                 let own = &mut spec.control_plane;
@@ -164,18 +141,18 @@ mod tests {
             });
             steps(&plan).iter().map(ToString::to_string).collect()
         };
-        // As it is, by one node's own address or somebody's load balancer.
+        // The cluster stays as it is, behind a node's address or an external load balancer.
         let known = ["kubeconfig server1", "manifests", "settle"];
         assert_eq!(
-            way(|spec| spec.control_plane.endpoint = Endpoint::None),
+            sequence(|spec| spec.control_plane.endpoint = Endpoint::None),
             known
         );
-        let balanced = way(|spec| {
+        let balanced = sequence(|spec| {
             spec.load_balancer.external = Some("192.0.2.9".parse().unwrap());
             spec.load_balancer.name = Some("api.example.org:6443".parse().unwrap());
         });
         assert_eq!(balanced, known);
-        let grown = way(|spec| {
+        let grown = sequence(|spec| {
             spec.control_plane.count = 2;
             spec.control_plane.machines = vec!["192.0.2.12".parse().unwrap()];
             spec.load_balancer.on = BalancerNodes::ControlPlane;
@@ -197,17 +174,17 @@ mod tests {
         assert_eq!(grown, expected);
     }
 
-    /// Two members, of which each is needed, are two for no longer than they must.
+    /// A two-member etcd needs both members, so that phase should be as short as possible.
     #[test]
-    fn servers_join_at_once_and_a_lab_s_nodes_in_turn() {
-        let (mut plan, mut world) = adopted("m1");
+    fn servers_join_concurrently_and_lab_nodes_sequentially() {
+        let (mut plan, mut observed) = adopted("m1");
         for node in ["m2", "m3"] {
-            blank(&mut world, node);
-            forget_member(&mut world, &plan, node);
-            delete_node(&mut world, node);
+            blank(&mut observed, node);
+            forget_member(&mut observed, &plan, node);
+            delete_node(&mut observed, node);
         }
-        world.run.connected = true;
-        let joins = |plan: &Plan| next(plan, Some(plan), &world).actions;
+        observed.run.connected = true;
+        let joins = |plan: &Plan| next(plan, Some(plan), &observed).actions;
         let both = ["m2", "m3"].map(|node| Action::JoinControlPlane(name(node)));
         assert_eq!(joins(&plan), both[..1]);
         for node in &mut plan.nodes {
@@ -217,8 +194,8 @@ mod tests {
     }
 
     #[test]
-    fn nor_is_it_cleared_away_where_etcd_is_external() {
-        let (mut plan, mut world) = adopted("m2");
+    fn an_adopted_node_is_not_reset_with_external_etcd() {
+        let (mut plan, mut observed) = adopted("m2");
         for node in &mut plan.nodes {
             node.external_etcd = node.has_member();
         }
@@ -226,145 +203,146 @@ mod tests {
             endpoints: Vec::new(),
             client: None,
         });
-        change(&mut world, "m2", |guest| {
+        change(&mut observed, "m2", |guest| {
             guest.kubeadm.files.remove("pki/ca.key");
         });
-        assert!(refused(&plan, &world).contains("nothing was removed"));
+        assert!(refused(&plan, &observed).contains("nothing was removed"));
     }
 
-    /// Its etcd has another address than its Node, or its data on a disk that is away, its CA's key is kept elsewhere, or its kubelet's certificate has
-    /// ended.
+    /// Possible causes: etcd's address differs from the Node's, the data disk is not mounted, the CA key is kept
+    /// elsewhere, or the kubelet's certificate has expired.
     #[test]
-    fn what_somebody_has_set_up_is_not_cleared_away() {
-        let (plan, mut world) = adopted("m2");
-        forget_member(&mut world, &plan, "m2");
-        assert!(refused(&plan, &world).contains("nothing was removed"));
+    fn a_damaged_adopted_node_is_not_reset() {
+        let (plan, mut observed) = adopted("m2");
+        forget_member(&mut observed, &plan, "m2");
+        assert!(refused(&plan, &observed).contains("nothing was removed"));
 
-        let (plan, mut world) = adopted("m2");
-        change(&mut world, "m2", |guest| guest.kubeadm.data = false);
-        assert!(refused(&plan, &world).contains("/var/lib/etcd has none"));
+        let (plan, mut observed) = adopted("m2");
+        change(&mut observed, "m2", |guest| guest.kubeadm.data = false);
+        assert!(refused(&plan, &observed).contains("/var/lib/etcd has no data"));
 
-        let (plan, mut world) = adopted("m2");
-        change(&mut world, "m2", |guest| {
+        let (plan, mut observed) = adopted("m2");
+        change(&mut observed, "m2", |guest| {
             guest.kubeadm.files.remove("pki/ca.key");
         });
-        assert!(refused(&plan, &world).contains("put the keys back"));
+        assert!(refused(&plan, &observed).contains("put the keys back"));
 
-        let (plan, mut world) = adopted("m2");
-        change(&mut world, "m2", |guest| {
+        let (plan, mut observed) = adopted("m2");
+        change(&mut observed, "m2", |guest| {
             guest.kubeadm.files.remove("manifests/kube-apiserver.yaml");
         });
-        assert!(refused(&plan, &world).contains("it lacks manifests/kube-apiserver.yaml in"));
+        assert!(refused(&plan, &observed).contains("it lacks manifests/kube-apiserver.yaml in"));
 
-        let (plan, mut world) = adopted("w1");
-        change(&mut world, "w1", |guest| {
+        let (plan, mut observed) = adopted("w1");
+        change(&mut observed, "w1", |guest| {
             guest.kubeadm.files.remove("pki/ca.crt");
         });
-        assert!(refused(&plan, &world).contains("take `w1` out of `adopted`"));
+        assert!(refused(&plan, &observed).contains("remove `w1` from `adopted`"));
     }
 
-    /// He was told of a command that regent refuses for such a node.
+    /// The hint must not suggest a command that regent refuses for adopted nodes.
     #[test]
-    fn who_keeps_others_from_joining_leaves() {
-        let (plan, mut world) = adopted("m2");
-        world.etcd.statuses.remove(&name("m2"));
-        blank(&mut world, "m3");
-        (world.run.waited, world.run.connected) = (true, true);
-        let mut lost = world.clone();
-        forget_member(&mut world, &plan, "m3");
-        delete_node(&mut world, "m3");
-        let told = refused(&plan, &world);
-        assert!(told.contains("take `m2` out of `adopted`"), "{told}");
-        assert!(!told.contains("--accept-data-loss"), "{told}");
-        // Without a quorum nobody leaves.
+    fn the_hint_for_a_silent_adopted_member_is_to_remove_it() {
+        let (plan, mut observed) = adopted("m2");
+        observed.etcd.statuses.remove(&name("m2"));
+        blank(&mut observed, "m3");
+        (observed.run.waited, observed.run.connected) = (true, true);
+        let mut lost = observed.clone();
+        forget_member(&mut observed, &plan, "m3");
+        delete_node(&mut observed, "m3");
+        let message = refused(&plan, &observed);
+        assert!(message.contains("remove `m2` from `adopted`"), "{message}");
+        assert!(!message.contains("--accept-data-loss"), "{message}");
+        // Without a quorum, no member can leave.
         no_quorum(&mut lost);
-        let told = refused(&plan, &lost);
-        let way = "--accept-data-loss m2,m3`, once etcd's data on m2 is saved elsewhere and `kubeadm reset` was run there";
-        assert!(told.contains(way), "{told}");
+        let message = refused(&plan, &lost);
+        let sequence = "--accept-data-loss m2,m3`, after saving etcd's data on m2 elsewhere and running `kubeadm reset` there";
+        assert!(message.contains(sequence), "{message}");
     }
 
-    /// He had gone on with `kubeadm upgrade apply`, and `up` had his next node take the version before.
+    /// After the owner's `kubeadm upgrade apply`, `up` must not put the older version back into kubeadm's
+    /// configuration.
     #[test]
-    fn a_version_to_which_somebody_has_brought_his_cluster_stays() {
-        let (mut plan, mut world) = adopted("m1");
+    fn an_upgrade_by_the_owner_is_not_rolled_back() {
+        let (mut plan, mut observed) = adopted("m1");
         let mut versions = Versions::known().built.keys().rev().copied();
         let (new, old) = (versions.next().unwrap(), versions.next().unwrap());
         plan.kubernetes = new;
-        match &mut world.api {
+        match &mut observed.api {
             Api::Answers(api) => api.told = Some(KubeadmSettings::of(&plan).unwrap()),
             Api::Silent(why) => panic!("{why}"),
         }
         plan.kubernetes = old;
-        // regent's own goes back with the file.
+        // A cluster that regent created follows cluster.yaml back to the older version.
         let mut own = plan.clone();
         own.nodes.iter_mut().for_each(|node| node.adopted = false);
         for (plan, action) in [(&plan, Action::Settle), (&own, Action::Configuration)] {
-            assert_eq!(next(plan, None, &world).actions, [action]);
+            assert_eq!(next(plan, None, &observed).actions, [action]);
         }
-        blank(&mut world, "w1");
-        delete_node(&mut world, "w1");
-        let told = refused(&plan, &world);
-        assert!(told.contains(&format!("Kubernetes {new}")), "{told}");
-        assert!(told.contains("take m1 out of `adopted`"), "{told}");
+        blank(&mut observed, "w1");
+        delete_node(&mut observed, "w1");
+        let message = refused(&plan, &observed);
+        assert!(message.contains(&format!("Kubernetes {new}")), "{message}");
+        assert!(message.contains("remove m1 from `adopted`"), "{message}");
         plan.nodes.retain(|node| node.adopted || !node.has_member());
-        let told = refused(&plan, &world);
-        assert!(told.contains("`regent adopt`"), "{told}");
+        let message = refused(&plan, &observed);
+        assert!(message.contains("`regent adopt`"), "{message}");
     }
 
     #[test]
-    fn a_cluster_of_somebody_s_is_not_founded_again() {
-        let (plan, mut world) = adopted("m1");
-        match &mut world.api {
+    fn kubeadm_init_never_runs_on_an_adopted_cluster() {
+        let (plan, mut observed) = adopted("m1");
+        match &mut observed.api {
             Api::Answers(api) => {
                 api.unfounded = vec!["DaemonSet kube-system/kube-proxy".to_owned()];
             }
             Api::Silent(why) => panic!("{why}"),
         }
-        assert!(refused(&plan, &world).contains("no DaemonSet kube-system/kube-proxy"));
+        assert!(refused(&plan, &observed).contains("no DaemonSet kube-system/kube-proxy"));
     }
 
-    /// Its kubelet was started, and led to this cluster's endpoint.
+    /// regent must not start that node's kubelet or point it at this cluster's endpoint.
     #[test]
-    fn nothing_is_done_to_who_has_gone_to_another_cluster() {
+    fn an_adopted_node_of_another_cluster_is_left_alone() {
         for node in ["m2", "w1"] {
-            let (plan, mut world) = adopted(node);
-            change(&mut world, node, |guest| {
+            let (plan, mut observed) = adopted(node);
+            change(&mut observed, node, |guest| {
                 (guest.ca, guest.kubelet) = (Some("another".to_owned()), false);
             });
-            let told = refused(&plan, &world);
+            let message = refused(&plan, &observed);
             assert!(
-                told.contains(&format!("{node} is of another cluster now")),
-                "{told}"
+                message.contains(&format!("{node} now belongs to another cluster")),
+                "{message}"
             );
         }
     }
 
-    /// Its etcd had not started yet, and was revived once more.
+    /// A member that has not started yet must not be revived a second time.
     #[test]
     fn a_revived_member_is_waited_for() {
-        let (plan, mut world) = cluster(1, 0);
-        no_quorum(&mut world);
-        world.etcd = Default::default();
-        (world.run.lost, world.run.waited) = ([name("server2")].into(), true);
+        let (plan, mut observed) = cluster(1, 0);
+        no_quorum(&mut observed);
+        observed.etcd = Default::default();
+        (observed.run.lost, observed.run.waited) = ([name("server2")].into(), true);
         let revive = Action::Revive(name("m1"));
         assert_eq!(
-            next(&plan, None, &world).actions,
+            next(&plan, None, &observed).actions,
             std::slice::from_ref(&revive)
         );
-        world.run.after(&revive);
-        let then = next(&plan, None, &world).actions;
+        observed.run.after(&revive);
+        let then = next(&plan, None, &observed).actions;
         assert!(matches!(*then, [Action::AwaitEtcd(_)]), "{then:?}");
     }
 
-    /// `up --lost` failed as it tried to log in there.
+    /// `up --lost` must not try to log in to the lost server.
     #[test]
     fn a_server_that_is_gone_is_not_drained() {
-        let (recorded, mut world) = adopted("w1");
+        let (recorded, mut observed) = adopted("w1");
         let mut plan = recorded.clone();
         plan.nodes.retain(|node| !node.adopted);
-        let actions = |world: &ObservedState| next(&plan, Some(&recorded), world).actions;
-        assert_eq!(actions(&world), [Action::Drain(name("w1"))]);
-        world.domains.remove(&name("w1"));
-        assert_eq!(actions(&world), [Action::DeleteNode(name("w1"))]);
+        let actions = |observed: &ObservedState| next(&plan, Some(&recorded), observed).actions;
+        assert_eq!(actions(&observed), [Action::Drain(name("w1"))]);
+        observed.domains.remove(&name("w1"));
+        assert_eq!(actions(&observed), [Action::DeleteNode(name("w1"))]);
     }
 }

@@ -1,11 +1,11 @@
-//! Load balancers: each knows the cluster's CA and the others before it is counted on.
+//! The rule for load balancers: each must know the cluster's CA and its peers before it is used.
 
 use super::{Action, Facts, Next};
 
-/// Who has the endpoint's address comes first, and alone: one of the others that it does not know yet would not hear it, and take the
-/// address.
+/// Configures the load balancers. The one that holds the endpoint's address goes first, alone: a peer that it does not
+/// know yet would get no VRRP messages from it, and would take the address too.
 pub(super) fn balance(facts: &Facts<'_>, ca: &str, next: &mut Next) {
-    // It comes from one of them.
+    // The CA is copied from a control-plane node.
     let mut control_plane = facts.wanted.control_plane();
     let has = |node| {
         facts
@@ -35,12 +35,12 @@ mod tests {
     use crate::config::BalancerNodes;
     use crate::plan::Plan;
     use crate::reconcile::observe::state::ObservedState;
-    use crate::reconcile::planner::fixture::{assert_snapshot, change, wished};
+    use crate::reconcile::planner::fixture::{assert_snapshot, change, plan_with};
     use crate::reconcile::planner::{after_up, preview};
 
-    /// Control-plane nodes that are the load balancers, and a worker.
+    /// A plan with load balancers on the control-plane nodes, and one worker.
     fn balancing(control_plane: u8) -> Plan {
-        wished(|spec| {
+        plan_with(|spec| {
             spec.load_balancer.on = BalancerNodes::ControlPlane;
             (spec.control_plane.count, spec.workers.count) = (control_plane, 1);
         })
@@ -52,20 +52,20 @@ mod tests {
         assert_snapshot("recipe_control_plane_balances", &rounds);
     }
 
-    /// The only one has the address, and does not know those who come.
+    /// The only existing node holds the address, and does not know the new nodes yet.
     #[test]
-    fn who_has_the_address_knows_the_others_before_they_begin() {
+    fn the_address_holder_learns_its_peers_first() {
         let (one, three) = (balancing(1), balancing(3));
-        let mut world = after_up(&one);
-        world.run = Default::default();
-        // Its files are others by then.
-        change(&mut world, "m1", |guest| guest.balancing = None);
-        let rounds = preview(&three, Some(&one), &world).concat();
+        let mut observed = after_up(&one);
+        observed.run = Default::default();
+        // Its planned files have changed by then.
+        change(&mut observed, "m1", |guest| guest.balancing = None);
+        let rounds = preview(&three, Some(&one), &observed).concat();
         let steps: Vec<_> = rounds.iter().map(ToString::to_string).collect();
         let balanced = steps.iter().filter(|step| step.starts_with("load"));
         let all = ["load balancer m1", "load balancer m2", "load balancer m3"];
         assert!(balanced.eq(&all), "{steps:?}");
-        let apart = preview(&three, Some(&one), &world)
+        let apart = preview(&three, Some(&one), &observed)
             .into_iter()
             .find(|round| round.iter().any(|action| action.name() == "load balancer"));
         assert_eq!(apart.map(|round| round.len()), Some(1));

@@ -1,58 +1,54 @@
-//! The place at which the API servers are reached: their own certificates, kubeconfigs and the cluster's objects name it. In
-//! an order in which every client finds one at any time: whoever is asked knows the new name before anybody is sent there.
+//! Moves serving certificates, kubeconfigs and cluster objects to the planned control plane endpoint. The order keeps
+//! the API reachable throughout: servers accept the new name before any client uses it (condition 8).
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use super::{Action, Facts, Next, Refusal};
+use super::{Action, Facts, Next, Refusal, RefusalKind};
 use crate::clients::kubernetes::server;
 use crate::config::Endpoint;
 use crate::plan::render::kubeadm::sans;
 use crate::plan::{NodePlan, NodeRole, Plan};
 use crate::reconcile::observe::state::Stage;
 
-/// Back to one node's own address goes only who has no second member: with it clients may be where that node is not.
-pub(super) fn no_way_back(facts: &Facts<'_>, next: &mut Next) {
-    let Facts { wanted, world, .. } = facts;
-    let others = world.etcd.unplanned(&[*wanted]).into_iter();
+/// Refuses a return to a single node's address once etcd has a second member: clients may depend on the other node.
+pub(super) fn refuse_removal(facts: &Facts<'_>, next: &mut Next) {
+    let Facts {
+        wanted, observed, ..
+    } = facts;
+    let others = observed.etcd.unplanned(&[*wanted]).into_iter();
     let others: Vec<_> = others.map(|member| member.name.as_str()).collect();
-    let moved = facts.control_plane().any(|node| !is_pointed(facts, node));
+    let moved = facts
+        .control_plane()
+        .any(|node| !uses_endpoint(facts, node));
     if wanted.endpoint == Endpoint::None && moved && !others.is_empty() {
-        next.refusals.push(Refusal {
-            node: None,
-            seen: format!(
-                "the cluster has moved to a control plane endpoint, and etcd has a further member, {}: from then on there is no way \
-                 back to one node's own address",
-                others.join(", ")
-            ),
-            mend: "take `endpoint: none` out of the file, then `regent up` goes on to the end".to_owned(),
-        });
+        next.refuse(RefusalKind::EndpointCannotBeRemoved { members: &others });
     }
 }
 
-/// Control-plane nodes themselves. The API server takes a new certificate without a new start.
-pub(super) fn serve(facts: &Facts<'_>, next: &mut Next) {
+/// Switches the control-plane nodes. An API server loads a new certificate without a restart.
+pub(super) fn switch_control_plane(facts: &Facts<'_>, next: &mut Next) {
     let before = before(facts);
     if let Some(before) = before {
-        let given_up = &facts.world.run.given_up;
-        let whole = before
+        let given_up = &facts.observed.run.given_up;
+        let joined = before
             .nodes
             .iter()
             .filter(|node| facts.at(node, Stage::Whole) && !given_up.contains(&node.name));
-        let names = whole.map(|node| &node.name);
-        let unsaved = names.filter(|name| !facts.world.saved.contains(*name));
+        let names = joined.map(|node| &node.name);
+        let unsaved = names.filter(|name| !facts.observed.saved.contains(*name));
         next.actions.extend(unsaved.cloned().map(Action::Save));
         if !next.actions.is_empty() {
             return;
         }
     }
-    let whole = || {
+    let joined = || {
         facts
             .control_plane()
-            .filter(|node| facts.at(node, Stage::Whole) && !facts.foreign(node))
+            .filter(|node| facts.at(node, Stage::Whole) && !facts.is_foreign(node))
     };
-    let wanted = certified(facts.wanted);
-    for node in whole() {
+    let wanted = certificate_names(facts.wanted);
+    for node in joined() {
         let names = facts.guest(node).and_then(|guest| guest.sans.as_ref());
         if names.is_some_and(|names| !names.is_superset(&wanted)) {
             next.actions.push(Action::Certify(node.name.clone()));
@@ -61,11 +57,11 @@ pub(super) fn serve(facts: &Facts<'_>, next: &mut Next) {
     if !next.actions.is_empty() {
         return;
     }
-    if let Some(refusal) = before.and_then(|_| misled(facts)) {
+    if let Some(refusal) = before.and_then(|_| refuse_unsafe_switch(facts)) {
         next.refusals.push(refusal);
         return;
     }
-    // Nobody is sent to load balancers that do not answer; somebody else's is asked by whoever sends.
+    // No client is switched to load balancers that do not answer. The action itself checks an external load balancer.
     let mut balancers = facts.wanted.load_balancers().peekable();
     let balanced = |node| {
         facts
@@ -73,88 +69,75 @@ pub(super) fn serve(facts: &Facts<'_>, next: &mut Next) {
             .is_some_and(|guest| guest.balancing.is_some())
     };
     let served = balancers.peek().is_none() || balancers.any(balanced);
-    // One after the other, as workers: where a kubelet knew the old place too it starts again.
-    match whole().find(|node| !is_pointed(facts, node)) {
+    // One node at a time, as for workers: a kubelet that used the old address is restarted.
+    match joined().find(|node| !uses_endpoint(facts, node)) {
         Some(node) if served => next.actions.push(Action::Repoint(node.name.clone())),
-        Some(_) if before.is_some() => {
-            let seen = "no load balancer answers that has the control plane endpoint";
-            next.refusals.push(nobody_follows(seen.to_owned()));
-        }
+        Some(_) if before.is_some() => next.refuse(RefusalKind::NoLoadBalancerAnswers),
         _ => {}
     }
 }
 
-/// Why nobody is led to the new place now: somebody would not get there.
-fn misled(facts: &Facts<'_>) -> Option<Refusal> {
-    if let Some(node) = left_behind(facts) {
-        return Some(nobody_follows(format!(
-            "{} could not be led to the control plane endpoint",
-            node.name
-        )));
+/// Refuses the switch if a node cannot reach the new endpoint.
+fn refuse_unsafe_switch(facts: &Facts<'_>) -> Option<Refusal> {
+    if let Some(node) = failed_before_switch(facts) {
+        return Some(RefusalKind::NodeNotSwitchedToEndpoint { name: &node.name }.into());
     }
     let mut nodes = facts.wanted.nodes.iter();
-    let node = nodes.find(|node| is_astray(facts, node))?;
+    let node = nodes.find(|node| resolves_to_old_node(facts, node))?;
     let host = facts.wanted.called_host().unwrap_or_default();
-    let place = facts.wanted.network.endpoint;
-    Some(Refusal {
-        node: None,
-        seen: format!("{} finds {host} at one node's own address", node.name),
-        mend: format!(
-            "have that name lead to {place} on every node, in DNS or `/etc/hosts`, then `regent up` goes on"
-        ),
-    })
+    let (name, endpoint) = (&node.name, facts.wanted.network.endpoint);
+    Some(
+        RefusalKind::EndpointNameResolvesToNode {
+            name,
+            host,
+            endpoint,
+        }
+        .into(),
+    )
 }
 
-/// A control-plane node on which something has failed in this run, and which still is where all were. A load balancer leads clients to its API server
-/// as well, whose certificate may lack the new names; or there is none that leads anybody anywhere.
-fn left_behind<'a>(facts: &Facts<'a>) -> Option<&'a NodePlan> {
+/// A control-plane node that failed in this run and still uses the old address. A load balancer would send clients to
+/// its API server too, whose certificate may lack the new names. Or no load balancer works at all.
+fn failed_before_switch<'a>(facts: &Facts<'a>) -> Option<&'a NodePlan> {
     let mut control_plane = facts.wanted.control_plane();
     control_plane.find(|node| {
-        let given_up = facts.world.run.given_up.contains(&node.name);
-        let whole = facts.at(node, Stage::Whole) && !facts.foreign(node);
-        given_up && whole && !is_pointed(facts, node)
+        let given_up = facts.observed.run.given_up.contains(&node.name);
+        let joined = facts.at(node, Stage::Whole) && !facts.is_foreign(node);
+        given_up && joined && !uses_endpoint(facts, node)
     })
 }
 
-/// What the API says of the place, and workers, would come next.
-fn nobody_follows(seen: String) -> Refusal {
-    Refusal {
-        node: None,
-        seen,
-        mend: "whoever is not there yet stays where the API was until now; mend what has failed, then `regent up` goes on".to_owned(),
-    }
-}
-
-/// What the API says of the place, and workers, one after the other: a kubelet that starts again has its pods unready for a
-/// moment.
-pub(super) fn announce(facts: &Facts<'_>, next: &mut Next) {
-    let Some(api) = facts.world.api.seen() else {
+/// Switches the cluster's objects, and the workers one at a time: a restarted kubelet briefly reports its pods as not
+/// ready.
+pub(super) fn switch_clients(facts: &Facts<'_>, next: &mut Next) {
+    let Some(api) = facts.observed.api.seen() else {
         return;
     };
     if !api.endpoint.fits(facts.wanted) {
         next.actions.push(Action::Endpoint);
     }
     let mut workers = facts.with(NodeRole::Worker);
-    let elsewhere = workers.find(|node| facts.at(node, Stage::Whole) && !is_pointed(facts, node));
+    let elsewhere =
+        workers.find(|node| facts.at(node, Stage::Whole) && !uses_endpoint(facts, node));
     next.actions
         .extend(elsewhere.map(|node| Action::Repoint(node.name.clone())));
 }
 
-/// Whether nobody is sent to another place than the planned one, as far as can be seen: also of those on whom something has failed in this run.
+/// Whether every observed client uses the planned endpoint, including nodes that failed in this run.
 pub(super) fn is_settled(facts: &Facts<'_>) -> bool {
-    let api = facts.world.api.seen();
+    let api = facts.observed.api.seen();
     let named = api.is_none_or(|api| api.endpoint.fits(facts.wanted));
     let mut nodes = facts.wanted.nodes.iter();
-    named && nodes.all(|node| is_pointed(facts, node) && !is_astray(facts, node))
+    named && nodes.all(|node| uses_endpoint(facts, node) && !resolves_to_old_node(facts, node))
 }
 
-/// Whether others may still look for the API at a node's own address, which was the endpoint.
-pub(super) fn still_leads_to(facts: &Facts<'_>, node: &NodePlan) -> bool {
+/// Whether clients may still use this node's address, which was the endpoint.
+pub(super) fn may_still_be_endpoint(facts: &Facts<'_>, node: &NodePlan) -> bool {
     let was = before(facts).is_some_and(|plan| plan.network.endpoint == node.address);
     was && !is_settled(facts)
 }
 
-/// What the cluster was while one node's own address was its endpoint, where it is on its way from there.
+/// The recorded plan, if the cluster is moving from a single node's address to a load balancer.
 fn before<'a>(facts: &Facts<'a>) -> Option<&'a Plan> {
     let plain = facts
         .recorded
@@ -162,22 +145,23 @@ fn before<'a>(facts: &Facts<'a>) -> Option<&'a Plan> {
     plain.filter(|_| facts.wanted.endpoint == Endpoint::LoadBalancer)
 }
 
-/// Whether a node's kubeconfigs name the planned place.
-fn is_pointed(facts: &Facts<'_>, node: &NodePlan) -> bool {
+/// Whether a node's kubeconfigs use the planned endpoint.
+fn uses_endpoint(facts: &Facts<'_>, node: &NodePlan) -> bool {
     let server = server(facts.wanted);
     let guest = facts.guest(node);
     guest.is_none_or(|guest| guest.kubeconfigs.values().all(|named| *named == server))
 }
 
-/// Whether a node still finds one's own address by a name that the load balancer has too.
-fn is_astray(facts: &Facts<'_>, node: &NodePlan) -> bool {
+/// Whether a node still resolves the endpoint's name to the old control-plane node.
+fn resolves_to_old_node(facts: &Facts<'_>, node: &NodePlan) -> bool {
     let old = before(facts).map(|plan| plan.network.endpoint);
     let old = old.filter(|old| *old != node.address);
     old.is_some() && facts.guest(node).is_some_and(|guest| guest.place == old)
 }
 
-/// What an API server's certificate is for, as it is read there: kubeadm adds the name of somebody else's load balancer by itself.
-pub(super) fn certified(plan: &Plan) -> BTreeSet<String> {
+/// The names in an API server's certificate, spelled as they are read back. kubeadm adds an external load balancer's
+/// name itself.
+pub(super) fn certificate_names(plan: &Plan) -> BTreeSet<String> {
     let mut names = sans(plan);
     if plan.external_balancer() {
         let name = plan.called_host().map(str::to_owned);
@@ -201,10 +185,10 @@ mod tests {
         spec.load_balancer.external = "192.0.2.9".parse().ok();
     }
 
-    /// A plan had one certified anew in every round, and nobody join.
+    /// If the predicted names differ from the wanted ones, a preview reissues the certificate in every round.
     #[test]
-    fn certificates_are_foreseen_as_they_are_wanted() {
-        let wishes: [fn(&mut ClusterSpec); 4] = [
+    fn predicted_certificates_have_the_wanted_names() {
+        let variants: [fn(&mut ClusterSpec); 4] = [
             external,
             |spec| {
                 external(spec);
@@ -217,8 +201,8 @@ mod tests {
             },
             |spec| spec.network.extra_sans = vec!["2001:DB8::1".to_owned()],
         ];
-        for wish in wishes {
-            let steps = steps(&planned(wish));
+        for variant in variants {
+            let steps = steps(&planned(variant));
             let joins = steps.iter();
             let joins = joins.filter(|step| matches!(step, Action::JoinControlPlane(_)));
             assert_eq!(joins.count(), 2);

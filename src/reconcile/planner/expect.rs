@@ -1,7 +1,7 @@
-//! What a world will be like once an action has done what it says: the preview of `regent plan` (from the world before the first
-//! `up`) and of `up --dry-run` (from the real one).
+//! Predicts the state after each action. This gives the previews of `regent plan` (from the state before the first
+//! `up`) and of `up --dry-run` (from the observed state).
 
-use super::endpoint::certified;
+use super::endpoint::certificate_names;
 use super::{Action, before_up, next};
 use crate::clients::etcd::{self, Member, MemberStatus};
 use crate::clients::kubernetes::{KubeadmSettings, Leaving, Named, NodeStatus, server};
@@ -15,62 +15,62 @@ use crate::reconcile::observe::state::{
 };
 use crate::reconcile::{Check, control_loop, fingerprint};
 
-/// What `up` would do from here, round by round, if every action does what it says. Refusals are left to
-/// [`next`](super::next).
+/// The actions that `up` would run from this state, round by round, if each succeeds. Use [`next`](super::next) for
+/// refusals.
 pub(in crate::reconcile) fn preview(
     wanted: &Plan,
     recorded: Option<&Plan>,
-    world: &ObservedState,
+    observed: &ObservedState,
 ) -> Vec<Vec<Action>> {
-    foresee(wanted, recorded, &mut world.clone())
+    foresee(wanted, recorded, &mut observed.clone())
 }
 
-/// The same, and `world` becomes what it will be.
+/// Like [`preview`], but also advances the state to the predicted result.
 pub(in crate::reconcile) fn foresee(
     wanted: &Plan,
     recorded: Option<&Plan>,
-    world: &mut ObservedState,
+    observed: &mut ObservedState,
 ) -> Vec<Vec<Action>> {
     let mut rounds = Vec::new();
     for _ in 0..control_loop::rounds(wanted, recorded) {
-        let actions = next(wanted, recorded, world).actions;
+        let actions = next(wanted, recorded, observed).actions;
         if actions.is_empty() {
             break;
         }
         for action in &actions {
-            world.expect(wanted, action);
+            observed.expect(wanted, action);
         }
         rounds.push(actions);
     }
     rounds
 }
 
-/// Every step from nothing, or what somebody else has made, to the cluster, in an order in which they can be done one by one; `up`
-/// overlaps those that do not need each other. None where it would only look.
+/// Every step from nothing, or from the adopted cluster, to the planned cluster, in a valid sequential order. `up` runs
+/// independent steps concurrently. The list is empty if `up` would change nothing.
 pub fn steps(wanted: &Plan) -> Vec<Action> {
     let steps = preview(wanted, None, &before_up(wanted)).concat();
-    let looks = |step: &Action| matches!(step, Action::Kubeconfig(_) | Action::Settle);
-    match steps.iter().all(looks) {
+    let changes_nothing = |step: &Action| matches!(step, Action::Kubeconfig(_) | Action::Settle);
+    match steps.iter().all(changes_nothing) {
         true => Vec::new(),
         false => steps,
     }
 }
 
-/// The world after `up` has brought the plan about.
+/// The predicted state after `up` has applied the plan.
 #[cfg(test)]
 pub(in crate::reconcile) fn after_up(wanted: &Plan) -> ObservedState {
-    let mut world = before_up(wanted);
-    for action in preview(wanted, None, &world).concat() {
-        world.expect(wanted, &action);
+    let mut observed = before_up(wanted);
+    for action in preview(wanted, None, &observed).concat() {
+        observed.expect(wanted, &action);
     }
-    world
+    observed
 }
 
-/// The CA of a world that has none yet.
+/// Stands for the fingerprint of a CA that does not exist yet.
 const CA: &str = "the cluster's CA";
 
 impl ObservedState {
-    /// Makes this the world in which an action has done what it says.
+    /// Applies the effect of a successful action.
     pub(super) fn expect(&mut self, wanted: &Plan, action: &Action) {
         self.run.after(action);
         match action {
@@ -85,7 +85,7 @@ impl ObservedState {
                     guest.images.extend(archive.names.iter().cloned());
                 }
             }
-            Action::Await(node) | Action::Restore(node) => self.made_whole(wanted, node),
+            Action::Await(node) | Action::Restore(node) => self.complete_files(wanted, node),
             Action::Revive(node) => {
                 self.etcd.members = Some(Vec::new());
                 self.etcd.statuses.clear();
@@ -115,7 +115,7 @@ impl ObservedState {
                     .retain(|member| member.peer != *peer);
             }
             Action::Reset(node) => {
-                // Where nobody has founded a cluster its CA is spared.
+                // A reset keeps the CA if no cluster has been created yet.
                 let spared = self.etcd.members.is_none();
                 let guest = self.guest_mut(node);
                 (guest.kubeadm, guest.kubelet) = Default::default();
@@ -154,7 +154,7 @@ impl ObservedState {
             }
             Action::Save(node) => drop(self.saved.insert(node.clone())),
             Action::Certify(node) => {
-                self.guest_mut(node).sans = Some(certified(wanted));
+                self.guest_mut(node).sans = Some(certificate_names(wanted));
             }
             Action::Repoint(node) => {
                 let servers = self.guest_mut(node).kubeconfigs.values_mut();
@@ -175,7 +175,7 @@ impl ObservedState {
             }
             Action::Kubeconfig(_) => {
                 let ca = self.ca(wanted);
-                // What was seen until now is another cluster's.
+                // The API that was observed until now is another cluster's.
                 if self.trusted.as_ref().is_some_and(|trusted| *trusted != ca) {
                     self.api = Api::Silent("it was another cluster's".to_owned());
                 }
@@ -183,7 +183,7 @@ impl ObservedState {
                 self.api_shows(wanted);
             }
             Action::FoundEtcd(node) | Action::JoinEtcd(node) => {
-                self.made_whole(wanted, node);
+                self.complete_files(wanted, node);
                 if let Some(planned) = wanted.node(node) {
                     self.votes(planned);
                 }
@@ -252,7 +252,7 @@ impl ObservedState {
         self.api_mut().ready = true;
     }
 
-    /// What an API that was silent shows: whoever has joined, and what was applied.
+    /// Predicts what a silent API will show: the joined nodes and the applied manifests.
     fn api_shows(&mut self, wanted: &Plan) {
         if self.api.seen().is_some() {
             return;
@@ -269,7 +269,7 @@ impl ObservedState {
         self.api_answers();
     }
 
-    /// The cluster's CA: as the lab knows it where anybody has that.
+    /// The cluster's CA: the one that the lab trusts if a node has it, or else the first one found.
     fn ca(&self, wanted: &Plan) -> String {
         let all = || wanted.control_plane().chain(wanted.nodes.iter());
         let mut own = all().filter_map(|node| self.guest(&node.name)?.ca.as_ref());
@@ -279,13 +279,13 @@ impl ObservedState {
         ca.unwrap_or_else(|| CA.to_owned())
     }
 
-    /// The lab has a kubeconfig of the cluster with that CA.
+    /// Gives the lab a kubeconfig that trusts this CA.
     fn trusts(&mut self, ca: String) {
         self.trusted = Some(ca.clone());
         self.kubeconfig = Kubeconfig::Usable { ca };
     }
 
-    /// Everybody trusts the CA that came in the place of another one.
+    /// Makes every node trust the new CA of a rotation.
     fn trust_next(&mut self) {
         let mut nodes = self.nodes.values();
         let next = nodes.find_map(|inside| match inside {
@@ -304,8 +304,8 @@ impl ObservedState {
         self.trusts(next);
     }
 
-    /// What is on the disk of a node that is off cannot be seen: one that was made before is taken to be what the cluster
-    /// counts on, one that was not, or is given up, is blank.
+    /// The disk of a stopped node cannot be observed. An existing node is assumed to be fully joined, and a new or lost
+    /// one to be blank.
     fn started(&mut self, wanted: &Plan, node: &NodeName) {
         let made = self.domain(node) != DomainState::Undefined && !self.run.lost.contains(node);
         self.domains.insert(node.clone(), DomainState::Running);
@@ -313,11 +313,11 @@ impl ObservedState {
         if made && matches!(self.kubeconfig, Kubeconfig::Usable { .. }) {
             self.guest_mut(node).configure(wanted.node(node));
             self.expect(wanted, &Action::Load(node.clone()));
-            self.made_whole(wanted, node);
+            self.complete_files(wanted, node);
         }
     }
 
-    fn made_whole(&mut self, wanted: &Plan, node: &NodeName) {
+    fn complete_files(&mut self, wanted: &Plan, node: &NodeName) {
         let Some(planned) = wanted.node(node) else {
             return;
         };
@@ -341,12 +341,12 @@ impl ObservedState {
         let kubeconfig = kubeconfig.map(|file| (file.to_owned(), server(wanted)));
         guest.kubeconfigs = kubeconfig.into_iter().collect();
         if planned.role == NodeRole::ControlPlane {
-            guest.sans = Some(certified(wanted));
+            guest.sans = Some(certificate_names(wanted));
         }
     }
 
     fn joined(&mut self, wanted: &Plan, node: &NodeName) {
-        self.made_whole(wanted, node);
+        self.complete_files(wanted, node);
         if let Some(planned) = wanted.node(node) {
             let control_plane = planned.role == NodeRole::ControlPlane;
             if planned.has_member() {
@@ -377,7 +377,7 @@ impl ObservedState {
         api.nodes.push(known);
     }
 
-    /// The member on a node is there, votes and answers.
+    /// Gives the node a voting member that answers.
     fn votes(&mut self, node: &NodePlan) {
         let peer = etcd::peer_url(node.address);
         let id = u64::from(node.address.to_bits());
@@ -406,7 +406,7 @@ impl ObservedState {
         self.etcd.statuses.insert(node.name.clone(), status);
     }
 
-    /// Whoever has data answers in the end, but for those who are given up.
+    /// Assumes that every member with data answers eventually, unless it is given up.
     fn members_answer(&mut self, wanted: &Plan) {
         let data: Vec<_> = wanted
             .etcd_nodes()
@@ -415,7 +415,7 @@ impl ObservedState {
                 !self.run.gives_up(&node.name) && self.guest(&node.name).is_some_and(data)
             })
             .collect();
-        // Whoever starts says nothing before it has a quorum; that of a backup is one by itself.
+        // A starting member does not answer until it has a quorum. A member restored from a backup is its own quorum.
         let alone = data.len() <= wanted.etcd_nodes().count() / 2;
         let gives_up = !self.run.lost.is_empty() && !self.run.backup;
         if self.etcd.members.is_none() && gives_up && alone {

@@ -1,19 +1,19 @@
-//! What every rule asks: of what is wanted, what was recorded and what was seen, together.
+//! The planner's inputs, and the queries on them that several rules share.
 
 use crate::plan::{NodePlan, NodeRole, Plan};
 use crate::reconcile::observe::state::{Kubeconfig, NodeObservation, ObservedState, Stage};
 
-/// The three truths, and what follows from them.
+/// The desired, recorded and observed state.
 pub(super) struct Facts<'a> {
     pub(super) wanted: &'a Plan,
     pub(super) recorded: Option<&'a Plan>,
-    pub(super) world: &'a ObservedState,
+    pub(super) observed: &'a ObservedState,
 }
 
 impl<'a> Facts<'a> {
-    /// Planned nodes that nothing has failed on in this run.
+    /// Planned nodes on which no action has failed in this run.
     pub(super) fn nodes(&self) -> impl Iterator<Item = &'a NodePlan> {
-        let given_up = &self.world.run.given_up;
+        let given_up = &self.observed.run.given_up;
         let nodes = self.wanted.nodes.iter();
         nodes.filter(move |node| !given_up.contains(&node.name))
     }
@@ -27,54 +27,55 @@ impl<'a> Facts<'a> {
     }
 
     pub(super) fn guest(&self, node: &NodePlan) -> Option<&'a NodeObservation> {
-        self.world.guest(&node.name)
+        self.observed.guest(&node.name)
     }
 
     pub(super) fn at(&self, node: &NodePlan, stage: Stage) -> bool {
-        self.world.stage(node) == Some(stage)
+        self.observed.stage(node) == Some(stage)
     }
 
-    /// Planned nodes that have a member of etcd.
+    /// Those of [`Self::nodes`] that run an etcd member.
     pub(super) fn etcd_nodes(&self) -> impl Iterator<Item = &'a NodePlan> {
         self.nodes().filter(|node| node.has_member())
     }
 
     /// Whether a node has data of this cluster's etcd.
-    pub(super) fn data(&self, node: &NodePlan) -> bool {
+    pub(super) fn has_etcd_data(&self, node: &NodePlan) -> bool {
         let data = self.guest(node).is_some_and(|guest| guest.kubeadm.data);
-        node.has_member() && data && !self.foreign(node)
+        node.has_member() && data && !self.is_foreign(node)
     }
 
-    /// A control-plane node that can be worked through: all of it is there, and etcd counts it where it has a member.
-    pub(super) fn sound(&self) -> Option<&'a NodePlan> {
+    /// A control-plane node that actions can work through: fully joined, and a voting member if etcd is stacked.
+    pub(super) fn healthy_control_plane(&self) -> Option<&'a NodePlan> {
         let mut nodes = self.control_plane();
         nodes.find(|node| {
-            let whole = self.at(node, Stage::Whole) && !self.foreign(node);
-            whole && (node.external_etcd || self.votes(node))
+            let joined = self.at(node, Stage::Whole) && !self.is_foreign(node);
+            joined && (node.external_etcd || self.votes(node))
         })
     }
 
-    /// The node as the cluster was last brought to it.
-    pub(super) fn before(&self, node: &NodePlan) -> Option<&'a NodePlan> {
+    /// The node in the recorded plan.
+    pub(super) fn recorded_node(&self, node: &NodePlan) -> Option<&'a NodePlan> {
         self.recorded.and_then(|plan| plan.node(&node.name))
     }
 
-    /// Whether etcd counts a node's member, with its vote.
+    /// Whether the node has a voting member of this cluster's etcd.
     pub(super) fn votes(&self, node: &NodePlan) -> bool {
-        let etcd = &self.world.etcd;
+        let etcd = &self.observed.etcd;
         let votes = etcd.member(node).is_some_and(|member| !member.learner);
         votes && !etcd.stray(&node.name)
     }
 
-    /// Whether a cluster was ever founded that nodes or this lab remember.
+    /// Describes the evidence, in the lab or on a node, that a cluster has existed.
     pub(super) fn evidence(&self) -> Option<String> {
-        if !matches!(self.world.kubeconfig, Kubeconfig::Missing) {
-            return Some("the lab keeps a kubeconfig of a cluster".to_owned());
+        if !matches!(self.observed.kubeconfig, Kubeconfig::Missing) {
+            return Some("the lab has a cluster's kubeconfig".to_owned());
         }
-        // A plan is on record once the cluster was whole; whose control plane was given up with its servers has none there any more.
+        // A plan is recorded once its cluster is complete. It lists no control-plane node if all were given up with
+        // their servers.
         let mut recorded = self.recorded.into_iter().flat_map(Plan::control_plane);
         if recorded.next().is_some() {
-            return Some("a cluster is on the lab's record".to_owned());
+            return Some("the lab has a record of a cluster".to_owned());
         }
         let joined = self
             .nodes()
@@ -82,44 +83,44 @@ impl<'a> Facts<'a> {
         Some(format!("{} has joined a cluster", joined.name))
     }
 
-    /// Whether a node cannot be asked that may have the cluster's data or its CA: nothing is founded anew beside it, and its own
-    /// error is told.
-    pub(super) fn dark(&self) -> bool {
+    /// Whether a node that may have the cluster's data or CA is unreachable. No new cluster is created then (condition
+    /// 4), and the node's own error is reported.
+    pub(super) fn ca_node_unreachable(&self) -> bool {
         let mut nodes = self.wanted.control_plane().chain(self.wanted.etcd_nodes());
         nodes.any(|node| self.guest(node).is_none())
     }
 
-    /// Whether such a node cannot be asked, or has that and nothing more is done to it in this run, since something has failed there.
-    pub(super) fn withheld(&self) -> bool {
-        let given_up = &self.world.run.given_up;
+    /// Whether such a node is unreachable, or has the data or keys but is skipped after a failed action.
+    pub(super) fn data_may_be_hidden(&self) -> bool {
+        let given_up = &self.observed.run.given_up;
         let has = |node: &NodePlan| {
-            let guest = self.guest(node).filter(|_| !self.foreign(node));
+            let guest = self.guest(node).filter(|_| !self.is_foreign(node));
             guest.is_some_and(|guest| guest.kubeadm.data || guest.kubeadm.restorable(node))
         };
         let mut nodes = self.wanted.control_plane().chain(self.wanted.etcd_nodes());
-        self.dark() || nodes.any(|node| given_up.contains(&node.name) && has(node))
+        self.ca_node_unreachable() || nodes.any(|node| given_up.contains(&node.name) && has(node))
     }
 
-    /// Nodes that the cluster was brought to and that the file has no more, as far as anything of them is left; the last
-    /// ones first, workers before control-plane nodes.
+    /// Recorded nodes that are no longer planned and of which something remains. They come in reverse order, so workers
+    /// precede control-plane nodes.
     pub(super) fn leaving(&self) -> impl Iterator<Item = &'a NodePlan> {
         let Self {
             wanted,
             recorded,
-            world,
+            observed,
         } = *self;
         let recorded = recorded.map(|plan| &*plan.nodes).unwrap_or_default();
         recorded.iter().rev().filter(move |node| {
-            let api = world.api.seen();
-            let left = world.domains.contains_key(&node.name)
-                || world.etcd.member(node).is_some()
+            let api = observed.api.seen();
+            let left = observed.domains.contains_key(&node.name)
+                || observed.etcd.member(node).is_some()
                 || api.is_some_and(|api| api.node(&node.name).is_some());
             left && wanted.node(&node.name).is_none()
         })
     }
 
-    /// Whether a node is still to join: blank, and neither etcd nor the API knows it.
-    pub(super) fn outside(&self, node: &NodePlan) -> bool {
+    /// Whether a node has yet to join.
+    pub(super) fn has_to_join(&self, node: &NodePlan) -> bool {
         node.role != NodeRole::LoadBalancer && self.at(node, Stage::Blank)
     }
 }

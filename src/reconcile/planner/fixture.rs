@@ -1,4 +1,4 @@
-//! A world of data in which every action does what it says, and what tests do to it.
+//! Test fixtures: predicted states in which every action succeeds, and functions that damage them.
 
 use std::fmt::Write as _;
 
@@ -11,19 +11,19 @@ use crate::plan::derive::{self, ReferencedFiles};
 use crate::reconcile::observe::state::{Api, Inside, NodeObservation, ObservedState};
 
 pub(super) fn planned(control_plane: u8, workers: u8) -> Plan {
-    apart(0, control_plane, workers)
+    plan_with_etcd(0, control_plane, workers)
 }
 
-/// The same with an external etcd of so many nodes; 0: it is stacked.
-pub(super) fn apart(etcd: u8, control_plane: u8, workers: u8) -> Plan {
-    wished(|spec| {
+/// A plan with this many external etcd nodes, or with stacked etcd for 0.
+pub(super) fn plan_with_etcd(etcd: u8, control_plane: u8, workers: u8) -> Plan {
+    plan_with(|spec| {
         spec.etcd.external.count = (etcd > 0).then_some(etcd);
         (spec.control_plane.count, spec.workers.count) = (control_plane, workers);
     })
 }
 
-/// The plan of a file that says this.
-pub(super) fn wished(change: impl FnOnce(&mut ClusterSpec)) -> Plan {
+/// The plan of the default spec after a change.
+pub(super) fn plan_with(change: impl FnOnce(&mut ClusterSpec)) -> Plan {
     let mut spec = ClusterSpec::new("demo".parse().unwrap());
     change(&mut spec);
     derive::plan(
@@ -43,64 +43,64 @@ pub(super) fn name(node: &str) -> NodeName {
 /// A healthy cluster.
 pub(super) fn cluster(control_plane: u8, workers: u8) -> (Plan, ObservedState) {
     let plan = planned(control_plane, workers);
-    let mut world = after_up(&plan);
-    world.run = Default::default();
-    assert_eq!(next(&plan, None, &world), Next::default());
-    (plan, world)
+    let mut observed = after_up(&plan);
+    observed.run = Default::default();
+    assert_eq!(next(&plan, None, &observed), Next::default());
+    (plan, observed)
 }
 
-/// Changes a node's inside; the cluster is no longer healthy.
+/// Changes a node's state, and marks the cluster unhealthy.
 pub(super) fn change(
-    world: &mut ObservedState,
+    observed: &mut ObservedState,
     node: &str,
     change: impl FnOnce(&mut NodeObservation),
 ) {
-    world.checks.clear();
-    match world.nodes.get_mut(&name(node)) {
+    observed.checks.clear();
+    match observed.nodes.get_mut(&name(node)) {
         Some(Inside::Answers(guest)) => change(guest),
         other => panic!("{other:?}"),
     }
 }
 
 /// As after `kubeadm reset`, or on a new disk.
-pub(super) fn blank(world: &mut ObservedState, node: &str) {
-    change(world, node, |guest| {
+pub(super) fn blank(observed: &mut ObservedState, node: &str) {
+    change(observed, node, |guest| {
         (guest.kubeadm, guest.kubelet, guest.ca) = Default::default();
     });
-    world.etcd.statuses.remove(&name(node));
+    observed.etcd.statuses.remove(&name(node));
 }
 
-pub(super) fn silence(world: &mut ObservedState, node: &str) {
-    world.checks.clear();
-    world
+pub(super) fn silence(observed: &mut ObservedState, node: &str) {
+    observed.checks.clear();
+    observed
         .nodes
         .insert(name(node), Inside::Silent("no answer".to_owned()));
-    world.etcd.statuses.remove(&name(node));
+    observed.etcd.statuses.remove(&name(node));
 }
 
-pub(super) fn forget_member(world: &mut ObservedState, plan: &Plan, node: &str) {
+pub(super) fn forget_member(observed: &mut ObservedState, plan: &Plan, node: &str) {
     let peer = etcd::peer_url(plan.node(&name(node)).unwrap().address);
-    let members = world.etcd.members.as_mut().unwrap();
+    let members = observed.etcd.members.as_mut().unwrap();
     members.retain(|member| member.peer != peer);
 }
 
-pub(super) fn delete_node(world: &mut ObservedState, node: &str) {
-    world.checks.clear();
-    match &mut world.api {
+pub(super) fn delete_node(observed: &mut ObservedState, node: &str) {
+    observed.checks.clear();
+    match &mut observed.api {
         Api::Answers(seen) => seen.nodes.retain(|known| known.name != node),
         Api::Silent(why) => panic!("{why}"),
     }
 }
 
-pub(super) fn no_quorum(world: &mut ObservedState) {
-    world.etcd.quorum = false;
-    world.api = Api::Silent("no answer".to_owned());
+pub(super) fn no_quorum(observed: &mut ObservedState) {
+    observed.etcd.quorum = false;
+    observed.api = Api::Silent("no answer".to_owned());
 }
 
-/// Every action on the way, in a line each, up to where the cluster is as wanted.
-pub(super) fn way(plan: &Plan, world: &ObservedState) -> Vec<String> {
-    let rounds = preview(plan, None, world);
-    let mut after = world.clone();
+/// Every action until the cluster matches the plan, one per line.
+pub(super) fn all_actions(plan: &Plan, observed: &ObservedState) -> Vec<String> {
+    let rounds = preview(plan, None, observed);
+    let mut after = observed.clone();
     for action in rounds.iter().flatten() {
         after.expect(plan, action);
     }
@@ -112,13 +112,13 @@ pub(super) fn way(plan: &Plan, world: &ObservedState) -> Vec<String> {
     rounds.concat().iter().map(ToString::to_string).collect()
 }
 
-pub(super) fn actions(plan: &Plan, world: &ObservedState) -> Vec<String> {
-    let next = next(plan, None, world);
+pub(super) fn actions(plan: &Plan, observed: &ObservedState) -> Vec<String> {
+    let next = next(plan, None, observed);
     next.actions.iter().map(ToString::to_string).collect()
 }
 
-pub(super) fn refusals(plan: &Plan, world: &ObservedState) -> Vec<String> {
-    let next = next(plan, None, world);
+pub(super) fn refusals(plan: &Plan, observed: &ObservedState) -> Vec<String> {
+    let next = next(plan, None, observed);
     assert_eq!(
         next.actions,
         [],

@@ -1,6 +1,6 @@
-//! Nodes on their way out: what the file has no more, and what nobody planned.
+//! Removes nodes that are no longer in `cluster.yaml`, or that no plan lists.
 
-use super::{Action, Facts, Next, Refusal, balance, control_plane, endpoint};
+use super::{Action, Facts, Next, Refusal, RefusalKind, balance, control_plane, endpoint};
 use crate::clients::etcd::Member;
 use crate::clients::kubernetes::{Leaving, NodeStatus};
 use crate::infra::provider::DomainState;
@@ -8,43 +8,44 @@ use crate::name::NodeName;
 use crate::plan::{NodePlan, NodeRole};
 use crate::reconcile::observe::state::{ApiObservation, Stage};
 
-/// Who is in the file no more goes, one after the other: its pods first, then its member, itself, and its Node. One that
-/// is not ready has nobody who could end its pods; it is off for certain before its Node goes and others take its place.
-pub(super) fn recorded(facts: &Facts<'_>, next: &mut Next) {
-    if let Some(refusal) = last_copy(facts) {
+/// Removes recorded nodes that are no longer in `cluster.yaml`, one at a time: first the pods, then the etcd member,
+/// the node itself and its Node (condition 9). A node that is not Ready cannot stop its pods, so it is removed before
+/// its Node is deleted and the pods start elsewhere.
+pub(super) fn remove_recorded(facts: &Facts<'_>, next: &mut Next) {
+    if let Some(refusal) = refuse_last_copy(facts) {
         next.refusals.push(refusal);
         return;
     }
-    let (Some(api), etcd) = (facts.world.api.seen(), &facts.world.etcd) else {
+    let (Some(api), etcd) = (facts.observed.api.seen(), &facts.observed.etcd) else {
         return;
     };
     if facts.leaving().next().is_none() || api.hides_nodes() {
         return;
     }
-    // Nobody is sent there any more.
+    // First the load balancers stop sending requests to the leaving nodes.
     if let Some(ca) = facts.authority() {
         balance(facts, ca, next);
     }
     if !next.actions.is_empty() {
         return;
     }
-    let given_up = &facts.world.run.given_up;
-    let going = facts
-        .leaving()
-        .filter(|node| !given_up.contains(&node.name) && !endpoint::still_leads_to(facts, node));
-    // Who does not answer is not missed, and the others then can be.
+    let given_up = &facts.observed.run.given_up;
+    let leaving = facts.leaving().filter(|node| {
+        !given_up.contains(&node.name) && !endpoint::may_still_be_endpoint(facts, node)
+    });
+    // Silent members go first: removing them costs no vote, and makes it safe to remove the others.
     let answers = |node: &&NodePlan| etcd.member(node).is_none_or(|member| etcd.answers(member));
-    let Some(node) = going.min_by_key(answers) else {
+    let Some(node) = leaving.min_by_key(answers) else {
         return;
     };
     let (name, known) = (node.name.clone(), api.node(&node.name));
-    // The Node of a machine that is gone stays Ready for a while, and for as long as etcd had no quorum.
-    let is_there = facts.world.domains.contains_key(&node.name);
-    // A server that counts as off may only be slow to answer.
-    let is_off = node.machine.is_none() && facts.world.domain(&name) == DomainState::Off;
+    // The Node of a lost server stays Ready for a while, and for as long as etcd has no quorum.
+    let is_there = facts.observed.domains.contains_key(&node.name);
+    // A server that appears to be off may only be slow to answer.
+    let is_off = !node.kind().is_on_server() && facts.observed.domain(&name) == DomainState::Off;
     let serves = is_there && !is_off && known.is_some_and(serves);
     let member = etcd.member(node);
-    // Asked before its API server ends, which may be the only one.
+    // Condition 2 is checked before the drain stops the node's API server, which may be the only one.
     let needed = |member: &&Member| !serves || etcd.can_lose(member).is_err();
     if let Some(member) = member.filter(needed) {
         control_plane::forget(facts, next, name, member);
@@ -57,118 +58,105 @@ pub(super) fn recorded(facts: &Facts<'_>, next: &mut Next) {
     }
 }
 
-/// Whether pods may run on a node that has to go.
+/// Whether pods may still run on a leaving node.
 fn serves(known: &NodeStatus) -> bool {
     known.ready && known.leaving != Some(Leaving::Drained)
 }
 
-/// Without a node that stays and has the cluster's data or its keys, those that are to go may have the last copy of them.
-pub(super) fn last_copy(facts: &Facts<'_>) -> Option<Refusal> {
+/// Refuses to remove nodes unless a remaining node has the cluster's data and keys (condition 9).
+pub(super) fn refuse_last_copy(facts: &Facts<'_>) -> Option<Refusal> {
     let member = facts
         .etcd_nodes()
         .find(|node| facts.at(node, Stage::Whole) && facts.votes(node));
     let kept = |role| match role {
-        NodeRole::ControlPlane => facts.sound().is_some(),
+        NodeRole::ControlPlane => facts.healthy_control_plane().is_some(),
         NodeRole::Etcd => member.is_some(),
         NodeRole::LoadBalancer | NodeRole::Worker => true,
     };
-    let going = facts.leaving().filter(|node| !kept(node.role));
-    let mut going: Vec<_> = going.map(|node| node.name.as_str()).collect();
-    going.sort_unstable();
-    (!going.is_empty()).then(|| Refusal {
-        node: None,
-        seen: format!(
-            "no control-plane node that stays has the cluster's data, and {}, which the file has no more, may have it",
-            going.join(", ")
-        ),
-        mend: "put them back into the file, then `regent up`; they can go when the others are members".to_owned(),
-    })
+    let leaving = facts.leaving().filter(|node| !kept(node.role));
+    let mut leaving: Vec<_> = leaving.map(|node| node.name.as_str()).collect();
+    leaving.sort_unstable();
+    (!leaving.is_empty()).then(|| RefusalKind::RemovesLastCopy { nodes: &leaving }.into())
 }
 
-/// Nodes that are to go and are off, while etcd cannot do without their members.
+/// Starts leaving nodes that are off, because etcd needs their members for a quorum.
 pub(super) fn start(facts: &Facts<'_>, next: &mut Next) {
-    let given_up = &facts.world.run.given_up;
+    let given_up = &facts.observed.run.given_up;
     let off = facts
         .leaving()
-        .filter(|node| node.has_member() && facts.world.domain(&node.name) == DomainState::Off)
+        .filter(|node| node.has_member() && facts.observed.domain(&node.name) == DomainState::Off)
         .filter(|node| !given_up.contains(&node.name));
     next.actions
         .extend(off.map(|node| Action::Start(node.name.clone())));
 }
 
-/// Nodes that are neither wanted nor recorded: an `up` that has not come to its end has brought them.
+/// Nodes that are neither planned nor recorded. An unfinished `up` created them.
 fn unknown<'a>(facts: &Facts<'a>) -> impl Iterator<Item = &'a NodeName> {
     let Facts {
         wanted,
         recorded,
-        world,
+        observed,
     } = *facts;
-    world.domains.keys().filter(move |name| {
+    observed.domains.keys().filter(move |name| {
         wanted.node(name).is_none() && recorded.is_none_or(|plan| plan.node(name).is_none())
     })
 }
 
-/// Nodes that are there and not in the file, and may have data: of recorded ones those that `holds` says, and of those on no record, of which nothing
-/// but their names is known, whoever is not called a worker or load balancer.
-pub(super) fn others<'a>(facts: &Facts<'a>, holds: fn(&NodePlan) -> bool) -> Vec<&'a str> {
-    let there = |node: &&NodePlan| facts.world.domains.contains_key(&node.name);
-    let going = facts.leaving().filter(|node| holds(node)).filter(there);
-    let going = going.map(|node| &node.name);
+/// Existing nodes that are not in `cluster.yaml` and may have data. `holds` selects among the recorded ones. Of an
+/// unrecorded node only the name is known, so it counts unless it is named like a worker or a load balancer.
+pub(super) fn unlisted_holders<'a>(
+    facts: &Facts<'a>,
+    holds: fn(&NodePlan) -> bool,
+) -> Vec<&'a str> {
+    let there = |node: &&NodePlan| facts.observed.domains.contains_key(&node.name);
+    let leaving = facts.leaving().filter(|node| holds(node)).filter(there);
+    let leaving = leaving.map(|node| &node.name);
     let unknown = unknown(facts).filter(|name| !name.has_no_data());
-    let mut names: Vec<_> = going.chain(unknown).map(NodeName::as_str).collect();
+    let mut names: Vec<_> = leaving.chain(unknown).map(NodeName::as_str).collect();
     names.sort_unstable();
     names
 }
 
-/// Refuses to take for lost what nobody has who is to stay, while others may have it.
-pub(super) fn elsewhere(facts: &Facts<'_>) -> Option<Refusal> {
-    let names = others(facts, |node| {
+/// Refuses to declare the data lost while a node outside `cluster.yaml` may have it (condition 4).
+pub(super) fn refuse_unlisted_data(facts: &Facts<'_>) -> Option<Refusal> {
+    let names = unlisted_holders(facts, |node| {
         matches!(node.role, NodeRole::ControlPlane | NodeRole::Etcd)
     });
-    (!names.is_empty()).then(|| Refusal {
-        node: None,
-        seen: format!(
-            "{} may have the cluster's data, and nobody else has it any more",
-            names.join(", ")
-        ),
-        mend: "nothing was removed; have them in the file, then `regent up`; where they have nothing either, `regent up --from FILE --identity KEY` \
-               begins from a backup"
-            .to_owned(),
-    })
+    (!names.is_empty()).then(|| RefusalKind::DataOnUnlistedNodes { nodes: &names }.into())
 }
 
-/// A growth that failed and was taken back. One step of the way for each.
-pub(super) fn unwanted(facts: &Facts<'_>, next: &mut Next) {
-    let world = facts.world;
-    let given_up = &world.run.given_up;
+/// Removes the nodes of a scale-up that failed and was rolled back, one step per node and round.
+pub(super) fn remove_unplanned(facts: &Facts<'_>, next: &mut Next) {
+    let observed = facts.observed;
+    let given_up = &observed.run.given_up;
     let unknown: Vec<_> = unknown(facts)
         .filter(|name| !given_up.contains(*name))
         .collect();
-    // They may have what the cluster was refused for.
-    let refused = next.refusals.iter().any(|refusal| refusal.node.is_none());
-    let hidden = world.api.seen().is_some_and(ApiObservation::hides_nodes);
-    // Somebody may still be sent through one of them.
+    // After a cluster-wide refusal, these nodes may hold the missing data.
+    let refused = next.refuses_cluster();
+    let hidden = observed.api.seen().is_some_and(ApiObservation::hides_nodes);
+    // Until the endpoint has settled, clients may still connect through one of them.
     if unknown.is_empty() || refused || hidden || !endpoint::is_settled(facts) {
         return;
     }
     let never_founded =
-        facts.evidence().is_none() && !facts.etcd_nodes().any(|node| facts.data(node));
+        facts.evidence().is_none() && !facts.etcd_nodes().any(|node| facts.has_etcd_data(node));
     for name in unknown {
-        let listed = world
+        let listed = observed
             .etcd
             .members
             .iter()
             .flatten()
             .any(|member| member.name == name.as_str());
-        let known = world.api.seen().and_then(|api| api.node(name));
+        let known = observed.api.seen().and_then(|api| api.node(name));
         if listed {
-            // Its member goes first, by the rule for members that nobody planned.
+            // The rule for unplanned members removes its member first.
         } else if known.is_some_and(serves) {
-            // It had joined, and pods may have come since.
+            // The node joined, so it may run pods.
             next.actions.push(Action::Drain(name.clone()));
         } else if known.is_some() {
             next.actions.push(Action::DeleteNode(name.clone()));
-        } else if (world.etcd.quorum && world.api.seen().is_some()) || never_founded {
+        } else if (observed.etcd.quorum && observed.api.seen().is_some()) || never_founded {
             next.actions.push(Action::Remove(name.clone()));
         }
     }

@@ -1,18 +1,18 @@
-//! Members that do not answer while the others have a quorum. None is given up unless the user says so.
+//! Rules for silent etcd members while the others have a quorum. None is given up unless the user names it (condition
+//! 5).
 
 use super::control_plane::{await_etcd, is_blank};
 use super::{Action, Facts, Next};
-use crate::config::Connect;
-use crate::infra::provider::DomainState;
+use crate::infra::provider::{Capabilities, DomainState};
 use crate::plan::NodePlan;
 
-/// Nodes that the user gives up, and whose members do not answer in their time, are ended for certain. New ones take their places,
-/// and then the members go as those of any lost disk.
+/// Sets aside the named nodes whose members are still silent after the wait. New nodes replace them, and the old
+/// members are then removed as after any lost disk.
 pub(super) fn set_aside(facts: &Facts<'_>, next: &mut Next) {
-    let run = &facts.world.run;
+    let run = &facts.observed.run;
     let lost: Vec<_> = silent(facts)
         .filter(|node| run.gives_up(&node.name))
-        .filter(|node| facts.world.domains.contains_key(&node.name))
+        .filter(|node| facts.observed.domains.contains_key(&node.name))
         .filter(|node| !is_blank(facts, node.name.as_str()))
         .map(|node| Action::SetAside(node.name.clone()))
         .collect();
@@ -22,64 +22,67 @@ pub(super) fn set_aside(facts: &Facts<'_>, next: &mut Next) {
     }
 }
 
-/// How to go on without those that do not answer, as the end of a refusal.
-pub(super) fn way_on(facts: &Facts<'_>) -> String {
-    let (somebodys, own): (Vec<_>, Vec<_>) =
-        silent(facts).partition(|node| is_somebodys(facts, node));
+/// The ways to continue without the silent members, as a suffix for a refusal's fix.
+pub(super) fn alternatives(facts: &Facts<'_>) -> String {
+    let (adopted, own): (Vec<_>, Vec<_>) =
+        silent(facts).partition(|node| is_running_adopted_node(facts, node));
     let names = |nodes: &[&NodePlan], between: &str| {
         let names: Vec<_> = nodes.iter().map(|node| node.name.as_str()).collect();
         names.join(between)
     };
-    let mut way = String::new();
+    let mut text = String::new();
     if !own.is_empty() {
-        way = format!(
-            "; what is gone for good is made anew by {}",
-            way_to_give_up(facts, "up", &names(&own, ","))
+        text = format!(
+            "; to recreate permanently lost nodes, run {}",
+            give_up_command(facts, "up", &names(&own, ","))
         );
     }
-    if !somebodys.is_empty() {
-        way.push_str(&format!(
-            "; or take `{}` out of `adopted`, then `regent up`, and it leaves the cluster",
-            names(&somebodys, "`, `")
+    if !adopted.is_empty() {
+        text.push_str(&format!(
+            "; or remove `{}` from `adopted` and run `regent up` to take it out of the cluster",
+            names(&adopted, "`, `")
         ));
     }
-    way
+    text
 }
 
-/// Whether a node's member is nobody's to end but of whoever has set the node up, which runs.
-fn is_somebodys(facts: &Facts<'_>, node: &NodePlan) -> bool {
-    node.adopted && facts.world.domain(&node.name) == DomainState::Running
+/// True for a running adopted node: regent must not stop its etcd.
+fn is_running_adopted_node(facts: &Facts<'_>, node: &NodePlan) -> bool {
+    !node.kind().is_recreatable() && facts.observed.domain(&node.name) == DomainState::Running
 }
 
-/// How the user says that these nodes are gone for good. A server that says nothing cannot be set aside, nor one that somebody else has set up.
-pub(super) fn way_to_give_up(facts: &Facts<'_>, command: &str, names: &str) -> String {
+/// The command that declares these nodes permanently lost. regent cannot set aside an unreachable server or an adopted
+/// node, so those need more from the user.
+pub(super) fn give_up_command(facts: &Facts<'_>, command: &str, names: &str) -> String {
     let off = |name: &str| {
-        let mut domains = facts.world.domains.iter();
+        let mut domains = facts.observed.domains.iter();
         domains.any(|(node, state)| node.as_str() == name && *state == DomainState::Off)
     };
-    if facts.wanted.connect == Connect::Machines && names.split(',').any(off) {
-        return format!("`regent up --lost {names}`, once the file names other servers for them");
+    if Capabilities::of(facts.wanted).existing_servers && names.split(',').any(off) {
+        return format!(
+            "`regent up --lost {names}`, after giving them other servers in cluster.yaml"
+        );
     }
     let stays = |node: &&NodePlan| {
         let name = node.name.as_str();
         let is_named = names.split(',').any(|named| named == name);
-        is_named && is_somebodys(facts, node) && !is_blank(facts, name)
+        is_named && is_running_adopted_node(facts, node) && !is_blank(facts, name)
     };
     let stays = facts.wanted.adopted().filter(stays);
     let stays: Vec<_> = stays.map(|node| node.name.as_str()).collect();
-    let way = format!("`regent {command} --accept-data-loss {names}`");
+    let text = format!("`regent {command} --accept-data-loss {names}`");
     match stays.is_empty() {
-        true => way,
+        true => text,
         false => format!(
-            "{way}, once etcd's data on {} is saved elsewhere and `kubeadm reset` was run there",
+            "{text}, after saving etcd's data on {} elsewhere and running `kubeadm reset` there",
             stays.join(", ")
         ),
     }
 }
 
-/// Planned nodes whose members do not answer and can be done without.
+/// Planned nodes whose members are silent and not needed for the quorum.
 fn silent<'a>(facts: &Facts<'a>) -> impl Iterator<Item = &'a NodePlan> {
-    let etcd = &facts.world.etcd;
+    let etcd = &facts.observed.etcd;
     facts.wanted.etcd_nodes().filter(|node| {
         let member = etcd.member(node);
         member.is_some_and(|member| !etcd.answers(member) && etcd.can_lose(member).is_ok())
@@ -92,23 +95,23 @@ mod tests {
     use crate::reconcile::planner::fixture::{actions, cluster, name, planned};
     use crate::reconcile::planner::preview;
 
-    /// m2's member does not answer, in its time, and the file has one node less.
+    /// m2's member is still silent after the wait.
     fn stuck() -> ObservedState {
-        let (_, mut world) = cluster(3, 0);
-        world.checks.clear();
-        world.run.waited = true;
-        world.etcd.statuses.remove(&name("m2"));
-        world
+        let (_, mut observed) = cluster(3, 0);
+        observed.checks.clear();
+        observed.run.waited = true;
+        observed.etcd.statuses.remove(&name("m2"));
+        observed
     }
 
     #[test]
-    fn who_is_given_up_makes_way_for_others() {
+    fn a_lost_member_is_replaced_before_another_leaves() {
         let (recorded, wanted) = (planned(3, 0), planned(2, 0));
-        let mut world = stuck();
-        world.run.lost.insert(name("m2"));
-        // As `up --dry-run` foresees it.
-        world.run.waited = false;
-        let rounds = preview(&wanted, Some(&recorded), &world).concat();
+        let mut observed = stuck();
+        observed.run.lost.insert(name("m2"));
+        // The preview of `up --dry-run` starts before the wait.
+        observed.run.waited = false;
+        let rounds = preview(&wanted, Some(&recorded), &observed).concat();
         let order: Vec<_> = rounds.iter().map(ToString::to_string).collect();
         assert_eq!(
             order,
@@ -132,17 +135,17 @@ mod tests {
         );
     }
 
-    /// Time comes first, and whoever answers stays, named or not.
+    /// The wait comes first, and a member that answers stays even if the user names it.
     #[test]
-    fn nobody_is_given_up_who_answers() {
+    fn a_member_that_answers_is_never_given_up() {
         let plan = planned(3, 0);
-        let mut world = stuck();
-        world.run.lost = ["m1", "m2"].map(name).into();
-        assert_eq!(actions(&plan, &world), ["set aside m2"]);
-        world.run.waited = false;
-        assert_eq!(actions(&plan, &world), ["await etcd"]);
-        // What is new by now is not ended again.
-        world.run.set_aside.insert(name("m2"));
-        assert_eq!(actions(&plan, &world), ["settle"]);
+        let mut observed = stuck();
+        observed.run.lost = ["m1", "m2"].map(name).into();
+        assert_eq!(actions(&plan, &observed), ["set aside m2"]);
+        observed.run.waited = false;
+        assert_eq!(actions(&plan, &observed), ["await etcd"]);
+        // The replacement node is not set aside again.
+        observed.run.set_aside.insert(name("m2"));
+        assert_eq!(actions(&plan, &observed), ["settle"]);
     }
 }

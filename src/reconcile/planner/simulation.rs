@@ -1,6 +1,7 @@
-//! The whole loop of `up` played on a model of nodes, disks, etcd's membership, CA and API: whatever is damaged from
-//! outside, and wherever regent or a node dies in the middle of an action, `up` ends in the wanted cluster or in an error
-//! that says what to do; it never removes data that is needed, and never costs etcd its quorum.
+//! Runs the whole control loop on a model of nodes, disks, etcd's membership, the CA and the API.
+//!
+//! Whatever is damaged, and wherever regent or a node dies during an action, `up` must end in the planned cluster or in
+//! an error that says what to do. It must never remove needed data, and never cost etcd its quorum.
 
 mod damage;
 mod effects;
@@ -19,8 +20,8 @@ use proptest::sample::Index;
 
 use self::damage::Damage;
 use self::model::{Kill, Model};
-use self::once::{goes_on, killed_anywhere, once};
-use super::fixture::wished;
+use self::once::{killed_anywhere, once, resume};
+use super::fixture::plan_with;
 use crate::config::{BalancerNodes, Endpoint, SecretsCipher};
 use crate::name::NodeName;
 use crate::plan::derive::tests::planned;
@@ -34,7 +35,7 @@ fn up(model: &Model) -> Result<Outcome, ReconcileError> {
     driven(model, model)
 }
 
-/// The same with what stands between it and the model.
+/// Runs `up` on a wrapper around the model.
 fn driven(model: &Model, worked: &impl Worked) -> Result<Outcome, ReconcileError> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .build()
@@ -42,7 +43,7 @@ fn driven(model: &Model, worked: &impl Worked) -> Result<Outcome, ReconcileError
     runtime.block_on(drive(&model.plan, model.recorded.as_ref(), worked))
 }
 
-/// A cluster that `up` has made.
+/// A cluster that `up` has created.
 fn running(plan: &Plan) -> Model {
     static RUNNING: Mutex<Vec<(Plan, Model)>> = Mutex::new(Vec::new());
     once(&RUNNING, plan, || {
@@ -53,12 +54,12 @@ fn running(plan: &Plan) -> Model {
     })
 }
 
-/// Runs `up` until nothing kills it; what the last run said.
+/// Runs `up` until it is no longer killed, and returns the last result.
 fn up_again(model: &Model) -> Result<Outcome, ReconcileError> {
     loop {
-        let told = up(model);
+        let result = up(model);
         if !model.revive() {
-            return told;
+            return result;
         }
     }
 }
@@ -67,42 +68,43 @@ fn assert_healthy(model: &Model) {
     assert_eq!(up(model).unwrap(), Outcome::Unchanged);
 }
 
-/// Kills `up` at every place of a model, alone or with the node that it works on: it goes on, and ends where an undisturbed one
-/// does.
+/// Kills `up` at every point, alone or together with the action's node. The next run must reach the same result as an
+/// undisturbed one.
 fn assert_killed_anywhere(begun: &Model) {
     for (place, model) in killed_anywhere(begun) {
-        let told = goes_on(&model);
+        let result = resume(&model);
         assert!(
-            told.is_ok(),
-            "killed at {place}: {told:?}\n{}",
+            result.is_ok(),
+            "killed at {place}: {result:?}\n{}",
             model.trace()
         );
     }
 }
 
-/// The same, and as well if the file is again what it was before.
-fn assert_killed_anywhere_or_taken_back(begun: &Model, before: &Plan) {
+/// Like [`assert_killed_anywhere`], and also with a rollback to the plan `before`.
+fn assert_killed_anywhere_or_rolled_back(begun: &Model, before: &Plan) {
     for (place, left) in killed_anywhere(begun) {
-        for taken_back in [false, true] {
+        for rolled_back in [false, true] {
             let mut model = left.clone();
-            if taken_back {
+            if rolled_back {
                 model.plan = before.clone();
             }
-            let told = goes_on(&model);
+            let result = resume(&model);
             assert!(
-                told.is_ok(),
-                "killed at {place}, taken back {taken_back}: {told:?}\n{}",
+                result.is_ok(),
+                "killed at {place}, taken back {rolled_back}: {result:?}\n{}",
                 model.trace()
             );
         }
     }
 }
 
-/// A cluster: members of an external etcd (0: it is stacked), control-plane nodes, workers, and where load balancers are.
+/// A cluster's shape: external etcd nodes (0 for stacked etcd), control-plane nodes, workers, and the load balancers'
+/// placement.
 type Size = (u8, u8, u8, BalancerNodes);
 
 const OWN: BalancerNodes = BalancerNodes::Own;
-const BESIDE: BalancerNodes = BalancerNodes::ControlPlane;
+const COLOCATED: BalancerNodes = BalancerNodes::ControlPlane;
 
 fn sizes() -> impl Strategy<Value = Size> {
     prop_oneof![
@@ -112,9 +114,9 @@ fn sizes() -> impl Strategy<Value = Size> {
         Just((0, 5, 0, OWN)),
         Just((1, 1, 1, OWN)),
         Just((3, 2, 1, OWN)),
-        Just((0, 1, 1, BESIDE)),
-        Just((0, 3, 1, BESIDE)),
-        Just((3, 2, 1, BESIDE)),
+        Just((0, 1, 1, COLOCATED)),
+        Just((0, 3, 1, COLOCATED)),
+        Just((3, 2, 1, COLOCATED)),
     ]
 }
 
@@ -138,7 +140,7 @@ fn sized(size: Size) -> Plan {
 }
 
 fn derived((etcd, control_plane, workers, on): Size) -> Plan {
-    let mut plan = wished(|spec| {
+    let mut plan = plan_with(|spec| {
         spec.etcd.external.count = (etcd > 0).then_some(etcd);
         (spec.control_plane.count, spec.workers.count) = (control_plane, workers);
         spec.load_balancer.on = on;
@@ -151,11 +153,11 @@ fn derived((etcd, control_plane, workers, on): Size) -> Plan {
         names: ["lab.example.com/app:1".to_owned()].into(),
         versioned: false,
     });
-    brief(plan)
+    with_hashed_files(plan)
 }
 
-/// Puts a hash in the place of each file's content: here it only matters whether it is another one, and every look compares them all.
-fn brief(mut plan: Plan) -> Plan {
+/// Replaces each file's content by its hash. Only differences matter here, and every observation compares all files.
+fn with_hashed_files(mut plan: Plan) -> Plan {
     for file in plan.nodes.iter_mut().flat_map(|node| &mut node.files) {
         file.content = Sha256::of(file.content.as_bytes()).to_string();
     }
@@ -163,24 +165,24 @@ fn brief(mut plan: Plan) -> Plan {
 }
 
 #[test]
-fn from_nothing_and_back_from_every_point() {
+fn creation_resumes_from_every_point() {
     for size in [
         (0, 1, 1, OWN),
         (0, 3, 1, OWN),
         (1, 1, 0, OWN),
         (3, 2, 1, OWN),
-        (0, 3, 1, BESIDE),
+        (0, 3, 1, COLOCATED),
     ] {
         assert_killed_anywhere(&Model::new(&sized(size)));
     }
 }
 
-/// A cluster of which nodes are to go.
+/// A cluster from which nodes are being removed.
 fn shrinking(from: (u8, u8), to: (u8, u8)) -> Model {
     changing(&with_images(from.0, from.1), with_images(to.0, to.1))
 }
 
-/// A cluster that is to become another one.
+/// A running cluster with a changed plan.
 fn changing(from: &Plan, to: Plan) -> Model {
     let mut model = running(from);
     model.recorded = Some(std::mem::replace(&mut model.plan, to));
@@ -188,13 +190,13 @@ fn changing(from: &Plan, to: Plan) -> Model {
 }
 
 #[test]
-fn nodes_go_from_every_point_and_can_be_taken_back() {
+fn removal_resumes_or_rolls_back_from_every_point() {
     for (from, to) in [((3, 2), (1, 1)), ((5, 0), (3, 0)), ((2, 1), (1, 0))] {
-        assert_killed_anywhere_or_taken_back(&shrinking(from, to), &with_images(from.0, from.1));
+        assert_killed_anywhere_or_rolled_back(&shrinking(from, to), &with_images(from.0, from.1));
     }
 }
 
-/// Each takes three rounds, and there were sixty for all.
+/// Each worker takes three rounds, so the round limit must grow with the cluster.
 #[test]
 fn any_number_of_workers_leaves_at_once() {
     let model = shrinking((3, 25), (3, 2));
@@ -202,8 +204,8 @@ fn any_number_of_workers_leaves_at_once() {
     assert_healthy(&model);
 }
 
-/// `regent replace m1`: the first of all leaves as one that the file has no more, and a new one comes. Killed anywhere, `up` makes what is
-/// missing.
+/// `regent replace m1`: the first node leaves as if it were no longer planned, and a new one joins. After a kill at any
+/// point, `up` completes the cluster.
 #[test]
 fn the_first_node_leaves_and_returns_from_every_point() {
     let all = with_images(3, 1);
@@ -212,10 +214,10 @@ fn the_first_node_leaves_and_returns_from_every_point() {
     let mut returns = changing(&all, others);
     for (place, mut model) in killed_anywhere(&returns) {
         model.plan = all.clone();
-        let told = goes_on(&model);
+        let result = resume(&model);
         assert!(
-            told.is_ok(),
-            "killed as it left, at {place}: {told:?}\n{}",
+            result.is_ok(),
+            "killed as it left, at {place}: {result:?}\n{}",
             model.trace()
         );
     }
@@ -225,9 +227,9 @@ fn the_first_node_leaves_and_returns_from_every_point() {
     assert_killed_anywhere(&returns);
 }
 
-/// The cluster of one worker with so many load balancers.
+/// A cluster with one worker and this many load balancers.
 fn balanced(count: u8) -> Plan {
-    brief(planned(|spec| {
+    with_hashed_files(planned(|spec| {
         (spec.control_plane.count, spec.workers.count) = (1, 1);
         spec.load_balancer.count = count;
     }))
@@ -242,13 +244,14 @@ fn a_second_load_balancer_comes_and_goes_from_every_point() {
 
 #[test]
 fn control_plane_nodes_that_balance_come_and_go_from_every_point() {
-    let of = |count| sized((0, count, 1, BESIDE));
+    let of = |count| sized((0, count, 1, COLOCATED));
     for (from, to) in [(1, 3), (3, 1)] {
         assert_killed_anywhere(&changing(&of(from), of(to)));
     }
 }
 
-/// A cluster of one control-plane node by plain `kubeadm init`, which is to become one of three behind a load balancer.
+/// A single-node control plane from a plain `kubeadm init`, which is planned to become three nodes behind a load
+/// balancer.
 fn migrating() -> Model {
     let wanted = with_images(3, 1);
     Model {
@@ -269,36 +272,36 @@ fn behind_the_first(control_plane: u8) -> Plan {
         spec.encryption.secrets = SecretsCipher::Secretbox;
         (spec.control_plane.count, spec.workers.count) = (control_plane, 1);
     });
-    brief(Plan {
+    with_hashed_files(Plan {
         images: with_images(1, 1).images,
         ..plan
     })
 }
 
-/// Wherever it is killed it comes to its end; and back, as long as etcd has no second member.
+/// The migration resumes after a kill at any point. It can be rolled back until etcd has a second member.
 #[test]
 fn one_becomes_three_from_every_point_and_goes_back_before_the_second() {
     let alone = alone();
     let (mut back, mut refused) = (0, 0);
     for (place, left) in killed_anywhere(&migrating()) {
-        for taken_back in [false, true] {
+        for rolled_back in [false, true] {
             let mut model = left.clone();
-            if taken_back {
+            if rolled_back {
                 model.plan = alone.clone();
             }
-            let mut told = goes_on(&model);
-            if let (true, Err(ReconcileError::Refused(refusals))) = (taken_back, &told) {
+            let mut result = resume(&model);
+            if let (true, Err(ReconcileError::Refused(refusals))) = (rolled_back, &result) {
                 let seen = &refusals[0].seen;
                 assert!(seen.contains("no way back"), "{place}: {refusals:?}");
                 refused += 1;
                 model.plan = with_images(3, 1);
-                told = goes_on(&model);
-            } else if taken_back {
+                result = resume(&model);
+            } else if rolled_back {
                 back += 1;
             }
             assert!(
-                told.is_ok(),
-                "{place}, back {taken_back}: {told:?}\n{}",
+                result.is_ok(),
+                "{place}, back {rolled_back}: {result:?}\n{}",
                 model.trace()
             );
         }
@@ -309,9 +312,10 @@ fn one_becomes_three_from_every_point_and_goes_back_before_the_second() {
     );
 }
 
-/// Somebody else has made three control-plane nodes behind the first one's address: they get a load balancer, wherever `up` is killed, and can go back.
+/// Three adopted control-plane nodes use the first one's address. They get a load balancer, or roll back, wherever `up`
+/// is killed.
 #[test]
-fn three_behind_one_s_address_get_a_load_balancer_from_every_point() {
+fn three_nodes_behind_one_address_get_a_load_balancer_from_every_point() {
     let made = |mut plan: Plan| {
         let nodes = plan.nodes.iter_mut();
         for node in nodes.filter(|node| node.role == NodeRole::ControlPlane) {
@@ -325,12 +329,12 @@ fn three_behind_one_s_address_get_a_load_balancer_from_every_point() {
         target: Some(wanted.clone()),
         ..changing(&behind_the_first(3), wanted)
     };
-    assert_killed_anywhere_or_taken_back(&begun, &now);
+    assert_killed_anywhere_or_rolled_back(&begun, &now);
 }
 
-/// Whose address was the endpoint leaves when nobody looks for the API there any more, though the file has it go at once.
+/// The node whose address was the endpoint leaves only after no client uses it, although the plan removes it at once.
 #[test]
-fn who_had_the_endpoint_goes_after_it_from_every_point() {
+fn the_old_endpoint_node_leaves_last_from_every_point() {
     let mut others = with_images(3, 1);
     others.nodes.retain(|node| node.name.as_str() != "m1");
     assert_killed_anywhere(&changing(&behind_the_first(3), others));
@@ -339,16 +343,16 @@ fn who_had_the_endpoint_goes_after_it_from_every_point() {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 400, ..ProptestConfig::default() })]
 
-    /// From nothing, killed here and there.
+    /// Creation with random kills.
     #[test]
     fn any_interruption_ends_in_the_same_place(size in sizes(), kills in kills()) {
         let model = Model::new(&sized(size));
         model.kill(kills);
-        let told = goes_on(&model);
-        prop_assert!(told.is_ok(), "{told:?}\n{}", model.trace());
+        let result = resume(&model);
+        prop_assert!(result.is_ok(), "{result:?}\n{}", model.trace());
     }
 
-    /// Nodes are to go from a cluster that is damaged, regent and nodes die meanwhile: no data goes that is needed.
+    /// Nodes leave a damaged cluster while regent and nodes die. No needed data is removed.
     #[test]
     fn nodes_go_from_any_cluster(
         (from, to) in prop_oneof![Just(((3, 1), (1, 1))), Just(((3, 0), (2, 0))), Just(((5, 1), (3, 0)))],
@@ -361,7 +365,7 @@ proptest! {
         }
         model.recorded = Some(std::mem::replace(&mut model.plan, with_images(to.0, to.1)));
         model.kill(kills);
-        match goes_on(&model) {
+        match resume(&model) {
             Ok(()) => {}
             Err(error @ ReconcileError::NotConverging { .. }) => {
                 prop_assert!(false, "{error}\n{}", model.trace());
@@ -370,9 +374,9 @@ proptest! {
         }
     }
 
-    /// A running cluster is damaged, regent and nodes die while it is mended.
+    /// A running cluster is damaged, and regent and nodes die during the repair.
     #[test]
-    fn any_damage_is_mended_or_named(
+    fn any_damage_is_repaired_or_reported(
         size in sizes(),
         damages in prop::collection::vec((any::<Damage>(), any::<Index>()), 1..4),
         kills in kills(),
@@ -381,17 +385,17 @@ proptest! {
         for (damage, node) in damages {
             model.damage(damage, node);
         }
-        let hopeless = model.hopeless();
+        let why_unrepairable = model.why_unrepairable();
         let mild = kills.iter().all(|kill| !kill.node);
         model.kill(kills);
-        let told = goes_on(&model);
-        match (&told, hopeless) {
+        let result = resume(&model);
+        match (&result, why_unrepairable) {
             (Ok(()), _) => {}
             (Err(ReconcileError::NotConverging { .. }), _) => {
-                prop_assert!(false, "{told:?}\n{}", model.trace());
+                prop_assert!(false, "{result:?}\n{}", model.trace());
             }
             (Err(error), None) if mild => {
-                prop_assert!(false, "could be mended: {error}\n{}", model.trace());
+                prop_assert!(false, "could have been repaired: {error}\n{}", model.trace());
             }
             (Err(error), _) => prop_assert!(!error.to_string().is_empty()),
         }

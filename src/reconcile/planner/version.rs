@@ -1,6 +1,6 @@
-//! What whoever joins is told, the version of Kubernetes first of all; and the add-ons, which follow once every node is of it.
+//! Rules about the Kubernetes version: kubeadm's stored configuration, in-place upgrades, and the add-ons.
 
-use super::{Action, Facts, Next, Refusal};
+use super::{Action, Facts, Next, RefusalKind};
 use crate::clients::kubernetes::KubeadmSettings;
 use crate::config::KubernetesVersion;
 use crate::plan::{NodePlan, NodeRole, Plan};
@@ -8,72 +8,60 @@ use crate::reconcile::actions::addons;
 use crate::reconcile::observe::state::Stage;
 use crate::reconcile::operations::upgrade;
 
-/// The version to which somebody has brought a cluster of his own since the file was written. regent does not take that back.
-fn ahead(facts: &Facts<'_>) -> Option<KubernetesVersion> {
+/// The adopted cluster's version, if its owner has upgraded it beyond `cluster.yaml`. regent never rolls that back.
+fn newer_version(facts: &Facts<'_>) -> Option<KubernetesVersion> {
     facts.wanted.adopted().next()?;
-    let told = facts.world.api.seen()?.told.as_ref()?;
-    let version = told.version();
+    let stored = facts.observed.api.seen()?.told.as_ref()?;
+    let version = stored.version();
     version.filter(|version| *version > facts.wanted.kubernetes)
 }
 
-/// Nobody of the file's version can join such a cluster, and what whoever joins is told is not changed there: its version would be, too.
-pub(super) fn left_behind(facts: &Facts<'_>, next: &mut Next) {
-    let (Some(version), Some(api)) = (ahead(facts), facts.world.api.seen()) else {
+/// Refuses joins and configuration changes in a cluster that is newer than the plan. Either would use the older
+/// version.
+pub(super) fn refuse_older_nodes(facts: &Facts<'_>, next: &mut Next) {
+    let (Some(version), Some(api)) = (newer_version(facts), facts.observed.api.seen()) else {
         return;
     };
     let wanted = facts.wanted;
     let is_known = |node: &NodePlan| api.node(&node.name).is_some();
     let comes = |node: &NodePlan| {
         let outside = !is_known(node) && !facts.at(node, Stage::Whole);
-        node.joins() && !node.adopted && outside
+        node.joins() && node.kind().has_regent_image() && outside
     };
     let planned = KubeadmSettings::of(&Plan {
         kubernetes: version,
         ..wanted.clone()
     });
-    let is_told = planned.is_ok_and(|planned| api.told == Some(planned));
-    if is_told && !wanted.nodes.iter().any(comes) {
+    let is_configured = planned.is_ok_and(|planned| api.told == Some(planned));
+    if is_configured && !wanted.nodes.iter().any(comes) {
         return;
     }
     let mut control_plane = wanted.control_plane();
-    let mend = match control_plane.any(|node| !node.adopted && is_known(node)) {
-        true => {
-            let adopted: Vec<_> = wanted.adopted().map(|node| node.name.as_str()).collect();
-            format!(
-                "take {} out of `adopted` and `regent up`, which leaves the cluster to regent's own nodes; then put the new version into the file",
-                adopted.join(", ")
-            )
-        }
-        false => "take regent's own nodes out of the file and `regent up`; then `regent down` forgets the cluster, which stays as it is, and \
-                  `regent adopt` describes it anew, in another file"
-            .to_owned(),
-    };
-    next.refusals.push(Refusal {
-        node: None,
-        seen: format!(
-            "somebody has brought the cluster to Kubernetes {version}, and nobody can join it with {}, which the file has",
-            wanted.kubernetes
-        ),
-        mend,
+    let can_take_over = control_plane.any(|node| node.kind().has_regent_image() && is_known(node));
+    let adopted: Vec<_> = wanted.adopted().map(|node| node.name.as_str()).collect();
+    next.refuse(RefusalKind::ClusterIsNewer {
+        running: version,
+        planned: wanted.kubernetes,
+        adopted: can_take_over.then_some(adopted.as_slice()),
     });
 }
 
-/// kubeadm joins whoever comes with the version, the names and the flags that its configuration has.
-pub(super) fn announce(facts: &Facts<'_>, next: &mut Next) {
-    if ahead(facts).is_some() {
+/// Updates kubeadm's stored configuration, from which joining nodes take their version, names and flags.
+pub(super) fn update_configuration(facts: &Facts<'_>, next: &mut Next) {
+    if newer_version(facts).is_some() {
         return;
     }
-    let told = facts.world.api.seen().and_then(|api| api.told.as_ref());
-    if told
-        .is_some_and(|told| KubeadmSettings::of(facts.wanted).is_ok_and(|wanted| *told != wanted))
-    {
+    let stored = facts.observed.api.seen().and_then(|api| api.told.as_ref());
+    if stored.is_some_and(|stored| {
+        KubeadmSettings::of(facts.wanted).is_ok_and(|wanted| *stored != wanted)
+    }) {
         next.actions.push(Action::Configuration);
     }
 }
 
-/// Who is upgraded where he is, at the same time: one control-plane node after the other, then so many workers.
+/// The next in-place upgrades: control-plane nodes one at a time, then `workers_at_once` workers at a time.
 pub(super) fn outdated(facts: &Facts<'_>) -> Vec<Action> {
-    let (Some(api), None) = (facts.world.api.seen(), ahead(facts)) else {
+    let (Some(api), None) = (facts.observed.api.seen(), newer_version(facts)) else {
         return Vec::new();
     };
     let outdated = facts.nodes().filter(|node| {
@@ -94,10 +82,11 @@ pub(super) fn outdated(facts: &Facts<'_>) -> Vec<Action> {
         .collect()
 }
 
-/// Whether CoreDNS and kube-proxy are of an earlier version than all nodes. Nodes have the images of their own version only, and a proxy
-/// may not be newer than an API server. Who is not planned any more may be about to come back.
-pub(super) fn leaves_addons(facts: &Facts<'_>) -> bool {
-    let Some(api) = facts.world.api.seen() else {
+/// Whether CoreDNS and kube-proxy can and must be upgraded. That waits for all nodes: a node has only its own version's
+/// images, and kube-proxy must not be newer than an API server. It also waits while a recorded node is missing from the
+/// plan, because that node may be about to return.
+pub(super) fn addons_are_outdated(facts: &Facts<'_>) -> bool {
+    let Some(api) = facts.observed.api.seen() else {
         return false;
     };
     let version = facts.wanted.kubernetes.tag();

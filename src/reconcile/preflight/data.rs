@@ -53,7 +53,7 @@ pub(in crate::reconcile) async fn guard_disk(
 ) -> Result<(), ReconcileError> {
     let disk = match site.lab.record().node(node) {
         Some(node) if !node.joins() => return Ok(()),
-        Some(node) if node.adopted => Disk::Kept,
+        Some(node) if !node.kind().is_recreatable() => Disk::Kept,
         _ => Disk::Deleted,
     };
     let inventory = patiently(NOTICED, || kubernetes.inventory()).await?;

@@ -54,7 +54,7 @@ impl<'a> Operation<'a> {
 pub(super) struct Scope<'a> {
     pub(super) wanted: &'a Plan,
     pub(super) recorded: Option<&'a Plan>,
-    /// Nodes that leave the cluster, for good or to come back, and whether their disk is deleted.
+    /// Nodes that leave the cluster, permanently or to be recreated, and whether their disk is deleted.
     pub(super) leaving: BTreeMap<NodeName, Disk>,
     /// Nodes that are upgraded in place.
     pub(super) upgraded: BTreeSet<NodeName>,
@@ -101,7 +101,7 @@ impl<'a> Scope<'a> {
         let leaving = removed.chain(&recreated).filter(|name| exists(name));
         let leaving = leaving.filter_map(|name| match record.node(name) {
             Some(node) if !node.joins() => None,
-            Some(node) if node.adopted => Some((name.clone(), Disk::Kept)),
+            Some(node) if !node.kind().is_recreatable() => Some((name.clone(), Disk::Kept)),
             _ => Some((name.clone(), Disk::Deleted)),
         });
         let leaving: BTreeMap<_, _> = leaving.collect();
@@ -115,7 +115,7 @@ impl<'a> Scope<'a> {
         let is_new = |node: &&NodePlan| {
             let is_recorded = recorded.is_some_and(|plan| plan.node(&node.name).is_some());
             let is_known = nodes.iter().any(|known| known.name == node.name.as_str());
-            !node.adopted && !(exists(&node.name) && (is_recorded || is_known))
+            node.kind().is_recreatable() && !(exists(&node.name) && (is_recorded || is_known))
         };
         let added = wanted.nodes.iter().filter(is_new);
         let added: BTreeSet<_> = added.map(|node| node.name.clone()).collect();

@@ -257,7 +257,7 @@ pub fn somebody_s_certificates_have_all_ended(image: &NodeImage) -> Seen {
     names(
         &servers,
         &[
-            "certificates of server1 have ended",
+            "certificates on server1 have expired",
             "by its step `renew certificates`",
         ],
     )?;

@@ -63,7 +63,10 @@ pub fn somebody_s_worker_goes_to_another_cluster(image: &NodeImage) -> Seen {
     let before = servers.on(1, OTHER)?;
     for command in [&["up"][..], &["rotate", "ca"]] {
         let told = refuses(servers.command(command)?, FAILED)?;
-        expect(told.contains("server2 is of another cluster now"), told)?;
+        expect(
+            told.contains("server2 now belongs to another cluster"),
+            told,
+        )?;
     }
     servers.edit(&named, none)?;
     regent(&["up"])?;

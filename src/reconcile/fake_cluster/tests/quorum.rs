@@ -1,4 +1,4 @@
-//! etcd's quorum is lost for good, or all of its data.
+//! Permanent loss of etcd's quorum or of all its data.
 
 use std::fs;
 
@@ -12,19 +12,17 @@ use crate::reconcile::fake_cluster::power::wipe;
 use crate::reconcile::operations::adopted::LENT;
 use crate::reconcile::{Action, Backup, Outcome, ReconcileError, back_up, defragment};
 
-/// m1 has lost its disk, and the file has no other node any more: all data was said to be lost, while the others served.
+/// m1 lost its disk, and the plan has no other node. The data must not be reported as lost while the others still serve
+/// it.
 #[test]
-fn those_who_are_to_go_may_have_the_last_copy() {
+fn leaving_nodes_may_have_the_last_copy() {
     on_threads(async || {
         let bench = Bench::new(3, 0).founded().await;
         wipe(&bench.disk("m1"));
         bench.cut("m1").await;
         let one = bench.planned(|spec| spec.control_plane.count = 1);
         let told = bench.up_to(&one).await.unwrap_err().to_string();
-        assert!(
-            told.contains("m2, m3, which the file has no more"),
-            "{told}"
-        );
+        assert!(told.contains("m2, m3, no longer in cluster.yaml"), "{told}");
         assert!(!told.contains("the data is lost"), "{told}");
         assert_eq!(bench.truth.members().len(), 3);
         let back = bench.up_to(&bench.truth.plan).await;
@@ -33,9 +31,10 @@ fn those_who_are_to_go_may_have_the_last_copy() {
     });
 }
 
-/// With two of three disks gone, what is left goes on when the user gives the rest up; not beside a quorum.
+/// With two of three disks lost, the survivor continues once the user gives up the rest. That is refused while etcd has
+/// a quorum.
 #[test]
-fn what_is_left_of_a_lost_quorum_is_restored() {
+fn a_lost_quorum_is_restored_from_the_survivor() {
     on_threads(async || {
         let bench = Bench::new(3, 1).founded().await;
         let lost = ["m2", "m3"];
@@ -53,7 +52,7 @@ fn what_is_left_of_a_lost_quorum_is_restored() {
         wipe(&bench.disk("m3"));
         let told = bench.restore(&lost[..1]).await.unwrap_err().to_string();
         assert!(told.contains("--accept-data-loss m2,m3"), "{told}");
-        // An earlier one died when the two directories had changed places: this is the only copy of what was before.
+        // An earlier restore died after swapping the two directories. This is the only copy of the data from before it.
         let etcd = bench.disk("m1").join("var/lib/etcd");
         let restored = etcd.join("restored/member");
         fs::create_dir_all(&restored).unwrap();
@@ -85,7 +84,7 @@ fn what_is_left_of_a_lost_quorum_is_restored() {
     });
 }
 
-/// All have lost power, and of three only m1 has its disk: etcd has started there since, and does not answer regent.
+/// All three nodes lost power, and only m1 kept its disk. Its etcd has restarted, and does not answer regent.
 async fn with_a_silent_member() -> Bench {
     let bench = Bench::new(3, 0).founded().await;
     let nodes = ["m1", "m2", "m3"];
@@ -102,9 +101,9 @@ async fn with_a_silent_member() -> Bench {
     bench
 }
 
-/// Whatever kept the question from a member was taken for its word that it had no quorum.
+/// A failed request must not be taken as the member's answer that it has no quorum.
 #[test]
-fn nothing_is_given_up_for_a_question_that_reached_nobody() {
+fn an_unanswered_request_does_not_prove_a_lost_quorum() {
     on_threads(async || {
         let bench = with_a_silent_member().await;
         for node in ["m2", "m3"] {
@@ -133,18 +132,18 @@ fn nothing_is_given_up_for_a_question_that_reached_nobody() {
     });
 }
 
-/// Without a quorum such a member serves nobody. What it has is on the disk.
+/// A rebooted member serves no client without a quorum, so its data is read from the disk.
 #[test]
-fn who_is_left_goes_on_though_it_has_booted() {
+fn a_rebooted_survivor_is_recovered() {
     on_threads(async || {
         let bench = with_a_silent_member().await;
         let revive = || bench.act(Action::Revive("m1".parse().unwrap()));
-        // As where no node has a certificate that etcd takes.
+        // As when no node has a certificate that etcd accepts.
         let told = revive().await.unwrap_err().to_string();
         assert!(told.contains("has a quorum"), "{told}");
         let lost = bench.truth.root.join("cluster/lost");
         fs::write(&lost, "").unwrap();
-        // Nobody else goes before it is there to go on with.
+        // No node is set aside unless the survivor's data is usable.
         let database = bench.disk("m1").join("var/lib/etcd/member/snap/db");
         let whole = fs::read(&database).unwrap();
         fs::write(&database, "").unwrap();
@@ -160,9 +159,10 @@ fn who_is_left_goes_on_though_it_has_booted() {
     });
 }
 
-/// Nobody has etcd's data any more: it comes from a backup, with the cluster's keys; not while anybody has it.
+/// If no node has etcd's data, it is restored from a backup with the cluster's keys. That is refused while any node has
+/// data.
 #[test]
-fn a_backup_brings_back_what_nobody_has() {
+fn a_backup_restores_a_cluster_without_data() {
     on_threads(async || {
         let bench = Bench::new(3, 1).founded().await;
         let backup = bench.backup();
@@ -182,7 +182,7 @@ fn a_backup_brings_back_what_nobody_has() {
             .unwrap_err()
             .to_string();
         assert!(
-            told.contains("m1 has etcd's data") && told.contains("a backup has less"),
+            told.contains("the data on m1") && told.contains("a backup would be older"),
             "{told}"
         );
         bench.cut("m1").await;
@@ -198,7 +198,7 @@ fn a_backup_brings_back_what_nobody_has() {
     });
 }
 
-/// Runs `regent backup` with `keep: 1`. The real script runs; stand-ins for age and etcdctl wait where it looks first.
+/// Runs `regent backup` with `keep: 1`. The real script runs; stand-ins for age and etcdctl come first in its `PATH`.
 async fn back_up_now(bench: &Bench) -> Result<(NodeName, Backup, Vec<u8>), ReconcileError> {
     const AGE: &str = "#!/bin/sh\necho age-encryption.org/v1 >\"$4\"\n";
     const ETCDCTL: &str = "#!/bin/sh\ncase $* in *' save '*) echo snapshot >etcd.db ;; esac\n";
@@ -222,9 +222,9 @@ async fn back_up_now(bench: &Bench) -> Result<(NodeName, Backup, Vec<u8>), Recon
     back_up(&site).await
 }
 
-/// The first node has no room for a backup, and is told of where nobody else can make one.
+/// The first node has no room for a backup. Its error is reported only if no other node succeeds.
 #[test]
-fn who_cannot_make_a_backup_keeps_nobody_from_it() {
+fn a_backup_falls_back_to_another_node() {
     on_threads(async || {
         let bench = Bench::new(2, 0).founded().await;
         fs::write(bench.disk("m1").join("var/lib/regent/full"), "").unwrap();
@@ -263,9 +263,9 @@ fn only_a_backup_that_a_restore_accepts_replaces_older_ones() {
     });
 }
 
-/// Who begins with a backup and is killed has the cluster's name in the lab: no empty one is founded in its place.
+/// A restore into a new lab is killed. The lab already identifies the cluster, so `up` must not create an empty one.
 #[test]
-fn no_empty_cluster_takes_the_place_of_one_in_a_backup() {
+fn no_empty_cluster_replaces_one_that_is_being_restored() {
     on_threads(async || {
         let bench = Bench::new(1, 0).founded().await;
         let backup = bench.backup();
@@ -278,9 +278,9 @@ fn no_empty_cluster_takes_the_place_of_one_in_a_backup() {
     });
 }
 
-/// Nobody can join a full etcd, so that who is to does not keep the others from making room.
+/// No member can join a full etcd, so a missing member must not block defragmentation.
 #[test]
-fn the_members_that_there_are_make_room() {
+fn defragmentation_does_not_wait_for_a_missing_member() {
     on_threads(async || {
         let bench = Bench::new(3, 0).founded().await;
         let m2 = bench.truth.members().swap_remove(1);

@@ -1,4 +1,4 @@
-//! What the checks believe, and what they do not.
+//! Tests of the health checks, and of the stale information that they ignore.
 
 use jiff::{SignedDuration, Timestamp};
 
@@ -14,18 +14,18 @@ fn ago(seconds: i64) -> Timestamp {
     NOW - SignedDuration::from_secs(seconds)
 }
 
-/// A cluster that runs well, each node booted 100 s ago.
+/// A healthy cluster whose nodes booted 100 s ago.
 fn healthy() -> (Plan, ObservedState) {
     let plan = planned(|spec| spec.workers.count = 1);
-    let mut world = planner::after_up(&plan);
+    let mut observed = planner::after_up(&plan);
     let servers: BTreeSet<_> = plan.control_plane().map(|node| node.name.clone()).collect();
     for node in &plan.nodes {
-        guest(&mut world, node.name.as_str(), |guest| {
+        guest(&mut observed, node.name.as_str(), |guest| {
             (guest.booted, guest.now) = (Some(ago(100)), Some(NOW));
             guest.past = guest.now;
             guest.servers = servers.clone();
         });
-        lease(&mut world, node.name.as_str(), 3);
+        lease(&mut observed, node.name.as_str(), 3);
     }
     let pod = |name: &str, node: &str| PodStatus {
         name: name.to_owned(),
@@ -35,7 +35,7 @@ fn healthy() -> (Plan, ObservedState) {
         terminating: false,
         containers: vec![format!("{name}1")],
     };
-    let api = api(&mut world);
+    let api = api(&mut observed);
     api.dns = Some(Rollout {
         wanted: 4,
         available: 4,
@@ -50,7 +50,7 @@ fn healthy() -> (Plan, ObservedState) {
         .map(|node| pod(&format!("proxy-{node}-"), node))
         .to_vec();
     for node in hosts {
-        guest(&mut world, node, |guest| {
+        guest(&mut observed, node, |guest| {
             let containers = [format!("proxy-{node}-1"), format!("dns-{node}-1")];
             guest.containers = containers.into();
         });
@@ -58,44 +58,44 @@ fn healthy() -> (Plan, ObservedState) {
     for node in ["m1", "m2", "m3"] {
         for controller in CONTROLLERS {
             let pod = PodStatus {
-                // As their startup probe has it.
+                // Their startup probe has not passed yet.
                 ready: false,
                 ..pod(&format!("{controller}-{node}"), node)
             };
-            guest(&mut world, node, |guest| {
+            guest(&mut observed, node, |guest| {
                 guest.containers.extend(pod.containers.clone());
             });
-            self::api(&mut world).controller_pods.push(pod);
+            self::api(&mut observed).controller_pods.push(pod);
         }
     }
-    (plan, world)
+    (plan, observed)
 }
 
-fn guest(world: &mut ObservedState, node: &str, change: impl FnOnce(&mut NodeObservation)) {
-    match world.nodes.get_mut(&node.parse().unwrap()) {
+fn guest(observed: &mut ObservedState, node: &str, change: impl FnOnce(&mut NodeObservation)) {
+    match observed.nodes.get_mut(&node.parse().unwrap()) {
         Some(Inside::Answers(guest)) => change(guest),
         other => panic!("{other:?}"),
     }
 }
 
-fn api(world: &mut ObservedState) -> &mut ApiObservation {
-    match &mut world.api {
+fn api(observed: &mut ObservedState) -> &mut ApiObservation {
+    match &mut observed.api {
         Api::Answers(seen) => seen,
         Api::Silent(why) => panic!("{why}"),
     }
 }
 
-fn lease(world: &mut ObservedState, node: &str, seconds: i64) {
+fn lease(observed: &mut ObservedState, node: &str, seconds: i64) {
     let lease = Lease {
         renewed: Some(ago(seconds)),
         seconds: 20,
     };
-    api(world).leases.insert(node.to_owned(), lease);
+    api(observed).leases.insert(node.to_owned(), lease);
 }
 
-/// What is missing, check by check.
-fn missing((plan, world): &(Plan, ObservedState)) -> Vec<String> {
-    checks(plan, world)
+/// The problem of each failed check.
+fn missing((plan, observed): &(Plan, ObservedState)) -> Vec<String> {
+    checks(plan, observed)
         .into_iter()
         .filter_map(|check| Some(format!("{}: {}", check.name, check.missing?)))
         .collect()
@@ -106,7 +106,7 @@ fn a_healthy_cluster_lacks_nothing() {
     assert_eq!(missing(&healthy()), Vec::<String>::new());
 }
 
-/// Everything that clients see goes on, and no pod would ever be scheduled again.
+/// Clients notice nothing, but no pod would ever be scheduled again.
 #[test]
 fn a_scheduler_that_does_not_run_is_missing() {
     let mut cluster = healthy();
@@ -118,11 +118,11 @@ fn a_scheduler_that_does_not_run_is_missing() {
         .retain(|pod| pod.name != "kube-controller-manager-m3");
     assert_eq!(
         missing(&cluster),
-        ["controllers: does not run: kube-scheduler-m2, kube-controller-manager-m3"]
+        ["controllers: not running: kube-scheduler-m2, kube-controller-manager-m3"]
     );
 }
 
-/// Every node was cut and has just booted: the API shows what was.
+/// Every node has just booted after a power cut, and the API still shows the old state.
 #[test]
 fn case_stale() {
     let mut cluster = healthy();
@@ -136,11 +136,11 @@ fn case_stale() {
     assert_eq!(
         missing(&cluster),
         [
-            "controllers: does not run: kube-controller-manager-m1, kube-scheduler-m1, kube-controller-manager-m2, \
+            "controllers: not running: kube-controller-manager-m1, kube-scheduler-m1, kube-controller-manager-m2, \
              kube-scheduler-m2, kube-controller-manager-m3, kube-scheduler-m3",
             "nodes: has not reported since it booted: m1, m2, m3, w1",
             "DNS: coredns 0 of 4",
-            "kube-proxy: does not run: m1, m2, m3, w1"
+            "kube-proxy: not running: m1, m2, m3, w1"
         ]
     );
     for node in &nodes {
@@ -155,7 +155,7 @@ fn case_stale() {
         lease(&mut cluster.1, node.name.as_str(), 1);
     }
     assert_eq!(missing(&cluster), ["DNS: coredns 0 of 4"]);
-    // A new container runs, and its kubelet has not said so.
+    // A new container runs, but its kubelet has not reported it.
     guest(&mut cluster.1, "m1", |guest| {
         guest.containers.insert("dns-m1-2".to_owned());
     });
@@ -183,12 +183,12 @@ fn cordoned_and_tainted_by_hand_is_healthy() {
     assert_eq!(missing(&cluster), Vec::<String>::new());
 }
 
-/// Scaled to none, or to one whose node may be lost next, the deployment itself is content.
+/// A Deployment that is scaled to zero, or to one replica whose node may fail next, still reports itself as available.
 #[test]
 fn every_node_is_to_have_a_coredns_whatever_the_deployment_says() {
     let mut cluster = healthy();
-    let scaled = |world: &mut ObservedState, wanted| {
-        api(world).dns = Some(Rollout {
+    let scaled = |observed: &mut ObservedState, wanted| {
+        api(observed).dns = Some(Rollout {
             wanted,
             available: wanted,
             observed: true,
@@ -205,22 +205,22 @@ fn every_node_is_to_have_a_coredns_whatever_the_deployment_says() {
     assert_eq!(missing(&cluster), ["DNS: coredns 0 of 1"]);
 }
 
-/// Three control-plane nodes are worth little while no pod finds a name without the first.
+/// Three control-plane nodes are of little use if DNS depends on the first one.
 #[test]
-fn somebody_s_coredns_are_apart_once_a_node_has_joined() {
+fn adopted_coredns_pods_must_spread_once_a_node_has_joined() {
     let mut cluster = healthy();
     let pods = &mut api(&mut cluster.1).dns_pods;
     *pods = vec![pods[0].clone(); 4];
-    for (adopted, wanted) in [(1, &["DNS: every coredns is on m1"][..]), (4, &[])] {
+    for (adopted, wanted) in [(1, &["DNS: all coredns pods are on m1"][..]), (4, &[])] {
         let nodes = cluster.0.nodes.iter_mut().filter(|node| node.joins());
         nodes.take(adopted).for_each(|node| node.adopted = true);
         assert_eq!(missing(&cluster), wanted);
     }
 }
 
-/// `up` waited for them to part until it gave up.
+/// Otherwise `up` would wait for them to spread until it times out.
 #[test]
-fn coredns_that_somebody_has_pinned_to_a_node_stay_there() {
+fn pinned_coredns_pods_may_share_a_node() {
     let mut cluster = healthy();
     let api = api(&mut cluster.1);
     api.dns_pods = vec![api.dns_pods[0].clone(); 2];
@@ -233,7 +233,7 @@ fn coredns_that_somebody_has_pinned_to_a_node_stay_there() {
     assert_eq!(missing(&cluster), Vec::<String>::new());
 }
 
-/// With as many cordoned nodes as kubeadm has replicas, none was missed.
+/// Even with as many cordoned nodes as replicas, one pod must run.
 #[test]
 fn cordoned_nodes_are_no_excuse_for_having_no_coredns() {
     let mut cluster = healthy();
@@ -249,13 +249,10 @@ fn cordoned_nodes_are_no_excuse_for_having_no_coredns() {
 
 /// Its Node was deleted, and its kubelet has registered it again.
 #[test]
-fn a_node_without_the_range_of_its_pods_is_named() {
+fn a_node_without_a_pod_cidr_is_named() {
     let mut cluster = healthy();
     api(&mut cluster.1).nodes[3].pod_cidr = None;
-    assert_eq!(
-        missing(&cluster),
-        ["nodes: without the range of its pods: w1"]
-    );
+    assert_eq!(missing(&cluster), ["nodes: no pod CIDR: w1"]);
 }
 
 #[test]
@@ -269,18 +266,18 @@ fn a_node_whose_disk_is_full_is_named() {
     );
 }
 
-/// As with `cni: none` and no manifest that brings a network.
+/// As with `cni: none` and no manifest that installs a CNI plugin.
 #[test]
 fn nodes_whose_pods_have_no_network_are_named() {
     let mut cluster = healthy();
     let node = &mut api(&mut cluster.1).nodes[3];
     (node.ready, node.without_network) = (false, true);
-    assert_eq!(missing(&cluster), ["nodes: without a network for pods: w1"]);
+    assert_eq!(missing(&cluster), ["nodes: CNI plugin not ready: w1"]);
 }
 
-/// The file may have it, as after a growth that failed.
+/// cluster.yaml may list the node, as after a failed scale-up.
 #[test]
-fn a_node_beyond_the_cluster_s_plan_is_named() {
+fn an_unplanned_node_is_named() {
     let mut cluster = healthy();
     let added = "w2".parse().unwrap();
     cluster.1.domains.insert(added, DomainState::Running);
@@ -288,7 +285,7 @@ fn a_node_beyond_the_cluster_s_plan_is_named() {
 }
 
 #[test]
-fn what_is_silent_is_named() {
+fn unreachable_components_are_named() {
     let mut cluster = healthy();
     let m3: NodeName = "m3".parse().unwrap();
     let silent = Inside::Silent("no answer within 4s".to_owned());
@@ -299,27 +296,27 @@ fn what_is_silent_is_named() {
         [
             "domains: does not answer: m3 (no answer within 4s)",
             "etcd: no healthy voting member: m3",
-            "controllers: does not run: kube-controller-manager-m3, kube-scheduler-m3",
+            "controllers: not running: kube-controller-manager-m3, kube-scheduler-m3",
             "nodes: has not reported since it booted: m3",
             "DNS: coredns 3 of 4",
-            "kube-proxy: does not run: m3",
+            "kube-proxy: not running: m3",
         ]
     );
     cluster.1.api = Api::Silent("connection refused".to_owned());
     assert!(missing(&cluster).contains(&"API: connection refused".to_owned()));
 }
 
-/// A firewall between them lets all ports of Kubernetes' through, and no VRRP.
+/// A firewall between them allows all Kubernetes ports, but not VRRP.
 #[test]
-fn load_balancers_that_do_not_hear_one_another_are_told_why() {
+fn two_address_holders_get_a_hint_about_vrrp() {
     let mut cluster = healthy();
     for node in ["lb1", "m1"] {
         guest(&mut cluster.1, node, |guest| guest.endpoint = true);
     }
     let missing = missing(&cluster).join("\n");
     let told = [
-        "load balancer: more than one has",
-        ": lb1, m1, since",
+        "load balancer: more than one node holds",
+        ": lb1, m1; they",
         "VRRP",
     ];
     assert!(told.iter().all(|told| missing.contains(told)), "{missing}");
@@ -338,10 +335,10 @@ fn alarms_and_expired_certificates_are_named() {
     assert_eq!(
         missing(&cluster),
         [
-            "etcd: alarm: m1 says alarm:NOSPACE; `regent etcd defrag` makes room and ends it"
+            "etcd: alarm: m1 reports alarm:NOSPACE; run `regent etcd defrag` to free space and clear the alarm"
                 .to_owned(),
             format!(
-                "certificates: expired: m1: CN=kube-apiserver ended {}",
+                "certificates: expired: m1: CN=kube-apiserver expired {}",
                 ago(10)
             ),
         ]

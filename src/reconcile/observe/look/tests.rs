@@ -21,9 +21,10 @@ fn node(name: &str) -> NodePlan {
     }
 }
 
-/// kubeadm's first member founds a cluster wherever it finds no data, until it is told that it has one.
+/// kubeadm's first member bootstraps a new cluster whenever it finds no data, until its cluster state is set to
+/// `existing`.
 #[test]
-fn a_member_that_would_found_a_cluster_is_not_whole() {
+fn a_member_that_would_bootstrap_is_incomplete() {
     let files = crate::reconcile::observe::state::kubeadm::whole(&node("m1"));
     let files: String = files.iter().map(|file| format!("file={file}\n")).collect();
     let stage = |pod: &str| {
@@ -52,7 +53,7 @@ fn backups_are_told_apart_from_none() {
 }
 
 #[test]
-fn a_look_is_read_key_by_key() {
+fn the_output_is_parsed_key_by_key() {
     assert_eq!(read("", &node("w1"), CLOCK), NodeObservation::default());
     let (ca, other) = (Authority::new().pem(), Authority::new().pem());
     let guest = read(
@@ -70,14 +71,14 @@ fn a_look_is_read_key_by_key() {
     assert_eq!(guest.configured.as_deref(), Some("abc"));
     assert_eq!(guest.ca, certificate::fingerprint(ca.as_bytes()));
     assert!(guest.ca.is_some());
-    // Somebody else's is not taken for it.
+    // Another CA is not mistaken for the cluster's.
     let without = read(
         &format!("--- certificates\nca.crt\nfront-proxy-ca.crt\n{other}"),
         &node("m1"),
         CLOCK,
     );
     assert_eq!(without.ca, None);
-    // kubelet's own is for the node's own API server.
+    // kubelet's kubeconfig points at the node's own API server.
     let named = [("admin.conf", "https://198.18.0.11:6443")];
     let named = named.map(|(file, server)| (file.to_owned(), server.to_owned()));
     assert_eq!(guest.kubeconfigs, named.into());
@@ -92,7 +93,7 @@ fn a_look_is_read_key_by_key() {
         versioned: false,
     };
     assert!(guest.loaded(&archive));
-    // Somebody has deleted one; or it is another archive of the same name.
+    // An image was deleted, or the archive has changed under the same name.
     archive.names.insert("docker.io/library/app:2".to_owned());
     assert!(!guest.loaded(&archive));
     archive.sha256 = "88ff".to_owned();
@@ -100,9 +101,9 @@ fn a_look_is_read_key_by_key() {
     assert!(!guest.loaded(&archive));
     assert_eq!(guest.kubeadm.stage(&node("w1")), Stage::Partial);
     assert_eq!(guest.kubeadm.stage(&node("m1")), Stage::Partial);
-    // regent's clock says less.
+    // regent's clock is behind the node's.
     assert_eq!(guest.past, Some(CLOCK));
-    // It began 900 s after its kernel, which began 1000.5 s ago.
+    // PID 1 started 900 s after the kernel, which booted 1000.5 s ago.
     let age = guest.now.unwrap().duration_since(guest.booted.unwrap());
     assert_eq!(age.as_millis(), 100_500);
     assert!(
@@ -113,7 +114,7 @@ fn a_look_is_read_key_by_key() {
     assert!(!read("units=inactive active failed \n", &node("w1"), CLOCK).kubelet);
 }
 
-/// Its mark says that they were written; that they are still there is looked at.
+/// The fingerprint shows that the files were written. Their hashes show that they are unchanged.
 #[test]
 fn a_node_is_configured_while_its_files_are_as_planned() {
     let file = PlannedFile {
@@ -130,7 +131,7 @@ fn a_node_is_configured_while_its_files_are_as_planned() {
     wanted.files[0].content.push_str("198.18.0.11 m1\n");
     let mark = fingerprint::of_node(&before);
     let whole = format!("configured={mark}\n{hash}  /etc/hosts\n");
-    // What is wanted now says nothing about what it was given.
+    // The result does not depend on the plan that is wanted now.
     let guest = read(&whole, &wanted, CLOCK);
     assert!(guest.has_files_of(&before) && !guest.has_files_of(&wanted));
     let other = Sha256::of(b"by hand");
@@ -144,7 +145,7 @@ fn a_node_is_configured_while_its_files_are_as_planned() {
 }
 
 #[test]
-fn a_balancer_tells_its_servers() {
+fn a_balancer_reports_its_servers() {
     let ca = Authority::new().pem();
     let line = ca.replace('\n', ",");
     let guest = read(
@@ -161,9 +162,9 @@ fn a_balancer_tells_its_servers() {
     assert_eq!(guest.servers.len(), 1);
 }
 
-/// Its kubelet was started again and again, to have that file name the new endpoint.
+/// Otherwise its kubelet would be restarted again and again, to point that file at the new endpoint.
 #[test]
-fn a_worker_s_copy_of_admin_conf_does_not_count() {
+fn a_workers_copy_of_admin_conf_is_ignored() {
     let said = "admin.conf:    server: https://198.18.0.21:6443\nkubelet.conf:  server: https://198.18.0.10:6443\n";
     let named = read(said, &node("w1"), CLOCK).kubeconfigs;
     assert_eq!(Vec::from_iter(named.keys()), ["kubelet.conf"]);

@@ -1,4 +1,4 @@
-//! etcd as one look saw it, and what it can do without.
+//! The observed state of etcd, and its quorum arithmetic.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,16 +6,16 @@ use crate::clients::etcd::{self, Member, MemberStatus};
 use crate::name::NodeName;
 use crate::plan::{NodePlan, Plan};
 
-/// etcd, as its members that answer see it.
+/// etcd's state, according to the members that answer.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Etcd {
-    /// The members: by a quorum, else as one of them remembers. None where no member answers.
+    /// The member list: from a quorum read, or else from one member's local copy. `None` if no member answers.
     pub members: Option<Vec<Member>>,
-    /// Whether a quorum agreed just now.
+    /// Whether a quorum read succeeded.
     pub quorum: bool,
     /// The cluster's identifier.
     pub cluster: u64,
-    /// What the members say, by the nodes they are on ([`Plan::members`]).
+    /// Each member's status, by node ([`Plan::members`]).
     pub statuses: BTreeMap<NodeName, MemberStatus>,
 }
 
@@ -29,7 +29,7 @@ impl Etcd {
             .find(|member| member.peer == peer)
     }
 
-    /// Whether a node's etcd belongs to another cluster than the others', as one that was begun anew by mistake.
+    /// Whether a node's member belongs to another etcd cluster, such as one bootstrapped by mistake.
     pub fn stray(&self, node: &NodeName) -> bool {
         let status = self.statuses.get(node);
         status.is_some_and(|status| self.quorum && status.cluster != self.cluster)
@@ -41,7 +41,7 @@ impl Etcd {
         self.statuses.values().any(said)
     }
 
-    /// Whether the member on a node answers and can be asked for a change of members, which a learner refuses.
+    /// Whether a node's member answers and accepts membership changes. A learner rejects them.
     pub fn takes_changes(&self, node: &NodeName) -> bool {
         let status = self.statuses.get(node);
         status.is_some_and(|status| status.cluster == self.cluster && !status.learner)
@@ -53,7 +53,7 @@ impl Etcd {
         silent.map(|member| member.name.as_str()).collect()
     }
 
-    /// Whether a member leads.
+    /// Whether a member is the leader.
     pub fn leads(&self, member: &Member) -> bool {
         let mut statuses = self.statuses.values();
         statuses.any(|status| status.cluster == self.cluster && status.leader == member.id)
@@ -65,7 +65,7 @@ impl Etcd {
         members.filter(|member| !member.learner)
     }
 
-    /// Members on no node of these plans that has one; nobody plans those of an etcd that existed before.
+    /// Members on no etcd node of these plans. The members of an existing etcd are never unplanned.
     pub fn unplanned(&self, plans: &[&Plan]) -> Vec<&Member> {
         if plans.iter().any(|plan| plan.existing_etcd.is_some()) {
             return Vec::new();
@@ -78,8 +78,8 @@ impl Etcd {
             .collect()
     }
 
-    /// How much a node's member has of what was ever written: raft's term and index, by its own word. None has least, and so has
-    /// one of another cluster.
+    /// The raft term and index that a node's member reports. `None`, which sorts lowest, if it is silent or belongs to
+    /// another cluster.
     pub fn progress(&self, node: &NodeName) -> Option<(u64, u64)> {
         let status = self.statuses.get(node);
         let status = status.filter(|status| status.cluster == self.cluster)?;
@@ -93,27 +93,27 @@ impl Etcd {
         own.map(|status| status.revision).max()
     }
 
-    /// Whether enough members answer to agree on something.
+    /// Whether enough members answer to form a quorum.
     pub fn can_agree(&self) -> bool {
         let answering = self.voters().filter(|member| self.answers(member)).count();
         answering > self.voters().count() / 2
     }
 
-    /// Whether the cluster goes on while a member answers nobody for a while; why not. Of one or two nobody can be missed, so
-    /// there the question has no meaning.
+    /// Checks that etcd keeps its quorum while a member is briefly down. With one or two members it never does, so the
+    /// check always passes there.
     pub fn can_miss(&self, member: &Member) -> Result<(), String> {
         let (voters, others) = (self.voters().count(), self.voters());
         let (others, needed) = (others.filter(|other| other.id != member.id), voters / 2 + 1);
         let answering = others.filter(|other| self.answers(other)).count();
         match voters > 2 && answering < needed {
             true => Err(format!(
-                "of the others {answering} voting members answer, and {needed} must"
+                "only {answering} of the other voting members answer, and {needed} are needed"
             )),
             false => Ok(()),
         }
     }
 
-    /// Whether the cluster lives on without a member, and can say so now; why not.
+    /// Checks that etcd can remove a member now, and keeps a quorum afterwards.
     pub fn can_lose(&self, member: &Member) -> Result<(), String> {
         if !self.quorum {
             return Err("etcd has no quorum now".to_owned());
@@ -128,7 +128,7 @@ impl Etcd {
         match count {
             0 => Err("it is etcd's only voting member".to_owned()),
             _ if answering < needed => Err(format!(
-                "of the other {count} voting members {answering} answer, and {needed} must"
+                "only {answering} of the other {count} voting members answer, and {needed} are needed"
             )),
             _ => Ok(()),
         }

@@ -1,51 +1,51 @@
-//! What kubeadm leaves on a node, and how far a node is by that.
+//! kubeadm's files on a node, and the join stage that follows from them.
 
 use std::collections::BTreeSet;
 
 use crate::plan::{NodePlan, NodeRole};
 
-/// What of kubeadm's a node has: what kubeadm itself would find.
+/// kubeadm's state on a node, as kubeadm itself would find it.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Kubeadm {
-    /// Whether kubeadm is at work, begun by this regent or one that died.
+    /// Whether kubeadm is running, started by this or an earlier regent process.
     pub busy: bool,
-    /// Its files that are whole, by their paths below `/etc/kubernetes`; kubelet's by their whole paths.
+    /// The intact files, by path relative to `/etc/kubernetes`. kubelet's files have absolute paths.
     pub files: BTreeSet<String>,
-    /// Whether one of its files is there and not whole, or kubelet runs without its configuration.
+    /// Whether a file is empty or truncated, or kubelet runs without its configuration.
     pub emptied: bool,
-    /// Whether there is an etcd log.
+    /// Whether etcd's write-ahead log exists.
     pub data: bool,
-    /// Whether etcd would found a cluster there if it found no data, in the place of the one that it is of.
+    /// Whether etcd would bootstrap a new cluster if it found no data, instead of rejoining its own.
     pub founds: bool,
 }
 
-/// How far a node is on its way into the cluster, by what is on its disk.
+/// How far a node has joined, according to its disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Stage {
-    /// kubeadm has not begun.
+    /// kubeadm has not run.
     #[default]
     Blank,
-    /// kubeadm is at work, begun by this regent or one that died.
+    /// kubeadm is running, started by this or an earlier regent process.
     Busy,
-    /// kubeadm began and did not finish, or something of it is gone.
+    /// kubeadm did not finish, or some of its files are missing.
     Partial,
-    /// All that kubeadm leaves is there.
+    /// The node is fully joined: all of kubeadm's files are present.
     Whole,
 }
 
 /// kubelet's configuration, as kubeadm writes it.
 pub(in crate::reconcile) const KUBELET: &str = "/var/lib/kubelet/config.yaml";
 
-/// What kubeadm leaves on a worker.
+/// kubeadm's files on a worker.
 pub(in crate::reconcile) const WORKER: [&str; 4] = [
     "kubelet.conf",
     "pki/ca.crt",
     KUBELET,
-    // What `kubelet.conf` refers to.
+    // `kubelet.conf` refers to this file.
     "/var/lib/kubelet/pki/kubelet-client-current.pem",
 ];
 
-/// The kubeconfigs of a control-plane node, but for kubelet's.
+/// The kubeconfigs of a control-plane node, except kubelet's.
 pub(in crate::reconcile) const KUBECONFIGS: [&str; 3] =
     ["admin.conf", "controller-manager.conf", "scheduler.conf"];
 
@@ -57,11 +57,11 @@ pub(in crate::reconcile) const STATIC_PODS: [&str; 4] = [
     "manifests/kube-scheduler.yaml",
 ];
 
-/// The key that API servers encrypt Secrets with, where they do. It is regent's; kubeadm gives API servers the directory, and
-/// removes what is in it at a reset.
+/// The key with which API servers encrypt Secrets, if enabled. regent creates it. kubeadm mounts its directory into API
+/// servers, and empties that directory on reset.
 pub(in crate::reconcile) const SECRETS_KEY: &str = "pki/secrets.key";
 
-/// What kubeadm can make everything else of, and [`SECRETS_KEY`].
+/// The keys from which kubeadm can regenerate all other files, and [`SECRETS_KEY`].
 pub(in crate::reconcile) const KEYS: [&str; 8] = [
     "pki/ca.crt",
     "pki/ca.key",
@@ -73,7 +73,7 @@ pub(in crate::reconcile) const KEYS: [&str; 8] = [
     SECRETS_KEY,
 ];
 
-/// The keys and certificates that it makes of [`KEYS`], each certificate with its key.
+/// The keys and certificates that kubeadm derives from [`KEYS`], each certificate with its key.
 pub(in crate::reconcile) const DERIVED: [&str; 15] = [
     "pki/sa.pub",
     "pki/apiserver.crt",
@@ -92,7 +92,7 @@ pub(in crate::reconcile) const DERIVED: [&str; 15] = [
     "pki/etcd/server.key",
 ];
 
-/// What kubeadm leaves on a control-plane node, beside etcd's data.
+/// kubeadm's files on a control-plane node, apart from etcd's data.
 pub(in crate::reconcile) const CONTROL_PLANE: [&[&str]; 5] = [
     &KUBECONFIGS,
     &["kubelet.conf", KUBELET],
@@ -101,14 +101,14 @@ pub(in crate::reconcile) const CONTROL_PLANE: [&[&str]; 5] = [
     &DERIVED,
 ];
 
-/// What API servers show an external etcd, with the certificate of its CA: kubeadm takes it from there.
+/// The API servers' client certificate for an external etcd, and that etcd's CA. kubeadm reads them from these paths.
 pub(in crate::reconcile) const ETCD_CLIENT: [&str; 3] = [
     "pki/etcd/ca.crt",
     "pki/apiserver-etcd-client.crt",
     "pki/apiserver-etcd-client.key",
 ];
 
-/// Those of these files that a node has: what names etcd is where a member is, the rest on control-plane nodes.
+/// Selects the files that belong on a node: etcd's on nodes with a member, the rest on control-plane nodes.
 pub(in crate::reconcile) fn made_on<'f>(node: &NodePlan, files: &[&'f str]) -> Vec<&'f str> {
     let here = |file: &&str| match *file {
         SECRETS_KEY => !node.secrets.is_none(),
@@ -118,7 +118,7 @@ pub(in crate::reconcile) fn made_on<'f>(node: &NodePlan, files: &[&'f str]) -> V
     files.iter().copied().filter(here).collect()
 }
 
-/// All that is there on a node which has joined, beside etcd's data.
+/// All files of a fully joined node, apart from etcd's data.
 pub(in crate::reconcile) fn whole(node: &NodePlan) -> Vec<&'static str> {
     let mut files = match node.role {
         NodeRole::Worker => WORKER.to_vec(),
@@ -131,9 +131,10 @@ pub(in crate::reconcile) fn whole(node: &NodePlan) -> Vec<&'static str> {
 }
 
 impl Kubeadm {
-    /// How far a node is on its way into the cluster.
+    /// How far the node has joined.
     pub fn stage(&self, node: &NodePlan) -> Stage {
-        // A control-plane node has its CA before kubeadm begins, and a node of an external etcd kubelet's configuration.
+        // Before kubeadm runs, a control-plane node already has its CA, and an external etcd node kubelet's
+        // configuration.
         let any = |but: &[&str]| {
             let mut files = self.files.iter();
             files.any(|file| !file.starts_with("pki/") && !but.contains(&file.as_str()))
@@ -156,7 +157,7 @@ impl Kubeadm {
         }
     }
 
-    /// Whether kubeadm can make what is missing on a node of what is there.
+    /// Whether kubeadm can regenerate the node's missing files from those that remain.
     pub fn restorable(&self, node: &NodePlan) -> bool {
         (self.data || !node.has_member()) && self.has(&made_on(node, &KEYS))
     }

@@ -2,26 +2,27 @@ use crate::infra::provider::DomainState;
 use crate::plan::Plan;
 use crate::reconcile::observe::state::{Api, Kubeconfig, ObservedState};
 use crate::reconcile::planner::fixture::{
-    actions, apart, blank, change, cluster, forget_member, name, no_quorum, refusals, silence, way,
+    actions, all_actions, blank, change, cluster, forget_member, name, no_quorum, plan_with_etcd,
+    refusals, silence,
 };
 use crate::reconcile::planner::{after_up, next};
 
-/// Somebody has reset a control-plane node and begun a cluster on it, of which etcd's members say nothing.
-fn begun_by_hand(node: &str) -> (Plan, ObservedState) {
-    let (plan, mut world) = cluster(3, 2);
-    change(&mut world, node, |guest| {
+/// A cluster in which one control-plane node was reset and initialised by hand. Its etcd member is silent.
+fn initialised_by_hand(node: &str) -> (Plan, ObservedState) {
+    let (plan, mut observed) = cluster(3, 2);
+    change(&mut observed, node, |guest| {
         guest.ca = Some("another".to_owned());
     });
-    world.etcd.statuses.remove(&name(node));
-    (plan, world)
+    observed.etcd.statuses.remove(&name(node));
+    (plan, observed)
 }
 
-/// It is one node, whichever it is; the cluster is where the lab's kubeconfig has its CA from.
+/// Whichever node it is, the cluster is the one whose CA the lab's kubeconfig trusts.
 #[test]
 fn a_node_of_another_cluster_joins_this_one() {
     for node in ["m1", "m2"] {
-        let (plan, mut world) = begun_by_hand(node);
-        let anew = [
+        let (plan, mut observed) = initialised_by_hand(node);
+        let expected = [
             format!("forget member {node}"),
             format!("reset {node}"),
             format!("delete node {node}"),
@@ -29,129 +30,139 @@ fn a_node_of_another_cluster_joins_this_one() {
             format!("join control plane {node}"),
             "settle".to_owned(),
         ];
-        assert_eq!(way(&plan, &world), anew);
-        // Nor is it where that is lost: the others are more.
-        (world.trusted, world.kubeconfig) = (None, Kubeconfig::Missing);
-        assert_eq!(actions(&plan, &world), anew[..1]);
+        assert_eq!(all_actions(&plan, &observed), expected);
+        // Without the kubeconfig, the majority decides.
+        (observed.trusted, observed.kubeconfig) = (None, Kubeconfig::Missing);
+        assert_eq!(actions(&plan, &observed), expected[..1]);
     }
 }
 
-/// Nobody who answers is of the cluster: it may be on those that do not, and is not elsewhere.
+/// No reachable node belongs to the cluster, but the unreachable ones may still have it.
 #[test]
-fn another_cluster_does_not_take_the_place_of_one_that_is_silent() {
-    let (plan, mut world) = begun_by_hand("m2");
+fn another_cluster_does_not_replace_an_unreachable_one() {
+    let (plan, mut observed) = initialised_by_hand("m2");
     for node in ["m1", "m3"] {
-        silence(&mut world, node);
-        world.run.given_up.insert(name(node));
+        silence(&mut observed, node);
+        observed.run.given_up.insert(name(node));
     }
-    world.etcd = Default::default();
-    world.api = Api::Silent("no answer".to_owned());
-    world.run.waited = true;
-    assert_eq!(next(&plan, None, &world).actions, []);
-    // Their disks are lost: so is the data, whatever m2 has.
-    let (_, mut world) = begun_by_hand("m2");
+    observed.etcd = Default::default();
+    observed.api = Api::Silent("no answer".to_owned());
+    observed.run.waited = true;
+    assert_eq!(next(&plan, None, &observed).actions, []);
+    // Their disks are lost, and so is the data, whatever m2 has.
+    let (_, mut observed) = initialised_by_hand("m2");
     for node in ["m1", "m3"] {
-        blank(&mut world, node);
+        blank(&mut observed, node);
     }
-    world.etcd = Default::default();
-    no_quorum(&mut world);
-    let told = refusals(&plan, &world);
-    assert!(told[0].contains("the data is lost"), "{told:?}");
+    observed.etcd = Default::default();
+    no_quorum(&mut observed);
+    let message = refusals(&plan, &observed);
+    assert!(message[0].contains("the data is lost"), "{message:?}");
 }
 
-/// Two labs' kubeconfigs were swapped, and one of three nodes is dead, which may have been the one that the lab trusts: nobody was asked for the
-/// right one.
+/// Two labs' kubeconfigs were swapped, and one of three nodes is dead. It might have the trusted CA, but the majority
+/// decides, and the right kubeconfig is fetched.
 #[test]
-fn more_than_half_of_all_are_the_cluster() {
-    let (plan, mut world) = cluster(3, 0);
+fn a_majority_of_all_nodes_identifies_the_cluster() {
+    let (plan, mut observed) = cluster(3, 0);
     let another = || "another".to_owned();
-    world.trusted = Some(another());
-    world.kubeconfig = Kubeconfig::Usable { ca: another() };
-    world.api = Api::Silent("no answer".to_owned());
-    silence(&mut world, "m3");
-    world.run.given_up.insert(name("m3"));
-    assert_eq!(actions(&plan, &world), ["kubeconfig m1"]);
-    // With these it may be more.
+    observed.trusted = Some(another());
+    observed.kubeconfig = Kubeconfig::Usable { ca: another() };
+    observed.api = Api::Silent("no answer".to_owned());
+    silence(&mut observed, "m3");
+    observed.run.given_up.insert(name("m3"));
+    assert_eq!(actions(&plan, &observed), ["kubeconfig m1"]);
+    // With two more nodes, those two are no majority.
     for node in ["m4", "m5"] {
-        world.domains.insert(name(node), DomainState::Running);
+        observed.domains.insert(name(node), DomainState::Running);
     }
-    assert_eq!(next(&plan, None, &world).actions, []);
+    assert_eq!(next(&plan, None, &observed).actions, []);
 }
 
-/// `regent rotate ca` died before the lab had a new kubeconfig, and the nodes have booted since: the data of who had the new CA was called
-/// lost, or his member was taken out.
+/// `regent rotate ca` died before the lab had a new kubeconfig, and the nodes have rebooted. The node with the new CA
+/// must keep its data and its member.
 #[test]
-fn who_has_the_next_ca_is_of_the_cluster() {
+fn a_node_with_the_next_ca_belongs_to_the_cluster() {
     let begun = |count| {
-        let (plan, mut world) = cluster(count, 0);
-        change(&mut world, "m1", |guest| {
+        let (plan, mut observed) = cluster(count, 0);
+        change(&mut observed, "m1", |guest| {
             (guest.ca, guest.rotating) = (Some("the next".to_owned()), true);
         });
-        world.api = Api::Silent("no answer".to_owned());
-        (plan, world)
+        observed.api = Api::Silent("no answer".to_owned());
+        (plan, observed)
     };
-    let (plan, world) = begun(3);
-    assert_eq!(way(&plan, &world), ["await API", "trust", "settle"]);
-    let (plan, mut world) = begun(1);
-    world.etcd = Default::default();
+    let (plan, observed) = begun(3);
+    assert_eq!(
+        all_actions(&plan, &observed),
+        ["await API", "trust", "settle"]
+    );
+    let (plan, mut observed) = begun(1);
+    observed.etcd = Default::default();
     let all = ["await etcd", "await API", "trust", "settle"];
-    assert_eq!(way(&plan, &world), all);
+    assert_eq!(all_actions(&plan, &observed), all);
 }
 
-/// A rotation was cut short, and one of etcd's nodes has lost its disk: it joins when the others trust the new CA.
+/// A rotation was interrupted, and an etcd node lost its disk. It joins once the others trust the new CA.
 #[test]
-fn members_start_again_while_none_is_missing() {
-    let plan = apart(3, 1, 0);
-    let mut world = after_up(&plan);
-    world.run = Default::default();
-    change(&mut world, "e1", |guest| guest.rotating = true);
-    assert_eq!(actions(&plan, &world), ["trust"]);
-    blank(&mut world, "e3");
-    assert_eq!(actions(&plan, &world), ["forget member e3"]);
-    forget_member(&mut world, &plan, "e3");
-    assert_eq!(actions(&plan, &world), ["trust"]);
-    (world.run.rotated, world.run.connected) = (true, true);
-    assert_eq!(actions(&plan, &world), ["join etcd e3"]);
+fn members_restart_only_while_none_is_missing() {
+    let plan = plan_with_etcd(3, 1, 0);
+    let mut observed = after_up(&plan);
+    observed.run = Default::default();
+    change(&mut observed, "e1", |guest| guest.rotating = true);
+    assert_eq!(actions(&plan, &observed), ["trust"]);
+    blank(&mut observed, "e3");
+    assert_eq!(actions(&plan, &observed), ["forget member e3"]);
+    forget_member(&mut observed, &plan, "e3");
+    assert_eq!(actions(&plan, &observed), ["trust"]);
+    (observed.run.rotated, observed.run.connected) = (true, true);
+    assert_eq!(actions(&plan, &observed), ["join etcd e3"]);
 }
 
-/// One of two was taken for the cluster because it is the first, or has workers, and the other's keys or data were removed.
+/// A cluster must not win because its node comes first or it has workers: the other's keys or data would be removed.
 #[test]
-fn of_two_clusters_none_is_chosen_by_a_guess() {
-    let both = [cluster(2, 2).0, apart(3, 2, 0), apart(3, 2, 2)];
+fn regent_does_not_guess_between_two_clusters() {
+    let both = [
+        cluster(2, 2).0,
+        plan_with_etcd(3, 2, 0),
+        plan_with_etcd(3, 2, 2),
+    ];
     for (plan, node) in both.iter().flat_map(|plan| [(plan, "m1"), (plan, "m2")]) {
-        let mut world = after_up(plan);
-        world.run = Default::default();
-        change(&mut world, node, |guest| {
+        let mut observed = after_up(plan);
+        observed.run = Default::default();
+        change(&mut observed, node, |guest| {
             guest.ca = Some("another".to_owned());
         });
-        (world.trusted, world.kubeconfig) = (None, Kubeconfig::Missing);
-        world.api = Api::Silent("no kubeconfig".to_owned());
-        assert_eq!(actions(plan, &world), [""; 0]);
-        let told = refusals(plan, &world);
-        assert!(told[0].contains("one on m1, and another on m2"), "{told:?}");
+        (observed.trusted, observed.kubeconfig) = (None, Kubeconfig::Missing);
+        observed.api = Api::Silent("no kubeconfig".to_owned());
+        assert_eq!(actions(plan, &observed), [""; 0]);
+        let message = refusals(plan, &observed);
+        assert!(
+            message[0].contains("one on m1, and another on m2"),
+            "{message:?}"
+        );
     }
 }
 
-/// The kubeconfig that is fetched decides the next `up`, to which the silent node is then of another cluster.
+/// The fetched kubeconfig decides the next `up`, which would then treat the silent node as another cluster's.
 #[test]
-fn a_kubeconfig_is_not_fetched_from_who_may_be_of_another_cluster() {
-    let plan = apart(3, 2, 1);
-    let mut world = after_up(&plan);
-    world.run = Default::default();
-    (world.trusted, world.kubeconfig) = (None, Kubeconfig::Missing);
-    world.api = Api::Silent("no kubeconfig".to_owned());
-    silence(&mut world, "m2");
-    world.run.given_up.insert(name("m2"));
-    assert_eq!(actions(&plan, &world), ["kubeconfig m1"]);
+fn no_kubeconfig_is_fetched_from_a_possibly_foreign_node() {
+    let plan = plan_with_etcd(3, 2, 1);
+    let mut observed = after_up(&plan);
+    observed.run = Default::default();
+    (observed.trusted, observed.kubeconfig) = (None, Kubeconfig::Missing);
+    observed.api = Api::Silent("no kubeconfig".to_owned());
+    silence(&mut observed, "m2");
+    observed.run.given_up.insert(name("m2"));
+    assert_eq!(actions(&plan, &observed), ["kubeconfig m1"]);
     for node in ["m1", "w1"] {
-        change(&mut world, node, |guest| {
+        change(&mut observed, node, |guest| {
             guest.ca = Some("another".to_owned());
         });
     }
-    assert_eq!(actions(&plan, &world), [""; 0]);
-    let told = refusals(&plan, &world);
+    assert_eq!(actions(&plan, &observed), [""; 0]);
+    let message = refusals(&plan, &observed);
     assert!(
-        told[0].contains("on m1 may be another than on m2"),
-        "{told:?}"
+        message[0].contains("on m1 may differ from the one on m2"),
+        "{message:?}"
     );
 }

@@ -1,92 +1,96 @@
-//! The guards of etcd's data, decision by decision.
+//! Tests of the rules that protect etcd's data.
 
 use crate::clients::etcd::Member;
 use crate::infra::provider::DomainState;
 use crate::reconcile::observe::state::{Api, Kubeconfig, ObservedState};
 use crate::reconcile::planner::fixture::{
-    actions, blank, change, cluster, delete_node, forget_member, name, no_quorum, planned,
-    refusals, silence, way,
+    actions, all_actions, blank, change, cluster, delete_node, forget_member, name, no_quorum,
+    planned, refusals, silence,
 };
 use crate::reconcile::planner::{Action, Next, next, preview, steps};
 
-/// Who is gone for good and who is silent for a moment are counted differently.
+/// A brief outage and a permanent removal need different quorums.
 #[test]
-fn a_member_is_missed_only_where_the_others_are_a_quorum_of_all() {
+fn a_member_may_be_down_only_if_the_others_are_a_quorum_of_all() {
     let missed = |count: u8, silent: &[&str]| {
-        let (_, mut world) = cluster(count, 0);
+        let (_, mut observed) = cluster(count, 0);
         for node in silent {
-            world.etcd.statuses.remove(&name(node));
+            observed.etcd.statuses.remove(&name(node));
         }
-        let member = world.etcd.members.as_ref().unwrap()[0].clone();
-        world.etcd.can_miss(&member)
+        let member = observed.etcd.members.as_ref().unwrap()[0].clone();
+        observed.etcd.can_miss(&member)
     };
     assert_eq!(missed(3, &[]), Ok(()));
     let why = missed(3, &["m2"]).unwrap_err();
-    assert_eq!(why, "of the others 1 voting members answer, and 2 must");
+    assert_eq!(
+        why,
+        "only 1 of the other voting members answer, and 2 are needed"
+    );
     assert_eq!(missed(5, &["m2"]), Ok(()));
     assert!(missed(5, &["m2", "m3"]).is_err());
-    // As one that leaves for good it could be spared.
+    // The same member could be removed permanently.
     assert!(missed(4, &["m2"]).is_err());
-    // Nobody stands in there, ever.
+    // With one or two members, the check always passes.
     assert_eq!(missed(2, &[]), Ok(()));
     assert_eq!(missed(1, &[]), Ok(()));
 }
 
-/// The mark that said so is gone; what kubeadm left is not.
+/// Decisions follow from kubeadm's files, not from a marker that regent wrote.
 #[test]
 fn case_mark() {
-    // An `init` whose last touch was lost: everything is there.
-    let (plan, mut world) = cluster(1, 1);
-    world.kubeconfig = Kubeconfig::Missing;
-    assert_eq!(way(&plan, &world), ["kubeconfig m1"]);
-    // An `init` that lost power before its end: its data stays, and it goes on.
-    let (plan, mut world) = cluster(1, 1);
-    change(&mut world, "m1", |guest| {
+    // `init` finished, but regent did not fetch the kubeconfig.
+    let (plan, mut observed) = cluster(1, 1);
+    observed.kubeconfig = Kubeconfig::Missing;
+    assert_eq!(all_actions(&plan, &observed), ["kubeconfig m1"]);
+    // `init` lost power before it finished: the data stays, and the rest is regenerated.
+    let (plan, mut observed) = cluster(1, 1);
+    change(&mut observed, "m1", |guest| {
         guest.kubeadm.files.remove("admin.conf");
         guest.kubelet = false;
     });
-    world.etcd = Default::default();
-    world.api = Api::Silent("no answer".to_owned());
+    observed.etcd = Default::default();
+    observed.api = Api::Silent("no answer".to_owned());
     assert_eq!(
-        way(&plan, &world),
+        all_actions(&plan, &observed),
         ["restore m1", "await etcd", "await API", "settle"]
     );
-    let (plan, mut world) = cluster(1, 0);
-    world.checks.clear();
-    match &mut world.api {
+    let (plan, mut observed) = cluster(1, 0);
+    observed.checks.clear();
+    match &mut observed.api {
         Api::Answers(seen) => seen.unfounded = vec!["Deployment kube-system/coredns".to_owned()],
         Api::Silent(why) => panic!("{why}"),
     }
-    assert_eq!(way(&plan, &world), ["init m1", "settle"]);
-    // A kubeadm that a killed `up` has left waits for the API behind a load balancer that does not know its CA yet.
-    let (plan, mut world) = cluster(1, 0);
-    change(&mut world, "m1", |guest| guest.kubeadm.busy = true);
-    change(&mut world, "lb1", |guest| guest.balancing = None);
-    let actions = next(&plan, None, &world).actions;
+    assert_eq!(all_actions(&plan, &observed), ["init m1", "settle"]);
+    // A kubeadm from a killed `up` waits for the API behind a load balancer that does not have the CA yet.
+    let (plan, mut observed) = cluster(1, 0);
+    change(&mut observed, "m1", |guest| guest.kubeadm.busy = true);
+    change(&mut observed, "lb1", |guest| guest.balancing = None);
+    let actions = next(&plan, None, &observed).actions;
     let named: Vec<_> = actions.iter().map(ToString::to_string).collect();
     assert_eq!(named, ["await kubeadm m1", "load balancer lb1"]);
-    // Killed after the CA was made: what proves the connections listens on the load balancer's port, so that one waits.
+    // Killed after the CA was created. The connectivity check uses the load balancer's port, so the load balancer
+    // waits.
     let plan = planned(2, 1);
-    let mut world = ObservedState::default();
+    let mut observed = ObservedState::default();
     for action in steps(&plan) {
-        world.expect(&plan, &action);
+        observed.expect(&plan, &action);
         if matches!(action, Action::Authority(_)) {
             break;
         }
     }
-    world.run = Default::default();
-    let rounds = preview(&plan, None, &world);
+    observed.run = Default::default();
+    let rounds = preview(&plan, None, &observed);
     assert_eq!(rounds[0], [Action::Connectivity]);
     assert_eq!(rounds[1], [Action::Balance(name("lb1"))]);
-    // Without its keys nothing can be made anew, and still nothing is wiped.
-    let (plan, mut world) = cluster(1, 1);
-    change(&mut world, "m1", |guest| {
+    // Without the keys nothing can be regenerated, and still nothing is wiped.
+    let (plan, mut observed) = cluster(1, 1);
+    change(&mut observed, "m1", |guest| {
         guest.kubeadm.files.clear();
     });
     assert_eq!(
-        refusals(&plan, &world),
+        refusals(&plan, &observed),
         [
-            "m1: it has etcd's data, and not the keys below /etc/kubernetes/pki that the rest could be made of; \
+            "m1: it has etcd's data, but not the keys in /etc/kubernetes/pki that are needed to regenerate its other files; \
              nothing was removed; put the keys back"
         ]
     );
@@ -95,105 +99,109 @@ fn case_mark() {
 /// The host died between m2's promotion and the end of its kubeadm: two voters, and m2 is needed.
 #[test]
 fn case_mark_2() {
-    let (plan, mut world) = cluster(2, 0);
-    world.domains.insert(name("m2"), DomainState::Off);
-    world.nodes.remove(&name("m2"));
-    world.etcd.statuses.remove(&name("m2"));
-    no_quorum(&mut world);
-    world.checks.clear();
-    assert_eq!(actions(&plan, &world), ["start m2"]);
-    // It answers, and its kubelet has no kubeconfig yet: that is made, nothing is taken away.
-    let (_, mut world) = cluster(2, 0);
-    change(&mut world, "m2", |guest| {
+    let (plan, mut observed) = cluster(2, 0);
+    observed.domains.insert(name("m2"), DomainState::Off);
+    observed.nodes.remove(&name("m2"));
+    observed.etcd.statuses.remove(&name("m2"));
+    no_quorum(&mut observed);
+    observed.checks.clear();
+    assert_eq!(actions(&plan, &observed), ["start m2"]);
+    // m2 answers, and its kubelet has no kubeconfig yet. That is regenerated, and nothing is removed.
+    let (_, mut observed) = cluster(2, 0);
+    change(&mut observed, "m2", |guest| {
         guest.kubeadm.files.remove("kubelet.conf");
     });
-    world.etcd.statuses.remove(&name("m2"));
-    no_quorum(&mut world);
+    observed.etcd.statuses.remove(&name("m2"));
+    no_quorum(&mut observed);
     assert_eq!(
-        way(&plan, &world),
+        all_actions(&plan, &observed),
         ["restore m2", "await etcd", "await API", "settle"]
     );
     // Its disk is new, and without its vote there is no quorum: m1's data is not risked.
-    let (_, mut world) = cluster(2, 0);
-    blank(&mut world, "m2");
-    no_quorum(&mut world);
+    let (_, mut observed) = cluster(2, 0);
+    blank(&mut observed, "m2");
+    no_quorum(&mut observed);
     assert_eq!(
-        refusals(&plan, &world),
+        refusals(&plan, &observed),
         [
-            "etcd has lost its quorum: there is no data on m2 any more, and 1 of 2 voting members are left where 2 are \
-             needed; nothing was removed; put the disks of these nodes back, then `regent up`; if they are gone for good, \
-             `regent restore --accept-data-loss m2` goes on with what m1 has, up to revision 1"
+            "etcd has lost its quorum: the data on m2 is gone, so 1 of 2 voting members are left and 2 are \
+             needed; nothing was removed; put the disks of these nodes back, then run `regent up`; if they are \
+             permanently lost, continue from the data on m1 (up to revision 1) with `regent restore \
+             --accept-data-loss m2`"
         ]
     );
-    // Its data is there, and it may yet come.
-    let (_, mut world) = cluster(2, 0);
-    world.etcd.statuses.remove(&name("m2"));
-    no_quorum(&mut world);
-    assert_eq!(actions(&plan, &world), ["await etcd"]);
-    world.run.waited = true;
+    // m2 has its data, and may still come back.
+    let (_, mut observed) = cluster(2, 0);
+    observed.etcd.statuses.remove(&name("m2"));
+    no_quorum(&mut observed);
+    assert_eq!(actions(&plan, &observed), ["await etcd"]);
+    observed.run.waited = true;
     assert_eq!(
-        refusals(&plan, &world),
+        refusals(&plan, &observed),
         [
-            "etcd has data and no quorum: its members on m2 do not answer; \
-             nothing was removed; see why with `regent logs NODE`, mend that node, then `regent up`; if they are gone for \
-             good, `regent restore --accept-data-loss m2` goes on with what m1 has, up to revision 1"
+            "etcd has data and no quorum: its members on m2 do not answer; nothing was removed; find the cause \
+             with `regent logs NODE`, repair the node, then run `regent up`; if they are permanently lost, \
+             continue from the data on m1 (up to revision 1) with `regent restore --accept-data-loss m2`"
         ]
     );
 }
 
-/// Whoever is given up ends for certain before what is left goes on, also where the file has that node no more; and only while
-/// somebody answers who has the data.
+/// Lost nodes are set aside before the survivor continues, even if they are no longer planned, and only while a
+/// survivor with data answers.
 #[test]
-fn nobody_comes_back_with_data_that_was_given_up() {
+fn a_lost_node_cannot_come_back_with_its_data() {
     let lost = || {
-        let (plan, mut world) = cluster(3, 0);
+        let (plan, mut observed) = cluster(3, 0);
         for node in ["m2", "m3"] {
-            world.etcd.statuses.remove(&name(node));
+            observed.etcd.statuses.remove(&name(node));
         }
-        no_quorum(&mut world);
-        world.run.waited = true;
-        world.run.lost = [name("m2"), name("m3")].into();
-        (plan, world)
+        no_quorum(&mut observed);
+        observed.run.waited = true;
+        observed.run.lost = [name("m2"), name("m3")].into();
+        (plan, observed)
     };
-    // Their nodes answer, and their members do not: what is on their disks is of no use.
-    let (plan, mut world) = lost();
-    assert_eq!(actions(&plan, &world), ["set aside m2", "set aside m3"]);
-    world.run.lost.remove(&name("m3"));
-    let told = refusals(&plan, &world);
-    assert!(told[0].contains("--accept-data-loss m2,m3"), "{told:?}");
-    // One is new already.
-    let (plan, mut world) = lost();
-    blank(&mut world, "m2");
-    assert_eq!(actions(&plan, &world), ["set aside m3"]);
-    // Both are.
-    blank(&mut world, "m3");
-    assert_eq!(actions(&plan, &world), ["revive etcd m1"]);
-    // Nobody would be left.
-    let (plan, mut world) = lost();
-    world.etcd.statuses.clear();
-    let told = refusals(&plan, &world);
-    assert!(!told[0].contains("--accept-data-loss"), "{told:?}");
-    // The file has one of them no more, and nothing is left of its machine.
-    let (_, mut world) = lost();
-    world.domains.remove(&name("m3"));
-    world.nodes.remove(&name("m3"));
-    blank(&mut world, "m2");
+    // The nodes answer but their members do not, so their data is useless.
+    let (plan, mut observed) = lost();
+    assert_eq!(actions(&plan, &observed), ["set aside m2", "set aside m3"]);
+    observed.run.lost.remove(&name("m3"));
+    let message = refusals(&plan, &observed);
+    assert!(
+        message[0].contains("--accept-data-loss m2,m3"),
+        "{message:?}"
+    );
+    // One node is already blank.
+    let (plan, mut observed) = lost();
+    blank(&mut observed, "m2");
+    assert_eq!(actions(&plan, &observed), ["set aside m3"]);
+    // Both are blank.
+    blank(&mut observed, "m3");
+    assert_eq!(actions(&plan, &observed), ["revive etcd m1"]);
+    // No survivor answers.
+    let (plan, mut observed) = lost();
+    observed.etcd.statuses.clear();
+    let message = refusals(&plan, &observed);
+    assert!(!message[0].contains("--accept-data-loss"), "{message:?}");
+    // One node is no longer planned, and its machine is gone.
+    let (_, mut observed) = lost();
+    observed.domains.remove(&name("m3"));
+    observed.nodes.remove(&name("m3"));
+    blank(&mut observed, "m2");
     let mut plan = planned(3, 0);
     plan.nodes.retain(|node| node.name.as_str() != "m3");
-    assert_eq!(actions(&plan, &world), ["revive etcd m1"]);
-    // With a quorum nobody is given up.
-    let (plan, mut world) = lost();
-    world.etcd.quorum = true;
-    assert_eq!(actions(&plan, &world), ["await API"]);
+    assert_eq!(actions(&plan, &observed), ["revive etcd m1"]);
+    // With a quorum, no member is given up.
+    let (plan, mut observed) = lost();
+    observed.etcd.quorum = true;
+    assert_eq!(actions(&plan, &observed), ["await API"]);
 }
 
 #[test]
 fn case_lost_disk() {
-    let (plan, mut world) = cluster(3, 2);
-    blank(&mut world, "m2");
-    change(&mut world, "m2", |guest| guest.configured = None);
+    let (plan, mut observed) = cluster(3, 2);
+    blank(&mut observed, "m2");
+    change(&mut observed, "m2", |guest| guest.configured = None);
     assert_eq!(
-        way(&plan, &world),
+        all_actions(&plan, &observed),
         [
             "configure m2",
             "forget member m2",
@@ -203,108 +211,109 @@ fn case_lost_disk() {
             "settle"
         ]
     );
-    // The first one is like any other.
-    let (_, mut world) = cluster(3, 2);
-    blank(&mut world, "m1");
-    assert!(way(&plan, &world).contains(&"join control plane m1".to_owned()));
-    // The only one: nobody has the data, and nothing pretends to.
-    let (plan, mut world) = cluster(1, 1);
-    blank(&mut world, "m1");
-    world.etcd = Default::default();
-    world.api = Api::Silent("no answer".to_owned());
-    let refused = refusals(&plan, &world);
+    // The first node is not special.
+    let (_, mut observed) = cluster(3, 2);
+    blank(&mut observed, "m1");
+    assert!(all_actions(&plan, &observed).contains(&"join control plane m1".to_owned()));
+    // The only node lost its disk, so the data is reported as lost.
+    let (plan, mut observed) = cluster(1, 1);
+    blank(&mut observed, "m1");
+    observed.etcd = Default::default();
+    observed.api = Api::Silent("no answer".to_owned());
+    let refused = refusals(&plan, &observed);
     assert!(refused[0].contains("the data is lost"), "{refused:?}");
 }
 
-/// Two nodes had joined when `up` failed, and then the only one on record lost its disk: a backup took the place of the living quorum, which was
-/// removed.
+/// Two nodes joined before `up` failed, and then the only recorded node lost its disk. A backup must not replace the
+/// quorum that the two still have.
 #[test]
-fn what_nodes_on_no_record_may_have_is_not_lost() {
-    let (plan, mut world) = cluster(1, 0);
-    blank(&mut world, "m1");
-    (world.etcd, world.api) = (Default::default(), Api::Silent("no answer".to_owned()));
-    for (node, backup, told) in [
+fn data_on_unrecorded_nodes_is_not_reported_lost() {
+    let (plan, mut observed) = cluster(1, 0);
+    blank(&mut observed, "m1");
+    (observed.etcd, observed.api) = (Default::default(), Api::Silent("no answer".to_owned()));
+    for (node, backup, message) in [
         ("m2", false, "m2 may have the cluster's data"),
         ("m2", true, "m2 may have the cluster's data"),
-        // It has none of it.
+        // A worker has no etcd data.
         ("w1", false, "the data is lost"),
     ] {
-        let mut world = world.clone();
-        world.domains.insert(name(node), DomainState::Running);
-        world.run.backup = backup;
-        let refused = refusals(&plan, &world);
+        let mut observed = observed.clone();
+        observed.domains.insert(name(node), DomainState::Running);
+        observed.run.backup = backup;
+        let refused = refusals(&plan, &observed);
         assert!(
-            refused.len() == 1 && refused[0].contains(told),
+            refused.len() == 1 && refused[0].contains(message),
             "{refused:?}"
         );
     }
 }
 
-/// Somebody had moved the lab's kubeconfig away, and the only control-plane node lost its disk: an empty cluster was founded, and nodes that had
-/// joined the old one and were on no record went first.
+/// The lab's kubeconfig was moved away, and the only control-plane node lost its disk. regent must neither create an
+/// empty cluster nor remove unrecorded nodes of the old one.
 #[test]
-fn a_cluster_on_record_is_not_founded_anew() {
-    let (plan, mut world) = cluster(1, 0);
-    blank(&mut world, "m1");
-    (world.etcd, world.api) = (Default::default(), Api::Silent("no answer".to_owned()));
-    (world.kubeconfig, world.trusted) = (Kubeconfig::Missing, None);
-    let told = |world: &ObservedState| {
-        let Next { actions, refusals } = next(&plan, Some(&plan), world);
+fn a_recorded_cluster_is_not_initialised_again() {
+    let (plan, mut observed) = cluster(1, 0);
+    blank(&mut observed, "m1");
+    (observed.etcd, observed.api) = (Default::default(), Api::Silent("no answer".to_owned()));
+    (observed.kubeconfig, observed.trusted) = (Kubeconfig::Missing, None);
+    let message = |observed: &ObservedState| {
+        let Next { actions, refusals } = next(&plan, Some(&plan), observed);
         assert_eq!(actions, []);
         refusals[0].to_string()
     };
-    let lost = told(&world);
+    let lost = message(&observed);
     assert!(lost.contains("the data is lost"), "{lost}");
-    // Its first `up` has not come to its end.
-    assert_ne!(next(&plan, None, &world).actions, []);
-    world.domains.insert(name("m2"), DomainState::Running);
-    let elsewhere = told(&world);
+    // Without a record, the first `up` is simply unfinished.
+    assert_ne!(next(&plan, None, &observed).actions, []);
+    observed.domains.insert(name("m2"), DomainState::Running);
+    let elsewhere = message(&observed);
     assert!(
         elsewhere.contains("m2 may have the cluster's data"),
         "{elsewhere}"
     );
 }
 
-/// etcd was down, and something else failed on the only node: its data was called lost, and `regent down` would have removed it.
+/// etcd is down, and an action failed on the only node. Reporting its data as lost would suggest `regent down`, which
+/// deletes it.
 #[test]
-fn what_is_on_a_node_where_something_has_failed_is_not_lost() {
-    let (plan, mut world) = cluster(1, 1);
-    world.checks.clear();
-    (world.etcd, world.api) = (Default::default(), Api::Silent("no answer".to_owned()));
-    world.run.given_up.insert(name("m1"));
+fn data_on_a_failed_node_is_not_reported_lost() {
+    let (plan, mut observed) = cluster(1, 1);
+    observed.checks.clear();
+    (observed.etcd, observed.api) = (Default::default(), Api::Silent("no answer".to_owned()));
+    observed.run.given_up.insert(name("m1"));
     for backup in [false, true] {
-        world.run.backup = backup;
-        assert_eq!(next(&plan, None, &world), Next::default());
+        observed.run.backup = backup;
+        assert_eq!(next(&plan, None, &observed), Next::default());
     }
 }
 
-/// Removing a member never costs the quorum, whoever else is silent.
+/// Removing a member never costs the quorum, whichever other member is silent.
 #[test]
-fn a_member_is_only_taken_out_of_a_cluster_that_lives_without_it() {
-    let (plan, mut world) = cluster(3, 0);
-    blank(&mut world, "m2");
-    silence(&mut world, "m3");
-    world.run.given_up.insert(name("m3"));
-    world.run.waited = true;
+fn a_member_is_removed_only_if_the_quorum_survives() {
+    let (plan, mut observed) = cluster(3, 0);
+    blank(&mut observed, "m2");
+    silence(&mut observed, "m3");
+    observed.run.given_up.insert(name("m3"));
+    observed.run.waited = true;
     // Two of three do not answer.
-    no_quorum(&mut world);
-    assert_eq!(refusals(&plan, &world).len(), 1);
-    // A removed-member's data is not wiped without a quorum either.
-    let (_, mut world) = cluster(3, 0);
-    forget_member(&mut world, &plan, "m3");
-    no_quorum(&mut world);
-    world.run.waited = true;
-    assert_eq!(refusals(&plan, &world).len(), 1);
+    no_quorum(&mut observed);
+    assert_eq!(refusals(&plan, &observed).len(), 1);
+    // A removed member's data is not wiped without a quorum either.
+    let (_, mut observed) = cluster(3, 0);
+    forget_member(&mut observed, &plan, "m3");
+    no_quorum(&mut observed);
+    observed.run.waited = true;
+    assert_eq!(refusals(&plan, &observed).len(), 1);
 }
 
 #[test]
-fn a_learner_that_was_left_is_taken_out_first() {
-    let (plan, mut world) = cluster(2, 0);
-    let members = world.etcd.members.as_mut().unwrap();
+fn a_leftover_learner_is_removed_first() {
+    let (plan, mut observed) = cluster(2, 0);
+    let members = observed.etcd.members.as_mut().unwrap();
     members[1].learner = true;
-    world.checks.clear();
+    observed.checks.clear();
     assert_eq!(
-        way(&plan, &world),
+        all_actions(&plan, &observed),
         [
             "forget member m2",
             "reset m2",
@@ -316,24 +325,24 @@ fn a_learner_that_was_left_is_taken_out_first() {
     );
 }
 
-/// m1's log was removed by hand, and its etcd has begun a cluster of its own.
+/// m1's log was removed by hand, and its etcd bootstrapped a cluster of its own.
 #[test]
-fn a_member_of_another_cluster_is_taken_out() {
-    let (plan, mut world) = cluster(3, 0);
-    world.checks.clear();
-    world.etcd.statuses.get_mut(&name("m1")).unwrap().cluster = 666;
-    let way = way(&plan, &world);
-    assert_eq!(way[..2], ["forget member m1", "reset m1"]);
+fn a_member_of_another_cluster_is_removed() {
+    let (plan, mut observed) = cluster(3, 0);
+    observed.checks.clear();
+    observed.etcd.statuses.get_mut(&name("m1")).unwrap().cluster = 666;
+    let sequence = all_actions(&plan, &observed);
+    assert_eq!(sequence[..2], ["forget member m1", "reset m1"]);
 }
 
-/// Whoever has made a cluster may have made it larger since: that is no leftover of a node of regent's. Or he has taken a node away, and not its
-/// member.
+/// The owner may have added a node to an adopted cluster: its member stays. If the owner deleted a node but not its
+/// member, the member is removed.
 #[test]
-fn a_node_that_somebody_has_had_join_keeps_its_member() {
-    let (mut plan, mut world) = cluster(3, 0);
+fn a_node_joined_by_the_owner_keeps_its_member() {
+    let (mut plan, mut observed) = cluster(3, 0);
     plan.nodes[1].adopted = true;
-    world.checks.clear();
-    match &mut world.api {
+    observed.checks.clear();
+    match &mut observed.api {
         Api::Answers(api) => {
             let mut node = api.nodes[0].clone();
             node.name = "server4".to_owned();
@@ -343,7 +352,7 @@ fn a_node_that_somebody_has_had_join_keeps_its_member() {
         Api::Silent(why) => panic!("{why}"),
     }
     let mut joined = |name: &str, at: u8| {
-        let members = world.etcd.members.as_mut().unwrap();
+        let members = observed.etcd.members.as_mut().unwrap();
         members.truncate(3);
         members.push(Member {
             id: 0xabc,
@@ -351,12 +360,12 @@ fn a_node_that_somebody_has_had_join_keeps_its_member() {
             peer: format!("https://192.0.2.{at}:2380"),
             learner: false,
         });
-        next(&plan, None, &world)
+        next(&plan, None, &observed)
     };
-    for somebodys in [joined("server4", 44), joined("etcd4", 4)] {
-        let said = somebodys.refusals[0].to_string();
-        assert!(said.contains("below `adopted`"), "{said}");
-        assert_eq!(somebodys.actions, []);
+    for owners in [joined("server4", 44), joined("etcd4", 4)] {
+        let result = owners.refusals[0].to_string();
+        assert!(result.contains("under `adopted`"), "{result}");
+        assert_eq!(owners.actions, []);
     }
     for without_a_node in ["server5", "m9"] {
         let gone = joined(without_a_node, 44).actions;
@@ -364,17 +373,17 @@ fn a_node_that_somebody_has_had_join_keeps_its_member() {
     }
 }
 
-/// etcd takes no other learner beside one that never gets its vote.
+/// etcd accepts no second learner while one is never promoted.
 #[test]
-fn a_learner_that_is_gone_makes_way() {
-    let (plan, mut world) = cluster(3, 0);
-    silence(&mut world, "m2");
-    world.run.given_up.insert(name("m2"));
-    let members = world.etcd.members.as_mut().unwrap();
+fn a_stuck_learner_is_removed_before_a_join() {
+    let (plan, mut observed) = cluster(3, 0);
+    silence(&mut observed, "m2");
+    observed.run.given_up.insert(name("m2"));
+    let members = observed.etcd.members.as_mut().unwrap();
     members[1].learner = true;
-    assert_eq!(next(&plan, None, &world).actions, []);
-    blank(&mut world, "m3");
-    forget_member(&mut world, &plan, "m3");
-    delete_node(&mut world, "m3");
-    assert_eq!(actions(&plan, &world), ["forget member m2"]);
+    assert_eq!(next(&plan, None, &observed).actions, []);
+    blank(&mut observed, "m3");
+    forget_member(&mut observed, &plan, "m3");
+    delete_node(&mut observed, "m3");
+    assert_eq!(actions(&plan, &observed), ["forget member m2"]);
 }

@@ -5,53 +5,54 @@ use crate::plan::Plan;
 use crate::plan::derive::{self, ReferencedFiles};
 use crate::reconcile::observe::state::ObservedState;
 use crate::reconcile::planner::fixture::{
-    actions, apart, assert_snapshot, blank, change, delete_node, refusals, way,
+    actions, all_actions, assert_snapshot, blank, change, delete_node, plan_with_etcd, refusals,
 };
 use crate::reconcile::planner::{Next, after_up, next, preview};
 
 fn healthy(plan: &Plan) -> ObservedState {
-    let mut world = after_up(plan);
-    world.run = Default::default();
-    assert_eq!(next(plan, None, &world), Next::default());
-    world
+    let mut observed = after_up(plan);
+    observed.run = Default::default();
+    assert_eq!(next(plan, None, &observed), Next::default());
+    observed
 }
 
 #[test]
 fn etcd_comes_first_one_by_one() {
-    let plan = apart(3, 2, 1);
+    let plan = plan_with_etcd(3, 2, 1);
     let rounds = preview(&plan, None, &ObservedState::default());
     assert_snapshot("recipe_external_etcd", &rounds);
     healthy(&plan);
 }
 
-/// A member's disk is dealt with as a stacked one's; a control-plane node has nothing but keys, of which the last stay.
+/// A lost etcd disk is handled as with stacked etcd. A control-plane node has only keys, and their last copy is
+/// protected.
 #[test]
-fn who_is_lost_is_made_anew_but_not_the_last_keys() {
-    let plan = apart(3, 2, 1);
-    let mut world = healthy(&plan);
-    blank(&mut world, "e2");
-    let all = way(&plan, &world);
-    let way_back = ["forget member e2", "connectivity", "join etcd e2", "settle"];
-    assert_eq!(all, way_back);
+fn lost_nodes_are_recreated_unless_the_keys_are_lost() {
+    let plan = plan_with_etcd(3, 2, 1);
+    let mut observed = healthy(&plan);
+    blank(&mut observed, "e2");
+    let all = all_actions(&plan, &observed);
+    let expected = ["forget member e2", "connectivity", "join etcd e2", "settle"];
+    assert_eq!(all, expected);
 
-    let mut world = healthy(&plan);
-    blank(&mut world, "m1");
-    delete_node(&mut world, "m1");
+    let mut observed = healthy(&plan);
+    blank(&mut observed, "m1");
+    delete_node(&mut observed, "m1");
     assert_eq!(
-        way(&plan, &world),
+        all_actions(&plan, &observed),
         ["connectivity", "join control plane m1", "settle"]
     );
-    blank(&mut world, "m2");
-    let said = refusals(&plan, &world);
+    blank(&mut observed, "m2");
+    let result = refusals(&plan, &observed);
     assert!(
-        said.len() == 1 && said[0].contains("no control-plane node has the cluster's keys"),
-        "{said:?}"
+        result.len() == 1 && result[0].contains("no control-plane node has the cluster's keys"),
+        "{result:?}"
     );
 }
 
-/// regent waits for an etcd that it has not made, does nothing to it, and brings API servers what it is shown.
+/// regent waits for an existing etcd, never changes it, and gives the API servers its client certificate.
 #[test]
-fn an_etcd_that_existed_is_only_looked_at() {
+fn an_existing_etcd_is_only_observed() {
     let plan = |certificate: &str| {
         let mut spec = ClusterSpec::new("demo".parse().unwrap());
         (spec.control_plane.count, spec.workers.count) = (2, 0);
@@ -62,27 +63,31 @@ fn an_etcd_that_existed_is_only_looked_at() {
             ReferencedFiles::etcd_client(certificate),
         )
     };
-    let mut world = healthy(&plan("1"));
+    let mut observed = healthy(&plan("1"));
     let renewed = ["renew certificates m1", "renew certificates m2"];
-    assert_eq!(way(&plan("2"), &world), renewed);
+    assert_eq!(all_actions(&plan("2"), &observed), renewed);
 
-    world.checks.clear();
-    world.etcd.quorum = false;
-    assert_eq!(actions(&plan("1"), &world), ["await etcd"]);
-    world.run.waited = true;
-    let said = refusals(&plan("1"), &world);
-    assert!(said[0].contains("regent only looks at an etcd"), "{said:?}");
+    observed.checks.clear();
+    observed.etcd.quorum = false;
+    assert_eq!(actions(&plan("1"), &observed), ["await etcd"]);
+    observed.run.waited = true;
+    let result = refusals(&plan("1"), &observed);
+    assert!(
+        result[0].contains("regent does not manage an existing etcd"),
+        "{result:?}"
+    );
 }
 
-/// API servers have what they show etcd from its nodes: there it is renewed first, whether it has ended or will soon.
+/// API servers get their etcd client certificate from the etcd nodes, so those renew first, whether it has expired or
+/// will soon.
 #[test]
-fn etcd_s_nodes_renew_their_certificates_first() {
-    let plan = apart(3, 2, 0);
+fn etcd_nodes_renew_their_certificates_first() {
+    let plan = plan_with_etcd(3, 2, 0);
     let now = Timestamp::constant(1_764_000_000, 0);
     for days in [0, 20] {
-        let mut world = healthy(&plan);
+        let mut observed = healthy(&plan);
         for node in ["e1", "e2", "e3", "m1", "m2"] {
-            change(&mut world, node, |guest| {
+            change(&mut observed, node, |guest| {
                 let end = now + SignedDuration::from_hours(24 * days);
                 guest.certificates = vec![("CN=kube-apiserver-etcd-client".to_owned(), end)];
                 guest.past = Some(now);
@@ -90,11 +95,14 @@ fn etcd_s_nodes_renew_their_certificates_first() {
         }
         if days == 0 {
             let first = ["e1", "e2", "e3"].map(|node| format!("renew certificates {node}"));
-            assert_eq!(actions(&plan, &world), first);
+            assert_eq!(actions(&plan, &observed), first);
         }
-        let mut way = way(&plan, &world);
-        way.retain(|step| step != "settle");
+        let mut sequence = all_actions(&plan, &observed);
+        sequence.retain(|step| step != "settle");
         let all = ["e1", "e2", "e3", "m1", "m2"];
-        assert_eq!(way, all.map(|node| format!("renew certificates {node}")));
+        assert_eq!(
+            sequence,
+            all.map(|node| format!("renew certificates {node}"))
+        );
     }
 }

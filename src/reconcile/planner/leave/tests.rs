@@ -4,17 +4,17 @@ use crate::plan::Plan;
 use crate::reconcile::fingerprint;
 use crate::reconcile::observe::state::{Api, Inside, ObservedState};
 use crate::reconcile::planner::fixture::{
-    blank, change, cluster, name, no_quorum, planned, wished,
+    blank, change, cluster, name, no_quorum, plan_with, planned,
 };
 use crate::reconcile::planner::{after_up, next, preview};
 
-/// The way from a cluster of three control-plane nodes and two workers to one of two and one.
-fn way(change: impl FnOnce(&mut ObservedState)) -> Vec<String> {
-    let (recorded, mut world) = cluster(3, 2);
-    world.checks.clear();
-    change(&mut world);
+/// The rounds that shrink a cluster from three control-plane nodes and two workers to two and one.
+fn all_actions(change: impl FnOnce(&mut ObservedState)) -> Vec<String> {
+    let (recorded, mut observed) = cluster(3, 2);
+    observed.checks.clear();
+    change(&mut observed);
     let wanted = planned(2, 1);
-    let rounds = preview(&wanted, Some(&recorded), &world);
+    let rounds = preview(&wanted, Some(&recorded), &observed);
     let round = |actions: &Vec<Action>| {
         let words: Vec<_> = actions.iter().map(ToString::to_string).collect();
         words.join(", ")
@@ -22,18 +22,18 @@ fn way(change: impl FnOnce(&mut ObservedState)) -> Vec<String> {
     rounds.iter().map(round).collect()
 }
 
-fn known<'a>(world: &'a mut ObservedState, node: &str) -> &'a mut NodeStatus {
-    let Api::Answers(api) = &mut world.api else {
+fn known<'a>(observed: &'a mut ObservedState, node: &str) -> &'a mut NodeStatus {
+    let Api::Answers(api) = &mut observed.api else {
         panic!("no API")
     };
     let mut nodes = api.nodes.iter_mut();
     nodes.find(|known| known.name == node).unwrap()
 }
 
-/// Every node has its files.
-fn configured(world: &mut ObservedState, wanted: &Plan) {
+/// Gives every node its planned files.
+fn configured(observed: &mut ObservedState, wanted: &Plan) {
     for node in &wanted.nodes {
-        let Some(Inside::Answers(guest)) = world.nodes.get_mut(&node.name) else {
+        let Some(Inside::Answers(guest)) = observed.nodes.get_mut(&node.name) else {
             panic!("{}", node.name)
         };
         guest.configured = Some(fingerprint::of_node(node));
@@ -41,7 +41,7 @@ fn configured(world: &mut ObservedState, wanted: &Plan) {
 }
 
 #[test]
-fn one_after_the_other_pods_first() {
+fn nodes_leave_one_at_a_time_pods_first() {
     let all = [
         "configure lb1",
         "drain w2",
@@ -54,78 +54,79 @@ fn one_after_the_other_pods_first() {
         "configure m1, configure m2, configure w1",
         "settle",
     ];
-    assert_eq!(way(|_| {}), all);
-    // Who is off serves nobody, and its pods come back when its Node is gone.
+    assert_eq!(all_actions(|_| {}), all);
+    // A stopped node is not drained. Its pods are rescheduled when its Node is deleted.
     let without: Vec<_> = all
         .iter()
         .filter(|step| !step.starts_with("drain"))
         .collect();
     for still_ready in [false, true] {
-        let off = way(|world| {
+        let off = all_actions(|observed| {
             for node in ["w2", "m3"] {
-                known(world, node).ready = still_ready;
-                world.domains.insert(name(node), DomainState::Off);
+                known(observed, node).ready = still_ready;
+                observed.domains.insert(name(node), DomainState::Off);
             }
         });
         assert_eq!(off.iter().collect::<Vec<_>>(), without);
     }
 }
 
-/// The load balancer sends nobody there before anything ends.
+/// The load balancer stops using a node before anything on it is stopped.
 #[test]
 fn out_of_the_load_balancer_first() {
-    let (recorded, mut world) = cluster(3, 0);
-    world.checks.clear();
+    let (recorded, mut observed) = cluster(3, 0);
+    observed.checks.clear();
     let wanted = planned(2, 0);
-    configured(&mut world, &wanted);
-    let Some(Inside::Answers(balancer)) = world.nodes.get_mut(&name("lb1")) else {
+    configured(&mut observed, &wanted);
+    let Some(Inside::Answers(balancer)) = observed.nodes.get_mut(&name("lb1")) else {
         panic!("lb1")
     };
     balancer.balancing = None;
-    let said = next(&wanted, Some(&recorded), &world);
-    assert_eq!(said.actions, [Action::Balance(name("lb1"))]);
+    let result = next(&wanted, Some(&recorded), &observed);
+    assert_eq!(result.actions, [Action::Balance(name("lb1"))]);
 }
 
-/// The others' files, which stay as they are until all have left, name who comes, also where somebody cannot leave.
+/// The other nodes keep their old files until all leaving nodes are gone. They must still learn of a joining node if
+/// one cannot leave.
 #[test]
-fn who_comes_beside_one_that_cannot_go_is_known_to_all() {
-    let (recorded, mut world) = cluster(3, 1);
+fn a_joining_node_is_configured_everywhere_although_another_cannot_leave() {
+    let (recorded, mut observed) = cluster(3, 1);
     let wanted = planned(2, 2);
-    world.run.given_up.insert(name("m3"));
-    world.domains.insert(name("w2"), DomainState::Running);
+    observed.run.given_up.insert(name("m3"));
+    observed.domains.insert(name("w2"), DomainState::Running);
     let new = Inside::Answers(Box::default());
-    world.nodes.insert(name("w2"), new);
+    observed.nodes.insert(name("w2"), new);
     for node in ["lb1", "w2"] {
         let files = wanted.node(&name(node));
-        change(&mut world, node, |guest| guest.configure(files));
+        change(&mut observed, node, |guest| guest.configure(files));
     }
-    let actions = next(&wanted, Some(&recorded), &world).actions;
+    let actions = next(&wanted, Some(&recorded), &observed).actions;
     let others = ["m1", "m2", "w1"];
     assert_eq!(actions, others.map(|node| Action::Configure(name(node))));
 }
 
-/// A worker that could not be told of the load balancer lost the API with the node whose address it knew.
+/// A worker that could not be switched to the load balancer would lose the API together with that node.
 #[test]
-fn who_had_the_endpoint_stays_while_somebody_looks_there() {
-    let recorded = wished(|spec| spec.control_plane.endpoint = Endpoint::None);
-    let mut wanted = wished(|_| {});
+fn the_old_endpoint_node_stays_while_a_client_uses_it() {
+    let recorded = plan_with(|spec| spec.control_plane.endpoint = Endpoint::None);
+    let mut wanted = plan_with(|_| {});
     wanted.nodes.retain(|node| node.name != name("m1"));
     for failed in [None, Some("w1")] {
-        let mut world = after_up(&recorded);
-        world.run = Default::default();
-        world.run.given_up.extend(failed.map(name));
-        let way = preview(&wanted, Some(&recorded), &world).concat();
-        assert!(way.contains(&Action::Endpoint), "{way:?}");
-        let goes = way.contains(&Action::Remove(name("m1")));
-        assert_eq!(goes, failed.is_none(), "{way:?}");
+        let mut observed = after_up(&recorded);
+        observed.run = Default::default();
+        observed.run.given_up.extend(failed.map(name));
+        let sequence = preview(&wanted, Some(&recorded), &observed).concat();
+        assert!(sequence.contains(&Action::Endpoint), "{sequence:?}");
+        let goes = sequence.contains(&Action::Remove(name("m1")));
+        assert_eq!(goes, failed.is_none(), "{sequence:?}");
     }
 }
 
-/// Its name was everybody's for the endpoint, and went on leading there: whoever went by it would have lost the API.
+/// The endpoint's name still resolves to that node, so clients that use the name would lose the API.
 #[test]
-fn who_has_the_endpoint_s_name_stays() {
+fn the_old_endpoint_node_stays_while_the_name_resolves_to_it() {
     let named = |endpoint| {
-        let mut plan = wished(|spec| spec.control_plane.endpoint = endpoint);
+        let mut plan = plan_with(|spec| spec.control_plane.endpoint = endpoint);
         plan.network.endpoint_called = "api.example.org:6443".parse().ok();
         plan
     };
@@ -133,159 +134,163 @@ fn who_has_the_endpoint_s_name_stays() {
     let mut wanted = named(Endpoint::LoadBalancer);
     wanted.nodes.retain(|node| node.name != name("m1"));
     for astray in [false, true] {
-        let mut world = after_up(&recorded);
-        world.run = Default::default();
+        let mut observed = after_up(&recorded);
+        observed.run = Default::default();
         let place = [wanted.network.endpoint, recorded.network.endpoint][usize::from(astray)];
-        let Some(Inside::Answers(guest)) = world.nodes.get_mut(&name("w1")) else {
+        let Some(Inside::Answers(guest)) = observed.nodes.get_mut(&name("w1")) else {
             panic!("w1")
         };
         guest.place = Some(place);
-        let way = preview(&wanted, Some(&recorded), &world).concat();
-        let goes = way.contains(&Action::Remove(name("m1")));
-        assert_eq!(goes, !astray, "{way:?}");
+        let sequence = preview(&wanted, Some(&recorded), &observed).concat();
+        let goes = sequence.contains(&Action::Remove(name("m1")));
+        assert_eq!(goes, !astray, "{sequence:?}");
     }
 }
 
-/// What was begun is taken back when the file has the node again.
+/// A removal is rolled back when the node is added to cluster.yaml again.
 #[test]
-fn a_node_that_was_to_go_stays() {
-    let (plan, mut world) = cluster(3, 2);
-    world.checks.clear();
-    known(&mut world, "w2").leaving = Some(Leaving::Drained);
-    let said = next(&plan, Some(&plan), &world);
-    assert_eq!(said.actions, [Action::Stay(name("w2"))]);
+fn a_drained_node_that_is_planned_again_is_uncordoned() {
+    let (plan, mut observed) = cluster(3, 2);
+    observed.checks.clear();
+    known(&mut observed, "w2").leaving = Some(Leaving::Drained);
+    let result = next(&plan, Some(&plan), &observed);
+    assert_eq!(result.actions, [Action::Stay(name("w2"))]);
 }
 
-/// A disk that is lost with the file's last control-plane nodes is brought back by those that were to go.
+/// The only planned control-plane node lost its disk, so the leaving nodes have the last copy of the data.
 #[test]
-fn the_last_copy_does_not_go() {
-    let (recorded, mut world) = cluster(3, 0);
+fn the_last_copy_is_not_removed() {
+    let (recorded, mut observed) = cluster(3, 0);
     let wanted = planned(1, 0);
-    configured(&mut world, &wanted);
-    blank(&mut world, "m1");
+    configured(&mut observed, &wanted);
+    blank(&mut observed, "m1");
     let m1 = wanted.control_plane().next().unwrap();
     let peer = crate::clients::etcd::peer_url(m1.address);
-    let members = world.etcd.members.as_mut().unwrap();
+    let members = observed.etcd.members.as_mut().unwrap();
     members.retain(|member| member.peer != peer);
-    let Api::Answers(api) = &mut world.api else {
+    let Api::Answers(api) = &mut observed.api else {
         panic!("no API")
     };
     api.nodes.retain(|known| known.name != "m1");
     let unasked = ObservedState {
-        // Nobody who stays has a certificate to ask it with, or those who go are off.
+        // No remaining node has a client certificate for etcd, or the leaving nodes are off.
         etcd: Default::default(),
-        ..world.clone()
+        ..observed.clone()
     };
-    for world in [&world, &unasked] {
-        let said = next(&wanted, Some(&recorded), world);
-        assert_eq!(said.actions, []);
-        let refusal = said.refusals[0].to_string();
+    for observed in [&observed, &unasked] {
+        let result = next(&wanted, Some(&recorded), observed);
+        assert_eq!(result.actions, []);
+        let refusal = result.refusals[0].to_string();
         assert!(
-            refusal.contains("m2, m3, which the file has no more"),
+            refusal.contains("m2, m3, no longer in cluster.yaml"),
             "{refusal}"
         );
     }
 }
 
-/// The arithmetic is etcd's: with a member that is silent, the quorum of who stays does not answer.
+/// With one member silent, the remaining members would have no quorum.
 #[test]
 fn a_quorum_is_not_given_away() {
-    let arithmetic = "of the other 2 voting members 1 answer, and 2 must";
+    let arithmetic = "only 1 of the other 2 voting members answer, and 2 are needed";
     // Before and after it was drained.
     for leaving in [None, Some(Leaving::Drained)] {
-        let (recorded, mut world) = cluster(3, 0);
-        world.checks.clear();
-        world.run.waited = true;
-        world.etcd.statuses.remove(&name("m1"));
-        known(&mut world, "m3").leaving = leaving;
+        let (recorded, mut observed) = cluster(3, 0);
+        observed.checks.clear();
+        observed.run.waited = true;
+        observed.etcd.statuses.remove(&name("m1"));
+        known(&mut observed, "m3").leaving = leaving;
         let wanted = planned(2, 0);
-        configured(&mut world, &wanted);
-        let said = next(&wanted, Some(&recorded), &world);
-        assert_eq!(said.actions, []);
-        let refusal = said.refusals[0].to_string();
+        configured(&mut observed, &wanted);
+        let result = next(&wanted, Some(&recorded), &observed);
+        assert_eq!(result.actions, []);
+        let refusal = result.refusals[0].to_string();
         assert!(
             refusal.starts_with("m3: ") && refusal.contains(arithmetic),
             "{refusal}"
         );
-        // Who keeps it here can be given up.
-        let way = "by `regent up --accept-data-loss m1`";
-        assert!(refusal.contains(way), "{refusal}");
+        // The hint names the silent member that blocks the removal.
+        let sequence = "run `regent up --accept-data-loss m1`";
+        assert!(refusal.contains(sequence), "{refusal}");
     }
 }
 
-/// Of five three are to stay, and the other two do not answer: nobody misses them.
+/// Three of five nodes stay and two members are silent. The silent leaving member goes first.
 #[test]
-fn who_does_not_answer_goes_first() {
-    let (recorded, mut world) = cluster(5, 0);
-    world.checks.clear();
+fn a_silent_member_leaves_first() {
+    let (recorded, mut observed) = cluster(5, 0);
+    observed.checks.clear();
     for node in ["m3", "m4"] {
-        world.etcd.statuses.remove(&name(node));
+        observed.etcd.statuses.remove(&name(node));
     }
     let wanted = planned(3, 0);
-    configured(&mut world, &wanted);
-    let said = next(&wanted, Some(&recorded), &world);
-    assert_eq!(said.actions, [Action::Drain(name("m4"))]);
+    configured(&mut observed, &wanted);
+    let result = next(&wanted, Some(&recorded), &observed);
+    assert_eq!(result.actions, [Action::Drain(name("m4"))]);
 }
 
-/// Without the member on it there is no quorum, whatever the file says: it starts, and goes afterwards.
+/// etcd has no quorum without the leaving node's member, so the node is started first and removed afterwards.
 #[test]
 fn a_node_that_etcd_needs_starts_before_it_goes() {
-    let (recorded, mut world) = cluster(2, 0);
-    world.checks.clear();
-    world.api = Api::Silent("no quorum".to_owned());
-    world.etcd.quorum = false;
-    world.etcd.statuses.remove(&name("m2"));
-    world.domains.insert(name("m2"), DomainState::Off);
+    let (recorded, mut observed) = cluster(2, 0);
+    observed.checks.clear();
+    observed.api = Api::Silent("no quorum".to_owned());
+    observed.etcd.quorum = false;
+    observed.etcd.statuses.remove(&name("m2"));
+    observed.domains.insert(name("m2"), DomainState::Off);
     let wanted = planned(1, 0);
-    configured(&mut world, &wanted);
-    let said = next(&wanted, Some(&recorded), &world);
+    configured(&mut observed, &wanted);
+    let result = next(&wanted, Some(&recorded), &observed);
     let start = Action::Start(name("m2"));
-    assert!(said.actions.contains(&start), "{said:?}");
-    // It does not, and is not tried for ever.
-    world.run.given_up.insert(name("m2"));
-    let said = next(&wanted, Some(&recorded), &world);
-    assert!(!said.actions.contains(&start), "{said:?}");
+    assert!(result.actions.contains(&start), "{result:?}");
+    // If it does not start, it is not retried forever.
+    observed.run.given_up.insert(name("m2"));
+    let result = next(&wanted, Some(&recorded), &observed);
+    assert!(!result.actions.contains(&start), "{result:?}");
 }
 
-/// An `up` to two control-plane nodes failed when the second had its vote, and was taken back; then the host lost power. Nobody started m2, and
-/// nobody could give it up: it was in no plan. The second time m1 has booted too, and says nothing without a quorum.
+/// A scale-up to two control-plane nodes failed after m2 was promoted, and was rolled back. Then the host lost power.
+/// m2 is in no plan, so regent can neither start it nor give it up. In the second case m1 has rebooted too, and does
+/// not answer without a quorum.
 #[test]
-fn who_is_needed_and_in_no_plan_has_to_be_in_the_file() {
-    let (_, mut world) = cluster(2, 0);
+fn an_unplanned_node_that_etcd_needs_must_be_added_to_the_file() {
+    let (_, mut observed) = cluster(2, 0);
     let wanted = planned(1, 0);
-    configured(&mut world, &wanted);
-    world.checks.clear();
-    no_quorum(&mut world);
-    world.domains.insert(name("m2"), DomainState::Off);
-    world.nodes.remove(&name("m2"));
-    world.etcd.statuses.remove(&name("m2"));
+    configured(&mut observed, &wanted);
+    observed.checks.clear();
+    no_quorum(&mut observed);
+    observed.domains.insert(name("m2"), DomainState::Off);
+    observed.nodes.remove(&name("m2"));
+    observed.etcd.statuses.remove(&name("m2"));
     let booted = ObservedState {
         etcd: Default::default(),
-        ..world.clone()
+        ..observed.clone()
     };
-    for mut world in [world, booted] {
-        let said = next(&wanted, Some(&wanted), &world);
-        let waits = matches!(&said.actions[..], [Action::AwaitEtcd(_)]);
-        assert!(waits, "{said:?}");
-        world.run.waited = true;
-        let said = next(&wanted, Some(&wanted), &world);
-        assert_eq!(said.actions, []);
-        let told = said.refusals[0].to_string();
-        let way = told.contains("m2") && told.contains("have them in the file");
-        assert!(way && !told.contains("--accept-data-loss"), "{told}");
+    for mut observed in [observed, booted] {
+        let result = next(&wanted, Some(&wanted), &observed);
+        let waits = matches!(&result.actions[..], [Action::AwaitEtcd(_)]);
+        assert!(waits, "{result:?}");
+        observed.run.waited = true;
+        let result = next(&wanted, Some(&wanted), &observed);
+        assert_eq!(result.actions, []);
+        let message = result.refusals[0].to_string();
+        let sequence = message.contains("m2") && message.contains("add them to cluster.yaml");
+        assert!(
+            sequence && !message.contains("--accept-data-loss"),
+            "{message}"
+        );
     }
 }
 
-/// The administrator's rights were deleted, so that no Node was seen: w2 went with its disk, and its pods had not left.
+/// Without the admin's RBAC binding no Node is visible. w2 must not be deleted with its disk before it is drained.
 #[test]
-fn nobody_goes_who_is_not_seen() {
-    let (recorded, mut world) = cluster(1, 2);
+fn no_node_is_removed_while_nodes_are_hidden() {
+    let (recorded, mut observed) = cluster(1, 2);
     let wanted = planned(1, 1);
-    configured(&mut world, &wanted);
-    world.api = Api::Answers(Box::new(ApiObservation {
-        unfounded: vec!["the administrator's rights".to_owned()],
+    configured(&mut observed, &wanted);
+    observed.api = Api::Answers(Box::new(ApiObservation {
+        unfounded: vec!["RBAC binding for the admin user".to_owned()],
         ..ApiObservation::default()
     }));
-    let said = next(&wanted, Some(&recorded), &world);
-    assert_eq!(said.actions, [Action::Init(name("m1"))]);
+    let result = next(&wanted, Some(&recorded), &observed);
+    assert_eq!(result.actions, [Action::Init(name("m1"))]);
 }

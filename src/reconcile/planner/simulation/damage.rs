@@ -1,4 +1,4 @@
-//! What happens to a cluster from outside.
+//! Damage to a cluster from outside.
 
 use proptest::prelude::*;
 use proptest::sample::Index;
@@ -9,12 +9,12 @@ use crate::name::NodeName;
 use crate::plan::{NodePlan, NodeRole};
 use crate::reconcile::observe::state::kubeadm::{KUBELET, whole};
 
-/// Something that is done to a cluster by hand, or by bad luck.
+/// A manual change or an accident.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Damage {
     /// A node loses power.
     Cut,
-    /// Every node does.
+    /// Every node loses power.
     CutAll,
     /// A node runs and never answers again.
     Mute,
@@ -30,16 +30,16 @@ pub(super) enum Damage {
     LoseDisk,
     /// etcd's directory is removed, and etcd starts again.
     LoseData,
-    /// The same, where etcd has not been told that its cluster exists. Not among the random ones: who does not answer then is kept by a
-    /// look at its disk ([`data`](crate::reconcile::actions::etcd_data)), of which the model has none.
-    BeginAnew,
+    /// Like `LoseData`, but etcd bootstraps a new cluster. It is not drawn at random: a silent member is then protected
+    /// by a check of its disk ([`etcd_data`](crate::reconcile::actions::etcd_data)), which the model lacks.
+    Rebootstrap,
     /// `kubeadm reset` and `kubeadm init` by hand.
     Refound,
     /// The lab's kubeconfig is gone.
     LoseKubeconfig,
     /// The lab's kubeconfig is damaged.
-    SpoilKubeconfig,
-    /// The lab's kubeconfig is that of a cluster which no node is of. Only among those that confuse two clusters.
+    CorruptKubeconfig,
+    /// The lab's kubeconfig belongs to a cluster that no node is part of. Drawn only in the tests with two clusters.
     SwapKubeconfig,
     /// A node's static pods are removed.
     RemoveManifests,
@@ -47,20 +47,20 @@ pub(super) enum Damage {
     RemoveAdminConf,
     /// A certificate that kubeadm made is removed.
     RemoveCertificate,
-    /// A key that certificates are made with is removed, as by who keeps it elsewhere.
+    /// A CA key is removed, as by an owner who keeps it elsewhere.
     RemoveKey,
     /// `kubelet.conf` is emptied.
     EmptyKubeletConf,
     /// kubelet's configuration is removed.
     RemoveKubeletConfig,
-    /// The time of a node's certificates ends.
-    EndCertificates,
-    /// It will end within the month.
-    NearEnd,
+    /// A node's certificates expire.
+    ExpireCertificates,
+    /// A node's certificates will expire within a month.
+    NearExpiry,
     /// kubelet is stopped.
     StopKubelet,
-    /// haproxy and keepalived have ended.
-    EndBalancer,
+    /// haproxy and keepalived have stopped.
+    StopBalancer,
 }
 
 impl Arbitrary for Damage {
@@ -80,24 +80,24 @@ impl Arbitrary for Damage {
             Just(Self::LoseData),
             Just(Self::Refound),
             Just(Self::LoseKubeconfig),
-            Just(Self::SpoilKubeconfig),
+            Just(Self::CorruptKubeconfig),
             Just(Self::RemoveManifests),
             Just(Self::RemoveAdminConf),
             Just(Self::RemoveCertificate),
             Just(Self::RemoveKey),
             Just(Self::EmptyKubeletConf),
             Just(Self::RemoveKubeletConfig),
-            Just(Self::EndCertificates),
-            Just(Self::NearEnd),
+            Just(Self::ExpireCertificates),
+            Just(Self::NearExpiry),
             Just(Self::StopKubelet),
-            Just(Self::EndBalancer),
+            Just(Self::StopBalancer),
         ]
         .boxed()
     }
 }
 
 impl Model {
-    /// Does it to a node.
+    /// Applies damage to a randomly chosen node.
     pub(super) fn damage(&self, damage: Damage, which: Index) {
         self.damage_at(damage, which.index(self.plan.nodes.len()));
     }
@@ -129,19 +129,19 @@ impl Model {
                 state.members.retain(|member| member.peer != peer);
             }
             Damage::LoseDisk => *machine = Machine::blank(),
-            Damage::LoseData | Damage::BeginAnew if node.has_member() => {
+            Damage::LoseData | Damage::Rebootstrap if node.has_member() => {
                 machine.data = None;
-                machine.founds |= damage == Damage::BeginAnew;
+                machine.founds |= damage == Damage::Rebootstrap;
             }
             Damage::Refound if node.role == NodeRole::ControlPlane => {
-                state.drawn += 1;
-                refound(machine, &node, state.drawn);
+                state.last_id += 1;
+                refound(machine, &node, state.last_id);
             }
             Damage::LoseKubeconfig => state.kubeconfig = None,
-            Damage::SpoilKubeconfig => state.kubeconfig = Some(None),
+            Damage::CorruptKubeconfig => state.kubeconfig = Some(None),
             Damage::SwapKubeconfig => {
-                state.drawn += 1;
-                state.kubeconfig = Some(Some(state.drawn));
+                state.last_id += 1;
+                state.kubeconfig = Some(Some(state.last_id));
             }
             Damage::RemoveManifests => machine.files.retain(|file| !file.starts_with("manifests/")),
             Damage::RemoveAdminConf => {
@@ -162,22 +162,22 @@ impl Model {
             Damage::RemoveKubeletConfig => {
                 machine.files.remove(KUBELET);
             }
-            Damage::EndCertificates if kubernetes => machine.ended = true,
-            Damage::NearEnd if kubernetes => machine.ending = true,
+            Damage::ExpireCertificates if kubernetes => machine.ended = true,
+            Damage::NearExpiry if kubernetes => machine.ending = true,
             Damage::StopKubelet => machine.kubelet = false,
-            Damage::EndBalancer => machine.balancing = None,
+            Damage::StopBalancer => machine.balancing = None,
             _ => {}
         }
     }
 
-    /// A node is off, and its disk gone for good.
+    /// Stops a node and loses its disk permanently.
     pub(super) fn lose_disk(&self, node: &NodeName) {
         let mut state = self.state.borrow_mut();
         *state.machines.get_mut(node).unwrap() = Machine::blank();
     }
 
-    /// Does something to the node of that name.
-    pub(super) fn harm(&self, damage: Damage, node: &str) {
+    /// Applies damage to the named node.
+    pub(super) fn damage_node(&self, damage: Damage, node: &str) {
         let mut nodes = self.plan.nodes.iter();
         let at = nodes
             .position(|planned| planned.name.as_str() == node)
@@ -190,15 +190,15 @@ impl Model {
         self.state.borrow_mut().machines.get_mut(node).unwrap().mute = true;
     }
 
-    /// Why `up` cannot bring this cluster back, if it cannot.
-    pub(super) fn hopeless(&self) -> Option<String> {
+    /// Why `up` cannot repair this cluster, if it cannot.
+    pub(super) fn why_unrepairable(&self) -> Option<String> {
         let state = self.state.borrow();
         if let Some((name, _)) = state.machines.iter().find(|(_, machine)| machine.mute) {
             return Some(format!("{name} does not answer"));
         }
         let external = self.plan.control_plane().any(|node| node.external_etcd);
         if external && !state.machines.values().any(has_keys) {
-            return Some("nobody has the cluster's keys".to_owned());
+            return Some("no node has the cluster's keys".to_owned());
         }
         let planes = self.plan.control_plane();
         let planes: Vec<_> = planes.map(|node| &state.machines[&node.name]).collect();
@@ -211,7 +211,7 @@ impl Model {
         let voters = state.members.iter().filter(|member| !member.learner);
         let kept = voters.clone().filter(|member| {
             let holds = |name: &NodeName, machine: &Machine| {
-                let own = |data: Data| data.member == member.id && !data.anew;
+                let own = |data: Data| data.member == member.id && !data.rebootstrapped;
                 let own = machine.data.is_some_and(own);
                 own && restorable(machine, self.planned(name))
             };
@@ -227,16 +227,16 @@ fn cut(machine: &mut Machine) {
     (machine.runs, machine.balancing) = (false, None);
 }
 
-/// Another cluster, with all that kubeadm makes and its own address as its endpoint.
-fn refound(machine: &mut Machine, node: &NodePlan, drawn: u64) {
+/// Initialises another cluster on the node, with all of kubeadm's files and its own address as the endpoint.
+fn refound(machine: &mut Machine, node: &NodePlan, last_id: u64) {
     reset(machine);
     machine.files = whole(node).into_iter().map(str::to_owned).collect();
-    (machine.ca, machine.foreign, machine.kubelet) = (Some(drawn), true, true);
+    (machine.ca, machine.foreign, machine.kubelet) = (Some(last_id), true, true);
     (machine.founds, machine.server) = (node.has_member(), Some(node.address));
     machine.data = node.has_member().then_some(Data {
-        cluster: drawn,
-        member: drawn,
-        anew: false,
+        cluster: last_id,
+        member: last_id,
+        rebootstrapped: false,
     });
 }
 

@@ -1,4 +1,4 @@
-//! What each action does to the model, whole or up to where something dies.
+//! The effect of each action on the model, complete or up to a kill.
 
 use std::fmt::Write as _;
 
@@ -12,11 +12,11 @@ use crate::plan::render::kubeadm::sans;
 use crate::reconcile::observe::state::kubeadm::KEYS;
 use crate::reconcile::{Action, ReconcileError, fingerprint};
 
-/// The CA of a backup whose cluster nobody here remembers.
+/// The CA of a backup whose cluster the lab does not know.
 const OF_BACKUP: u64 = u64::MAX;
 
 impl Model {
-    /// Carries out an action up to where something dies.
+    /// Runs an action, up to a scheduled kill.
     pub(super) fn carry_out(&self, action: &Action) -> Result<(), ReconcileError> {
         let (kill, before) = {
             let mut state = self.state.borrow_mut();
@@ -32,19 +32,19 @@ impl Model {
         };
         self.check(action, &before);
         let stages = self.stages(action);
-        let told = match kill {
+        let result = match kill {
             Some(kill) if kill.stage < stages.len().max(1) => {
                 let (done, left) = stages.split_at(kill.stage.min(stages.len()));
-                let told = self.go(action, done);
+                let result = self.go(action, done);
                 self.die(action, left, kill.node);
-                told
+                result
             }
             kill => {
-                let told = self.go(action, &stages).and_then(|()| self.whole(action));
+                let result = self.go(action, &stages).and_then(|()| self.whole(action));
                 if kill.is_some() {
                     self.state.borrow_mut().dead = true;
                 }
-                told
+                result
             }
         };
         let after = self.state.borrow();
@@ -56,9 +56,9 @@ impl Model {
             after.trace
         );
         if !killed_node {
-            self.nobody_is_lost(action, &before, &after);
+            self.assert_api_stays_reachable(action, &before, &after);
         }
-        told
+        result
     }
 
     fn go(&self, action: &Action, stages: &[Stage]) -> Result<(), ReconcileError> {
@@ -68,7 +68,7 @@ impl Model {
         Ok(())
     }
 
-    /// regent dies; kubeadm goes on, unless its node dies too.
+    /// regent dies. kubeadm continues unless its node dies too.
     fn die(&self, action: &Action, left: &[Stage], node: bool) {
         let mut state = self.state.borrow_mut();
         state.dead = true;
@@ -78,7 +78,7 @@ impl Model {
         if node {
             (machine.runs, machine.balancing) = (false, None);
         } else if left.contains(&Stage::Listed) && matches!(action, Action::JoinEtcd(_)) {
-            // regent itself has etcd list the member, and only then begins kubeadm.
+            // regent adds the member itself, and only then starts kubeadm.
         } else if matches!(
             action,
             Action::Init(_)
@@ -97,11 +97,11 @@ impl Model {
         }
     }
 
-    /// Actions that are done or not.
+    /// Applies the actions that the model treats as atomic.
     fn whole(&self, action: &Action) -> Result<(), ReconcileError> {
         if let Action::Await(node) = action {
             let left = std::mem::take(&mut self.machine(node).busy);
-            // A kubeadm that fails has failed; the next look sees what is there.
+            // kubeadm's failure is ignored here: the next observation shows its result.
             let _ = self.go(action, &left);
             return Ok(());
         }
@@ -238,17 +238,17 @@ impl Model {
         Ok(())
     }
 
-    /// etcd is a new cluster of one member, on this node.
+    /// Makes etcd a new single-member cluster on this node.
     fn founded<'s>(&self, state: &'s mut State, node: &NodeName) -> &'s mut Machine {
-        state.drawn += 1;
-        let (drawn, peer) = (state.drawn, etcd::peer_url(self.planned(node).address));
-        state.cluster = drawn;
-        state.members = vec![member(drawn, node, &peer, false)];
+        state.last_id += 1;
+        let (last_id, peer) = (state.last_id, etcd::peer_url(self.planned(node).address));
+        state.cluster = last_id;
+        state.members = vec![member(last_id, node, &peer, false)];
         let machine = state.machines.get_mut(node).unwrap();
         machine.data = Some(Data {
-            cluster: drawn,
-            member: drawn,
-            anew: false,
+            cluster: last_id,
+            member: last_id,
+            rebootstrapped: false,
         });
         machine
     }

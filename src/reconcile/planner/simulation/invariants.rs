@@ -1,25 +1,25 @@
-//! What must never happen, by the truth of the model and not by what regent saw.
+//! Invariants, checked against the model's true state rather than regent's observations.
 
 use super::model::{Machine, Model, State, has_keys, restorable};
 use crate::name::NodeName;
 use crate::reconcile::Action;
 
 impl Model {
-    /// What no action may ever do, by the truth of the model and not by what regent saw.
+    /// Asserts that an action is safe in the true state.
     pub(super) fn check(&self, action: &Action, state: &State) {
         let trace = &state.trace;
         let data = |node: &NodeName| state.machines.get(node).and_then(|machine| machine.data);
         let counted = |node: &NodeName| {
             data(node).is_some_and(|data| {
                 let listed = state.members.iter().any(|member| member.id == data.member);
-                data.cluster == state.cluster && listed && !data.anew
+                data.cluster == state.cluster && listed && !data.rebootstrapped
             })
         };
         match action {
             Action::Revive(node) => {
                 assert!(
                     counted(node),
-                    "{action} of data that nobody counts\n{trace}"
+                    "{action} of data that belongs to no member\n{trace}"
                 );
                 assert!(!self.quorum(state), "{action} beside a quorum\n{trace}");
             }
@@ -45,7 +45,7 @@ impl Model {
                 };
                 assert!(
                     others.any(whole),
-                    "{action} of who cannot join again\n{trace}"
+                    "{action} of a node that cannot join again\n{trace}"
                 );
             }
             Action::Reset(node) | Action::Remove(node) => {
@@ -53,7 +53,7 @@ impl Model {
                 let last = data(node).is_some() && !self.quorum(state);
                 assert!(
                     !last,
-                    "{action} removes data while nobody else has a quorum\n{trace}"
+                    "{action} removes data while etcd has no quorum\n{trace}"
                 );
                 let machine = state.machines.get(node);
                 let keys = self.known(node).is_some_and(|node| node.external_etcd)
@@ -84,7 +84,7 @@ impl Model {
                 });
                 assert!(other.is_none(), "{action} makes a second CA\n{trace}");
             }
-            // The next `up` would take those for another cluster's.
+            // The next `up` would treat the lab's own nodes as another cluster's.
             Action::Kubeconfig(node) if state.machines[node].foreign => {
                 let external = self.planned(node).external_etcd;
                 let own = match external {
@@ -103,8 +103,13 @@ impl Model {
         others.any(|(_, machine)| has_keys(machine))
     }
 
-    /// Where the place of the API servers changes, whoever found one before finds one after.
-    pub(super) fn nobody_is_lost(&self, action: &Action, before: &State, after: &State) {
+    /// Asserts that every node that reached the API before an endpoint change still reaches it afterwards.
+    pub(super) fn assert_api_stays_reachable(
+        &self,
+        action: &Action,
+        before: &State,
+        after: &State,
+    ) {
         let moves = matches!(
             action,
             Action::Save(_)
@@ -122,7 +127,7 @@ impl Model {
             };
             assert!(
                 !self.answers_at(before, had) || self.answers_at(after, has),
-                "{action} has {name} look for the API where nobody answers, at {has}\n{}",
+                "{action} points {name} at {has}, where no API server answers\n{}",
                 after.trace
             );
         }

@@ -11,7 +11,7 @@ use crate::reconcile::observe::state::kubeadm::{
 };
 use crate::reconcile::{Action, ReconcileError};
 
-/// One stage of an action, after which something may die.
+/// One stage of an action. A kill can follow any stage.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Stage {
     Files(&'static [&'static str]),
@@ -72,7 +72,7 @@ impl Model {
                 Stage::Addons,
                 Stage::Kubeconfig,
             ],
-            // Its kubelet goes ahead, as it may where all are of one version.
+            // kubelet starts first, which is allowed when all nodes have one version.
             Action::JoinControlPlane(node) if node.as_str() != "m3" => vec![
                 Stage::Authority,
                 Stage::Files(&KEYS),
@@ -124,7 +124,7 @@ impl Model {
         }
     }
 
-    /// What kubeadm does, stage by stage.
+    /// Applies one stage.
     pub(super) fn stage(&self, node: &NodeName, stage: Stage) -> Result<(), ReconcileError> {
         let planned = self.planned(node);
         let peer = etcd::peer_url(planned.address);
@@ -138,7 +138,7 @@ impl Model {
                 Err(failed(node, what))
             }
         };
-        let drawn = state.drawn + 1;
+        let last_id = state.last_id + 1;
         let ca = self.authority(state);
         let machine = state.machines.get_mut(node).unwrap();
         match stage {
@@ -174,33 +174,33 @@ impl Model {
             }
             Stage::Authority => {
                 if ca.is_none() {
-                    state.drawn = drawn;
+                    state.last_id = last_id;
                 }
-                machine.ca = Some(ca.unwrap_or(drawn));
+                machine.ca = Some(ca.unwrap_or(last_id));
                 if planned.role == NodeRole::ControlPlane {
                     machine.files.insert("pki/ca.key".to_owned());
                     machine.files.insert("pki/ca.crt".to_owned());
                 }
             }
             Stage::Found if machine.data.is_none() => {
-                state.drawn = drawn;
-                state.cluster = drawn;
+                state.last_id = last_id;
+                state.cluster = last_id;
                 machine.data = Some(Data {
-                    cluster: drawn,
-                    member: drawn,
-                    anew: false,
+                    cluster: last_id,
+                    member: last_id,
+                    rebootstrapped: false,
                 });
-                state.members = vec![member(drawn, node, &peer, false)];
+                state.members = vec![member(last_id, node, &peer, false)];
             }
             Stage::Found => {}
             Stage::Listed => {
                 needs(quorum, "no quorum")?;
                 let stable = state.named.configuration.is_some() || planned.role == NodeRole::Etcd;
                 needs(stable, "no stable controlPlaneEndpoint address")?;
-                // kubeadm takes a member that is there already for its own.
+                // kubeadm reuses a member that is already listed.
                 if state.members.iter().all(|member| member.peer != peer) {
-                    state.drawn = drawn;
-                    state.members.push(member(drawn, node, &peer, true));
+                    state.last_id = last_id;
+                    state.members.push(member(last_id, node, &peer, true));
                 }
             }
             Stage::Data => {
@@ -209,7 +209,7 @@ impl Model {
                 machine.data = Some(Data {
                     cluster: state.cluster,
                     member: own.id,
-                    anew: false,
+                    rebootstrapped: false,
                 });
             }
             Stage::Promote => {

@@ -1,4 +1,4 @@
-//! What is lost for good, and how a cluster goes on without it.
+//! Permanent losses, and how a cluster recovers from them.
 
 use super::*;
 
@@ -7,10 +7,10 @@ fn has_data(model: &Model, node: &str) -> bool {
     state.machines[&node.parse().unwrap()].data.is_some()
 }
 
-/// With too few members left, nothing is done until the user gives the others up; then what is left is the cluster, wherever that
-/// is interrupted. Disks may be lost, and nodes that never answer again.
+/// With too few members left, nothing happens until the user gives up the others. Then the survivor becomes the
+/// cluster, wherever that is interrupted. The lost nodes have lost their disks, or never answer again.
 #[test]
-fn what_is_left_of_a_lost_quorum_goes_on_by_consent() {
+fn a_lost_quorum_is_recovered_with_consent() {
     let lost = ["m2", "m3"].map(|node| node.parse().unwrap());
     for mute in [[false, false], [true, true], [false, true]] {
         let broken = running(&with_images(3, 1));
@@ -21,13 +21,13 @@ fn what_is_left_of_a_lost_quorum_goes_on_by_consent() {
             }
         }
         let refused = broken.clone();
-        let told = up(&refused).unwrap_err().to_string();
-        let way = "`regent restore --accept-data-loss m2,m3` goes on with what m1 has";
-        assert!(told.contains(way), "{told}\n{}", refused.trace());
+        let result = up(&refused).unwrap_err().to_string();
+        let hint = "continue from the data on m1 (up to revision 9) with `regent restore --accept-data-loss m2,m3`";
+        assert!(result.contains(hint), "{result}\n{}", refused.trace());
         let mut half = broken.clone();
         half.lost = lost[..1].iter().cloned().collect();
-        let told = up(&half).unwrap_err().to_string();
-        assert!(told.contains(way), "{told}\n{}", half.trace());
+        let result = up(&half).unwrap_err().to_string();
+        assert!(result.contains(hint), "{result}\n{}", half.trace());
 
         assert_killed_anywhere(&Model {
             lost: lost.iter().cloned().collect(),
@@ -36,20 +36,20 @@ fn what_is_left_of_a_lost_quorum_goes_on_by_consent() {
     }
 }
 
-/// A member that never answers again keeps another from going, until the user gives it up: then a new one comes in its place, and the
-/// other goes, wherever that is interrupted.
+/// A permanently silent member blocks another's removal until the user gives it up. Then it is replaced and the other
+/// leaves, wherever that is interrupted.
 #[test]
-fn who_never_answers_is_given_up_by_consent_beside_a_quorum() {
+fn a_silent_member_is_replaced_with_consent() {
     let m2: NodeName = "m2".parse().unwrap();
     let stuck = shrinking((3, 1), (2, 1));
     stuck.mute(&m2);
     let refused = stuck.clone();
-    let told = up(&refused).unwrap_err().to_string();
-    let arithmetic = "of the other 2 voting members 1 answer, and 2 must";
-    let way = "`regent up --accept-data-loss m2`";
+    let result = up(&refused).unwrap_err().to_string();
+    let arithmetic = "only 1 of the other 2 voting members answer, and 2 are needed";
+    let hint = "`regent up --accept-data-loss m2`";
     assert!(
-        told.contains(arithmetic) && told.contains(way),
-        "{told}\n{}",
+        result.contains(arithmetic) && result.contains(hint),
+        "{result}\n{}",
         refused.trace()
     );
     assert_killed_anywhere(&Model {
@@ -58,10 +58,10 @@ fn who_never_answers_is_given_up_by_consent_beside_a_quorum() {
     });
 }
 
-/// Nobody has the data any more: nothing is begun anew beside what remembers the cluster, and a backup brings it back, wherever that
-/// is interrupted; also where somebody has data that nobody can read, or never answers, once that is given up.
+/// No node has the data. No new cluster is created, and a backup restores the old one, wherever that is interrupted. A
+/// node that has unreadable data or never answers must be given up first.
 #[test]
-fn a_backup_brings_back_what_nobody_has() {
+fn a_backup_restores_a_cluster_without_data() {
     let all = ["m1", "m2", "m3"].map(|node| node.parse().unwrap());
     for mute in [None, Some(&all[0]), Some(&all[2])] {
         let broken = running(&with_images(3, 1));
@@ -71,9 +71,9 @@ fn a_backup_brings_back_what_nobody_has() {
                 false => broken.lose_disk(node),
             }
         }
-        let told = up(&broken.clone()).unwrap_err().to_string();
-        let way = "regent restore --from FILE";
-        assert!(mute.is_some() || told.contains(way), "{told}");
+        let result = up(&broken.clone()).unwrap_err().to_string();
+        let hint = "regent restore --from FILE";
+        assert!(mute.is_some() || result.contains(hint), "{result}");
         assert_killed_anywhere(&Model {
             backup: true,
             lost: mute.into_iter().cloned().collect(),
@@ -82,53 +82,53 @@ fn a_backup_brings_back_what_nobody_has() {
     }
 }
 
-/// Every machine is lost, and the lab with them: the first cluster there is the backup's.
+/// Every machine is lost, and the lab too. The new lab starts from the backup.
 #[test]
-fn a_backup_founds_a_cluster() {
+fn a_new_lab_starts_from_a_backup() {
     assert_killed_anywhere(&Model {
         backup: true,
         ..Model::new(&with_images(3, 1))
     });
 }
 
-/// Its etcd starts without data and founds no other cluster, however often `up` is tried: who else has the data keeps it. Of three the
-/// others do without it.
+/// m1's etcd starts without data. However often `up` runs, it does not replace the cluster, and the other nodes keep
+/// their data. With three members, the others continue without it.
 #[test]
-fn a_first_member_without_its_data_takes_nobodys_place() {
-    for damage in [Damage::LoseData, Damage::BeginAnew] {
+fn a_first_member_without_data_does_not_replace_the_cluster() {
+    for damage in [Damage::LoseData, Damage::Rebootstrap] {
         for (count, dead) in [(1, None), (2, None), (3, Some("m3"))] {
-            // That one has nothing to compare with.
-            if (damage, count) == (Damage::BeginAnew, 1) {
+            // A single member has no peer to compare with.
+            if (damage, count) == (Damage::Rebootstrap, 1) {
                 continue;
             }
             let model = running(&with_images(count, 1));
             if let Some(dead) = dead {
                 model.mute(&dead.parse().unwrap());
             }
-            model.harm(damage, "m1");
+            model.damage_node(damage, "m1");
             for _ in 0..3 {
-                let told = up(&model);
-                assert!(told.is_err(), "{damage:?} of {count}\n{}", model.trace());
+                let result = up(&model);
+                assert!(result.is_err(), "{damage:?} of {count}\n{}", model.trace());
             }
             assert!(count == 1 || has_data(&model, "m2"));
         }
         let model = running(&with_images(3, 1));
-        model.harm(damage, "m1");
+        model.damage_node(damage, "m1");
         assert_killed_anywhere(&model);
-        // What m2 has goes on by consent.
+        // With consent, the cluster continues from m2's data.
         let mut model = running(&with_images(2, 1));
-        model.harm(damage, "m1");
+        model.damage_node(damage, "m1");
         model.lost = ["m1".parse().unwrap()].into();
         assert_killed_anywhere(&model);
     }
 }
 
-/// Whoever begins another cluster on a control-plane node loses that one, and nobody else is touched.
+/// A cluster that was initialised by hand on a control-plane node is removed. No other node is touched.
 #[test]
-fn a_node_begun_anew_by_hand_joins_again_alone() {
+fn only_a_node_initialised_by_hand_is_reset() {
     for (etcd, node) in [(0, "m1"), (0, "m2"), (3, "m1")] {
         let model = running(&sized((etcd, 3, 2, OWN)));
-        model.harm(Damage::Refound, node);
+        model.damage_node(Damage::Refound, node);
         assert_killed_anywhere(&model);
         up(&model).unwrap();
         let trace = model.trace();
@@ -141,37 +141,37 @@ fn a_node_begun_anew_by_hand_joins_again_alone() {
     }
 }
 
-/// Who has the CA's key elsewhere, and on no node, loses no member: none could join again.
+/// If the CA key is kept off all nodes, no member is removed, because none could join again.
 #[test]
-fn keys_that_nobody_has_cost_no_data() {
+fn missing_ca_keys_cost_no_data() {
     for etcd in [0, 3] {
         let model = running(&sized((etcd, 3, 1, OWN)));
         let members = model.plan.etcd_nodes().map(|node| node.name.clone());
         let members: Vec<_> = members.collect();
         for node in &members {
-            model.harm(Damage::RemoveKey, node.as_str());
+            model.damage_node(Damage::RemoveKey, node.as_str());
         }
-        let told = up(&model).unwrap_err().to_string();
+        let result = up(&model).unwrap_err().to_string();
         assert!(
-            told.contains("put the keys back"),
-            "{told}\n{}",
+            result.contains("put the keys back"),
+            "{result}\n{}",
             model.trace()
         );
         assert_eq!(model.state.borrow().members.len(), members.len());
     }
 }
 
-/// The only one that is to stay was begun anew by hand, and nothing here remembers the cluster that the others are.
+/// The only remaining node was initialised by hand, and the lab has no kubeconfig of the others' cluster.
 #[test]
-fn nobody_goes_for_the_sake_of_another_cluster() {
+fn no_node_is_removed_in_favour_of_another_cluster() {
     let model = shrinking((3, 1), (1, 1));
-    model.harm(Damage::Refound, "m1");
-    model.harm(Damage::LoseKubeconfig, "m1");
-    model.harm(Damage::Cut, "lb1");
-    let told = up_again(&model);
+    model.damage_node(Damage::Refound, "m1");
+    model.damage_node(Damage::LoseKubeconfig, "m1");
+    model.damage_node(Damage::Cut, "lb1");
+    let result = up_again(&model);
     assert!(
-        matches!(told, Err(ReconcileError::Refused(_))),
-        "{told:?}\n{}",
+        matches!(result, Err(ReconcileError::Refused(_))),
+        "{result:?}\n{}",
         model.trace()
     );
     assert!(has_data(&model, "m2") && has_data(&model, "m3"));

@@ -1,4 +1,4 @@
-//! The model: the truth about everything that an action touches.
+//! The model: the true state of everything that an action touches.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,8 +13,8 @@ use crate::plan::{NodePlan, Plan};
 use crate::reconcile::ReconcileError;
 use crate::reconcile::observe::state::kubeadm::{KEYS, SECRETS_KEY, made_on};
 
-/// Where something dies: at the action of that number, after that many of its stages; regent alone, or also the node that
-/// it works on.
+/// A kill during the action with this number, after this many stages. It hits regent, and with `node` the action's node
+/// too.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Kill {
     pub(super) action: usize,
@@ -27,35 +27,35 @@ pub(super) struct Kill {
 pub(super) struct Machine {
     pub(super) runs: bool,
     pub(super) defined: bool,
-    /// It never answers again.
+    /// The node never answers again.
     pub(super) mute: bool,
     pub(super) configured: Option<String>,
     pub(super) files: BTreeSet<String>,
     pub(super) emptied: bool,
     pub(super) ca: Option<u64>,
     pub(super) kubelet: bool,
-    /// The CA by which its haproxy knows API servers, where that runs.
+    /// The CA that the node's haproxy trusts, if it runs.
     pub(super) balancing: Option<u64>,
     pub(super) loaded: bool,
-    /// The time of its certificates is over.
+    /// The node's certificates have expired.
     pub(super) ended: bool,
-    /// It will be, soon.
+    /// The node's certificates expire soon.
     pub(super) ending: bool,
-    /// Where its kubeconfigs have the API servers.
+    /// The API address in the node's kubeconfigs.
     pub(super) server: Option<Ipv4Addr>,
-    /// What its API server's certificate is for.
+    /// The names in the API server's certificate.
     pub(super) sans: BTreeSet<String>,
-    /// The stages that a kubeadm which outlived regent has still to do.
+    /// The remaining stages of a kubeadm that outlived regent.
     pub(super) busy: Vec<Stage>,
     pub(super) data: Option<Data>,
-    /// Its etcd would found a cluster if it found no data.
+    /// The node's etcd would bootstrap a cluster if it found no data.
     pub(super) founds: bool,
-    /// Somebody has begun another cluster on it by hand.
+    /// Another cluster was initialised on the node by hand.
     pub(super) foreign: bool,
 }
 
 impl Machine {
-    /// One whose disk is lost; its domain is there.
+    /// A machine whose domain exists but whose disk is lost.
     pub(super) fn blank() -> Self {
         Self {
             defined: true,
@@ -69,8 +69,8 @@ impl Machine {
 pub(super) struct Data {
     pub(super) cluster: u64,
     pub(super) member: u64,
-    /// Both were lost, and begun anew with the same identifiers.
-    pub(super) anew: bool,
+    /// The data was lost, and etcd bootstrapped again with the same IDs.
+    pub(super) rebootstrapped: bool,
 }
 
 #[derive(Debug, Clone, Default)]
@@ -84,11 +84,11 @@ pub(super) struct State {
     pub(super) addons: bool,
     pub(super) manifests: Option<String>,
     pub(super) kubeconfig: Option<Option<u64>>,
-    /// Where the lab's kubeconfig has the API servers.
+    /// The API address in the lab's kubeconfig.
     pub(super) lab_server: Option<Ipv4Addr>,
     pub(super) named: Named,
     pub(super) saved: BTreeSet<NodeName>,
-    pub(super) drawn: u64,
+    pub(super) last_id: u64,
     /// How many actions were carried out.
     pub(super) acted: usize,
     pub(super) kills: Vec<Kill>,
@@ -101,7 +101,7 @@ pub(super) struct State {
 pub(super) struct Model {
     pub(super) plan: Plan,
     pub(super) recorded: Option<Plan>,
-    /// What an `up` that did not come to its end was bringing it to.
+    /// The target of an unfinished `up`.
     pub(super) target: Option<Plan>,
     /// Nodes whose members the user gives up.
     pub(super) lost: BTreeSet<NodeName>,
@@ -164,21 +164,22 @@ impl Model {
         let nodes = self.plan.control_plane();
         let machines = nodes.filter_map(|node| state.machines.get(&node.name));
         let has = machines.filter(|machine| machine.ca.is_some());
-        // Another cluster's where there is no other, as the recipe does it.
+        // Falls back to another cluster's CA, as the planner does.
         let best = has.min_by_key(|machine| (machine.foreign, machine.data.is_none()));
         best.and_then(|machine| machine.ca)
     }
 
     /// The member on a machine, if its etcd runs.
     pub(super) fn runs<'a>(&self, machine: &Machine, state: &'a State) -> Option<&'a Member> {
-        let data = machine.data.filter(|data| !data.anew)?;
+        let data = machine.data.filter(|data| !data.rebootstrapped)?;
         let own = data.cluster == state.cluster && starts_etcd(machine);
         let mut members = state.members.iter().filter(|_| own);
         members.find(|member| member.id == data.member)
     }
 
-    /// Whoever has lost its data founds a cluster, if nobody has told it that there is one; with the identifiers that it had.
-    pub(super) fn found_anew(&self) {
+    /// A member that lost its data bootstraps a cluster with its old IDs, unless it is configured to join an existing
+    /// one.
+    pub(super) fn rebootstrap(&self) {
         let mut guard = self.state.borrow_mut();
         let state = &mut *guard;
         for (name, machine) in &mut state.machines {
@@ -193,7 +194,7 @@ impl Model {
                 machine.data = Some(Data {
                     cluster: state.cluster,
                     member: before.id,
-                    anew: true,
+                    rebootstrapped: true,
                 });
             }
         }
@@ -231,7 +232,7 @@ impl Model {
             server && lives && (external || self.runs(machine, state).is_some())
         };
         let named = |machine: &Machine| machine.sans.contains(&address.to_string());
-        // Any of them takes the endpoint's address.
+        // Any load balancer can take the endpoint's address.
         let balances = |(name, machine): (&NodeName, &Machine)| {
             let balancer = known(name).is_some_and(NodePlan::balances);
             balancer && machine.runs && !machine.mute && machine.balancing.is_some()
@@ -263,13 +264,13 @@ pub(super) fn failed(node: &NodeName, what: &str) -> ReconcileError {
     ReconcileError::Mismatch(format!("{node}: {what}"))
 }
 
-/// Whether a node has all that its etcd could be started with again.
+/// Whether a node has the data and keys to restart its etcd.
 pub(super) fn restorable(machine: &Machine, node: &NodePlan) -> bool {
     let keys = made_on(node, &KEYS);
     machine.data.is_some() && keys.iter().all(|&file| machine.files.contains(file))
 }
 
-/// Whether a machine has the cluster's keys, wherever etcd's are.
+/// Whether a machine has the cluster's keys, not counting etcd's.
 pub(super) fn has_keys(machine: &Machine) -> bool {
     let every = |file: &&&str| !file.contains("etcd") && **file != SECRETS_KEY;
     let mut keys = KEYS.iter().filter(every);

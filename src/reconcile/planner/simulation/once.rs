@@ -1,5 +1,5 @@
-//! What need not be done twice: to make a cluster that another case has made, to go on from what another kill has left, and to go the rest of
-//! a way that another `up` has gone.
+//! Caches that keep the simulation fast. They reuse clusters that another case created, skip kills that leave a known
+//! state, and stop an `up` at a state from which another has already finished.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,7 +12,7 @@ use crate::reconcile::observe::state::{ObservedState, ReconcileProgress};
 use crate::reconcile::{Action, ReconcileError};
 use crate::sha256::Sha256;
 
-/// Returns what was made of this before, or makes it.
+/// Returns the cached value for a key, or computes it.
 pub(super) fn once<K: Clone + PartialEq, V: Clone>(
     made: &Mutex<Vec<(K, V)>>,
     of: &K,
@@ -32,7 +32,7 @@ pub(super) fn once<K: Clone + PartialEq, V: Clone>(
     value
 }
 
-/// All that there is, whatever has led there.
+/// The state without its history.
 fn present(state: &State) -> String {
     let state = State {
         acted: 0,
@@ -43,7 +43,7 @@ fn present(state: &State) -> String {
     format!("{state:?}")
 }
 
-/// An `up` to its end, and what it would have left behind wherever it had been killed.
+/// Runs `up` to its end, and collects the state that a kill at each point would leave.
 struct Killed<'a> {
     model: &'a Model,
     kills: Cell<usize>,
@@ -69,7 +69,7 @@ impl Worked for Killed<'_> {
                     stage,
                     node,
                 }]);
-                // What it says nobody hears.
+                // A killed regent's result is never seen.
                 let _ = killed.carry_out(action);
                 assert!(killed.revive());
                 self.kills.set(self.kills.get() + 1);
@@ -84,7 +84,8 @@ impl Worked for Killed<'_> {
     }
 }
 
-/// Runs `up` on a model to its end; returns what is left where it is killed, alone or with the node that it works on, with the first such place.
+/// Runs `up` on a model. Returns each distinct state that a kill would leave, with or without the action's node, and
+/// the first point that leaves it.
 pub(super) fn killed_anywhere(begun: &Model) -> Vec<(String, Model)> {
     let undisturbed = begun.clone();
     let killed = Killed {
@@ -100,22 +101,22 @@ pub(super) fn killed_anywhere(begun: &Model) -> Vec<(String, Model)> {
     left
 }
 
-/// Where an `up` has been that came to its end, and how many rounds it took from there.
+/// States from which an `up` has finished, and how many rounds that took.
 static KNOWN: Mutex<BTreeMap<Sha256, usize>> = Mutex::new(BTreeMap::new());
 
-/// An `up` that stops where it is known how it ends.
-struct Way<'a> {
+/// An `up` that stops at the first state whose outcome is known.
+struct CachedRun<'a> {
     model: &'a Model,
-    /// What does not change on the way.
+    /// A hash of the inputs that do not change during the run.
     constant: Sha256,
-    /// What it has learnt, as its loop has it.
+    /// A copy of the control loop's progress.
     run: RefCell<ReconcileProgress>,
     passed: RefCell<Vec<Sha256>>,
-    /// How many rounds were left where it has stopped.
+    /// The rounds that remained at the known state.
     left: Cell<Option<usize>>,
 }
 
-impl<'a> Way<'a> {
+impl<'a> CachedRun<'a> {
     fn new(model: &'a Model) -> Self {
         let Model {
             plan,
@@ -135,7 +136,7 @@ impl<'a> Way<'a> {
         }
     }
 
-    /// All that decides what comes next.
+    /// A hash of everything that determines the next step.
     fn place(&self) -> Sha256 {
         let (run, state) = (self.run.borrow(), self.model.state.borrow());
         let all = format!("{}{run:?}{}", self.constant, present(&state));
@@ -143,7 +144,7 @@ impl<'a> Way<'a> {
     }
 }
 
-impl Worked for Way<'_> {
+impl Worked for CachedRun<'_> {
     fn begun(&self) -> ReconcileProgress {
         self.model.begun()
     }
@@ -163,31 +164,31 @@ impl Worked for Way<'_> {
     }
 
     async fn act(&self, action: &Action) -> Result<Outcome, ReconcileError> {
-        let told = self.model.act(action).await;
+        let result = self.model.act(action).await;
         let mut run = self.run.borrow_mut();
-        match told {
+        match result {
             Ok(_) => run.after(action),
             Err(_) => run.given_up.extend(action.node().cloned()),
         }
-        told
+        result
     }
 }
 
-/// Runs `up` until nothing kills it. Where it comes to its end the cluster is healthy; the model may be left before that, where another `up` has shown
-/// the rest.
-pub(super) fn goes_on(model: &Model) -> Result<(), ReconcileError> {
-    let mut way = Way::new(model);
-    let mut told = driven(model, &way);
+/// Runs `up` until it is no longer killed, and asserts that a successful run leaves a healthy cluster. It may stop
+/// early at a state from which another run has finished.
+pub(super) fn resume(model: &Model) -> Result<(), ReconcileError> {
+    let mut attempt = CachedRun::new(model);
+    let mut result = driven(model, &attempt);
     while model.revive() {
-        way = Way::new(model);
-        told = driven(model, &way);
+        attempt = CachedRun::new(model);
+        result = driven(model, &attempt);
     }
-    let left = way.left.get();
+    let left = attempt.left.get();
     if left.is_none() {
-        told?;
+        result?;
         assert_healthy(model);
     }
-    let passed = way.passed.into_inner();
+    let passed = attempt.passed.into_inner();
     let rounds = passed.len() + left.unwrap_or_default();
     let most = control_loop::rounds(&model.plan, model.recorded.as_ref());
     assert!(rounds <= most, "{rounds}\n{}", model.trace());

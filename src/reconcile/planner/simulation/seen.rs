@@ -1,4 +1,4 @@
-//! What a look sees of the model.
+//! Observations of the model.
 
 use jiff::Timestamp;
 
@@ -14,14 +14,14 @@ use crate::reconcile::observe::state::{
     Api, ApiObservation, Etcd, Inside, Kubeadm, Kubeconfig, NodeObservation, ObservedState,
     ReconcileProgress,
 };
-use crate::reconcile::observe::{Said, put_together};
+use crate::reconcile::observe::{MemberAnswers, merge_answers};
 use crate::reconcile::{Action, Check, ReconcileError};
 
 /// Every clock of the model.
 const NOW: Timestamp = Timestamp::constant(1_764_000_000, 0);
 
 impl Model {
-    /// What keeps the model from being the wanted cluster.
+    /// How the model differs from the planned cluster.
     pub(super) fn missing(&self) -> Vec<String> {
         let state = self.state.borrow();
         let mut missing = Vec::new();
@@ -40,7 +40,7 @@ impl Model {
             if elsewhere || (node.role == NodeRole::ControlPlane && !covered) {
                 missing.push(format!("{} is of another endpoint", node.name));
             }
-            let well = machine.runs
+            let healthy = machine.runs
                 && !machine.ended
                 && !machine.mute
                 && (machine.balancing.is_some() || !node.balances())
@@ -54,8 +54,8 @@ impl Model {
                         machine.kubelet && marked && (votes || node.external_etcd)
                     }
                 };
-            if !well {
-                missing.push(format!("{} is not well", node.name));
+            if !healthy {
+                missing.push(format!("{} is unhealthy", node.name));
             }
         }
         let all = state.machines.keys().map(NodeName::as_str);
@@ -66,19 +66,19 @@ impl Model {
                 .iter()
                 .any(|node| node.name.as_str() == name);
             if !planned || state.drained.contains(name) {
-                missing.push(format!("{name} is to go, or was"));
+                missing.push(format!("{name} is unplanned or drained"));
             }
         }
         if state.named != Named::of(&self.plan) {
             missing.push("the API names another endpoint".to_owned());
         }
         if state.members.len() != self.plan.etcd_nodes().count() {
-            missing.push("members that nobody planned".to_owned());
+            missing.push("etcd has unplanned members".to_owned());
         }
         missing
     }
 
-    /// As its members say it.
+    /// etcd as its members report it.
     fn see_etcd(&self, state: &State) -> Etcd {
         let said = state.machines.iter().filter_map(|(name, machine)| {
             let data = machine.data.filter(|_| starts_etcd(machine))?;
@@ -86,7 +86,7 @@ impl Model {
                 cluster: state.cluster,
                 members: state.members.clone(),
             };
-            let (learner, revision, agreed) = if data.anew {
+            let (learner, revision, agreed) = if data.rebootstrapped {
                 list.members.retain(|member| member.id == data.member);
                 (false, 3, true)
             } else {
@@ -106,14 +106,14 @@ impl Model {
                 errors: Vec::new(),
                 size: 0,
             };
-            Some(Said {
+            Some(MemberAnswers {
                 node: name.clone(),
                 status: Some(status),
                 own: Some(list.clone()),
                 agreed: agreed.then_some(list),
             })
         });
-        put_together(said.collect())
+        merge_answers(said.collect())
     }
 
     fn see_node(&self, machine: &Machine) -> Inside {
@@ -175,10 +175,10 @@ impl Worked for Model {
         if self.state.borrow().dead {
             return Err(dead());
         }
-        self.found_anew();
+        self.rebootstrap();
         let missing = self.missing();
         let state = self.state.borrow();
-        let mut world = ObservedState {
+        let mut observed = ObservedState {
             etcd: self.see_etcd(&state),
             kubeconfig: match state.kubeconfig {
                 None => Kubeconfig::Missing,
@@ -202,9 +202,9 @@ impl Worked for Model {
             } else {
                 DomainState::Off
             };
-            world.domains.insert(name.clone(), domain);
+            observed.domains.insert(name.clone(), domain);
             if machine.runs && self.plan.node(name).is_some() {
-                world.nodes.insert(name.clone(), self.see_node(machine));
+                observed.nodes.insert(name.clone(), self.see_node(machine));
             }
         }
         let server = state
@@ -220,7 +220,7 @@ impl Worked for Model {
                 leaving: state.drained.contains(name).then_some(Leaving::Drained),
                 ..NodeStatus::default()
             });
-            world.api = Api::Answers(Box::new(ApiObservation {
+            observed.api = Api::Answers(Box::new(ApiObservation {
                 ready: true,
                 nodes: nodes.collect(),
                 unfounded: if state.addons {
@@ -233,7 +233,7 @@ impl Worked for Model {
                 ..ApiObservation::default()
             }));
         }
-        Ok(world)
+        Ok(observed)
     }
 
     async fn act(&self, action: &Action) -> Result<Outcome, ReconcileError> {

@@ -1,25 +1,25 @@
-//! Somebody has begun another cluster on one of the nodes, and the lab does not know its own. Among all damages the two are drawn together too
-//! seldom.
+//! Another cluster was initialised on a node, and the lab has no usable kubeconfig. The general test draws that
+//! combination too rarely.
 
 use proptest::prelude::*;
 use proptest::sample::{Index, select};
 
 use super::damage::Damage;
-use super::once::goes_on;
+use super::once::resume;
 use super::{running, sized, sizes};
 use crate::reconcile::ReconcileError;
 
 const KUBECONFIGS: &[Damage] = &[
     Damage::LoseKubeconfig,
-    Damage::SpoilKubeconfig,
+    Damage::CorruptKubeconfig,
     Damage::SwapKubeconfig,
 ];
 
-/// What takes a witness away.
-const BESIDES: &[Damage] = &[
+/// Further damage, which removes evidence of the right cluster.
+const MORE_DAMAGE: &[Damage] = &[
     Damage::Cut,
     Damage::CutAll,
-    Damage::EndBalancer,
+    Damage::StopBalancer,
     Damage::LoseDisk,
     Damage::Mute,
     Damage::Refound,
@@ -29,18 +29,18 @@ const BESIDES: &[Damage] = &[
 ];
 
 proptest! {
-    /// What must not happen the model asserts of every action.
+    /// The model asserts the invariants after every action.
     #[test]
-    fn nothing_of_the_lab_s_own_goes(
+    fn the_labs_own_cluster_loses_nothing(
         size in sizes(),
         refounded in any::<Index>(),
         kubeconfig in select(KUBECONFIGS),
-        besides in prop::collection::vec((select(BESIDES), any::<Index>()), 0..4),
+        besides in prop::collection::vec((select(MORE_DAMAGE), any::<Index>()), 0..4),
         one_stays in any::<bool>(),
     ) {
         let mut model = running(&sized(size));
         let nodes: Vec<_> = model.plan.control_plane().collect();
-        model.harm(Damage::Refound, refounded.get(&nodes).name.as_str());
+        model.damage_node(Damage::Refound, refounded.get(&nodes).name.as_str());
         model.damage(kubeconfig, refounded);
         for (damage, node) in besides {
             model.damage(damage, node);
@@ -49,8 +49,8 @@ proptest! {
             let wanted = sized((size.0, 1, size.2, size.3));
             model.recorded = Some(std::mem::replace(&mut model.plan, wanted));
         }
-        let told = goes_on(&model);
-        let endless = matches!(told, Err(ReconcileError::NotConverging { .. }));
-        prop_assert!(!endless, "{told:?}\n{}", model.trace());
+        let result = resume(&model);
+        let endless = matches!(result, Err(ReconcileError::NotConverging { .. }));
+        prop_assert!(!endless, "{result:?}\n{}", model.trace());
     }
 }

@@ -1,0 +1,226 @@
+//! Every reason for which the planner refuses to act. [`text`] words the problem and the fix of each.
+
+mod text;
+
+use std::fmt;
+use std::net::Ipv4Addr;
+
+use crate::clients::etcd;
+use crate::config::KubernetesVersion;
+use crate::name::NodeName;
+
+/// Something that regent will not do automatically, because it could lose data or cannot succeed.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Refusal {
+    /// The affected node, or `None` if the refusal concerns the whole cluster.
+    pub node: Option<NodeName>,
+    /// The problem that regent observed.
+    pub seen: String,
+    /// How the user can fix the problem.
+    pub mend: String,
+}
+
+impl fmt::Display for Refusal {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.node {
+            Some(node) => write!(f, "{node}: {}; {}", self.seen, self.mend),
+            None => write!(f, "{}; {}", self.seen, self.mend),
+        }
+    }
+}
+
+/// Why a node has to be reset before it can join again.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum ResetReason {
+    Incomplete,
+    KubeletCertificateExpired,
+    OtherCluster,
+    OtherClustersKeys,
+    KeysMissing,
+    EtcdDataMissing,
+    /// etcd lists no voting member of this cluster at the node's address.
+    NotEtcdMember(Ipv4Addr),
+}
+
+impl fmt::Display for ResetReason {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Incomplete => {
+                "kubeadm did not finish on this node, or some of its files are missing"
+            }
+            Self::KubeletCertificateExpired => "its kubelet certificate has expired",
+            Self::OtherCluster => "it belongs to another cluster",
+            Self::OtherClustersKeys => "it has the keys of another cluster",
+            Self::KeysMissing => "some of the cluster's keys are missing on it",
+            Self::EtcdDataMissing => "it is an etcd member, but /var/lib/etcd has no data",
+            Self::NotEtcdMember(address) => {
+                let peer = etcd::peer_url(*address);
+                return write!(
+                    f,
+                    "it has etcd data, but this cluster's etcd has no member at {peer}"
+                );
+            }
+        })
+    }
+}
+
+/// How etcd's lack of a quorum shows.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum QuorumLoss<'a> {
+    /// So many of the `voting` members have lost their data that the others cannot form a quorum.
+    DisksLost { nodes: Names<'a>, voting: usize },
+    /// The member list is known, and these members do not answer.
+    MembersSilent(Names<'a>),
+    /// No member answers. `holders` have data, and the first of them needs the members on `missing`.
+    NoAnswer {
+        holders: Names<'a>,
+        missing: Names<'a>,
+    },
+}
+
+type Names<'a> = &'a [&'a str];
+
+/// A refusal of the planner. A variant with a field `node` concerns that node only; the others stop all later rules.
+///
+/// `evidence` says why regent knows that a cluster existed. `alternatives` comes from [`super::lost::alternatives`], and
+/// `command` from [`super::lost::give_up_command`].
+#[derive(Debug, Clone, Copy)]
+pub(super) enum RefusalKind<'a> {
+    // Adopted nodes.
+    AdoptedNodeNeedsReset {
+        node: &'a NodeName,
+        reason: ResetReason,
+    },
+    AdoptedNodeInOtherCluster {
+        name: &'a NodeName,
+    },
+    StaticPodsMissing {
+        node: &'a NodeName,
+        files: Names<'a>,
+    },
+    InitObjectsMissing {
+        objects: &'a [String],
+        run_on: &'a NodeName,
+    },
+    UnlistedControlPlaneNode {
+        node: &'a NodeName,
+    },
+    PeerUrlMismatch {
+        name: &'a NodeName,
+        member: &'a etcd::Member,
+        expected: &'a str,
+    },
+    /// `adopted` is set if regent's own control-plane nodes could take the cluster over from those nodes.
+    ClusterIsNewer {
+        running: KubernetesVersion,
+        planned: KubernetesVersion,
+        adopted: Option<Names<'a>>,
+    },
+
+    // The last copy of data or keys.
+    RemovesLastCopy {
+        nodes: Names<'a>,
+    },
+    DataOnUnlistedNodes {
+        nodes: Names<'a>,
+    },
+    EtcdDataLost {
+        evidence: &'a str,
+    },
+    ClusterKeysLost {
+        evidence: &'a str,
+    },
+    NodeKeysMissing {
+        node: &'a NodeName,
+    },
+    OnlyOtherClustersData {
+        node: &'a NodeName,
+    },
+    /// Each entry of `clusters` lists the nodes that share one CA.
+    AmbiguousCluster {
+        clusters: &'a [String],
+        unobserved: Names<'a>,
+    },
+
+    // etcd's members and quorum.
+    EtcdJoinBlocked {
+        node: &'a NodeName,
+        silent: Names<'a>,
+        alternatives: &'a str,
+    },
+    MemberNotRemovable {
+        node: &'a NodeName,
+        why: &'a str,
+        alternatives: &'a str,
+    },
+    QuorumNeedsUnlistedNodes {
+        nodes: Names<'a>,
+    },
+    EtcdPortClosed,
+    /// `recovery` is the command that continues without the lost members, and the data that it would keep.
+    NoQuorum {
+        loss: QuorumLoss<'a>,
+        recovery: Option<(&'a str, &'a str)>,
+    },
+    SilentMemberMayBeNewer {
+        nodes: Names<'a>,
+        command: &'a str,
+    },
+    DataIsNewerThanBackup {
+        data: &'a str,
+    },
+    BackupWouldReplaceData {
+        nodes: Names<'a>,
+    },
+    ExistingEtcdUnreachable {
+        has_client_certificate: bool,
+    },
+    ExistingEtcdWithoutQuorum {
+        silent: Names<'a>,
+    },
+
+    // The control plane endpoint.
+    EndpointCannotBeRemoved {
+        members: Names<'a>,
+    },
+    NoLoadBalancerAnswers,
+    NodeNotSwitchedToEndpoint {
+        name: &'a NodeName,
+    },
+    EndpointNameResolvesToNode {
+        name: &'a NodeName,
+        host: &'a str,
+        endpoint: Ipv4Addr,
+    },
+}
+
+impl RefusalKind<'_> {
+    fn node(&self) -> Option<&NodeName> {
+        match self {
+            Self::AdoptedNodeNeedsReset { node, .. }
+            | Self::StaticPodsMissing { node, .. }
+            | Self::UnlistedControlPlaneNode { node }
+            | Self::NodeKeysMissing { node }
+            | Self::OnlyOtherClustersData { node }
+            | Self::EtcdJoinBlocked { node, .. }
+            | Self::MemberNotRemovable { node, .. } => Some(node),
+            _ => None,
+        }
+    }
+}
+
+impl From<RefusalKind<'_>> for Refusal {
+    fn from(kind: RefusalKind<'_>) -> Self {
+        Self {
+            node: kind.node().cloned(),
+            seen: kind.problem(),
+            mend: kind.fix(),
+        }
+    }
+}
+
+impl fmt::Display for RefusalKind<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        Refusal::from(*self).fmt(f)
+    }
+}

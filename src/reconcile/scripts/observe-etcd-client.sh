@@ -1,0 +1,6 @@
+#!/bin/sh
+# Prints the hash of the API server's client certificate for etcd. Changes nothing.
+# No arguments. Runs without `set -e`.
+
+client=/etc/kubernetes/pki/apiserver-etcd-client.crt
+[ -s $client ] && echo "client=$(sha256sum $client)"
