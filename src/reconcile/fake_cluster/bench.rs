@@ -1,5 +1,5 @@
-//! Nodes in memory: each a directory that scripts take for their root, behind an SSH server of its own at the planned
-//! address, which is one of this machine's loopback. Programs of a node are replaced where they would need a real one.
+//! The test bench. Each node is a directory that scripts see as their root, behind its own SSH server on the planned
+//! loopback address. Programs that need a real node are replaced by stand-ins.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -14,7 +14,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::power::{Anchor, SSH, power};
-use super::servers::{Voice, certificates, serve};
+use super::servers::{Component, certificates, serve};
 use super::truth::Truth;
 use crate::config::{ClusterSpec, Driver, Endpoint};
 use crate::event::{Event, Events};
@@ -37,16 +37,16 @@ use crate::reconcile::{
 use crate::store::Sha256;
 use crate::store::image::{NodeImage, archive_name, references};
 
-/// A cluster's nodes, and what is left of them when regent dies.
+/// A fake cluster's nodes. They outlive any regent run.
 pub(super) struct Bench {
     pub(super) truth: Arc<Truth>,
     provider: Arc<Memory>,
-    /// How many commands the nodes have been given.
+    /// The number of commands that the nodes have received.
     commands: Arc<watch::Sender<usize>>,
     steps: Arc<Mutex<BTreeSet<String>>>,
     warnings: Arc<Mutex<Vec<String>>>,
     paths: LabPaths,
-    /// What its plan is of.
+    /// The spec from which the plan was derived.
     spec: ClusterSpec,
     _servers: Vec<AbortOnDropHandle<()>>,
     _anchor: Anchor,
@@ -54,7 +54,7 @@ pub(super) struct Bench {
 }
 
 /// A manifest, and an archive whose content is its image's name.
-fn beside(root: &Utf8Path) -> ReferencedFiles {
+fn referenced_files(root: &Utf8Path) -> ReferencedFiles {
     let (name, source) = ("lab.example.com/app:1", root.join("app.tar"));
     let content = format!("{name}\n");
     fs::write(&source, &content).unwrap();
@@ -71,7 +71,7 @@ fn beside(root: &Utf8Path) -> ReferencedFiles {
     }
 }
 
-/// Every bench has a network of its own, so that tests run side by side.
+/// Every bench has its own network, so that tests can run in parallel.
 fn network() -> String {
     static BENCHES: AtomicU8 = AtomicU8::new(0);
     let process = 64 + std::process::id() % 128;
@@ -81,27 +81,27 @@ fn network() -> String {
 
 impl Bench {
     pub(super) fn new(control_plane: u8, workers: u8) -> Self {
-        Self::apart(0, control_plane, workers)
+        Self::with_etcd(0, control_plane, workers)
     }
 
-    /// One with an external etcd of so many nodes; 0: it is stacked.
-    pub(super) fn apart(etcd: u8, control_plane: u8, workers: u8) -> Self {
+    /// A bench with this many external etcd nodes, or with stacked etcd for 0.
+    pub(super) fn with_etcd(etcd: u8, control_plane: u8, workers: u8) -> Self {
         Self::of(|spec| {
             spec.etcd.external.count = (etcd > 0).then_some(etcd);
             (spec.control_plane.count, spec.workers.count) = (control_plane, workers);
-            // Small clusters have one.
+            // Small clusters have one load balancer.
             spec.load_balancer.count = if control_plane > 2 { 2 } else { 1 };
         })
     }
 
-    /// The cluster of a file that says this.
+    /// A bench for the default spec after a change.
     pub(super) fn of(change: impl FnOnce(&mut ClusterSpec)) -> Self {
         let mut spec = ClusterSpec::new("bench".parse().unwrap());
         spec.network.cidr = network().parse().unwrap();
         change(&mut spec);
         let scratch = tempfile::tempdir().unwrap();
         let root = Utf8PathBuf::from_path_buf(scratch.path().to_owned()).unwrap();
-        let plan = derive::plan(&spec, Driver::Lxc, beside(&root));
+        let plan = derive::plan(&spec, Driver::Lxc, referenced_files(&root));
         let shared = root.join("cluster");
         let acceptor = certificates(&plan, &shared);
         let paths = LabPaths::new(&root.join("state"), &plan.cluster);
@@ -111,16 +111,16 @@ impl Bench {
         let truth = Arc::new(Truth::new(&plan, root));
         let api = serve(
             (plan.network.endpoint, 6443),
-            Voice::Balanced,
+            Component::Balanced,
             acceptor.clone(),
             truth.clone(),
         );
         let members = plan.etcd_nodes();
-        let members = members.map(|node| (node.address, 2379, Voice::Etcd(node.name.clone())));
+        let members = members.map(|node| (node.address, 2379, Component::Etcd(node.name.clone())));
         let servers = plan.control_plane();
-        let servers = servers.map(|node| (node.address, 6443, Voice::Api(node.name.clone())));
-        let servers = members.chain(servers).map(|(address, port, voice)| {
-            serve((address, port), voice, acceptor.clone(), truth.clone())
+        let servers = servers.map(|node| (node.address, 6443, Component::Api(node.name.clone())));
+        let servers = members.chain(servers).map(|(address, port, component)| {
+            serve((address, port), component, acceptor.clone(), truth.clone())
         });
         let servers = servers.chain([api]).collect();
         let commands = Arc::new(watch::Sender::new(0));
@@ -139,7 +139,7 @@ impl Bench {
         }
     }
 
-    /// A regent of its own: it knows what the lab's files say.
+    /// The site as a fresh regent process would open it from the lab's files.
     pub(super) fn site(&self) -> Site {
         let lab = Arc::new(Lab::hold(&self.paths).unwrap().unwrap());
         let secrets = lab.secrets();
@@ -175,12 +175,12 @@ impl Bench {
         std::mem::take(&mut self.warnings.lock().unwrap())
     }
 
-    /// The names of the actions that were carried out since this was asked last.
+    /// The names of the actions that have finished since the last call.
     pub(super) fn steps(&self) -> BTreeSet<String> {
         std::mem::take(&mut self.steps.lock().unwrap())
     }
 
-    /// A node that nobody planned.
+    /// Adds an unplanned node.
     pub(super) fn add(&self, node: &str) {
         self.provider
             .bring(&node.parse().unwrap(), DomainState::Running);
@@ -195,7 +195,7 @@ impl Bench {
         self.provider.inject(&node, Fault::PowerCut).await.unwrap();
     }
 
-    /// Ends a node for good.
+    /// Breaks a node permanently.
     pub(super) fn break_down(&self, node: &str) {
         self.provider.break_down(&node.parse().unwrap());
     }
@@ -204,13 +204,14 @@ impl Bench {
         self.bring(self.site()).await
     }
 
-    /// The same with its cluster, for a test of what comes after. It is made as `regent plan` foresees it, without a look between two rounds.
+    /// Creates the cluster, for tests of later operations. It runs the previewed actions without observing between
+    /// rounds.
     pub(super) async fn founded(self) -> Self {
         self.found(&self.truth.plan).await;
         self
     }
 
-    /// Makes the cluster of another plan in that way.
+    /// Creates the cluster of another plan in the same way.
     pub(super) async fn found(&self, plan: &Plan) {
         let mut site = self.site();
         site.plan.clone_from(plan);
@@ -226,7 +227,7 @@ impl Bench {
 
     pub(super) async fn replace(&self, node: &str) -> Result<(), ReconcileError> {
         let mut site = self.site();
-        // The command has no other.
+        // The command uses the recorded plan.
         site.plan = self.record().plan.unwrap();
         Box::pin(replace(&site, &self.image(&site), &node.parse().unwrap())).await
     }
@@ -254,7 +255,7 @@ impl Bench {
         Box::pin(restore(&site, &self.image(&site), &lost, Some(backup))).await
     }
 
-    /// Carries out one action.
+    /// Runs one action.
     pub(super) async fn act(&self, action: Action) -> Result<Outcome, ReconcileError> {
         let site = self.site();
         Reconciler::new(&site, &self.image(&site))
@@ -270,14 +271,14 @@ impl Bench {
         self.bring(site).await
     }
 
-    /// The plan of the same file with other words.
+    /// The plan of the same spec after a change.
     pub(super) fn planned(&self, change: impl FnOnce(&mut ClusterSpec)) -> Plan {
         let mut spec = self.spec.clone();
         change(&mut spec);
-        derive::plan(&spec, Driver::Lxc, beside(&self.truth.root))
+        derive::plan(&spec, Driver::Lxc, referenced_files(&self.truth.root))
     }
 
-    /// The plan in which these nodes have more processors.
+    /// The plan in which these nodes have more CPUs.
     pub(super) fn larger(&self, nodes: &[&str]) -> Plan {
         let mut plan = self.truth.plan.clone();
         for node in &mut plan.nodes {
@@ -288,7 +289,7 @@ impl Bench {
         plan
     }
 
-    /// `up` to another plan, which is on record as what it is for.
+    /// Records another plan as the target, and runs `up` to it.
     pub(super) async fn up_to(&self, plan: &Plan) -> Result<Outcome, ReconcileError> {
         begun(&self.paths, plan);
         let mut site = self.site();
@@ -296,7 +297,7 @@ impl Bench {
         self.bring(site).await
     }
 
-    /// What is on record of the lab.
+    /// The lab's record.
     pub(super) fn record(&self) -> Record {
         Record::read(&self.paths).unwrap().unwrap()
     }
@@ -319,7 +320,7 @@ impl Bench {
         Box::pin(up(&site, &image, &UpOptions::default())).await
     }
 
-    /// `up --renew` to another image, which has the same in it.
+    /// Runs `up --renew` to another image with the same content.
     pub(super) async fn renew(&self) -> Result<Outcome, ReconcileError> {
         let site = self.site();
         let mut image = self.image(&site);
@@ -343,7 +344,7 @@ impl Bench {
         preview.unwrap().refusals
     }
 
-    /// What nodes in memory boot: each program says its version, and each archive the name of its image.
+    /// The fake node image: each binary contains its version, and each archive its image's name.
     fn image(&self, site: &Site) -> NodeImage {
         let version = site.plan.kubernetes;
         let root = self.truth.root.join(version.tag());
@@ -366,8 +367,8 @@ impl Bench {
         }
     }
 
-    /// What a regent does that is killed when the nodes have been given so many commands: none, or what it said where it was done
-    /// before.
+    /// Runs an operation, and kills it once the nodes have received this many commands. Returns its result if it
+    /// finished first.
     pub(super) async fn killed_at<T>(
         &self,
         commands: usize,

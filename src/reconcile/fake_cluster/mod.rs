@@ -1,5 +1,5 @@
-//! `up` with everything of its own, looks and actions and the clients that they use, on nodes in memory: no lab is needed, and
-//! a cluster takes seconds. What is not regent's is stood in for: kubeadm, systemd, etcd, the API.
+//! Runs the real `up`, with its observations, actions and clients, on fake nodes. No lab is needed, and a cluster takes
+//! seconds. kubeadm, systemd, etcd and the API are replaced by stand-ins.
 
 mod bench;
 mod kubelets;

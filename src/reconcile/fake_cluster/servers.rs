@@ -1,4 +1,4 @@
-//! etcd's members and the API, over TLS as they are asked, with what the nodes' disks and the shared directory say.
+//! Stand-ins for etcd's members and the API. They answer over TLS from the nodes' disks and the shared directory.
 
 use std::fs;
 use std::io;
@@ -30,7 +30,8 @@ use crate::name::NodeName;
 use crate::plan::Plan;
 use crate::plan::render::kubeadm::sans;
 
-/// Writes what kubeadm would make: one authority, one certificate that everybody shows. Returns what servers show.
+/// Writes what kubeadm would create: one CA, and one certificate that every component uses. Returns the servers' TLS
+/// acceptor.
 pub(super) fn certificates(plan: &Plan, shared: &Utf8Path) -> TlsAcceptor {
     let authority = Authority::new();
     let addresses = plan.nodes.iter().map(|node| node.address);
@@ -66,16 +67,16 @@ pub(super) fn certificates(plan: &Plan, shared: &Utf8Path) -> TlsAcceptor {
     fs::write(shared.join("ended.crt"), ended.certificate.pem()).unwrap();
     fs::write(shared.join("ending.crt"), ending.certificate.pem()).unwrap();
     fs::write(shared.join("ending.key"), ending.key.serialize_pem()).unwrap();
-    // As without a control plane endpoint.
+    // The certificate of a cluster without a control plane endpoint.
     fs::write(shared.join("plain.crt"), plain.certificate.pem()).unwrap();
     let kubeconfig = authority.kubeconfig(&plan.endpoint().to_string(), &leaf);
     fs::write(shared.join("admin.conf"), kubeconfig).unwrap();
     authority.acceptor(&leaf, false)
 }
 
-/// Whose voice a server is.
+/// The component that a server stands in for.
 #[derive(Debug, Clone)]
-pub(super) enum Voice {
+pub(super) enum Component {
     /// Through the load balancer.
     Balanced,
     /// One API server by itself.
@@ -83,10 +84,10 @@ pub(super) enum Voice {
     Etcd(NodeName),
 }
 
-/// Answers at an address, as long as there is somebody to answer.
+/// Serves an address. Requests fail while the component is down.
 pub(super) fn serve(
     (address, port): (Ipv4Addr, u16),
-    voice: Voice,
+    component: Component,
     acceptor: TlsAcceptor,
     truth: Arc<Truth>,
 ) -> AbortOnDropHandle<()> {
@@ -96,13 +97,13 @@ pub(super) fn serve(
     AbortOnDropHandle::new(tokio::spawn(async move {
         while let Ok((tcp, _)) = listener.accept().await {
             let _ = tcp.set_nodelay(true);
-            let acceptor = rotated(&voice, &truth).unwrap_or_else(|| acceptor.clone());
-            let (voice, truth) = (voice.clone(), Arc::clone(&truth));
+            let acceptor = rotated(&component, &truth).unwrap_or_else(|| acceptor.clone());
+            let (component, truth) = (component.clone(), Arc::clone(&truth));
             tokio::spawn(async move {
                 let Ok(tls) = acceptor.accept(tcp).await else {
                     return;
                 };
-                let service = service_fn(|request| answer(request, &voice, &truth));
+                let service = service_fn(|request| answer(request, &component, &truth));
                 let _ = hyper::server::conn::http1::Builder::new()
                     .serve_connection(TokioIo::new(tls), service)
                     .await;
@@ -111,13 +112,13 @@ pub(super) fn serve(
     }))
 }
 
-/// What a server shows whose node has had its certificate from another authority since.
-fn rotated(voice: &Voice, truth: &Truth) -> Option<TlsAcceptor> {
+/// The TLS acceptor of a server whose certificate was reissued by a new CA.
+fn rotated(component: &Component, truth: &Truth) -> Option<TlsAcceptor> {
     let first = || Some(&truth.plan.control_plane().next()?.name);
-    let (node, file) = match voice {
-        Voice::Balanced => (first()?, "apiserver"),
-        Voice::Api(node) => (node, "apiserver"),
-        Voice::Etcd(node) => (node, "etcd/server"),
+    let (node, file) = match component {
+        Component::Balanced => (first()?, "apiserver"),
+        Component::Api(node) => (node, "apiserver"),
+        Component::Etcd(node) => (node, "etcd/server"),
     };
     let pki = truth.disk(node).join("etc/kubernetes/pki");
     let read = |kind| fs::read(pki.join(format!("{file}.{kind}"))).ok();
@@ -127,26 +128,26 @@ fn rotated(voice: &Voice, truth: &Truth) -> Option<TlsAcceptor> {
 
 async fn answer(
     request: Request<Incoming>,
-    voice: &Voice,
+    component: &Component,
     truth: &Truth,
 ) -> io::Result<Response<Full<Bytes>>> {
     let (method, uri) = (request.method().clone(), request.uri().clone());
     let sent = request.into_body().collect().await.unwrap().to_bytes();
     let sent: Value = serde_json::from_slice(&sent).unwrap_or_default();
-    let (code, said) = match voice {
-        Voice::Etcd(node) => etcd(truth, node, uri.path(), &sent),
-        // A load balancer without a server ends the connection.
-        Voice::Balanced if !truth.ask_balanced() => {
+    let (code, said) = match component {
+        Component::Etcd(node) => etcd(truth, node, uri.path(), &sent),
+        // A load balancer without a backend closes the connection.
+        Component::Balanced if !truth.ask_balanced() => {
             return Err(io::Error::other("no server is there"));
         }
-        Voice::Api(node) if !truth.ask_api(node) => {
+        Component::Api(node) if !truth.ask_api(node) => {
             return Err(io::Error::other("it is not there"));
         }
-        // It has yet to read who may do what.
-        Voice::Api(node) if truth.shared(&format!("starting-{node}")) => (403, json!({})),
-        Voice::Balanced | Voice::Api(_) if uri.path() == "/readyz" => (200, Value::Null),
-        Voice::Api(node) if uri.path() == "/metrics" => (200, json!(metrics(truth, node))),
-        Voice::Balanced | Voice::Api(_) => kubelets::answer(truth, uri.path(), &sent)
+        // A starting API server has not loaded its RBAC rules yet.
+        Component::Api(node) if truth.shared(&format!("starting-{node}")) => (403, json!({})),
+        Component::Balanced | Component::Api(_) if uri.path() == "/readyz" => (200, Value::Null),
+        Component::Api(node) if uri.path() == "/metrics" => (200, json!(metrics(truth, node))),
+        Component::Balanced | Component::Api(_) => kubelets::answer(truth, uri.path(), &sent)
             .unwrap_or_else(|| api(truth, &method, uri.path(), uri.query().unwrap_or(""), sent)),
     };
     let text = match &said {
@@ -159,7 +160,8 @@ async fn answer(
     Ok(response)
 }
 
-/// It has loaded at once what it looks for; the rest it has since it started. What it was asked for that has an end is in a file.
+/// An API server's metrics. It reloads the encryption configuration at once, and all else only at startup. The requests
+/// for deprecated APIs come from a file.
 fn metrics(truth: &Truth, node: &NodeName) -> String {
     let now = Timestamp::now().as_second() + 1;
     let (started, requested) = (truth.started(node), truth.read_shared("requested"));
@@ -280,7 +282,7 @@ fn api(truth: &Truth, method: &Method, path: &str, query: &str, sent: Value) -> 
         "servicecidrs" => list(vec![json!({ "metadata": {
             "name": "spare", "managedFields": [{ "apiVersion": "networking.k8s.io/v1beta1", "manager": "kubectl-create" }],
         } })]),
-        // None has a token.
+        // There are no token Secrets.
         "secrets" if query.contains("fieldSelector=type") => list(Vec::new()),
         "secrets" => list(vec![
             json!({ "metadata": { "name": "sealed", "namespace": "default" } }),
@@ -305,7 +307,7 @@ fn api(truth: &Truth, method: &Method, path: &str, query: &str, sent: Value) -> 
             let owner = json!({ "apiVersion": "apps/v1", "kind": "ReplicaSet", "name": "app", "uid": "1", "controller": true });
             let pod = json!({ "metadata": { "name": format!("app-{node}"), "namespace": "default", "ownerReferences": [owner] } });
             let mut pods = vec![pod; truth.pods(node)];
-            // One without a controller.
+            // A pod without a controller.
             if truth.read_shared("alone") == node {
                 pods.push(json!({ "metadata": { "name": "alone", "namespace": "default" } }));
             }

@@ -1,4 +1,4 @@
-//! From nothing, and killed on the way.
+//! Creates clusters, with and without kills on the way.
 
 mod authorities;
 mod certificates;
@@ -24,7 +24,7 @@ use super::bench::Bench;
 use crate::infra::lab::Lab;
 use crate::reconcile::{Action, Outcome};
 
-/// A loop that two cores share with other tests.
+/// Runs a test on a small runtime, because tests share the CPUs.
 fn on_threads(test: impl AsyncFnOnce() + Send) {
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(2)
@@ -58,17 +58,17 @@ fn from_nothing_to_a_cluster() {
         assert_healthy(&bench, "up").await;
         assert_eq!(bench.truth.members().len(), 3);
         assert_eq!(bench.truth.nodes().len(), 4);
-        // It has asked the others' API servers as it joined.
+        // kubelet used other API servers while joining, and must now use its own.
         let m2 = bench.truth.plan.control_plane().nth(1).unwrap().address;
         let asked = std::fs::read_to_string(bench.disk("m2").join("etc/kubernetes/kubelet.conf"));
         assert!(asked.unwrap().contains(&format!("https://{m2}:6443")));
-        // What was decided from an earlier look is not done to who has joined since.
+        // An action that was chosen from an old observation does nothing to a node that has joined since.
         let w1 = || "w1".parse().unwrap();
         for action in [Action::Reset(w1()), Action::DeleteNode(w1())] {
             bench.act(action).await.unwrap();
             assert_healthy(&bench, "a late action").await;
         }
-        // Whoever runs and was slow to answer was only waited for.
+        // Starting a running node only waits for it.
         let start = || bench.act(Action::Start("w1".parse().unwrap()));
         assert_eq!(start().await.unwrap(), Outcome::Unchanged);
         bench.cut("w1").await;
@@ -76,22 +76,22 @@ fn from_nothing_to_a_cluster() {
     });
 }
 
-/// How far apart the kills are, in commands, and how many clusters are killed at a time.
-const APART: usize = 13;
+/// The number of commands between two kill points, and the number of clusters tested at once.
+const KILL_INTERVAL: usize = 13;
 const AT_A_TIME: usize = 3;
 
-/// A kill -9 of regent while a node does what it was told, whatever that is.
+/// regent is killed with SIGKILL while a node runs a command, whichever it is.
 #[test]
-fn killed_anywhere_it_goes_on() {
+fn up_resumes_after_a_kill_anywhere() {
     on_threads(async || {
-        let points = stream::iter((1..).step_by(APART));
+        let points = stream::iter((1..).step_by(KILL_INTERVAL));
         let killed = points.map(killed_at).buffered(AT_A_TIME);
         let kills = killed.take_while(|killed| ready(*killed)).count().await;
         assert!(kills > 6, "only {kills} kills");
     });
 }
 
-/// Whether `up` from nothing was killed at that command, and not done before.
+/// Kills the first `up` at this command and resumes it. Returns false if it finished earlier.
 async fn killed_at(command: usize) -> bool {
     let bench = Bench::new(2, 1);
     if bench.killed_at(command, bench.up()).await.is_some() {

@@ -1,4 +1,4 @@
-//! What is so: the nodes' disks, the directory that they share, and which of them run.
+//! The fake cluster's true state: the nodes' disks, their shared directory, and which nodes run.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -25,29 +25,29 @@ pub(super) struct Member {
     pub(super) peer: String,
 }
 
-/// How many questions each leaves unanswered after the boot of a node that has been in the cluster: a look sees it silent,
-/// and it is waited for. A look asks a member three of them, and the API five before it gives up; the leases are asked for once.
+/// How many requests each component ignores after a joined node boots, so that one observation sees it as silent and
+/// regent waits. An observation sends a member three requests, the API five, and asks for the leases once.
 const ETCD: usize = 3;
 const API: usize = 5;
 const LEASES: usize = 2;
 
-/// See the module.
+/// The fake cluster's true state.
 pub(super) struct Truth {
     pub(super) plan: Plan,
     /// A directory for each node, and `cluster`, which they share.
     pub(super) root: Utf8PathBuf,
     pub(super) running: Mutex<BTreeSet<NodeName>>,
-    /// How often what starts with a node was asked since; nothing of what has long been there.
+    /// The number of requests to each component since it booted. Components that have long been running have no entry.
     asked: Mutex<BTreeMap<String, usize>>,
-    /// Members that have started and that no quorum has heard of since: they serve nobody.
+    /// Members that have restarted and not yet reached a quorum. They serve no client.
     unheard: Mutex<BTreeSet<NodeName>>,
-    /// What was patched of the API's objects, by path.
+    /// The API's patched objects, by path.
     patched: Mutex<BTreeMap<String, Value>>,
-    /// Nodes whose pod has left; every other one has one.
+    /// Nodes whose pod was evicted. Every other node runs one.
     evicted: Mutex<BTreeSet<String>>,
-    /// Whether a disruption budget lets no pod leave.
+    /// Whether a disruption budget blocks all evictions.
     forbidden: AtomicBool,
-    /// The member that was given the leader's office last.
+    /// The member to which leadership was last transferred.
     leads: Mutex<String>,
     /// What nodes boot.
     pub(super) boots: Boots,
@@ -78,7 +78,7 @@ impl Truth {
         self.root.join("cluster").join(name).exists()
     }
 
-    /// What has been written there.
+    /// Reads a file of the shared directory.
     pub(super) fn read_shared(&self, name: &str) -> String {
         fs::read_to_string(self.root.join("cluster").join(name)).unwrap_or_default()
     }
@@ -89,14 +89,14 @@ impl Truth {
         holder.is_ok_and(|holder| holder == node)
     }
 
-    /// Who has lost power does not have the endpoint's address any more.
+    /// A node that loses power releases the endpoint's address.
     pub(super) fn release_endpoint(&self, node: &NodeName) {
         if self.has_endpoint(node.as_str()) {
             fs::remove_file(self.root.join("cluster/holder")).unwrap();
         }
     }
 
-    /// A node starts, which has been in the cluster before: what runs on it must start too.
+    /// Records that a joined node has booted, so its components must start again.
     pub(super) fn booted(&self, node: &NodeName) {
         self.unheard.lock().unwrap().insert(node.clone());
         let mut asked = self.asked.lock().unwrap();
@@ -109,7 +109,7 @@ impl Truth {
         }
     }
 
-    /// Counts a question; returns whether it is answered.
+    /// Counts a request, and returns whether it is answered.
     fn ask(&self, what: &str, unanswered: usize) -> bool {
         if let Some(asked) = self.asked.lock().unwrap().get_mut(what) {
             *asked += 1;
@@ -187,7 +187,7 @@ impl Truth {
         self.names("members").into_iter().filter_map(read).collect()
     }
 
-    /// Whoever was given the office has it as long as etcd counts him, and else the first.
+    /// The member that was given leadership, while it is listed, or else the first member.
     pub(super) fn leader(&self) -> Option<Member> {
         let members = self.members();
         let leads = self.leads.lock().unwrap();
@@ -204,7 +204,7 @@ impl Truth {
         self.member_of(&self.members(), node)
     }
 
-    /// The same, of these.
+    /// Like [`Self::member_on`], among these members.
     fn member_of(&self, members: &[Member], node: &NodeName) -> Option<Member> {
         let disk = self.disk(node);
         let id = fs::read_to_string(disk.join("var/lib/etcd/member/wal/0.wal")).ok()?;
@@ -232,7 +232,7 @@ impl Truth {
         voters > 0 && up.filter(|member| !member.learner).count() > voters / 2
     }
 
-    /// A learner comes, unless there is one already.
+    /// Adds a learner, unless there is one already.
     pub(super) fn add_learner(&self, peer: &str) -> bool {
         let mut nodes = self.plan.etcd_nodes();
         let node = nodes.find(|node| peer_url(node.address) == peer).unwrap();
@@ -245,7 +245,7 @@ impl Truth {
         alone
     }
 
-    /// It gets its vote, if it runs.
+    /// Promotes a learner, if it runs.
     pub(super) fn promote(&self, id: &str) -> bool {
         let runs = |member: &Member| self.member_on(&member.node.parse().unwrap()).is_some();
         let members = self.members();
@@ -279,7 +279,7 @@ impl Truth {
             && self.quorum_of(&members)
     }
 
-    /// When the API server of a node started: with its pod, or when it was killed since. Unix time.
+    /// The Unix time at which a node's API server started: when its static pod was written, or when it was last killed.
     pub(super) fn started(&self, node: &NodeName) -> f64 {
         let of = |path: &str| {
             let written = fs::metadata(self.disk(node).join(path)).and_then(|file| file.modified());
@@ -307,7 +307,7 @@ impl Truth {
         self.patched.lock().unwrap().remove(&path);
     }
 
-    /// Has etcd's only Secret encrypted by the first key of the first control-plane node.
+    /// Encrypts etcd's only Secret with the first key of the first control-plane node.
     pub(super) fn seal(&self) {
         let keys = self
             .disk(&"m1".parse().unwrap())
@@ -321,28 +321,28 @@ impl Truth {
         .unwrap();
     }
 
-    /// The name of the key that it is encrypted by.
+    /// The name of the key with which that Secret is encrypted.
     pub(super) fn sealed(&self) -> String {
         fs::read_to_string(self.root.join("cluster/sealed")).unwrap_or_else(|_| "key1".to_owned())
     }
 
-    /// The version of a node's kubelet: of the one that it was given, or of what it boots.
+    /// The version of a node's kubelet: the one installed in place, or else its image's.
     pub(super) fn kubelet(&self, node: &NodeName) -> String {
         let given = self.root.join(format!("{node}-usr/changed/bin/kubelet"));
         fs::read_to_string(given).unwrap_or_else(|_| match self.boots.lock().unwrap().get(node) {
             Some(Boot::Container { root, .. }) => root.file_name().unwrap().to_owned(),
-            // It is gone, and the API still knows it.
+            // The node is gone, but its Node still exists.
             _ => self.plan.kubernetes.tag(),
         })
     }
 
-    /// Whether a node has the version with which its API server does not start: its kubelet speaks to no other.
+    /// Whether a node has the version with which its API server does not start. Its kubelet uses no other API server.
     pub(super) fn is_stuck(&self, node: &NodeName) -> bool {
         let broken = self.disk(node).join("var/lib/regent/broken");
         fs::read_to_string(broken).is_ok_and(|version| version == self.kubelet(node))
     }
 
-    /// The version of a node's kubelet that the API was told last.
+    /// The kubelet version that the node last reported to the API.
     pub(super) fn reported(&self, node: &NodeName) -> String {
         match self.is_stuck(node) {
             true => self.plan.kubernetes.tag(),
@@ -354,7 +354,7 @@ impl Truth {
         self.runs(node, "kubelet") && !self.is_stuck(node) && self.is_back("leases", LEASES)
     }
 
-    /// How many pods of somebody's are on a node.
+    /// The number of user pods on a node.
     pub(super) fn pods(&self, node: &str) -> usize {
         usize::from(!self.evicted.lock().unwrap().contains(node))
     }
@@ -363,7 +363,7 @@ impl Truth {
         self.forbidden.store(forbid, Ordering::Relaxed);
     }
 
-    /// Has the pod of a node leave, if it may.
+    /// Evicts a node's pod, if the budget allows it.
     pub(super) fn evict(&self, node: &str) -> bool {
         let may = !self.forbidden.load(Ordering::Relaxed);
         if may {

@@ -1,4 +1,4 @@
-//! Certificate authorities in the place of others.
+//! CA rotation.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -16,15 +16,15 @@ fn authorities_are_replaced_from_every_point() {
 }
 
 #[test]
-fn that_of_an_external_etcd_is_replaced_too() {
+fn the_ca_of_an_external_etcd_is_replaced_too() {
     on_threads(async || {
         let nodes = ["e1", "e2", "e3", "m1", "m2"];
-        are_replaced(Bench::apart(3, 2, 1), &nodes).await;
+        are_replaced(Bench::with_etcd(3, 2, 1), &nodes).await;
     });
 }
 
-/// Killed anywhere, a rotation goes on, and at every moment everybody knows whoever is asked: by the authority that he trusts. Where some
-/// trust the new one alone `up` goes on too, before anybody joins. `of_etcd` trust etcd's authority.
+/// A rotation resumes after a kill at any point, and every node accepts every certificate throughout. Once some nodes
+/// trust only the new CA, `up` finishes the rotation before any join. `of_etcd` lists the nodes that trust etcd's CA.
 async fn are_replaced(bench: Bench, of_etcd: &[&str]) {
     let bench = &bench.founded().await;
     let trusted_by = |nodes: &[&str], ca: &str| {
@@ -41,7 +41,7 @@ async fn are_replaced(bench: Bench, of_etcd: &[&str]) {
         let told = bench.killed_at(commands, rotate_authorities(&site)).await;
         all_know_each_other(bench, of_etcd, commands, &mut taken);
         match told {
-            // From here on it does not do all the rest again.
+            // From here on, a run skips the earlier phases.
             None if !begun && trusted_by(of_etcd, "etcd/ca.crt") != old_of_etcd => {
                 (begun, commands) = (true, 1);
             }
@@ -71,10 +71,10 @@ async fn are_replaced(bench: Bench, of_etcd: &[&str]) {
     assert_healthy(bench, "other authorities").await;
 }
 
-/// Certificates of authorities, each with what is shown to those who trust it and was found good: most kills change none of them.
+/// Verified pairs of a CA and a certificate. Most kills change none of them.
 type Taken = BTreeSet<(Vec<u8>, Vec<u8>)>;
 
-/// Every certificate that a node shows others is one that each of them takes.
+/// Asserts that every node accepts the certificates that the others present.
 fn all_know_each_other(bench: &Bench, of_etcd: &[&str], commands: usize, taken: &mut Taken) {
     let shown = [
         ("m1", "etc/kubernetes/pki/apiserver.crt", &NODES[..], "ca"),
@@ -110,7 +110,7 @@ fn all_know_each_other(bench: &Bench, of_etcd: &[&str], commands: usize, taken: 
         ),
     ];
     for (from, path, nodes, ca) in shown {
-        // Read once: what was killed may still be at work on the node.
+        // Read once: a killed command may still be running on the node.
         let shown = fs::read(bench.disk(from).join(path)).unwrap();
         for to in nodes {
             let trusted = bench.disk(to).join(format!("etc/kubernetes/pki/{ca}.crt"));
@@ -127,7 +127,7 @@ fn all_know_each_other(bench: &Bench, of_etcd: &[&str], commands: usize, taken: 
     }
 }
 
-/// Whether who trusts an authority takes a certificate, with what stands behind it.
+/// Verifies a certificate and its chain against a CA.
 fn verify(trusted: &[u8], shown: &[u8]) -> Result<(), String> {
     let scratch = tempfile::tempdir().unwrap();
     let [authority, certificate] = ["ca", "shown"].map(|name| scratch.path().join(name));
@@ -146,11 +146,11 @@ fn verify(trusted: &[u8], shown: &[u8]) -> Result<(), String> {
     }
 }
 
-/// What API servers show an external etcd is signed on that one's nodes.
+/// The API servers' client certificate for an external etcd is signed on the etcd nodes.
 #[test]
-fn an_external_etcd_s_certificates_are_renewed() {
+fn an_external_etcds_certificates_are_renewed() {
     on_threads(async || {
-        let bench = Bench::apart(1, 1, 0).founded().await;
+        let bench = Bench::with_etcd(1, 1, 0).founded().await;
         for node in ["e1", "m1"] {
             for kind in ["crt", "key"] {
                 let ending = bench.truth.root.join(format!("cluster/ending.{kind}"));

@@ -172,7 +172,7 @@ fn case_upgrade_no_renew() {
 }
 
 #[test]
-fn root_s_kubeconfig_follows_a_renewal() {
+fn roots_kubeconfig_follows_a_renewal() {
     on_threads(async || {
         let bench = Bench::new(1, 0).founded().await;
         let (before, after) = renewal_changes_credentials(&bench);

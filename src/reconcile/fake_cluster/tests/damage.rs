@@ -1,4 +1,4 @@
-//! Damaged and cut, and mended.
+//! Repairs after damage and power cuts.
 
 use std::fs;
 
@@ -12,8 +12,8 @@ use crate::reconcile::fake_cluster::power::wipe;
 use crate::reconcile::health;
 use crate::reconcile::{Action, Outcome, ReconcileError};
 
-/// Actions that a healthy or damaged cluster of the same file needs none of. Each is carried out by a test of its own beside this one; those of
-/// an external etcd, and of add-ons that have images, by the simulation and by scenarios.
+/// Actions that no repair with an unchanged plan needs. Other tests in this folder run them. The simulation and the
+/// scenarios cover those for an external etcd and for add-ons with images.
 const ELSEWHERE: [&str; 13] = [
     "add-ons",
     "configuration",
@@ -30,10 +30,10 @@ const ELSEWHERE: [&str; 13] = [
     "upgrade",
 ];
 
-/// What somebody does to a cluster, and the action that mends it.
+/// A description, the damage, and the action that repairs it.
 type Damage = (&'static str, fn(&Bench), &'static str);
 
-/// What stands together is done at once: each has an action of its own.
+/// The damages of a group are applied together. Each has its own action.
 const DAMAGES: [&[Damage]; 14] = [
     &[(
         "a member removed from etcd",
@@ -45,18 +45,14 @@ const DAMAGES: [&[Damage]; 14] = [
     )],
     &[
         (
-            "a member that nobody planned",
+            "an unplanned member",
             |bench| {
                 let members = bench.truth.root.join("cluster/members");
                 fs::write(members.join("m9"), "99 true https://127.0.0.9:2380").unwrap();
             },
             "forget member",
         ),
-        (
-            "a node that nobody planned",
-            |bench| bench.add("w9"),
-            "remove",
-        ),
+        ("an unplanned node", |bench| bench.add("w9"), "remove"),
         (
             "a Node without its label",
             |bench| fs::write(bench.truth.root.join("cluster/nodes/m2"), "").unwrap(),
@@ -89,7 +85,7 @@ const DAMAGES: [&[Damage]; 14] = [
         |bench| {
             let all = ["etc/kubernetes", "var/lib/etcd", "run/units/kubelet"];
             remove(bench, "m1", &all);
-            // Its etcd began once more before its static pod was gone.
+            // Its etcd started once more before its static pod was removed.
             let left = bench.disk("m1").join("var/lib/etcd/member/snap");
             fs::create_dir_all(&left).unwrap();
             fs::write(left.join("db"), "").unwrap();
@@ -142,7 +138,7 @@ const DAMAGES: [&[Damage]; 14] = [
     )],
     &[
         (
-            "a certificate that has ended",
+            "an expired certificate",
             |bench| {
                 let ended = bench.truth.root.join("cluster/ended.crt");
                 let pki = bench.disk("m1").join("etc/kubernetes/pki");
@@ -168,7 +164,7 @@ const DAMAGES: [&[Damage]; 14] = [
     ],
     &[
         (
-            "a certificate that ends within the month",
+            "a certificate that expires within a month",
             |bench| {
                 let ending = bench.truth.root.join("cluster/ending.crt");
                 let pki = bench.disk("m2").join("etc/kubernetes/pki");
@@ -236,9 +232,9 @@ const DAMAGES: [&[Damage]; 14] = [
     )],
 ];
 
-/// What is damaged is mended by one `up`, by the actions that are for it, and nothing else is touched.
+/// One `up` repairs each damage with the expected action, and touches nothing else.
 #[test]
-fn what_is_damaged_is_mended() {
+fn damage_is_repaired() {
     on_threads(async || {
         let bench = Bench::new(3, 1).founded().await;
         let mut all = bench.steps();
@@ -258,7 +254,7 @@ fn what_is_damaged_is_mended() {
             }
             all.extend(steps);
         }
-        // Each `up` has ended with a look that found nothing to do.
+        // Each `up` ended with an observation that left nothing to do.
         assert_healthy(&bench, "all of it").await;
         assert_eq!(bench.truth.cluster(), cluster, "another cluster was begun");
         assert_eq!(bench.truth.members().len(), 3);
@@ -273,9 +269,9 @@ fn what_is_damaged_is_mended() {
     });
 }
 
-/// No action is for these: `up` sees to them until the cluster is healthy.
+/// These have no action of their own: `up` corrects them while it waits for health.
 #[test]
-fn what_kubeadm_s_objects_say_is_mended() {
+fn kubeadms_objects_are_repaired() {
     on_threads(async || {
         let bench = Bench::new(1, 1).founded().await;
         let coredns = "/apis/apps/v1/namespaces/kube-system/deployments/coredns";
@@ -291,7 +287,7 @@ fn what_kubeadm_s_objects_say_is_mended() {
     });
 }
 
-/// Removes what is there of it on a node.
+/// Removes these paths on a node.
 fn remove(bench: &Bench, node: &str, paths: &[&str]) {
     for path in paths {
         let path = bench.disk(node).join(path);
@@ -303,7 +299,7 @@ fn remove(bench: &Bench, node: &str, paths: &[&str]) {
     }
 }
 
-/// Every node has its data again; a lost disk is made anew; who is dead meanwhile is named at once.
+/// Nodes keep their data across power cuts, a lost disk is recreated, and stopped nodes are reported at once.
 #[test]
 fn power_and_disks_are_lost() {
     on_threads(async || {
@@ -344,9 +340,9 @@ fn power_and_disks_are_lost() {
     });
 }
 
-/// Nobody may see volumes, and the node was drained as one that has none.
+/// If listing volumes is forbidden, the node must not be drained as if it had none.
 #[test]
-fn who_may_have_volumes_keeps_its_pods() {
+fn a_node_with_unknown_volumes_keeps_its_pods() {
     on_threads(async || {
         let bench = Bench::new(1, 1).founded().await;
         fs::write(bench.truth.root.join("cluster/forbidden"), "").unwrap();
@@ -366,11 +362,11 @@ fn the_last_copy_stays() {
         let bench = Bench::new(1, 1).founded().await;
         let wal = bench.disk("m1").join("var/lib/etcd/member/wal/0.wal");
         let data = fs::read(&wal).unwrap();
-        // What regent remembers of a node is no reason for anything.
+        // A missing marker of regent's is no reason to touch the data.
         remove(&bench, "m1", &["var/lib/regent/configured"]);
         assert_eq!(bench.up().await.unwrap(), Outcome::Changed);
         assert_eq!(fs::read(&wal).unwrap(), data);
-        // Nothing can be made of etcd's data without the keys.
+        // etcd's data cannot be used without the keys.
         remove(
             &bench,
             "m1",
@@ -382,7 +378,7 @@ fn the_last_copy_stays() {
     });
 }
 
-/// Who says what ran on a node has read it there.
+/// The health check reads the files on the node, so that it reports the configuration that really ran.
 #[test]
 fn a_node_with_other_files_than_planned_is_named() {
     on_threads(async || {

@@ -1,4 +1,4 @@
-//! Plagued by faults.
+//! Fault injection.
 
 use std::fs;
 
@@ -10,8 +10,8 @@ use crate::program;
 use crate::reconcile::Outcome;
 use crate::reconcile::fake_cluster::bench::Bench;
 
-/// A fault is on record while it is in force, and `up` brings the node back. What the provider cannot do is refused, and leaves
-/// nothing on record.
+/// A fault is recorded while it is active, and `up` brings the node back. A fault that the provider cannot inject is
+/// refused and not recorded.
 #[test]
 fn a_fault_is_on_record_until_it_is_over() {
     on_threads(async || {
@@ -49,7 +49,7 @@ fn a_fault_is_on_record_until_it_is_over() {
         assert!(kubelet.exists());
         assert_eq!(site.lab.record().faults, []);
         memory_is_taken_in_turn(&bench, &site).await;
-        // This one ends with the boot that reverts the next, and was said to be in force still.
+        // The boot that reverts the next fault ends this one too, so it must leave the record.
         fault::inject(&site, &w1, fault::Fault::Within(stop))
             .await
             .unwrap();
@@ -62,7 +62,7 @@ fn a_fault_is_on_record_until_it_is_over() {
     });
 }
 
-/// What stands for programs of nodes that have 100 MiB left each, on a machine that can spare them once.
+/// Stand-ins for nodes that have 100 MiB free each, on a host that can spare that only once.
 const SCARCE: [(&str, &str); 3] = [
     (
         "awk",
@@ -72,7 +72,7 @@ const SCARCE: [(&str, &str); 3] = [
     ("dd", "touch /cluster/taken"),
 ];
 
-/// The whole control plane was hit at once, each node had seen the same memory, and together they took more than there was.
+/// Nodes that are hit at once must not each count the same free memory, and together take more than there is.
 async fn memory_is_taken_in_turn(bench: &Bench, site: &Site) {
     let programs = SCARCE.map(|(name, does)| {
         let program = bench.truth.root.join("programs").join(name);

@@ -1,4 +1,4 @@
-//! Nodes come, go, and get another size.
+//! Adding, removing and resizing nodes.
 
 use std::fs;
 use std::time::Duration;
@@ -13,7 +13,7 @@ use crate::reconcile::actions::drain::evicted;
 use crate::reconcile::fake_cluster::bench::Bench;
 use crate::reconcile::{Action, Outcome};
 
-/// Who comes later has what the others have; who is in the file no more goes, and its pods before it.
+/// An added node gets what the others have. A removed node is drained first.
 #[test]
 fn nodes_come_and_go() {
     on_threads(async || {
@@ -29,7 +29,7 @@ fn nodes_come_and_go() {
         assert_healthy(&bench, "nodes were added").await;
         assert_eq!(bench.truth.cluster(), cluster, "another cluster was begun");
         assert_eq!(bench.truth.members().len(), 3);
-        // Killed a little later each time, until it comes to its end.
+        // Killed a little later each time, until it finishes.
         let mut commands = 1;
         let fewer = || bench.up_without(&["m3", "w2"]);
         let network = bench.disk("m1").join("etc/systemd/network/10-lab.network");
@@ -38,7 +38,10 @@ fn nodes_come_and_go() {
             assert!(commands < 200, "it does not come to an end");
             let routes = fs::read_to_string(&network).unwrap();
             let reached = routes.contains("# m3") || bench.truth.members().len() < 3;
-            assert!(reached, "who leaves still has pods: {routes}");
+            assert!(
+                reached,
+                "a leaving node that still has pods must stay routable: {routes}"
+            );
         }
         let steps = bench.steps();
         for step in ["drain", "forget member", "remove", "delete node"] {
@@ -71,7 +74,7 @@ fn a_second_load_balancer_comes_and_goes() {
             assert!(commands < 200, "it does not come to an end");
         }
         assert_healthy(&bench, "a load balancer came").await;
-        // Who has the endpoint's address gives it away before it goes.
+        // The holder of the endpoint's address hands it over before it is removed.
         bench.cut("lb1").await;
         bench.up().await.unwrap();
         assert!(bench.truth.has_endpoint("lb2"));
@@ -86,8 +89,8 @@ fn a_second_load_balancer_comes_and_goes() {
     });
 }
 
-/// Control-plane nodes that are the load balancers come, are replaced and go, killed a little later each time; whoever goes gives the
-/// endpoint's address to another one.
+/// Control-plane nodes that are also load balancers are added, replaced and removed, with a later kill each time. A
+/// leaving node hands over the endpoint's address.
 #[test]
 fn control_plane_nodes_that_balance_come_and_go() {
     on_threads(async || {
@@ -102,7 +105,7 @@ fn control_plane_nodes_that_balance_come_and_go() {
         assert_healthy(&bench, "control-plane nodes came").await;
         assert!(bench.truth.has_endpoint("m1"));
         bench.replace("m1").await.unwrap();
-        assert_healthy(&bench, "who had the address was replaced").await;
+        assert_healthy(&bench, "the address holder was replaced").await;
         assert!(!bench.truth.has_endpoint("m1"));
         let two = fewer(2);
         killed_until_it_is(&bench, &two).await;
@@ -125,8 +128,8 @@ async fn killed_until_it_is(bench: &Bench, plan: &Plan) {
     }
 }
 
-/// A cluster by plain `kubeadm init` gets its endpoint and two more control-plane nodes in place; killed anywhere it goes on,
-/// and back where no second member is.
+/// A cluster from a plain `kubeadm init` gets an endpoint and two more control-plane nodes in place. It resumes after
+/// any kill, and can roll back until etcd has a second member.
 #[test]
 fn one_becomes_three() {
     on_threads(async || {
@@ -136,7 +139,7 @@ fn one_becomes_three() {
         let cluster = bench.truth.cluster();
         let only = bench.truth.members();
         bench.steps();
-        // Killed a little later each time, it goes back as long as it may.
+        // Killed a little later each time, and rolled back while that is possible.
         let (mut commands, mut back) = (1, 0);
         while bench.killed_at(commands, bench.up()).await.is_none() {
             if bench.truth.members().len() == 1 && commands % 2 == 0 && back < 2 {
@@ -151,7 +154,7 @@ fn one_becomes_three() {
         for step in ["save", "repoint", "endpoint"] {
             assert!(steps.contains(step), "{steps:?}");
         }
-        // kubeadm makes it whether or not regent lives.
+        // kubeadm writes the certificate even if regent is killed.
         let served = bench.disk("m1").join("etc/kubernetes/pki/apiserver.crt");
         let with_names = bench.truth.root.join("cluster/pki/apiserver.crt");
         assert_eq!(fs::read(served).unwrap(), fs::read(with_names).unwrap());
@@ -165,10 +168,10 @@ fn one_becomes_three() {
     });
 }
 
-/// Three nodes that everybody reaches by the first one's own address get load balancers in place, killed a little later each time: nobody joins anew,
-/// and each kubelet has its own API server.
+/// Three nodes behind the first one's address get load balancers in place, with a later kill each time. No node joins
+/// again, and each kubelet uses its own API server.
 #[test]
-fn three_behind_one_s_address_get_load_balancers() {
+fn three_nodes_behind_one_address_get_load_balancers() {
     on_threads(async || {
         let bench = Bench::new(3, 1);
         let plain = bench.planned(|spec| spec.control_plane.endpoint = Endpoint::None);
@@ -194,9 +197,10 @@ fn three_behind_one_s_address_get_load_balancers() {
     });
 }
 
-/// Two nodes had joined, and then something else failed: they were not asked any more, and for want of their word none of them could be taken out.
+/// Two nodes joined before `up` failed. Their members must still be queried after the rollback, or neither could be
+/// removed.
 #[test]
-fn a_growth_is_taken_back_after_all_have_joined() {
+fn a_scale_up_is_rolled_back_after_all_have_joined() {
     on_threads(async || {
         let bench = Bench::new(3, 0);
         let one = bench.planned(|spec| spec.control_plane.count = 1);
@@ -209,9 +213,9 @@ fn a_growth_is_taken_back_after_all_have_joined() {
     });
 }
 
-/// What is on record has no node that had come with an `up` which then failed: it went with the one that was to be replaced.
+/// The record lacks a node that a failed `up` added. Replacing another node must not remove it.
 #[test]
-fn nobody_else_goes_with_who_is_replaced() {
+fn a_replacement_removes_no_other_node() {
     on_threads(async || {
         let bench = Bench::new(1, 2);
         bench.up_without(&["w2"]).await.unwrap();
@@ -224,7 +228,7 @@ fn nobody_else_goes_with_who_is_replaced() {
     });
 }
 
-/// The plan of all nodes, with a manifest that is refused when they have joined.
+/// The plan of all nodes, with a manifest that is rejected after they have joined.
 fn mistaken(bench: &Bench) -> Plan {
     Plan {
         manifests: vec![("app.yaml".to_owned(), "kind: Mistake\n".to_owned())],
@@ -238,9 +242,9 @@ fn ids(bench: &Bench) -> Vec<String> {
     members.map(|member| member.id).collect()
 }
 
-/// Who is to have another size is made anew, and nobody else.
+/// Only the resized nodes are recreated.
 #[test]
-fn nodes_get_another_size() {
+fn nodes_are_resized() {
     on_threads(async || {
         let bench = Bench::new(3, 1).founded().await;
         let ids = || -> Vec<_> {
@@ -270,9 +274,9 @@ fn nodes_get_another_size() {
     });
 }
 
-/// Killed between two nodes, with one of them new, there is a way back to what all of them were.
+/// A resize that is killed after the first node can be rolled back.
 #[test]
-fn a_resize_is_taken_back() {
+fn a_resize_is_rolled_back() {
     on_threads(async || {
         let bench = Bench::new(1, 2).founded().await;
         let before = bench.record().plan;
@@ -296,9 +300,9 @@ fn a_resize_is_taken_back() {
     });
 }
 
-/// Until somebody else leads nobody brings Services up to date, and a lease that is not given up takes 15 s to run out.
+/// Services are not updated until another controller leads, and a lease that is not released takes 15 s to expire.
 #[test]
-fn who_is_drained_leads_no_more() {
+fn a_drained_node_releases_its_leader_lease() {
     on_threads(async || {
         let bench = Bench::new(3, 0).founded().await;
         let lease =
@@ -312,9 +316,9 @@ fn who_is_drained_leads_no_more() {
     });
 }
 
-/// Pods that may not leave keep their node, which is used as before once the file has it again.
+/// Pods that cannot be evicted keep their node. It is uncordoned when it is planned again.
 #[test]
-fn a_drain_that_is_forbidden_is_taken_back() {
+fn a_blocked_drain_is_rolled_back() {
     on_threads(async || {
         let bench = Bench::new(1, 2).founded().await;
         bench.truth.forbid_eviction(true);
@@ -329,7 +333,7 @@ fn a_drain_that_is_forbidden_is_taken_back() {
             () = drained => {}
         }
         assert_eq!(bench.truth.pods("w2"), 1);
-        // It waits for three minutes, and then says for whom.
+        // After the timeout, the error names the remaining pods.
         let site = bench.site();
         let kubernetes = Kubernetes::connect(&site.kubeconfig()).await.unwrap();
         let w2 = "w2".parse().unwrap();

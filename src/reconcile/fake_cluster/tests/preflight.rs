@@ -336,7 +336,7 @@ fn case_node_ip_flag() {
 }
 
 #[test]
-fn a_flag_s_file_must_be_there_before_a_node_is_recreated_for_it() {
+fn a_flags_file_must_exist_before_a_node_is_recreated_for_it() {
     on_threads(async || {
         let bench = Bench::new(3, 0).founded().await;
         let with = |path: &str| {

@@ -11,7 +11,7 @@ use crate::reconcile::fake_cluster::power::wipe;
 use crate::reconcile::replace;
 use crate::store::image::NodeImage;
 
-/// A new node comes in the place of a sick one, also of the first; the last copy of etcd's data stays.
+/// Any node can be replaced, including the first, unless it has the last copy of etcd's data.
 #[test]
 fn nodes_are_replaced() {
     on_threads(async || {
@@ -25,7 +25,7 @@ fn nodes_are_replaced() {
         bench.replace("m1").await.unwrap();
         assert_ne!(member("m1"), before, "m1 is the old one");
         let leader = bench.truth.leader().unwrap();
-        assert_eq!(leader.node, "m2", "m1 did not hand on its office");
+        assert_eq!(leader.node, "m2", "m1 did not transfer its leadership");
         let told = fs::read_to_string(bench.truth.root.join("cluster/told")).unwrap();
         let drain =
             "set server control-plane/m1 state drain; set server unchecked/m1 state drain\n";
@@ -36,11 +36,11 @@ fn nodes_are_replaced() {
         assert_eq!(bench.truth.members().len(), 3);
         bench.replace("lb1").await.unwrap();
         assert_healthy(&bench, "a load balancer was replaced").await;
-        // Who is off is started first: the quorum needs it.
+        // A stopped node is started first, because the quorum needs it.
         bench.cut("m2").await;
         bench.replace("m3").await.unwrap();
         assert_healthy(&bench, "a node was replaced while another was off").await;
-        // Nor does one that is gone for good keep others from joining; it is named at the end.
+        // A permanently lost node does not keep others from joining. It is reported at the end.
         bench.break_down("w1");
         let before = member("m2");
         let told = bench.replace("m2").await.unwrap_err().to_string();
@@ -61,9 +61,9 @@ fn nodes_are_replaced() {
     });
 }
 
-/// The first member had just booted, and its API server refused kubeadm the key for who joins.
+/// The first member has just booted, and its API server would deny kubeadm's requests for the join.
 #[test]
-fn a_member_whose_api_server_starts_lets_nobody_in() {
+fn a_join_avoids_an_api_server_that_is_starting() {
     on_threads(async || {
         let bench = Bench::new(2, 1).founded().await;
         let starting = bench.truth.root.join("cluster/starting-m1");
@@ -74,9 +74,9 @@ fn a_member_whose_api_server_starts_lets_nobody_in() {
     });
 }
 
-/// The old node was gone, and then there were no images for the new one: the plan on record did not say where they are.
+/// The old node must not be removed if the image archives for the new one are missing or changed.
 #[test]
-fn a_node_without_images_to_come_back_with_stays() {
+fn a_node_is_not_replaced_without_its_image_archives() {
     on_threads(async || {
         let bench = Bench::new(1, 1).founded().await;
         let archive = bench.truth.root.join("app.tar");
@@ -98,9 +98,9 @@ fn a_node_without_images_to_come_back_with_stays() {
     });
 }
 
-/// The store has lost what the new one would boot: the old one was gone by then.
+/// The old node must not be removed if the store has lost the new one's boot image.
 #[test]
-fn nobody_goes_whose_place_would_stay_empty() {
+fn a_node_is_not_replaced_without_a_boot_image() {
     on_threads(async || {
         let bench = Bench::new(1, 1).founded().await;
         let lost = NodeImage {
@@ -118,8 +118,8 @@ fn nobody_goes_whose_place_would_stay_empty() {
     });
 }
 
-/// A replacement that is killed, before the node has gone or after it, `up` goes on with. What somebody gave the node by hand it has again, also
-/// where regent died while there was none.
+/// `up` resumes a replacement that was killed before or after the node's removal. Labels that were set by hand come
+/// back, even if regent died while the Node did not exist.
 #[test]
 fn a_replacement_is_killed() {
     on_threads(async || {

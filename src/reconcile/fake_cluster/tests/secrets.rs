@@ -17,7 +17,8 @@ fn encrypting() -> Bench {
     })
 }
 
-/// It is one for all. Whoever loses it joins again; none is drawn beside data that needs it.
+/// All API servers share one key. A node that loses it joins again. No new key is generated while data needs the old
+/// one.
 #[test]
 fn secrets_have_one_key() {
     on_threads(async || {
@@ -38,7 +39,7 @@ fn secrets_have_one_key() {
     });
 }
 
-/// Wherever a rotation is killed the next one goes on, and etcd has Secrets by the key that is left.
+/// A rotation resumes after a kill at any point, and etcd's Secrets end up encrypted with the remaining key.
 #[test]
 fn the_key_is_replaced_from_every_point() {
     on_threads(async || {

@@ -1,4 +1,4 @@
-//! What the file says of flags, names, labels and taints reaches a cluster that runs; so do manifests.
+//! Flags, names, labels, taints and manifests from cluster.yaml are applied to a running cluster.
 
 use std::fs;
 use std::time::Duration;
@@ -10,8 +10,8 @@ use crate::plan::render::kubeadm::encryption_keys;
 use crate::reconcile::Outcome;
 use crate::reconcile::fake_cluster::bench::Bench;
 
-/// Every node that runs what a flag is for is made anew, one after the other; who joins is told of it first. So a cluster that has kept
-/// Secrets as they are begins to encrypt them, and no API server meets one that it cannot read.
+/// The nodes that a flag affects are recreated one at a time, after kubeadm's configuration is updated. An unencrypted
+/// cluster starts to encrypt Secrets this way, and no API server meets a Secret that it cannot read.
 #[test]
 fn flags_and_encryption_come_node_by_node() {
     on_threads(async || {
@@ -27,7 +27,7 @@ fn flags_and_encryption_come_node_by_node() {
             let keys = encryption_keys(&fs::read_to_string(file(node)).unwrap()).unwrap();
             Vec::from_iter(keys.iter().map(|key| key.number()))
         };
-        // Killed as the first of them is made anew: it writes as the others do.
+        // Killed while the first node is recreated: it still writes Secrets as the others do.
         let begun = async {
             while !file("m1").exists() {
                 tokio::time::sleep(Duration::from_millis(10)).await;
@@ -62,9 +62,9 @@ fn flags_and_encryption_come_node_by_node() {
     });
 }
 
-/// A file may be called anything, and what was taken at the second try is no mistake.
+/// A manifest may have any file name, and one that succeeds on the second attempt is not reported.
 #[test]
-fn of_manifests_only_the_mistakes_are_told() {
+fn only_rejected_manifests_are_reported() {
     on_threads(async || {
         let bench = Bench::new(1, 1);
         let mut plan = bench.truth.plan.clone();
@@ -85,7 +85,7 @@ fn of_manifests_only_the_mistakes_are_told() {
     });
 }
 
-/// Labels and taints come and go without a new node.
+/// Labels and taints are added and removed without recreating the node.
 #[test]
 fn labels_and_taints_come_to_nodes_that_stay() {
     on_threads(async || {

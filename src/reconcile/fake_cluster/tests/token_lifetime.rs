@@ -95,7 +95,7 @@ fn an_api_server_restart_does_not_restart_the_wait() {
 }
 
 #[test]
-fn a_chosen_lifetime_replaces_the_cluster_s() {
+fn a_chosen_lifetime_overrides_the_clusters() {
     on_threads(async || {
         let bench = rotated(30 * 60).await;
         bench

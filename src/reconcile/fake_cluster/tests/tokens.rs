@@ -1,4 +1,4 @@
-//! The key that service accounts' tokens are signed with.
+//! Rotation of the service account signing key.
 
 use std::fs::{self, File};
 use std::time::{Duration, SystemTime};
@@ -8,7 +8,7 @@ use crate::program;
 use crate::reconcile::fake_cluster::bench::Bench;
 use crate::reconcile::{Outcome, rotate_service_account_key};
 
-/// Killed anywhere, a rotation goes on. The old key stays for as long as pods have tokens by it.
+/// A rotation resumes after a kill at any point. The old key stays as long as pods have tokens that it signed.
 #[test]
 fn tokens_get_another_key() {
     on_threads(async || {
@@ -48,7 +48,7 @@ fn tokens_get_another_key() {
             told.map(str::to_owned).collect()
         };
         assert_eq!(["m1", "m2"].map(numbers), [["2", "1"], ["2", "1"]]);
-        // Who has lost the public halves has all of them again: API servers take no token by a key whose half they lack.
+        // Lost public keys are all regenerated: an API server rejects tokens whose public key it lacks.
         let public = |node: &str| bench.disk(node).join("etc/kubernetes/pki/sa.pub");
         fs::remove_file(public("m2")).unwrap();
         assert_eq!(bench.up().await.unwrap(), Outcome::Changed);

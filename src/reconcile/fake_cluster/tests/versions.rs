@@ -1,4 +1,4 @@
-//! Another version of Kubernetes on nodes that are made anew, and on nodes that stay.
+//! Kubernetes upgrades, by recreating nodes and in place.
 
 use std::fs;
 use std::time::Duration;
@@ -13,7 +13,7 @@ use crate::reconcile::fake_cluster::bench::Bench;
 use crate::reconcile::operations::upgrade;
 use crate::reconcile::{Outcome, ReconcileError};
 
-/// A cluster of the version before the newest, and the plan that has the newest.
+/// A cluster at the second newest version, and a plan with the newest.
 async fn before_the_newest(
     strategy: UpgradeStrategy,
     control_plane: u8,
@@ -31,7 +31,7 @@ async fn before_the_newest(
     (bench, newer)
 }
 
-/// Every kubelet is of the version, and there is nothing left to do.
+/// Asserts that every kubelet has the plan's version, and that nothing is left to do.
 async fn assert_is_of(bench: &Bench, plan: &Plan) {
     let version = plan.kubernetes.tag();
     for node in plan.nodes.iter().filter(|node| node.joins()) {
@@ -40,9 +40,9 @@ async fn assert_is_of(bench: &Bench, plan: &Plan) {
     assert_eq!(bench.up_to(plan).await.unwrap(), Outcome::Unchanged);
 }
 
-/// What would stop it half-way is refused before anything is done. Killed anywhere, it goes on, until every node is a new one.
+/// Obstacles are refused before any change. The upgrade resumes after kills until every node is recreated.
 #[test]
-fn nodes_are_made_anew_as_kubernetes_changes() {
+fn an_upgrade_recreates_every_node() {
     on_threads(async || {
         let (bench, newer) = before_the_newest(UpgradeStrategy::Replace, 3, 0).await;
         are_refused_first(&bench, &newer).await;
@@ -61,9 +61,10 @@ fn nodes_are_made_anew_as_kubernetes_changes() {
     });
 }
 
-/// regent died when m1 had left etcd, and then m2 lost power: m1 joined again with the disk that it had, and without the images of the add-ons.
+/// regent dies after m1 has left etcd, and then m2 loses power. m1 must come back recreated, with the add-ons' images,
+/// not with its old disk.
 #[test]
-fn who_has_left_comes_back_with_the_next_version() {
+fn a_node_that_has_left_returns_with_the_new_version() {
     on_threads(async || {
         let (bench, newer) = before_the_newest(UpgradeStrategy::Replace, 3, 0).await;
         let proxy = has_a_proxy(&bench);
@@ -92,7 +93,7 @@ fn who_has_left_comes_back_with_the_next_version() {
     });
 }
 
-/// Has kube-proxy's image be that of the cluster's first version; returns its name.
+/// Gives kube-proxy the image of the cluster's first version, and returns the image's name.
 fn has_a_proxy(bench: &Bench) -> String {
     let version = bench.truth.plan.kubernetes.tag();
     let proxy = format!("registry.k8s.io/kube-proxy:{version}");
@@ -104,8 +105,8 @@ fn has_a_proxy(bench: &Bench) -> String {
     proxy
 }
 
-/// Somebody uses an API that is no more in the next version, and has a pod that nothing would make again. API servers that were made anew for the flag
-/// would know of no API.
+/// A client uses an API that the next version removes, and a pod has no controller. Both are refused before API servers
+/// are recreated for the flag, which would erase their record of the API's use.
 async fn are_refused_first(bench: &Bench, newer: &Plan) {
     let newer = &bench.planned(|spec| {
         spec.kubernetes = newer.kubernetes;
@@ -136,9 +137,10 @@ async fn are_refused_first(bench: &Bench, newer: &Plan) {
     assert_eq!(bench.refusals(newer).await, []);
 }
 
-/// Killed anywhere, an upgrade goes on. Every kubelet is of the next version then, and etcd has the members that it had.
+/// An in-place upgrade resumes after a kill at any point. Every kubelet gets the new version, and etcd keeps its
+/// members.
 #[test]
-fn nodes_stay_as_kubernetes_changes() {
+fn an_in_place_upgrade_keeps_every_node() {
     on_threads(async || {
         let (bench, newer) = before_the_newest(UpgradeStrategy::InPlace, 3, 1).await;
         let members = bench.truth.members();
@@ -157,7 +159,7 @@ fn nodes_stay_as_kubernetes_changes() {
     });
 }
 
-/// Its Node was deleted, and who says nothing was taken for one of another version.
+/// A stopped node whose Node was deleted reports no version. It must not be recreated as outdated.
 async fn keeps_the_disk_of_who_is_off(bench: &Bench, plan: &Plan) {
     let kept = bench.disk("w1").join("var/lib/kept");
     fs::write(&kept, "").unwrap();
@@ -169,14 +171,15 @@ async fn keeps_the_disk_of_who_is_off(bench: &Bench, plan: &Plan) {
     assert!(kept.exists() && !steps.contains("remove"), "{steps:?}");
 }
 
-/// A sick cluster stays of its version. Where the second node has no room for the new images, the rest are left as they are.
+/// An unhealthy cluster keeps its version. If the second node has no room for the new images, the remaining nodes are
+/// left alone.
 async fn stops_at_a_full_disk(bench: &Bench, newer: &Plan) {
     let (old, new) = (bench.truth.plan.kubernetes.tag(), newer.kubernetes.tag());
     let disk = bench.disk("m2").join("var/lib/regent");
     let (full, images) = (disk.join("full"), disk.join("imported"));
     let there = fs::read(&images).unwrap();
     fs::write(&full, "").unwrap();
-    // One that it needs in any version is lost.
+    // An image that the node needs in any version is lost.
     fs::write(&images, "").unwrap();
     for versions in [[&old, &old, &old], [&new, &old, &old]] {
         let told = bench.up_to(newer).await.unwrap_err().to_string();
@@ -191,9 +194,10 @@ async fn stops_at_a_full_disk(bench: &Bench, newer: &Plan) {
     fs::remove_file(full).unwrap();
 }
 
-/// A node whose API server does not start with the next version is made anew: on the way back, and on the way on once the file has other flags.
+/// A node whose API server does not start with the new version is recreated: on a rollback, or on a retry with other
+/// flags.
 #[test]
-fn a_node_that_does_not_come_up_keeps_nobody_from_going_back_or_on() {
+fn a_failed_node_blocks_neither_rollback_nor_retry() {
     on_threads(async || {
         let (bench, newer) = before_the_newest(UpgradeStrategy::InPlace, 3, 0).await;
         let mended = bench.planned(|spec| {
@@ -208,7 +212,7 @@ fn a_node_that_does_not_come_up_keeps_nobody_from_going_back_or_on() {
     });
 }
 
-/// Upgrades m1, and is killed as it waits for it.
+/// Upgrades m1, and kills `up` while it waits for that node.
 async fn m1_does_not_come_up(bench: &Bench, newer: &Plan) {
     let (m1, disk) = ("m1".parse().unwrap(), bench.disk("m1"));
     let version = newer.kubernetes.tag();
@@ -225,9 +229,9 @@ async fn m1_does_not_come_up(bench: &Bench, newer: &Plan) {
     }
 }
 
-/// The only control-plane node keeps a copy of the only data, and its pods where there is no room for one.
+/// The only control-plane node saves a copy of etcd's data. Without room for it, the node is not drained.
 #[test]
-fn a_single_node_stays_as_kubernetes_changes() {
+fn a_single_node_is_upgraded_in_place() {
     on_threads(async || {
         let (bench, newer) = before_the_newest(UpgradeStrategy::InPlace, 1, 0).await;
         let kept = bench.disk("m1").join("var/lib/regent");
@@ -242,7 +246,8 @@ fn a_single_node_stays_as_kubernetes_changes() {
     });
 }
 
-/// A store that was cleared on this machine kept servers from coming to the next version. A lab's nodes have no other place for images.
+/// A cleared local store must not block the upgrade of servers, which keep their own images. A lab's nodes depend on
+/// the store.
 #[test]
 fn servers_need_no_images_of_the_version_before() {
     on_threads(async || {
@@ -272,8 +277,8 @@ fn servers_need_no_images_of_the_version_before() {
     });
 }
 
-/// The same version with another Debian: every node is made anew of that, also where regent dies on the way. Nobody could do the only load
-/// balancer's work meanwhile.
+/// A new base image with the same version recreates every node, even after a kill. The only load balancer stays,
+/// because nothing could take over its work.
 #[test]
 fn another_image_comes_node_by_node() {
     on_threads(async || {
