@@ -70,7 +70,7 @@ pub fn examine(seen: &Seen) -> Vec<Finding> {
 
 fn closed(seen: &Seen) -> Vec<Finding> {
     let closed = seen.closed.iter().map(|(host, said)| {
-        let what = format!("it cannot be looked at: {said}");
+        let what = format!("cannot check the server: {said}");
         finding(&**host, missing(what, LOG_IN))
     });
     closed.collect()
@@ -78,13 +78,10 @@ fn closed(seen: &Seen) -> Vec<Finding> {
 
 fn described(machine: &Machine) -> String {
     let sync = machine.sync.map_or(String::new(), |sync| {
-        format!(
-            ", writes on its disk after {:.1} ms",
-            sync.as_secs_f64() * 1e3
-        )
+        format!(", disk sync latency {:.1} ms", sync.as_secs_f64() * 1e3)
     });
     format!(
-        "{}, {} processors, {} MiB, {}, up for {}{sync}",
+        "{}, {} CPUs, {} MiB, {}, up for {}{sync}",
         machine.system,
         machine.processors,
         machine.memory_mib,
@@ -106,29 +103,29 @@ fn system(machine: &Machine) -> Vec<State> {
     let mut wrong = Vec::new();
     if !KNOWN.contains(&&*machine.system) {
         wrong.push(missing(
-            format!("it has {}, which regent is not made for", machine.system),
-            format!("take one of {}", KNOWN.join(", ")),
+            format!("regent does not support {}", machine.system),
+            format!("use one of {}", KNOWN.join(", ")),
         ));
     }
     if machine.architecture != "x86_64" {
         wrong.push(missing(
             format!(
-                "its processors are {}, on which regent's nodes do not run",
+                "regent's nodes do not support the architecture {}",
                 machine.architecture
             ),
-            "take one with x86-64",
+            "use an x86-64 server",
         ));
     }
     if machine.cgroup != CGROUP {
         wrong.push(doubtful(
-            "it has cgroup v1, with which kubelet 1.35 and later do not start",
-            "boot it with `systemd.unified_cgroup_hierarchy=1`, or give kubelet `failCgroupV1: false`",
+            "the server uses cgroup v1, on which kubelet 1.35 and later do not start",
+            "boot with `systemd.unified_cgroup_hierarchy=1`, or set `failCgroupV1: false` for the kubelet",
         ));
     }
     if !machine.swaps.is_empty() {
         wrong.push(missing(
             format!(
-                "it swaps ({}), and kubelet does not start then",
+                "swap is enabled ({}), so the kubelet does not start",
                 machine.swaps.join(", ")
             ),
             r"swapoff --all && sed -i '/\sswap\s/s/^/#/' /etc/fstab",
@@ -136,23 +133,23 @@ fn system(machine: &Machine) -> Vec<State> {
     }
     for module in &machine.modules {
         wrong.push(missing(
-            format!("its kernel has no {module}, which pods need"),
+            format!("the kernel module {module}, which pods need, is missing"),
             format!("install the kernel's modules, then `modprobe {module}`"),
         ));
     }
     if !machine.forwards {
         wrong.push(missing(
-            "it does not hand on packets, as pods need it",
+            "IP forwarding is disabled, and pods need it",
             fix::FORWARD,
         ));
     }
     if machine.outdated {
         wrong.push(doubtful(
             format!(
-                "it waits for a boot since an update, and has run for {}",
+                "an update requires a reboot; the server has been up for {}",
                 uptime(machine)
             ),
-            "boot it before it is a node: `reboot`",
+            "run `reboot` before the server becomes a node",
         ));
     }
     wrong
@@ -165,13 +162,15 @@ fn containers(machine: &Machine) -> Vec<State> {
     let major = version.and_then(|version| version.split('.').next()?.parse::<u32>().ok());
     if let (Some(version), Some(..2)) = (version, major) {
         wrong.push(doubtful(
-            format!("it has containerd {version}, which kubelet 1.37 and later do not take"),
-            "install containerd 2, or an earlier Kubernetes",
+            format!(
+                "containerd {version} is installed, which kubelet 1.37 and later do not support"
+            ),
+            "install containerd 2, or use an earlier Kubernetes",
         ));
     }
     if !machine.cri {
         wrong.push(missing(
-            "its containerd has `cri` switched off, as Docker's packages have it, and kubelet asks for that",
+            "containerd's `cri` plugin is disabled, as in Docker's packages, and the kubelet needs it",
             "containerd config default >/etc/containerd/config.toml && systemctl restart containerd",
         ));
     }
@@ -181,8 +180,9 @@ fn containers(machine: &Machine) -> Vec<State> {
 fn names(machine: &Machine) -> Option<State> {
     (!machine.resolves).then(|| {
         doubtful(
-            "it finds no address for registry.k8s.io, from where kubeadm has its images",
-            "`resolvectl status`, or /etc/resolv.conf, says whom it asks; kubeadm's `imageRepository` names another place",
+            "cannot resolve registry.k8s.io, from which kubeadm pulls its images",
+            "check the name servers with `resolvectl status` or in /etc/resolv.conf, or set kubeadm's \
+             `imageRepository` to another registry",
         )
     })
 }
@@ -192,20 +192,20 @@ fn hardware(machine: &Machine) -> Vec<State> {
     if machine.processors < PROCESSORS || machine.memory_mib < MEMORY {
         wrong.push(doubtful(
             format!(
-                "{} processors and {} MiB are too little for a control-plane node",
+                "{} CPUs and {} MiB are not enough for a control-plane node",
                 machine.processors, machine.memory_mib
             ),
-            format!("have it be a worker, or give it {PROCESSORS} processors and {MEMORY} MiB"),
+            format!("use the server as a worker, or give it {PROCESSORS} CPUs and {MEMORY} MiB"),
         ));
     }
     if let Some(sync) = machine.sync.filter(|sync| *sync > SYNC) {
         wrong.push(doubtful(
             format!(
-                "1 of 100 small writes takes {:.0} ms until its disk has it: etcd wants {} ms, and loses its leader beyond",
+                "a disk sync takes {:.0} ms at the 99th percentile; above {} ms, etcd can lose its leader",
                 sync.as_secs_f64() * 1e3,
                 SYNC.as_millis()
             ),
-            "have it be a worker, or put /var/lib/etcd on another disk",
+            "use the server as a worker, or put /var/lib/etcd on a faster disk",
         ));
     }
     wrong
@@ -214,8 +214,8 @@ fn hardware(machine: &Machine) -> Vec<State> {
 fn room(machine: &Machine) -> Option<State> {
     (machine.free_mib < FREE).then(|| {
         doubtful(
-            format!("there are {} MiB left for /var/lib", machine.free_mib),
-            "kubelet throws pods out when a tenth is left: make room",
+            format!("only {} MiB left for /var/lib", machine.free_mib),
+            "free some disk space: the kubelet evicts pods when less than 10% is free",
         )
     })
 }
@@ -226,18 +226,21 @@ fn occupied(machine: &Machine) -> Vec<State> {
         let mend = match path.as_str() {
             // Without the rest of its node `kubeadm reset` does not find it.
             ETCD => {
-                "if nobody needs that, which has every Secret of the cluster: `rm -r /var/lib/etcd/member`"
+                "if you no longer need this data, which includes every Secret of that cluster: `rm -r /var/lib/etcd/member`"
             }
-            _ => "if nobody needs that: `kubeadm reset`",
+            _ => "if you no longer need that node: `kubeadm reset`",
         };
         wrong.push(missing(
-            format!("it has been a node of a cluster, or is one: {path} is there"),
+            format!("the server is or was a Kubernetes node: {path} exists"),
             mend,
         ));
     } else if !machine.ports.is_empty() {
         wrong.push(missing(
-            format!("somebody listens on port {}", machine.ports.join(", ")),
-            "`ss -ltnp` says who: Kubernetes needs these",
+            format!(
+                "another process listens on port {}",
+                machine.ports.join(", ")
+            ),
+            "Kubernetes needs these ports: find the process with `ss -ltnp`, and stop it",
         ));
     }
     wrong
@@ -247,7 +250,7 @@ fn clock(machine: &Machine) -> Option<State> {
     (machine.skew > SKEW).then(|| {
         missing(
             format!(
-                "its clock and this machine's differ by {:.0} s or more",
+                "the server's clock and this host's differ by {:.0} s or more",
                 machine.skew.as_secs_f64()
             ),
             "timedatectl set-ntp true",
@@ -263,8 +266,9 @@ fn network(machine: &Machine, machines: &[Machine]) -> Vec<State> {
     let mut wrong = Vec::new();
     if !machine.routed {
         wrong.push(doubtful(
-            "it has no default route, by which kubeadm finds its address, and its own processes Services",
-            "ip route add default via …, and the same in the configuration of its network",
+            "there is no default route, which kubeadm needs to find the node's address, and host processes need to \
+             reach Services",
+            "run `ip route add default via …`, and add the route to the server's network configuration",
         ));
     }
     for Peer {
@@ -276,16 +280,16 @@ fn network(machine: &Machine, machines: &[Machine]) -> Vec<State> {
         let peer = named(address);
         if !ports.is_empty() {
             wrong.push(missing(
-                format!("it does not reach {peer} on port {}", ports.join(", ")),
+                format!("cannot reach {peer} on port {}", ports.join(", ")),
                 format!(
-                    "a firewall is in the way, or there is no way there: let {} through",
+                    "check the route, and allow traffic from {} in the firewall",
                     machine.address
                 ),
             ));
         } else if *packets {
             wrong.push(missing(
-                format!("packets of {} bytes do not reach {peer} whole", machine.mtu),
-                "have all machines, and what is between them, take the same size: `ip link set dev … mtu …`",
+                format!("packets of {} bytes do not reach {peer} unfragmented", machine.mtu),
+                "set the same MTU on all servers and on the network between them: `ip link set dev … mtu …`",
             ));
         }
     }
@@ -298,10 +302,10 @@ fn network(machine: &Machine, machines: &[Machine]) -> Vec<State> {
     if !unpinged.is_empty() {
         wrong.push(doubtful(
             format!(
-                "whether large packets reach {} is not known: no ping is answered",
+                "cannot test the MTU to {}: ping gets no answer",
                 unpinged.join(", ")
             ),
-            "`apt-get install iputils-ping`, and have firewalls let ICMP through",
+            "run `apt-get install iputils-ping`, and allow ICMP in the firewalls",
         ));
     }
     wrong
@@ -331,7 +335,7 @@ fn twins(machines: &[Machine]) -> Vec<Finding> {
     );
     let id = "rm /etc/machine-id && systemd-machine-id-setup";
     alike("machine-id", |machine| &machine.id, id);
-    let product = "give each virtual machine its own";
+    let product = "give each virtual machine its own product UUID";
     alike("product UUID", |machine| &machine.product, product);
     findings
 }

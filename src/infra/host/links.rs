@@ -38,7 +38,7 @@ impl Links {
         };
         // A socket belongs to the namespace in which it was made; the calling thread stays where it is.
         let socket = std::thread::scope(|scope| scope.spawn(open).join())
-            .unwrap_or_else(|_| Err(io::Error::other("the thread ended")))?;
+            .unwrap_or_else(|_| Err(io::Error::other("the thread panicked")))?;
         let indexes = names.iter().map(|name| name_to_index(&socket, name));
         let indexes = indexes.collect::<Result<_, _>>()?;
         Ok(Self { socket, indexes })

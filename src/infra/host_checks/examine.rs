@@ -162,11 +162,11 @@ fn kernel() -> Finding {
     let state = if facts::knows_filesystem(&filesystems, "overlay") {
         fine("the kernel has overlayfs")
     } else if module.exists() {
-        fine("the kernel has overlayfs as a module, and loads it when it is first used")
+        fine("the kernel has overlayfs as a module, which it loads on first use")
     } else {
         missing(
             "the kernel has no overlayfs",
-            "boot a kernel with it, such as Debian's",
+            "boot a kernel that has overlayfs, such as Debian's",
         )
     };
     finding("overlayfs", state)
@@ -179,15 +179,15 @@ pub fn overlay(state: &Utf8Path) -> Finding {
     if !rustix::process::geteuid().is_root() {
         return finding(
             subject,
-            doubtful("only root can try it", "sudo regent doctor"),
+            doubtful("this check needs root", "sudo regent doctor"),
         );
     }
     let existing = state.ancestors().find(|directory| directory.is_dir());
     let existing = existing.unwrap_or(Utf8Path::new("/"));
     let state = match try_overlay(existing) {
-        Ok(()) => fine(format!("{existing} can hold nodes' disks")),
+        Ok(()) => fine(format!("overlayfs works in {existing}")),
         Err(why) => missing(
-            format!("{existing} cannot hold containers' disks: {why}"),
+            format!("cannot mount an overlay for node disks in {existing}: {why}"),
             "set REGENT_STATE to a directory on an ordinary disk (ext4, xfs, btrfs)",
         ),
     };
@@ -215,7 +215,7 @@ fn try_overlay(directory: &Utf8Path) -> Result<(), String> {
     }
     let said = String::from_utf8_lossy(&output.stderr);
     let said = said.lines().find(|line| !line.trim().is_empty());
-    Err(said.unwrap_or("mount says nothing").trim().to_owned())
+    Err(said.unwrap_or("mount printed no error").trim().to_owned())
 }
 
 fn namespaces() -> Finding {
@@ -229,7 +229,7 @@ fn namespaces() -> Finding {
     } else {
         missing(
             format!("the kernel has no {} namespaces", lacking.join(", ")),
-            "boot a kernel with them, such as Debian's",
+            "boot a kernel that supports them, such as Debian's",
         )
     };
     finding("namespaces", state)
@@ -244,8 +244,11 @@ fn cgroups() -> Finding {
         fine(format!("version {version}: {}", CONTROLLERS.join(", ")))
     } else {
         missing(
-            format!("no mounted hierarchy has {}", lacking.join(", ")),
-            "boot with systemd, which mounts them; in a container, give it the host's cgroups",
+            format!(
+                "these cgroup controllers are not mounted: {}",
+                lacking.join(", ")
+            ),
+            "boot with systemd, which mounts them; in a container, mount the host's cgroups",
         )
     };
     finding("cgroups", state)
@@ -256,7 +259,7 @@ fn kmsg() -> Finding {
         fine("/dev/kmsg")
     } else {
         missing(
-            "no /dev/kmsg, which kubelet reads",
+            "/dev/kmsg is missing, and the kubelet reads it",
             "mknod /dev/kmsg c 1 11",
         )
     };
@@ -284,18 +287,15 @@ fn virtual_machines(state: &Utf8Path) -> Finding {
     let state = match guests(state) {
         Err(error) => missing(
             error.to_string(),
-            format!("rm {}, after which it is tried again", error.path()),
+            format!("rm {}, and regent repeats the KVM test", error.path()),
         ),
-        Ok(Guests::Boot) => fine("the processor runs guests: `driver: auto` takes qemu"),
-        Ok(Guests::DoNot(why)) => fine(format!("`driver: auto` takes lxc: {why}")),
+        Ok(Guests::Boot) => fine("KVM works: `driver: auto` selects qemu"),
+        Ok(Guests::DoNot(why)) => fine(format!("`driver: auto` selects lxc: {why}")),
         Ok(Guests::Lacking(what)) => doubtful(
-            format!("`driver: auto` takes lxc: {what}"),
+            format!("`driver: auto` selects lxc: {what}"),
             "REGENT_QEMU=1 ./setup",
         ),
-        Ok(Guests::Untried) => doubtful(
-            "whether the processor runs guests is not tried yet",
-            "sudo regent doctor",
-        ),
+        Ok(Guests::Untried) => doubtful("KVM has not been tested yet", "sudo regent doctor"),
     };
     finding("virtual machines", state)
 }
@@ -326,7 +326,10 @@ fn go() -> Finding {
     let state = match said {
         Ok(text) if program::go_version(&text).is_some_and(|version| version >= GO) => fine(text),
         Ok(text) => doubtful(
-            format!("{text}: building images needs {}.{}", GO.0, GO.1),
+            format!(
+                "{text}: building images needs Go {}.{} or later",
+                GO.0, GO.1
+            ),
             mend,
         ),
         Err(_) => doubtful("`go` is not installed; building images needs it", mend),
@@ -339,15 +342,15 @@ fn memory() -> Finding {
         Some(bytes) if bytes >= MEMORY => fine(format!("{} available", gib(bytes))),
         Some(bytes) => doubtful(
             format!(
-                "{} available; the default cluster wants {}",
+                "{} available; the default cluster needs {}",
                 gib(bytes),
                 gib(MEMORY)
             ),
-            "stop something, or plan fewer nodes",
+            "free some memory, or use fewer nodes",
         ),
         None => doubtful(
-            "/proc/meminfo does not say what is available",
-            "look at `free`",
+            "cannot read the available memory from /proc/meminfo",
+            "check it with `free`",
         ),
     };
     finding("memory", state)
@@ -364,13 +367,13 @@ fn disk(subject: &str, dir: &Utf8Path) -> Finding {
                 fine(what)
             } else {
                 doubtful(
-                    format!("{what}; building from nothing takes {}", gib(DISK)),
-                    "make room, or set REGENT_STATE and REGENT_STORE",
+                    format!("{what}; a first build of the store needs {}", gib(DISK)),
+                    "free some disk space, or set REGENT_STATE and REGENT_STORE to a larger disk",
                 )
             }
         }
         Err(error) => missing(
-            format!("cannot look at {existing}: {error}"),
+            format!("cannot read the free space of {existing}: {error}"),
             "set REGENT_STATE and REGENT_STORE to usable directories",
         ),
     };

@@ -60,12 +60,11 @@ impl Guests {
     /// What `driver: auto` means here.
     pub fn decision(self) -> DriverDecision {
         let (driver, reason) = match self {
-            Self::Boot => (Driver::Qemu, "the processor runs guests".to_owned()),
+            Self::Boot => (Driver::Qemu, "KVM works".to_owned()),
             Self::DoNot(why) | Self::Lacking(why) => (Driver::Lxc, why),
             Self::Untried => (
                 Driver::Lxc,
-                "whether the processor runs guests is not tried yet: `up` and `doctor` do"
-                    .to_owned(),
+                "KVM has not been tested yet; `regent up` and `regent doctor` test it".to_owned(),
             ),
         };
         DriverDecision { driver, reason }
@@ -136,7 +135,7 @@ pub fn emulation_doubt() -> Option<String> {
     let version = version(&program::find(&qemu())?)?;
     let (major, _) = facts::qemu_version(&version)?;
     (major < 10).then(|| {
-        format!("{version} is installed; 7.2 was seen to emulate a processor on which Linux panics, 10.0 works")
+        format!("{version} is installed; Linux has panicked under QEMU 7.2's CPU emulation, and works under 10.0")
     })
 }
 
@@ -162,7 +161,7 @@ impl Equipment {
         program::find("qemu-img").ok_or_else(|| lacking("qemu-img"))?;
         libvirt_driver("qemu").ok_or_else(|| lacking("libvirt's qemu driver"))?;
         let version = version(&qemu)
-            .ok_or_else(|| Guests::DoNot(format!("{program} does not tell its version")))?;
+            .ok_or_else(|| Guests::DoNot(format!("cannot read the version of {program}")))?;
         Ok(Self { qemu, version })
     }
 
@@ -180,7 +179,8 @@ impl Equipment {
 
     /// Boots the guest; fails with why it did not boot.
     fn boot(&self, kernel: &Utf8Path, initrd: &Utf8Path) -> Result<(), String> {
-        fs::File::open("/dev/kvm").map_err(|error| format!("/dev/kvm does not open: {error}"))?;
+        fs::File::open("cannot open /dev/kvm: {error}")
+            .map_err(|error| format!("/dev/kvm does not open: {error}"))?;
         // `timeout` ends it also when regent has ended meanwhile.
         let output = Command::new("timeout")
             .args(["--signal=KILL", PATIENCE])
@@ -206,8 +206,9 @@ impl Equipment {
             .args(["-append", "console=ttyS0 regent.probe panic=-1"])
             .stdin(Stdio::null())
             .output()
-            .map_err(|error| format!("QEMU cannot be started: {error}"))?;
-        verdict(&output).map_err(|why| format!("/dev/kvm opens, but a guest does not boot: {why}"))
+            .map_err(|error| format!("cannot start QEMU: {error}"))?;
+        verdict(&output)
+            .map_err(|why| format!("/dev/kvm opens, but a test VM does not boot: {why}"))
     }
 }
 
@@ -247,10 +248,10 @@ fn verdict(output: &Output) -> Result<(), String> {
     // `timeout` ends as QEMU did, or as a shell would tell of it: by the SIGKILL that it sent.
     let late = output.status.signal() == Some(9) || output.status.code() == Some(137);
     Err(match (said, late) {
-        (Some(said), true) => format!("not within {PATIENCE} s; it said `{said}`"),
-        (None, true) => format!("nothing was heard for {PATIENCE} s"),
-        (Some(said), false) => format!("it said `{said}`"),
-        (None, false) => "it resets before it says a word".to_owned(),
+        (Some(said), true) => format!("timed out after {PATIENCE} s; its output was `{said}`"),
+        (None, true) => format!("no output within {PATIENCE} s"),
+        (Some(said), false) => format!("its output was `{said}`"),
+        (None, false) => "it reset without any output".to_owned(),
     })
 }
 
@@ -295,19 +296,19 @@ mod tests {
         };
         after(0, &format!("[    0.9] init\r\n{WORD}\r\n"), "").unwrap();
         for (code, stdout, stderr, why) in [
-            (0, "", "", "it resets before it says a word"),
+            (0, "", "", "it reset without any output"),
             (
                 137,
                 "",
                 "KVM internal error. Suberror: 1\nextra data[0]: 0x0\nRAX=0 RBX=0\n",
-                "not within 15 s; it said `KVM internal error. Suberror: 1`",
+                "timed out after 15 s; its output was `KVM internal error. Suberror: 1`",
             ),
-            (137, "", "", "nothing was heard for 15 s"),
+            (137, "", "", "no output within 15 s"),
             (
                 0,
                 "Linux version 6.12\r\nKernel panic - not syncing\r\n\r\n",
                 "",
-                "it said `Kernel panic - not syncing`",
+                "its output was `Kernel panic - not syncing`",
             ),
         ] {
             assert_eq!(after(code, stdout, stderr).unwrap_err(), why);

@@ -37,7 +37,7 @@ pub(super) fn down(
         match sweep(paths, known, lost, events) {
             // That is how a lab is given up whose host is gone for good.
             Err(error) if gone => events.warn(format!(
-                "{}; what the lab has there is left and forgotten",
+                "{}; regent forgets the lab, and leaves its resources there in place",
                 chain(&error)
             )),
             swept => swept?,
@@ -46,7 +46,7 @@ pub(super) fn down(
     holder::end(paths, recorded)?;
     let ours = host.is_ours(paths).unwrap_or_else(|error| {
         events.warn(format!(
-            "{error}; so nothing was ended by the cluster's name alone"
+            "{error}; cgroups that match only the cluster's name were not removed"
         ));
         false
     });
@@ -59,7 +59,7 @@ pub(super) fn down(
             directories.into_iter().partition(cgroup::is_populated);
         for directory in living {
             events.warn(format!(
-                "{directory} has living processes that do not carry this lab's identifier; they are left alone"
+                "{directory} has running processes that do not belong to this lab; regent leaves them alone"
             ));
         }
         cgroup::remove(&dead).map_err(failed("removing the cgroups of"))?;
@@ -67,7 +67,7 @@ pub(super) fn down(
         let others = host.elsewhere(&paths.state()).into_iter();
         for (_, root) in others.filter(|(cluster, _)| cluster == paths.cluster()) {
             events.warn(format!(
-                "another lab `{}` runs: {root} (`--state` names where labs are)",
+                "another lab named `{}` is running from {root}; select its state directory with `--state`",
                 paths.cluster()
             ));
         }
@@ -147,7 +147,7 @@ pub(super) fn known(
     Ok(match host.registered(paths) {
         Ok(Some(known)) => {
             events.warn(format!(
-                "{unread}; what the machine remembers of the lab is used instead"
+                "{unread}; using the lab's registration on this host instead"
             ));
             Some(known)
         }
@@ -156,8 +156,8 @@ pub(super) fn known(
         Ok(None) | Err(_) => {
             refuse_foreign(paths)?;
             events.warn(format!(
-                "{unread}; its processes, mounts and files on this machine are removed, but if its nodes were in \
-                 another libvirt than the lab's own, they are still there: `virsh -c URI list --all` shows them"
+                "{unread}; regent removes the lab's processes, mounts and files on this host. Nodes in an external \
+                 libvirt remain: list them with `virsh -c URI list --all`"
             ));
             None
         }

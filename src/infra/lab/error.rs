@@ -28,7 +28,7 @@ pub enum LabError {
     #[error(transparent)]
     File(#[from] ReadError),
     /// The lab's record is another lab's.
-    #[error("{path} is of the lab `{cluster}`")]
+    #[error("{path} belongs to the lab `{cluster}`")]
     OtherLab {
         /// The record.
         path: Utf8PathBuf,
@@ -36,7 +36,7 @@ pub enum LabError {
         cluster: ClusterName,
     },
     /// The lab's directory is a copy, and its nodes are those of the original.
-    #[error("{copy} is a copy of {root}, which has the lab's nodes")]
+    #[error("{copy} is a copy of {root}, which owns the lab's nodes")]
     Copy {
         /// The copy.
         copy: Utf8PathBuf,
@@ -44,7 +44,7 @@ pub enum LabError {
         root: Utf8PathBuf,
     },
     /// The directory that the lab would have is somebody's, who keeps other files in it. Nothing in it was touched.
-    #[error("{root} is no lab's directory: regent has not made {found}")]
+    #[error("{root} is not a lab directory: regent did not create {found}")]
     Foreign {
         /// The directory.
         root: Utf8PathBuf,
@@ -52,7 +52,7 @@ pub enum LabError {
         found: Utf8PathBuf,
     },
     /// The lab's secrets are there and its record is not, or the other way round.
-    #[error("{missing} is missing, while {present} is there")]
+    #[error("{missing} is missing, although {present} exists")]
     Incomplete {
         /// The file that is missing.
         missing: Utf8PathBuf,
@@ -60,7 +60,7 @@ pub enum LabError {
         present: Utf8PathBuf,
     },
     /// The lab's secrets are older than a node, or were changed.
-    #[error("{path} has no key of {node}, which the cluster has")]
+    #[error("{path} has no host key for {node}, which is in the cluster")]
     NoKey {
         /// The secrets.
         path: Utf8PathBuf,
@@ -68,7 +68,7 @@ pub enum LabError {
         node: NodeName,
     },
     /// Another process is changing the lab.
-    #[error("the lab is held by {holder}; its lock is {path}")]
+    #[error("the lab is locked by {holder}; the lock file is {path}")]
     Busy {
         /// The lock.
         path: Utf8PathBuf,
@@ -76,7 +76,7 @@ pub enum LabError {
         holder: String,
     },
     /// A lab with this name runs from another state directory.
-    #[error("a lab named `{cluster}` already runs on this machine, from {root}")]
+    #[error("a lab named `{cluster}` is already running on this host, from {root}")]
     NameTaken {
         /// The name.
         cluster: ClusterName,
@@ -92,7 +92,7 @@ pub enum LabError {
         package: &'static str,
     },
     /// The lab's namespaces could not be made.
-    #[error("the namespaces of the lab in {root} could not be made: {log}")]
+    #[error("cannot create the namespaces of the lab in {root}: {log}")]
     Holder {
         /// The lab's directory.
         root: Utf8PathBuf,
@@ -108,7 +108,7 @@ pub enum LabError {
         said: String,
     },
     /// Processes of the lab outlived a SIGKILL, which a stuck file system or disk can cause.
-    #[error("process {pid} of the lab in {root} is killed and does not end")]
+    #[error("process {pid} of the lab in {root} does not exit after SIGKILL")]
     Unkillable {
         /// The lab's directory.
         root: Utf8PathBuf,
@@ -116,13 +116,13 @@ pub enum LabError {
         pid: u32,
     },
     /// Something was to be recorded by a process that only looks.
-    #[error("this process does not hold the lab in {root}, so it may not record anything of it")]
+    #[error("cannot update the record of the lab in {root}: this process does not hold its lock")]
     NotHeld {
         /// The lab's directory.
         root: Utf8PathBuf,
     },
     /// A snapshot of that name exists.
-    #[error("there is a snapshot `{0}` of this lab already")]
+    #[error("this lab already has a snapshot `{0}`")]
     SnapshotTaken(SnapshotName),
     /// A snapshot is damaged.
     #[error("the snapshot `{name}` is damaged")]
@@ -136,10 +136,12 @@ pub enum LabError {
     #[error("there is no snapshot `{0}` of this lab")]
     NoSnapshot(SnapshotName),
     /// The store has lost what a snapshot's nodes boot. Nothing was changed.
-    #[error("what the nodes of the snapshot `{0}` boot is no longer in the store")]
+    #[error("the node image of the snapshot `{0}` is no longer in the store")]
     SnapshotImage(SnapshotName),
     /// The lab has nodes that are not in a libvirt of its own: they are no part of any snapshot. Nothing was changed.
-    #[error("the cluster's nodes are elsewhere now ({0}), and would be removed for the snapshot's")]
+    #[error(
+        "the cluster's nodes now run outside a private lab ({0}), and restoring the snapshot would remove them"
+    )]
     SnapshotElsewhere(String),
     /// A key could not be made.
     #[error(transparent)]
@@ -148,7 +150,7 @@ pub enum LabError {
     #[error(transparent)]
     Remote(#[from] RemoteError),
     /// Nodes of the lab's own are in a cluster that somebody else has made, and that goes on without it.
-    #[error("{own} would be gone from a cluster that {adopted} is in as well")]
+    #[error("this would remove {own} from a cluster that also has adopted nodes ({adopted})")]
     Shared {
         /// The lab's own nodes.
         own: String,
@@ -157,7 +159,8 @@ pub enum LabError {
     },
     /// A cluster that somebody else has made would end with the lab.
     #[error(
-        "`{0}` was adopted, and has only nodes of regent's now: it would end, with etcd's data and the volumes and backups on its nodes"
+        "`{0}` was adopted, and now has only nodes that regent created: this would destroy the cluster, including \
+         etcd's data and the volumes and backups on its nodes"
     )]
     Inherited(ClusterName),
     /// The lab's domains and network could not be removed from a libvirt that is not the lab's own.

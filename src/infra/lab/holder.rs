@@ -80,7 +80,7 @@ impl Holder {
     pub(super) fn start(paths: &LabPaths, driver: Driver) -> Result<Self, LabError> {
         let directory = paths.libvirt();
         prepare(&directory, driver)?;
-        cgroup::tidy().map_err(LabError::io("tidying the cgroups of", paths.root()))?;
+        cgroup::tidy().map_err(LabError::io("removing empty cgroups for", paths.root()))?;
         let log = directory.join("holder.log");
         let stderr = fs::File::create(&log).map_err(LabError::io("making", &log))?;
         let mut command = Command::new("setsid");

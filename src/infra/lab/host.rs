@@ -154,7 +154,9 @@ impl Host {
             Ok(registration) => registration.is_some_and(|other| other.root == paths.root()),
             Err(error @ ReadError::Io { .. }) => return Err(error.into()),
             Err(error) => {
-                events.warn(format!("{error}; removed, since this lab had the name"));
+                events.warn(format!(
+                    "{error}; removed the file, because this lab had that name"
+                ));
                 true
             }
         };
@@ -209,7 +211,7 @@ impl Host {
                 Ok(_) => fs::remove_file(&file).map_err(LabError::io("removing", &file))?,
                 Err(error) => {
                     events.warn(format!(
-                        "{error}; taken for a lab that lives, so this machine's settings stay raised"
+                        "{error}; assuming that its lab is running, so this host's kernel settings stay raised"
                     ));
                     living = true;
                 }
@@ -228,14 +230,14 @@ impl Host {
         let loaded = Command::new("modprobe").arg("br_netfilter").output();
         if !loaded.is_ok_and(|output| output.status.success()) {
             return events.warn(
-                "this machine's kernel has no br_netfilter: pods will not hear from Services whose pods are on their own node",
+                "this host's kernel has no br_netfilter: pods will not reach Services whose pods are on the same node",
             );
         }
         for family in ["ip", "ip6", "arp"] {
             // New networks, such as the lab's, have it on.
             let _ = fs::write(settings.join(format!("bridge-nf-call-{family}tables")), "0");
         }
-        events.note("loaded br_netfilter, off for this machine's own bridges, until it boots");
+        events.note("loaded br_netfilter until the next reboot, and disabled it for this host's own bridges");
     }
 
     fn raise(&self, events: &Events) -> Result<(), LabError> {
@@ -253,7 +255,7 @@ impl Host {
         write(&settings, &old)?;
         match fs::write(&file, wanted.to_string()) {
             Ok(()) => events.note(format!(
-                "raised {} from {current} to {wanted} on this machine; `down` puts it back",
+                "raised {} from {current} to {wanted} on this host; `regent down` restores it",
                 name.replace('/', ".")
             )),
             Err(error) => events.warn(format!(
@@ -268,7 +270,9 @@ impl Host {
         let old: BTreeMap<String, u64> = match read_json(&self.registry.join("settings.json")) {
             Ok(old) => old.unwrap_or_default(),
             Err(error) => {
-                events.warn(format!("{error}; so raised settings are not put back"));
+                events.warn(format!(
+                    "{error}; the raised kernel settings are not restored"
+                ));
                 return Ok(());
             }
         };
@@ -278,7 +282,7 @@ impl Host {
             if current == INOTIFY.1 && current != value {
                 let file = self.sysctl.join(&name);
                 fs::write(&file, value.to_string()).map_err(LabError::io("writing", &file))?;
-                events.note(format!("put {} back to {value}", name.replace('/', ".")));
+                events.note(format!("restored {} to {value}", name.replace('/', ".")));
             }
         }
         Ok(())
@@ -290,7 +294,7 @@ impl Host {
         let number = text
             .trim()
             .parse()
-            .map_err(|_| io::Error::other(format!("`{}` is no number", text.trim())));
+            .map_err(|_| io::Error::other(format!("`{}` is not a number", text.trim())));
         number.map_err(LabError::io("reading", &file))
     }
 

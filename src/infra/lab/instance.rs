@@ -186,7 +186,7 @@ impl Lab {
         if let Some(namespace) = self.network()? {
             // Tried on a thread of its own first: a thread that starts cannot say that it failed.
             std::thread::scope(|scope| scope.spawn(|| network::enter(&namespace)).join())
-                .unwrap_or_else(|_| Err(io::Error::other("the thread ended")))
+                .unwrap_or_else(|_| Err(io::Error::other("the thread panicked")))
                 .map_err(self.io("entering the network of"))?;
             builder.on_thread_start(move || {
                 #[expect(
@@ -196,7 +196,7 @@ impl Lab {
                 network::enter(&namespace).expect("the lab's network namespace can be entered");
             });
         }
-        builder.build().map_err(self.io("making a runtime for"))
+        builder.build().map_err(self.io("creating a runtime for"))
     }
 
     /// A command that will run inside the lab's network namespace, and in all others where regent runs. Where the nodes

@@ -135,7 +135,7 @@ pub(super) fn log_in(
         return Ok(Way::Straight);
     };
     events.note(format!(
-        "etcd and the API are reached through {}, as `ssh` goes there",
+        "connecting to etcd and the API through the jump host {}, as `ssh` does",
         jump.host()
     ));
     let jump = JumpHost::log_in(jump, reachable, paths.root().as_std_path())?;

@@ -218,7 +218,7 @@ fn refuse_mounted(lab: &LabPaths) -> Result<(), LabError> {
     let mounts = mounts::all().map_err(LabError::io("replacing", root))?;
     match mounts.iter().any(|mount| mount.point == root) {
         true => Err(LabError::io("replacing", root)(io::Error::other(
-            "a disk is mounted there: `regent down`, unmount it, and restore again",
+            "a disk is mounted there: run `regent down`, unmount the disk, and restore again",
         ))),
         false => Ok(()),
     }

@@ -13,7 +13,7 @@ use crate::name::NodeName;
 #[non_exhaustive]
 pub enum NodeError {
     /// A key could not be generated or read.
-    #[error("the SSH key `{what}` is of no use")]
+    #[error("the SSH key `{what}` is unusable")]
     Key {
         /// Its public half or its comment.
         what: String,
@@ -21,7 +21,7 @@ pub enum NodeError {
         source: russh::keys::ssh_key::Error,
     },
     /// No connection came about.
-    #[error("{node}: no SSH connection to {address}")]
+    #[error("{node}: cannot connect to {address} by SSH")]
     Unreachable {
         /// The node.
         node: NodeName,
@@ -31,7 +31,7 @@ pub enum NodeError {
         source: russh::Error,
     },
     /// Connecting took longer than allowed.
-    #[error("{node}: no SSH connection to {address} within {limit:.1?}")]
+    #[error("{node}: cannot connect to {address} by SSH within {limit:.1?}")]
     ConnectDeadline {
         /// The node.
         node: NodeName,
@@ -41,7 +41,7 @@ pub enum NodeError {
         limit: Duration,
     },
     /// Another machine answered, or the node lost its identity.
-    #[error("{node}: {address} shows the host key {found}, not the one this lab made")]
+    #[error("{node}: {address} presents the host key {found}, not the one that this lab generated")]
     HostKey {
         /// The node.
         node: NodeName,
@@ -51,7 +51,7 @@ pub enum NodeError {
         found: String,
     },
     /// The node does not know regent's key.
-    #[error("{node}: {address} does not let this lab's key in")]
+    #[error("{node}: {address} rejects this lab's SSH key")]
     Refused {
         /// The node.
         node: NodeName,
@@ -73,7 +73,7 @@ pub enum NodeError {
     #[error(transparent)]
     Command(Box<CommandError>),
     /// A file's path is not absolute, or is that of a directory.
-    #[error("{node}: `{path}` is not an absolute path of a file")]
+    #[error("{node}: `{path}` is not an absolute file path")]
     Path {
         /// The node.
         node: NodeName,
@@ -117,11 +117,11 @@ pub enum CommandFailure {
 impl fmt::Display for CommandFailure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Status(status) => write!(f, "ended with status {status}"),
+            Self::Status(status) => write!(f, "exited with status {status}"),
             Self::Signal(name) => write!(f, "was killed by SIG{name}"),
-            Self::Deadline(limit) => write!(f, "did not end within {limit:?}"),
-            Self::TooMuch(most) => write!(f, "said more than {} MiB", most >> 20),
-            Self::LinkLost => f.write_str("was cut off, the connection died"),
+            Self::Deadline(limit) => write!(f, "timed out after {limit:?}"),
+            Self::TooMuch(most) => write!(f, "printed more than {} MiB", most >> 20),
+            Self::LinkLost => f.write_str("was interrupted: the SSH connection was lost"),
             Self::NotStarted => {
                 f.write_str("was not started by the SSH server or by root's login shell")
             }

@@ -18,6 +18,9 @@ const PRELUDE: &str =
 /// How many bytes of a login's own output are kept for error messages.
 const NOISE_KEPT: usize = 16 << 10;
 
+/// Starts the error of a login that reached a server without the expected address.
+pub(crate) const WRONG_SERVER: &str = "this is a different server";
+
 /// Returns the command that makes any login shell run a POSIX script. `exec` also skips the profile's exit traps.
 pub(crate) fn for_login_shell(script: &str) -> String {
     format!("exec {}", via_sh(&format!("{PRELUDE}\n{script}")))
@@ -181,7 +184,7 @@ pub(crate) fn reason(stream: &[u8]) -> Option<String> {
         "ssh: ",
         "sudo: ",
         "forwarding failed",
-        "this is another machine",
+        WRONG_SERVER,
     ];
     let text = String::from_utf8_lossy(stream);
     let lines = text.lines().map(|line| plain(line).trim().to_owned());

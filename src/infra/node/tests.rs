@@ -124,7 +124,7 @@ async fn a_script_has_status_and_both_streams() {
     assert_eq!(error.failure, CommandFailure::Status(7));
     assert_eq!(
         error.to_string(),
-        "m1: `echo out; echo err >&2; cat; if [ -n x ]; then exit 7; fi` ended with status 7\n  \
+        "m1: `echo out; echo err >&2; cat; if [ -n x ]; then exit 7; fi` exited with status 7\n  \
          stderr:\n    err\n  stdout:\n    out"
     );
 

@@ -43,7 +43,7 @@ pub trait Provider: fmt::Debug + Send + Sync {
         let refused = ProviderError::Missing {
             node: node.clone(),
             action: "set aside",
-            why: "its disk cannot be kept from here; save it where it is, and remove the machine",
+            why: "this provider cannot keep its disk; save the data on the server, then remove the server",
         };
         async { Err(refused) }.boxed()
     }
@@ -70,7 +70,7 @@ pub trait Provider: fmt::Debug + Send + Sync {
     /// Capability: faults. How far one does to a node what its name says.
     fn strength(&self, node: &NodeName, fault: Fault) -> Strength {
         let _ = (node, fault);
-        Strength::Missing("nothing that regent can speak to runs this node")
+        Strength::Missing("regent has no provider that controls this node")
     }
 
     /// Does a fault to the node, and returns when it is done: for a cut, kill or stop the node's process is gone.
@@ -78,7 +78,7 @@ pub trait Provider: fmt::Debug + Send + Sync {
     fn inject<'a>(&'a self, node: &'a NodeName, fault: Fault) -> Answer<'a, Instant> {
         let why = match self.strength(node, fault) {
             Strength::Missing(why) => why,
-            Strength::Full | Strength::Weaker(_) => "nobody has taught it how",
+            Strength::Full | Strength::Weaker(_) => "the provider does not implement this fault",
         };
         let refused = ProviderError::Missing {
             node: node.clone(),

@@ -27,11 +27,11 @@ pub enum ProviderError {
         message: String,
     },
     /// The lab's own libvirtd has ended.
-    #[error("the lab's libvirtd has died; `up` starts it again and the nodes live on")]
+    #[error("the lab's libvirtd has died; the nodes keep running, and `regent up` restarts it")]
     DaemonDead,
     /// The lab's own libvirtd ended during a call.
     #[error(
-        "the lab's libvirtd died while {doing} {name} ({message}); `up` starts it again and the nodes live on"
+        "the lab's libvirtd died while {doing} {name} ({message}); the nodes keep running, and `regent up` restarts it"
     )]
     DaemonDied {
         /// `starting`, `defining`…
@@ -42,7 +42,7 @@ pub enum ProviderError {
         message: String,
     },
     /// The connection to another host's libvirt ended during a call.
-    #[error("the connection to the libvirt of {host} ended while {doing} {name} ({message})")]
+    #[error("lost the connection to libvirt on {host} while {doing} {name} ({message})")]
     Lost {
         /// The host.
         host: String,
@@ -54,7 +54,7 @@ pub enum ProviderError {
         message: String,
     },
     /// libvirt did not answer in time; the call was left behind.
-    #[error("libvirt did not come back within {} s while {doing}", .waited.as_secs())]
+    #[error("libvirt did not answer within {} s while {doing}", .waited.as_secs())]
     Silent {
         /// What it was asked for.
         doing: &'static str,
@@ -62,7 +62,7 @@ pub enum ProviderError {
         waited: Duration,
     },
     /// A network of the lab's name is not the lab's.
-    #[error("the network {0} is there already and does not carry this lab's identifier")]
+    #[error("the libvirt network {0} already exists and does not belong to this lab")]
     ForeignNetwork(String),
     /// What is remembered of this machine is damaged.
     #[error(transparent)]
@@ -71,7 +71,7 @@ pub enum ProviderError {
     #[error(transparent)]
     Remote(#[from] RemoteError),
     /// The libvirt of another host runs no virtual machines.
-    #[error("the libvirt of {host} runs no QEMU: {message}")]
+    #[error("libvirt on {host} cannot run QEMU: {message}")]
     NoQemu {
         /// The host.
         host: String,
@@ -79,7 +79,7 @@ pub enum ProviderError {
         message: String,
     },
     /// QEMU runs as somebody there who cannot read a lab's files.
-    #[error("QEMU runs as {owner} on {host}, and a lab's files are root's alone")]
+    #[error("QEMU runs as {owner} on {host}, but only root can read a lab's files")]
     QemuOwner {
         /// The host.
         host: String,
@@ -87,7 +87,9 @@ pub enum ProviderError {
         owner: String,
     },
     /// Somebody else's storage pool has the name that regent's needs.
-    #[error("{host} has a storage pool `{pool}` that is not regent's; it is left alone")]
+    #[error(
+        "{host} has a storage pool `{pool}` that regent did not create; regent leaves it alone"
+    )]
     ForeignPool {
         /// The host.
         host: String,
@@ -117,7 +119,9 @@ pub enum ProviderError {
         message: String,
     },
     /// A domain has the name that a node needs, and is not regent's.
-    #[error("{node}: libvirt has a domain `{domain}` that is not regent's; it is left alone")]
+    #[error(
+        "{node}: libvirt has a domain `{domain}` that does not belong to this lab; regent leaves it alone"
+    )]
     Foreign {
         /// The node that needs the name.
         node: NodeName,
@@ -125,7 +129,7 @@ pub enum ProviderError {
         domain: String,
     },
     /// A machine that exists has somebody else's node.
-    #[error("{node}: its machine has a node of another cluster, which is left alone")]
+    #[error("{node}: its server runs a node of another cluster, which regent leaves alone")]
     Taken {
         /// The node that was to be there.
         node: NodeName,
@@ -134,7 +138,7 @@ pub enum ProviderError {
     #[error("not removed: {}", .0.iter().map(|(node, left)| format!("{node} on {left}")).collect::<Vec<_>>().join("; "))]
     Left(BTreeMap<NodeName, String>),
     /// The node's state does not allow it.
-    #[error("{node} is {state}, which does not allow to {action} it")]
+    #[error("cannot {action} {node}: it is {state}")]
     State {
         /// The node.
         node: NodeName,
@@ -144,7 +148,7 @@ pub enum ProviderError {
         action: &'static str,
     },
     /// The driver cannot do it.
-    #[error("{action} {node}: {why}")]
+    #[error("cannot {action} {node}: {why}")]
     Missing {
         /// The node.
         node: NodeName,
@@ -154,7 +158,7 @@ pub enum ProviderError {
         why: &'static str,
     },
     /// The node did not come to the state in time.
-    #[error("{node} should be {wanted} and is still {last} after {waited:.1?}")]
+    #[error("{node} did not become {wanted} within {waited:.1?}: it is still {last}")]
     Deadline {
         /// The node.
         node: NodeName,
@@ -166,7 +170,7 @@ pub enum ProviderError {
         waited: Duration,
     },
     /// A node's process outlived a SIGKILL.
-    #[error("{node}: its process ({pid} on its host) is killed and does not end")]
+    #[error("{node}: its process (PID {pid} on its host) does not exit after SIGKILL")]
     Unkillable {
         /// The node.
         node: NodeName,
@@ -212,7 +216,7 @@ pub enum ProviderError {
         said: String,
     },
     /// A document could not be written or read.
-    #[error("{doing} the document of {name}")]
+    #[error("{doing} the XML of {name}")]
     Xml {
         /// `writing` or `reading`.
         doing: &'static str,

@@ -14,7 +14,7 @@ use crate::config::{MachineAddress, SshSpec};
 #[non_exhaustive]
 pub enum DescribeError {
     /// They are in several networks; what each has.
-    #[error("the machines share no network: {}", .0.join("; "))]
+    #[error("the servers share no network: {}", .0.join("; "))]
     Apart(Vec<String>),
     /// It could not be written.
     #[error(transparent)]
@@ -58,6 +58,6 @@ pub fn describe(
         ("network", Some(json!({ "cidr": cidr }))),
     ])?;
     Ok(format!(
-        "# A cluster on servers that exist. Every key: docs/cluster-yaml.md.\n{sections}"
+        "# A cluster on existing servers. docs/cluster-yaml.md describes every key.\n{sections}"
     ))
 }

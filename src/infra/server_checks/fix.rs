@@ -22,9 +22,9 @@ pub async fn fix(seen: &Seen, config: Option<&Utf8Path>, events: &Events) -> boo
         let host = &machine.host;
         match run(host, config, FORWARD).await {
             Ok(_) => events.note(format!(
-                "{host}: it hands on packets now; `{UNDO}` takes that back"
+                "{host}: enabled IP forwarding; to undo this, run `{UNDO}`"
             )),
-            Err(error) => events.warn(format!("`{FORWARD}` has failed: {}", chain(&error))),
+            Err(error) => events.warn(format!("`{FORWARD}` failed: {}", chain(&error))),
         }
     });
     !join_all(each).await.is_empty()

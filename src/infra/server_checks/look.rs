@@ -32,9 +32,9 @@ const TAKEN: &str = include_str!("taken.sh");
 const CLOSE: &str = "systemctl stop regent-preflight.service";
 
 /// What mends that a machine cannot be looked at.
-pub(crate) const LOG_IN: &str = "`ssh HOST true` has to work without a question, as root or as somebody with `sudo` without a password; \
-    called by `sudo`, regent has root's keys and configuration of ssh, so try `sudo ssh HOST true`, name a key (`ssh.key` in the file, or `--key`), or keep \
-    your agent (`sudo --preserve-env=SSH_AUTH_SOCK`)";
+pub(crate) const LOG_IN: &str = "`ssh HOST true` must work without a prompt, as root or as a user with passwordless `sudo`. Under `sudo`, regent \
+ uses root's SSH keys and configuration: try `sudo ssh HOST true`, name a key (`ssh.key` in cluster.yaml, or \
+ `--key`), or keep your agent (`sudo --preserve-env=SSH_AUTH_SOCK`)";
 
 /// What was seen of machines.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -61,7 +61,7 @@ pub enum LookError {
         said: String,
     },
     /// It lacks the interface that is named.
-    #[error("{host} has no address on {name}, but {has}")]
+    #[error("{host} has no address on {name}; it has {has}")]
     NoInterface {
         /// Which machine.
         host: String,

@@ -66,32 +66,35 @@ fn for_nodes(machine: &Machine) -> Vec<State> {
     if !machine.own {
         wrong.push(missing(
             format!(
-                "none of its interfaces has {}, by which the other nodes are to know it: the address is translated on the way there, or this is another machine",
+                "none of the server's interfaces has the node address {}: either the address is translated (NAT), \
+                 or this is a different server",
                 machine.address
             ),
-            "name the one that `ip address` shows there; `ssh` may go to the other: `{address: …, host: …}`",
+            "use an address that `ip address` shows on the server; `ssh` can use another one: `{address: …, host: …}`",
         ));
     }
     if !machine.reached {
         wrong.push(missing(
             format!(
-                "regent does not reach it at {} port 2379 and 6443, where it asks etcd and the API",
+                "regent cannot reach {} on ports 2379 and 6443, which etcd and the API use",
                 machine.address
             ),
-            "let these through to this machine, or to the jump host where `ssh` gets there by one, whose SSH \
-             server has to forward them too (`AllowTcpForwarding`, `PermitOpen`)",
+            "open these ports to this host, or to the jump host if `ssh` uses one; the jump host's SSH server must \
+             also forward them (`AllowTcpForwarding`, `PermitOpen`)",
         ));
     }
     if machine.free_mib < SENT {
         wrong.push(missing(
-            format!("there are {} MiB left for /var/lib", machine.free_mib),
-            format!("make room: what regent sends needs {SENT} MiB"),
+            format!("only {} MiB left for /var/lib", machine.free_mib),
+            format!("free some disk space: regent's images need {SENT} MiB"),
         ));
     }
     if let Some(resolver) = &machine.resolver {
         wrong.push(missing(
-            format!("it asks itself for names ({resolver}), and a pod would ask itself"),
-            "name a server in /etc/resolv.conf that others reach too",
+            format!(
+                "the server uses only a local name server ({resolver}), which pods cannot reach"
+            ),
+            "add a name server that pods can reach to /etc/resolv.conf",
         ));
     }
     wrong
@@ -102,27 +105,29 @@ fn for_pods(machine: &Machine, bridged: bool) -> Vec<State> {
     let mut wrong = Vec::new();
     if machine.drops && !machine.unfiltered.is_empty() {
         wrong.push(missing(
-            format!("with a node its firewall would see what passes {}, and drops what it has no rule for", machine.unfiltered.join(", ")),
-            "let that through (`iptables -I FORWARD -m physdev --physdev-is-bridged -j ACCEPT`), then see that its guests are still reached after \
-             `modprobe br_netfilter && sysctl net.bridge.bridge-nf-call-iptables=1`",
+            format!("a node would send the traffic bridged on {} through the firewall, whose policy drops it", machine.unfiltered.join(", ")),
+            "allow bridged traffic (`iptables -I FORWARD -m physdev --physdev-is-bridged -j ACCEPT`), then check \
+             that the server's VMs are still reachable after `modprobe br_netfilter && sysctl \
+             net.bridge.bridge-nf-call-iptables=1`",
         ));
     }
     if bridged && !machine.containers.is_empty() {
         wrong.push(missing(
             format!(
-                "somebody's containers are on its bridge cni0 ({}), which pods would have",
+                "other containers use the bridge cni0 ({}), which pods need",
                 machine.containers.join(", ")
             ),
-            "have them use another bridge, or `ip link delete` what an earlier cluster has left; or a network for pods that has none of that name \
-             (`network: {cni: none}`)",
+            "move them to another bridge, remove an earlier cluster's leftovers with `ip link delete`, or use a CNI \
+             plugin without a bridge of that name (`network: {cni: none}`)",
         ));
     }
     if bridged && machine.drops {
         wrong.push(missing(
-            "its firewall drops what it hands on, and so what pods say to others",
-            "`policy accept` in /etc/nftables.conf, DEFAULT_FORWARD_POLICY=\"ACCEPT\" in /etc/default/ufw, or, where Docker has it so, \
-             net.ipv4.ip_forward=1 in /etc/sysctl.d; then boot it, or `iptables -P FORWARD ACCEPT` until then. A network for pods that brings its own \
-             rules does as well (`network: {cni: none}`)",
+            "the firewall drops forwarded packets, including the traffic of pods",
+            "set `policy accept` in /etc/nftables.conf, DEFAULT_FORWARD_POLICY=\"ACCEPT\" in /etc/default/ufw, or, \
+             if Docker set the policy, net.ipv4.ip_forward=1 in /etc/sysctl.d; then reboot, or run `iptables -P \
+             FORWARD ACCEPT` until the next reboot. A CNI plugin that installs its own rules also works (`network: \
+             {cni: none}`)",
         ));
     }
     wrong

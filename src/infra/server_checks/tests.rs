@@ -92,14 +92,20 @@ fn what_is_in_the_way_of_a_node_is_told_and_what_speaks_against_it() {
         assert_eq!(spoilt(0, spoil, &plan), [""; 0]);
     }
     let wrong: [(Spoil, &str); 8] = [
-        (|m| m.architecture = "aarch64".to_owned(), "are aarch64"),
+        (
+            |m| m.architecture = "aarch64".to_owned(),
+            "architecture aarch64",
+        ),
         (|m| m.free_mib = 5 << 10, "5120 MiB left"),
         (|m| m.ports = vec!["6443".to_owned()], "port 6443"),
-        (|m| m.own = false, "none of its interfaces has 10.0.0.2"),
+        (
+            |m| m.own = false,
+            "none of the server's interfaces has the node address 10.0.0.2",
+        ),
         (|m| m.routed = false, "no default route"),
-        (|m| m.drops = true, "its firewall drops"),
+        (|m| m.drops = true, "the firewall drops"),
         (|m| m.containers = vec!["veth1".to_owned()], "cni0 (veth1)"),
-        (|m| m.outdated = true, "has run for 2 days"),
+        (|m| m.outdated = true, "has been up for 2 days"),
     ];
     for (spoil, word) in wrong {
         let told = spoilt(1, spoil, &plan);
@@ -118,7 +124,7 @@ fn what_is_in_the_way_of_a_node_is_told_and_what_speaks_against_it() {
     let bridged: Spoil = |m| (m.drops, m.containers) = (true, vec!["veth1".to_owned()]);
     assert_eq!(spoilt(1, bridged, &other), [""; 0]);
     let guests: Spoil = |m| (m.drops, m.unfiltered) = (true, vec!["br0".to_owned()]);
-    assert!(spoilt(1, guests, &other)[0].contains("what passes br0"));
+    assert!(spoilt(1, guests, &other)[0].contains("bridged on br0"));
 }
 
 /// `up` refused servers whose firewalls have just the ports that Kubernetes' own table names.
@@ -151,7 +157,7 @@ fn a_firewall_may_close_what_nobody_asks_for() {
         told(obstacles(&seen(machines), &plan()))
     };
     assert_eq!(reached(2), [""; 0]);
-    assert!(matches!(&*reached(1), [only] if only.contains("does not reach it at 10.0.0.1")));
+    assert!(matches!(&*reached(1), [only] if only.contains("cannot reach 10.0.0.1")));
 }
 
 /// It is one finding among the others'.
@@ -163,7 +169,7 @@ fn who_cannot_be_logged_in_to_keeps_nobody_from_being_looked_at() {
     };
     let examined = told(examine(&seen));
     assert_eq!(examined.len(), 2, "{examined:?}");
-    let closed = "root@10.0.0.2: it cannot be looked at: Permission denied";
+    let closed = "root@10.0.0.2: cannot check the server: Permission denied";
     assert!(examined[0].starts_with(closed), "{examined:?}");
     assert_eq!(told(obstacles(&seen, &plan())), examined[..1]);
 }
@@ -172,19 +178,22 @@ fn who_cannot_be_logged_in_to_keeps_nobody_from_being_looked_at() {
 fn each_thing_that_is_wrong_is_named_with_what_mends_it() {
     let pair = || vec![machine(1), machine(2)];
     let told = |machines| told(examine(&seen(machines)));
-    let fine = "root@10.0.0.1 is fine: debian 13, 2 processors, 2048 MiB, 10.0.0.1, up for 2 days, writes on its disk after 1.2 ms";
+    let fine = "root@10.0.0.1 is fine: debian 13, 2 CPUs, 2048 MiB, 10.0.0.1, up for 2 days, disk sync latency 1.2 ms";
     assert_eq!(told(pair())[0], fine);
     type Spoil = fn(&mut Machine);
     let wrong: [(Spoil, &str); 21] = [
-        (|m| m.system = "debian 11".to_owned(), "it has debian 11"),
+        (
+            |m| m.system = "debian 11".to_owned(),
+            "does not support debian 11",
+        ),
         (|m| m.cgroup = "tmpfs".to_owned(), "cgroup v1"),
         (
             |m| m.swaps = vec!["/dev/sda2".to_owned()],
-            "it swaps (/dev/sda2)",
+            "swap is enabled (/dev/sda2)",
         ),
         (|m| m.modules.push("overlay".into()), "modprobe overlay"),
         (|m| m.forwards = false, "ip_forward=1"),
-        (|m| m.outdated = true, "has run for 2 days"),
+        (|m| m.outdated = true, "has been up for 2 days"),
         (
             |m| m.containerd = Some("1.7.24~ds1".to_owned()),
             "containerd 1.7.24~ds1",
@@ -192,7 +201,7 @@ fn each_thing_that_is_wrong_is_named_with_what_mends_it() {
         (|m| m.cri = false, "containerd config default"),
         (|m| m.resolves = false, "registry.k8s.io"),
         (|m| m.routed = false, "ip route add default"),
-        (|m| m.processors = 1, "1 processors"),
+        (|m| m.processors = 1, "1 CPUs"),
         (|m| m.memory_mib = 900, "900 MiB"),
         (|m| m.free_mib = 100, "100 MiB left"),
         (|m| m.sync = Some(Duration::from_millis(45)), "takes 45 ms"),
@@ -219,7 +228,7 @@ fn each_thing_that_is_wrong_is_named_with_what_mends_it() {
                     packets: true,
                 }];
             },
-            "does not reach root@10.0.0.2 on port 2379, 2380",
+            "cannot reach root@10.0.0.2 on port 2379, 2380",
         ),
     ];
     for (spoil, word) in wrong {

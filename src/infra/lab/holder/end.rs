@@ -26,7 +26,7 @@ fn end_within(
     patience: Duration,
 ) -> Result<(), LabError> {
     let root = paths.root();
-    let failed = |error| LabError::io("ending the processes of", root)(error);
+    let failed = |error| LabError::io("stopping the processes of", root)(error);
     let deadline = Instant::now() + patience;
     // Again until none is left: one may have been about to start another.
     loop {

@@ -90,7 +90,7 @@ impl Lab {
             }
             let uri = record.place(paths, Way::Straight).uri;
             for daemon in holder.ensure_daemons(&uri)? {
-                events.note(format!("{daemon} runs in the lab"));
+                events.note(format!("started {daemon} in the lab"));
             }
         }
         Ok(Self {
@@ -175,7 +175,7 @@ fn ensure_holder(
     holder::end(paths, recorded)?;
     if recorded.is_some() {
         events
-            .warn("the lab had ended, by a boot or a kill; its nodes start again from their disks");
+            .warn("the lab was stopped by a reboot or a kill; its nodes restart from their disks");
     }
     Holder::start(paths, driver)
 }

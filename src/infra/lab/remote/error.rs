@@ -8,7 +8,7 @@ use std::time::Duration;
 #[non_exhaustive]
 pub enum RemoteError {
     /// There is no `ssh` here.
-    #[error("`{program}` cannot be run")]
+    #[error("cannot run `{program}`")]
     Program {
         /// What was run.
         program: String,
@@ -26,13 +26,13 @@ pub enum RemoteError {
         attempt: String,
     },
     /// Whoever logs in there is not root.
-    #[error("whoever logs in to {host} is not root there")]
+    #[error("the SSH user on {host} is not root")]
     NotRoot {
         /// The host.
         host: String,
     },
     /// The connection ended.
-    #[error("the SSH connection to {host} ended: {said}")]
+    #[error("lost the SSH connection to {host}: {said}")]
     Lost {
         /// The host.
         host: String,
@@ -48,7 +48,7 @@ pub enum RemoteError {
         waited: Duration,
     },
     /// More came than any answer has.
-    #[error("{host} does not come to the end of its answer")]
+    #[error("{host} sent too much output")]
     Endless {
         /// The host.
         host: String,

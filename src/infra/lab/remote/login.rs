@@ -11,7 +11,7 @@ use camino::{Utf8Path, Utf8PathBuf};
 use super::RemoteError;
 use crate::config::{Destination, MachineAddress, RemoteUri};
 use crate::infra::host::network;
-use crate::infra::node::script::{Frame, for_login_shell, reason};
+use crate::infra::node::script::{Frame, WRONG_SERVER, for_login_shell, reason};
 use crate::infra::node::{CLEAN_ENV, Transport, quoted};
 
 /// The options that override the user's configuration. `ssh` asks no questions, shares no connection of the user's, notices a silent host
@@ -269,8 +269,7 @@ impl Login {
         let Some(address) = self.has else {
             return command.to_owned();
         };
-        let ends =
-            format!("echo this is another machine: no interface has {address} >&2; exit 255");
+        let ends = format!("echo {WRONG_SERVER}: no interface has {address} >&2; exit 255");
         format!(r#"[ -n "$(ip -o address show to {address}/32)" ] || {{ {ends}; }}; {command}"#)
     }
 

@@ -41,7 +41,7 @@ impl Relay {
     pub(super) fn start(forwards: Vec<(SocketAddrV4, Utf8PathBuf)>) -> Result<Self, RemoteError> {
         let addresses = forwards.iter().map(|(address, _)| *address.ip());
         let namespace = namespace(&addresses.collect())
-            .map_err(RemoteError::relay("making a network namespace"))?;
+            .map_err(RemoteError::relay("creating a network namespace"))?;
         let stop = CancellationToken::new();
         let (stopped, inside) = (stop.clone(), namespace.try_clone());
         let (ready, begun) = mpsc::channel();
@@ -82,7 +82,7 @@ impl Relay {
         };
         let begun = begun
             .recv()
-            .unwrap_or_else(|_| Err(io::Error::other("the thread ended")));
+            .unwrap_or_else(|_| Err(io::Error::other("the thread panicked")));
         begun
             .map(|()| relay)
             .map_err(RemoteError::relay("listening in the nodes' network"))

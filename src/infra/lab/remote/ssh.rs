@@ -105,7 +105,7 @@ impl Ssh {
     fn ended(&self) -> RemoteError {
         RemoteError::Lost {
             host: self.host.clone(),
-            said: "regent's own thread ended".to_owned(),
+            said: "regent's SSH thread has stopped".to_owned(),
         }
     }
 }

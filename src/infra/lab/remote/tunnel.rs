@@ -37,7 +37,7 @@ impl Tunnel {
         let sockets = tempfile::Builder::new()
             .prefix("ssh-")
             .tempdir_in(directory)
-            .map_err(failed("making a directory for SSH's sockets"))?;
+            .map_err(failed("creating a directory for SSH's sockets"))?;
         let opened =
             File::open(sockets.path()).map_err(failed("opening the directory of SSH's sockets"))?;
         // Short, since a socket's path has 107 bytes at most.

@@ -64,7 +64,7 @@ impl Libvirt {
         libvirt
             .connect
             .set_keep_alive(interval, times)
-            .map_err(refused("watching the connection to", uri.host()))?;
+            .map_err(refused("enabling keepalives for", uri.host()))?;
         Ok(libvirt)
     }
 
@@ -80,7 +80,7 @@ impl Libvirt {
         // Whoever is not waited for any more closes what they have opened.
         std::thread::spawn(move || sender.send(Connect::open(Some(&address))).is_ok());
         let silent = |_| ProviderError::Silent {
-            doing: "taking a connection",
+            doing: "connecting",
             waited: GREETED,
         };
         let opened = opened.recv_timeout(GREETED).map_err(silent)?;
@@ -190,7 +190,7 @@ impl Libvirt {
         let said = self
             .connect
             .capabilities()
-            .map_err(refused("asking after", name))?;
+            .map_err(refused("reading the capabilities of", name))?;
         render::qemu_owner(&said).map_err(ProviderError::xml("reading", name))
     }
 

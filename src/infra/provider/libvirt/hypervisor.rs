@@ -79,7 +79,7 @@ impl Provider for Hypervisor {
         async move {
             self.bury(&node.name).await?;
             let (node, media) = (node.clone(), media.clone());
-            self.bounded(MAKE, "making a node", move |inner| {
+            self.bounded(MAKE, "creating a node", move |inner| {
                 inner.ensure(&node, &media)
             })
             .await
@@ -191,7 +191,7 @@ impl Hypervisor {
         &self,
         work: impl FnOnce(&Inner) -> Result<T> + Send + 'static,
     ) -> Result<T> {
-        self.bounded(CALL, "working for a node", work).await
+        self.bounded(CALL, "operating on a node", work).await
     }
 
     /// Works with the connection, for so long at most, and says of what failed whether the connection is the reason.

@@ -147,7 +147,7 @@ impl Driver for Lxc {
             .and_then(|directories| cgroup::kill(&directories))
             .map_err(ProviderError::io(
                 node,
-                "ending the processes of",
+                "stopping the processes of",
                 Utf8Path::new(domain),
             ))?;
         clear_cgroups(guest)?;
@@ -198,17 +198,17 @@ impl Driver for Lxc {
 pub(crate) fn strength(fault: Fault) -> Strength {
     match fault {
         Fault::PowerCut => Strength::Weaker(
-            "the node shares the host's kernel: its page cache survives the cut, so data that was written but not synced is not lost",
+            "the node shares the host's kernel: its page cache survives the cut, so writes that were not synced are not lost",
         ),
         Fault::Kill => Strength::Weaker(
-            "the node's processes are killed one by one and its peers are told (FIN, RST); its page cache survives",
+            "the node's processes are killed, and its peers get FIN or RST; its page cache survives",
         ),
         Fault::Stop | Fault::LinkDown => Strength::Full,
         Fault::Pause => Strength::Weaker(
-            "the node's processes are frozen, while the host's kernel goes on to answer for it: its sockets still acknowledge",
+            "the node's processes are frozen, but the host's kernel still acknowledges packets on their sockets",
         ),
         Fault::Reset => {
-            Strength::Missing("a container has no reset button; cut its power and start it")
+            Strength::Missing("a container has no reset button; cut its power and start it instead")
         }
         Fault::SlowDisk => {
             Strength::Missing("containers share the host's disk; this needs virtual machines")

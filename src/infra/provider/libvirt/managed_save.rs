@@ -38,7 +38,7 @@ impl Inner {
                 return self.resume(node, domain).map(|()| true);
             }
             // libvirt boots the machine then.
-            Ok(()) => "it was not saved to its end".to_owned(),
+            Ok(()) => "the save was incomplete".to_owned(),
             Err(error) => {
                 self.forget_memory(node, domain)?;
                 // QEMU says the reason last.
@@ -47,7 +47,7 @@ impl Inner {
             }
         };
         self.events.warn(format!(
-            "{node} starts from its disk, as after a power cut: its memory cannot be read back: {why}"
+            "{node} starts from its disk, as after a power cut, because its saved memory cannot be restored: {why}"
         ));
         Ok(started.is_ok())
     }

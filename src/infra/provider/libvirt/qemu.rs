@@ -135,10 +135,11 @@ pub(super) fn plug(guest: &Guest<'_>, plan: &Plan, state: Plug) -> Result<()> {
 pub(super) fn strength(fault: Fault) -> Strength {
     match fault {
         Fault::PowerCut | Fault::Reset => Strength::Weaker(
-            "the guest's memory is gone, but the host keeps its power: what the guest's kernel had handed to its disk survives, synced or not",
+            "the VM's memory is lost, but the host keeps its power: writes that reached the virtual disk survive, \
+             synced or not",
         ),
         Fault::Kill => Strength::Weaker(
-            "QEMU is asked to end, and the guest runs on until it does; what the guest's kernel had handed to its disk survives, synced or not",
+            "the VM keeps running until QEMU exits; writes that reached the virtual disk survive, synced or not",
         ),
         // A machine that stands still acknowledges nothing, as one whose hypervisor has stalled.
         Fault::Stop | Fault::Pause | Fault::LinkDown | Fault::SlowDisk => Strength::Full,

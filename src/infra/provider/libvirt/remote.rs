@@ -90,7 +90,7 @@ impl Driver for RemoteQemu {
             "pid=$(cat /run/libvirt/qemu/{domain}.pid) && stat=$(cat /proc/$pid/stat) || exit 0
              echo $pid; echo \"$stat\"; tr '\\0' '\\n' </proc/$pid/cmdline"
         );
-        let said = self.host.run("looking for a machine's process", &script)?;
+        let said = self.host.run("finding a VM's process", &script)?;
         Ok(process(&said, domain))
     }
 
@@ -107,7 +107,7 @@ impl Driver for RemoteQemu {
              lives && kill -9 {pid}
              n=0; while lives; do [ $n -lt 500 ] || exit 1; n=$((n+1)); sleep 0.02; done; exit 0"
         );
-        match self.host.run("killing a machine", &script) {
+        match self.host.run("killing a VM", &script) {
             Ok(_) => Ok(()),
             Err(RemoteError::Refused { .. }) => Err(ProviderError::Unkillable {
                 node: node.clone(),
@@ -130,13 +130,13 @@ impl Driver for RemoteQemu {
         Err(ProviderError::Missing {
             node: node.clone(),
             action: "set aside",
-            why: "on another host its disk cannot be kept; save it there, then remove its domain and volume with `virsh`",
+            why: "regent cannot keep a disk on a remote host; save it there, then remove the domain and its volume with `virsh`",
         })
     }
 
     fn remove_traces(&self, domain: &str) -> Result<()> {
         let script = format!("rm -f /var/log/libvirt/qemu/{domain}.log");
-        self.host.run("removing a machine's log", &script)?;
+        self.host.run("removing a VM's log", &script)?;
         Ok(())
     }
 
@@ -152,7 +152,7 @@ impl Driver for RemoteQemu {
         }
         let script = format!("cd /run/libvirt/network && rmdir {network}/ports {network} || true");
         self.host
-            .run("removing what is left of a network", &script)?;
+            .run("removing a network's runtime files", &script)?;
         Ok(())
     }
 
@@ -198,7 +198,7 @@ impl RemoteQemu {
         };
         let host = self.host.uri().host();
         self.host.events().warn(format!(
-            "processors are emulated on {host}, at a tenth of the speed or less: {why}"
+            "CPUs are emulated on {host}, at a tenth of the speed or less: {why}"
         ));
         Ok(Accelerator::Emulated)
     }
@@ -238,13 +238,13 @@ impl RemoteQemu {
                 libvirt.undefine(&domain)?;
             }
             let script = format!("rm -f {console} /var/log/libvirt/qemu/{domain}.log");
-            self.host.run("removing a trial's logs", &script)?;
+            self.host.run("removing the test VM's logs", &script)?;
             Ok(())
         };
         // One that was interrupted.
         forget()?;
         self.host.events().note(format!(
-            "booting a small guest on {}, to see whether its processor runs it",
+            "booting a small VM on {} to test KVM",
             self.host.uri().host()
         ));
         libvirt.define(&domain, &document)?;
@@ -259,12 +259,12 @@ impl RemoteQemu {
             std::thread::sleep(Duration::from_millis(100));
         }
         let script = format!("tail -c {} {console}", console::BYTES);
-        let said = self.host.run("reading a trial's console", &script);
+        let said = self.host.run("reading the test VM's console", &script);
         forget()?;
         Ok(match (started, said) {
             (Err(error), _) => Err(error.to_string()),
             (Ok(()), Ok(said)) if said.contains(host_checks::WORD) => Ok(()),
-            _ => Err("it offers KVM, but a guest does not boot".to_owned()),
+            _ => Err("the host offers KVM, but a test VM does not boot".to_owned()),
         })
     }
 }
@@ -304,8 +304,8 @@ pub fn examine_host(uri: &RemoteUri) -> Result<String> {
         return Err(ProviderError::QemuOwner { host, owner });
     }
     let images = match Pool::find(&libvirt, &host)? {
-        Some(_) => "with a pool of regent's",
-        None => "without a pool of regent's yet",
+        Some(_) => "and regent's storage pool exists",
+        None => "and regent's storage pool does not exist yet",
     };
     Ok(format!("libvirt at {uri} runs QEMU, {images}"))
 }

@@ -188,7 +188,8 @@ impl<'a> Pool<'a> {
     }
 
     fn create(&self, name: &str, document: &str) -> Result<StorageVol> {
-        StorageVol::create_xml(&self.pool, document, 0).map_err(refused("making the volume", name))
+        StorageVol::create_xml(&self.pool, document, 0)
+            .map_err(refused("creating the volume", name))
     }
 
     fn volume(&self, name: &str) -> Result<Option<StorageVol>> {
@@ -209,9 +210,7 @@ impl<'a> Pool<'a> {
                     std::thread::sleep(Duration::from_millis(50));
                 }
                 Err(error) => {
-                    return Err(refused("looking through the storage pool", volume::POOL)(
-                        error,
-                    ));
+                    return Err(refused("refreshing the storage pool", volume::POOL)(error));
                 }
             }
         }

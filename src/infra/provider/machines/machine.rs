@@ -157,7 +157,7 @@ impl Machine {
     /// Looks at what there is of a node.
     pub(super) fn look(&self) -> Result<Seen> {
         let function = if self.adopted { "host" } else { "state" };
-        let said = self.call("looking at its node", function)?;
+        let said = self.call("checking the node's state", function)?;
         let mut words = said.split_whitespace();
         let owner = words.next().unwrap_or_default().to_owned();
         let state = match words.next() {
@@ -168,7 +168,7 @@ impl Machine {
             _ => {
                 return Err(RemoteError::Refused {
                     host: self.login.host().to_owned(),
-                    doing: "looking at its node",
+                    doing: "checking the node's state",
                     said: said.trim().to_owned(),
                 }
                 .into());

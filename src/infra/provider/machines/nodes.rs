@@ -91,7 +91,7 @@ impl Machines {
             let machine = machine.ok_or_else(|| ProviderError::Missing {
                 node: node.clone(),
                 action: "reach",
-                why: "no machine is known for it",
+                why: "no server is recorded for it",
             })?;
             work(&inner, machine, &node)
         };
@@ -127,14 +127,14 @@ impl Inner {
                 return Err(ProviderError::Missing {
                     node: name.clone(),
                     action: "start",
-                    why: "somebody else had set its machine up, which is in no cluster any more: take the node out of `adopted`",
+                    why: "this adopted server is no longer in a cluster; remove the node from `adopted`",
                 });
             }
             DomainState::Undefined => self.make(machine, node, media)?,
             DomainState::Off | DomainState::Paused | DomainState::Running => {}
         }
         // One that runs may have been silenced.
-        machine.call("starting its node", "start")?;
+        machine.call("starting the node", "start")?;
         if state == DomainState::Running {
             return Ok(false);
         }
@@ -156,7 +156,7 @@ impl Inner {
         let images = [Some(root), containerd.as_ref()].into_iter().flatten();
         let images: Vec<_> = images.filter_map(|image| image.file_name()).collect();
         let claim = format!("claim {owner} {}", images.join(" "));
-        machine.call("claiming it", &claim)?;
+        machine.call("claiming the server", &claim)?;
         let send = |image: &Utf8PathBuf| self.send(machine, node, image);
         let lower = send(root)?;
         let images = containerd.as_ref().map(send).transpose()?;
@@ -170,7 +170,7 @@ impl Inner {
         ];
         told.extend(self.pods.map(|range| ("pods", range.to_string())));
         let function = ["make", &*DATABASES.join(" ")];
-        machine.send("making its node", &function, |stdin| {
+        machine.send("creating the node", &function, |stdin| {
             pack(stdin, &told, &files)
         })
     }
@@ -219,7 +219,7 @@ impl Inner {
         if machine.adopted {
             return Ok(());
         }
-        machine.call("starting its node", "start")?;
+        machine.call("starting the node", "start")?;
         if state != DomainState::Running {
             self.tell(node, "started", DomainState::Running);
         }
@@ -233,7 +233,7 @@ fn is_own(machine: &Machine, node: &NodeName, action: &'static str) -> Result<()
         true => Err(ProviderError::Missing {
             node: node.clone(),
             action,
-            why: "somebody else has set its machine up, and regent does this to nodes of its own",
+            why: "it is an adopted node, and regent does this only to nodes that it created",
         }),
         false => Ok(()),
     }
@@ -257,11 +257,13 @@ impl Provider for Machines {
         self.with(node, move |inner, machine, node| {
             let state = inner.state(machine, node)?;
             if machine.adopted {
-                return machine.send("taking it out of the cluster", &["release"], |_| Ok(()));
+                return machine.send("removing the node from the cluster", &["release"], |_| {
+                    Ok(())
+                });
             }
             // Images may have come before any node did, or it was set aside.
             let function = ["remove", if comes_back { "images" } else { "" }];
-            machine.send("removing its node", &function, |_| Ok(()))?;
+            machine.send("removing the node", &function, |_| Ok(()))?;
             if state != DomainState::Undefined {
                 inner.tell(node, "undefined", DomainState::Undefined);
             }
@@ -282,7 +284,7 @@ impl Provider for Machines {
             if inner.state(machine, node)? == DomainState::Undefined {
                 return Ok(None);
             }
-            let path = machine.call("setting its node aside", "aside")?;
+            let path = machine.call("setting the node aside", "aside")?;
             inner.tell(node, "undefined", DomainState::Undefined);
             Ok(Some(path.trim().into()))
         })
@@ -324,7 +326,7 @@ impl Provider for Machines {
         async {
             let said = self.with(node, |_, machine, _| match machine.adopted {
                 true => Ok(String::new()),
-                false => machine.call("asking what its node boots", "boots"),
+                false => machine.call("reading the node's image", "boots"),
             });
             let said = said.await.unwrap_or_default();
             Ok(serde_json::from_str(&said).ok())
@@ -335,8 +337,8 @@ impl Provider for Machines {
     fn console<'a>(&'a self, node: &'a NodeName) -> BoxFuture<'a, Option<String>> {
         async {
             let said = self.with(node, |_, machine, node| {
-                is_own(machine, node, "hear")?;
-                machine.call("reading what its node said", "console")
+                is_own(machine, node, "read the console of")?;
+                machine.call("reading the node's console", "console")
             });
             said.await.ok().filter(|said| !said.is_empty())
         }
@@ -368,11 +370,11 @@ impl Provider for Machines {
 pub(in crate::infra::provider) fn sweep(place: &Place, events: &Events) -> Result<()> {
     let remove = |node: &NodeName, machine: &Machine| -> Result<()> {
         if machine.adopted {
-            return machine.call("forgetting it", "forget").map(drop);
+            return machine.call("removing regent's files", "forget").map(drop);
         }
         let seen = machine.look()?;
         match seen.owner == owner(&place.id, node) {
-            true => machine.send("removing its node", &["sweep"], |_| Ok(())),
+            true => machine.send("removing the node", &["sweep"], |_| Ok(())),
             false => Ok(()),
         }
     };
@@ -389,9 +391,7 @@ pub(in crate::infra::provider) fn sweep(place: &Place, events: &Events) -> Resul
                 continue;
             };
             if place.adopted.contains(node) {
-                events.warn(format!(
-                    "what regent needed on {address} may still be there: {error}"
-                ));
+                events.warn(format!("regent's files may remain on {address}: {error}"));
             } else {
                 left.insert(node.clone(), format!("{address} ({error})"));
             }

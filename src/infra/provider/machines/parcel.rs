@@ -18,7 +18,7 @@ type Result<T> = std::result::Result<T, ProviderError>;
 
 /// Sends an image as it is.
 pub(super) fn send_plain(machine: &Machine, name: &str, image: &Utf8Path) -> Result<()> {
-    machine.send("taking an image", &["receive", name, ""], |stdin| {
+    machine.send("receiving an image", &["receive", name, ""], |stdin| {
         let sent = store::archive(image).stdout(stdin).status()?;
         match sent.success() {
             true => Ok(()),
@@ -86,7 +86,7 @@ impl Parcel<'_> {
             &from.to_string(),
         ];
         let copy = |mut stdin: ChildStdin| io::copy(&mut self.from(from)?, &mut stdin).map(drop);
-        self.machine.send("taking an image", &function, copy)
+        self.machine.send("receiving an image", &function, copy)
     }
 
     fn from(&self, byte: u64) -> io::Result<&File> {
@@ -129,7 +129,9 @@ impl Taker for Parcel<'_> {
     }
 
     fn withdraw(&self) -> Result<()> {
-        self.machine.call("ending its offer", "withdraw").map(drop)
+        self.machine
+            .call("withdrawing an offered image", "withdraw")
+            .map(drop)
     }
 
     /// Where a firewall is in the way, or something else comes, it is sent after all.
