@@ -8,7 +8,7 @@ mod look;
 mod machine;
 mod obstacles;
 mod reached;
-mod visit;
+mod ssh_session;
 
 pub use describe::{DescribeError, describe};
 pub use fix::fix;
@@ -18,7 +18,7 @@ pub use look::{LookError, Seen, is_taken, look, look_at_nodes};
 pub use machine::{Machine, Peer};
 pub use obstacles::obstacles;
 pub use reached::{answers, lets_in};
-pub(crate) use visit::run;
+pub(crate) use ssh_session::run;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -26,15 +26,15 @@ use std::time::Duration;
 use crate::infra::host_checks::{Finding, State, doubtful, finding, fine, missing};
 
 /// What kubeadm asks of a control-plane node (`ControlPlaneNumCPU` and `ControlPlaneMem` in its `app/preflight`).
-const PROCESSORS: u64 = 2;
+const MIN_CPUS: u64 = 2;
 /// The same, in MiB, as it counts them.
-const MEMORY: u64 = 1700;
+const MIN_MEMORY_MIB: u64 = 1700;
 
 /// etcd's documentation ("What does the etcd warning … mean") wants 99 of 100 writes on the disk by then.
-const SYNC: Duration = Duration::from_millis(10);
+const MAX_SYNC: Duration = Duration::from_millis(10);
 
 /// Clocks that differ by more confuse leases and certificates that have just been made.
-const SKEW: Duration = Duration::from_secs(1);
+const MAX_SKEW: Duration = Duration::from_secs(1);
 
 /// What `stat` calls version 2 of cgroups.
 const CGROUP: &str = "cgroup2fs";
@@ -43,28 +43,28 @@ const CGROUP: &str = "cgroup2fs";
 const ETCD: &str = "/var/lib/etcd/member";
 
 /// Images, logs and etcd's data need so much at the least, in MiB.
-const FREE: u64 = 10 << 10;
+const MIN_FREE_MIB: u64 = 10 << 10;
 
 /// What is wrong with each machine, and with all of them together. A machine with which all is well is one finding.
 pub fn examine(seen: &Seen) -> Vec<Finding> {
     let machines = &seen.machines;
     let mut findings = closed(seen);
     for machine in machines {
-        let mut wrong = system(machine);
-        wrong.extend(containers(machine));
-        wrong.extend(hardware(machine));
-        wrong.extend(room(machine));
-        wrong.extend(occupied(machine));
-        wrong.extend(clock(machine));
-        wrong.extend(network(machine, machines));
-        wrong.extend(names(machine));
+        let mut problems = system(machine);
+        problems.extend(containers(machine));
+        problems.extend(hardware(machine));
+        problems.extend(disk_space(machine));
+        problems.extend(leftovers(machine));
+        problems.extend(clock(machine));
+        problems.extend(network(machine, machines));
+        problems.extend(names(machine));
         let named = |state| finding(machine.host.to_string(), state);
-        match wrong.is_empty() {
+        match problems.is_empty() {
             true => findings.push(named(fine(described(machine)))),
-            false => findings.extend(wrong.into_iter().map(named)),
+            false => findings.extend(problems.into_iter().map(named)),
         }
     }
-    findings.extend(twins(machines));
+    findings.extend(duplicate_identities(machines));
     findings
 }
 
@@ -100,15 +100,15 @@ fn uptime(machine: &Machine) -> String {
 
 fn system(machine: &Machine) -> Vec<State> {
     const KNOWN: [&str; 4] = ["debian 12", "debian 13", "ubuntu 24.04", "ubuntu 26.04"];
-    let mut wrong = Vec::new();
+    let mut problems = Vec::new();
     if !KNOWN.contains(&&*machine.system) {
-        wrong.push(missing(
+        problems.push(missing(
             format!("regent does not support {}", machine.system),
             format!("use one of {}", KNOWN.join(", ")),
         ));
     }
     if machine.architecture != "x86_64" {
-        wrong.push(missing(
+        problems.push(missing(
             format!(
                 "regent's nodes do not support the architecture {}",
                 machine.architecture
@@ -117,13 +117,13 @@ fn system(machine: &Machine) -> Vec<State> {
         ));
     }
     if machine.cgroup != CGROUP {
-        wrong.push(doubtful(
+        problems.push(doubtful(
             "the server uses cgroup v1, on which kubelet 1.35 and later do not start",
             "boot with `systemd.unified_cgroup_hierarchy=1`, or set `failCgroupV1: false` for the kubelet",
         ));
     }
     if !machine.swaps.is_empty() {
-        wrong.push(missing(
+        problems.push(missing(
             format!(
                 "swap is enabled ({}), so the kubelet does not start",
                 machine.swaps.join(", ")
@@ -132,19 +132,19 @@ fn system(machine: &Machine) -> Vec<State> {
         ));
     }
     for module in &machine.modules {
-        wrong.push(missing(
+        problems.push(missing(
             format!("the kernel module {module}, which pods need, is missing"),
             format!("install the kernel's modules, then `modprobe {module}`"),
         ));
     }
     if !machine.forwards {
-        wrong.push(missing(
+        problems.push(missing(
             "IP forwarding is disabled, and pods need it",
             fix::FORWARD,
         ));
     }
     if machine.outdated {
-        wrong.push(doubtful(
+        problems.push(doubtful(
             format!(
                 "an update requires a reboot; the server has been up for {}",
                 uptime(machine)
@@ -152,16 +152,16 @@ fn system(machine: &Machine) -> Vec<State> {
             "run `reboot` before the server becomes a node",
         ));
     }
-    wrong
+    problems
 }
 
 /// What kubelet needs of a runtime that is there already.
 fn containers(machine: &Machine) -> Vec<State> {
-    let mut wrong = Vec::new();
+    let mut problems = Vec::new();
     let version = machine.containerd.as_deref();
     let major = version.and_then(|version| version.split('.').next()?.parse::<u32>().ok());
     if let (Some(version), Some(..2)) = (version, major) {
-        wrong.push(doubtful(
+        problems.push(doubtful(
             format!(
                 "containerd {version} is installed, which kubelet 1.37 and later do not support"
             ),
@@ -169,12 +169,12 @@ fn containers(machine: &Machine) -> Vec<State> {
         ));
     }
     if !machine.cri {
-        wrong.push(missing(
+        problems.push(missing(
             "containerd's `cri` plugin is disabled, as in Docker's packages, and the kubelet needs it",
             "containerd config default >/etc/containerd/config.toml && systemctl restart containerd",
         ));
     }
-    wrong
+    problems
 }
 
 fn names(machine: &Machine) -> Option<State> {
@@ -188,31 +188,33 @@ fn names(machine: &Machine) -> Option<State> {
 }
 
 fn hardware(machine: &Machine) -> Vec<State> {
-    let mut wrong = Vec::new();
-    if machine.processors < PROCESSORS || machine.memory_mib < MEMORY {
-        wrong.push(doubtful(
+    let mut problems = Vec::new();
+    if machine.processors < MIN_CPUS || machine.memory_mib < MIN_MEMORY_MIB {
+        problems.push(doubtful(
             format!(
                 "{} CPUs and {} MiB are not enough for a control-plane node",
                 machine.processors, machine.memory_mib
             ),
-            format!("use the server as a worker, or give it {PROCESSORS} CPUs and {MEMORY} MiB"),
+            format!(
+                "use the server as a worker, or give it {MIN_CPUS} CPUs and {MIN_MEMORY_MIB} MiB"
+            ),
         ));
     }
-    if let Some(sync) = machine.sync.filter(|sync| *sync > SYNC) {
-        wrong.push(doubtful(
+    if let Some(sync) = machine.sync.filter(|sync| *sync > MAX_SYNC) {
+        problems.push(doubtful(
             format!(
                 "a disk sync takes {:.0} ms at the 99th percentile; above {} ms, etcd can lose its leader",
                 sync.as_secs_f64() * 1e3,
-                SYNC.as_millis()
+                MAX_SYNC.as_millis()
             ),
             "use the server as a worker, or put /var/lib/etcd on a faster disk",
         ));
     }
-    wrong
+    problems
 }
 
-fn room(machine: &Machine) -> Option<State> {
-    (machine.free_mib < FREE).then(|| {
+fn disk_space(machine: &Machine) -> Option<State> {
+    (machine.free_mib < MIN_FREE_MIB).then(|| {
         doubtful(
             format!("only {} MiB left for /var/lib", machine.free_mib),
             "free some disk space: the kubelet evicts pods when less than 10% is free",
@@ -220,22 +222,22 @@ fn room(machine: &Machine) -> Option<State> {
     })
 }
 
-fn occupied(machine: &Machine) -> Vec<State> {
-    let mut wrong = Vec::new();
+fn leftovers(machine: &Machine) -> Vec<State> {
+    let mut problems = Vec::new();
     if let Some(path) = machine.kubernetes.first() {
-        let mend = match path.as_str() {
+        let remedy = match path.as_str() {
             // Without the rest of its node `kubeadm reset` does not find it.
             ETCD => {
                 "if you no longer need this data, which includes every Secret of that cluster: `rm -r /var/lib/etcd/member`"
             }
             _ => "if you no longer need that node: `kubeadm reset`",
         };
-        wrong.push(missing(
+        problems.push(missing(
             format!("the server is or was a Kubernetes node: {path} exists"),
-            mend,
+            remedy,
         ));
     } else if !machine.ports.is_empty() {
-        wrong.push(missing(
+        problems.push(missing(
             format!(
                 "another process listens on port {}",
                 machine.ports.join(", ")
@@ -243,11 +245,11 @@ fn occupied(machine: &Machine) -> Vec<State> {
             "Kubernetes needs these ports: find the process with `ss -ltnp`, and stop it",
         ));
     }
-    wrong
+    problems
 }
 
 fn clock(machine: &Machine) -> Option<State> {
-    (machine.skew > SKEW).then(|| {
+    (machine.skew > MAX_SKEW).then(|| {
         missing(
             format!(
                 "the server's clock and this host's differ by {:.0} s or more",
@@ -263,9 +265,9 @@ fn network(machine: &Machine, machines: &[Machine]) -> Vec<State> {
         let peer = machines.iter().find(|other| other.address == *address);
         peer.map_or_else(|| address.clone(), |peer| peer.host.to_string())
     };
-    let mut wrong = Vec::new();
+    let mut problems = Vec::new();
     if !machine.routed {
-        wrong.push(doubtful(
+        problems.push(doubtful(
             "there is no default route, which kubeadm needs to find the node's address, and host processes need to \
              reach Services",
             "run `ip route add default via …`, and add the route to the server's network configuration",
@@ -279,7 +281,7 @@ fn network(machine: &Machine, machines: &[Machine]) -> Vec<State> {
     {
         let peer = named(address);
         if !ports.is_empty() {
-            wrong.push(missing(
+            problems.push(missing(
                 format!("cannot reach {peer} on port {}", ports.join(", ")),
                 format!(
                     "check the route, and allow traffic from {} in the firewall",
@@ -287,7 +289,7 @@ fn network(machine: &Machine, machines: &[Machine]) -> Vec<State> {
                 ),
             ));
         } else if *packets {
-            wrong.push(missing(
+            problems.push(missing(
                 format!("packets of {} bytes do not reach {peer} unfragmented", machine.mtu),
                 "set the same MTU on all servers and on the network between them: `ip link set dev … mtu …`",
             ));
@@ -300,7 +302,7 @@ fn network(machine: &Machine, machines: &[Machine]) -> Vec<State> {
     let unpinged = machine.unpinged.iter().filter(is_reached);
     let unpinged: Vec<_> = unpinged.map(named).collect();
     if !unpinged.is_empty() {
-        wrong.push(doubtful(
+        problems.push(doubtful(
             format!(
                 "cannot test the MTU to {}: ping gets no answer",
                 unpinged.join(", ")
@@ -308,13 +310,13 @@ fn network(machine: &Machine, machines: &[Machine]) -> Vec<State> {
             "run `apt-get install iputils-ping`, and allow ICMP in the firewalls",
         ));
     }
-    wrong
+    problems
 }
 
 /// What no two machines may share: kubeadm, kubelet and the network tell them apart by it.
-fn twins(machines: &[Machine]) -> Vec<Finding> {
+fn duplicate_identities(machines: &[Machine]) -> Vec<Finding> {
     let mut findings = Vec::new();
-    let mut alike = |what: &str, value: fn(&Machine) -> &str, mend: &str| {
+    let mut alike = |what: &str, value: fn(&Machine) -> &str, remedy: &str| {
         let mut hosts: BTreeMap<&str, Vec<String>> = BTreeMap::new();
         for machine in machines {
             hosts
@@ -325,7 +327,7 @@ fn twins(machines: &[Machine]) -> Vec<Finding> {
         hosts.retain(|value, hosts| !value.is_empty() && hosts.len() > 1);
         for (value, hosts) in hosts {
             let told = format!("{} have the same {what}, {value}", hosts.join(" and "));
-            findings.push(finding("all", missing(told, mend)));
+            findings.push(finding("all", missing(told, remedy)));
         }
     };
     alike(

@@ -11,7 +11,7 @@ use crate::infra::lab::Lab;
 use crate::infra::node::{Node, NodeError};
 use crate::infra::provider::{self, Provider, ProviderError};
 use crate::name::NodeName;
-use crate::plan::{NodePlan, Plan};
+use crate::plan::{NodeKind, NodePlan, Plan};
 
 /// A lab whose nodes can be reached. Cheap to clone, except for the plan.
 #[derive(Debug, Clone)]
@@ -92,14 +92,13 @@ impl Site {
         let recorded = recorded
             .nodes()
             .filter(|node| secrets.hosts.contains_key(&node.name));
-        for NodePlan {
-            name,
-            address,
-            machine,
-            adopted,
-            ..
-        } in recorded.chain(&plan.nodes)
-        {
+        for planned in recorded.chain(&plan.nodes) {
+            let NodePlan {
+                name,
+                address,
+                machine,
+                ..
+            } = planned;
             let host = secrets
                 .hosts
                 .get(name)
@@ -107,9 +106,9 @@ impl Site {
             let node = match machine {
                 None => Node::new(name, *address, &secrets.client, host)?,
                 Some(machine) => {
-                    let way = match adopted {
-                        true => provider::way_to_host(machine, host, &secrets.client),
-                        false => provider::way_in(machine),
+                    let way = match planned.kind() {
+                        NodeKind::Adopted => provider::way_to_host(machine, host, &secrets.client),
+                        NodeKind::Lab | NodeKind::ServerContainer => provider::way_in(machine),
                     };
                     Node::through(way, name, *address, &secrets.client, host)?
                 }

@@ -14,7 +14,7 @@ use super::process::ProcessId;
 use crate::name::{ClusterName, NodeName};
 
 /// How long the kernel may take to let go of a directory whose processes are dead. Seen: under 100 ms.
-const RELEASE: Duration = Duration::from_secs(5);
+const REMOVE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Returns the directories of one container, in every hierarchy; where an `ancestor` is named, those that are [of it](is_of).
 pub(crate) fn of_container(
@@ -101,7 +101,7 @@ fn owner(directory: &Utf8Path) -> &str {
 }
 
 /// The processes that live in a directory and below it.
-fn living(top: &Utf8PathBuf) -> impl Iterator<Item = ProcessId> {
+fn processes_in(top: &Utf8PathBuf) -> impl Iterator<Item = ProcessId> {
     tree(top).into_iter().flat_map(|directory| {
         let members = fs::read_to_string(directory.join("cgroup.procs")).unwrap_or_default();
         let process = |pid: &str| ProcessId::of(pid.parse().ok()?);
@@ -111,7 +111,7 @@ fn living(top: &Utf8PathBuf) -> impl Iterator<Item = ProcessId> {
 
 /// Whether a directory, or one below it, has a process that lives.
 pub(crate) fn is_populated(directory: &Utf8PathBuf) -> bool {
-    living(directory).next().is_some()
+    processes_in(directory).next().is_some()
 }
 
 /// Whether one of these processes lives in a directory, or has begun what does; also where nothing does. Another libvirt may run a domain of the
@@ -122,18 +122,18 @@ pub(crate) fn is_of(directory: &Utf8PathBuf, ancestors: &[ProcessId]) -> bool {
         ancestors.any(|one| process == *one || process.descends_from(one.pid))
     };
     // In this order: the last ones may be dying.
-    living(directory).any(own) || !is_populated(directory)
+    processes_in(directory).any(own) || !is_populated(directory)
 }
 
 /// Kills every process in these directories and below.
 pub(crate) fn kill(directories: &[Utf8PathBuf]) -> io::Result<()> {
-    let mut processes = directories.iter().flat_map(living);
+    let mut processes = directories.iter().flat_map(processes_in);
     processes.try_for_each(ProcessId::kill)?;
     thaw(directories)
 }
 
 /// How long the kernel may take to stop every process. Seen: milliseconds.
-const FREEZE: Duration = Duration::from_secs(10);
+const FREEZE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Where a container's processes are on version 2 of cgroups; none on version 1.
 fn unified(domain: &str) -> Option<Utf8PathBuf> {
@@ -147,7 +147,7 @@ pub(crate) fn freeze(domain: &str) -> io::Result<bool> {
         return Ok(false);
     };
     fs::write(group.join("cgroup.freeze"), "1")?;
-    let deadline = Instant::now() + FREEZE;
+    let deadline = Instant::now() + FREEZE_TIMEOUT;
     while !fs::read_to_string(group.join("cgroup.events"))?.contains("frozen 1") {
         if Instant::now() > deadline {
             fs::write(group.join("cgroup.freeze"), "0")?;
@@ -196,7 +196,7 @@ fn set(file: &Utf8Path, value: &str) -> io::Result<()> {
 
 /// Removes these directories with what is below them, and `machine` itself when it has become empty.
 pub(crate) fn remove(directories: &[Utf8PathBuf]) -> io::Result<()> {
-    let deadline = Instant::now() + RELEASE;
+    let deadline = Instant::now() + REMOVE_TIMEOUT;
     for top in directories {
         for directory in tree(top).into_iter().rev() {
             loop {
@@ -256,14 +256,14 @@ mod tests {
         fs::write(&members, format!("{}\n", std::process::id())).unwrap();
         assert!(is_populated(&top));
         let own = ProcessId::of(std::process::id()).unwrap();
-        let nobody = ProcessId {
+        let missing = ProcessId {
             pid: 4_194_304,
             ..own
         };
-        assert!(is_of(&top, &[nobody, own]) && !is_of(&top, &[nobody]));
+        assert!(is_of(&top, &[missing, own]) && !is_of(&top, &[missing]));
         // Dead, and not waited for by anybody any more.
         fs::write(&members, "4194304\n").unwrap();
-        assert!(!is_populated(&top) && is_of(&top, &[nobody]));
+        assert!(!is_populated(&top) && is_of(&top, &[missing]));
     }
 
     #[test]

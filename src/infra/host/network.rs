@@ -10,7 +10,7 @@ use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 use super::process::ProcessId;
 
 /// Where this process began; none while all of it is still there.
-static HOME: OnceLock<File> = OnceLock::new();
+static ORIGINAL: OnceLock<File> = OnceLock::new();
 
 /// Returns the network namespace of a process. It lives at least as long as the file is open.
 pub(crate) fn of(process: ProcessId) -> io::Result<File> {
@@ -19,28 +19,28 @@ pub(crate) fn of(process: ProcessId) -> io::Result<File> {
 
 /// Puts the calling thread into a network namespace.
 pub(crate) fn enter(namespace: &File) -> io::Result<()> {
-    if HOME.get().is_none() {
+    if ORIGINAL.get().is_none() {
         // Whoever else is here for the first time stands there as well.
-        let _ = HOME.set(current()?);
+        let _ = ORIGINAL.set(current()?);
     }
-    stand_in(namespace)
+    switch_to(namespace)
 }
 
 /// Puts the calling thread back into the network namespace in which this process began.
 pub(crate) fn leave() -> io::Result<()> {
-    HOME.get().map_or(Ok(()), stand_in)
+    ORIGINAL.get().map_or(Ok(()), switch_to)
 }
 
 /// Does something in the network namespace in which this process began, such as to start a program there, wherever the calling thread
 /// stands.
 pub(crate) fn outside<T>(work: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
-    if HOME.get().is_none() {
+    if ORIGINAL.get().is_none() {
         return work();
     }
     let here = current()?;
     leave()?;
     let done = work();
-    stand_in(&here)?;
+    switch_to(&here)?;
     done
 }
 
@@ -48,7 +48,7 @@ fn current() -> io::Result<File> {
     File::open("/proc/thread-self/ns/net")
 }
 
-fn stand_in(namespace: &File) -> io::Result<()> {
+fn switch_to(namespace: &File) -> io::Result<()> {
     Ok(move_into_link_name_space(
         namespace.as_fd(),
         Some(LinkNameSpaceType::Network),

@@ -42,12 +42,12 @@ impl ProcessId {
         }
     }
 
-    /// Waits until it is gone, at most `patience`; false if it still lives then. The kernel wakes the waiter.
-    pub(crate) fn wait_gone(self, patience: Duration) -> io::Result<bool> {
+    /// Waits until it is gone, at most `timeout`; false if it still lives then. The kernel wakes the waiter.
+    pub(crate) fn wait_gone(self, timeout: Duration) -> io::Result<bool> {
         let Some(descriptor) = self.open()? else {
             return Ok(true);
         };
-        let timeout = Timespec::try_from(patience).map_err(io::Error::other)?;
+        let timeout = Timespec::try_from(timeout).map_err(io::Error::other)?;
         let mut wanted = [PollFd::new(&descriptor, PollFlags::IN)];
         Ok(poll(&mut wanted, Some(&timeout))? > 0)
     }
@@ -56,7 +56,7 @@ impl ProcessId {
     /// until it has passed the signal on to them.
     pub(crate) fn wait_released(
         self,
-        patience: Duration,
+        timeout: Duration,
         release: impl Fn() -> io::Result<()>,
     ) -> io::Result<bool> {
         const AGAIN: Duration = Duration::from_millis(500);
@@ -64,7 +64,7 @@ impl ProcessId {
         loop {
             release()?;
             let gone = self.wait_gone(AGAIN)?;
-            if gone || began.elapsed() > patience {
+            if gone || began.elapsed() > timeout {
                 return Ok(gone);
             }
         }

@@ -25,10 +25,10 @@ use crate::program;
 pub const TRIAL: &str = "guest-trial.json";
 
 /// What the guest's first process says, and ends the guest then.
-pub(crate) const WORD: &str = "regent: this machine boots guests";
+pub(crate) const BOOT_MARKER: &str = "regent: this machine boots guests";
 
 /// A guest of some MB takes one or two seconds to its first process; the rest is for a busy machine.
-const PATIENCE: &str = "15";
+const BOOT_TIMEOUT: &str = "15";
 
 /// What is known of guests on this machine.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -76,8 +76,8 @@ impl Guests {
 /// # Errors
 /// When that memory is damaged.
 pub fn guests(state: &Utf8Path) -> Result<Guests, ReadError> {
-    match Equipment::find() {
-        Ok(equipment) => Ok(match equipment.remembered(state)? {
+    match QemuInstall::find() {
+        Ok(install) => Ok(match install.remembered(state)? {
             Some(trial) => trial.outcome(),
             None => Guests::Untried,
         }),
@@ -95,19 +95,19 @@ pub fn try_guest(
     kernel: &Utf8Path,
     initrd: &Utf8Path,
 ) -> Result<Guests, ReadError> {
-    let equipment = match Equipment::find() {
-        Ok(equipment) => equipment,
+    let install = match QemuInstall::find() {
+        Ok(install) => install,
         Err(guests) => return Ok(guests),
     };
-    if let Some(trial) = equipment.remembered(state)?
+    if let Some(trial) = install.remembered(state)?
         && trial.guest == kernel
     {
         return Ok(trial.outcome());
     }
     let trial = Trial {
         kernel: release(),
-        failure: equipment.boot(kernel, initrd).err(),
-        qemu: equipment.version,
+        failure: install.boot(kernel, initrd).err(),
+        qemu: install.version,
         guest: kernel.to_owned(),
     };
     // Not remembered is no harm: it is tried again.
@@ -140,15 +140,15 @@ pub fn emulation_doubt() -> Option<String> {
 }
 
 /// For so long a failure stands.
-const DOUBT: Duration = Duration::from_secs(3600);
+const FAILURE_TTL: Duration = Duration::from_secs(3600);
 
 /// What a trial needs.
-struct Equipment {
+struct QemuInstall {
     qemu: Utf8PathBuf,
     version: String,
 }
 
-impl Equipment {
+impl QemuInstall {
     /// Finds it, or says why a trial is out of the question.
     fn find() -> Result<Self, Guests> {
         let device = Path::new("/dev/kvm");
@@ -172,7 +172,8 @@ impl Equipment {
         // Another hypervisor may have had the processor, or others all of it.
         let written = fs::metadata(&path).and_then(|metadata| metadata.modified());
         let age = written.ok().and_then(|written| written.elapsed().ok());
-        let counts = |trial: &Trial| trial.failure.is_none() || age.is_some_and(|age| age < DOUBT);
+        let counts =
+            |trial: &Trial| trial.failure.is_none() || age.is_some_and(|age| age < FAILURE_TTL);
         let same = |trial: &Trial| trial.kernel == release() && trial.qemu == self.version;
         Ok(trial.filter(|trial| same(trial) && counts(trial)))
     }
@@ -183,7 +184,7 @@ impl Equipment {
             .map_err(|error| format!("/dev/kvm does not open: {error}"))?;
         // `timeout` ends it also when regent has ended meanwhile.
         let output = Command::new("timeout")
-            .args(["--signal=KILL", PATIENCE])
+            .args(["--signal=KILL", BOOT_TIMEOUT])
             .arg(&self.qemu)
             .args([
                 "-accel", "kvm", "-machine", "q35", "-cpu", "host", "-m", "256",
@@ -232,7 +233,7 @@ impl Trial {
 fn verdict(output: &Output) -> Result<(), String> {
     let text = |bytes| String::from_utf8_lossy(bytes).into_owned();
     let (console, complaint) = (text(&output.stdout), text(&output.stderr));
-    if console.contains(WORD) {
+    if console.contains(BOOT_MARKER) {
         return Ok(());
     }
     let last = |text: &str| {
@@ -248,8 +249,8 @@ fn verdict(output: &Output) -> Result<(), String> {
     // `timeout` ends as QEMU did, or as a shell would tell of it: by the SIGKILL that it sent.
     let late = output.status.signal() == Some(9) || output.status.code() == Some(137);
     Err(match (said, late) {
-        (Some(said), true) => format!("timed out after {PATIENCE} s; its output was `{said}`"),
-        (None, true) => format!("no output within {PATIENCE} s"),
+        (Some(said), true) => format!("timed out after {BOOT_TIMEOUT} s; its output was `{said}`"),
+        (None, true) => format!("no output within {BOOT_TIMEOUT} s"),
         (Some(said), false) => format!("its output was `{said}`"),
         (None, false) => "it reset without any output".to_owned(),
     })
@@ -294,7 +295,7 @@ mod tests {
                 stderr: stderr.into(),
             })
         };
-        after(0, &format!("[    0.9] init\r\n{WORD}\r\n"), "").unwrap();
+        after(0, &format!("[    0.9] init\r\n{BOOT_MARKER}\r\n"), "").unwrap();
         for (code, stdout, stderr, why) in [
             (0, "", "", "it reset without any output"),
             (
@@ -319,7 +320,7 @@ mod tests {
     fn a_trial_is_remembered_until_something_changes() {
         let directory = tempfile::tempdir().unwrap();
         let state = Utf8Path::from_path(directory.path()).unwrap().join("state");
-        let equipment = |version: &str| Equipment {
+        let install = |version: &str| QemuInstall {
             qemu: "qemu".into(),
             version: version.to_owned(),
         };
@@ -329,7 +330,7 @@ mod tests {
             guest: "/store/kernel".into(),
             failure: Some("it said `no`".to_owned()),
         };
-        let remembered = |version: &str| equipment(version).remembered(&state).unwrap();
+        let remembered = |version: &str| install(version).remembered(&state).unwrap();
         assert_eq!(remembered("QEMU 10.0.2"), None);
         trial.remember(&state).unwrap();
         assert_eq!(remembered("QEMU 10.0.2").as_ref(), Some(&trial));
@@ -341,7 +342,7 @@ mod tests {
         );
         // What is damaged is no trial that never was: somebody must look.
         fs::write(state.join(TRIAL), "{").unwrap();
-        let error = equipment("QEMU 10.0.2").remembered(&state).unwrap_err();
+        let error = install("QEMU 10.0.2").remembered(&state).unwrap_err();
         assert_eq!(error.path(), state.join(TRIAL));
     }
 }

@@ -93,8 +93,8 @@ fn sweep(
     private_directory(paths.root())?;
     // Nobody is asked but libvirt, or machines by `ssh`.
     connection.reachable.clear();
-    let way = log_in(paths, &connection, events)?;
-    let place = connection.place(paths, &id, way);
+    let route = log_in(paths, &connection, events)?;
+    let place = connection.place(paths, &id, route);
     let swept = provider::sweep(&place, connection.driver, events);
     swept.map_err(|source| LabError::Libvirt {
         uri,
@@ -171,7 +171,7 @@ mod tests {
     use crate::infra::lab::Lab;
     use crate::infra::lab::host::tests::{host, identity, lab};
     use crate::infra::lab::instance::lock;
-    use crate::infra::lab::own::settle;
+    use crate::infra::lab::own::record_location;
     use camino::Utf8Path;
 
     /// Its nodes run on somewhere else, and the machine knows where.
@@ -202,7 +202,7 @@ mod tests {
         let (host, paths) = (host(scratch), lab(scratch, "a", "one"));
         let record = Record::new(&paths, identity().1).unwrap();
         record.write(&paths).unwrap();
-        settle(&paths).unwrap();
+        record_location(&paths).unwrap();
         let shared = Connect::Uri("lxc:///system".to_owned());
         let own = (record.id, record.connection);
         host.register(&paths, &shared, (&own.0, &own.1), &Events::none())

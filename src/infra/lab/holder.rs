@@ -31,13 +31,7 @@ pub(crate) const HOST: &str = "/run/host";
 const SCRIPT: (&str, &str) = ("holder.sh", include_str!("holder.sh"));
 
 /// Takes a shell out of the session in which somebody has called regent: what is in its cgroup ends when he logs out.
-pub(super) const LEAVE_SESSION: &str = r#"
-leave_session() {
-	if [ -e /sys/fs/cgroup/cgroup.procs ]; then set -- /sys/fs/cgroup; else set -- /sys/fs/cgroup/*; fi
-	for root; do echo 0 >"$root/cgroup.procs" || true; done 2>/dev/null
-}
-leave_session
-"#;
+pub(super) const LEAVE_SESSION: &str = include_str!("../scripts/leave-session.sh");
 
 /// The environment variable that marks a holder, with the lab's directory as its value.
 const MARK: &str = "REGENT_LAB";
@@ -82,7 +76,7 @@ impl Holder {
         prepare(&directory, driver)?;
         cgroup::tidy().map_err(LabError::io("removing empty cgroups for", paths.root()))?;
         let log = directory.join("holder.log");
-        let stderr = fs::File::create(&log).map_err(LabError::io("making", &log))?;
+        let stderr = fs::File::create(&log).map_err(LabError::io("creating", &log))?;
         let mut command = Command::new("setsid");
         command
             .args([
@@ -116,7 +110,7 @@ impl Holder {
             .map_err(LabError::io("starting the holder of", paths.root()))?;
         match answer {
             Ok(Some(line)) if line == "ready" => {}
-            _ => return Err(not_made(paths, &log)),
+            _ => return Err(start_error(paths, &log)),
         }
         // It is about to become another program, and in the middle of that a process shows no environment. The mark alone any container may have.
         let deadline = Instant::now() + START;
@@ -126,7 +120,7 @@ impl Holder {
                 return Ok(Self(process));
             }
             if Instant::now() > deadline {
-                return Err(not_made(paths, &log));
+                return Err(start_error(paths, &log));
             }
             std::thread::sleep(Duration::from_millis(1));
         }
@@ -154,7 +148,7 @@ fn is_holder(process: &ProcessId) -> bool {
 }
 
 /// What the script of a holder that did not come to be said.
-fn not_made(paths: &LabPaths, log: &Utf8Path) -> LabError {
+fn start_error(paths: &LabPaths, log: &Utf8Path) -> LabError {
     LabError::Holder {
         root: paths.root().to_owned(),
         log: fs::read_to_string(log)
@@ -174,7 +168,9 @@ pub(super) fn marked(root: &Utf8Path) -> Vec<ProcessId> {
     };
     process::all()
         .filter(holds)
-        .filter(|process| counts(&process.users(), process.namespace("user"), ours.as_deref()))
+        .filter(|process| {
+            is_trusted_mark(&process.users(), process.namespace("user"), ours.as_deref())
+        })
         .collect()
 }
 
@@ -182,13 +178,13 @@ pub(super) fn marked(root: &Utf8Path) -> Vec<ProcessId> {
 /// reached by a symbolic link, while its lab runs, and a copy of it has the same record.
 pub(super) fn holds(process: ProcessId, root: &Utf8Path) -> bool {
     let identity = |file: io::Result<fs::Metadata>| file.ok().map(|file| (file.dev(), file.ino()));
-    let mounted = identity(lab_of(process));
+    let mounted = identity(lab_mount(process));
     process.is_alive() && mounted.is_some() && mounted == identity(fs::metadata(root))
 }
 
 /// What a process has at [`LAB`]. A symbolic link is nothing of a holder's: any container's image may have one to this machine's labs, and whoever is
 /// taken for a holder has root's commands run with its programs.
-fn lab_of(process: ProcessId) -> io::Result<fs::Metadata> {
+fn lab_mount(process: ProcessId) -> io::Result<fs::Metadata> {
     let (place, mode) = (OFlags::PATH | OFlags::CLOEXEC, Mode::empty());
     let root = open(format!("/proc/{}/root", process.pid), place, mode)?;
     let itself = ResolveFlags::IN_ROOT | ResolveFlags::NO_SYMLINKS;
@@ -210,7 +206,7 @@ pub(super) fn living(recorded: Option<ProcessId>, root: &Utf8Path) -> Option<Hol
 
 /// Whether a mark counts, by the users that its process has (real, effective, saved, of the file system), and its user
 /// namespace and ours.
-fn counts(users: &[u32], theirs: Option<String>, ours: Option<&str>) -> bool {
+fn is_trusted_mark(users: &[u32], theirs: Option<String>, ours: Option<&str>) -> bool {
     users == [0; 4] && ours.is_some() && theirs.as_deref() == ours
 }
 
@@ -224,7 +220,7 @@ fn prepare(directory: &Utf8Path, driver: Driver) -> Result<(), LabError> {
         _ => {}
     }
     for directory in [&configuration, &drivers] {
-        fs::create_dir_all(directory).map_err(LabError::io("making", directory))?;
+        fs::create_dir_all(directory).map_err(LabError::io("creating", directory))?;
     }
     let files = CONFIGURATION.map(|(name, text)| (configuration.join(name), text));
     for (file, text) in files {
@@ -247,7 +243,7 @@ fn prepare(directory: &Utf8Path, driver: Driver) -> Result<(), LabError> {
             });
         };
         let link = drivers.join(name);
-        std::os::unix::fs::symlink(&installed, &link).map_err(LabError::io("making", &link))?;
+        std::os::unix::fs::symlink(&installed, &link).map_err(LabError::io("creating", &link))?;
     }
     Ok(())
 }
@@ -268,12 +264,12 @@ pub(crate) fn libvirt_drivers() -> Result<Vec<Utf8PathBuf>, LabError> {
         .collect())
 }
 
-/// Reads one line, waiting at most `patience`; what came until then if the other side has closed.
+/// Reads one line, waiting at most `timeout`; what came until then if the other side has closed.
 pub(super) fn first_line(
     mut output: impl io::Read + std::os::fd::AsFd,
-    patience: Duration,
+    timeout: Duration,
 ) -> io::Result<String> {
-    let deadline = Instant::now() + patience;
+    let deadline = Instant::now() + timeout;
     let mut line = Vec::new();
     while !line.ends_with(b"\n") {
         let left = deadline.saturating_duration_since(Instant::now());
@@ -314,15 +310,15 @@ mod tests {
     fn case_root_mark() {
         let own = || Some("user:[1]".to_owned());
         let ours = Some("user:[1]");
-        assert!(counts(&[0; 4], own(), ours));
-        assert!(!counts(&[1000; 4], own(), ours));
+        assert!(is_trusted_mark(&[0; 4], own(), ours));
+        assert!(!is_trusted_mark(&[1000; 4], own(), ours));
         // A program with the set-user-ID bit keeps its caller's environment.
-        assert!(!counts(&[1000, 0, 0, 0], own(), ours));
+        assert!(!is_trusted_mark(&[1000, 0, 0, 0], own(), ours));
         // Root of a namespace that an unprivileged user made.
-        assert!(!counts(&[0; 4], Some("user:[2]".to_owned()), ours));
-        assert!(!counts(&[0; 4], None, ours));
-        assert!(!counts(&[0; 4], None, None));
-        assert!(!counts(&[], own(), ours));
+        assert!(!is_trusted_mark(&[0; 4], Some("user:[2]".to_owned()), ours));
+        assert!(!is_trusted_mark(&[0; 4], None, ours));
+        assert!(!is_trusted_mark(&[0; 4], None, None));
+        assert!(!is_trusted_mark(&[], own(), ours));
     }
 
     #[test]

@@ -28,7 +28,7 @@ use crate::name::{ClusterName, LabId};
 const INOTIFY: (&str, u64) = ("fs/inotify/max_user_instances", 8192);
 
 /// Whoever holds the machine's lock does a handful of small file operations.
-const PATIENCE: Duration = Duration::from_secs(10);
+const LOCK_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Where the machine's labs are registered, and its settings.
 #[derive(Debug, Clone)]
@@ -54,14 +54,14 @@ struct Registration {
 }
 
 /// A lab has its holder within a second; on a busy disk later.
-const BEGUN: SignedDuration = SignedDuration::from_secs(30);
+const STARTUP_GRACE: SignedDuration = SignedDuration::from_secs(30);
 
 impl Registration {
     /// Whether the lab it stands for still exists in some form.
     fn is_alive(&self) -> bool {
         let begins = |(by, since): &(ProcessId, Timestamp)| {
             let age = Timestamp::now().duration_since(*since);
-            by.pid != std::process::id() && by.is_alive() && age < BEGUN
+            by.pid != std::process::id() && by.is_alive() && age < STARTUP_GRACE
         };
         (self.shared && self.root.exists())
             || self.by.as_ref().is_some_and(begins)
@@ -163,10 +163,10 @@ impl Host {
         if remove {
             fs::remove_file(&ours).map_err(LabError::io("removing", &ours))?;
         }
-        if self.living(events)? {
+        if self.any_lab_alive(events)? {
             return Ok(());
         }
-        self.put_back(events)?;
+        self.restore_settings(events)?;
         fs::remove_dir_all(&self.registry).map_err(LabError::io("removing", &self.registry))?;
         lock.remove()
             .map_err(LabError::io("removing the lock of", &self.registry))
@@ -192,9 +192,9 @@ impl Host {
 
     /// Whether any registered lab lives; registrations of dead ones are dropped. One that cannot be read may be of a
     /// living lab.
-    fn living(&self, events: &Events) -> Result<bool, LabError> {
+    fn any_lab_alive(&self, events: &Events) -> Result<bool, LabError> {
         let directory = self.registry.join("labs");
-        let mut living = false;
+        let mut any_lab_alive = false;
         for entry in directory
             .read_dir_utf8()
             .map_err(LabError::io("reading", &directory))?
@@ -207,17 +207,17 @@ impl Host {
                 continue;
             }
             match read_json::<Registration>(&file) {
-                Ok(Some(lab)) if lab.is_alive() => living = true,
+                Ok(Some(lab)) if lab.is_alive() => any_lab_alive = true,
                 Ok(_) => fs::remove_file(&file).map_err(LabError::io("removing", &file))?,
                 Err(error) => {
                     events.warn(format!(
                         "{error}; assuming that its lab is running, so this host's kernel settings stay raised"
                     ));
-                    living = true;
+                    any_lab_alive = true;
                 }
             }
         }
-        Ok(living)
+        Ok(any_lab_alive)
     }
 
     /// Has bridges hand packets to netfilter, for which Debian's kernel has a module: an answer from a pod on the same node passes by the
@@ -266,7 +266,7 @@ impl Host {
         Ok(())
     }
 
-    fn put_back(&self, events: &Events) -> Result<(), LabError> {
+    fn restore_settings(&self, events: &Events) -> Result<(), LabError> {
         let old: BTreeMap<String, u64> = match read_json(&self.registry.join("settings.json")) {
             Ok(old) => old.unwrap_or_default(),
             Err(error) => {
@@ -305,7 +305,7 @@ impl Host {
     fn lock(&self) -> Result<Lock, LabError> {
         let labs = self.registry.join("labs");
         let path = self.registry.with_extension("lock");
-        let lock = Lock::take(&path, PATIENCE).map_err(|error| match error {
+        let lock = Lock::take(&path, LOCK_TIMEOUT).map_err(|error| match error {
             LockError::Held(holder) => LabError::Busy {
                 path: path.clone(),
                 holder,
@@ -313,7 +313,7 @@ impl Host {
             LockError::Io(error) => LabError::io("locking", &path)(error),
         })?;
         // Made after locking: the last lab removes the directory together with the lock.
-        fs::create_dir_all(&labs).map_err(LabError::io("making", &labs))?;
+        fs::create_dir_all(&labs).map_err(LabError::io("creating", &labs))?;
         Ok(lock)
     }
 }

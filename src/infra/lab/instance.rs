@@ -17,7 +17,7 @@ use super::holder::{self, Holder};
 use super::host::Host;
 use super::lock::{Lock, LockError};
 use super::own::refuse_copy;
-use super::place::{Place, log_in};
+use super::place::{LabLocation, log_in};
 use super::record::{Connection, Record};
 use super::{LabError, LabPaths, Secrets, down, remote, snapshot};
 use crate::config::Driver;
@@ -30,7 +30,7 @@ pub(super) use enter::check_complete;
 /// A lab that exists on this machine.
 #[derive(Debug)]
 pub struct Lab {
-    place: Place,
+    place: LabLocation,
     secrets: Secrets,
     record: Mutex<Record>,
     /// Held while this process may change the lab.
@@ -38,7 +38,7 @@ pub struct Lab {
 }
 
 /// How long those that change a lab wait for each other. Somebody at a terminal wants to know who is in the way.
-const PATIENCE: Duration = Duration::from_secs(2);
+const LOCK_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Lab {
     /// Finds the lab, if it exists and is alive, to look at it: without changing it and without its lock. Logs in to the
@@ -61,9 +61,9 @@ impl Lab {
                 present: paths.record(),
             });
         };
-        let way = log_in(paths, &record.connection, &Events::none())?;
+        let route = log_in(paths, &record.connection, &Events::none())?;
         Ok(Some(Self {
-            place: record.place(paths, way),
+            place: record.place(paths, route),
             secrets,
             record: Mutex::new(record),
             lock: None,
@@ -106,7 +106,7 @@ impl Lab {
     /// When that cannot be noted in the lab's directory.
     pub fn lend(&self) -> Result<Lent, LabError> {
         let path = self.place.paths.lock_below();
-        File::create(&path).map_err(LabError::io("making", &path))?;
+        File::create(&path).map_err(LabError::io("creating", &path))?;
         Ok(Lent(path))
     }
 
@@ -164,7 +164,7 @@ impl Lab {
     }
 
     /// What a provider needs of the lab.
-    pub(crate) fn place(&self) -> &Place {
+    pub(crate) fn place(&self) -> &LabLocation {
         &self.place
     }
 
@@ -202,7 +202,7 @@ impl Lab {
     /// A command that will run inside the lab's network namespace, and in all others where regent runs. Where the nodes
     /// are [elsewhere](Self::is_remote), they are reached only as long as this lab is in memory.
     pub fn command(&self, program: &str) -> Command {
-        let namespace = match (self.place.holder, self.place.way.network()) {
+        let namespace = match (self.place.holder, self.place.route.network()) {
             (Some(holder), _) => format!("/proc/{}/ns/net", holder.0.pid),
             (None, Some(namespace)) => remote::descriptor(namespace),
             (None, None) => return Command::new(program),
@@ -221,7 +221,7 @@ impl Lab {
 
     /// Whether the nodes are reached through this process: on another host, or behind a jump host.
     pub fn is_remote(&self) -> bool {
-        self.place.way.network().is_some()
+        self.place.route.network().is_some()
     }
 
     /// Puts the calling thread into the lab's network namespace for the rest of its life.
@@ -236,7 +236,7 @@ impl Lab {
 
     /// The network namespace in which the nodes are reached; none for this process's own.
     fn network(&self) -> Result<Option<File>, LabError> {
-        match (self.place.holder, self.place.way.network()) {
+        match (self.place.holder, self.place.route.network()) {
             (Some(holder), _) => network::of(holder.0).map(Some),
             (None, elsewhere) => elsewhere.map(File::try_clone).transpose(),
         }
@@ -293,7 +293,7 @@ pub(super) fn unlock(paths: &LabPaths, lock: Lock) -> Result<(), LabError> {
 }
 
 fn lock_at(path: Utf8PathBuf) -> Result<Lock, LabError> {
-    Lock::take(&path, PATIENCE).map_err(|error| match error {
+    Lock::take(&path, LOCK_TIMEOUT).map_err(|error| match error {
         LockError::Held(holder) => LabError::Busy { path, holder },
         LockError::Io(error) => LabError::io("locking", &path)(error),
     })
@@ -305,7 +305,7 @@ pub(super) fn private_directory(path: &camino::Utf8Path) -> Result<(), LabError>
         .recursive(true)
         .mode(0o700)
         .create(path)
-        .map_err(LabError::io("making", path))
+        .map_err(LabError::io("creating", path))
 }
 
 #[cfg(test)]

@@ -46,9 +46,9 @@ impl LockError {
 }
 
 impl Lock {
-    /// Takes the lock, waiting at most `patience` for whoever holds it. The file's directory must exist.
-    pub(super) fn take(path: &Utf8Path, patience: Duration) -> Result<Self, LockError> {
-        let deadline = Instant::now() + patience;
+    /// Takes the lock, waiting at most `timeout` for whoever holds it. The file's directory must exist.
+    pub(super) fn take(path: &Utf8Path, timeout: Duration) -> Result<Self, LockError> {
+        let deadline = Instant::now() + timeout;
         loop {
             let mut file = OpenOptions::new()
                 .read(true)

@@ -24,11 +24,11 @@ pub(crate) mod tests;
 pub use error::LabError;
 pub use instance::{Lab, Lent};
 pub use paths::LabPaths;
-pub(crate) use place::Place;
+pub(crate) use place::LabLocation;
 pub use record::{ActiveFault, LockFile, Operation, Record};
 pub use remote::RemoteError;
 #[cfg(test)]
 pub(crate) use remote::test_server;
-pub(crate) use remote::{Login, Order, RemoteHost, Session, Shell, Ssh, heard, jump_host};
+pub(crate) use remote::{Login, RemoteHost, Session, Shell, Ssh, SshOptions, heard, jump_host};
 pub use secrets::{NodeKeys, Secrets};
 pub use snapshot::Snapshot;

@@ -13,7 +13,7 @@ use crate::file::{read_json, write_json};
 use crate::name::LabId;
 
 /// Notes where the lab is, for whoever finds a copy.
-pub(super) fn settle(paths: &LabPaths) -> Result<(), LabError> {
+pub(super) fn record_location(paths: &LabPaths) -> Result<(), LabError> {
     let path = paths.entered_in();
     write_json(&path, &paths.state()).map_err(LabError::io("writing", &path))
 }

@@ -8,7 +8,7 @@ use crate::name::{ClusterName, NodeName};
 
 /// What else may be in a lab's directory, by how its name begins: what `regent ssh` needs, the sockets of an SSH connection, kubectl's lock, files that
 /// are not written whole yet, and what a disk that is mounted there has of its own.
-const BESIDE: [&str; 7] = [
+const OTHER_PREFIXES: [&str; 7] = [
     "ssh_key",
     "ssh_known_hosts_",
     "ssh_told_",
@@ -138,6 +138,7 @@ impl LabPaths {
             self.events(),
         ];
         let name = entry.file_name().unwrap_or_default();
-        own.iter().any(|own| own == entry) || BESIDE.iter().any(|begins| name.starts_with(begins))
+        own.iter().any(|own| own == entry)
+            || OTHER_PREFIXES.iter().any(|begins| name.starts_with(begins))
     }
 }

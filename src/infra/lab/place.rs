@@ -9,16 +9,17 @@ use camino::{Utf8Path, Utf8PathBuf};
 
 use super::holder::{HOST, Holder, LAB};
 use super::record::{Connection, Record};
-use super::remote::{JumpHost, RemoteHost, Way, jump_host};
+use super::remote::{JumpHost, RemoteHost, Route, jump_host};
 use super::{LabError, LabPaths};
 use crate::config::{MachineAddress, RemoteUri};
 use crate::event::Events;
 use crate::infra::host::mounts;
 use crate::name::{LabId, NodeName};
+use crate::plan::NodeKind;
 
 /// Where a lab's nodes live and how to get there: what a provider needs of a lab. Cheap to clone.
 #[derive(Debug, Clone)]
-pub(crate) struct Place {
+pub(crate) struct LabLocation {
     pub(crate) paths: LabPaths,
     /// What tells the lab from every other.
     pub(crate) id: LabId,
@@ -27,14 +28,22 @@ pub(crate) struct Place {
     /// None in a libvirt that is not the lab's own: the nodes then live in the host's namespaces.
     pub(crate) holder: Option<Holder>,
     /// What leads to the nodes.
-    pub(crate) way: Way,
+    pub(crate) route: Route,
     /// The machines that the nodes are on, where these exist.
     pub(crate) machines: BTreeMap<NodeName, MachineAddress>,
     /// Those of them that somebody else has set up as the node.
     pub(crate) adopted: BTreeSet<NodeName>,
 }
 
-impl Place {
+impl LabLocation {
+    /// Returns a node's kind.
+    pub(crate) fn kind(&self, node: &NodeName) -> NodeKind {
+        NodeKind::of(
+            self.machines.contains_key(node),
+            self.adopted.contains(node),
+        )
+    }
+
     /// Returns a node's directory, as the lab's libvirt sees it.
     pub(crate) fn node(&self, node: &NodeName) -> Utf8PathBuf {
         match self.holder {
@@ -76,18 +85,18 @@ impl Place {
 }
 
 impl Record {
-    pub(super) fn place(&self, paths: &LabPaths, way: Way) -> Place {
-        self.connection.place(paths, &self.id, way)
+    pub(super) fn place(&self, paths: &LabPaths, route: Route) -> LabLocation {
+        self.connection.place(paths, &self.id, route)
     }
 }
 
 impl Connection {
-    pub(super) fn place(&self, paths: &LabPaths, id: &LabId, way: Way) -> Place {
+    pub(super) fn place(&self, paths: &LabPaths, id: &LabId, route: Route) -> LabLocation {
         let holder = self.holder.map(Holder);
         // A driver's name is libvirt's word for it.
         let driver = self.driver;
         let uri = match (&self.uri, holder) {
-            (Some(uri), _) => way
+            (Some(uri), _) => route
                 .host()
                 .map_or_else(|| uri.clone(), |host| host.libvirt_uri()),
             (None, Some(holder)) => format!(
@@ -96,12 +105,12 @@ impl Connection {
             ),
             (None, None) => format!("{driver}:///system"),
         };
-        Place {
+        LabLocation {
             paths: paths.clone(),
             id: id.clone(),
             uri,
             holder,
-            way,
+            route,
             machines: self.machines.clone(),
             adopted: self.adopted.clone(),
         }
@@ -114,7 +123,7 @@ pub(super) fn log_in(
     paths: &LabPaths,
     connection: &Connection,
     events: &Events,
-) -> Result<Way, LabError> {
+) -> Result<Route, LabError> {
     let Connection {
         uri,
         reachable,
@@ -125,19 +134,19 @@ pub(super) fn log_in(
     let uri = uri.as_ref().and_then(|uri| uri.parse::<RemoteUri>().ok());
     if let Some(uri) = uri {
         let host = RemoteHost::log_in(&uri, reachable, paths.root(), events)?;
-        return Ok(Way::Host(Arc::new(host)));
+        return Ok(Route::Host(Arc::new(host)));
     }
     let jump = match reachable.is_empty() {
         true => None,
         false => jump_host(machines.values()),
     };
     let Some(jump) = jump else {
-        return Ok(Way::Straight);
+        return Ok(Route::Direct);
     };
     events.note(format!(
         "connecting to etcd and the API through the jump host {}, as `ssh` does",
         jump.host()
     ));
     let jump = JumpHost::log_in(jump, reachable, paths.root().as_std_path())?;
-    Ok(Way::Jump(Arc::new(jump)))
+    Ok(Route::Jump(Arc::new(jump)))
 }

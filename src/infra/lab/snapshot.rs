@@ -22,16 +22,7 @@ use crate::name::SnapshotName;
 /// Copies a directory into a new one. What containerd has from the store, by hard links, is never written to, and is shared again, and so is the
 /// machines' memory ([`LabPaths::memory`]), which is only read and removed; everything else becomes another file: the first copy has linked it, so
 /// that it has two names.
-const COPY: &str = r#"
-set -eu
-rm -rf "$2"
-mkdir -p "$2"
-cp --archive --link "$1/." "$2"
-cd "$1"
-find . -type f -not -path './libvirt/var/lib/libvirt/qemu/save/*' \
-    \( -links 2 -o -not -path './nodes/*/var/containerd/*' \) -print0 |
-    xargs -0 --no-run-if-empty cp --archive --parents --remove-destination --target-directory "$2"
-"#;
+const COPY: &str = include_str!("../scripts/copy-lab.sh");
 
 /// What is kept of a lab.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -169,7 +160,7 @@ impl Snapshot {
         record.faults.clear();
         record.write(&LabPaths::new(&partial, paths.cluster()))?;
         sync(&partial)?;
-        fs::rename(&partial, &path).map_err(LabError::io("making", &path))?;
+        fs::rename(&partial, &path).map_err(LabError::io("creating", &path))?;
         Self::read(paths, name.clone())
     }
 
@@ -193,7 +184,7 @@ impl Snapshot {
             .and_then(|()| sync(&partial))
             .and_then(|()| down::down(lab, &lock, &Host::new(), &[], events))
             .and_then(|()| {
-                fs::rename(&partial, lab.root()).map_err(LabError::io("making", lab.root()))
+                fs::rename(&partial, lab.root()).map_err(LabError::io("creating", lab.root()))
             });
         back.inspect_err(|_| {
             let _ = file::remove_directory(&partial);

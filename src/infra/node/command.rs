@@ -8,15 +8,16 @@ use tokio::io::AsyncReadExt as _;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::error::{CommandError, CommandFailure, NodeError, tail};
+use super::log::{self, CommandLog};
 use super::script::{Capture, Frame, for_login_shell};
 use super::session::Node;
 
 /// Enough for anything that does not wait for something else.
-const DEADLINE: Duration = Duration::from_secs(60);
+const DEFAULT_DEADLINE: Duration = Duration::from_secs(60);
 
 /// More than any command says that is not to show a database; the logs of a client within the cluster have 50 MB. A node that somebody has taken over
 /// would fill this machine's memory otherwise.
-const MOST: usize = 256 << 20;
+const MAX_OUTPUT: usize = 256 << 20;
 
 macro_rules! kube_env {
     () => {
@@ -49,6 +50,8 @@ pub struct Command {
     node: Node,
     /// For messages: one line, cut where it gets long.
     title: String,
+    /// The title in the debug log, which has no arguments.
+    log_title: String,
     /// What the node's shell gets, without the bound.
     line: String,
     stdin: Input,
@@ -73,24 +76,32 @@ impl std::fmt::Debug for Command {
 impl Command {
     pub(super) fn program<S: AsRef<str>>(node: Node, argv: impl IntoIterator<Item = S>) -> Self {
         let line = quoted(argv);
-        Self::new(node, &line.clone(), line, Vec::new())
+        Self {
+            log_title: log::title(&line),
+            ..Self::new(node, &line.clone(), line, Vec::new())
+        }
     }
 
     pub(super) fn script(node: Node, script: &str) -> Self {
         // A shell runs what it has read so far. In braces it must read to the end first, so a script whose tail
         // got lost does nothing; and a program in it that reads standard input cannot eat the rest of the script.
         let whole = format!("{{ :\n{script}\n}} </dev/null\n");
-        Self::new(node, script, "sh -eu".to_owned(), whole.into_bytes())
+        Self {
+            log_title: log::title(script),
+            ..Self::new(node, script, "sh -eu".to_owned(), whole.into_bytes())
+        }
     }
 
+    /// Prepares `line`. Errors and the debug log show `title`, so it must hold no secret.
     pub(super) fn new(node: Node, title: &str, line: String, stdin: Vec<u8>) -> Self {
         Self {
             node,
             title: headline(title),
+            log_title: headline(title),
             line,
             stdin: Input::Bytes(stdin),
-            deadline: DEADLINE,
-            most: MOST,
+            deadline: DEFAULT_DEADLINE,
+            most: MAX_OUTPUT,
         }
     }
 
@@ -163,6 +174,17 @@ impl Command {
 
     /// Runs it and returns whatever the status is.
     pub async fn output(self) -> Result<Output, NodeError> {
+        let log = CommandLog::start(self.node.name().as_str(), &self.log_title);
+        let result = self.execute().await;
+        match &result {
+            Ok(output) => log.exited(output.status),
+            Err(NodeError::Command(error)) => log.failed(&error.failure),
+            Err(_) => log.failed("was not started: no SSH connection"),
+        }
+        result
+    }
+
+    async fn execute(self) -> Result<Output, NodeError> {
         let end = Instant::now() + self.deadline;
         let frame = self.node.has_foreign_shell().then(Frame::new);
         let mut got = Received {
@@ -177,7 +199,7 @@ impl Command {
                 // The node's own clock ends what nobody waits for any more, also when regent or the link died.
                 let line = format!(
                     "exec {CLEAN_ENV} timeout -k 5 {} {}",
-                    whole_seconds(self.deadline),
+                    node_timeout_seconds(self.deadline),
                     self.line
                 );
                 let line = match &frame {
@@ -259,7 +281,7 @@ async fn exchange(
         // A failure shows in what is read: the command ended without reading, or the link died.
         let fed = match stdin {
             Input::Bytes(bytes) => write.data_bytes(bytes).await,
-            Input::File(file) => pour(file, write).await,
+            Input::File(file) => send_file(file, write).await,
         };
         if fed.is_ok() {
             let _ = write.eof().await;
@@ -305,15 +327,15 @@ async fn exchange(
 }
 
 /// How much of a file is read at a time, in bytes.
-const PIECE: usize = 1 << 20;
+const CHUNK_SIZE: usize = 1 << 20;
 
 /// Sends the rest of a file in packets as large as the node takes them: `data` would make them of 8 KiB.
-async fn pour(
+async fn send_file(
     mut file: tokio::fs::File,
     write: &ChannelWriteHalf<Msg>,
 ) -> Result<(), russh::Error> {
     loop {
-        let mut piece = Vec::with_capacity(PIECE);
+        let mut piece = Vec::with_capacity(CHUNK_SIZE);
         if file.read_buf(&mut piece).await? == 0 {
             return Ok(());
         }
@@ -322,7 +344,7 @@ async fn pour(
 }
 
 /// The bound on the node: later than ours, so that ours is the one that speaks.
-fn whole_seconds(deadline: Duration) -> u64 {
+fn node_timeout_seconds(deadline: Duration) -> u64 {
     deadline.as_secs() + 2
 }
 

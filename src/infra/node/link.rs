@@ -90,7 +90,7 @@ impl client::Handler for Pinned {
 }
 
 /// What leads to an SSH server.
-pub(super) enum Way {
+pub(super) enum Connector {
     /// TCP.
     Address(SocketAddrV4),
     /// A command whose standard input and output are the connection.
@@ -102,22 +102,22 @@ const LOGIN: Duration = Duration::from_secs(30);
 
 /// Connects as root within `limit` for TCP and [`HANDSHAKE`] for the rest.
 pub(super) async fn connect(
-    way: &Way,
+    connector: &Connector,
     client: &Arc<PrivateKey>,
     host: &PublicKey,
     limit: Duration,
 ) -> Result<Link, LinkError> {
-    let greeted = match way {
-        Way::Address(address) => {
+    let connected = match connector {
+        Connector::Address(address) => {
             let stream = dial(*address, limit).await?;
-            timeout(HANDSHAKE, greet(stream, client, host)).await
+            timeout(HANDSHAKE, handshake(stream, client, host)).await
         }
-        Way::Command(transport) => {
-            let greeted = async { greet(transport.connect().await?, client, host).await };
-            timeout(LOGIN + HANDSHAKE, greeted).await
+        Connector::Command(transport) => {
+            let connected = async { handshake(transport.connect().await?, client, host).await };
+            timeout(LOGIN + HANDSHAKE, connected).await
         }
     };
-    greeted.map_err(|_| LinkError::Deadline(HANDSHAKE))?
+    connected.map_err(|_| LinkError::Deadline(HANDSHAKE))?
 }
 
 /// Connects by TCP within `limit`.
@@ -132,7 +132,7 @@ async fn dial(address: SocketAddrV4, limit: Duration) -> Result<TcpStream, LinkE
     Ok(stream)
 }
 
-async fn greet(
+async fn handshake(
     stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
     client: &Arc<PrivateKey>,
     host: &PublicKey,

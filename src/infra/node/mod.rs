@@ -4,6 +4,7 @@ mod command;
 mod error;
 mod keys;
 mod link;
+pub(crate) mod log;
 mod push;
 pub(crate) mod script;
 mod script_file;

@@ -36,54 +36,7 @@ impl std::fmt::Debug for NodeFile {
 /// First every file arrives under a temporary name in its own directory, never readable by more than at the end, and all
 /// hashes are compared; only then are those that differ synced, renamed and their directories synced.
 /// So nothing changes unless everything arrived, and a file is never seen half written.
-pub(super) const RECEIVE: &str = r#"
-arrived=
-trap '[ -z "$arrived" ] || rm -f -- $arrived' EXIT
-changed=
-same=
-directories=
-sums=
-next() {
-  path=$1 mode=$2 size=$3 sum=$4
-  directory=${path%/*}/
-  new=$directory.${path##*/}.regent-$$
-}
-each() {
-  action=$1; shift
-  while [ $# -gt 0 ]; do next "$@"; shift 4; $action; done
-}
-receive() {
-  [ -d "$directory" ] || (umask 022; mkdir -p -- "$directory")
-  arrived="$arrived $new"
-  case $mode in
-    *[1357]*) umask 077; head -c "$size" >"$new"; chmod "$mode" "$new" ;;
-    *) umask $((666 - mode)); head -c "$size" >"$new" ;;
-  esac
-  sums="$sums
-$sum  $new"
-}
-compare() {
-  if [ -f "$path" ] && [ ! -L "$path" ] && cmp -s -- "$new" "$path"; then
-    set -- $(stat -c %a:%u:%g -- "$path" "$new")
-    if [ "$1" = "$2" ]; then same="$same $new"; return; fi
-  fi
-  changed="$changed $new"
-  directories="$directories $directory"
-}
-rename() {
-  case " $changed " in *" $new "*) mv -fT -- "$new" "$path" ;; esac
-}
-each receive "$@"
-sha256sum --check --strict --quiet - <<END
-${sums#?}
-END
-each compare "$@"
-[ -n "$changed" ] || exit 0
-sync -- $changed
-each rename "$@"
-arrived=$same
-sync -- $directories
-"#;
+pub(super) const RECEIVE: &str = include_str!("../scripts/receive-files.sh");
 
 /// How long so many bytes may take to a node: over a link of 4 MB a second, written on a slow disk.
 pub fn sending(bytes: u64) -> Duration {

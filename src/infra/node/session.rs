@@ -10,7 +10,7 @@ use russh::keys::{PrivateKey, PublicKey};
 use tokio::sync::{Mutex, Semaphore, SemaphorePermit};
 use tokio::time::{sleep, timeout};
 
-use super::link::{Link, LinkError, Way, connect};
+use super::link::{Connector, Link, LinkError, connect};
 use super::{Command, KeyPair, NodeError, Transport};
 use crate::name::NodeName;
 
@@ -34,7 +34,7 @@ pub struct Node(Arc<Shared>);
 struct Shared {
     name: NodeName,
     address: SocketAddrV4,
-    way: Way,
+    connector: Connector,
     client: Arc<PrivateKey>,
     host: PublicKey,
     link: Mutex<Option<Arc<Link>>>,
@@ -59,7 +59,7 @@ impl Node {
         client: &KeyPair,
         host: &KeyPair,
     ) -> Result<Self, NodeError> {
-        Self::by(Way::Address(address), name, address, client, host)
+        Self::by(Connector::Address(address), name, address, client, host)
     }
 
     /// [`Node::new`] for a node whose SSH server is at the other end of a command.
@@ -71,11 +71,11 @@ impl Node {
         host: &KeyPair,
     ) -> Result<Self, NodeError> {
         let address = SocketAddrV4::new(address, 22);
-        Self::by(Way::Command(transport), name, address, client, host)
+        Self::by(Connector::Command(transport), name, address, client, host)
     }
 
     fn by(
-        way: Way,
+        connector: Connector,
         name: &NodeName,
         address: SocketAddrV4,
         client: &KeyPair,
@@ -84,7 +84,7 @@ impl Node {
         Ok(Self(Arc::new(Shared {
             name: name.clone(),
             address,
-            way,
+            connector,
             client: Arc::new(client.private_key()?),
             host: host.public_key()?,
             link: Mutex::new(None),
@@ -99,7 +99,7 @@ impl Node {
 
     /// Whether root's login shell and profile are outside regent's control.
     pub(super) fn has_foreign_shell(&self) -> bool {
-        matches!(&self.0.way, Way::Command(transport) if transport.foreign_shell)
+        matches!(&self.0.connector, Connector::Command(transport) if transport.foreign_shell)
     }
 
     /// Waits until the node answers a command, at most `deadline`; the error says what the last try met.
@@ -116,12 +116,12 @@ impl Node {
                 Ok(Ok(_)) => return Ok(()),
                 Ok(Err(error)) => last = Some(error),
                 // What was met before says more than that this try was cut short.
-                Err(_) => last = last.or(Some(self.unlinked(LinkError::Deadline(left)))),
+                Err(_) => last = last.or(Some(self.link_error(LinkError::Deadline(left)))),
             }
             // A stranger at the node's address does not become the node by waiting.
-            let hopeless = matches!(last, Some(NodeError::HostKey { .. }));
+            let wrong_host = matches!(last, Some(NodeError::HostKey { .. }));
             let left = end.saturating_duration_since(Instant::now());
-            if let Some(last) = last.take_if(|_| hopeless || left.is_zero()) {
+            if let Some(last) = last.take_if(|_| wrong_host || left.is_zero()) {
                 return Err(NodeError::NeverReachable {
                     node: self.0.name.clone(),
                     deadline,
@@ -155,8 +155,8 @@ impl Node {
     pub async fn disconnect(&self) {
         if let Some(link) = self.0.link.lock().await.take() {
             // A courtesy: the session ends with its last handle in any case, so a stuck one is not waited for.
-            let farewell = link.disconnect(russh::Disconnect::ByApplication, "", "");
-            let _ = timeout(Duration::from_millis(200), farewell).await;
+            let disconnect = link.disconnect(russh::Disconnect::ByApplication, "", "");
+            let _ = timeout(Duration::from_millis(200), disconnect).await;
         }
     }
 
@@ -177,8 +177,8 @@ impl Node {
         let link = self.link(CONNECT).await?;
         match timeout(OPEN, link.channel_open_session()).await {
             Ok(Ok(channel)) => Ok((channel, permit)),
-            Ok(Err(error)) => Err(self.unlinked(LinkError::Ssh(error))),
-            Err(_) => Err(self.unlinked(LinkError::Deadline(OPEN))),
+            Ok(Err(error)) => Err(self.link_error(LinkError::Ssh(error))),
+            Err(_) => Err(self.link_error(LinkError::Deadline(OPEN))),
         }
     }
 
@@ -189,9 +189,9 @@ impl Node {
             return Ok(Arc::clone(link));
         }
         let shared = &*self.0;
-        let link = connect(&shared.way, &shared.client, &shared.host, limit)
+        let link = connect(&shared.connector, &shared.client, &shared.host, limit)
             .await
-            .map_err(|error| self.unlinked(error))?;
+            .map_err(|error| self.link_error(error))?;
         let link = Arc::new(link);
         *slot = Some(Arc::clone(&link));
         Ok(link)
@@ -205,7 +205,7 @@ impl Node {
         }
     }
 
-    fn unlinked(&self, error: LinkError) -> NodeError {
+    fn link_error(&self, error: LinkError) -> NodeError {
         let node = self.0.name.clone();
         let address = self.0.address;
         match error {

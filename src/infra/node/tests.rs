@@ -16,8 +16,8 @@ use crate::sha256::Sha256;
 
 /// What becomes of connections through the relay.
 #[derive(Clone, Copy, PartialEq)]
-enum Weather {
-    Fair,
+enum LinkState {
+    Up,
     /// Packets vanish, as in a power cut.
     Silent,
     /// Connections are reset, as in a reboot.
@@ -26,20 +26,20 @@ enum Weather {
 
 struct Machine {
     node: Node,
-    weather: watch::Sender<Weather>,
+    link_state: watch::Sender<LinkState>,
     /// How many commands the server has started.
     commands: watch::Receiver<usize>,
     connections: Arc<AtomicUsize>,
     _sshd: Sshd,
 }
 
-async fn relay(from: TcpStream, to: SocketAddrV4, mut weather: watch::Receiver<Weather>) {
+async fn relay(from: TcpStream, to: SocketAddrV4, mut link_state: watch::Receiver<LinkState>) {
     let (mut from, mut to) = (from, TcpStream::connect(to).await.unwrap());
     let done = tokio::select! {
         _ = copy_bidirectional(&mut from, &mut to) => true,
-        _ = weather.wait_for(|w| *w != Weather::Fair) => false,
+        _ = link_state.wait_for(|w| *w != LinkState::Up) => false,
     };
-    if !done && *weather.borrow() == Weather::Silent {
+    if !done && *link_state.borrow() == LinkState::Silent {
         // Both sockets stay open and nobody reads them.
         std::future::pending::<()>().await;
     }
@@ -79,19 +79,19 @@ async fn machine_with(
     });
     let sshd = Sshd::serve(server, shown, authorized, shell, Arc::new(count));
     let (outside, address) = listen().await;
-    let (weather, forecast) = watch::channel(Weather::Fair);
+    let (link_state, link_states) = watch::channel(LinkState::Up);
     let connections = Arc::new(AtomicUsize::new(0));
     let made = Arc::clone(&connections);
     tokio::spawn(async move {
         loop {
             let (stream, _) = outside.accept().await.unwrap();
             made.fetch_add(1, Ordering::Relaxed);
-            tokio::spawn(relay(stream, inner, forecast.clone()));
+            tokio::spawn(relay(stream, inner, link_states.clone()));
         }
     });
     Machine {
         node: Node::at(&name(), address, client, host).unwrap(),
-        weather,
+        link_state,
         commands,
         connections,
         _sshd: sshd,
@@ -145,6 +145,42 @@ async fn a_command_has_none_of_the_login_s_variables() {
     assert_eq!(
         Vec::from_iter(names),
         ["PATH", "HOME", "KUBECONFIG", "KUBERC"]
+    );
+}
+
+#[tokio::test]
+async fn commands_are_logged_without_arguments_input_or_output() {
+    let m = machine().await;
+    let directory = tempfile::tempdir().unwrap();
+    let file = NodeFile {
+        path: directory.path().join("key").try_into().unwrap(),
+        mode: 0o600,
+        content: b"secret".to_vec(),
+    };
+    let pushed = format!("m1: `push {}` exited with status 0", file.path);
+    let lines = log::tests::logged(async {
+        m.node.command(["echo", "secret"]).run().await.unwrap();
+        m.node.command(["cat"]).stdin("secret").run().await.unwrap();
+        let script = m.node.script("key=secret; echo $key >&2; exit 7");
+        script.run().await.unwrap_err();
+        m.node.push(&[file]).await.unwrap();
+        let endless = m.node.command(["yes", "secret"]).at_most(1 << 20);
+        endless.run().await.unwrap_err();
+        let slow = m.node.command(["sleep", "1"]).run();
+        tokio::time::timeout(Duration::ZERO, slow)
+            .await
+            .unwrap_err();
+    });
+    assert_eq!(
+        lines.await,
+        [
+            "m1: `echo` exited with status 0",
+            "m1: `cat` exited with status 0",
+            "m1: `script` exited with status 7",
+            &pushed,
+            "m1: `yes` printed more than 1 MiB",
+            "m1: `sleep` was cancelled",
+        ]
     );
 }
 
@@ -251,17 +287,17 @@ async fn a_deadline_holds_and_shows_what_came() {
 #[tokio::test]
 async fn silence_does_not_outlast_the_deadline_and_a_new_connection_follows() {
     let m = machine().await;
-    let (patience, deadline) = (Duration::from_secs(60), Duration::from_secs(5));
-    m.node.wait_reachable(patience).await.unwrap();
+    let (limit, deadline) = (Duration::from_secs(60), Duration::from_secs(5));
+    m.node.wait_reachable(limit).await.unwrap();
     let pending = m.node.script("sleep 30").deadline(deadline);
     let (result, ()) = tokio::join!(pending.run(), async {
         m.commands.clone().wait_for(|n| *n == 2).await.unwrap();
-        m.weather.send(Weather::Silent).unwrap();
+        m.link_state.send(LinkState::Silent).unwrap();
     });
     let error = failure(result.unwrap_err());
     assert_eq!(error.failure, CommandFailure::Deadline(deadline));
 
-    m.weather.send(Weather::Fair).unwrap();
+    m.link_state.send(LinkState::Up).unwrap();
     m.node.command(["true"]).run().await.unwrap();
     assert_eq!(m.connections.load(Ordering::Relaxed), 2);
 }
@@ -271,13 +307,13 @@ async fn a_lost_link_is_no_success_and_is_replaced() {
     let m = machine().await;
     let (result, ()) = tokio::join!(m.node.script("sleep 30").run(), async {
         m.commands.clone().wait_for(|n| *n == 1).await.unwrap();
-        m.weather.send(Weather::Cut).unwrap();
+        m.link_state.send(LinkState::Cut).unwrap();
     });
     assert_eq!(
         failure(result.unwrap_err()).failure,
         CommandFailure::LinkLost
     );
-    m.weather.send(Weather::Fair).unwrap();
+    m.link_state.send(LinkState::Up).unwrap();
     m.node.command(["true"]).run().await.unwrap();
 
     // A channel that closes without a status is no success either.

@@ -14,7 +14,7 @@ use super::script::{Frame, via_sh};
 use crate::infra::host::network;
 
 /// How long to wait for the error message of an `ssh` that has closed its output.
-const LAST_WORDS: Duration = Duration::from_secs(1);
+const STDERR_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A command that carries the connection to a node's SSH server.
 pub(crate) struct Transport {
@@ -68,7 +68,7 @@ impl Transport {
                     capture.stderr.feed(&err[..length]);
                 }
             };
-            let _ = timeout(LAST_WORDS, rest).await;
+            let _ = timeout(STDERR_TIMEOUT, rest).await;
             return Err(io::Error::other(capture.failure()));
         }
 

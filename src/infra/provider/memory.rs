@@ -27,7 +27,7 @@ pub(crate) enum Fate {
 }
 
 /// Told of what becomes of nodes.
-type KubeadmSettings = Box<dyn Fn(&NodeName, Fate) + Send + Sync>;
+type Listener = Box<dyn Fn(&NodeName, Fate) + Send + Sync>;
 
 /// What each node boots, for as long as its disk lives.
 pub(crate) type Boots = Arc<Mutex<BTreeMap<NodeName, Boot>>>;
@@ -38,20 +38,20 @@ pub(crate) struct Memory {
     /// Those that never start again.
     broken: Mutex<BTreeSet<NodeName>>,
     boots: Boots,
-    told: KubeadmSettings,
+    listener: Listener,
     changes: broadcast::Sender<DomainChange>,
 }
 
 impl Memory {
     pub(crate) fn new(
         boots: Boots,
-        told: impl Fn(&NodeName, Fate) + Send + Sync + 'static,
+        listener: impl Fn(&NodeName, Fate) + Send + Sync + 'static,
     ) -> Self {
         Self {
             nodes: Mutex::default(),
             broken: Mutex::default(),
             boots,
-            told: Box::new(told),
+            listener: Box::new(listener),
             changes: broadcast::Sender::new(64),
         }
     }
@@ -81,7 +81,7 @@ impl Memory {
         let runs = state == DomainState::Running;
         *entry = (state, entry.1 + u64::from(runs));
         drop(nodes);
-        (self.told)(node, if runs { Fate::Started } else { Fate::Ended });
+        (self.listener)(node, if runs { Fate::Started } else { Fate::Ended });
         let change = if runs { "started" } else { "stopped" };
         DomainChange::tell(&self.changes, node, change, state);
         true
@@ -122,7 +122,7 @@ impl Provider for Memory {
             self.bring(node, DomainState::Off);
             self.nodes.lock().unwrap().remove(node);
             self.boots.lock().unwrap().remove(node);
-            (self.told)(node, Fate::Removed);
+            (self.listener)(node, Fate::Removed);
             Ok(())
         }
         .boxed()

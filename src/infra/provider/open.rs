@@ -6,7 +6,7 @@ use super::machines::{self, Machines};
 use super::{Provider, ProviderError, libvirt};
 use crate::config::{Connect, Driver};
 use crate::event::Events;
-use crate::infra::lab::{Lab, Place};
+use crate::infra::lab::{Lab, LabLocation};
 use crate::plan::Plan;
 
 /// Connects to what runs a lab's nodes.
@@ -29,7 +29,11 @@ pub async fn connect(
 }
 
 /// Removes whatever carries a lab's identifier from where it is not the lab's own.
-pub(crate) fn sweep(place: &Place, driver: Driver, events: &Events) -> Result<(), ProviderError> {
+pub(crate) fn sweep(
+    place: &LabLocation,
+    driver: Driver,
+    events: &Events,
+) -> Result<(), ProviderError> {
     match place.uri == Connect::Machines.to_string() {
         true => machines::sweep(place, events),
         false => libvirt::sweep(place, driver),

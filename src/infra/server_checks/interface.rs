@@ -5,19 +5,14 @@ use std::collections::BTreeSet;
 use futures::future::join_all;
 use ipnet::Ipv4Net;
 
-use super::visit::Visit;
+use super::ssh_session::SshSession;
+use crate::infra::node::{ScriptFile, script_file};
 
 /// Prints a line of name and address for each, those of the default route first: kubeadm would take that one.
-pub(super) const LIST: &str = r#"
-out=$(ip -o -4 route show default | sed -n '1s/.* dev \([^ ]*\).*/\1/p')
-ip -o -4 address show scope global up | awk -v "out=$out" '$2 == out { print $2, $4; next } { rest = rest $2 " " $4 "\n" } END { printf "%s", rest }'"#;
+pub(super) const LIST: ScriptFile = script_file!("../scripts/list-interfaces.sh");
 
 /// Prints those of its arguments that do not answer for their address, which they do behind any firewall.
-const UNHEARD: &str = r#"
-for peer; do
-    (timeout 1 bash -c ": </dev/tcp/$peer/6443" 2>/dev/null || ip neighbour show to "$peer" | grep -q lladdr || echo "$peer") &
-done
-wait"#;
+const SILENT_PEERS: ScriptFile = script_file!("../scripts/silent-peers.sh");
 
 /// An address of a machine.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -55,33 +50,31 @@ fn shared(machines: &[Vec<Interface>]) -> Vec<Vec<&Interface>> {
 /// The interface of each machine in the network where most hear one another; none where they share none, or one is alone.
 pub(super) async fn choose<'a>(
     machines: &'a [Vec<Interface>],
-    visits: &mut [Visit],
+    sessions: &mut [SshSession],
 ) -> Option<Vec<&'a Interface>> {
     let mut networks = shared(machines);
     if machines.len() < 2 || networks.len() < 2 {
         return networks.pop().filter(|all| all.len() > 1);
     }
-    let asked = visits.iter_mut().enumerate().map(async |(own, visit)| {
+    let asked = sessions.iter_mut().enumerate().map(async |(own, session)| {
         let all = networks.iter().flat_map(|all| all.iter().enumerate());
         let peers = all.filter(|(place, _)| *place != own);
         let peers: Vec<_> = peers
             .map(|(_, one)| one.address.addr().to_string())
             .collect();
         // Who fails here fails the look too, which tells of it.
-        let said = visit
-            .run(&format!("set -- {}{UNHEARD}", peers.join(" ")))
-            .await;
+        let said = session.run(&SILENT_PEERS.with(peers)).await;
         said.unwrap_or_default()
     });
-    let unheard = join_all(asked).await.concat();
-    best(networks, &unheard)
+    let silent = join_all(asked).await.concat();
+    best(networks, &silent)
 }
 
 /// The first of those networks of whose addresses the fewest lines have one.
-fn best<'a>(networks: Vec<Vec<&'a Interface>>, unheard: &str) -> Option<Vec<&'a Interface>> {
+fn best<'a>(networks: Vec<Vec<&'a Interface>>, silent: &str) -> Option<Vec<&'a Interface>> {
     networks.into_iter().min_by_key(|all| {
         let is_there = |line: &&str| all.iter().any(|one| line.parse() == Ok(one.address.addr()));
-        unheard.lines().filter(is_there).count()
+        silent.lines().filter(is_there).count()
     })
 }
 
@@ -96,8 +89,8 @@ mod tests {
             "eth0 10.0.0.2/24\ndocker0 172.17.0.1/16\neth1 203.0.113.2/24",
         ]
         .map(|said| said.lines().filter_map(Interface::read).collect());
-        let taken = |unheard| {
-            let all = best(shared(&machines), unheard).unwrap();
+        let taken = |silent| {
+            let all = best(shared(&machines), silent).unwrap();
             format!("{} {}", all[0].name, all[1].name)
         };
         assert_eq!(taken(""), "out eth1");

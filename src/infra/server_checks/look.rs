@@ -10,17 +10,18 @@ use jiff::Timestamp;
 
 use super::interface::{self, Interface};
 use super::reached::{are_reached, is_reached};
-use super::visit::{Visit, run};
+use super::ssh_session::{SshSession, run};
 use super::{Machine, Peer};
 use crate::config::Destination;
 use crate::infra::lab::{self, Login, RemoteError};
+use crate::infra::node::{ScriptFile, script_file};
 use crate::plan::{NodePlan, NodeRole};
 
 /// One `key=value` a line.
 const LOOK: &str = include_str!("look.sh");
 
 /// Whom it does not reach.
-const REACH: &str = include_str!("reach.sh");
+const REACH: ScriptFile = script_file!("reach.sh");
 
 /// Where it tries them: the API, etcd's clients and members, kubelet.
 const PORTS: [&str; 4] = ["6443", "2379", "2380", "10250"];
@@ -96,22 +97,22 @@ pub async fn look(
     config: Option<&Utf8Path>,
 ) -> Result<Seen, LookError> {
     let listed = hosts.iter().map(async |host| {
-        let mut visit = Visit::begin(host, config)?;
-        let said = visit.run(interface::LIST).await?;
-        Ok((host, (interfaces(host, &said, named)?, visit)))
+        let mut session = SshSession::begin(host, config)?;
+        let said = session.run(&interface::LIST.plain()).await?;
+        Ok((host, (interfaces(host, &said, named)?, session)))
     });
     let mut closed = Vec::new();
-    let listed = let_in(join_all(listed).await, &mut closed)?;
-    let (hosts, (has, mut visits)): (Vec<_>, (Vec<_>, Vec<_>)) = listed.into_iter().unzip();
+    let listed = split_failures(join_all(listed).await, &mut closed)?;
+    let (hosts, (has, mut sessions)): (Vec<_>, (Vec<_>, Vec<_>)) = listed.into_iter().unzip();
     let chosen = match named {
         Some(_) => has.iter().map(|has| has.first()).collect(),
-        None => interface::choose(&has, &mut visits).await,
+        None => interface::choose(&has, &mut sessions).await,
     };
     let told = chosen.into_iter().flatten();
     let mut told = told.map(|own| format!("own={}", own.address.addr()));
-    let looks = hosts.into_iter().zip(visits);
-    let looks = looks.map(|(host, visit)| (host, visit, told.next().unwrap_or_default()));
-    look_by(looks.collect(), &[], closed, Asked::Never).await
+    let looks = hosts.into_iter().zip(sessions);
+    let looks = looks.map(|(host, session)| (host, session, told.next().unwrap_or_default()));
+    check_all(looks.collect(), &[], closed, ApiRoute::Never).await
 }
 
 /// The interfaces that a machine has listed; only those of a name, where one is given.
@@ -133,7 +134,7 @@ fn interfaces(
 }
 
 /// What was found where machines have let regent in; the others are added to `closed`.
-fn let_in<T>(
+fn split_failures<T>(
     all: Vec<Result<T, LookError>>,
     closed: &mut Vec<(String, String)>,
 ) -> Result<Vec<T>, LookError> {
@@ -148,10 +149,10 @@ fn let_in<T>(
 }
 
 /// How etcd and the API on machines will be asked from here.
-enum Asked {
+enum ApiRoute {
     /// Whoever makes the cluster need not.
     Never,
-    Straight,
+    Direct,
     Through(Login),
 }
 
@@ -165,15 +166,15 @@ pub async fn look_at_nodes(nodes: &[&NodePlan], members: &[&NodePlan]) -> Result
     let machines = nodes.iter().filter_map(|node| {
         let (machine, etcd) = (node.machine.as_ref()?, node.role == NodeRole::ControlPlane);
         let told = format!("own={} etcd={etcd} pulls=false", machine.address);
-        let visit = Visit::begin(&machine.login, None);
-        Some(visit.map(|visit| (&machine.login, visit, told)))
+        let session = SshSession::begin(&machine.login, None);
+        Some(session.map(|session| (&machine.login, session, told)))
     });
-    let asked = jump.map_or(Asked::Straight, Asked::Through);
+    let asked = jump.map_or(ApiRoute::Direct, ApiRoute::Through);
     let members: Vec<_> = members
         .iter()
         .map(|node| node.address.to_string())
         .collect();
-    look_by(
+    check_all(
         machines.collect::<Result<_, _>>()?,
         &members,
         Vec::new(),
@@ -193,22 +194,22 @@ pub async fn is_taken(host: &Destination, address: Ipv4Addr) -> Result<bool, Loo
 }
 
 /// Looks at each machine, after its shell has been told a line of variables.
-async fn look_by(
-    looks: Vec<(&Destination, Visit, String)>,
+async fn check_all(
+    looks: Vec<(&Destination, SshSession, String)>,
     members: &[String],
     mut closed: Vec<(String, String)>,
-    asked: Asked,
+    asked: ApiRoute,
 ) -> Result<Seen, LookError> {
-    let looks = looks.into_iter().map(async |(host, mut visit, told)| {
+    let looks = looks.into_iter().map(async |(host, mut session, told)| {
         let begun = Timestamp::now();
-        let said = visit.run(&format!("{told}\n{LOOK}")).await?;
-        Ok((read(host, &said, (begun, Timestamp::now())), visit))
+        let said = session.run(&format!("{told}\n{LOOK}")).await?;
+        Ok((read(host, &said, (begun, Timestamp::now())), session))
     });
-    let looked = let_in(join_all(looks).await, &mut closed)?;
-    let (mut machines, mut visits): (Vec<_>, Vec<_>) = looked.into_iter().unzip();
+    let looked = split_failures(join_all(looks).await, &mut closed)?;
+    let (mut machines, mut sessions): (Vec<_>, Vec<_>) = looked.into_iter().unzip();
     let open: BTreeSet<_> = machines.iter().flat_map(|one| one.open.clone()).collect();
-    let each = machines.iter().zip(&mut visits);
-    let lost = join_all(each.map(async |(machine, visit)| {
+    let each = machines.iter().zip(&mut sessions);
+    let lost = join_all(each.map(async |(machine, session)| {
         let peers = machines
             .iter()
             .map(|peer| &peer.address)
@@ -216,26 +217,24 @@ async fn look_by(
             .map(String::as_str);
         let peers = peers.filter(|peer| !peer.is_empty() && *peer != machine.address);
         let peers: Vec<_> = peers.collect();
-        let script = REACH
-            .replace("PEERS", &peers.join(" "))
-            .replace("PORTS", &PORTS.join(" "))
-            .replace("MTU", &machine.mtu.to_string());
+        let (mtu, ports) = (machine.mtu.to_string(), PORTS.join(" "));
+        let script = REACH.with([&*mtu, &*ports].iter().chain(&peers));
         match peers.is_empty() {
             true => Ok(String::new()),
-            false => visit.run(&script).await,
+            false => session.run(&script).await,
         }
     }));
     let reached = async {
         match asked {
-            Asked::Never => Ok(vec![true; machines.len()]),
-            Asked::Straight => Ok(join_all(machines.iter().map(is_reached)).await),
-            Asked::Through(jump) => are_reached(jump, &machines).await,
+            ApiRoute::Never => Ok(vec![true; machines.len()]),
+            ApiRoute::Direct => Ok(join_all(machines.iter().map(is_reached)).await),
+            ApiRoute::Through(jump) => are_reached(jump, &machines).await,
         }
     };
     let (lost, reached) = join(lost, reached).await;
     // Also where it was not seen to listen: it may have begun since.
-    join_all(visits.iter_mut().map(|visit| visit.run(CLOSE))).await;
-    join_all(visits.into_iter().map(Visit::end)).await;
+    join_all(sessions.iter_mut().map(|session| session.run(CLOSE))).await;
+    join_all(sessions.into_iter().map(SshSession::end)).await;
     for (machine, (said, reached)) in machines.iter_mut().zip(lost.into_iter().zip(reached?)) {
         machine.reached = reached;
         match said {

@@ -1,14 +1,14 @@
 //! What is in the way of regent's own nodes, which need less of a machine than kubeadm does, and some things besides.
 
 use super::{
-    CGROUP, Machine, Peer, Seen, clock, closed, hardware, network, occupied, room, system,
+    CGROUP, Machine, Peer, Seen, clock, closed, disk_space, hardware, leftovers, network, system,
 };
 use crate::config::MachineAddress;
 use crate::infra::host_checks::{Finding, State, finding, missing};
 use crate::plan::{NodePlan, NodeRole, Plan};
 
 /// What regent sends is 1.6 GB, and is there twice for a moment; in MiB.
-const SENT: u64 = 4 << 10;
+const IMAGES_MIB: u64 = 4 << 10;
 
 /// What keeps machines from having a node of regent's each, which brings its own Kubernetes, settings and name, and what speaks against it.
 pub fn obstacles(seen: &Seen, plan: &Plan) -> Vec<Finding> {
@@ -17,7 +17,7 @@ pub fn obstacles(seen: &Seen, plan: &Plan) -> Vec<Finding> {
         let mut nodes = plan.nodes.iter();
         let node = nodes.find(|node| node.machine.as_ref().is_some_and(is_here));
         let role = node.map(|node| node.role);
-        let besides = Machine {
+        let relevant = Machine {
             swaps: Vec::new(),
             forwards: true,
             cgroup: CGROUP.to_owned(),
@@ -27,17 +27,17 @@ pub fn obstacles(seen: &Seen, plan: &Plan) -> Vec<Finding> {
             reached: machine.reached || role == Some(NodeRole::Worker),
             ..machine.clone()
         };
-        let mut wrong = system(&besides);
+        let mut problems = system(&relevant);
         if role == Some(NodeRole::ControlPlane) {
-            wrong.extend(hardware(machine));
+            problems.extend(hardware(machine));
         }
-        wrong.extend(room(machine));
-        wrong.extend(occupied(&besides));
-        wrong.extend(clock(machine));
-        wrong.extend(network(&besides, &seen.machines));
-        wrong.extend(for_nodes(&besides));
-        wrong.extend(for_pods(machine, plan.network.cni.is_bridge()));
-        let named = wrong
+        problems.extend(disk_space(machine));
+        problems.extend(leftovers(&relevant));
+        problems.extend(clock(machine));
+        problems.extend(network(&relevant, &seen.machines));
+        problems.extend(for_nodes(&relevant));
+        problems.extend(for_pods(machine, plan.network.cni.is_bridge()));
+        let named = problems
             .into_iter()
             .map(|state| finding(machine.host.to_string(), state));
         named.collect::<Vec<_>>()
@@ -62,9 +62,9 @@ fn missed(machine: &Machine, node: &NodePlan, plan: &Plan) -> Vec<Peer> {
 
 /// What matters to regent's nodes alone.
 fn for_nodes(machine: &Machine) -> Vec<State> {
-    let mut wrong = Vec::new();
+    let mut problems = Vec::new();
     if !machine.own {
-        wrong.push(missing(
+        problems.push(missing(
             format!(
                 "none of the server's interfaces has the node address {}: either the address is translated (NAT), \
                  or this is a different server",
@@ -74,7 +74,7 @@ fn for_nodes(machine: &Machine) -> Vec<State> {
         ));
     }
     if !machine.reached {
-        wrong.push(missing(
+        problems.push(missing(
             format!(
                 "regent cannot reach {} on ports 2379 and 6443, which etcd and the API use",
                 machine.address
@@ -83,28 +83,28 @@ fn for_nodes(machine: &Machine) -> Vec<State> {
              also forward them (`AllowTcpForwarding`, `PermitOpen`)",
         ));
     }
-    if machine.free_mib < SENT {
-        wrong.push(missing(
+    if machine.free_mib < IMAGES_MIB {
+        problems.push(missing(
             format!("only {} MiB left for /var/lib", machine.free_mib),
-            format!("free some disk space: regent's images need {SENT} MiB"),
+            format!("free some disk space: regent's images need {IMAGES_MIB} MiB"),
         ));
     }
     if let Some(resolver) = &machine.resolver {
-        wrong.push(missing(
+        problems.push(missing(
             format!(
                 "the server uses only a local name server ({resolver}), which pods cannot reach"
             ),
             "add a name server that pods can reach to /etc/resolv.conf",
         ));
     }
-    wrong
+    problems
 }
 
 /// And to their pods, which have a bridge, or another network.
 fn for_pods(machine: &Machine, bridged: bool) -> Vec<State> {
-    let mut wrong = Vec::new();
+    let mut problems = Vec::new();
     if machine.drops && !machine.unfiltered.is_empty() {
-        wrong.push(missing(
+        problems.push(missing(
             format!("a node would send the traffic bridged on {} through the firewall, whose policy drops it", machine.unfiltered.join(", ")),
             "allow bridged traffic (`iptables -I FORWARD -m physdev --physdev-is-bridged -j ACCEPT`), then check \
              that the server's VMs are still reachable after `modprobe br_netfilter && sysctl \
@@ -112,7 +112,7 @@ fn for_pods(machine: &Machine, bridged: bool) -> Vec<State> {
         ));
     }
     if bridged && !machine.containers.is_empty() {
-        wrong.push(missing(
+        problems.push(missing(
             format!(
                 "other containers use the bridge cni0 ({}), which pods need",
                 machine.containers.join(", ")
@@ -122,7 +122,7 @@ fn for_pods(machine: &Machine, bridged: bool) -> Vec<State> {
         ));
     }
     if bridged && machine.drops {
-        wrong.push(missing(
+        problems.push(missing(
             "the firewall drops forwarded packets, including the traffic of pods",
             "set `policy accept` in /etc/nftables.conf, DEFAULT_FORWARD_POLICY=\"ACCEPT\" in /etc/default/ufw, or, \
              if Docker set the policy, net.ipv4.ip_forward=1 in /etc/sysctl.d; then reboot, or run `iptables -P \
@@ -130,5 +130,5 @@ fn for_pods(machine: &Machine, bridged: bool) -> Vec<State> {
              {cni: none}`)",
         ));
     }
-    wrong
+    problems
 }

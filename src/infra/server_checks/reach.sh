@@ -1,11 +1,15 @@
-# Whether this machine reaches the others: one line for what does not work. `PEERS` are their addresses, `PORTS` what is tried there, `MTU` the size of a packet.
+#!/bin/sh
+# Checks that this server reaches its peers, and prints one line for each failure.
+# Arguments: MTU "PORT..." ADDRESS...
+mtu=$1 ports=$2
+shift 2
 export LC_ALL=C
 # Until the first answer.
 asks() { ping -c 1 -i 0.3 -w 2 "$@" >/dev/null 2>&1; }
-for peer in PEERS; do
+for peer; do
     # Where small ones get no answer nobody is to be asked that way.
-    (if ! asks "$peer"; then echo "unpinged=$peer"; elif ! asks -M do -s $((MTU - 28)) "$peer"; then echo "packet=$peer"; fi) &
-    for port in PORTS; do
+    (if ! asks "$peer"; then echo "unpinged=$peer"; elif ! asks -M "do" -s $((mtu - 28)) "$peer"; then echo "packet=$peer"; fi) &
+    for port in $ports; do
         # A port that nobody has refuses at once, and so do some firewalls; others say nothing.
         (
             said=$(timeout 2 bash -c "exec 3<>/dev/tcp/$peer/$port" 2>&1) && exit

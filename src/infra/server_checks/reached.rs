@@ -8,7 +8,7 @@ use futures::future::{join, join_all};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use super::visit::run;
+use super::ssh_session::run;
 use super::{LookError, Machine};
 use crate::config::MachineAddress;
 use crate::infra::lab::{self, Login};

@@ -29,7 +29,7 @@ fn case_state_on_overlay() {
     {
         return skipped::because("no overlay can be mounted here");
     }
-    let [beside, on] = [scratch, &root].map(|directory| overlay(directory).state);
+    let [next_to, on] = [scratch, &root].map(|directory| overlay(directory).state);
     let odd = scratch.join("my labs: 1, 2");
     fs::create_dir(&odd).unwrap();
     let oddly_called = overlay(&odd).state;
@@ -37,7 +37,7 @@ fn case_state_on_overlay() {
     let left = fs::read_dir(&root).unwrap().count();
     let unmounted = Command::new("umount").arg(&root).status().unwrap();
     assert!(unmounted.success());
-    assert!(matches!(beside, State::Fine { .. }), "{beside:?}");
+    assert!(matches!(next_to, State::Fine { .. }), "{next_to:?}");
     assert!(matches!(on, State::Missing { .. }), "{on:?}");
     assert!(
         matches!(oddly_called, State::Fine { .. }),

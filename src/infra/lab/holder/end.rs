@@ -23,11 +23,11 @@ pub(in crate::infra::lab) fn end(
 fn end_within(
     paths: &LabPaths,
     recorded: Option<ProcessId>,
-    patience: Duration,
+    timeout: Duration,
 ) -> Result<(), LabError> {
     let root = paths.root();
     let failed = |error| LabError::io("stopping the processes of", root)(error);
-    let deadline = Instant::now() + patience;
+    let deadline = Instant::now() + timeout;
     // Again until none is left: one may have been about to start another.
     loop {
         let mut holders = marked(root);

@@ -4,20 +4,20 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::sync::{Arc, Mutex};
 
-use super::recorded::alone;
+use super::recorded::lock_record;
 use super::{Lab, lock_or_borrow, private_directory, unlock};
 use crate::config::{Connect, Driver, MachineAddress};
 use crate::event::Events;
 use crate::infra::lab::holder::{self, Holder};
 use crate::infra::lab::host::Host;
-use crate::infra::lab::own::{refuse_copy, refuse_foreign, settle};
+use crate::infra::lab::own::{record_location, refuse_copy, refuse_foreign};
 use crate::infra::lab::place::log_in;
 use crate::infra::lab::record::{Connection, Record};
-use crate::infra::lab::remote::{self, Way};
+use crate::infra::lab::remote::{self, Route};
 use crate::infra::lab::{LabError, LabPaths, Secrets};
 use crate::infra::provider;
 use crate::name::NodeName;
-use crate::plan::Plan;
+use crate::plan::{NodeKind, Plan};
 
 impl Lab {
     /// Makes the lab exist (directory, secrets, namespaces, daemons) and takes its lock until it is dropped.
@@ -59,8 +59,8 @@ impl Lab {
         (record.connection.machines, record.connection.adopted) =
             reached(connection, machines(record.plan.as_ref(), plan));
         record.connection.inherited |= !record.connection.adopted.is_empty();
-        let way = match reach(paths, plan, &record.connection, events) {
-            Ok(way) => way,
+        let route = match reach(paths, plan, &record.connection, events) {
+            Ok(route) => route,
             Err(error) => {
                 // Refused, as it should be, where there is a lab already.
                 if fs::remove_dir(paths.root()).is_ok() {
@@ -72,14 +72,14 @@ impl Lab {
         let identity = (&record.id, &record.connection);
         host.register(paths, &plan.connect, identity, events)?;
         // Before anything that it stands for: whoever finds the lab half-made must know that it is one.
-        let written = alone(paths)?;
+        let written = lock_record(paths)?;
         // Whoever has lent the lab may have injected or reverted a fault since.
         if let Some(now) = Record::read(paths)? {
             record.faults = now.faults;
         }
         record.begins(plan);
         record.write(paths)?;
-        settle(paths)?;
+        record_location(paths)?;
         drop(written);
         let secrets = Secrets::ensure(paths, plan.nodes.iter().map(|node| &node.name))?;
         if record.connection.uri.is_none() {
@@ -88,13 +88,13 @@ impl Lab {
                 record.connection.holder = Some(holder.0);
                 record.write(paths)?;
             }
-            let uri = record.place(paths, Way::Straight).uri;
+            let uri = record.place(paths, Route::Direct).uri;
             for daemon in holder.ensure_daemons(&uri)? {
                 events.note(format!("started {daemon} in the lab"));
             }
         }
         Ok(Self {
-            place: record.place(paths, way),
+            place: record.place(paths, route),
             secrets,
             record: Mutex::new(record),
             lock: Some(Arc::new(lock)),
@@ -115,7 +115,7 @@ pub(super) fn machines(
             .flat_map(|plan| &plan.nodes)
     };
     let found = nodes().filter_map(|node| Some((node.name.clone(), node.machine.clone()?)));
-    let adopted = nodes().filter(|node| node.adopted);
+    let adopted = nodes().filter(|node| node.kind() == NodeKind::Adopted);
     (
         found.collect(),
         adopted.map(|node| node.name.clone()).collect(),
@@ -142,11 +142,11 @@ fn reach(
     plan: &Plan,
     connection: &Connection,
     events: &Events,
-) -> Result<Way, LabError> {
+) -> Result<Route, LabError> {
     match &plan.connect {
-        Connect::Private => Ok(Way::Straight),
+        Connect::Private => Ok(Route::Direct),
         Connect::Uri(uri) => match provider::answers(uri) {
-            Ok(()) => Ok(Way::Straight),
+            Ok(()) => Ok(Route::Direct),
             Err(source) => Err(LabError::Libvirt {
                 uri: uri.clone(),
                 source: Box::new(source),
@@ -189,7 +189,10 @@ pub(super) fn check_keys(
 ) -> Result<(), LabError> {
     let nodes = record.and_then(|record| Some(&record.plan.as_ref()?.nodes));
     // Somebody else's are told their key each time.
-    let own = nodes.into_iter().flatten().filter(|node| !node.adopted);
+    let own = nodes
+        .into_iter()
+        .flatten()
+        .filter(|node| node.kind().has_regent_image());
     let mut names = own.map(|node| &node.name);
     match secrets.and_then(|known| names.find(|name| !known.hosts.contains_key(*name))) {
         None => Ok(()),

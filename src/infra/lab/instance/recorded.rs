@@ -198,7 +198,7 @@ impl Lab {
             return Err(LabError::NotHeld { root });
         }
         let mut record = self.recorded();
-        let _alone = alone(paths)?;
+        let _lock = lock_record(paths)?;
         let now = Record::read(paths)?.unwrap_or_else(|| record.clone());
         let mut changed = now.clone();
         change(&mut changed);
@@ -211,7 +211,7 @@ impl Lab {
 }
 
 /// Has processes write a lab's record one after the other, for as long as a small file takes.
-pub(super) fn alone(paths: &LabPaths) -> Result<File, LabError> {
+pub(super) fn lock_record(paths: &LabPaths) -> Result<File, LabError> {
     let root = paths.root();
     let directory = File::open(root).map_err(LabError::io("opening", root))?;
     directory.lock().map_err(LabError::io("locking", root))?;

@@ -1,6 +1,6 @@
 //! Other ways to the same machines. They are no change of a cluster, so nothing leads back to the old ones: every plan on record has them at once.
 
-use super::recorded::alone;
+use super::recorded::lock_record;
 use super::{Host, Lab, lock_or_borrow, refuse_copy};
 use crate::config::MachineAddress;
 use crate::infra::lab::{LabError, LabPaths, Record};
@@ -53,7 +53,7 @@ impl Lab {
     /// # Errors
     /// When somebody else holds the lab, it is a copy, or its record cannot be read or written.
     pub fn take_ways(paths: &LabPaths, plan: &Plan) -> Result<(), LabError> {
-        let _held = (lock_or_borrow(paths)?, alone(paths)?);
+        let _held = (lock_or_borrow(paths)?, lock_record(paths)?);
         if let Some(mut record) = Record::read(paths)? {
             refuse_copy(paths, &Host::new(), (&record.id, &record.connection))?;
             record.take_ways(plan);

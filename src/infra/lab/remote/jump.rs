@@ -68,9 +68,9 @@ impl fmt::Debug for JumpHost {
 }
 
 /// What is asked of who waits for that. It need not be understood: a server that wants TLS answers that it does.
-const QUESTION: &[u8] = b"GET / HTTP/1.0\r\n\r\n";
+const PROBE_REQUEST: &[u8] = b"GET / HTTP/1.0\r\n\r\n";
 
-/// Returns those of some addresses at which somebody has a word to say to whoever comes through a jump host: by itself within `patience`, or
+/// Returns those of some addresses at which somebody has a word to say to whoever comes through a jump host: by itself within `timeout`, or
 /// else within as much again, once it is asked. Who refuses is not among them: from here that is as if nobody were there.
 ///
 /// # Errors
@@ -78,12 +78,12 @@ const QUESTION: &[u8] = b"GET / HTTP/1.0\r\n\r\n";
 pub(crate) fn heard(
     jump: Login,
     addresses: &[SocketAddrV4],
-    patience: Duration,
+    timeout: Duration,
 ) -> Result<BTreeSet<SocketAddrV4>, RemoteError> {
     let tunnel = Tunnel::start(jump, Session::None, addresses, None, &std::env::temp_dir())?;
     Ok(std::thread::scope(|scope| {
         let asked = tunnel.nodes.iter().map(|(address, socket)| {
-            let answer = scope.spawn(move || speaks(socket.as_std_path(), patience));
+            let answer = scope.spawn(move || read_first_byte(socket.as_std_path(), timeout));
             (*address, answer)
         });
         let asked: Vec<_> = asked.collect();
@@ -95,13 +95,13 @@ pub(crate) fn heard(
 }
 
 /// Reads the first byte that comes from a socket of `ssh`'s; 0: whoever is there ends the connection without one.
-fn speaks(socket: &Path, patience: Duration) -> io::Result<usize> {
+fn read_first_byte(socket: &Path, timeout: Duration) -> io::Result<usize> {
     let mut stream = UnixStream::connect(socket)?;
-    stream.set_read_timeout(Some(patience))?;
+    stream.set_read_timeout(Some(timeout))?;
     match stream.read(&mut [0]) {
         // An SSH server speaks first, and minds whoever has another language.
         Err(error) if error.kind() == ErrorKind::WouldBlock => {
-            stream.write_all(QUESTION)?;
+            stream.write_all(PROBE_REQUEST)?;
             stream.read(&mut [0])
         }
         heard => heard,
@@ -121,7 +121,7 @@ mod tests {
         let listener = UnixListener::bind(&socket).unwrap();
         std::thread::scope(|scope| {
             scope.spawn(move || far(listener.accept().unwrap().0));
-            matches!(speaks(&socket, Duration::from_secs(2)), Ok(1))
+            matches!(read_first_byte(&socket, Duration::from_secs(2)), Ok(1))
         })
     }
 
@@ -133,7 +133,7 @@ mod tests {
             far.write_all(b"word").unwrap();
         };
         assert!(is_heard(|far| answer(far, 0)));
-        assert!(is_heard(|far| answer(far, QUESTION.len())));
+        assert!(is_heard(|far| answer(far, PROBE_REQUEST.len())));
         assert!(!is_heard(drop), "refused");
         // It ends when it is given up.
         let silent = |mut far: UnixStream| drop(far.read_to_end(&mut Vec::new()));

@@ -68,7 +68,7 @@ pub(crate) struct Login {
     /// The last of the jump hosts that its options name.
     jump: Option<Box<Self>>,
     /// Of a jump host, which may let nobody run a command: the attempt that goes through it to a server.
-    whole_way: Option<String>,
+    server_attempt: Option<String>,
 }
 
 impl From<&RemoteUri> for Login {
@@ -99,7 +99,7 @@ impl Login {
             host: host.to_owned(),
             has: None,
             jump: None,
-            whole_way: None,
+            server_attempt: None,
         }
     }
 
@@ -154,7 +154,7 @@ impl Login {
     pub(super) fn jump(&self, configuration: &str) -> Option<Self> {
         let told = self.jump.as_deref().cloned();
         Some(Self {
-            whole_way: Some(self.attempt()),
+            server_attempt: Some(self.attempt()),
             ..told.or_else(|| Self::of_jump(configuration))?
         })
     }
@@ -325,8 +325,8 @@ impl Login {
 
     /// What must work by hand, without a question.
     pub(crate) fn attempt(&self) -> String {
-        if let Some(whole_way) = &self.whole_way {
-            return whole_way.clone();
+        if let Some(server_attempt) = &self.server_attempt {
+            return server_attempt.clone();
         }
         let mut words = vec![self.program.clone(), "-o".into(), "BatchMode=yes".into()];
         words.extend(self.options.clone());
@@ -375,7 +375,7 @@ mod tests {
     /// As `ssh -G` prints it.
     #[test]
     fn a_jump_host_is_known_by_the_user_s_configuration() {
-        let way = |line: &str| {
+        let route = |line: &str| {
             let said = format!("user root\nhostname 192.0.2.11\nport 22\n{line}\n");
             let jump = Login::of_jump(&said)?;
             Some(jump.attempt())
@@ -399,7 +399,7 @@ mod tests {
                 "-q -i '~/.ssh/jump' ops@bastion",
             ),
         ] {
-            assert_eq!(way(line), ssh(rest), "{line}");
+            assert_eq!(route(line), ssh(rest), "{line}");
         }
         for line in [
             "proxyusefdpass no",
@@ -410,7 +410,7 @@ mod tests {
             "proxycommand ssh -W %h:%p %r@bastion",
             "proxycommand corkscrew -W %h:%p bastion",
         ] {
-            assert_eq!(way(line), None, "{line}");
+            assert_eq!(route(line), None, "{line}");
         }
     }
 

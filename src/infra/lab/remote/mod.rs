@@ -28,7 +28,7 @@ pub(crate) use jump::{JumpHost, heard, jump_host};
 pub(crate) use login::Login;
 use relay::Relay;
 pub(crate) use shell::{Session, Shell};
-pub(crate) use ssh::{Order, Ssh};
+pub(crate) use ssh::{Ssh, SshOptions};
 use tunnel::Tunnel;
 
 /// What this machine connects to on nodes, besides etcd's members: regent itself by SSH, to the API servers and their balancer, and to
@@ -62,28 +62,28 @@ pub(super) fn reachable<'a>(plans: impl IntoIterator<Item = &'a Plan>) -> Vec<So
 
 /// What leads from here to nodes. Cheap to clone.
 #[derive(Debug, Clone)]
-pub(crate) enum Way {
+pub(crate) enum Route {
     /// They are here, or this machine reaches them by itself.
-    Straight,
+    Direct,
     /// They are in another host's libvirt.
     Host(Arc<RemoteHost>),
     /// The user's `ssh` gets to their machines through a jump host.
     Jump(Arc<JumpHost>),
 }
 
-impl Way {
+impl Route {
     /// The host whose libvirt has them.
     pub(crate) fn host(&self) -> Option<&Arc<RemoteHost>> {
         match self {
             Self::Host(host) => Some(host),
-            Self::Straight | Self::Jump(_) => None,
+            Self::Direct | Self::Jump(_) => None,
         }
     }
 
     /// The network in which they answer; none for this process's own.
     pub(super) fn network(&self) -> Option<&File> {
         match self {
-            Self::Straight => None,
+            Self::Direct => None,
             Self::Host(host) => host.relay.as_ref().map(Relay::namespace),
             Self::Jump(jump) => Some(jump.network()),
         }

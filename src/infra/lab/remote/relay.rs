@@ -21,13 +21,10 @@ use crate::infra::host::process::ProcessId;
 use crate::infra::lab::holder::first_line;
 
 /// Gives the loopback interface of a new namespace the nodes' addresses, and holds it until standard input ends.
-const SCRIPT: &str = "ip link set lo up
-for address; do echo \"address add $address/32 dev lo\"; done | ip -batch -
-echo ready
-read -r _ || true";
+const SCRIPT: &str = include_str!("../../scripts/relay-namespace.sh");
 
 /// A namespace and some addresses take 10 ms; the rest is for a busy machine.
-const MAKE: Duration = Duration::from_secs(10);
+const NAMESPACE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The running relay; ended when it is dropped, and the namespace with it, unless somebody still stands in it.
 pub(super) struct Relay {
@@ -112,7 +109,10 @@ fn namespace(addresses: &BTreeSet<Ipv4Addr>) -> io::Result<File> {
         .stdout(Stdio::piped())
         .stderr(Stdio::null())
         .spawn()?;
-    let said = child.stdout.take().map(|output| first_line(output, MAKE));
+    let said = child
+        .stdout
+        .take()
+        .map(|output| first_line(output, NAMESPACE_TIMEOUT));
     let namespace = match said {
         Some(Ok(line)) if line == "ready" => ProcessId::of(child.id())
             .ok_or_else(|| io::ErrorKind::NotFound.into())

@@ -14,13 +14,14 @@ use super::login::{Login, as_root};
 use crate::infra::host::network;
 use crate::infra::host::process::ProcessId;
 use crate::infra::node::Output;
+use crate::infra::node::log::CommandLog;
 use crate::infra::node::script::{Capture, Frame};
 
 /// The most that a script may print. Consoles and lists have some kilobytes; a compromised host must not fill this machine's memory.
-const MOST: usize = 16 << 20;
+const MAX_OUTPUT: usize = 16 << 20;
 
 /// `ConnectTimeout` bounds the first packets only; then come the handshake, the profile and `sudo`.
-const LOGIN: Duration = Duration::from_secs(30);
+const LOGIN_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// How long to wait for the rest of the output once a script has ended. A profile may have redirected standard error, or started a
 /// background job that keeps the pipes open.
@@ -104,7 +105,7 @@ impl Shell {
     /// Waits until the login is complete. Nothing is sent before that, because a profile might read it.
     pub(super) fn wait_for_login(&mut self) -> Result<(), RemoteError> {
         if !self.logged_in {
-            self.read_until(Some(LOGIN), |capture| capture.stdout.has_started())?;
+            self.read_until(Some(LOGIN_TIMEOUT), |capture| capture.stdout.has_started())?;
             self.logged_in = true;
         }
         Ok(())
@@ -121,7 +122,21 @@ impl Shell {
     }
 
     /// Runs a script in a subshell with empty input. Standard error is complete only if the script fails. After an `Err` the shell is unusable.
-    pub(crate) fn run(&mut self, script: &str, timeout: Duration) -> Result<Output, RemoteError> {
+    ///
+    /// The debug log shows `title`, which must hold no secret.
+    pub(crate) fn run(
+        &mut self,
+        title: &str,
+        script: &str,
+        timeout: Duration,
+    ) -> Result<Output, RemoteError> {
+        let log = CommandLog::start(&self.host, title);
+        let result = self.execute(script, timeout);
+        finish(log, result.as_ref());
+        result
+    }
+
+    fn execute(&mut self, script: &str, timeout: Duration) -> Result<Output, RemoteError> {
         self.wait_for_login()?;
         let frame = Frame::new();
         self.capture = frame.capture();
@@ -137,6 +152,18 @@ impl Shell {
     ///
     /// This takes as long as the transfer does; `ssh` notices a dead connection.
     pub(crate) fn upload(
+        login: &Login,
+        title: &str,
+        script: &str,
+        input: impl FnOnce(ChildStdin) -> io::Result<()>,
+    ) -> Result<(Output, io::Result<()>), RemoteError> {
+        let log = CommandLog::start(login.host(), title);
+        let result = Self::execute_with_input(login, script, input);
+        finish(log, result.as_ref().map(|(output, _)| output));
+        result
+    }
+
+    fn execute_with_input(
         login: &Login,
         script: &str,
         input: impl FnOnce(ChildStdin) -> io::Result<()>,
@@ -188,7 +215,7 @@ impl Shell {
         while !done(&self.capture) {
             let host = || self.host.clone();
             let left = timeout.map(|timeout| timeout.saturating_sub(started.elapsed()));
-            if self.capture.size() > MOST {
+            if self.capture.size() > MAX_OUTPUT {
                 return Err(RemoteError::Endless { host: host() });
             }
             if let (Some(waited), Some(Duration::ZERO)) = (timeout, left) {
@@ -207,7 +234,7 @@ impl Shell {
         let started = Instant::now();
         while let Some(left) = GRACE.checked_sub(started.elapsed()) {
             let finished = done(&self.capture) || self.pipes.iter().all(Option::is_none);
-            if finished || self.capture.size() > MOST || self.read(Some(left)).is_err() {
+            if finished || self.capture.size() > MAX_OUTPUT || self.read(Some(left)).is_err() {
                 break;
             }
         }
@@ -259,5 +286,40 @@ impl Drop for Shell {
     fn drop(&mut self) {
         let _ = self.child.kill();
         let _ = self.child.wait();
+    }
+}
+
+/// Logs a script's result. An error's text is left out, because it may quote the script's standard error.
+fn finish(log: CommandLog, result: Result<&Output, &RemoteError>) {
+    match result {
+        Ok(output) => log.exited(output.status),
+        Err(RemoteError::Silent { .. }) => log.failed("timed out"),
+        Err(RemoteError::Endless { .. }) => log.failed("printed too much output"),
+        Err(RemoteError::Lost { .. }) => log.failed("was interrupted: the SSH connection was lost"),
+        Err(_) => log.failed("was not started: no SSH connection"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::infra::node::log::tests::logged;
+
+    #[tokio::test]
+    async fn scripts_are_logged_without_their_text_or_output() {
+        let mut shell = Shell::local(&Login::to(&"m1".parse().unwrap(), None));
+        let lines = logged(async {
+            let failing = "echo secret; echo secret >&2; exit 3";
+            shell.run("first", failing, LOGIN_TIMEOUT).unwrap();
+            let dying = "echo secret >&2; kill $$";
+            shell.run("second", dying, LOGIN_TIMEOUT).unwrap_err();
+        });
+        assert_eq!(
+            lines.await,
+            [
+                "m1: `first` exited with status 3",
+                "m1: `second` was interrupted: the SSH connection was lost"
+            ]
+        );
     }
 }

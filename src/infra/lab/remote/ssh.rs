@@ -15,10 +15,10 @@ use crate::infra::host::network;
 use crate::infra::host::process::ProcessId;
 
 /// A script there takes some ms, or waits some seconds for a process to die. SSH notices a silent host before that.
-const ANSWER: Duration = Duration::from_secs(25);
+const SCRIPT_TIMEOUT: Duration = Duration::from_secs(25);
 
 /// How soon after its end `ssh` is missed where nobody asks anything of the shell.
-const LOOK: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The wait between two logins after the first that failed; twice as long each time, up to the second.
 const RETRY: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(30));
@@ -26,21 +26,21 @@ const RETRY: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs
 /// A shell on another host that is opened again when it dies. Ended when it is dropped, or its process dies.
 pub(crate) struct Ssh {
     /// None only in `drop`.
-    asks: Option<Sender<Ask>>,
+    requests: Option<Sender<Request>>,
     alive: Arc<Mutex<Option<ProcessId>>>,
     thread: Option<JoinHandle<()>>,
     host: String,
 }
 
 /// A script to run there.
-struct Ask {
+struct Request {
     script: String,
     doing: &'static str,
     answer: Sender<Result<String, RemoteError>>,
 }
 
 /// What an `ssh` is started with.
-pub(crate) struct Order {
+pub(crate) struct SshOptions {
     /// Where to.
     pub(crate) login: Login,
     /// What is started there.
@@ -52,13 +52,13 @@ pub(crate) struct Order {
 
 impl Ssh {
     /// Logs in, from the network in which this process began.
-    pub(crate) fn start(order: Order) -> Result<Self, RemoteError> {
-        let (asks, asked) = mpsc::channel();
+    pub(crate) fn start(options: SshOptions) -> Result<Self, RemoteError> {
+        let (requests, received) = mpsc::channel();
         let (ready, begun) = mpsc::channel();
         let alive = Arc::new(Mutex::new(None));
-        let host = order.login.host().to_owned();
+        let host = options.login.host().to_owned();
         let mut worker = Worker {
-            order,
+            options,
             last_error: String::new(),
             alive: Arc::clone(&alive),
         };
@@ -71,14 +71,14 @@ impl Ssh {
                 match left.and_then(|()| worker.log_in()) {
                     Ok(shell) => {
                         let _ = ready.send(Ok(()));
-                        worker.serve(shell, &asked);
+                        worker.serve(shell, &received);
                     }
                     Err(error) => drop(ready.send(Err(error))),
                 }
             })
             .map_err(RemoteError::relay("starting a thread for SSH"))?;
         let ssh = Self {
-            asks: Some(asks),
+            requests: Some(requests),
             alive,
             thread: Some(thread),
             host,
@@ -92,13 +92,13 @@ impl Ssh {
     /// Runs a script there with `sh`, and returns what it said. Nothing secret may stand in it.
     pub(crate) fn run(&self, doing: &'static str, script: &str) -> Result<String, RemoteError> {
         let (answer, answered) = mpsc::channel();
-        let ask = Ask {
+        let request = Request {
             script: script.to_owned(),
             doing,
             answer,
         };
-        let asks = self.asks.as_ref().ok_or_else(|| self.ended())?;
-        asks.send(ask).map_err(|_| self.ended())?;
+        let requests = self.requests.as_ref().ok_or_else(|| self.ended())?;
+        requests.send(request).map_err(|_| self.ended())?;
         answered.recv().unwrap_or_else(|_| Err(self.ended()))
     }
 
@@ -112,7 +112,7 @@ impl Ssh {
 
 impl Drop for Ssh {
     fn drop(&mut self) {
-        self.asks = None;
+        self.requests = None;
         // Whatever it is doing, it need not be waited for.
         let alive = self.alive.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(process) = *alive {
@@ -127,7 +127,7 @@ impl Drop for Ssh {
 
 /// The thread that starts `ssh` and speaks with the shell.
 struct Worker {
-    order: Order,
+    options: SshOptions,
     /// The message of the last `ssh` that failed.
     last_error: String,
     alive: Arc<Mutex<Option<ProcessId>>>,
@@ -135,12 +135,12 @@ struct Worker {
 
 impl Worker {
     /// Runs what is asked for, and logs in again when `ssh` has died, until nobody can ask any more.
-    fn serve(&mut self, shell: Shell, asked: &Receiver<Ask>) {
+    fn serve(&mut self, shell: Shell, received: &Receiver<Request>) {
         let mut shell = Some(shell);
         let (mut wait, mut tried) = (RETRY.0, Instant::now());
         loop {
-            let ask = match asked.recv_timeout(LOOK) {
-                Ok(ask) => Some(ask),
+            let request = match received.recv_timeout(POLL_INTERVAL) {
+                Ok(request) => Some(request),
                 Err(RecvTimeoutError::Timeout) => None,
                 Err(RecvTimeoutError::Disconnected) => return,
             };
@@ -160,9 +160,13 @@ impl Worker {
                 }
                 tried = Instant::now();
             }
-            let Some(ask) = ask else { continue };
+            let Some(request) = request else { continue };
             let answer = match &mut shell {
-                Some(shell) => shell.run(&format!("exec 2>&1\n{}", ask.script), ANSWER),
+                Some(shell) => shell.run(
+                    request.doing,
+                    &format!("exec 2>&1\n{}", request.script),
+                    SCRIPT_TIMEOUT,
+                ),
                 None => Err(trouble.unwrap_or_else(|| self.lost())),
             };
             let answer = match answer {
@@ -170,8 +174,8 @@ impl Worker {
                     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
                 }
                 Ok(output) => Err(RemoteError::Refused {
-                    host: self.order.login.host().to_owned(),
-                    doing: ask.doing,
+                    host: self.options.login.host().to_owned(),
+                    doing: request.doing,
                     said: String::from_utf8_lossy(&output.stdout).trim().to_owned(),
                 }),
                 Err(error) => {
@@ -181,17 +185,17 @@ impl Worker {
                     Err(error)
                 }
             };
-            let _ = ask.answer.send(answer);
+            let _ = request.answer.send(answer);
         }
     }
 
     /// Logs in and sets up the forwards.
     fn log_in(&mut self) -> Result<Shell, RemoteError> {
-        let Order {
+        let SshOptions {
             login,
             session,
             forwards,
-        } = &self.order;
+        } = &self.options;
         let mut shell = Shell::start(login, *session)?;
         *self.alive.lock().unwrap_or_else(PoisonError::into_inner) = shell.process();
         shell.wait_for_login()?;
@@ -210,7 +214,7 @@ impl Worker {
 
     fn lost(&self) -> RemoteError {
         RemoteError::Lost {
-            host: self.order.login.host().to_owned(),
+            host: self.options.login.host().to_owned(),
             said: self.last_error.clone(),
         }
     }
@@ -228,14 +232,14 @@ mod tests {
     const RUN: &str = r#"for command; do :; done; exec sh -c "$command""#;
 
     /// In place of `ssh`: the shell is this machine's.
-    fn order(directory: &Utf8Path, script: &str) -> Order {
+    fn options(directory: &Utf8Path, script: &str) -> SshOptions {
         let program = directory.join("ssh");
         let forward = format!(
             r#"case "$*" in *"-O forward"*) echo "$@" >{directory}/forwards; exit ;; esac"#
         );
         program::make(&[(&program, format!("#!/bin/sh\n{forward}\n{script}\n"))]);
         let uri = format!("qemu+ssh://root@host:2222/system?command={program}&keyfile=/key");
-        Order {
+        SshOptions {
             login: Login::from(&uri.parse::<RemoteUri>().unwrap()),
             session: Session::User,
             forwards: vec![("198.18.0.21:22".to_owned(), "/run/a".into())],
@@ -247,7 +251,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let directory = Utf8Path::from_path(directory.path()).unwrap();
         let script = format!("echo \"$@\" >{directory}/arguments; echo Welcome; {RUN}");
-        let ssh = Ssh::start(order(directory, &script)).unwrap();
+        let ssh = Ssh::start(options(directory, &script)).unwrap();
         assert_eq!(ssh.run("asking", "echo a; echo b >&2").unwrap(), "a\nb\n");
         let arguments = fs::read_to_string(directory.join("arguments")).unwrap();
         let end = "-p 2222 -l root -i /key -- host exec /bin/sh -c ";
@@ -275,9 +279,9 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let directory = Utf8Path::from_path(directory.path()).unwrap();
         let script = "for option; do case $option in LocalCommand=*) eval \"${option#*=}\" ;; esac; done; exec sleep 60";
-        let ssh = Ssh::start(Order {
+        let ssh = Ssh::start(SshOptions {
             session: Session::None,
-            ..order(directory, script)
+            ..options(directory, script)
         });
         ssh.unwrap();
     }
@@ -287,7 +291,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let directory = Utf8Path::from_path(directory.path()).unwrap();
         let script = "echo banner >&2; echo 'Permission denied (publickey).' >&2; exit 255";
-        match Ssh::start(order(directory, script)).map(drop) {
+        match Ssh::start(options(directory, script)).map(drop) {
             Err(RemoteError::Login { said, attempt, .. }) => {
                 assert_eq!(said, "Permission denied (publickey).");
                 assert!(attempt.ends_with("-o BatchMode=yes -p 2222 -l root -i /key host true"));
@@ -300,7 +304,7 @@ mod tests {
     fn a_shell_that_died_is_opened_again_and_ends_with_its_owner() {
         let directory = tempfile::tempdir().unwrap();
         let directory = Utf8Path::from_path(directory.path()).unwrap();
-        let ssh = Ssh::start(order(directory, RUN)).unwrap();
+        let ssh = Ssh::start(options(directory, RUN)).unwrap();
         let first = ssh.run("asking", "echo $PPID; kill $$ && sleep 1");
         assert!(matches!(first, Err(RemoteError::Lost { .. })), "{first:?}");
         let deadline = Instant::now() + Duration::from_secs(10);

@@ -8,7 +8,7 @@ use camino::Utf8PathBuf;
 
 use super::login::Login;
 use super::shell::Session;
-use super::ssh::{Order, Ssh};
+use super::ssh::{Ssh, SshOptions};
 use super::{RemoteError, descriptor};
 
 /// The running `ssh` and its sockets; ended when it is dropped.
@@ -50,7 +50,7 @@ impl Tunnel {
         let forwards = nodes
             .iter()
             .map(|(to, socket)| (to.to_string(), socket.clone()));
-        let ssh = Ssh::start(Order {
+        let ssh = Ssh::start(SshOptions {
             login: login.shared(&short).0,
             session,
             forwards: forwards

@@ -9,7 +9,7 @@ use virt::error::{Error, ErrorNumber};
 
 use super::closing::Connection;
 use super::{DomainState, ProviderError, events, throttle};
-use crate::infra::lab::{Place, RemoteHost};
+use crate::infra::lab::{LabLocation, RemoteHost};
 use crate::name::{LabId, NodeName};
 use crate::plan::render::libvirt as render;
 
@@ -22,26 +22,26 @@ pub(super) struct Libvirt {
 }
 
 /// Another host that is silent for so many seconds, so many times, is taken for lost: as by SSH.
-const KEEPALIVE: (i32, u32) = (5, 3);
+const REMOTE_KEEPALIVE: (i32, u32) = (5, 3);
 
 /// The same of a daemon on this machine, which may be very busy: it hangs.
-const HANGS: (i32, u32) = (10, 6);
+const LOCAL_KEEPALIVE: (i32, u32) = (10, 6);
 
 /// A daemon that does not greet within this time hangs: it takes some milliseconds. libvirt itself waits for ever.
-const GREETED: Duration = Duration::from_secs(10);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// So many times a domain is asked to stand still.
-const SUSPENDED: u32 = 10;
+const SUSPEND_ATTEMPTS: u32 = 10;
 
 /// What a domain that could not be made to stand still runs before it is asked again, times the tries so far.
-const BREATH: Duration = Duration::from_millis(100);
+const SUSPEND_BACKOFF: Duration = Duration::from_millis(100);
 
 type Result<T> = std::result::Result<T, ProviderError>;
 
 impl Libvirt {
     /// Connects to a lab's.
-    pub(super) fn at(place: &Place) -> Result<Self> {
-        match place.way.host() {
+    pub(super) fn at(place: &LabLocation) -> Result<Self> {
+        match place.route.host() {
             None => Self::open(&place.uri),
             Some(host) => Self::far(host),
         }
@@ -60,7 +60,7 @@ impl Libvirt {
             other => other,
         })?;
         libvirt.host = Some(uri.host().to_owned());
-        let (interval, times) = KEEPALIVE;
+        let (interval, times) = REMOTE_KEEPALIVE;
         libvirt
             .connect
             .set_keep_alive(interval, times)
@@ -81,12 +81,12 @@ impl Libvirt {
         std::thread::spawn(move || sender.send(Connect::open(Some(&address))).is_ok());
         let silent = |_| ProviderError::Silent {
             doing: "connecting",
-            waited: GREETED,
+            waited: CONNECT_TIMEOUT,
         };
-        let opened = opened.recv_timeout(GREETED).map_err(silent)?;
+        let opened = opened.recv_timeout(CONNECT_TIMEOUT).map_err(silent)?;
         let connect = opened.map_err(failed)?;
         // What is no daemon, such as libvirt's own for tests, has none and needs none.
-        let _ = connect.set_keep_alive(HANGS.0, HANGS.1);
+        let _ = connect.set_keep_alive(LOCAL_KEEPALIVE.0, LOCAL_KEEPALIVE.1);
         Ok(Self {
             connect: Connection::new(connect),
             host: None,
@@ -220,7 +220,9 @@ impl Libvirt {
             .domain(name)?
             .map(|domain| domain.has_managed_save(0))
             .transpose();
-        Ok(saved.map_err(refused("looking at", name))?.unwrap_or(false))
+        Ok(saved
+            .map_err(refused("reading the state of", name))?
+            .unwrap_or(false))
     }
 
     /// Presses the domain's power button.
@@ -252,13 +254,13 @@ impl Libvirt {
     /// kernel for the end of threads that stand still already. So the domain runs for a moment before it is asked again, longer
     /// each time: asked at once, a busy machine gets none of those threads to their end.
     pub(super) fn suspend(&self, name: &str) -> Result<()> {
-        let mut tries = 1..SUSPENDED;
+        let mut tries = 1..SUSPEND_ATTEMPTS;
         loop {
             match (self.with(name, "suspending", Domain::suspend), tries.next()) {
                 (Err(ProviderError::Libvirt { code, .. }), Some(tried))
                     if code == virt::sys::VIR_ERR_OPERATION_FAILED =>
                 {
-                    std::thread::sleep(BREATH * tried);
+                    std::thread::sleep(SUSPEND_BACKOFF * tried);
                 }
                 (told, _) => return told,
             }
@@ -278,7 +280,7 @@ impl Libvirt {
                 name,
                 message,
                 ..
-            } if !self.is_heard() => match self.host.clone() {
+            } if !self.is_connected() => match self.host.clone() {
                 None => ProviderError::DaemonDied {
                     doing,
                     name,
@@ -297,7 +299,7 @@ impl Libvirt {
 
     /// Whether somebody answers. A connection whose end has just been noticed counts as open a moment longer; only a call
     /// tells, and this one asks nothing that a libvirt may refuse.
-    fn is_heard(&self) -> bool {
+    fn is_connected(&self) -> bool {
         self.connect.is_alive().unwrap_or(false) && self.connect.lib_version().is_ok()
     }
 
@@ -328,7 +330,9 @@ fn document(domain: &Domain, name: &str) -> Result<String> {
 }
 
 fn state(domain: &Domain, name: &str) -> Result<DomainState> {
-    let (state, _reason) = domain.state().map_err(refused("looking at", name))?;
+    let (state, _reason) = domain
+        .state()
+        .map_err(refused("reading the state of", name))?;
     Ok(match state.known() {
         Some(State::Running | State::Blocked | State::Shutdown | State::PMSuspended) => {
             DomainState::Running

@@ -12,7 +12,7 @@ use super::{DomainChange, DomainState, Fault, NodeMedia, ProviderError, SLOW_DIS
 use crate::config;
 use crate::event::Events;
 use crate::infra::host::cgroup;
-use crate::infra::lab::Place;
+use crate::infra::lab::LabLocation;
 use crate::name::NodeName;
 use crate::plan::{NodePlan, Plan};
 
@@ -21,7 +21,7 @@ type Result<T> = std::result::Result<T, ProviderError>;
 /// What a connection to a lab's libvirt works on.
 #[derive(Debug)]
 pub(super) struct Inner {
-    pub(super) place: Place,
+    pub(super) place: LabLocation,
     /// With every node that the lab may have.
     pub(super) plan: Plan,
     pub(super) libvirt: Libvirt,
@@ -41,10 +41,10 @@ impl Inner {
 
     /// The domain's state. libvirt does not know of containers that [`suspend`](Self::suspend) has suspended by itself.
     pub(super) fn state(&self, domain: &str) -> Result<DomainState> {
-        Ok(self.as_it_is(domain, self.libvirt.state(domain)?))
+        Ok(self.effective_state(domain, self.libvirt.state(domain)?))
     }
 
-    pub(super) fn as_it_is(&self, domain: &str, told: DomainState) -> DomainState {
+    pub(super) fn effective_state(&self, domain: &str, told: DomainState) -> DomainState {
         match told {
             DomainState::Running if self.is_frozen(domain) => DomainState::Paused,
             told => told,
@@ -237,7 +237,7 @@ pub(crate) fn answers(uri: &str) -> Result<()> {
 
 /// Removes every domain with the lab's tag, and its network, from a libvirt that is not the lab's own. What else has such a
 /// name stays.
-pub(crate) fn sweep(place: &Place, driver: config::Driver) -> Result<()> {
+pub(crate) fn sweep(place: &LabLocation, driver: config::Driver) -> Result<()> {
     let cluster = place.paths.cluster();
     let driver = driver::of(driver, place);
     let libvirt = Libvirt::at(place)?;

@@ -11,12 +11,12 @@ use super::{Fault, NodeMedia, ProviderError, Strength, host, lxc, qemu, remote};
 use crate::config;
 use crate::file;
 use crate::infra::host::process::ProcessId;
-use crate::infra::lab::Place;
+use crate::infra::lab::LabLocation;
 use crate::name::{ClusterName, NodeName};
 use crate::plan::{NodePlan, Plan};
 
 /// After a SIGKILL the kernel ends a node's processes in a few ms; more only if a disk hangs.
-const DEATH: Duration = Duration::from_secs(10);
+const KILL_TIMEOUT: Duration = Duration::from_secs(10);
 
 type Result<T> = std::result::Result<T, ProviderError>;
 
@@ -24,7 +24,7 @@ type Result<T> = std::result::Result<T, ProviderError>;
 #[derive(Clone, Copy)]
 pub(super) struct Guest<'a> {
     /// Where it lives.
-    pub(super) place: &'a Place,
+    pub(super) place: &'a LabLocation,
     /// The libvirt that has its domain.
     pub(super) libvirt: &'a Libvirt,
     /// Its name.
@@ -61,7 +61,7 @@ pub(super) trait Driver: fmt::Debug + Send + Sync {
 
     /// Finds the running node's process: the one whose end is the node's end. libvirt may not have heard of it yet. It is a
     /// process of the machine that the node is on, and only a driver knows which that is.
-    fn find(&self, place: &Place, domain: &str) -> Result<Option<ProcessId>>;
+    fn find(&self, place: &LabLocation, domain: &str) -> Result<Option<ProcessId>>;
 
     /// Cuts the power of a node with this process: its peers hear nothing, everything in its memory is gone. Returns the
     /// instant just before.
@@ -101,7 +101,7 @@ pub(super) trait Driver: fmt::Debug + Send + Sync {
     fn remove(&self, guest: &Guest<'_>) -> Result<()> {
         let directory = guest.place.paths.node(guest.node);
         let node = guest.node.as_str();
-        host::gone(node, file::remove_directory, &directory)
+        host::remove_if_exists(node, file::remove_directory, &directory)
     }
 
     /// Whether a node's files can be kept when it goes; why not.
@@ -142,8 +142,8 @@ pub(super) trait Driver: fmt::Debug + Send + Sync {
 }
 
 /// The driver of a kind of node at a place.
-pub(super) fn of(driver: config::Driver, place: &Place) -> Box<dyn Driver> {
-    match (driver, place.way.host()) {
+pub(super) fn of(driver: config::Driver, place: &LabLocation) -> Box<dyn Driver> {
+    match (driver, place.route.host()) {
         (config::Driver::Lxc, _) => Box::new(lxc::Lxc),
         (config::Driver::Qemu, None) => Box::new(qemu::Qemu::default()),
         (config::Driver::Qemu, Some(host)) => Box::new(remote::RemoteQemu::new(host)),
@@ -158,7 +158,10 @@ pub(super) fn kill(
 ) -> Result<()> {
     let failed = |error| ProviderError::io(node, "killing", Utf8Path::new("its process"))(error);
     process.kill().map_err(failed)?;
-    match process.wait_released(DEATH, release).map_err(failed)? {
+    match process
+        .wait_released(KILL_TIMEOUT, release)
+        .map_err(failed)?
+    {
         true => Ok(()),
         false => Err(ProviderError::Unkillable {
             node: node.clone(),
@@ -168,7 +171,7 @@ pub(super) fn kill(
 }
 
 /// Returns the PID namespace in which the lab's libvirt starts nodes.
-pub(super) fn namespace(place: &Place) -> Option<String> {
+pub(super) fn namespace(place: &LabLocation) -> Option<String> {
     let daemon = place.holder.map(|holder| holder.0);
     daemon
         .or_else(|| ProcessId::of(std::process::id()))?

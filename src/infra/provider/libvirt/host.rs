@@ -14,7 +14,7 @@ use crate::name::NodeName;
 type Result<T> = std::result::Result<T, ProviderError>;
 
 /// Makes something whole or not at all: `make` makes it under another name beside it, which it changes at the end.
-pub(super) fn once(
+pub(super) fn create_once(
     node: &NodeName,
     path: &Utf8Path,
     make: impl FnOnce(&Utf8Path) -> Result<()>,
@@ -23,7 +23,7 @@ pub(super) fn once(
         return Ok(());
     }
     let partial = Utf8PathBuf::from(format!("{path}.partial"));
-    gone(node.as_str(), remove_any, &partial)?;
+    remove_if_exists(node.as_str(), remove_any, &partial)?;
     make(&partial)?;
     fs::rename(&partial, path).map_err(ProviderError::io(node, "renaming", &partial))
 }
@@ -41,7 +41,7 @@ pub(super) fn first_boot(node: &NodeName, directory: &Utf8Path, media: &NodeMedi
     if let Some(boot) = boots(directory)? {
         return Ok(boot);
     }
-    gone(node.as_str(), file::remove_remains, directory)?;
+    remove_if_exists(node.as_str(), file::remove_remains, directory)?;
     make_directory(node, directory, 0o755)?;
     let path = directory.join(BOOT);
     file::write_json(&path, &media.boot).map_err(ProviderError::io(node, "writing", &path))?;
@@ -60,11 +60,11 @@ fn remove_any(path: &Utf8Path) -> io::Result<()> {
 pub(super) fn make_directory(node: &NodeName, directory: &Utf8Path, mode: u32) -> Result<()> {
     fs::create_dir_all(directory)
         .and_then(|()| fs::set_permissions(directory, fs::Permissions::from_mode(mode)))
-        .map_err(ProviderError::io(node, "making", directory))
+        .map_err(ProviderError::io(node, "creating", directory))
 }
 
 /// Removes something; that it is gone already is fine.
-pub(super) fn gone(
+pub(super) fn remove_if_exists(
     subject: &str,
     remove: impl Fn(&Utf8Path) -> io::Result<()>,
     path: &Utf8Path,
@@ -80,12 +80,12 @@ pub(super) fn gone(
 /// Removes what a libvirt that is not the lab's own keeps of a network that is gone.
 pub(super) fn remove_network_traces(network: &str) -> Result<()> {
     let directory = Utf8Path::new("/run/libvirt/network").join(network);
-    gone(
+    remove_if_exists(
         network,
         |path| fs::remove_dir(path),
         &directory.join("ports"),
     )?;
-    gone(network, |path| fs::remove_dir(path), &directory)
+    remove_if_exists(network, |path| fs::remove_dir(path), &directory)
 }
 
 /// Runs a program, which must end well.
@@ -158,10 +158,10 @@ mod tests {
             make("half")(partial)?;
             run(&"m1".parse().unwrap(), &mut Command::new("false"))
         };
-        once(&node, &path, cut_short).unwrap_err();
+        create_once(&node, &path, cut_short).unwrap_err();
         assert!(!path.exists());
-        once(&node, &path, make("whole")).unwrap();
-        once(&node, &path, make("another")).unwrap();
+        create_once(&node, &path, make("whole")).unwrap();
+        create_once(&node, &path, make("another")).unwrap();
         assert_eq!(fs::read_to_string(&path).unwrap(), "whole");
         assert_eq!(fs::read_dir(directory.path()).unwrap().count(), 1);
     }

@@ -47,7 +47,7 @@ pub(in crate::infra::provider) async fn connect(
         .filter(|node| plan.node(&node.name).is_none());
     let others: Vec<_> = others.cloned().collect();
     plan.nodes.extend(others);
-    within(CONNECT, "connecting", move || {
+    within(CONNECT_TIMEOUT, "connecting", move || {
         let libvirt = Libvirt::at(&place)?;
         let provider = Hypervisor(Arc::new(Inner {
             driver: driver::of(plan.driver, &place),
@@ -79,7 +79,7 @@ impl Provider for Hypervisor {
         async move {
             self.bury(&node.name).await?;
             let (node, media) = (node.clone(), media.clone());
-            self.bounded(MAKE, "creating a node", move |inner| {
+            self.bounded(CREATE_TIMEOUT, "creating a node", move |inner| {
                 inner.ensure(&node, &media)
             })
             .await
@@ -98,11 +98,11 @@ impl Provider for Hypervisor {
     }
 
     fn nodes(&self) -> Answer<'_, Vec<(NodeName, DomainState)>> {
-        self.bounded(LOOK, "listing domains", |inner| {
+        self.bounded(LIST_TIMEOUT, "listing domains", |inner| {
             let found = inner.libvirt.of_lab(&inner.place.id)?;
             Ok(found
                 .into_iter()
-                .map(|(node, domain, state)| (node, inner.as_it_is(&domain, state)))
+                .map(|(node, domain, state)| (node, inner.effective_state(&domain, state)))
                 .collect())
         })
         .boxed()
@@ -111,7 +111,7 @@ impl Provider for Hypervisor {
     fn changes(&self) -> Answer<'_, broadcast::Receiver<DomainChange>> {
         async {
             let receiver = self.0.changes.subscribe();
-            self.bounded(CONNECT, "listening to domains", |inner| {
+            self.bounded(CONNECT_TIMEOUT, "listening to domains", |inner| {
                 let (sender, cluster) = (inner.changes.clone(), inner.plan.cluster.clone());
                 inner.libvirt.listen(Box::new(move |domain, change, state| {
                     if let Some(node) = node_of(&cluster, domain) {
@@ -149,7 +149,7 @@ impl Provider for Hypervisor {
 
     fn save_memory<'a>(&'a self, node: &'a NodeName) -> Answer<'a, ()> {
         let node = node.clone();
-        self.bounded(MAKE, "saving a node's memory", move |inner| {
+        self.bounded(CREATE_TIMEOUT, "saving a node's memory", move |inner| {
             inner.save_memory(&node)
         })
         .boxed()
@@ -191,7 +191,8 @@ impl Hypervisor {
         &self,
         work: impl FnOnce(&Inner) -> Result<T> + Send + 'static,
     ) -> Result<T> {
-        self.bounded(CALL, "operating on a node", work).await
+        self.bounded(CALL_TIMEOUT, "operating on a node", work)
+            .await
     }
 
     /// Works with the connection, for so long at most, and says of what failed whether the connection is the reason.
@@ -217,16 +218,16 @@ fn node_of(cluster: &ClusterName, domain: &str) -> Option<NodeName> {
 }
 
 /// A libvirt that takes no connection within this time is stuck: it takes some milliseconds.
-const CONNECT: Duration = Duration::from_secs(20);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The same of one that does not list its domains.
-const LOOK: Duration = Duration::from_secs(20);
+const LIST_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The same of one that makes a node, or saves its memory: a disk may have to come to another host first, or be slow, which is what takes long.
-const MAKE: Duration = Duration::from_secs(30 * 60);
+const CREATE_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 
 /// The same of whatever else it is asked for. That takes seconds; of several nodes that start, each waits for the ones before it.
-const CALL: Duration = Duration::from_secs(3 * 60);
+const CALL_TIMEOUT: Duration = Duration::from_secs(3 * 60);
 
 /// Does something that blocks, for so long at most: then it is left behind, on its thread.
 async fn within<T: Send + 'static>(

@@ -12,12 +12,12 @@ use std::time::Instant;
 use camino::{Utf8Path, Utf8PathBuf};
 
 use super::driver::{self, Driver, Guest, Plug};
-use super::host::{boots, first_boot, gone, make_directory, once, run};
+use super::host::{boots, create_once, first_boot, make_directory, remove_if_exists, run};
 use super::{Boot, Fault, NodeMedia, ProviderError, Strength, identity};
 use crate::infra::host::cgroup;
 use crate::infra::host::links::Links;
 use crate::infra::host::process::{self, ProcessId};
-use crate::infra::lab::Place;
+use crate::infra::lab::LabLocation;
 use crate::infra::node::NodeFile;
 use crate::name::NodeName;
 use crate::plan::render::libvirt::{self as render, DATA_DIRECTORIES};
@@ -50,14 +50,14 @@ impl Driver for Lxc {
         for name in ["work", "root", "var"] {
             make_directory(&node.name, &directory.join(name), 0o755)?;
         }
-        once(&node.name, &directory.join("upper"), |upper| {
+        create_once(&node.name, &directory.join("upper"), |upper| {
             make_directory(&node.name, upper, 0o755)?;
             identity::files(node, media)
                 .iter()
                 .try_for_each(|file| write(&node.name, upper, file))
         })?;
         for name in DATA_DIRECTORIES {
-            once(
+            create_once(
                 &node.name,
                 &directory.join("var").join(name),
                 |target| match (containerd, name) {
@@ -77,7 +77,7 @@ impl Driver for Lxc {
     }
 
     /// The container's PID 1.
-    fn find(&self, place: &Place, domain: &str) -> Result<Option<ProcessId>> {
+    fn find(&self, place: &LabLocation, domain: &str) -> Result<Option<ProcessId>> {
         let namespace = driver::namespace(place);
         Ok(process::all().find_map(|controller| {
             let arguments = controller.arguments();
@@ -165,19 +165,19 @@ impl Driver for Lxc {
     fn remove_traces(&self, domain: &str) -> Result<()> {
         let libvirt = Utf8Path::new("/run/libvirt/lxc");
         for place in ["dev", "devpts", "fuse"] {
-            gone(
+            remove_if_exists(
                 domain,
                 |path| fs::remove_dir(path),
                 &libvirt.join(format!("{domain}.{place}")),
             )?;
         }
-        gone(
+        remove_if_exists(
             domain,
             |path| fs::remove_file(path),
             &libvirt.join(format!("{domain}.sock")),
         )?;
         let logs = Utf8Path::new("/var/log/libvirt/lxc");
-        gone(
+        remove_if_exists(
             domain,
             |path| fs::remove_file(path),
             &logs.join(format!("{domain}.log")),
@@ -247,14 +247,14 @@ fn network() -> &'static Utf8Path {
 
 /// Mounts the root of a node that is made. A boot of this machine has unmounted it, while a libvirt that is not the lab's own still knows the node, and
 /// would start it on an empty directory.
-fn mount_again(place: &Place, node: &NodeName) -> Result<()> {
+fn mount_again(place: &LabLocation, node: &NodeName) -> Result<()> {
     match boots(&place.paths.node(node))? {
         Some(Boot::Container { root, .. }) => mount(place, node, &root),
         Some(Boot::Machine(_)) | None => Ok(()),
     }
 }
 
-fn mount(place: &Place, node: &NodeName, root: &Utf8Path) -> Result<()> {
+fn mount(place: &LabLocation, node: &NodeName, root: &Utf8Path) -> Result<()> {
     if is_mounted(place, node)? {
         return Ok(());
     }
@@ -269,7 +269,7 @@ fn mount(place: &Place, node: &NodeName, root: &Utf8Path) -> Result<()> {
     )
 }
 
-fn is_mounted(place: &Place, node: &NodeName) -> Result<bool> {
+fn is_mounted(place: &LabLocation, node: &NodeName) -> Result<bool> {
     let point = place.node(node).join("root");
     let mounts =
         place
@@ -284,7 +284,7 @@ fn is_mounted(place: &Place, node: &NodeName) -> Result<bool> {
 fn write(node: &NodeName, root: &Utf8Path, file: &NodeFile) -> Result<()> {
     let path = root.join(file.path.as_str().trim_start_matches('/'));
     if let Some(parent) = path.parent() {
-        fs::create_dir_all(parent).map_err(ProviderError::io(node, "making", parent))?;
+        fs::create_dir_all(parent).map_err(ProviderError::io(node, "creating", parent))?;
     }
     if file.path.starts_with("/root") {
         // An upper directory hides the mode of the one below it, and sshd insists on these.
@@ -313,7 +313,7 @@ fn copy_images(node: &NodeName, from: &Utf8Path, to: &Utf8Path) -> Result<()> {
         Ok(()) => {}
         // Links cannot cross file systems, nor mounts of the same one.
         Err(error) if error.source.kind() == io::ErrorKind::CrossesDevices => {
-            gone(node.as_str(), |path| fs::remove_dir_all(path), to)?;
+            remove_if_exists(node.as_str(), |path| fs::remove_dir_all(path), to)?;
             let arguments = ["--archive", "--", from.as_str(), to.as_str()];
             return run(node, Command::new("cp").args(arguments));
         }

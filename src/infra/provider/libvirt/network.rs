@@ -25,7 +25,7 @@ impl Libvirt {
         };
         if !network
             .is_active()
-            .map_err(refused("looking at the network", name))?
+            .map_err(refused("reading the state of the network", name))?
         {
             network
                 .create()
@@ -44,7 +44,7 @@ impl Libvirt {
         }
         if network
             .is_active()
-            .map_err(refused("looking at the network", name))?
+            .map_err(refused("reading the state of the network", name))?
         {
             network
                 .destroy()

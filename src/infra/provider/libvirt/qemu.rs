@@ -9,12 +9,12 @@ use std::sync::OnceLock;
 use camino::Utf8Path;
 
 use super::driver::{self, Driver, Guest, Plug};
-use super::host::{first_boot, gone, make_directory, once, run};
+use super::host::{create_once, first_boot, make_directory, remove_if_exists, run};
 use super::{Boot, Fault, NodeMedia, ProviderError, Strength, console, identity};
 use crate::file::write_whole;
 use crate::infra::host::process::{self, ProcessId};
 use crate::infra::host_checks;
-use crate::infra::lab::Place;
+use crate::infra::lab::LabLocation;
 use crate::name::{LabId, NodeName};
 use crate::plan::render::libvirt::{self as render, Accelerator, MachineFiles};
 use crate::plan::{NodePlan, Plan};
@@ -46,7 +46,7 @@ impl Driver for Qemu {
             disk,
         } = image(node, &boot)?;
         write_credentials(&directory.join("credentials"), node, media)?;
-        once(&node.name, &directory.join(render::DISK), |partial| {
+        create_once(&node.name, &directory.join(render::DISK), |partial| {
             make_overlay(place, &node.name, disk, partial)
         })?;
         let accelerator = match self.accelerator.get() {
@@ -65,7 +65,7 @@ impl Driver for Qemu {
         document(&place.id, plan, node, &machine)
     }
 
-    fn find(&self, place: &Place, domain: &str) -> Result<Option<ProcessId>> {
+    fn find(&self, place: &LabLocation, domain: &str) -> Result<Option<ProcessId>> {
         let namespace = driver::namespace(place);
         Ok(process::all().find(|process| {
             names(&process.arguments(), domain) && process.namespace("pid") == namespace
@@ -78,7 +78,7 @@ impl Driver for Qemu {
 
     fn remove_traces(&self, domain: &str) -> Result<()> {
         let log = Utf8Path::new("/var/log/libvirt/qemu").join(format!("{domain}.log"));
-        gone(domain, |path| fs::remove_file(path), &log)
+        remove_if_exists(domain, |path| fs::remove_file(path), &log)
     }
 
     fn plug(&self, guest: &Guest<'_>, plan: &Plan, state: Plug) -> Result<()> {
@@ -166,7 +166,12 @@ fn write_credentials(directory: &Utf8Path, node: &NodePlan, media: &NodeMedia) -
 }
 
 /// Makes a disk that shows another one and keeps what is written to it for itself.
-fn make_overlay(place: &Place, node: &NodeName, disk: &Utf8Path, overlay: &Utf8Path) -> Result<()> {
+fn make_overlay(
+    place: &LabLocation,
+    node: &NodeName,
+    disk: &Utf8Path,
+    overlay: &Utf8Path,
+) -> Result<()> {
     // The name of the disk below stands in the overlay, so it must be the one by which QEMU will find it.
     let (below, directory) = (place.host(disk), place.node(node));
     let overlay = directory.join(overlay.file_name().unwrap_or(render::DISK));

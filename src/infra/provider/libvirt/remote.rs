@@ -14,7 +14,8 @@ use crate::config::RemoteUri;
 use crate::event::Events;
 use crate::infra::host::process::{ProcessId, started};
 use crate::infra::host_checks;
-use crate::infra::lab::{Place, RemoteError, RemoteHost};
+use crate::infra::lab::{LabLocation, RemoteError, RemoteHost};
+use crate::infra::node::script_file;
 use crate::name::{ClusterName, LabId, NodeName};
 use crate::plan::render::libvirt::{self as render, Accelerator, MachineFiles, volume};
 use crate::plan::{NodePlan, Plan};
@@ -85,28 +86,16 @@ impl Driver for RemoteQemu {
     }
 
     /// The number that libvirt has written down there, if it is still that of this domain's QEMU.
-    fn find(&self, _: &Place, domain: &str) -> Result<Option<ProcessId>> {
-        let script = format!(
-            "pid=$(cat /run/libvirt/qemu/{domain}.pid) && stat=$(cat /proc/$pid/stat) || exit 0
-             echo $pid; echo \"$stat\"; tr '\\0' '\\n' </proc/$pid/cmdline"
-        );
+    fn find(&self, _: &LabLocation, domain: &str) -> Result<Option<ProcessId>> {
+        let script = script_file!("../../scripts/find-qemu.sh").with([domain]);
         let said = self.host.run("finding a VM's process", &script)?;
         Ok(process(&said, domain))
     }
 
     fn kill(&self, node: &NodeName, _: &str, process: ProcessId) -> Result<()> {
         let ProcessId { pid, started } = process;
-        // Nothing but what the shell does itself, until the signal is sent. Field 3 of `stat` is the state, 20 the number
-        // of threads, 22 the start. A dead process that nobody has waited for has state Z, as has one whose first thread
-        // ended before the others, which run guests.
-        let script = format!(
-            "lives() {{
-                 read -r stat </proc/{pid}/stat && set -- ${{stat##*) }} && [ \"${{20}}\" = {started} ] &&
-                     {{ [ \"$1\" != Z ] || [ \"${{18}}\" -gt 1 ]; }}
-             }}
-             lives && kill -9 {pid}
-             n=0; while lives; do [ $n -lt 500 ] || exit 1; n=$((n+1)); sleep 0.02; done; exit 0"
-        );
+        let arguments = [pid.to_string(), started.to_string()];
+        let script = script_file!("../../scripts/kill-qemu.sh").with(arguments);
         match self.host.run("killing a VM", &script) {
             Ok(_) => Ok(()),
             Err(RemoteError::Refused { .. }) => Err(ProviderError::Unkillable {
@@ -263,7 +252,7 @@ impl RemoteQemu {
         forget()?;
         Ok(match (started, said) {
             (Err(error), _) => Err(error.to_string()),
-            (Ok(()), Ok(said)) if said.contains(host_checks::WORD) => Ok(()),
+            (Ok(()), Ok(said)) if said.contains(host_checks::BOOT_MARKER) => Ok(()),
             _ => Err("the host offers KVM, but a test VM does not boot".to_owned()),
         })
     }

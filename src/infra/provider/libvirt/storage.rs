@@ -164,11 +164,10 @@ impl<'a> Pool<'a> {
 
     /// Makes it run, and know what has come into its directory by other ways.
     fn start(&self) -> Result<()> {
-        if !self
-            .pool
-            .is_active()
-            .map_err(refused("looking at the storage pool", volume::POOL))?
-        {
+        if !self.pool.is_active().map_err(refused(
+            "reading the state of the storage pool",
+            volume::POOL,
+        ))? {
             // The directory first, which may be there.
             self.pool
                 .build(0)

@@ -51,7 +51,7 @@ impl Inner {
             action: fault.verb(),
             why,
         };
-        if let Strength::Missing(why) = strength(fault, machine.adopted) {
+        if let Strength::Missing(why) = strength(fault, machine.is_adopted()) {
             return Err(missing(why));
         }
         let state = self.state(machine, node)?;
@@ -64,7 +64,7 @@ impl Inner {
                 action: fault.verb(),
             });
         }
-        if machine.adopted {
+        if machine.is_adopted() {
             if machine.call(DOING, "has_reset")?.trim() != "yes" {
                 return Err(missing("it is a container, or its kernel has no SysRq"));
             }

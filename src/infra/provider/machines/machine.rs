@@ -12,9 +12,10 @@ use camino::Utf8Path;
 
 use super::{DomainState, ProviderError};
 use crate::config::MachineAddress;
-use crate::infra::lab::{self, Login, Order, RemoteError, Session, Ssh};
+use crate::infra::lab::{self, Login, RemoteError, Session, Ssh, SshOptions};
 use crate::infra::node::{KeyPair, Transport, quoted};
 use crate::name::LabId;
+use crate::plan::NodeKind;
 use crate::sha256::Sha256;
 
 type Result<T> = std::result::Result<T, ProviderError>;
@@ -23,14 +24,14 @@ type Result<T> = std::result::Result<T, ProviderError>;
 pub(super) const SCRIPT: &str = include_str!("node.sh");
 
 /// Who could not be reached is not tried again so soon.
-const PAUSE: Duration = Duration::from_secs(10);
+const RETRY_DELAY: Duration = Duration::from_secs(10);
 
 /// A machine that exists.
 #[derive(Debug)]
 pub(in crate::infra::provider) struct Machine {
     login: Login,
     /// Whether somebody else has set it up as the node.
-    pub(super) adopted: bool,
+    pub(super) kind: NodeKind,
     /// Whether the node that it is has turned out to be another cluster's.
     pub(super) disowned: AtomicBool,
     shell: Mutex<Shell>,
@@ -43,7 +44,7 @@ enum Shell {
     Open {
         ssh: Ssh,
         /// Who goes by its connection: a login costs both ends a sixth of a second, and one `up` would need four for each machine.
-        beside: Box<Login>,
+        shared_login: Box<Login>,
         /// Holds the control socket.
         _directory: tempfile::TempDir,
     },
@@ -59,7 +60,7 @@ impl std::fmt::Debug for Shell {
 
 /// What there is of a node.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Seen {
+pub(super) struct NodeStatus {
     /// Whose it is.
     pub(super) owner: String,
     pub(super) state: DomainState,
@@ -68,20 +69,25 @@ pub(super) struct Seen {
 }
 
 impl Machine {
-    pub(in crate::infra::provider) fn new(address: &MachineAddress, adopted: bool) -> Self {
+    pub(in crate::infra::provider) fn new(address: &MachineAddress, kind: NodeKind) -> Self {
         Self {
             login: Login::from(address),
-            adopted,
+            kind,
             disowned: AtomicBool::new(false),
             shell: Mutex::new(Shell::None),
         }
+    }
+
+    /// Whether the server itself is the node, and not a container that regent runs on it.
+    pub(super) fn is_adopted(&self) -> bool {
+        self.kind == NodeKind::Adopted
     }
 
     /// Calls a function of the script; what it said.
     pub(super) fn call(&self, doing: &'static str, function: &str) -> Result<String> {
         let mut shell = self.shell.lock().unwrap_or_else(PoisonError::into_inner);
         if let Shell::Unreached(since, said) = &*shell
-            && since.elapsed() < PAUSE
+            && since.elapsed() < RETRY_DELAY
         {
             let error = RemoteError::Login {
                 host: self.login.host().to_owned(),
@@ -111,21 +117,21 @@ impl Machine {
 
     fn log_in(&self) -> Result<Shell> {
         let host = self.login.host();
-        let unmade = || ProviderError::io(&host, "making", "a directory for ssh".into());
+        let unmade = || ProviderError::io(&host, "creating", "a directory for ssh".into());
         let mut private = tempfile::Builder::new();
         private.permissions(Permissions::from_mode(0o700));
         let directory = private.tempdir().map_err(unmade())?;
         let path = <&Utf8Path>::try_from(directory.path());
         let path = path.map_err(|error| unmade()(error.into_io_error()))?;
-        let (login, beside) = self.login.shared(path);
-        let order = Order {
+        let (login, shared_login) = self.login.shared(path);
+        let order = SshOptions {
             login,
             session: Session::Root,
             forwards: Vec::new(),
         };
         Ok(Shell::Open {
             ssh: Ssh::start(order)?,
-            beside: Box::new(beside),
+            shared_login: Box::new(shared_login),
             _directory: directory,
         })
     }
@@ -143,20 +149,25 @@ impl Machine {
             ProviderError::from(RemoteError::Refused { host, doing, said })
         };
         let login = match &*self.shell.lock().unwrap_or_else(PoisonError::into_inner) {
-            Shell::Open { beside, .. } => (**beside).clone(),
+            Shell::Open { shared_login, .. } => (**shared_login).clone(),
             Shell::None | Shell::Unreached(..) => self.login.clone(),
         };
-        let (output, written) = lab::Shell::upload(&login, &script, input)?;
+        let (output, written) = lab::Shell::upload(&login, doing, &script, input)?;
         match (output.status, written) {
             (0, Ok(())) => Ok(()),
             (0, Err(error)) => Err(failed(error.to_string())),
-            _ => Err(failed(complaint(&output.stderr[..]).trim().to_owned())),
+            _ => Err(failed(
+                first_error_lines(&output.stderr[..]).trim().to_owned(),
+            )),
         }
     }
 
     /// Looks at what there is of a node.
-    pub(super) fn look(&self) -> Result<Seen> {
-        let function = if self.adopted { "host" } else { "state" };
+    pub(super) fn status(&self) -> Result<NodeStatus> {
+        let function = match self.kind {
+            NodeKind::Adopted => "host",
+            NodeKind::Lab | NodeKind::ServerContainer => "state",
+        };
         let said = self.call("checking the node's state", function)?;
         let mut words = said.split_whitespace();
         let owner = words.next().unwrap_or_default().to_owned();
@@ -175,12 +186,12 @@ impl Machine {
             }
         };
         let boot = words.next().map(str::to_owned);
-        Ok(Seen { owner, state, boot })
+        Ok(NodeStatus { owner, state, boot })
     }
 }
 
 /// The first lines of what a machine complains of, which is read to its end: whose disk is full does so for each file of an image.
-fn complaint(stderr: impl Read) -> String {
+fn first_error_lines(stderr: impl Read) -> String {
     let mut lines = BufReader::new(stderr).lines().map_while(io::Result::ok);
     let first: Vec<_> = lines.by_ref().take(10).collect();
     lines.for_each(drop);
@@ -188,7 +199,7 @@ fn complaint(stderr: impl Read) -> String {
 }
 
 /// What a machine says of its owner that has nothing of regent's.
-pub(super) const NOBODY: &str = "nobody";
+pub(super) const NO_OWNER: &str = "nobody";
 
 /// The owner that a node's machine has on record.
 pub(super) fn owner(lab: &LabId, node: &crate::name::NodeName) -> String {

@@ -1,11 +1,11 @@
 //! Nodes on machines that exist: each in a system container that shares its machine's network. regent comes there by the user's own `ssh`.
 
 mod fault;
+mod image_bundle;
 mod machine;
 mod nodes;
 mod offer;
 mod pack;
-mod parcel;
 
 use super::{
     Answer, Boot, DomainChange, DomainState, Fault, NodeMedia, Provider, ProviderError, Strength,

@@ -14,25 +14,25 @@ use serde_json::json;
 use tokio::sync::broadcast;
 
 use super::fault::strength;
-use super::machine::{NOBODY, SCRIPT, owner};
+use super::image_bundle::{ImageBundle, send_plain};
+use super::machine::{NO_OWNER, SCRIPT, owner};
 use super::offer::Offers;
 use super::pack::pack;
-use super::parcel::{Parcel, send_plain};
 use super::{
     Answer, Boot, DomainChange, DomainState, Fault, Machine, NodeMedia, Provider, ProviderError,
     Strength, identity,
 };
 use crate::event::Events;
-use crate::infra::lab::Place;
+use crate::infra::lab::LabLocation;
 use crate::name::{LabId, NodeName};
-use crate::plan::NodePlan;
+use crate::plan::{NodeKind, NodePlan};
 use crate::store;
 use crate::store::image::DATABASES;
 
 type Result<T> = std::result::Result<T, ProviderError>;
 
 /// A machine that lives says within some hundred ms what there is, the login included; one that does not is off, as far as anybody can tell.
-const LOOK: Duration = Duration::from_secs(4);
+const STATUS_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// A dozen nodes, a few changes each.
 const CHANGES: usize = 256;
@@ -59,15 +59,13 @@ pub(super) struct Inner {
 impl Machines {
     /// Reaches nobody yet.
     pub(in crate::infra::provider) fn new(
-        place: &Place,
+        place: &LabLocation,
         pods: Option<Ipv4Net>,
         events: &Events,
     ) -> Self {
         let machines = place.machines.iter();
-        let machines = machines.map(|(node, address)| {
-            let adopted = place.adopted.contains(node);
-            (node.clone(), Machine::new(address, adopted))
-        });
+        let machines =
+            machines.map(|(node, address)| (node.clone(), Machine::new(address, place.kind(node))));
         Self(Arc::new(Inner {
             lab: place.id.clone(),
             pods,
@@ -111,8 +109,8 @@ impl Inner {
         if machine.disowned.load(Ordering::Relaxed) {
             return Ok(DomainState::Undefined);
         }
-        let seen = machine.look()?;
-        match seen.owner == NOBODY || seen.owner == owner(&self.lab, node) {
+        let seen = machine.status()?;
+        match seen.owner == NO_OWNER || seen.owner == owner(&self.lab, node) {
             true => Ok(seen.state),
             false => Err(ProviderError::Taken { node: node.clone() }),
         }
@@ -122,8 +120,8 @@ impl Inner {
         let name = &node.name;
         let state = self.state(machine, name)?;
         match state {
-            DomainState::Running if machine.adopted => return Ok(false),
-            _ if machine.adopted => {
+            DomainState::Running if machine.is_adopted() => return Ok(false),
+            _ if machine.is_adopted() => {
                 return Err(ProviderError::Missing {
                     node: name.clone(),
                     action: "start",
@@ -191,7 +189,7 @@ impl Inner {
             self.events.note(format!("{}: sending {name}", node.name));
             return send_plain(machine, name, image).map(|()| there);
         };
-        let parcel = Parcel {
+        let bundle = ImageBundle {
             machine,
             node,
             name,
@@ -201,8 +199,8 @@ impl Inner {
         };
         // Its own, and that of who asks.
         match Arc::strong_count(&self.making) {
-            ..=2 => parcel.send()?,
-            _ => self.offers.take(name, &parcel)?,
+            ..=2 => bundle.send()?,
+            _ => self.offers.take(name, &bundle)?,
         }
         Ok(there)
     }
@@ -216,7 +214,7 @@ impl Inner {
                 action: "start",
             });
         }
-        if machine.adopted {
+        if machine.is_adopted() {
             return Ok(());
         }
         machine.call("starting the node", "start")?;
@@ -228,14 +226,14 @@ impl Inner {
 }
 
 /// Refuses to do to a machine that somebody else has set up what only a node of regent's own comes back from.
-fn is_own(machine: &Machine, node: &NodeName, action: &'static str) -> Result<()> {
-    match machine.adopted {
-        true => Err(ProviderError::Missing {
+fn refuse_adopted(machine: &Machine, node: &NodeName, action: &'static str) -> Result<()> {
+    match machine.kind {
+        NodeKind::Adopted => Err(ProviderError::Missing {
             node: node.clone(),
             action,
             why: "it is an adopted node, and regent does this only to nodes that it created",
         }),
-        false => Ok(()),
+        NodeKind::Lab | NodeKind::ServerContainer => Ok(()),
     }
 }
 
@@ -256,7 +254,7 @@ impl Provider for Machines {
     fn remove_node<'a>(&'a self, node: &'a NodeName, comes_back: bool) -> Answer<'a, ()> {
         self.with(node, move |inner, machine, node| {
             let state = inner.state(machine, node)?;
-            if machine.adopted {
+            if machine.is_adopted() {
                 return machine.send("removing the node from the cluster", &["release"], |_| {
                     Ok(())
                 });
@@ -280,7 +278,7 @@ impl Provider for Machines {
 
     fn set_aside<'a>(&'a self, node: &'a NodeName) -> Answer<'a, Option<Utf8PathBuf>> {
         self.with(node, |inner, machine, node| {
-            is_own(machine, node, "set aside")?;
+            refuse_adopted(machine, node, "set aside")?;
             if inner.state(machine, node)? == DomainState::Undefined {
                 return Ok(None);
             }
@@ -294,15 +292,15 @@ impl Provider for Machines {
     /// Who does not answer in time is off.
     fn nodes(&self) -> Answer<'_, Vec<(NodeName, DomainState)>> {
         async move {
-            let looks = self.0.machines.keys().map(async |node| {
-                let look = self.with(node, |inner, machine, node| inner.state(machine, node));
-                match tokio::time::timeout(LOOK, look).await {
+            let statuses = self.0.machines.keys().map(async |node| {
+                let status = self.with(node, |inner, machine, node| inner.state(machine, node));
+                match tokio::time::timeout(STATUS_TIMEOUT, status).await {
                     Ok(Err(error @ ProviderError::Taken { .. })) => Err(error),
                     Ok(Ok(state)) => Ok((node.clone(), state)),
                     Ok(Err(_)) | Err(_) => Ok((node.clone(), DomainState::Off)),
                 }
             });
-            let all: Result<Vec<_>> = join_all(looks).await.into_iter().collect();
+            let all: Result<Vec<_>> = join_all(statuses).await.into_iter().collect();
             let there = all?.into_iter();
             Ok(there
                 .filter(|(_, state)| *state != DomainState::Undefined)
@@ -317,16 +315,18 @@ impl Provider for Machines {
     }
 
     fn boot_identity<'a>(&'a self, node: &'a NodeName) -> Answer<'a, Option<String>> {
-        self.with(node, |_, machine, _| Ok(machine.look()?.boot))
+        self.with(node, |_, machine, _| Ok(machine.status()?.boot))
             .boxed()
     }
 
     /// Nobody knows it of who does not answer, or was made before machines were told.
     fn boots<'a>(&'a self, node: &'a NodeName) -> Answer<'a, Option<Boot>> {
         async {
-            let said = self.with(node, |_, machine, _| match machine.adopted {
-                true => Ok(String::new()),
-                false => machine.call("reading the node's image", "boots"),
+            let said = self.with(node, |_, machine, _| {
+                match machine.kind.has_regent_image() {
+                    false => Ok(String::new()),
+                    true => machine.call("reading the node's image", "boots"),
+                }
             });
             let said = said.await.unwrap_or_default();
             Ok(serde_json::from_str(&said).ok())
@@ -337,7 +337,7 @@ impl Provider for Machines {
     fn console<'a>(&'a self, node: &'a NodeName) -> BoxFuture<'a, Option<String>> {
         async {
             let said = self.with(node, |_, machine, node| {
-                is_own(machine, node, "read the console of")?;
+                refuse_adopted(machine, node, "read the console of")?;
                 machine.call("reading the node's console", "console")
             });
             said.await.ok().filter(|said| !said.is_empty())
@@ -352,7 +352,7 @@ impl Provider for Machines {
 
     fn strength(&self, node: &NodeName, fault: Fault) -> Strength {
         let machine = self.0.machines.get(node);
-        strength(fault, machine.is_some_and(|machine| machine.adopted))
+        strength(fault, machine.is_some_and(Machine::is_adopted))
     }
 
     fn inject<'a>(&'a self, node: &'a NodeName, fault: Fault) -> Answer<'a, Instant> {
@@ -367,12 +367,12 @@ impl Provider for Machines {
 ///
 /// # Errors
 /// Names every machine that may still have one.
-pub(in crate::infra::provider) fn sweep(place: &Place, events: &Events) -> Result<()> {
+pub(in crate::infra::provider) fn sweep(place: &LabLocation, events: &Events) -> Result<()> {
     let remove = |node: &NodeName, machine: &Machine| -> Result<()> {
-        if machine.adopted {
+        if machine.is_adopted() {
             return machine.call("removing regent's files", "forget").map(drop);
         }
-        let seen = machine.look()?;
+        let seen = machine.status()?;
         match seen.owner == owner(&place.id, node) {
             true => machine.send("removing the node", &["sweep"], |_| Ok(())),
             false => Ok(()),
@@ -380,7 +380,7 @@ pub(in crate::infra::provider) fn sweep(place: &Place, events: &Events) -> Resul
     };
     let left = std::thread::scope(|scope| {
         let removals = place.machines.iter().map(|(node, address)| {
-            let machine = Machine::new(address, place.adopted.contains(node));
+            let machine = Machine::new(address, place.kind(node));
             let removal = scope.spawn(move || remove(node, &machine));
             (node, address, removal)
         });
@@ -390,7 +390,7 @@ pub(in crate::infra::provider) fn sweep(place: &Place, events: &Events) -> Resul
             let Ok(Err(error)) = removal.join() else {
                 continue;
             };
-            if place.adopted.contains(node) {
+            if place.kind(node) == NodeKind::Adopted {
                 events.warn(format!("regent's files may remain on {address}: {error}"));
             } else {
                 left.insert(node.clone(), format!("{address} ({error})"));

@@ -36,7 +36,7 @@ enum State {
 }
 
 /// The two ways by which a machine comes by an image.
-pub(super) trait Taker {
+pub(super) trait ImageReceiver {
     /// Why it has not.
     type Error;
 
@@ -56,13 +56,13 @@ pub(super) trait Taker {
 impl Offers {
     /// Has a machine come by an image. The first offers it until it has unpacked it and nobody fetches any more; whoever comes meanwhile waits for
     /// that offer, and takes the first one's place if it comes to nothing. Blocks.
-    pub(super) fn take<T: Taker>(&self, image: &str, taker: &T) -> Result<(), T::Error> {
-        let mut states = self.unless(image, |state| matches!(state, State::Coming));
+    pub(super) fn take<T: ImageReceiver>(&self, image: &str, receiver: &T) -> Result<(), T::Error> {
+        let mut states = self.wait_while(image, |state| matches!(state, State::Coming));
         if let Some(State::Open(offer, fetching)) = states.get_mut(image) {
             *fetching += 1;
             let offer = offer.clone();
             drop(states);
-            let fetched = taker.fetch(&offer);
+            let fetched = receiver.fetch(&offer);
             if let Some(State::Open(_, fetching)) = self.states().get_mut(image) {
                 *fetching -= 1;
             }
@@ -71,16 +71,16 @@ impl Offers {
         }
         states.insert(image.to_owned(), State::Coming);
         drop(states);
-        let unpacked = taker.offer().and_then(|offer| {
+        let unpacked = receiver.offer().and_then(|offer| {
             let open = State::Open(offer, 0);
             self.states().insert(image.to_owned(), open);
             self.changed.notify_all();
-            taker.unpack()
+            receiver.unpack()
         });
         let is_fetched = |state: &State| matches!(state, State::Open(_, 1..));
-        self.unless(image, is_fetched).remove(image);
+        self.wait_while(image, is_fetched).remove(image);
         self.changed.notify_all();
-        unpacked.and(taker.withdraw())
+        unpacked.and(receiver.withdraw())
     }
 
     fn states(&self) -> MutexGuard<'_, BTreeMap<String, State>> {
@@ -88,7 +88,7 @@ impl Offers {
     }
 
     /// All states, as soon as that of an image is not so.
-    fn unless(
+    fn wait_while(
         &self,
         image: &str,
         is_so: fn(&State) -> bool,
@@ -108,14 +108,14 @@ mod tests {
     use super::*;
 
     /// Tells what it does, and meets another one where that is planned.
-    struct KubeadmSettings<'a> {
+    struct FakeReceiver<'a> {
         node: &'static str,
         all: &'a Mutex<Vec<String>>,
         meets: (&'static str, &'a Barrier),
         fails: bool,
     }
 
-    impl KubeadmSettings<'_> {
+    impl FakeReceiver<'_> {
         fn does(&self, what: &str) -> Result<(), ()> {
             if what.starts_with(self.meets.0) {
                 self.meets.1.wait();
@@ -128,7 +128,7 @@ mod tests {
         }
     }
 
-    impl Taker for KubeadmSettings<'_> {
+    impl ImageReceiver for FakeReceiver<'_> {
         type Error = ();
 
         fn offer(&self) -> Result<Offer, ()> {
@@ -156,7 +156,7 @@ mod tests {
     #[test]
     fn an_offer_lasts_until_all_have_fetched() {
         let (offers, all, both) = (Offers::default(), Mutex::default(), Barrier::new(2));
-        let told = |node, what| KubeadmSettings {
+        let told = |node, what| FakeReceiver {
             node,
             all: &all,
             meets: (what, &both),
@@ -178,7 +178,7 @@ mod tests {
     fn who_cannot_offer_keeps_nobody_waiting() {
         let (offers, all, alone) = (Offers::default(), Mutex::default(), Barrier::new(1));
         for (node, fails) in [("m1", true), ("m2", false)] {
-            let told = KubeadmSettings {
+            let told = FakeReceiver {
                 node,
                 all: &all,
                 meets: ("", &alone),

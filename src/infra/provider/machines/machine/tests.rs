@@ -166,9 +166,9 @@ fn a_node_of_somebody_s_is_one_until_it_is_reset() {
 fn of_many_complaints_the_first_are_told() {
     let all = "tar: ./a: Cannot write: No space left on device\n".repeat(5000);
     let mut stderr = all.as_bytes();
-    assert_eq!(complaint(&mut stderr).lines().count(), 10);
+    assert_eq!(first_error_lines(&mut stderr).lines().count(), 10);
     assert!(stderr.is_empty());
-    assert_eq!(complaint(&b"one\ntwo\n"[..]), "one\ntwo");
+    assert_eq!(first_error_lines(&b"one\ntwo\n"[..]), "one\ntwo");
 }
 
 /// `regent down` waited for ever where a pod's files were on a machine that was gone.

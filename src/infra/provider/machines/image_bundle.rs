@@ -6,7 +6,7 @@ use std::process::ChildStdin;
 
 use camino::Utf8Path;
 
-use super::offer::{Offer, Taker};
+use super::offer::{ImageReceiver, Offer};
 use super::{Machine, ProviderError};
 use crate::event::{Events, chain};
 use crate::file::ReadError;
@@ -28,7 +28,7 @@ pub(super) fn send_plain(machine: &Machine, name: &str, image: &Utf8Path) -> Res
 }
 
 /// One that is packed.
-pub(super) struct Parcel<'a> {
+pub(super) struct ImageBundle<'a> {
     pub(super) machine: &'a Machine,
     pub(super) node: &'a NodePlan,
     /// What the image is called, here and there.
@@ -40,26 +40,26 @@ pub(super) struct Parcel<'a> {
     pub(super) events: &'a Events,
 }
 
-impl Parcel<'_> {
+impl ImageBundle<'_> {
     /// Sends it, and has it unpacked.
     pub(super) fn send(&self) -> Result<()> {
-        self.bring()?;
-        self.or_pack_anew(self.run("unpacking an image", &["use_up", self.name]))
+        self.upload()?;
+        self.discard_on_error(self.run("unpacking an image", &["use_up", self.name]))
     }
 
     /// Has the machine keep it; its length and its hash. What has come of it before is not sent again, unless that turns out to be something else.
-    fn bring(&self) -> Result<(u64, Sha256)> {
+    fn upload(&self) -> Result<(u64, Sha256)> {
         let unreadable = |source| ReadError::Io {
             path: self.path.to_owned(),
             source,
         };
         let bytes = self.file.metadata().map_err(unreadable)?.len();
         let sha256 = self.from(0).and_then(Sha256::of_all).map_err(unreadable)?;
-        let from = self.begun(&sha256)?.min(bytes);
-        match self.bring_from(from, bytes, &sha256) {
+        let from = self.bytes_received(&sha256)?.min(bytes);
+        match self.upload_from(from, bytes, &sha256) {
             // Its power was cut, say, before its disk had all that.
-            Err(_) if from > 0 && matches!(self.begun(&sha256), Ok(0)) => {
-                self.bring_from(0, bytes, &sha256)?;
+            Err(_) if from > 0 && matches!(self.bytes_received(&sha256), Ok(0)) => {
+                self.upload_from(0, bytes, &sha256)?;
             }
             kept => kept?,
         }
@@ -67,13 +67,13 @@ impl Parcel<'_> {
     }
 
     /// How many bytes the machine has of it.
-    fn begun(&self, sha256: &Sha256) -> Result<u64> {
+    fn bytes_received(&self, sha256: &Sha256) -> Result<u64> {
         let function = format!("begun {sha256}");
         let said = self.machine.call("looking for an image", &function)?;
         Ok(said.trim().parse().unwrap_or(0))
     }
 
-    fn bring_from(&self, from: u64, bytes: u64, sha256: &Sha256) -> Result<()> {
+    fn upload_from(&self, from: u64, bytes: u64, sha256: &Sha256) -> Result<()> {
         let (name, megabytes) = (self.name, (bytes - from) / 1_000_000);
         self.note(&match from {
             0 => format!("sending {name}"),
@@ -99,7 +99,7 @@ impl Parcel<'_> {
     }
 
     /// It may be damaged: another try packs it anew.
-    fn or_pack_anew(&self, taken: Result<()>) -> Result<()> {
+    fn discard_on_error(&self, taken: Result<()>) -> Result<()> {
         taken.inspect_err(|_| drop(fs::remove_file(self.path)))
     }
 
@@ -108,11 +108,11 @@ impl Parcel<'_> {
     }
 }
 
-impl Taker for Parcel<'_> {
+impl ImageReceiver for ImageBundle<'_> {
     type Error = ProviderError;
 
     fn offer(&self) -> Result<Offer> {
-        let (bytes, sha256) = self.bring()?;
+        let (bytes, sha256) = self.upload()?;
         let address = self.node.address;
         self.machine
             .call("offering an image", &format!("offer {address}"))?;
@@ -125,7 +125,7 @@ impl Taker for Parcel<'_> {
     }
 
     fn unpack(&self) -> Result<()> {
-        self.or_pack_anew(self.run("unpacking an image", &["open", self.name]))
+        self.discard_on_error(self.run("unpacking an image", &["open", self.name]))
     }
 
     fn withdraw(&self) -> Result<()> {

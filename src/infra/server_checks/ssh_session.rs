@@ -9,13 +9,14 @@ use super::LookError;
 use crate::config::Destination;
 use crate::infra::host::process::ProcessId;
 use crate::infra::lab::{Login, RemoteError, Session, Shell};
+use crate::infra::node::log;
 use crate::infra::node::script::reason;
 
 /// The look takes a second; writes to a slow disk, ten.
-const PATIENCE: Duration = Duration::from_secs(40);
+const SCRIPT_TIMEOUT: Duration = Duration::from_secs(40);
 
 /// A root [`Shell`] for async callers. It ends when a script fails, and is killed on drop.
-pub(super) struct Visit {
+pub(super) struct SshSession {
     host: String,
     /// The shell, or why it has ended.
     shell: Result<Shell, String>,
@@ -23,7 +24,7 @@ pub(super) struct Visit {
     ssh: Option<ProcessId>,
 }
 
-impl Visit {
+impl SshSession {
     /// Starts to log in; `config` replaces the user's `~/.ssh/config`. The first script reports a failed login.
     pub(super) fn begin(host: &Destination, config: Option<&Utf8Path>) -> Result<Self, LookError> {
         let shell = Shell::start(&Login::to(host, config), Session::Root);
@@ -67,7 +68,7 @@ impl Visit {
     }
 }
 
-impl Drop for Visit {
+impl Drop for SshSession {
     fn drop(&mut self) {
         if let Some(ssh) = self.ssh {
             let _ = ssh.kill();
@@ -77,11 +78,15 @@ impl Drop for Visit {
 
 /// Runs a script. Returns the shell with the script's standard output, or the reason for a failure.
 fn run_in(mut shell: Shell, script: &str) -> Result<(Shell, String), String> {
-    let output = shell.run(script, PATIENCE).map_err(|error| match error {
-        RemoteError::Login { said, .. } | RemoteError::Lost { said, .. } => said,
-        RemoteError::Silent { waited, .. } => format!("no answer within {} s", waited.as_secs()),
-        other => other.to_string(),
-    })?;
+    let output = shell
+        .run(&log::title(script), script, SCRIPT_TIMEOUT)
+        .map_err(|error| match error {
+            RemoteError::Login { said, .. } | RemoteError::Lost { said, .. } => said,
+            RemoteError::Silent { waited, .. } => {
+                format!("no answer within {} s", waited.as_secs())
+            }
+            other => other.to_string(),
+        })?;
     match output.status {
         0 => Ok((shell, String::from_utf8_lossy(&output.stdout).into_owned())),
         status => Err(reason(&output.stderr)
@@ -98,9 +103,9 @@ pub(crate) async fn run(
     config: Option<&Utf8Path>,
     script: &str,
 ) -> Result<String, LookError> {
-    let mut visit = Visit::begin(host, config)?;
-    let said = visit.run(script).await?;
-    visit.end().await;
+    let mut session = SshSession::begin(host, config)?;
+    let said = session.run(script).await?;
+    session.end().await;
     Ok(said)
 }
 
@@ -111,16 +116,16 @@ mod tests {
     #[tokio::test]
     async fn scripts_have_one_shell_until_one_of_them_fails() {
         let host = "m1".parse().unwrap();
-        let mut visit = Visit::new(Shell::local(&Login::to(&host, None)), &host);
-        let shell = visit.run("echo $$").await.unwrap();
+        let mut session = SshSession::new(Shell::local(&Login::to(&host, None)), &host);
+        let shell = session.run("echo $$").await.unwrap();
         // None ends it, reads the next one, or leaves it something.
-        let said = visit.run("left=1; cat; printf a; exit 0").await;
+        let said = session.run("left=1; cat; printf a; exit 0").await;
         assert_eq!(said.unwrap(), "a");
-        assert_eq!(visit.run("echo $$$left").await.unwrap(), shell);
-        let failed = visit
+        assert_eq!(session.run("echo $$$left").await.unwrap(), shell);
+        let failed = session
             .run("set -e; echo first >&2; echo why >&2; false; true")
             .await;
         assert_eq!(failed.unwrap_err().to_string(), "m1: why");
-        visit.run("true").await.unwrap_err();
+        session.run("true").await.unwrap_err();
     }
 }
