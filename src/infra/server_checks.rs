@@ -1,5 +1,5 @@
-//! What machines lack that are to become the nodes of a cluster, whoever sets that up. They are looked at with the `ssh` that is here, so that the
-//! user's own configuration says how each is reached. Nothing on them is changed, but by [`fix()`].
+//! Checks that servers can become Kubernetes nodes, whether regent or another tool sets them up. It uses the local
+//! `ssh`, so the user's configuration applies. Only [`fix()`] changes a server.
 
 mod describe;
 mod fix;
@@ -25,27 +25,27 @@ use std::time::Duration;
 
 use crate::infra::host_checks::{Finding, State, doubtful, finding, fine, missing};
 
-/// What kubeadm asks of a control-plane node (`ControlPlaneNumCPU` and `ControlPlaneMem` in its `app/preflight`).
+/// kubeadm's minimum for a control-plane node (`ControlPlaneNumCPU` in its `app/preflight`).
 const MIN_CPUS: u64 = 2;
-/// The same, in MiB, as it counts them.
+/// kubeadm's minimum memory (`ControlPlaneMem`), in MiB.
 const MIN_MEMORY_MIB: u64 = 1700;
 
-/// etcd's documentation ("What does the etcd warning … mean") wants 99 of 100 writes on the disk by then.
+/// etcd's limit for the 99th percentile of disk syncs (its documentation, "What does the etcd warning … mean").
 const MAX_SYNC: Duration = Duration::from_millis(10);
 
-/// Clocks that differ by more confuse leases and certificates that have just been made.
+/// A larger clock skew breaks leases and newly issued certificates.
 const MAX_SKEW: Duration = Duration::from_secs(1);
 
-/// What `stat` calls version 2 of cgroups.
+/// The file system type of cgroup v2, as `stat` prints it.
 const CGROUP: &str = "cgroup2fs";
 
-/// Where kubeadm has etcd keep its data.
+/// etcd's data directory under kubeadm.
 const ETCD: &str = "/var/lib/etcd/member";
 
-/// Images, logs and etcd's data need so much at the least, in MiB.
+/// The minimum space for images, logs and etcd's data, in MiB.
 const MIN_FREE_MIB: u64 = 10 << 10;
 
-/// What is wrong with each machine, and with all of them together. A machine with which all is well is one finding.
+/// Returns the problems of each server, and those between servers. A healthy server gets one finding.
 pub fn examine(seen: &Seen) -> Vec<Finding> {
     let machines = &seen.machines;
     let mut findings = closed(seen);
@@ -155,7 +155,7 @@ fn system(machine: &Machine) -> Vec<State> {
     problems
 }
 
-/// What kubelet needs of a runtime that is there already.
+/// Checks that an installed containerd suits the kubelet.
 fn containers(machine: &Machine) -> Vec<State> {
     let mut problems = Vec::new();
     let version = machine.containerd.as_deref();
@@ -226,7 +226,7 @@ fn leftovers(machine: &Machine) -> Vec<State> {
     let mut problems = Vec::new();
     if let Some(path) = machine.kubernetes.first() {
         let remedy = match path.as_str() {
-            // Without the rest of its node `kubeadm reset` does not find it.
+            // `kubeadm reset` does not find this directory without the rest of its node.
             ETCD => {
                 "if you no longer need this data, which includes every Secret of that cluster: `rm -r /var/lib/etcd/member`"
             }
@@ -313,7 +313,7 @@ fn network(machine: &Machine, machines: &[Machine]) -> Vec<State> {
     problems
 }
 
-/// What no two machines may share: kubeadm, kubelet and the network tell them apart by it.
+/// Finds identities that two servers share. kubeadm, the kubelet and the network need them to be unique.
 fn duplicate_identities(machines: &[Machine]) -> Vec<Finding> {
     let mut findings = Vec::new();
     let mut alike = |what: &str, value: fn(&Machine) -> &str, remedy: &str| {

@@ -1,4 +1,4 @@
-//! What the recipe and a verification work on: a plan, and the running parts that stand for it.
+//! [`Site`]: a plan together with its running lab, provider and nodes. Reconciliation and verification work on it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -16,19 +16,19 @@ use crate::plan::{NodeKind, NodePlan, Plan};
 /// A lab whose nodes can be reached. Cheap to clone, except for the plan.
 #[derive(Debug, Clone)]
 pub struct Site {
-    /// What was planned.
+    /// The plan.
     pub plan: Plan,
-    /// Where it runs.
+    /// The lab that runs it.
     pub lab: Arc<Lab>,
-    /// What runs the nodes.
+    /// The provider that runs the nodes.
     pub provider: Arc<dyn Provider>,
-    /// Every node of the plan, of the one that the cluster was last brought to, and of one that it was on its way to.
+    /// Every node of this plan, of the last applied plan, and of an unfinished operation's target.
     pub nodes: BTreeMap<NodeName, Node>,
-    /// What the nodes are made of, for the evidence: name and store path of every derivation that counts.
+    /// The name and store path of each derivation in the node image, for the evidence.
     pub parts: Vec<(String, Utf8PathBuf)>,
-    /// Where progress goes.
+    /// Receives progress events.
     pub events: Events,
-    /// Cancelled when somebody wants what is being done to end early, and cleanly.
+    /// Cancelled to ask the running operation to stop early and cleanly.
     pub interrupt: CancellationToken,
     /// What the user allows this operation in spite of the preflight.
     pub overrides: Overrides,
@@ -64,10 +64,10 @@ pub enum SiteError {
     /// The lab's libvirt did not answer.
     #[error(transparent)]
     Provider(#[from] ProviderError),
-    /// A node's key is of no use.
+    /// A node's key is unusable.
     #[error(transparent)]
     Node(#[from] NodeError),
-    /// The lab was made for a plan without this node.
+    /// The lab was created for a plan without this node.
     #[error("the lab has no host key for {0}")]
     NoHostKey(NodeName),
 }
@@ -137,7 +137,8 @@ impl Site {
         self.lab.paths().kubeconfig()
     }
 
-    /// The same with a plan that lacks some nodes. They can still be reached, so that they can be taken out.
+    /// Returns this site with some nodes removed from its plan. They stay reachable, so that they can be removed from
+    /// the cluster.
     pub fn without(&self, nodes: &[NodeName]) -> Self {
         let mut site = self.clone();
         site.plan.nodes.retain(|kept| !nodes.contains(&kept.name));

@@ -1,6 +1,6 @@
-//! The cgroup directories of nodes. Their names carry cluster and node, so they are found without
-//! any record: `machine/CLUSTER-NODE`, which a node makes for itself, and libvirt's own
-//! `machine/lxc-ID-CLUSTER-NODE.libvirt-lxc`, or `qemu` for `lxc`.
+//! Finds, freezes, kills and removes the cgroups of nodes. Their names contain the cluster and the node, so no record
+//! is needed: a node creates `machine/CLUSTER-NODE`, and libvirt creates `machine/lxc-ID-CLUSTER-NODE.libvirt-lxc` (or
+//! the same with `qemu`).
 
 use std::fs;
 use std::io::{self, Write as _};
@@ -13,10 +13,10 @@ use super::mounts;
 use super::process::ProcessId;
 use crate::name::{ClusterName, NodeName};
 
-/// How long the kernel may take to let go of a directory whose processes are dead. Seen: under 100 ms.
+/// How long the kernel may take to release a cgroup whose processes are dead. Measured: under 100 ms.
 const REMOVE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Returns the directories of one container, in every hierarchy; where an `ancestor` is named, those that are [of it](is_of).
+/// Returns a container's cgroups in every hierarchy. With an `ancestor`, returns only those that [belong to it](is_of).
 pub(crate) fn of_container(
     domain: &str,
     ancestor: Option<ProcessId>,
@@ -29,7 +29,7 @@ pub(crate) fn of_container(
     Ok(found)
 }
 
-/// Whether a directory is of the container of that name. A virtual machine in the same host's other libvirt may be called so, too.
+/// Whether a cgroup belongs to the container of that name. Another libvirt on this host may have a VM of the same name.
 fn is_container(directory: &Utf8Path, domain: &str) -> bool {
     owner(directory) == domain && !directory.as_str().ends_with(".libvirt-qemu")
 }
@@ -41,7 +41,7 @@ pub(crate) fn of_cluster(cluster: &ClusterName) -> io::Result<Vec<Utf8PathBuf>> 
     Ok(found)
 }
 
-/// Whether a directory is of a domain of the cluster.
+/// Whether a cgroup belongs to a domain of the cluster.
 pub(crate) fn belongs(directory: &Utf8Path, cluster: &ClusterName) -> bool {
     owner(directory)
         .strip_prefix(cluster.as_str())
@@ -50,17 +50,17 @@ pub(crate) fn belongs(directory: &Utf8Path, cluster: &ClusterName) -> bool {
         .is_some_and(|node| !node.contains('-') && node.parse::<NodeName>().is_ok())
 }
 
-/// Removes empty directories `machine`, which whoever was killed has left. With one in some hierarchies and none in others
-/// libvirt 9.0 starts no container: `cpuset/machine/lxc-…/tasks: No such file or directory`.
+/// Removes empty `machine` cgroups that a killed process left behind. If only some hierarchies have one, libvirt 9.0
+/// starts no container: `cpuset/machine/lxc-…/tasks: No such file or directory`.
 pub(crate) fn tidy() -> io::Result<()> {
     for directory in parents()? {
-        // Refused, as it should be, while something is in it.
+        // Fails, as intended, if the cgroup is in use.
         let _ = fs::remove_dir(directory);
     }
     Ok(())
 }
 
-/// The directories `machine`, there or not: one a hierarchy.
+/// The path of the `machine` cgroup in each hierarchy, whether it exists or not.
 fn parents() -> io::Result<impl Iterator<Item = Utf8PathBuf>> {
     let hierarchies = mounts::all()?.into_iter();
     Ok(hierarchies
@@ -68,7 +68,7 @@ fn parents() -> io::Result<impl Iterator<Item = Utf8PathBuf>> {
         .map(|mount| mount.point.join("machine")))
 }
 
-/// Returns the directories of all domains, whoever they belong to.
+/// Returns the cgroups of all domains on this host.
 pub(crate) fn machines() -> io::Result<Vec<Utf8PathBuf>> {
     let mut found = Vec::new();
     for parent in parents()? {
@@ -100,7 +100,7 @@ fn owner(directory: &Utf8Path) -> &str {
         .map_or(name, |(_id, domain)| domain)
 }
 
-/// The processes that live in a directory and below it.
+/// The running processes in a cgroup and its descendants.
 fn processes_in(top: &Utf8PathBuf) -> impl Iterator<Item = ProcessId> {
     tree(top).into_iter().flat_map(|directory| {
         let members = fs::read_to_string(directory.join("cgroup.procs")).unwrap_or_default();
@@ -109,19 +109,19 @@ fn processes_in(top: &Utf8PathBuf) -> impl Iterator<Item = ProcessId> {
     })
 }
 
-/// Whether a directory, or one below it, has a process that lives.
+/// Whether a cgroup or one of its descendants has a running process.
 pub(crate) fn is_populated(directory: &Utf8PathBuf) -> bool {
     processes_in(directory).next().is_some()
 }
 
-/// Whether one of these processes lives in a directory, or has begun what does; also where nothing does. Another libvirt may run a domain of the
-/// same name.
+/// Whether a cgroup is empty, or holds one of these processes or a descendant of one. Another libvirt may run a domain
+/// of the same name.
 pub(crate) fn is_of(directory: &Utf8PathBuf, ancestors: &[ProcessId]) -> bool {
     let own = |process: ProcessId| {
         let mut ancestors = ancestors.iter();
         ancestors.any(|one| process == *one || process.descends_from(one.pid))
     };
-    // In this order: the last ones may be dying.
+    // Check for emptiness last: the remaining processes may be exiting.
     processes_in(directory).any(own) || !is_populated(directory)
 }
 
@@ -132,16 +132,16 @@ pub(crate) fn kill(directories: &[Utf8PathBuf]) -> io::Result<()> {
     thaw(directories)
 }
 
-/// How long the kernel may take to stop every process. Seen: milliseconds.
+/// How long the kernel may take to freeze every process. Measured: milliseconds.
 const FREEZE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Where a container's processes are on version 2 of cgroups; none on version 1.
+/// A container's cgroup on cgroup v2; `None` on v1.
 fn unified(domain: &str) -> Option<Utf8PathBuf> {
     let group = Utf8Path::new("/sys/fs/cgroup/machine").join(domain);
     Some(group).filter(|group| group.join("cgroup.freeze").exists())
 }
 
-/// Suspends a container's processes, on version 2 of cgroups; false on version 1, where libvirt does it.
+/// Freezes a container on cgroup v2. Returns false on v1, where libvirt does it.
 pub(crate) fn freeze(domain: &str) -> io::Result<bool> {
     let Some(group) = unified(domain) else {
         return Ok(false);
@@ -166,8 +166,8 @@ pub(crate) fn is_frozen(domain: &str) -> bool {
         .is_some_and(|asked| asked.trim() == "1")
 }
 
-/// Lets suspended processes in these directories run on. On version 1 of cgroups none can die before that, not even of a SIGKILL, and so those
-/// below are thawed as well: runc freezes a container while it sets its limits, and may be killed meanwhile.
+/// Thaws these cgroups. On cgroup v1 a frozen process does not even die of SIGKILL, so descendants are thawed too: runc
+/// freezes a container while it sets its limits, and may be killed meanwhile.
 pub(crate) fn thaw(directories: &[Utf8PathBuf]) -> io::Result<()> {
     const STATE: &str = "freezer.state";
     let freezers = directories.iter().filter(|top| top.join(STATE).exists());
@@ -178,7 +178,7 @@ pub(crate) fn thaw(directories: &[Utf8PathBuf]) -> io::Result<()> {
     tops.try_for_each(|top| set(&top.join("cgroup.freeze"), "0"))
 }
 
-/// Writes a file of a cgroup, unless that is of another version or hierarchy, or gone.
+/// Writes a cgroup file. Does nothing if this version or hierarchy lacks the file, or the cgroup is gone.
 fn set(file: &Utf8Path, value: &str) -> io::Result<()> {
     let opened = fs::OpenOptions::new().write(true).open(file);
     let is_gone = |error| {
@@ -194,7 +194,7 @@ fn set(file: &Utf8Path, value: &str) -> io::Result<()> {
     }
 }
 
-/// Removes these directories with what is below them, and `machine` itself when it has become empty.
+/// Removes these cgroups with their descendants, and `machine` itself once it is empty.
 pub(crate) fn remove(directories: &[Utf8PathBuf]) -> io::Result<()> {
     let deadline = Instant::now() + REMOVE_TIMEOUT;
     for top in directories {
@@ -203,7 +203,7 @@ pub(crate) fn remove(directories: &[Utf8PathBuf]) -> io::Result<()> {
                 match fs::remove_dir(&directory) {
                     Ok(()) => break,
                     Err(error) if error.kind() == io::ErrorKind::NotFound => break,
-                    // There is no event for "the last dead process has left".
+                    // No event reports that the last dead process has left.
                     Err(_) if Instant::now() < deadline => {
                         std::thread::sleep(Duration::from_millis(5));
                     }
@@ -217,14 +217,14 @@ pub(crate) fn remove(directories: &[Utf8PathBuf]) -> io::Result<()> {
             }
         }
         if let Some(machine) = top.parent() {
-            // Refused, as it should be, while something else is in it.
+            // Fails, as intended, if it holds another cgroup.
             let _ = fs::remove_dir(machine);
         }
     }
     Ok(())
 }
 
-/// Returns a directory and all below it, each before what it contains.
+/// Returns a directory and its descendants, parents first.
 fn tree(top: &Utf8PathBuf) -> Vec<Utf8PathBuf> {
     let mut found = vec![top.clone()];
     let mut next = 0;
@@ -244,7 +244,7 @@ fn tree(top: &Utf8PathBuf) -> Vec<Utf8PathBuf> {
 mod tests {
     use super::*;
 
-    /// A foreign domain `demo-db` beside a lab called `demo`: its name belongs, its processes do not.
+    /// An unrelated domain `demo-db` next to the lab `demo` matches by name, but not by its processes.
     #[test]
     fn case_foreign_what_lives_under_a_lab_s_name_is_seen_to_live() {
         let scratch = tempfile::tempdir().unwrap();
@@ -261,7 +261,7 @@ mod tests {
             ..own
         };
         assert!(is_of(&top, &[missing, own]) && !is_of(&top, &[missing]));
-        // Dead, and not waited for by anybody any more.
+        // A process that no longer exists.
         fs::write(&members, "4194304\n").unwrap();
         assert!(!is_populated(&top) && is_of(&top, &[missing]));
     }
@@ -279,7 +279,7 @@ mod tests {
             assert!(belongs(&directory, &cluster.parse().unwrap()));
             assert!(!belongs(&directory, &"a".parse().unwrap()));
         }
-        // Somebody's virtual machine was killed in the place of a lab's container.
+        // A VM with the same name must not be taken for the lab's container.
         let named = |directory: &str| is_container(directory.into(), "demo-m1");
         assert!(named("demo-m1") && named("lxc-4711-demo-m1.libvirt-lxc"));
         assert!(!named("qemu-1-demo-m1.libvirt-qemu"));

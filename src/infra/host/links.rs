@@ -1,4 +1,4 @@
-//! Network interfaces, switched through rtnetlink: at once, where starting `ip` would take a loaded machine 100 ms.
+//! Switches network interfaces through rtnetlink. Starting `ip` instead would take 100 ms on a loaded host.
 
 use std::io;
 
@@ -26,7 +26,7 @@ pub(crate) struct Links {
 }
 
 impl Links {
-    /// Finds the interfaces with these names in the network namespace of a process; none: this process's own.
+    /// Finds these interfaces in the network namespace of `process`, or in this process's own.
     pub(crate) fn find(process: Option<ProcessId>, names: &[String]) -> io::Result<Self> {
         let open = || -> io::Result<OwnedFd> {
             if let Some(process) = process {
@@ -36,7 +36,7 @@ impl Links {
             // Protocol 0 is NETLINK_ROUTE.
             Ok(socket_with(family, kind, SocketFlags::CLOEXEC, None)?)
         };
-        // A socket belongs to the namespace in which it was made; the calling thread stays where it is.
+        // A socket stays in the namespace in which it was created, so the calling thread need not move.
         let socket = std::thread::scope(|scope| scope.spawn(open).join())
             .unwrap_or_else(|_| Err(io::Error::other("the thread panicked")))?;
         let indexes = names.iter().map(|name| name_to_index(&socket, name));
@@ -44,12 +44,12 @@ impl Links {
         Ok(Self { socket, indexes })
     }
 
-    /// Switches them off.
+    /// Sets the interfaces down.
     pub(crate) fn down(&self) -> io::Result<()> {
         self.switch(0)
     }
 
-    /// Switches them on.
+    /// Sets the interfaces up.
     pub(crate) fn up(&self) -> io::Result<()> {
         self.switch(IFF_UP)
     }
@@ -73,7 +73,7 @@ fn request(index: u32, flag: u32) -> [u8; 32] {
     message[6..8].copy_from_slice(&(NLM_F_REQUEST | NLM_F_ACK).to_ne_bytes());
     message[20..24].copy_from_slice(&index.to_ne_bytes());
     message[24..28].copy_from_slice(&flag.to_ne_bytes());
-    // Which of the flags is meant.
+    // The mask of flags to change.
     message[28..32].copy_from_slice(&IFF_UP.to_ne_bytes());
     message
 }

@@ -1,4 +1,4 @@
-//! What the kernel of this machine has, for labs and their nodes: processes, cgroups, mounts, network namespaces and interfaces.
+//! Access to this host's kernel: processes, cgroups, mounts, network namespaces and interfaces.
 
 pub(crate) mod cgroup;
 pub(crate) mod links;

@@ -1,4 +1,4 @@
-//! What is mounted, read from `/proc/self/mountinfo`.
+//! The mount table, read from `/proc/PID/mountinfo`.
 
 use std::io;
 
@@ -7,18 +7,18 @@ use camino::{Utf8Path, Utf8PathBuf};
 /// One mount.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Mount {
-    /// Where.
+    /// The mount point.
     pub(crate) point: Utf8PathBuf,
     /// Its file system type.
     pub(crate) kind: String,
 }
 
-/// Returns what is mounted in the mount namespace of this process, in the order of mounting.
+/// Returns the mounts in this process's mount namespace, in mount order.
 pub(crate) fn all() -> io::Result<Vec<Mount>> {
     of(std::process::id())
 }
 
-/// Returns what is mounted in the mount namespace of a process.
+/// Returns the mounts in a process's mount namespace.
 pub(crate) fn of(process: u32) -> io::Result<Vec<Mount>> {
     Ok(parse(&std::fs::read_to_string(format!(
         "/proc/{process}/mountinfo"
@@ -58,15 +58,15 @@ fn unescape(field: &str) -> String {
     text
 }
 
-/// Unmounts everything below `directory` in this process's mount namespace, the last mounted first. What is mounted at it is somebody's disk.
+/// Unmounts everything below `directory`, newest first. A mount at `directory` itself is the user's disk, and stays.
 pub(crate) fn unmount_below(directory: &Utf8Path) -> io::Result<()> {
-    // A mount is named by where symbolic links lead.
+    // The mount table has paths with symbolic links resolved.
     let directory = &directory
         .canonicalize_utf8()
         .unwrap_or_else(|_| directory.to_owned());
     for mount in all()?.iter().rev() {
         if mount.point != *directory && mount.point.starts_with(directory) {
-            // Detached rather than waited for: a process that stands in it must not keep the lab from going.
+            // Detach, so that a process that still uses the mount cannot block the lab's removal.
             rustix::mount::unmount(mount.point.as_str(), rustix::mount::UnmountFlags::DETACH)?;
         }
     }

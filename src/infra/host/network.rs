@@ -1,4 +1,4 @@
-//! The network namespaces that threads stand in.
+//! Moves threads between network namespaces.
 
 use std::fs::File;
 use std::io;
@@ -9,7 +9,7 @@ use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 
 use super::process::ProcessId;
 
-/// Where this process began; none while all of it is still there.
+/// The namespace in which this process started. Unset until a thread leaves it.
 static ORIGINAL: OnceLock<File> = OnceLock::new();
 
 /// Returns the network namespace of a process. It lives at least as long as the file is open.
@@ -20,19 +20,19 @@ pub(crate) fn of(process: ProcessId) -> io::Result<File> {
 /// Puts the calling thread into a network namespace.
 pub(crate) fn enter(namespace: &File) -> io::Result<()> {
     if ORIGINAL.get().is_none() {
-        // Whoever else is here for the first time stands there as well.
+        // A thread that races with this one is also still in the original namespace.
         let _ = ORIGINAL.set(current()?);
     }
     switch_to(namespace)
 }
 
-/// Puts the calling thread back into the network namespace in which this process began.
+/// Moves the calling thread back to the network namespace in which this process started.
 pub(crate) fn leave() -> io::Result<()> {
     ORIGINAL.get().map_or(Ok(()), switch_to)
 }
 
-/// Does something in the network namespace in which this process began, such as to start a program there, wherever the calling thread
-/// stands.
+/// Runs `work`, such as a spawn, in the network namespace in which this process started, and then moves the thread
+/// back.
 pub(crate) fn outside<T>(work: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
     if ORIGINAL.get().is_none() {
         return work();

@@ -1,4 +1,4 @@
-//! Processes, named so that a reused number cannot be mistaken for them.
+//! Process identities that stay correct when a PID is reused.
 
 use std::fs;
 use std::io;
@@ -9,29 +9,28 @@ use rustix::io::Errno;
 use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
 use serde::{Deserialize, Serialize};
 
-/// A process of this machine: its number, and when it started. Both together never come again before
-/// the next boot.
+/// A process on this host: its PID and its start time. The pair is unique until the next boot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct ProcessId {
-    /// Its number as the host sees it.
+    /// The PID as the host sees it.
     pub(crate) pid: u32,
     /// When it started, in clock ticks since boot: field 22 of `/proc/PID/stat`.
     pub(crate) started: u64,
 }
 
 impl ProcessId {
-    /// Returns the process that has the number `pid` now, dead ones that nobody has waited for left out.
+    /// Returns the process that has this PID now. Zombies do not count.
     pub(crate) fn of(pid: u32) -> Option<Self> {
         let started = started(&fs::read_to_string(format!("/proc/{pid}/stat")).ok()?)?;
         Some(Self { pid, started })
     }
 
-    /// Whether it lives.
+    /// Whether the process is still running.
     pub(crate) fn is_alive(self) -> bool {
         Self::of(self.pid) == Some(self)
     }
 
-    /// Kills it. One that is gone already is fine.
+    /// Sends SIGKILL. Succeeds if the process is already gone.
     pub(crate) fn kill(self) -> io::Result<()> {
         let Some(descriptor) = self.open()? else {
             return Ok(());
@@ -42,7 +41,7 @@ impl ProcessId {
         }
     }
 
-    /// Waits until it is gone, at most `timeout`; false if it still lives then. The kernel wakes the waiter.
+    /// Waits up to `timeout` for the process to exit, without polling. Returns false if it is still running.
     pub(crate) fn wait_gone(self, timeout: Duration) -> io::Result<bool> {
         let Some(descriptor) = self.open()? else {
             return Ok(true);
@@ -52,8 +51,8 @@ impl ProcessId {
         Ok(poll(&mut wanted, Some(&timeout))? > 0)
     }
 
-    /// The same of one that was killed, with `release` letting go of what keeps it from dying; again and again, since its children work on
-    /// until it has passed the signal on to them.
+    /// Waits for a killed process to exit, and calls `release` to remove what blocks it. `release` is repeated, because
+    /// the process's children keep running until the signal reaches them.
     pub(crate) fn wait_released(
         self,
         timeout: Duration,
@@ -70,7 +69,7 @@ impl ProcessId {
         }
     }
 
-    /// Returns the value of a variable of its environment, as it was when its program began.
+    /// Returns an environment variable as it was when the process started.
     pub(crate) fn environment(self, variable: &str) -> Option<String> {
         let all = fs::read(format!("/proc/{}/environ", self.pid)).ok()?;
         all.split(|byte| *byte == 0)
@@ -88,17 +87,17 @@ impl ProcessId {
             .collect()
     }
 
-    /// Returns its numbers, from the host's PID namespace to its own.
+    /// Returns the process's PIDs, from the host's PID namespace to its own.
     pub(crate) fn numbers(self) -> Vec<u32> {
         self.status("NSpid:")
     }
 
-    /// Returns its users: real, effective, saved, of the file system; as this process's user namespace sees them.
+    /// Returns the real, effective, saved and file system UIDs, as this process's user namespace sees them.
     pub(crate) fn users(self) -> Vec<u32> {
         self.status("Uid:")
     }
 
-    /// Returns the numbers in a line of the kernel's description of it.
+    /// Returns the numbers in a line of `/proc/PID/status`.
     fn status(self, begins: &str) -> Vec<u32> {
         let status = fs::read_to_string(format!("/proc/{}/status", self.pid)).unwrap_or_default();
         let line = status.lines().find_map(|line| line.strip_prefix(begins));
@@ -108,23 +107,23 @@ impl ProcessId {
             .collect()
     }
 
-    /// Returns what identifies its namespace of a kind (`net`, `pid`, `mnt`…).
+    /// Returns the identifier of one of the process's namespaces (`net`, `pid`, `mnt`…).
     pub(crate) fn namespace(self, kind: &str) -> Option<String> {
         let link = fs::read_link(format!("/proc/{}/ns/{kind}", self.pid)).ok()?;
         Some(link.to_string_lossy().into_owned())
     }
 
-    /// Returns its living children.
+    /// Returns the running children.
     pub(crate) fn children(self) -> Vec<Self> {
         all()
             .filter(|child| child.parent() == Some(self.pid))
             .collect()
     }
 
-    /// Whether that process began it, or began who did.
+    /// Whether `ancestor` is the parent of this process, or an earlier ancestor.
     pub(crate) fn descends_from(self, ancestor: u32) -> bool {
         let parents = std::iter::successors(self.parent(), |pid| Self::of(*pid)?.parent());
-        // The first process of all has no parent, and calls it 0.
+        // PID 1 reports its parent as 0.
         parents
             .take_while(|pid| *pid != 0)
             .any(|pid| pid == ancestor)
@@ -140,16 +139,16 @@ impl ProcessId {
             return Ok(None);
         };
         let descriptor = match pidfd_open(pid, PidfdFlags::empty()) {
-            // The last two, by Linux's version, where nobody but a group or a session has the number any more.
+            // Depending on the Linux version, the last two mean that only a process group or a session has this ID.
             Err(Errno::SRCH | Errno::INVAL | Errno::NOENT) => return Ok(None),
             other => other?,
         };
-        // The descriptor is bound to whoever has the number by now; only this tells whether it is still the same.
+        // The PID may have been reused before the descriptor was opened.
         Ok(self.is_alive().then_some(descriptor))
     }
 }
 
-/// Returns every living process.
+/// Returns every running process.
 pub(crate) fn all() -> impl Iterator<Item = ProcessId> {
     fs::read_dir("/proc")
         .into_iter()

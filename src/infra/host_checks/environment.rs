@@ -1,17 +1,17 @@
-//! What of the caller's environment must not leak into a lab: the umask, and proxies.
+//! Keeps the caller's umask and proxy settings out of labs.
 
 use std::sync::OnceLock;
 
 use rustix::fs::Mode;
 use rustix::process::umask;
 
-/// What regent makes is made with this; what is secret has its mode from the first moment on.
+/// The umask for regent's files. Secrets are created with their own, stricter mode.
 const UMASK: Mode = Mode::from_raw_mode(0o022);
 
 /// The caller's umask.
 static CALLER: OnceLock<Mode> = OnceLock::new();
 
-/// The variables by which programs are told of a proxy. Proxies are for downloads, never for a lab.
+/// The environment variables that configure a proxy. Proxies apply to downloads, never to a lab.
 pub(crate) const PROXIES: [&str; 8] = [
     "HTTP_PROXY",
     "HTTPS_PROXY",
@@ -23,20 +23,20 @@ pub(crate) const PROXIES: [&str; 8] = [
     "no_proxy",
 ];
 
-/// Gives this process and all that it starts a umask that nodes can live with, whatever the caller's is: under 077 no
-/// service of a node could read the files that it is given.
+/// Sets a umask that works for nodes, for this process and its children. Under 077, a node's services could not read
+/// their files.
 pub fn set_umask() {
     CALLER.get_or_init(|| umask(UMASK));
 }
 
-/// Gives this process the caller's umask back, for a program of the caller's that takes its place.
+/// Restores the caller's umask, before this process is replaced by a program of the user's.
 pub(crate) fn restore_umask() {
     if let Some(callers) = CALLER.get() {
         umask(*callers);
     }
 }
 
-/// The same for a program that runs below this process, as a line of a shell's; empty where this process has the caller's.
+/// A shell line that restores the caller's umask in a child process. Empty if the umask was never changed.
 pub(crate) fn callers_umask() -> String {
     let line = |callers: &Mode| format!("umask {:03o}\n", callers.as_raw_mode());
     CALLER.get().map_or_else(String::new, line)

@@ -1,4 +1,4 @@
-//! One look at everything that a lab needs from its machine.
+//! Checks that this host has everything that a lab needs.
 
 use std::fs;
 use std::path::Path;
@@ -13,42 +13,42 @@ use crate::config::Machine;
 use crate::infra::lab::holder::libvirt_drivers;
 use crate::program;
 
-/// What was looked at, and what was found.
+/// The result of one check.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Finding {
-    /// What was looked at.
+    /// The object of the check.
     pub subject: String,
-    /// What was found.
+    /// The outcome.
     #[serde(flatten)]
     pub state: State,
 }
 
-/// What was found.
+/// The outcome of a check.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(tag = "state", rename_all = "camelCase")]
 pub enum State {
-    /// As it should be.
+    /// The check passed.
     Fine {
-        /// The fact.
+        /// The observed fact.
         what: String,
     },
-    /// It works, with less.
+    /// A warning: regent works, with limits.
     Doubtful {
-        /// The fact, and what it means.
+        /// The observed fact and its consequence.
         what: String,
-        /// What to do about it.
+        /// The suggested remedy.
         mend: String,
     },
-    /// It does not work like this.
+    /// The check failed.
     Missing {
-        /// The fact.
+        /// The observed fact.
         what: String,
-        /// The command that mends it.
+        /// The command or action that repairs it.
         mend: String,
     },
 }
 
-/// Programs that regent runs, where Debian has them, and whether a lab needs them or only one command does.
+/// The binaries that regent runs, their Debian packages, and whether every lab needs them.
 const PROGRAMS: &[(&str, &str, bool)] = &[
     ("libvirtd", "libvirt-daemon", true),
     // A package of its own from Debian 13 on, which libvirt-daemon depends on.
@@ -63,7 +63,7 @@ const PROGRAMS: &[(&str, &str, bool)] = &[
     ("ssh", "openssh-client", false),
 ];
 
-/// The same for virtual machines.
+/// The additional binaries for virtual machines.
 const MACHINE_PROGRAMS: &[(&str, &str, bool)] = &[
     (QEMU, "qemu-system-x86", true),
     ("qemu-img", "qemu-utils", true),
@@ -75,20 +75,21 @@ const QEMU: &str = "qemu-system-x86_64";
 /// Namespaces that a lab and its nodes have of their own.
 const NAMESPACES: &[&str] = &["cgroup", "ipc", "mnt", "net", "pid", "uts"];
 
-/// Controllers that kubelet and systemd in a node want. On version 2 `devices` and `freezer` are not controllers.
+/// The cgroup controllers that a node's kubelet and systemd need. On cgroup v2, `devices` and `freezer` are not
+/// controllers.
 const CONTROLLERS: &[&str] = &["cpu", "cpuset", "memory", "pids"];
 
 /// The oldest Go tried (Debian 12's). It only fetches the toolchain that `regent.lock` names.
 const GO: (u32, u32) = (1, 19);
 
-/// What the default cluster of 3 + 2 nodes and a load balancer takes (2.0 GiB measured), and something to breathe.
+/// Memory for the default cluster of 3 + 2 nodes and a load balancer (2.0 GiB measured), plus headroom.
 const MEMORY: u64 = 3 << 30;
 
-/// What the store takes from nothing to built, with the Go caches (11.2 GiB measured with Kubernetes 1.37.2; 1.6 GiB more for
-/// virtual machines); and a lab's overlays.
+/// Disk space for a first build of the store with the Go caches (11.2 GiB measured with Kubernetes 1.37.2; 1.6 GiB more
+/// for virtual machines), plus a lab's overlays.
 const DISK: u64 = 14 << 30;
 
-/// Looks at everything that a lab with its state in `state` and its store in `store` needs.
+/// Runs every check for a lab with these state and store directories.
 pub fn examine(state: &Utf8Path, store: &Utf8Path) -> Vec<Finding> {
     let mut findings = for_labs();
     findings.push(libvirt_driver_finding("lxc", "libvirt-daemon-driver-lxc"));
@@ -104,7 +105,7 @@ pub fn examine(state: &Utf8Path, store: &Utf8Path) -> Vec<Finding> {
     findings
 }
 
-/// Looks at what every lab of its own libvirt needs, whatever its nodes are.
+/// Checks what every private lab needs, for either driver.
 pub fn for_labs() -> Vec<Finding> {
     [root(), kernel(), namespaces(), cgroups(), kmsg()]
         .into_iter()
@@ -112,7 +113,7 @@ pub fn for_labs() -> Vec<Finding> {
         .collect()
 }
 
-/// Looks at what a lab of virtual machines needs besides.
+/// Checks the additional needs of a lab of virtual machines.
 pub fn for_machines() -> Vec<Finding> {
     let programs = MACHINE_PROGRAMS.iter().map(program_finding);
     let driver = libvirt_driver_finding("qemu", "libvirt-daemon-driver-qemu");
@@ -172,8 +173,8 @@ fn kernel() -> Finding {
     finding("overlayfs", state)
 }
 
-/// Tries whether a container's root can be an overlay whose upper directory is below the state directory: mounts one, in
-/// a mount namespace that ends with the trial. An overlay cannot be the upper directory of another one.
+/// Checks that the state directory can hold a container's overlay, by mounting one in a temporary mount namespace. An
+/// overlay cannot be the upper directory of another.
 pub fn overlay(state: &Utf8Path) -> Finding {
     let subject = "overlay on the state";
     if !rustix::process::geteuid().is_root() {
@@ -202,7 +203,7 @@ fn try_overlay(directory: &Utf8Path) -> Result<(), String> {
     for name in ["lower", "upper", "work", "root"] {
         fs::create_dir(scratch.path().join(name)).map_err(|error| error.to_string())?;
     }
-    // A path may have a colon or a comma, which would end it there. A lab mounts by another one.
+    // Use relative paths: a colon or comma in the directory's name would split the option. Labs avoid that name too.
     let options = "lowerdir=lower,upperdir=upper,workdir=work";
     let output = Command::new("unshare")
         .args(["--mount", "--propagation", "private", "mount", "-t"])
@@ -282,7 +283,7 @@ fn program_finding(&(program, package, needed): &(&str, &str, bool)) -> Finding 
     finding(program, state)
 }
 
-/// What `driver: auto` comes to. No lab needs virtual machines, so that nothing is missing.
+/// Reports what `driver: auto` selects. Virtual machines are optional, so their absence is not a failure.
 fn virtual_machines(state: &Utf8Path) -> Finding {
     let state = match guests(state) {
         Err(error) => missing(
@@ -311,7 +312,7 @@ fn libvirt_driver_finding(name: &str, package: &str) -> Finding {
     finding(format!("{name} driver"), state)
 }
 
-/// Where a driver of libvirt's is.
+/// Returns the path of an installed libvirt driver.
 pub(super) fn libvirt_driver(name: &str) -> Option<Utf8PathBuf> {
     let places = libvirt_drivers().unwrap_or_default().into_iter();
     places
@@ -357,7 +358,7 @@ fn memory() -> Finding {
 }
 
 fn disk(subject: &str, dir: &Utf8Path) -> Finding {
-    // The directory may not exist yet; its nearest ancestor stands on the same file system or on its mount point.
+    // The directory may not exist yet, so measure its nearest existing ancestor.
     let existing = dir.ancestors().find(|dir| dir.exists()).unwrap_or(dir);
     let state = match rustix::fs::statvfs(existing.as_std_path()) {
         Ok(stat) => {

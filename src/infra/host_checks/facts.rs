@@ -1,4 +1,4 @@
-//! Facts about a machine, read from the texts that the kernel and the tools give. Pure.
+//! Pure parsers for what the kernel and tools report about a host.
 
 /// Whether the kernel knows a file system, from `/proc/filesystems`.
 pub(super) fn knows_filesystem(filesystems: &str, name: &str) -> bool {
@@ -7,7 +7,7 @@ pub(super) fn knows_filesystem(filesystems: &str, name: &str) -> bool {
         .any(|line| line.split_whitespace().last() == Some(name))
 }
 
-/// QEMU's version, from what the trial calls it: `QEMU 10.0.2 (Debian …)` is (10, 0).
+/// Parses QEMU's version: `QEMU 10.0.2 (Debian …)` is (10, 0).
 pub(super) fn qemu_version(text: &str) -> Option<(u32, u32)> {
     let mut parts = text.strip_prefix("QEMU ")?.split(['.', ' ']);
     Some((parts.next()?.parse().ok()?, parts.next()?.parse().ok()?))

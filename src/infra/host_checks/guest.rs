@@ -1,7 +1,7 @@
-//! Whether this machine's processor runs guests: tried once with a tiny one, and remembered.
+//! Tests whether KVM works on this host by booting a tiny VM, and caches the result.
 //!
-//! That `/dev/kvm` is there and opens proves little: a machine that is a guest itself may offer it to kernels that were
-//! made for it only, and an ordinary one dies on its first steps.
+//! That `/dev/kvm` opens proves little: a host that is itself a VM may support only specially built kernels, and an
+//! ordinary one crashes at once.
 
 use std::fs;
 use std::io;
@@ -21,29 +21,29 @@ use crate::file::{self, ReadError};
 use crate::plan::render::libvirt::Accelerator;
 use crate::program;
 
-/// Where the outcome of the last trial is remembered, below the state directory. Without it there is a new trial.
+/// The file in the state directory that caches the last KVM test. If it is missing, the test runs again.
 pub const TRIAL: &str = "guest-trial.json";
 
-/// What the guest's first process says, and ends the guest then.
+/// The line that the test VM's init prints before it powers off.
 pub(crate) const BOOT_MARKER: &str = "regent: this machine boots guests";
 
-/// A guest of some MB takes one or two seconds to its first process; the rest is for a busy machine.
+/// In seconds. The test VM reaches init in one or two; the rest is for a busy host.
 const BOOT_TIMEOUT: &str = "15";
 
-/// What is known of guests on this machine.
+/// Whether this host can run virtual machines with KVM.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Guests {
-    /// A guest has booted.
+    /// A test VM has booted.
     Boot,
-    /// None does; why, as a sentence without a stop.
+    /// KVM does not work, for this reason (a clause without a full stop).
     DoNot(String),
-    /// They might, but a program is missing; which, likewise.
+    /// KVM may work, but a program is missing; the clause names it.
     Lacking(String),
-    /// Nobody has tried since the kernel or QEMU changed.
+    /// KVM has not been tested since the kernel or QEMU changed.
     Untried,
 }
 
-/// A trial, with what its outcome depends on.
+/// A cached KVM test, with the versions that its result depends on.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 struct Trial {
     /// Linux's release.
@@ -57,7 +57,7 @@ struct Trial {
 }
 
 impl Guests {
-    /// What `driver: auto` means here.
+    /// The driver that `driver: auto` selects on this host.
     pub fn decision(self) -> DriverDecision {
         let (driver, reason) = match self {
             Self::Boot => (Driver::Qemu, "KVM works".to_owned()),
@@ -71,10 +71,10 @@ impl Guests {
     }
 }
 
-/// Says what is known, with the memory of trials in `state`. Boots nothing.
+/// Returns the result of the KVM test that is cached in `state`. Boots nothing.
 ///
 /// # Errors
-/// When that memory is damaged.
+/// When the cache is damaged.
 pub fn guests(state: &Utf8Path) -> Result<Guests, ReadError> {
     match QemuInstall::find() {
         Ok(install) => Ok(match install.remembered(state)? {
@@ -85,11 +85,11 @@ pub fn guests(state: &Utf8Path) -> Result<Guests, ReadError> {
     }
 }
 
-/// Boots a tiny guest of this kernel and initrd, unless that is remembered: some seconds at most. Its command line has
-/// `regent.probe`, at which the initrd says its word and switches off.
+/// Boots a tiny VM with this kernel and initrd, unless the result is cached. This takes a few seconds. `regent.probe`
+/// on the kernel command line makes the initrd print a marker and power off.
 ///
 /// # Errors
-/// When the memory of trials is damaged; nothing is booted and nothing written then.
+/// When the cache is damaged. Nothing is booted or written then.
 pub fn try_guest(
     state: &Utf8Path,
     kernel: &Utf8Path,
@@ -110,12 +110,12 @@ pub fn try_guest(
         qemu: install.version,
         guest: kernel.to_owned(),
     };
-    // Not remembered is no harm: it is tried again.
+    // If the write fails, the test just runs again next time.
     let _ = trial.remember(state);
     Ok(trial.outcome())
 }
 
-/// Returns what runs the processors of virtual machines here.
+/// Returns the accelerator for virtual machines on this host.
 ///
 /// # Errors
 /// As for [`try_guest`].
@@ -130,7 +130,7 @@ pub fn accelerator(
     })
 }
 
-/// Returns what is wrong with emulation by the installed QEMU, if something is known to be.
+/// Returns a warning if the installed QEMU is too old for reliable CPU emulation.
 pub fn emulation_doubt() -> Option<String> {
     let version = version(&program::find(&qemu())?)?;
     let (major, _) = facts::qemu_version(&version)?;
@@ -139,17 +139,17 @@ pub fn emulation_doubt() -> Option<String> {
     })
 }
 
-/// For so long a failure stands.
+/// How long a failed test stays cached.
 const FAILURE_TTL: Duration = Duration::from_secs(3600);
 
-/// What a trial needs.
+/// The installed QEMU.
 struct QemuInstall {
     qemu: Utf8PathBuf,
     version: String,
 }
 
 impl QemuInstall {
-    /// Finds it, or says why a trial is out of the question.
+    /// Finds QEMU, or returns why KVM cannot be tested.
     fn find() -> Result<Self, Guests> {
         let device = Path::new("/dev/kvm");
         if !device.exists() {
@@ -165,11 +165,11 @@ impl QemuInstall {
         Ok(Self { qemu, version })
     }
 
-    /// Returns the last trial, if nothing has changed since.
+    /// Returns the cached test if it still applies.
     fn remembered(&self, state: &Utf8Path) -> Result<Option<Trial>, ReadError> {
         let path = state.join(TRIAL);
         let trial = file::read_json::<Trial>(&path)?;
-        // Another hypervisor may have had the processor, or others all of it.
+        // A failure expires: another hypervisor or a heavy load may have caused it.
         let written = fs::metadata(&path).and_then(|metadata| metadata.modified());
         let age = written.ok().and_then(|written| written.elapsed().ok());
         let counts =
@@ -178,11 +178,11 @@ impl QemuInstall {
         Ok(trial.filter(|trial| same(trial) && counts(trial)))
     }
 
-    /// Boots the guest; fails with why it did not boot.
+    /// Boots the test VM, or returns why it did not boot.
     fn boot(&self, kernel: &Utf8Path, initrd: &Utf8Path) -> Result<(), String> {
         fs::File::open("cannot open /dev/kvm: {error}")
             .map_err(|error| format!("/dev/kvm does not open: {error}"))?;
-        // `timeout` ends it also when regent has ended meanwhile.
+        // `timeout` stops QEMU even if regent exits first.
         let output = Command::new("timeout")
             .args(["--signal=KILL", BOOT_TIMEOUT])
             .arg(&self.qemu)
@@ -222,14 +222,14 @@ impl Trial {
     }
 
     fn remember(&self, state: &Utf8Path) -> io::Result<()> {
-        // As the labs in it, for root only.
+        // Only root may enter it, as with the labs in it.
         let mut directory = fs::DirBuilder::new();
         directory.recursive(true).mode(0o700).create(state)?;
         file::write_json(&state.join(TRIAL), self)
     }
 }
 
-/// Reads what became of the guest from what QEMU left.
+/// Derives the test's result from QEMU's output and exit status.
 fn verdict(output: &Output) -> Result<(), String> {
     let text = |bytes| String::from_utf8_lossy(bytes).into_owned();
     let (console, complaint) = (text(&output.stdout), text(&output.stderr));
@@ -240,13 +240,13 @@ fn verdict(output: &Output) -> Result<(), String> {
         let mut lines = text.lines().map(str::trim);
         lines.rfind(|line| !line.is_empty()).map(str::to_owned)
     };
-    // The first complaint is the cause; what follows may be a dump of registers.
+    // The first error line is the cause; a register dump may follow.
     let complaint = complaint
         .lines()
         .map(str::trim)
         .find(|line| !line.is_empty());
     let said = complaint.map(str::to_owned).or_else(|| last(&console));
-    // `timeout` ends as QEMU did, or as a shell would tell of it: by the SIGKILL that it sent.
+    // A timeout shows as SIGKILL, or as a shell's status for it.
     let late = output.status.signal() == Some(9) || output.status.code() == Some(137);
     Err(match (said, late) {
         (Some(said), true) => format!("timed out after {BOOT_TIMEOUT} s; its output was `{said}`"),
@@ -256,7 +256,7 @@ fn verdict(output: &Output) -> Result<(), String> {
     })
 }
 
-/// The program that runs guests of the host's own architecture.
+/// The QEMU binary for the host's architecture.
 fn qemu() -> String {
     format!("qemu-system-{}", std::env::consts::ARCH)
 }
@@ -287,7 +287,7 @@ mod tests {
     use std::process::ExitStatus;
 
     #[test]
-    fn what_qemu_leaves_tells_what_became_of_the_guest() {
+    fn the_kvm_test_is_judged_by_qemu_s_output() {
         let after = |code: i32, stdout: &str, stderr: &str| {
             verdict(&Output {
                 status: ExitStatus::from_raw(code << 8),
@@ -340,7 +340,7 @@ mod tests {
             (decision.driver, decision.reason.as_str()),
             (Driver::Lxc, "it said `no`")
         );
-        // What is damaged is no trial that never was: somebody must look.
+        // A damaged cache is an error, not a missing test.
         fs::write(state.join(TRIAL), "{").unwrap();
         let error = install("QEMU 10.0.2").remembered(&state).unwrap_err();
         assert_eq!(error.path(), state.join(TRIAL));

@@ -1,4 +1,4 @@
-//! What this machine has and lacks for a lab. Changes nothing, but that it remembers whether a guest booted.
+//! Checks that this host can run a lab. Changes nothing, except that it caches the KVM test.
 
 mod environment;
 mod examine;

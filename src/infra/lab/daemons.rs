@@ -12,9 +12,9 @@ use crate::infra::provider::{self, ProviderError};
 const DAEMONS: [(&str, &str); 2] = [("virtlogd", "virtlogd-sock"), ("libvirtd", "libvirt-sock")];
 
 impl Holder {
-    /// Starts what does not answer of libvirt's daemons; their names are returned. `uri` is how libvirtd is reached.
+    /// Starts each libvirt daemon that does not answer, and returns their names. `uri` is libvirtd's address.
     pub(super) fn ensure_daemons(self, uri: &str) -> Result<Vec<&'static str>, LabError> {
-        // One that hangs still takes connections.
+        // A hung libvirtd still accepts connections.
         if self.libvirtd_answers()
             && matches!(provider::answers(uri), Err(ProviderError::Silent { .. }))
         {
@@ -42,7 +42,8 @@ impl Holder {
                     package: "libvirt-daemon",
                 });
             }
-            // It fails while one that a killed `regent` began to start holds the file with its number.
+            // The start fails if a daemon that a killed `regent` started holds the PID file, so wait for the socket
+            // instead.
             if !self.wait_until(socket, true) {
                 let said = String::from_utf8_lossy(&output.stderr).trim().to_owned();
                 return Err(LabError::Daemon { daemon, said });
@@ -52,7 +53,8 @@ impl Holder {
         Ok(started)
     }
 
-    /// Ends libvirtd at once; the nodes live on without it. Theirs, if a node has one, stays: only the lab's own is below the holder.
+    /// Kills the lab's libvirtd; the nodes keep running. A libvirtd inside a node is not a child of the holder, and
+    /// stays.
     fn end_libvirtd(self) -> Result<(), LabError> {
         let mut end = self.command("pkill");
         end.args(["-KILL", "--exact", "--parent", "1", "libvirtd"]);
@@ -61,20 +63,20 @@ impl Holder {
         Ok(())
     }
 
-    /// Waits until a daemon takes connections, or none any more; whether it came to that.
+    /// Waits until a daemon accepts connections, or no longer does. Returns false on timeout.
     fn wait_until(self, socket: &str, answers: bool) -> bool {
         let deadline = Instant::now() + START;
         while self.answers(socket) != answers {
             if Instant::now() >= deadline {
                 return false;
             }
-            // A socket says nothing when it comes into being.
+            // No event reports a new socket.
             std::thread::sleep(Duration::from_millis(10));
         }
         true
     }
 
-    /// Whether libvirtd takes connections.
+    /// Whether libvirtd accepts connections.
     pub(super) fn libvirtd_answers(self) -> bool {
         self.answers("libvirt-sock")
     }

@@ -1,4 +1,4 @@
-//! Taking a lab down, whatever state it is in.
+//! Removes a lab, whatever state it is in.
 
 use super::host::Host;
 use super::instance::private_directory;
@@ -13,9 +13,9 @@ use crate::infra::host::{cgroup, mounts};
 use crate::infra::provider;
 use crate::name::{LabId, NodeName};
 
-/// Removes everything of the lab but its lock, which the caller has. Each part is found by its name or mark, so that it does not matter how
-/// the lab came to where it is; the lab's directory goes last but one, and its registration last, so that an interrupted
-/// `down` is seen and can be repeated.
+/// Removes everything of the lab except its lock, which the caller holds. Each part is found by name or mark, so the
+/// lab's history does not matter. The directory and then the registration go last, so that an interrupted `down` can be
+/// repeated.
 pub(super) fn down(
     paths: &LabPaths,
     _: &Lock,
@@ -27,7 +27,7 @@ pub(super) fn down(
 
     let gone = !paths.root().exists();
     if paths.root().is_symlink() {
-        // All that it leads to goes with it.
+        // The link's target is removed too.
         refuse_foreign(paths)?;
     }
     let known = known(paths, host, events)?;
@@ -35,7 +35,7 @@ pub(super) fn down(
     if let Some(known) = known {
         refuse_copy(paths, host, (&known.0, &known.1))?;
         match sweep(paths, known, lost, events) {
-            // That is how a lab is given up whose host is gone for good.
+            // Deleting the directory is how a user gives up a lab whose host is permanently lost.
             Err(error) if gone => events.warn(format!(
                 "{}; regent forgets the lab, and leaves its resources there in place",
                 chain(&error)
@@ -53,8 +53,8 @@ pub(super) fn down(
     if ours {
         let directories =
             cgroup::of_cluster(paths.cluster()).map_err(failed("finding the cgroups of"))?;
-        // Whatever was the lab's has ended by now: with the namespaces of its holder, or domain by domain, each known by
-        // the lab's identifier. What lives has such a name by chance.
+        // All of the lab's processes have been stopped by now, with the holder or domain by domain. A populated cgroup
+        // matches the name only by chance.
         let (living, dead): (Vec<_>, Vec<_>) =
             directories.into_iter().partition(cgroup::is_populated);
         for directory in living {
@@ -77,7 +77,7 @@ pub(super) fn down(
     host.unregister(paths, events)
 }
 
-/// Removes the nodes that are not in a libvirt of the lab's own.
+/// Removes nodes that run outside a private lab: in an external libvirt or on servers.
 fn sweep(
     paths: &LabPaths,
     (id, mut connection): (LabId, Connection),
@@ -89,9 +89,9 @@ fn sweep(
     };
     refuse_shared(&connection)?;
     connection.machines.retain(|node, _| !lost.contains(node));
-    // Where the sockets of an SSH connection are.
+    // The directory holds the SSH sockets.
     private_directory(paths.root())?;
-    // Nobody is asked but libvirt, or machines by `ssh`.
+    // The removal needs only libvirt or `ssh`, so no ports are forwarded.
     connection.reachable.clear();
     let route = log_in(paths, &connection, events)?;
     let place = connection.place(paths, &id, route);
@@ -102,7 +102,7 @@ fn sweep(
     })
 }
 
-/// Somebody else's cluster outlives the lab, which therefore must not take members or load balancers with it.
+/// An adopted cluster outlives the lab, so `down` must not remove etcd members or load balancers from it.
 fn refuse_shared(connection: &Connection) -> Result<(), LabError> {
     let adopted = &connection.adopted;
     let names = |own: bool| -> Vec<&str> {
@@ -120,17 +120,18 @@ fn refuse_shared(connection: &Connection) -> Result<(), LabError> {
     }
 }
 
-/// Whether a cluster that somebody else has made has no nodes left but the lab's own, and would end with it. The caller has the lock.
+/// Whether an adopted cluster has only regent's nodes left, so that `down` would destroy it. The caller holds the lock.
 pub(super) fn ends_an_adopted_cluster(paths: &LabPaths, host: &Host) -> bool {
-    // What keeps it from being known keeps the lab from being taken down.
+    // An error here also makes `down` fail, which reports it.
     let known = known(paths, host, &Events::none()).ok().flatten();
     known.is_some_and(|(_, it)| it.inherited && it.adopted.is_empty() && !it.machines.is_empty())
 }
 
-/// What is known of the lab: its own record's word, else the machine's. Says what cannot be looked at without it.
+/// Returns the lab's identity from its record, or else from the host's registration. Warns about what cannot be found
+/// without them.
 ///
 /// # Errors
-/// When the record is another lab's, or the directory somebody's own.
+/// When the record belongs to another lab, or the directory holds a user's files.
 pub(super) fn known(
     paths: &LabPaths,
     host: &Host,
@@ -174,7 +175,7 @@ mod tests {
     use crate::infra::lab::own::record_location;
     use camino::Utf8Path;
 
-    /// Its nodes run on somewhere else, and the machine knows where.
+    /// The lab's nodes keep running elsewhere, and the registration says where.
     #[test]
     fn a_lab_whose_directory_is_gone_is_known_by_its_registration() {
         let scratch = tempfile::tempdir().unwrap();
@@ -187,15 +188,15 @@ mod tests {
         std::fs::remove_dir_all(paths.root()).unwrap();
         let found = known(&paths, &host, &Events::none()).unwrap();
         assert_eq!(found, Some((id, connection)));
-        // One that never was is nothing to speak of.
+        // A lab that never existed causes no warning.
         let silent = Events::new(|event| panic!("{event:?}"));
         let never = LabPaths::new(scratch, &"other".parse().unwrap());
         assert_eq!(known(&never, &host, &silent).unwrap(), None);
     }
 
-    /// `cp -a`, of the lab's directory or of the whole state's: the nodes stay those of the original.
+    /// After `cp -a` of the lab or state directory, the nodes still belong to the original.
     #[test]
-    fn a_copy_ends_nobody_s_nodes() {
+    fn a_copy_cannot_remove_the_original_s_nodes() {
         let scratch = tempfile::tempdir().unwrap();
         let scratch = Utf8Path::from_path(scratch.path()).unwrap();
         let booted = host(&scratch.join("booted"));
@@ -219,7 +220,7 @@ mod tests {
 
         let copied = known(&elsewhere, &host, &Events::none()).unwrap();
         assert_eq!(copied.as_ref(), Some(&own));
-        // A machine that has booted since knows of no lab any more.
+        // A reboot has emptied this host's registry.
         let refuse = |paths: &LabPaths| {
             [&host, &booted].map(|host| refuse_copy(paths, host, (&own.0, &own.1)))
         };
@@ -227,21 +228,21 @@ mod tests {
             assert!(matches!(refused, Err(LabError::Copy { root, .. }) if root == paths.root()));
         }
         assert!(refuse(&paths).iter().all(Result::is_ok));
-        // It was moved, and not copied.
+        // A moved lab is not a copy.
         std::fs::remove_dir_all(paths.root()).unwrap();
         assert!(refuse(&elsewhere).iter().all(Result::is_ok));
     }
 
-    /// `REGENT_STATE` was a directory in which somebody kept a `labs/demo` of his own.
+    /// `REGENT_STATE` names a directory in which a user keeps an unrelated `labs/demo`.
     #[test]
-    fn somebody_s_directory_stays() {
+    fn a_user_s_directory_is_not_removed() {
         let scratch = tempfile::tempdir().unwrap();
         let scratch = Utf8Path::from_path(scratch.path()).unwrap();
         let paths = lab(scratch, "a", "somebody-s");
         let notes = paths.root().join("notes");
         std::fs::create_dir(&notes).unwrap();
         std::fs::write(notes.join("x"), "").unwrap();
-        // Nor is a lab made in it.
+        // No lab is created in it either.
         for refused in [
             Lab::down(&paths, &Events::none()),
             Record::read(&paths).map(drop),
@@ -251,9 +252,9 @@ mod tests {
         assert!(notes.join("x").exists());
     }
 
-    /// It was moved to a larger disk, and a link put in its place. Only that went.
+    /// The lab was moved to a larger disk and replaced by a symbolic link. Both must be removed.
     #[test]
-    fn a_lab_goes_from_where_a_link_leads() {
+    fn down_follows_a_symbolic_link() {
         let scratch = tempfile::tempdir().unwrap();
         let scratch = Utf8Path::from_path(scratch.path()).unwrap();
         let (host, paths) = (host(scratch), lab(scratch, "a", "linked"));

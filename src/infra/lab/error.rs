@@ -1,4 +1,4 @@
-//! What can go wrong with a lab.
+//! The errors of labs.
 
 use std::io;
 
@@ -21,10 +21,10 @@ pub enum LabError {
         doing: &'static str,
         /// The file or directory.
         path: Utf8PathBuf,
-        /// Why.
+        /// The cause.
         source: io::Error,
     },
-    /// A file of the lab's, or of all labs, is damaged or of a later regent. Nothing was written.
+    /// A file of the lab or the registry is damaged, or from a later regent. Nothing was written.
     #[error(transparent)]
     File(#[from] ReadError),
     /// The lab's record is another lab's.
@@ -32,7 +32,7 @@ pub enum LabError {
     OtherLab {
         /// The record.
         path: Utf8PathBuf,
-        /// Whose it is.
+        /// The lab that the record belongs to.
         cluster: ClusterName,
     },
     /// The lab's directory is a copy, and its nodes are those of the original.
@@ -43,20 +43,20 @@ pub enum LabError {
         /// The original.
         root: Utf8PathBuf,
     },
-    /// The directory that the lab would have is somebody's, who keeps other files in it. Nothing in it was touched.
+    /// The lab's directory holds files that regent did not create. Nothing in it was touched.
     #[error("{root} is not a lab directory: regent did not create {found}")]
     Foreign {
         /// The directory.
         root: Utf8PathBuf,
-        /// Something that is there.
+        /// One of those files.
         found: Utf8PathBuf,
     },
-    /// The lab's secrets are there and its record is not, or the other way round.
+    /// Only one of the lab's record and its secrets exists.
     #[error("{missing} is missing, although {present} exists")]
     Incomplete {
         /// The file that is missing.
         missing: Utf8PathBuf,
-        /// The one that is not.
+        /// The file that exists.
         present: Utf8PathBuf,
     },
     /// The lab's secrets are older than a node, or were changed.
@@ -72,7 +72,7 @@ pub enum LabError {
     Busy {
         /// The lock.
         path: Utf8PathBuf,
-        /// Who has it.
+        /// The process that holds the lock.
         holder: String,
     },
     /// A lab with this name runs from another state directory.
@@ -83,20 +83,20 @@ pub enum LabError {
         /// The other lab's directory.
         root: Utf8PathBuf,
     },
-    /// The machine lacks a program or a library.
+    /// The host lacks a program or a library.
     #[error("{tool} is not installed; it comes with the package {package}")]
     Missing {
-        /// What is missing.
+        /// The missing program or library.
         tool: String,
         /// Debian's name for the package that has it.
         package: &'static str,
     },
-    /// The lab's namespaces could not be made.
+    /// The lab's namespaces could not be created.
     #[error("cannot create the namespaces of the lab in {root}: {log}")]
     Holder {
         /// The lab's directory.
         root: Utf8PathBuf,
-        /// What was said on standard error.
+        /// The holder's standard error.
         log: String,
     },
     /// A daemon did not start.
@@ -104,7 +104,7 @@ pub enum LabError {
     Daemon {
         /// `virtlogd` or `libvirtd`.
         daemon: &'static str,
-        /// What it said.
+        /// The daemon's standard error.
         said: String,
     },
     /// Processes of the lab outlived a SIGKILL, which a stuck file system or disk can cause.
@@ -115,7 +115,7 @@ pub enum LabError {
         /// The process.
         pid: u32,
     },
-    /// Something was to be recorded by a process that only looks.
+    /// A process without the lab's lock tried to change its record.
     #[error("cannot update the record of the lab in {root}: this process does not hold its lock")]
     NotHeld {
         /// The lab's directory.
@@ -127,54 +127,54 @@ pub enum LabError {
     /// A snapshot is damaged.
     #[error("the snapshot `{name}` is damaged")]
     Snapshot {
-        /// Which.
+        /// The snapshot.
         name: SnapshotName,
-        /// What is wrong with it.
+        /// The damage.
         source: Box<Self>,
     },
     /// There is no such snapshot.
     #[error("there is no snapshot `{0}` of this lab")]
     NoSnapshot(SnapshotName),
-    /// The store has lost what a snapshot's nodes boot. Nothing was changed.
+    /// The store no longer has the snapshot's node image. Nothing was changed.
     #[error("the node image of the snapshot `{0}` is no longer in the store")]
     SnapshotImage(SnapshotName),
-    /// The lab has nodes that are not in a libvirt of its own: they are no part of any snapshot. Nothing was changed.
+    /// The lab's nodes run outside a private lab, so no snapshot contains them. Nothing was changed.
     #[error(
         "the cluster's nodes now run outside a private lab ({0}), and restoring the snapshot would remove them"
     )]
     SnapshotElsewhere(String),
-    /// A key could not be made.
+    /// A key could not be generated.
     #[error(transparent)]
     Key(#[from] NodeError),
-    /// The host that has the nodes could not be worked on.
+    /// An operation on the nodes' remote host failed.
     #[error(transparent)]
     Remote(#[from] RemoteError),
-    /// Nodes of the lab's own are in a cluster that somebody else has made, and that goes on without it.
+    /// The lab's own nodes belong to an adopted cluster, which outlives the lab.
     #[error("this would remove {own} from a cluster that also has adopted nodes ({adopted})")]
     Shared {
         /// The lab's own nodes.
         own: String,
-        /// Somebody else's.
+        /// The adopted nodes.
         adopted: String,
     },
-    /// A cluster that somebody else has made would end with the lab.
+    /// Removing the lab would destroy an adopted cluster.
     #[error(
         "`{0}` was adopted, and now has only nodes that regent created: this would destroy the cluster, including \
          etcd's data and the volumes and backups on its nodes"
     )]
     Inherited(ClusterName),
-    /// The lab's domains and network could not be removed from a libvirt that is not the lab's own.
+    /// The lab's domains and network could not be removed from an external libvirt.
     #[error("cleaning up in {uri}")]
     Libvirt {
         /// The libvirt.
         uri: String,
-        /// Why.
+        /// The cause.
         source: Box<ProviderError>,
     },
 }
 
 impl LabError {
-    /// Returns what turns an error of the system into one that says what was being done, and to which path.
+    /// Returns a function that adds the operation and the path to an I/O error.
     pub(super) fn io(doing: &'static str, path: &Utf8Path) -> impl FnOnce(io::Error) -> Self {
         let path = path.to_owned();
         move |source| Self::Io {

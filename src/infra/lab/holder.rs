@@ -27,16 +27,16 @@ pub(crate) const LAB: &str = "/run/lab";
 /// The host's root directory, as seen in the lab's mount namespace.
 pub(crate) const HOST: &str = "/run/host";
 
-/// What the holder does before it only holds.
+/// The holder's setup script.
 const SCRIPT: (&str, &str) = ("holder.sh", include_str!("holder.sh"));
 
-/// Takes a shell out of the session in which somebody has called regent: what is in its cgroup ends when he logs out.
+/// Shell code that leaves the user's login session, whose cgroup is killed at logout.
 pub(super) const LEAVE_SESSION: &str = include_str!("../scripts/leave-session.sh");
 
 /// The environment variable that marks a holder, with the lab's directory as its value.
 const MARK: &str = "REGENT_LAB";
 
-/// The parts of libvirtd that a lab needs for its kind of nodes, and where Debian has them. The others only cost time.
+/// The libvirt drivers that a lab needs, and their Debian packages. Other drivers only slow the start.
 const fn parts(driver: Driver) -> [(&'static str, &'static str); 2] {
     let nodes = match driver {
         Driver::Lxc => ("lxc", "libvirt-daemon-driver-lxc"),
@@ -48,24 +48,24 @@ const fn parts(driver: Driver) -> [(&'static str, &'static str); 2] {
 
 /// The daemons' configuration, by file below `etc`.
 const CONFIGURATION: [(&str, &str); 3] = [
-    // Whoever may pass through the lab's directory, which is root's alone, may connect. One command has the memory of all machines saved at the same
-    // time: with as many requests under way as one client may have, 5 if nothing is said, libvirtd would not hear that it still lives.
+    // Access is limited by the lab's directory, which only root may enter. One command saves the memory of all VMs at
+    // once: with the default of 5 requests per client in flight, libvirtd would miss that client's keepalives.
     (
         "libvirtd.conf",
         "auth_unix_rw = \"none\"\nunix_sock_rw_perms = \"0700\"\nunix_sock_ro_perms = \"0700\"\nmax_client_requests = 20\n",
     ),
-    // Nodes are privileged containers; a profile made for others would only break them in odd ways.
+    // Nodes are privileged containers, which a generic security profile would only break.
     ("lxc.conf", "security_driver = \"none\"\n"),
     ("qemu.conf", include_str!("qemu.conf")),
 ];
 
-/// A dozen mounts, or a daemon. Measured: 30 and 100 ms; the rest is for a machine that is busy.
+/// The timeout for the holder's mounts, or for a daemon's start. Measured: 30 and 100 ms; the rest is for a busy host.
 pub(super) const START: Duration = Duration::from_secs(10);
 
-/// What programs in the lab find in `PATH`, whatever the user has.
+/// The `PATH` of programs in the lab, independent of the user's.
 pub(super) const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
-/// A living holder.
+/// A running holder.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Holder(pub(crate) ProcessId);
 
@@ -112,7 +112,8 @@ impl Holder {
             Ok(Some(line)) if line == "ready" => {}
             _ => return Err(start_error(paths, &log)),
         }
-        // It is about to become another program, and in the middle of that a process shows no environment. The mark alone any container may have.
+        // The holder is about to `exec`, during which its environment is unreadable. The mark alone is not enough: any
+        // container can set it.
         let deadline = Instant::now() + START;
         let holder = |process: &ProcessId| is_holder(process) && holds(*process, paths.root());
         loop {
@@ -141,13 +142,12 @@ impl Holder {
     }
 }
 
-/// Whether a marked process is the one that holds: number 1 of its own namespace. `unshare`, which waits for it, is
-/// marked as well.
+/// Whether a process is PID 1 of its own namespace. That tells the holder from `unshare`, which has the same mark.
 fn is_holder(process: &ProcessId) -> bool {
     matches!(process.numbers()[..], [_, 1])
 }
 
-/// What the script of a holder that did not come to be said.
+/// The error for a holder that failed to start, with its log.
 fn start_error(paths: &LabPaths, log: &Utf8Path) -> LabError {
     LabError::Holder {
         root: paths.root().to_owned(),
@@ -158,8 +158,8 @@ fn start_error(paths: &LabPaths, log: &Utf8Path) -> LabError {
     }
 }
 
-/// Returns the processes that were started to hold the lab in this directory, half-made ones included. Anybody may put
-/// a mark into an environment: it counts only where root did, in the user namespace that this process is in.
+/// Returns the processes that were started to hold this lab, including half-started ones. Any process can set the mark,
+/// so it counts only for root in this process's user namespace.
 pub(super) fn marked(root: &Utf8Path) -> Vec<ProcessId> {
     let ours = ProcessId::of(std::process::id()).and_then(|process| process.namespace("user"));
     let holds = |process: &ProcessId| {
@@ -174,16 +174,16 @@ pub(super) fn marked(root: &Utf8Path) -> Vec<ProcessId> {
         .collect()
 }
 
-/// Whether a living process has this directory mounted as its lab's. Its name says less: a directory can be moved, or
-/// reached by a symbolic link, while its lab runs, and a copy of it has the same record.
+/// Whether a running process has this directory mounted as its lab. The path proves less: a directory can be moved or
+/// reached by a symbolic link while its lab runs, and a copy has the same record.
 pub(super) fn holds(process: ProcessId, root: &Utf8Path) -> bool {
     let identity = |file: io::Result<fs::Metadata>| file.ok().map(|file| (file.dev(), file.ino()));
     let mounted = identity(lab_mount(process));
     process.is_alive() && mounted.is_some() && mounted == identity(fs::metadata(root))
 }
 
-/// What a process has at [`LAB`]. A symbolic link is nothing of a holder's: any container's image may have one to this machine's labs, and whoever is
-/// taken for a holder has root's commands run with its programs.
+/// The directory that a process has at [`LAB`]. Symbolic links are refused: any container image could link to this
+/// host's labs, and regent runs a holder's binaries as root.
 fn lab_mount(process: ProcessId) -> io::Result<fs::Metadata> {
     let (place, mode) = (OFlags::PATH | OFlags::CLOEXEC, Mode::empty());
     let root = open(format!("/proc/{}/root", process.pid), place, mode)?;
@@ -192,8 +192,8 @@ fn lab_mount(process: ProcessId) -> io::Result<fs::Metadata> {
     fs::File::from(lab).metadata()
 }
 
-/// The living holder of the lab in this directory: the one on record, else whoever has the directory mounted and has come to the end of its
-/// script. The record may be an older copy, and the nodes run on.
+/// Returns the lab's running holder: the recorded one, or else a process that has the directory mounted and has
+/// finished its script. The record may be an older copy while the nodes still run.
 pub(super) fn living(recorded: Option<ProcessId>, root: &Utf8Path) -> Option<Holder> {
     let recorded = recorded.filter(|process| holds(*process, root));
     let only_holds = |process: &ProcessId| {
@@ -204,8 +204,7 @@ pub(super) fn living(recorded: Option<ProcessId>, root: &Utf8Path) -> Option<Hol
     recorded.or_else(unrecorded).map(Holder)
 }
 
-/// Whether a mark counts, by the users that its process has (real, effective, saved, of the file system), and its user
-/// namespace and ours.
+/// Whether a process's mark can be trusted: all four of its UIDs are root, and it shares our user namespace.
 fn is_trusted_mark(users: &[u32], theirs: Option<String>, ours: Option<&str>) -> bool {
     users == [0; 4] && ours.is_some() && theirs.as_deref() == ours
 }
@@ -264,7 +263,7 @@ pub(crate) fn libvirt_drivers() -> Result<Vec<Utf8PathBuf>, LabError> {
         .collect())
 }
 
-/// Reads one line, waiting at most `timeout`; what came until then if the other side has closed.
+/// Reads one line within `timeout`. Returns a partial line if the other side closes first.
 pub(super) fn first_line(
     mut output: impl io::Read + std::os::fd::AsFd,
     timeout: Duration,
@@ -286,7 +285,7 @@ pub(super) fn first_line(
     Ok(String::from_utf8_lossy(&line).trim_end().to_owned())
 }
 
-/// The error for a program that could not be run, which comes with a package.
+/// Maps a failure to start a program to an error that names its package.
 pub(super) fn missing(
     tool: &'static str,
     package: &'static str,
@@ -331,7 +330,7 @@ mod tests {
         let (old, new, link, copy) = (path("old"), path("new"), path("link"), path("copy"));
         fs::create_dir(&old).unwrap();
         fs::create_dir(&copy).unwrap();
-        // Nothing else than the shell: while a process becomes another program, it shows no environment.
+        // The shell must not `exec`, during which its environment is unreadable.
         let script = "mount -t tmpfs lab /run && mkdir /run/lab && mount --bind $0 /run/lab && echo && read -r end";
         let mut child = Command::new("unshare")
             .args(["--mount", "sh", "-c", script, old.as_str()])
@@ -350,14 +349,14 @@ mod tests {
         child.kill().unwrap();
         child.wait().unwrap();
         assert_eq!(held, [true, true, false, false]);
-        // By the old name too: what is half-made has nothing mounted yet.
+        // The old name matches too, because a half-started holder has nothing mounted yet.
         assert_eq!(found, [true, true, false, true]);
-        // Whom no record names has to be the first of its namespace, and done with its script.
+        // An unrecorded holder must be PID 1 of its namespace, and have finished its script.
         assert_eq!(taken, [true, false]);
         assert!(!holds(process, &new));
     }
 
-    /// A container whose image had a link there, and `sleep` for its program, was taken for the holder of a lab that was off.
+    /// A container that runs `sleep` and has a symbolic link at the lab's mount point is not a holder.
     #[test]
     fn a_link_to_a_lab_s_directory_holds_no_lab() {
         if skipped::without_root() {
@@ -380,7 +379,7 @@ mod tests {
         assert_eq!((said.as_str(), found), ("ready", [false; 2]));
     }
 
-    /// As far as the user that runs the tests lets it be shown.
+    /// Tests as much as the current user's privileges allow.
     #[test]
     fn case_root_mark_of_another_user_is_not_seen() {
         let root = Utf8Path::new("/nowhere/case-root-mark");

@@ -1,7 +1,7 @@
-//! What labs share on a machine: their names, and the host's settings that they need.
+//! The state that all labs on a host share: their names, and the kernel settings that they need.
 //!
-//! Lives in `/run/regent`, which a boot empties together with the settings: `labs/CLUSTER.json` for each
-//! lab, `settings.json` with the values to put back. Everything here happens under one short lock.
+//! It lives in `/run/regent`, which a reboot clears together with the settings: `labs/CLUSTER.json` for each lab, and
+//! `settings.json` with the values to restore. Every change happens under one short lock.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -27,10 +27,10 @@ use crate::name::{ClusterName, LabId};
 /// with "too many open files". 8192 is enough for any lab that fits a machine.
 const INOTIFY: (&str, u64) = ("fs/inotify/max_user_instances", 8192);
 
-/// Whoever holds the machine's lock does a handful of small file operations.
+/// The registry's lock is held only for a few small file operations.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Where the machine's labs are registered, and its settings.
+/// The host's registry of labs, and its kernel settings.
 #[derive(Debug, Clone)]
 pub(super) struct Host {
     registry: Utf8PathBuf,
@@ -42,22 +42,22 @@ pub(super) struct Host {
 struct Registration {
     /// The lab's directory.
     root: Utf8PathBuf,
-    /// Whether nothing but the directory says that it lives: its nodes are in somebody else's libvirt.
+    /// Whether the nodes run outside a private lab, so that only the directory shows that the lab exists.
     shared: bool,
-    /// What tells it from every other.
+    /// The lab's unique identifier.
     id: LabId,
     /// How its nodes are reached, for a lab whose own record cannot be read any more.
     connection: Connection,
-    /// Who has registered it, and when: he may not have made anything of it yet.
+    /// The process that registered the lab, and when. It may not have created anything yet.
     #[serde(default)]
     by: Option<(ProcessId, Timestamp)>,
 }
 
-/// A lab has its holder within a second; on a busy disk later.
+/// A new lab has its holder within a second, or later on a busy disk.
 const STARTUP_GRACE: SignedDuration = SignedDuration::from_secs(30);
 
 impl Registration {
-    /// Whether the lab it stands for still exists in some form.
+    /// Whether the registered lab still exists in some form.
     fn is_alive(&self) -> bool {
         let begins = |(by, since): &(ProcessId, Timestamp)| {
             let age = Timestamp::now().duration_since(*since);
@@ -68,14 +68,14 @@ impl Registration {
             || !holder::marked(&self.root).is_empty()
     }
 
-    /// Whether it stands for another lab that lives. One whose directory was moved is registered by the old name.
+    /// Whether this is another lab that still exists. A lab whose directory was moved is registered under its old path.
     fn is_another(&self, paths: &LabPaths) -> bool {
         self.root != paths.root() && holder::marked(paths.root()).is_empty() && self.is_alive()
     }
 }
 
 impl Host {
-    /// This machine.
+    /// The registry of this host.
     pub(super) fn new() -> Self {
         Self {
             registry: "/run/regent".into(),
@@ -83,8 +83,8 @@ impl Host {
         }
     }
 
-    /// Takes the cluster's name for the lab and raises what nodes on this machine need. Refused while another lab with
-    /// that name lives: the names of its domains and cgroup directories would be the same.
+    /// Registers the cluster's name and raises the kernel settings that local nodes need. Fails while another lab has
+    /// that name, because their domains and cgroups would collide.
     pub(super) fn register(
         &self,
         paths: &LabPaths,
@@ -120,13 +120,13 @@ impl Host {
         raised
     }
 
-    /// Whether the cluster's name is this lab's, or nobody's.
+    /// Whether the cluster's name is free or registered to this lab.
     pub(super) fn is_ours(&self, paths: &LabPaths) -> Result<bool, LabError> {
         let other = read_json::<Registration>(&self.registration(paths.cluster()))?;
         Ok(other.is_none_or(|other| !other.is_another(paths)))
     }
 
-    /// What the machine knows of a lab whose own record cannot be read: its identifier, and how its nodes are reached.
+    /// Returns the registered identifier and connection, for a lab whose own record is unreadable.
     pub(super) fn registered(
         &self,
         paths: &LabPaths,
@@ -136,14 +136,14 @@ impl Host {
         Ok(ours.map(|known| (known.id, known.connection)))
     }
 
-    /// Where the lab with that identifier is by the machine's word, if another directory than this one is there: this one is a copy.
+    /// Returns the registered directory of the lab with this identifier, if `paths` is a copy of it.
     pub(super) fn original(&self, paths: &LabPaths, id: &LabId) -> Option<Utf8PathBuf> {
         let known = read_json::<Registration>(&self.registration(paths.cluster())).ok()??;
         let copied = known.id == *id && is_another(&known.root, paths.root());
         copied.then_some(known.root)
     }
 
-    /// Gives the name back and, when no lab is left, the settings their old values.
+    /// Releases the name, and restores the kernel settings when no lab is left.
     pub(super) fn unregister(&self, paths: &LabPaths, events: &Events) -> Result<(), LabError> {
         if !self.registry.exists() && !self.registry.with_extension("lock").exists() {
             return Ok(());
@@ -190,8 +190,7 @@ impl Host {
             .collect()
     }
 
-    /// Whether any registered lab lives; registrations of dead ones are dropped. One that cannot be read may be of a
-    /// living lab.
+    /// Whether any registered lab exists. Removes stale registrations; an unreadable one counts as a running lab.
     fn any_lab_alive(&self, events: &Events) -> Result<bool, LabError> {
         let directory = self.registry.join("labs");
         let mut any_lab_alive = false;
@@ -203,7 +202,7 @@ impl Host {
                 .map_err(LabError::io("reading", &directory))?
                 .into_path();
             if file.extension() != Some("json") {
-                // Whoever wrote it was killed.
+                // A partial file from a killed process.
                 continue;
             }
             match read_json::<Registration>(&file) {
@@ -220,8 +219,8 @@ impl Host {
         Ok(any_lab_alive)
     }
 
-    /// Has bridges hand packets to netfilter, for which Debian's kernel has a module: an answer from a pod on the same node passes by the
-    /// rules of Services otherwise, and is lost. This machine's own bridges stay as they are.
+    /// Loads `br_netfilter`, a module in Debian's kernel. Without it, a reply from a pod on the same node bypasses the
+    /// Service's rules and is lost. The host's own bridges stay unfiltered.
     fn filter_bridges(&self, events: &Events) {
         let settings = self.sysctl.join("net/bridge");
         if settings.exists() {
@@ -234,7 +233,7 @@ impl Host {
             );
         }
         for family in ["ip", "ip6", "arp"] {
-            // New networks, such as the lab's, have it on.
+            // New network namespaces, such as the lab's, still have filtering on.
             let _ = fs::write(settings.join(format!("bridge-nf-call-{family}tables")), "0");
         }
         events.note("loaded br_netfilter until the next reboot, and disabled it for this host's own bridges");
@@ -250,7 +249,7 @@ impl Host {
         }
         let settings = self.registry.join("settings.json");
         let mut old: BTreeMap<String, u64> = read_json(&settings)?.unwrap_or_default();
-        // What was there before the first lab is what counts, and it must be on record before it is gone.
+        // Keep the value from before the first lab, and record it before it is overwritten.
         old.entry(name.to_owned()).or_insert(current);
         write(&settings, &old)?;
         match fs::write(&file, wanted.to_string()) {
@@ -278,7 +277,7 @@ impl Host {
         };
         for (name, value) in old {
             let current = self.setting(&name)?;
-            // Whoever has set another value since then meant it.
+            // Keep a value that an administrator has set since.
             if current == INOTIFY.1 && current != value {
                 let file = self.sysctl.join(&name);
                 fs::write(&file, value.to_string()).map_err(LabError::io("writing", &file))?;
@@ -312,13 +311,13 @@ impl Host {
             },
             LockError::Io(error) => LabError::io("locking", &path)(error),
         })?;
-        // Made after locking: the last lab removes the directory together with the lock.
+        // Create it after locking: the last lab removes the directory together with the lock.
         fs::create_dir_all(&labs).map_err(LabError::io("creating", &labs))?;
         Ok(lock)
     }
 }
 
-/// Writes a file of ours.
+/// Writes a registry file.
 fn write<T: Serialize>(file: &Utf8Path, value: &T) -> Result<(), LabError> {
     write_json(file, value).map_err(LabError::io("writing", file))
 }
@@ -378,7 +377,7 @@ pub(super) mod tests {
             assert!(error.to_string().contains(file.as_str()), "{error}");
         }
         assert_eq!(fs::read_to_string(&file).unwrap(), "{\"root\":");
-        // Somebody else's damaged one counts as a lab that lives.
+        // Another lab's damaged registration counts as a running lab.
         host.unregister(&other, &Events::none()).unwrap();
         assert!(file.exists());
         assert_eq!(host.setting(INOTIFY.0).unwrap(), 8192);
@@ -416,7 +415,7 @@ pub(super) mod tests {
         host.unregister(&same, &events).unwrap();
         host.unregister(&one, &events).unwrap();
         assert_eq!(setting(), 8192);
-        // A lab whose directory somebody has removed does not count, nor does a registration that was never written whole.
+        // Neither a lab whose directory was deleted nor a partial registration counts.
         fs::remove_dir_all(other.root()).unwrap();
         fs::write(host.registry.join("labs/.regent-x"), "").unwrap();
         host.unregister(&one, &events).unwrap();
@@ -425,7 +424,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn a_value_that_somebody_else_has_set_stays() {
+    fn a_setting_changed_by_an_administrator_stays() {
         let directory = tempfile::tempdir().unwrap();
         let directory = Utf8Path::from_path(directory.path()).unwrap();
         let host = host(directory);

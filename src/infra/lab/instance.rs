@@ -1,4 +1,4 @@
-//! A lab that exists: entered, found again, used.
+//! [`Lab`]: creates, finds, locks and uses a lab.
 
 mod enter;
 mod recorded;
@@ -37,19 +37,19 @@ pub struct Lab {
     lock: Option<Arc<Lock>>,
 }
 
-/// How long those that change a lab wait for each other. Somebody at a terminal wants to know who is in the way.
+/// How long to wait for the lab's lock. Short, so that a user soon learns which process holds it.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Lab {
-    /// Finds the lab, if it exists and is alive, to look at it: without changing it and without its lock. Logs in to the
-    /// host that has its nodes, where that is another one, or to the jump host before them.
+    /// Finds a running lab for reading, without taking its lock. Logs in to the nodes' remote host or jump host, if
+    /// there is one.
     pub fn find(paths: &LabPaths) -> Result<Option<Self>, LabError> {
         let (Some(mut record), secrets) = (Record::read(paths)?, Secrets::load(paths)?) else {
             return Ok(None);
         };
         let Connection { holder, uri, .. } = &mut record.connection;
         if holder.is_some() || uri.is_none() {
-            // It has ended, or an `up` has not come to start it.
+            // The holder has stopped, or `up` has not started it yet.
             let Some(living) = holder::living(*holder, paths.root()) else {
                 return Ok(None);
             };
@@ -70,16 +70,16 @@ impl Lab {
         }))
     }
 
-    /// Finds the lab, as [`find`](Self::find) does, to change it: with its lock, until it is dropped.
+    /// Like [`find`](Self::find), but holds the lab's lock until the result is dropped.
     ///
     /// # Errors
-    /// When somebody else holds it, who is named, or as for [`find`](Self::find).
+    /// When another process holds the lock, or as for [`find`](Self::find).
     pub fn hold(paths: &LabPaths) -> Result<Option<Self>, LabError> {
         let Some(record) = Record::read(paths)? else {
             return Ok(None);
         };
         refuse_copy(paths, &Host::new(), (&record.id, &record.connection))?;
-        // Before it is found: whoever held it may have changed what is on record.
+        // Lock first: the previous holder may have changed the record.
         let lock = lock_or_borrow(paths)?;
         Ok(Self::find(paths)?.map(|lab| Self {
             lock: Some(Arc::new(lock)),
@@ -87,8 +87,8 @@ impl Lab {
         }))
     }
 
-    /// The same lab as it is on record now, held as this one is: a command that it was [lent](Self::lend) to may have changed the cluster.
-    /// None if it is gone.
+    /// Reloads the lab and shares this one's lock: a command that it was [lent](Self::lend) to may have changed the
+    /// cluster. Returns `None` if the lab is gone.
     ///
     /// # Errors
     /// As for [`find`](Self::find).
@@ -99,35 +99,33 @@ impl Lab {
         }))
     }
 
-    /// Lets commands that this process begins change the lab, one at a time, while it waits for them. Everybody else is told who
-    /// holds the lab as before.
+    /// Lets this process's child commands change the lab, one at a time. Other processes still find it locked.
     ///
     /// # Errors
-    /// When that cannot be noted in the lab's directory.
+    /// When the marker file cannot be created in the lab's directory.
     pub fn lend(&self) -> Result<Lent, LabError> {
         let path = self.place.paths.lock_below();
         File::create(&path).map_err(LabError::io("creating", &path))?;
         Ok(Lent(path))
     }
 
-    /// The kind of nodes that a lab has, alive or not; none if there is no lab.
+    /// The driver of a lab, running or not. `None` if there is no lab.
     pub fn driver(paths: &LabPaths) -> Result<Option<Driver>, LabError> {
         Ok(Record::read(paths)?.map(|record| record.connection.driver))
     }
 
-    /// What tells the lab from every other.
+    /// The lab's unique identifier.
     pub fn id(&self) -> &LabId {
         &self.place.id
     }
 
-    /// Takes the lab down, whatever state it is in: from names, not from memory. Nothing of it is left. Idempotent.
-    /// Refused where an adopted cluster would end with it.
+    /// Removes the whole lab, whatever state it is in. Idempotent. Refuses if that would destroy an adopted cluster.
     pub fn down(paths: &LabPaths, events: &Events) -> Result<(), LabError> {
         Self::down_without(paths, &[], false, events)
     }
 
-    /// The same without asking machines that are gone for good to give up their nodes. A cluster that regent has not made ends with the lab only
-    /// where that `is_meant`: as long as it had only adopted nodes, it was merely forgotten so.
+    /// Like [`down`](Self::down), but skips the permanently `lost` servers. An adopted cluster is destroyed only if
+    /// that `is_meant`: while it had only adopted nodes, the same command merely forgot it.
     pub fn down_without(
         paths: &LabPaths,
         lost: &[NodeName],
@@ -158,33 +156,33 @@ impl Lab {
         self.place.uri.clone()
     }
 
-    /// Whether the lab's own libvirtd takes connections; true where libvirt is not the lab's own.
+    /// Whether the lab's own libvirtd accepts connections. Always true for an external libvirt.
     pub fn libvirtd_answers(&self) -> bool {
         self.place.holder.is_none_or(Holder::libvirtd_answers)
     }
 
-    /// What a provider needs of the lab.
+    /// The lab's location, for a provider.
     pub(crate) fn place(&self) -> &LabLocation {
         &self.place
     }
 
-    /// Stack of a thread that works on a cluster, in bytes: as much as a main thread has. In an unoptimised build a request
-    /// to the API takes a good part of the usual 2 MiB: one has overflowed them.
+    /// The stack size, in bytes, of threads that work on a cluster; the same as a main thread's. In a debug build, an
+    /// API request can overflow the usual 2 MiB.
     pub const STACK: usize = 8 << 20;
 
-    /// A tokio runtime whose threads stand in the lab's network namespace; what is spawned on it reaches the
-    /// nodes. The future that is given to `block_on` itself runs on the calling thread, which must have called
-    /// [`Lab::enter_network`] if that future opens connections.
+    /// A tokio runtime whose threads are in the lab's network namespace, so that its tasks reach the nodes. The future
+    /// passed to `block_on` runs on the calling thread, which must call [`Lab::enter_network`] first if that future
+    /// opens connections.
     pub fn runtime(&self) -> Result<tokio::runtime::Runtime, LabError> {
         let mut builder = tokio::runtime::Builder::new_multi_thread();
-        // Two: what runs here waits for nodes most of the time, and the nodes need the processors.
+        // Two are enough: tasks mostly wait for nodes, and the nodes need the CPUs.
         builder
             .worker_threads(2)
             .thread_name("regent-lab")
             .thread_stack_size(Self::STACK)
             .enable_all();
         if let Some(namespace) = self.network()? {
-            // Tried on a thread of its own first: a thread that starts cannot say that it failed.
+            // Try it on a scratch thread first, because `on_thread_start` cannot return an error.
             std::thread::scope(|scope| scope.spawn(|| network::enter(&namespace)).join())
                 .unwrap_or_else(|_| Err(io::Error::other("the thread panicked")))
                 .map_err(self.io("entering the network of"))?;
@@ -199,8 +197,8 @@ impl Lab {
         builder.build().map_err(self.io("creating a runtime for"))
     }
 
-    /// A command that will run inside the lab's network namespace, and in all others where regent runs. Where the nodes
-    /// are [elsewhere](Self::is_remote), they are reached only as long as this lab is in memory.
+    /// A command that runs in the lab's network namespace, and otherwise in regent's namespaces.
+    /// [Remote](Self::is_remote) nodes are reachable only until this `Lab` is dropped.
     pub fn command(&self, program: &str) -> Command {
         let namespace = match (self.place.holder, self.place.route.network()) {
             (Some(holder), _) => format!("/proc/{}/ns/net", holder.0.pid),
@@ -214,7 +212,7 @@ impl Lab {
         command
     }
 
-    /// Whether the nodes are in a libvirt of the lab's own.
+    /// Whether the nodes run in the lab's own libvirt.
     pub fn is_private(&self) -> bool {
         self.place.holder.is_some()
     }
@@ -234,7 +232,7 @@ impl Lab {
         }
     }
 
-    /// The network namespace in which the nodes are reached; none for this process's own.
+    /// The network namespace from which the nodes are reachable. `None` means this process's own.
     fn network(&self) -> Result<Option<File>, LabError> {
         match (self.place.holder, self.place.route.network()) {
             (Some(holder), _) => network::of(holder.0).map(Some),
@@ -248,8 +246,8 @@ impl Lab {
     }
 }
 
-/// Takes the lab's lock; where whoever holds it has [lent](Lab::lend) the lab and began this process, another one below it, so
-/// that only one of those that it began changes the lab.
+/// Takes the lab's lock. If an ancestor process has [lent](Lab::lend) the lab, takes a second lock instead, so that
+/// only one of its children changes the lab.
 fn lock_or_borrow(paths: &LabPaths) -> Result<Lock, LabError> {
     let below = paths.lock_below();
     let refused = Lock::take(&paths.lock(), Duration::ZERO).err();
@@ -259,35 +257,35 @@ fn lock_or_borrow(paths: &LabPaths) -> Result<Lock, LabError> {
     lock(paths)
 }
 
-/// A lab that is lent, until this is dropped.
+/// Keeps a lab lent until it is dropped.
 #[derive(Debug)]
 pub struct Lent(Utf8PathBuf);
 
 impl Drop for Lent {
     fn drop(&mut self) {
-        // Whoever still changes the lab keeps the next holder out.
+        // If a borrower is still running, its lock stays and keeps the next holder out.
         let _ = Lock::take(&self.0, Duration::ZERO).map(Lock::remove);
     }
 }
 
-/// Takes the lab's lock, which nobody borrows. There need be no lab.
+/// Takes the lab's lock without borrowing. The lab need not exist.
 pub(super) fn lock(paths: &LabPaths) -> Result<Lock, LabError> {
     private_directory(paths.root().parent().unwrap_or(paths.root()))?;
     let lock = lock_at(paths.lock())?;
     let below = paths.lock_below();
     if below.exists() {
-        // Whoever lent it was killed, or did not wait; the command goes on.
+        // The lender was killed or did not wait, and the borrower may still be running.
         let removed = lock_at(below.clone())?.remove();
         removed.map_err(LabError::io("removing", &below))?;
     }
     Ok(lock)
 }
 
-/// Gives the lab's lock back where there may be no lab any more: nothing of it is left.
+/// Releases and removes the lock of a lab that may no longer exist.
 pub(super) fn unlock(paths: &LabPaths, lock: Lock) -> Result<(), LabError> {
     let removed = lock.remove();
     removed.map_err(LabError::io("removing the lock of", paths.root()))?;
-    // Refused, as it should be, while a lab is in it.
+    // Fails, as intended, while it holds a lab.
     let _ = paths.root().parent().map(fs::remove_dir);
     Ok(())
 }
@@ -299,7 +297,7 @@ fn lock_at(path: Utf8PathBuf) -> Result<Lock, LabError> {
     })
 }
 
-/// Makes a directory, and those above it, that only root may enter.
+/// Creates a directory and its parents with mode 0700.
 pub(super) fn private_directory(path: &camino::Utf8Path) -> Result<(), LabError> {
     fs::DirBuilder::new()
         .recursive(true)

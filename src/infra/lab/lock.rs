@@ -1,4 +1,4 @@
-//! Lock files that say who holds them and can be removed without a race.
+//! Lock files that name their holder and can be removed without a race.
 
 use std::fs::{File, OpenOptions, TryLockError};
 use std::io::{self, Read as _, Seek as _, Write as _};
@@ -11,7 +11,7 @@ use jiff::Timestamp;
 use crate::file::Locked;
 use crate::infra::host::process::ProcessId;
 
-/// An exclusive lock. Given back when it is dropped, or when its process ends in any way.
+/// An exclusive lock, released on drop or when its process exits.
 #[derive(Debug)]
 pub(super) struct Lock {
     _file: Locked,
@@ -21,7 +21,7 @@ pub(super) struct Lock {
 /// Why a lock was not taken.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum LockError {
-    /// Somebody else has it: `process 4711 (regent up) since 2026-11-26 11:05:09 UTC`.
+    /// Another process holds it: `process 4711 (regent up) since 2026-11-26 11:05:09 UTC`.
     #[error("held by {0}")]
     Held(String),
     /// The file could not be opened, locked or read.
@@ -30,7 +30,7 @@ pub(super) enum LockError {
 }
 
 impl LockError {
-    /// Whether whoever has it began this process, or began who did.
+    /// Whether an ancestor of this process holds the lock.
     pub(super) fn is_held_by_an_ancestor(&self) -> bool {
         let Self::Held(holder) = self else {
             return false;
@@ -46,7 +46,7 @@ impl LockError {
 }
 
 impl Lock {
-    /// Takes the lock, waiting at most `timeout` for whoever holds it. The file's directory must exist.
+    /// Takes the lock, waiting up to `timeout`. The file's directory must exist.
     pub(super) fn take(path: &Utf8Path, timeout: Duration) -> Result<Self, LockError> {
         let deadline = Instant::now() + timeout;
         loop {
@@ -61,7 +61,7 @@ impl Lock {
                 Ok(()) => {
                     // Its last holder may have removed the file between our open and our lock.
                     if std::fs::metadata(path).is_ok_and(|now| same(&file, &now)) {
-                        // On a full disk it goes unsaid: whoever makes room there takes a lock, too.
+                        // Ignore a full disk: the commands that free space need the lock too.
                         let _ = sign(&mut file);
                         return Ok(Self {
                             _file: Locked(file),
@@ -86,13 +86,13 @@ impl Lock {
         }
     }
 
-    /// Removes the file and gives the lock back.
+    /// Removes the file and releases the lock.
     pub(super) fn remove(self) -> io::Result<()> {
         std::fs::remove_file(&self.path)
     }
 }
 
-/// Has a lock say who holds it, for those who wait.
+/// Writes the holder's identity into the lock file, for processes that wait.
 fn sign(file: &mut File) -> io::Result<()> {
     file.set_len(0)?;
     file.rewind()?;
@@ -113,7 +113,8 @@ fn same(file: &File, now: &std::fs::Metadata) -> bool {
 /// The longest command line that is shown.
 const COMMAND: usize = 160;
 
-/// Returns this process's command line, such as `regent -f lab.yaml up`. What takes a lab has no secret among its arguments.
+/// Returns this process's command line, such as `regent -f lab.yaml up`. Commands that lock a lab take no secret
+/// arguments.
 pub(super) fn program() -> String {
     let mut arguments = std::env::args();
     let program = arguments.next().unwrap_or_default();
@@ -130,9 +131,9 @@ pub(super) fn program() -> String {
 mod tests {
     use super::*;
 
-    /// The shell that began this test, or a process that did not.
+    /// The test's parent is an ancestor; its child and the test itself are not.
     #[test]
-    fn whoever_has_it_is_an_ancestor_or_is_not() {
+    fn a_lock_held_by_an_ancestor_is_recognized() {
         let held = |pid: u32| LockError::Held(format!("process {pid} (regent verify) since then"));
         let parent = std::os::unix::process::parent_id();
         assert!(held(parent).is_held_by_an_ancestor());
@@ -148,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn a_second_taker_is_told_who_holds_it() {
+    fn a_busy_lock_names_its_holder() {
         let directory = tempfile::tempdir().unwrap();
         let path = Utf8Path::from_path(directory.path()).unwrap().join("lock");
         let lock = Lock::take(&path, Duration::ZERO).unwrap();

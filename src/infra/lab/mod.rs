@@ -1,5 +1,5 @@
-//! One running cluster's place on this machine: its state directory, its secrets, and in private
-//! mode its namespaces and its libvirt daemon.
+//! A lab is one cluster's presence on this host: its state directory, its secrets and, in private mode, its namespaces
+//! and libvirt daemon.
 
 mod daemons;
 mod down;

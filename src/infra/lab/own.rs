@@ -1,4 +1,4 @@
-//! Whose a lab's directory is: the lab's own, that of a copy, or somebody's who has never heard of regent.
+//! Tells a lab's own directory from a copy of it, and from a directory with a user's files.
 
 use std::fs;
 use std::io;
@@ -12,14 +12,14 @@ use super::{LabError, LabPaths};
 use crate::file::{read_json, write_json};
 use crate::name::LabId;
 
-/// Notes where the lab is, for whoever finds a copy.
+/// Records the lab's state directory, so that a copy can be recognized.
 pub(super) fn record_location(paths: &LabPaths) -> Result<(), LabError> {
     let path = paths.entered_in();
     write_json(&path, &paths.state()).map_err(LabError::io("writing", &path))
 }
 
-/// A copy below another state directory has the lab's identifier, by which nodes are ended that are elsewhere. Those of a private lab are known by
-/// their directory.
+/// Refuses a copy of a lab whose nodes run elsewhere: it has the identifier by which the original's nodes are removed.
+/// A private lab's nodes are identified by their directory.
 pub(super) fn refuse_copy(
     paths: &LabPaths,
     host: &Host,
@@ -28,7 +28,7 @@ pub(super) fn refuse_copy(
     if connection.uri.is_none() {
         return Ok(());
     }
-    // A boot empties what the machine knows.
+    // A reboot clears the host's registry.
     match host.original(paths, id).or_else(|| original(paths, id)) {
         Some(root) => Err(LabError::Copy {
             copy: paths.root().to_owned(),
@@ -38,7 +38,7 @@ pub(super) fn refuse_copy(
     }
 }
 
-/// Where the lab was entered last, by its own word, if that is another directory than this one and has it still: this one is a copy.
+/// Returns the directory in which the lab was last entered, if that is another one and still holds the lab.
 fn original(paths: &LabPaths, id: &LabId) -> Option<Utf8PathBuf> {
     let state: Utf8PathBuf = read_json(&paths.entered_in()).ok()??;
     let original = LabPaths::new(&state, paths.cluster());
@@ -47,14 +47,14 @@ fn original(paths: &LabPaths, id: &LabId) -> Option<Utf8PathBuf> {
     copied.then(|| original.root().to_owned())
 }
 
-/// Whether there is such a directory, and it is not that other one, which may be missing.
+/// Whether `directory` exists and differs from `other`, which may be missing.
 pub(super) fn is_another(directory: &Utf8Path, other: &Utf8Path) -> bool {
     let file = |path: &Utf8Path| fs::metadata(path).map(|file| (file.dev(), file.ino())).ok();
     let there = file(directory);
     there.is_some() && there != file(other)
 }
 
-/// Refuses a directory in which there is something that regent does not make: without a record nothing says that it is a lab's.
+/// Refuses a directory with entries that regent does not create. Without a record, nothing proves that it is a lab.
 pub(super) fn refuse_foreign(paths: &LabPaths) -> Result<(), LabError> {
     let root = paths.root();
     let entries = match root.read_dir_utf8() {

@@ -1,4 +1,4 @@
-//! Where a lab keeps what.
+//! The paths of a lab's files.
 
 use camino::{Utf8Path, Utf8PathBuf};
 use jiff::Timestamp;
@@ -6,8 +6,8 @@ use jiff::Timestamp;
 use crate::file::PARTIAL;
 use crate::name::{ClusterName, NodeName};
 
-/// What else may be in a lab's directory, by how its name begins: what `regent ssh` needs, the sockets of an SSH connection, kubectl's lock, files that
-/// are not written whole yet, and what a disk that is mounted there has of its own.
+/// Prefixes of the other entries in a lab's directory: the files of `regent ssh`, SSH sockets, kubectl's lock, partial
+/// files, and `lost+found` of a mounted disk.
 const OTHER_PREFIXES: [&str; 7] = [
     "ssh_key",
     "ssh_known_hosts_",
@@ -45,7 +45,7 @@ impl LabPaths {
         labs.parent().unwrap_or(labs).to_owned()
     }
 
-    /// The lab's directory, 0700; removed whole by `down`.
+    /// The lab's directory (0700), which `down` removes.
     pub fn root(&self) -> &Utf8Path {
         &self.root
     }
@@ -55,24 +55,24 @@ impl LabPaths {
         self.root.join("secrets.json")
     }
 
-    /// What the lab is, and what it was last brought to (JSON, 0600; see [`Record`](super::Record)).
+    /// The lab's [`Record`](super::Record) (JSON, 0600).
     pub fn record(&self) -> Utf8PathBuf {
         self.root.join("lab.json")
     }
 
-    /// The state directory that the lab was entered in last (JSON): a copy has that of the original. It is not in the record, since an earlier
-    /// regent reads none with a field that it does not know.
+    /// The state directory in which the lab was last entered (JSON); a copy names the original's. This is a separate
+    /// file because an earlier regent rejects unknown fields in the record.
     pub fn entered_in(&self) -> Utf8PathBuf {
         self.root.join("entered-in.json")
     }
 
-    /// Locked exclusively by whoever changes the lab.
+    /// The lock that a process holds while it changes the lab.
     pub fn lock(&self) -> Utf8PathBuf {
         // Outside the lab's directory, so that `down` can hold it while it removes the directory.
         self.root.with_extension("lock")
     }
 
-    /// There while the process that has [`lock`](Self::lock) lends the lab, and locked by whoever it began that changes it.
+    /// Exists while the holder of [`lock`](Self::lock) lends the lab. The child process that changes the lab locks it.
     pub fn lock_below(&self) -> Utf8PathBuf {
         self.root.join("below.lock")
     }
@@ -82,7 +82,7 @@ impl LabPaths {
         self.root.join("kubeconfig")
     }
 
-    /// What kubeadm had made on nodes before the cluster got its endpoint: files, 0600.
+    /// Copies of kubeadm's files on the nodes from before the cluster got its endpoint (0600).
     pub fn saved(&self) -> Utf8PathBuf {
         self.root.join("before-endpoint")
     }
@@ -93,12 +93,12 @@ impl LabPaths {
         self.nodes().join(node.as_str())
     }
 
-    /// Where the nodes' directories are.
+    /// The parent of the nodes' directories.
     pub(super) fn nodes(&self) -> Utf8PathBuf {
         self.root.join("nodes")
     }
 
-    /// Where the disk of a node lies that was given up: nothing boots from it, and `down` removes it with the lab.
+    /// The directory for a node's set-aside disk. Nothing boots from it, and `down` removes it with the lab.
     pub fn set_aside(&self, node: &NodeName, at: Timestamp) -> Utf8PathBuf {
         let name = format!("{node}-{}", at.strftime("%Y%m%dT%H%M%SZ"));
         self.all_set_aside().join(name)
@@ -113,7 +113,7 @@ impl LabPaths {
         self.root.join("libvirt")
     }
 
-    /// Where that daemon keeps the memory of virtual machines that are off, a file each.
+    /// The directory in which that daemon saves the memory of stopped virtual machines, one file each.
     pub fn memory(&self) -> Utf8PathBuf {
         self.libvirt().join("var/lib/libvirt/qemu/save")
     }
@@ -123,7 +123,7 @@ impl LabPaths {
         self.root.join("events.jsonl")
     }
 
-    /// Whether regent makes something of that path in the lab's directory.
+    /// Whether regent creates this entry of the lab's directory.
     pub(super) fn has(&self, entry: &Utf8Path) -> bool {
         let own = [
             self.secrets(),

@@ -1,4 +1,4 @@
-//! Where a lab's nodes live.
+//! The location of a lab's nodes, and the route to them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -17,21 +17,21 @@ use crate::infra::host::mounts;
 use crate::name::{LabId, NodeName};
 use crate::plan::NodeKind;
 
-/// Where a lab's nodes live and how to get there: what a provider needs of a lab. Cheap to clone.
+/// The part of a lab that a provider needs: where its nodes run and how to reach them. Cheap to clone.
 #[derive(Debug, Clone)]
 pub(crate) struct LabLocation {
     pub(crate) paths: LabPaths,
-    /// What tells the lab from every other.
+    /// The lab's unique identifier.
     pub(crate) id: LabId,
     /// The lab's libvirt.
     pub(crate) uri: String,
-    /// None in a libvirt that is not the lab's own: the nodes then live in the host's namespaces.
+    /// `None` for an external libvirt, whose nodes run in the host's namespaces.
     pub(crate) holder: Option<Holder>,
-    /// What leads to the nodes.
+    /// The route to the nodes.
     pub(crate) route: Route,
-    /// The machines that the nodes are on, where these exist.
+    /// The server of each node that has one.
     pub(crate) machines: BTreeMap<NodeName, MachineAddress>,
-    /// Those of them that somebody else has set up as the node.
+    /// The adopted nodes among them.
     pub(crate) adopted: BTreeSet<NodeName>,
 }
 
@@ -55,7 +55,7 @@ impl LabLocation {
     /// Returns a path of the host, as the lab's libvirt sees it.
     pub(crate) fn host(&self, path: &Utf8Path) -> Utf8PathBuf {
         match self.holder {
-            // The lab has directories of its own where a link may lead.
+            // Resolve symbolic links: in the lab they may lead to one of its private directories.
             Some(_) => {
                 let path = path.canonicalize_utf8().unwrap_or_else(|_| path.to_owned());
                 Utf8PathBuf::from(format!("{HOST}{path}"))
@@ -64,7 +64,7 @@ impl LabLocation {
         }
     }
 
-    /// Returns where something is mounted in the mount namespace of the lab's libvirt.
+    /// Returns the mount points in the mount namespace of the lab's libvirt.
     pub(crate) fn mounts(&self) -> io::Result<Vec<Utf8PathBuf>> {
         let process = self
             .holder
@@ -93,7 +93,7 @@ impl Record {
 impl Connection {
     pub(super) fn place(&self, paths: &LabPaths, id: &LabId, route: Route) -> LabLocation {
         let holder = self.holder.map(Holder);
-        // A driver's name is libvirt's word for it.
+        // A driver's name is also its libvirt URI scheme.
         let driver = self.driver;
         let uri = match (&self.uri, holder) {
             (Some(uri), _) => route
@@ -117,8 +117,8 @@ impl Connection {
     }
 }
 
-/// Finds the way to a lab's nodes: logs in to the host of their libvirt, where that is not this machine, or to the jump host before their
-/// machines. Without anything to reach there, the latter is not needed.
+/// Opens the route to a lab's nodes by logging in to their remote libvirt host or their jump host. The jump host is
+/// skipped if no address needs forwarding.
 pub(super) fn log_in(
     paths: &LabPaths,
     connection: &Connection,
@@ -130,7 +130,7 @@ pub(super) fn log_in(
         machines,
         ..
     } = connection;
-    // What is on record was valid once.
+    // The URI was validated before it was recorded.
     let uri = uri.as_ref().and_then(|uri| uri.parse::<RemoteUri>().ok());
     if let Some(uri) = uri {
         let host = RemoteHost::log_in(&uri, reachable, paths.root(), events)?;

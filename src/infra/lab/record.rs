@@ -1,4 +1,4 @@
-//! `lab.json`: what a lab is, and what it was last brought to. Written by `up`; the faults in it by who injects them.
+//! `lab.json`: a lab's identity and its last applied plan. `up` writes it, and fault injection updates the faults.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddrV4;
@@ -28,34 +28,34 @@ const FORMAT: Format = Format {
 /// The version of the file's format that this regent writes.
 const VERSION: u32 = FORMAT.current();
 
-/// What is recorded of a lab. One that cannot be read is an error: nothing counts as absent because of it.
+/// A lab's record. An unreadable record is an error, never a missing lab.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Record {
     version: u32,
-    /// What tells the lab from every other.
+    /// The lab's unique identifier.
     pub id: LabId,
     /// Its cluster.
     pub cluster: ClusterName,
     /// How its nodes are reached.
     pub(super) connection: Connection,
-    /// The version of the regent that made the image.
+    /// The version of regent that built the image.
     pub regent: String,
-    /// The plan that the cluster was last brought to, whole; none while the first `up` has not ended well.
+    /// The last plan that was fully applied. `None` until the first `up` succeeds.
     pub plan: Option<Plan>,
-    /// What each of its nodes boots, and what that is made of; none before the first is made.
+    /// The node image and its parts. `None` before the first node is created.
     pub image: Option<NodeImage>,
-    /// The lock file that the image was made by.
+    /// The lock file that the image was built from.
     pub lock_file: Option<LockFile>,
-    /// What nodes booted that were made for earlier versions of Kubernetes, oldest first. Some may still be there.
+    /// The images for earlier Kubernetes versions, oldest first. Some nodes may still run them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub earlier: Vec<NodeImage>,
-    /// What `up` is doing, or was when it ended early.
+    /// The running or interrupted `up`.
     pub operation: Option<Operation>,
     /// The faults that were injected and not reverted.
     pub faults: Vec<ActiveFault>,
-    /// What Nodes bore that were deleted, until those that come in their places have of it what people had given them; and what a
-    /// control-plane node that joins takes over from the others.
+    /// Labels and taints that are waiting for a Node: those of a deleted Node until its replacement has them, and those
+    /// that a joining control-plane node copies from the others.
     #[serde(
         default,
         rename = "deleted",
@@ -70,25 +70,25 @@ pub struct Record {
 pub(super) struct Connection {
     /// The process that holds a private lab.
     pub(super) holder: Option<ProcessId>,
-    /// The libvirt that the nodes are in, where it is not the lab's own.
+    /// The URI of the external libvirt that runs the nodes, if any.
     pub(super) uri: Option<String>,
-    /// The kind of its nodes.
+    /// The nodes' driver.
     pub(super) driver: Driver,
-    /// What is reached of nodes that are on another host, or on machines that exist.
+    /// The addresses to forward, for nodes on a remote host or on servers.
     pub(super) reachable: Vec<SocketAddrV4>,
-    /// The machines that exist, by the nodes on them.
+    /// The server of each node that has one.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(super) machines: BTreeMap<NodeName, MachineAddress>,
-    /// Those of them that somebody else has set up as the node.
+    /// The adopted nodes among them.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub(super) adopted: BTreeSet<NodeName>,
-    /// Whether there ever was such a one: then the cluster is somebody else's work, also when none of his nodes is left.
+    /// Whether the cluster ever had an adopted node. It then stays an adopted cluster, even after the last one leaves.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) inherited: bool,
 }
 
 impl Connection {
-    /// That of a lab of which nothing runs yet.
+    /// The connection of a lab in which nothing runs yet.
     pub(super) fn new(driver: Driver) -> Self {
         Self {
             holder: None,
@@ -106,32 +106,31 @@ impl Connection {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct LockFile {
-    /// Where it was; none for the one that is built in.
+    /// The file's path; `None` for the built-in one.
     pub path: Option<Utf8PathBuf>,
     /// The SHA-256 of its text, in hexadecimal.
     pub sha256: String,
 }
 
-/// Something that takes a while and changes the cluster.
+/// A long-running change to the cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Operation {
     /// The command, such as `regent up`.
     pub what: String,
-    /// The process that does it, or did.
+    /// The process that runs or ran it.
     pub(super) process: ProcessId,
-    /// When it began.
+    /// The start time.
     pub since: Timestamp,
-    /// The plan that it brings the cluster to.
+    /// The plan that it applies.
     pub target: Option<Plan>,
-    /// The plan that the cluster had been brought to before; none for the first. Steps on the way change what is on record, and not
-    /// this.
+    /// The plan from before the operation; `None` for the first. Intermediate steps update [`Record::plan`], not this.
     #[serde(default)]
     pub before: Option<Plan>,
 }
 
 impl LockFile {
-    /// The one in force.
+    /// The lock file that currently applies.
     ///
     /// # Errors
     /// When it cannot be read.
@@ -145,23 +144,23 @@ impl LockFile {
 }
 
 impl Operation {
-    /// Whether the process that does it still lives.
+    /// Whether the operation's process is still running.
     pub fn is_running(&self) -> bool {
         self.process.is_alive()
     }
 }
 
-/// A fault that is in force.
+/// A fault that has been injected and not reverted.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct ActiveFault {
-    /// The node that has it.
+    /// The affected node.
     pub node: NodeName,
     /// Its name, such as `power-cut`.
     pub fault: String,
     /// The command that injected it, such as `regent verify`.
     pub by: String,
-    /// Since when.
+    /// The time of the injection.
     pub since: Timestamp,
     /// The command that reverts it, such as `regent node heal m1`.
     pub revert: String,
@@ -181,7 +180,7 @@ impl ActiveFault {
 }
 
 impl Record {
-    /// The record of a lab that is made now.
+    /// The record of a new lab.
     pub(super) fn new(paths: &LabPaths, connection: Connection) -> Result<Self, LabError> {
         let source = Utf8Path::new("/dev/urandom");
         let id = std::fs::File::open(source)
@@ -206,7 +205,8 @@ impl Record {
     /// Reads a lab's record, running or not; none where there is no such lab.
     ///
     /// # Errors
-    /// When it is damaged, of a later regent, of another lab, or cannot be read; or gone, while something else of the lab is there.
+    /// When the record is damaged, unreadable, from a later regent or from another lab; or missing while other files of
+    /// the lab exist.
     pub fn read(paths: &LabPaths) -> Result<Option<Self>, LabError> {
         let record: Option<Self> = file::read_versioned(&paths.record(), &FORMAT)?;
         match &record {
@@ -216,7 +216,7 @@ impl Record {
         Ok(record)
     }
 
-    /// What tells the lab from others, and how its nodes are reached, whatever else a later regent has written.
+    /// Reads only the lab's identifier and connection, ignoring fields that a later regent has added.
     ///
     /// # Errors
     /// When the record is of another lab.
@@ -236,7 +236,7 @@ impl Record {
         Ok(Some((known.id, known.connection)))
     }
 
-    /// Writes it, whole.
+    /// Writes the record atomically.
     pub(super) fn write(&self, paths: &LabPaths) -> Result<(), LabError> {
         let path = paths.record();
         let record = Self {
@@ -246,19 +246,18 @@ impl Record {
         file::write_json(&path, &record).map_err(LabError::io("writing", &path))
     }
 
-    /// The plan that stands for what runs: the one that the cluster was last brought to, or, before the first `up` has
-    /// ended well, the one that it is being brought to.
+    /// The plan of what runs: the last applied one or, before the first `up` succeeds, its target.
     pub fn running(&self) -> Option<&Plan> {
         self.plan.as_ref().or_else(|| self.target())
     }
 
-    /// Whether the cluster is of another version of Kubernetes than a plan.
+    /// Whether `wanted` has a different Kubernetes version than the cluster.
     pub fn is_upgraded_by(&self, wanted: &Plan) -> bool {
         let now = self.plan.as_ref();
         now.is_some_and(|now| now.kubernetes != wanted.kubernetes)
     }
 
-    /// What nodes boot that are made for a plan, where its version of Kubernetes is the cluster's or the one before.
+    /// The image for a plan's nodes. The plan must have the cluster's Kubernetes version or the previous one.
     pub fn image_for(&self, plan: &Plan) -> Option<&NodeImage> {
         match self.is_upgraded_by(plan) {
             true => self.earlier.last(),
@@ -266,41 +265,42 @@ impl Record {
         }
     }
 
-    /// Everything that nodes may boot.
+    /// Every image that a node may be running.
     pub fn images(&self) -> impl Iterator<Item = &NodeImage> {
         self.earlier.iter().chain(&self.image)
     }
 
-    /// Every node that may be there: of what runs, then of what an `up` that has not ended well was bringing about. Those of both come twice.
+    /// Every node that may exist: those of the running plan, then those of an unfinished `up`. A node in both appears
+    /// twice.
     pub fn nodes(&self) -> impl Iterator<Item = &NodePlan> {
         let plans = self.running().into_iter().chain(self.target());
         plans.flat_map(|plan| &plan.nodes)
     }
 
-    /// The one of that name.
+    /// Finds a node by name.
     pub fn node(&self, name: &NodeName) -> Option<&NodePlan> {
         self.nodes().find(|node| node.name == *name)
     }
 
-    /// The plan that the cluster had been brought to before an `up` which has not ended well.
+    /// The plan from before an unfinished `up`.
     pub fn before(&self) -> Option<&Plan> {
         self.operation.as_ref()?.before.as_ref()
     }
 
-    /// Notes that this process brings the cluster to a plan. Where an earlier one has not come to its end, the way back is to what was
-    /// before that.
+    /// Records that this process starts to apply a plan. After an unfinished operation, the rollback target stays the
+    /// same.
     pub(super) fn begins(&mut self, target: &Plan) {
         let before = self.before().or(self.plan.as_ref()).cloned();
         self.operation = operation(target, before);
     }
 
-    /// The plan that an `up` which has not ended well was bringing the cluster to.
+    /// The plan that an unfinished `up` was applying.
     pub fn target(&self) -> Option<&Plan> {
         self.operation.as_ref()?.target.as_ref()
     }
 }
 
-/// Refuses the record of another lab: it came here with a copy, and what it names is that lab's.
+/// Refuses a record that was copied from another lab, because it names that lab's resources.
 fn check_own(paths: &LabPaths, cluster: &ClusterName) -> Result<(), LabError> {
     match cluster == paths.cluster() {
         true => Ok(()),
@@ -311,7 +311,7 @@ fn check_own(paths: &LabPaths, cluster: &ClusterName) -> Result<(), LabError> {
     }
 }
 
-/// Takes a plan as the one that is being brought about, for an operation of this process.
+/// Returns this process's operation of applying `target`.
 pub(super) fn operation(target: &Plan, before: Option<Plan>) -> Option<Operation> {
     Some(Operation {
         what: lock::program(),
@@ -362,7 +362,7 @@ mod tests {
     }
 
     #[test]
-    fn a_record_reads_back_whole_and_no_two_labs_have_one_identifier() {
+    fn a_record_round_trips_and_has_a_unique_identifier() {
         let (_directory, paths) = scratch();
         assert_eq!(Record::read(&paths).unwrap(), None);
         let record = record(&paths);
@@ -372,7 +372,8 @@ mod tests {
         assert_ne!(self::record(&paths).id, record.id);
     }
 
-    /// A record that was cut short anywhere, made by the first regent or by a later one, or removed alone, is never an absent lab.
+    /// A record that is truncated, has an unsupported format, or is the only missing file never counts as a missing
+    /// lab.
     #[test]
     fn case_secrets_a_damaged_record_is_an_error_and_nothing_is_written() {
         let (_directory, paths) = scratch();
@@ -398,7 +399,7 @@ mod tests {
         assert!(error.to_string().contains(paths.record().as_str()));
     }
 
-    /// `cp -a labs/demo labs/demo-old`: whoever took the copy down ended the nodes of the other one.
+    /// After `cp -a labs/demo labs/demo-old`, taking the copy down must not remove the original's nodes.
     #[test]
     fn a_record_that_was_copied_is_another_lab_s() {
         let (directory, paths) = scratch();
@@ -422,7 +423,7 @@ mod tests {
         }
     }
 
-    /// Whoever looks for the reason of a growth that failed looks on the node that was to come.
+    /// A user debugs a failed scale-up on the node that was being added.
     #[test]
     fn a_node_that_was_being_added_is_known() {
         let (_directory, paths) = scratch();
@@ -437,7 +438,7 @@ mod tests {
     }
 
     #[test]
-    fn what_runs_is_what_was_reached_and_else_what_is_on_its_way() {
+    fn the_running_plan_is_the_applied_one_or_else_the_target() {
         let (_directory, paths) = scratch();
         let mut record = record(&paths);
         let mut wanted = record.plan.clone().unwrap();
@@ -445,7 +446,7 @@ mod tests {
         record.operation = None;
         record.begins(&wanted);
         assert_eq!(record.running(), record.plan.as_ref());
-        // Begun again on the way, the way back is the same.
+        // Resuming an operation keeps its rollback target.
         let first = record.plan.clone();
         record.plan = Some(wanted.clone());
         record.begins(&wanted);

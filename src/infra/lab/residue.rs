@@ -1,4 +1,4 @@
-//! What a lab could leave behind on a machine: a snapshot before and one after, and the difference.
+//! Detects what a lab leaves behind on a host, by comparing snapshots from before and after.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -22,7 +22,7 @@ const SETTINGS: [&str; 9] = [
     "vm/overcommit_memory",
 ];
 
-/// Directories of the system in which libvirt, or regent, keeps something.
+/// System directories in which libvirt or regent keeps files.
 const SHARED: [&str; 8] = [
     "/etc/libvirt",
     "/run/libvirt",
@@ -34,18 +34,17 @@ const SHARED: [&str; 8] = [
     "/var/log/libvirt",
 ];
 
-/// Everything of a machine that a lab could leave behind or change, one line each.
+/// Everything on a host that a lab could leave behind or change, one line each.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Snapshot {
     lines: BTreeSet<String>,
-    /// Whether labs of other state directories lived: what all labs share may then change without this one.
+    /// Whether labs of other state directories were running. They may change the shared state.
     others: bool,
 }
 
 impl Snapshot {
-    /// Looks at the machine, and at everything in the state directory but the store, the evidence and what is known of the machine: processes that
-    /// have something of it, mounts, interfaces, cgroups of machines,
-    /// files, settings. Labs of other state directories, which come and go as they like, are left out.
+    /// Lists the host's mounts, interfaces, machine cgroups, files and settings, and the processes that use the state
+    /// directory. Leaves out the store, the evidence, the cached KVM test, and labs of other state directories.
     pub fn take(state: &Utf8Path) -> io::Result<Self> {
         let others = Host::new().elsewhere(state);
         let mut lines: BTreeSet<String> = processes(state).collect();
@@ -92,8 +91,8 @@ impl Snapshot {
     }
 }
 
-/// Returns the processes that have something of the state directory: in their arguments, their environment, or
-/// mounted where they live, as every process of a node has.
+/// Returns the processes that refer to the state directory in their arguments, their environment or, like every process
+/// of a node, their mounts.
 fn processes(state: &Utf8Path) -> impl Iterator<Item = String> {
     let host = fs::read_link("/proc/self/ns/mnt").ok();
     process::all().filter_map(move |process| {

@@ -1,4 +1,5 @@
-//! What only this lab may know. Generated once from the operating system's randomness, kept 0600, never printed.
+//! A lab's SSH keys. They are generated once from the operating system's randomness, stored with mode 0600, and never
+//! printed.
 
 use std::collections::BTreeMap;
 
@@ -30,7 +31,7 @@ pub struct Secrets {
 pub type NodeKeys = BTreeMap<NodeName, KeyPair>;
 
 impl Secrets {
-    /// Reads the lab's secrets and makes what they lack: all of them the first time, later a new node's key.
+    /// Reads the lab's secrets and generates missing ones: all of them at first, later the keys of new nodes.
     pub(super) fn ensure<'a>(
         paths: &LabPaths,
         nodes: impl Iterator<Item = &'a NodeName>,

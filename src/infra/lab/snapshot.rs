@@ -1,5 +1,5 @@
-//! Snapshots: a lab's directory as it was at one moment, kept under a name. Virtual machines go on from there with the memory that is in it, containers
-//! start as after a power cut. Only of labs whose nodes are here and in a libvirt of their own.
+//! Snapshots: named copies of a private lab's directory. After a restore, virtual machines resume from their saved
+//! memory, and containers start as after a power cut.
 
 use std::fs;
 use std::io::{self, ErrorKind};
@@ -19,18 +19,16 @@ use crate::file::{self, ReadError};
 use crate::infra::host::mounts;
 use crate::name::SnapshotName;
 
-/// Copies a directory into a new one. What containerd has from the store, by hard links, is never written to, and is shared again, and so is the
-/// machines' memory ([`LabPaths::memory`]), which is only read and removed; everything else becomes another file: the first copy has linked it, so
-/// that it has two names.
+/// Copies a lab directory. The store's files and the saved memory ([`LabPaths::memory`]) stay hard links.
 const COPY: &str = include_str!("../scripts/copy-lab.sh");
 
-/// What is kept of a lab.
+/// A summary of a snapshot.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Snapshot {
     /// Its name.
     pub name: SnapshotName,
-    /// When it was made.
+    /// The creation time.
     pub made: Timestamp,
     /// The cluster's version of Kubernetes.
     pub kubernetes: KubernetesVersion,
@@ -38,7 +36,7 @@ pub struct Snapshot {
     pub nodes: usize,
 }
 
-/// Where a lab's snapshots are; `down` leaves them. Each is a state directory with one lab.
+/// The directory of a lab's snapshots, which `down` keeps. Each snapshot is a state directory with one lab.
 fn directory(lab: &LabPaths) -> Utf8PathBuf {
     lab.state().join("snapshots").join(lab.cluster().as_str())
 }
@@ -49,15 +47,15 @@ impl Snapshot {
         directory(lab).join(name.as_str())
     }
 
-    /// Every snapshot of a lab, whether that exists or not, the oldest first; and what is wrong with those that are damaged or of a later
-    /// regent.
+    /// Returns a lab's snapshots, oldest first, and the errors of those that are damaged or from a later regent. The
+    /// lab need not exist.
     pub fn all(lab: &LabPaths) -> (Vec<Self>, Vec<LabError>) {
         let names = directory(lab)
             .read_dir_utf8()
             .into_iter()
             .flatten()
             .flatten();
-        // What was not finished has no name.
+        // An unfinished copy has no valid name.
         let names = names.filter(|entry| entry.path().is_dir());
         let names = names.filter_map(|entry| entry.file_name().parse().ok());
         let (mut all, mut damaged) = (Vec::new(), Vec::new());
@@ -71,7 +69,7 @@ impl Snapshot {
         (all, damaged)
     }
 
-    /// The snapshot of a name.
+    /// Reads a snapshot by name.
     ///
     /// # Errors
     /// When there is none, or it is damaged or of a later regent.
@@ -114,9 +112,10 @@ impl Snapshot {
             return Err(LabError::NoSnapshot(name.clone()));
         }
         let gone = || file::remove_directory(&path).map_err(LabError::io("removing", &path));
-        // Somebody may be making a copy, which is to stay.
+        // Lock first: another process may be making a copy.
         let lock = match lock(lab) {
-            // Nobody has a lock for which there is no room; then there is.
+            // On a full disk, remove the snapshot first to make room for the lock. No process can hold a lock that does
+            // not exist.
             Err(LabError::Io { source, .. }) if is_full(&source) => gone().and_then(|()| lock(lab)),
             taken => taken,
         }?;
@@ -125,10 +124,10 @@ impl Snapshot {
         unlock(lab, lock)
     }
 
-    /// Makes sure that a name is free.
+    /// Checks that a name is unused.
     ///
     /// # Errors
-    /// When it is not.
+    /// When a snapshot has that name.
     pub fn is_new(lab: &LabPaths, name: &SnapshotName) -> Result<(), LabError> {
         match Self::path(lab, name).exists() {
             true => Err(LabError::SnapshotTaken(name.clone())),
@@ -142,12 +141,12 @@ impl Snapshot {
     /// When something cannot be copied.
     pub fn copy(lab: &LabPaths) -> Result<(), LabError> {
         let partial = partial(lab);
-        // The copy of a `put_back` that was killed lies elsewhere in it, and would be kept, too.
+        // An interrupted `put_back` may have left files that would end up in the snapshot.
         file::remove_directory(&partial).map_err(LabError::io("removing", &partial))?;
         copy(lab.root(), LabPaths::new(&partial, lab.cluster()).root())
     }
 
-    /// Makes a snapshot of what was copied: at every moment it is whole, or there is none.
+    /// Atomically turns the copy into a snapshot.
     ///
     /// # Errors
     /// When it cannot be written.
@@ -155,7 +154,7 @@ impl Snapshot {
         let paths = lab.paths();
         let (partial, path) = (partial(paths), Self::path(paths, name));
         let mut record = lab.record();
-        // Of a lab that is down. What was under way stays on record, and with it the way back.
+        // Record the lab as stopped. An unfinished operation stays, so that it can be rolled back.
         record.connection.holder = None;
         record.faults.clear();
         record.write(&LabPaths::new(&partial, paths.cluster()))?;
@@ -164,7 +163,7 @@ impl Snapshot {
         Self::read(paths, name.clone())
     }
 
-    /// Has the lab's directory be as it was, in the place of the one that may be there, whose lab is taken down.
+    /// Restores the lab's directory from a snapshot, after taking down the current lab.
     ///
     /// # Errors
     /// When there is no such snapshot, the store has lost its nodes' image, or the lab cannot be taken down, or has its nodes elsewhere.
@@ -176,7 +175,7 @@ impl Snapshot {
             return Err(LabError::SnapshotImage(name.clone()));
         }
         let partial = partial(lab);
-        // Before the copy: there is one place for all of them.
+        // Lock before copying: all copies use the same directory.
         let lock = lock(lab)?;
         let back = refuse_elsewhere(lab)
             .and_then(|()| refuse_mounted(lab))
@@ -193,9 +192,9 @@ impl Snapshot {
     }
 }
 
-/// Refuses to take down a lab whose nodes are not in a libvirt of its own. A snapshot is of another kind of lab: the file has named servers since.
+/// Refuses to take down a lab whose nodes run elsewhere, as when `cluster.yaml` has named servers since the snapshot.
 fn refuse_elsewhere(lab: &LabPaths) -> Result<(), LabError> {
-    // What it cannot find out `down` says.
+    // `down` prints the warnings.
     let known = down::known(lab, &Host::new(), &Events::none())?;
     match known.and_then(|(_, connection)| connection.uri) {
         Some(uri) => Err(LabError::SnapshotElsewhere(uri)),
@@ -203,7 +202,7 @@ fn refuse_elsewhere(lab: &LabPaths) -> Result<(), LabError> {
     }
 }
 
-/// Refuses where a disk is mounted at the lab's directory: it stays there, and nothing can be put in its place.
+/// Refuses if a disk is mounted at the lab's directory, which then cannot be replaced.
 fn refuse_mounted(lab: &LabPaths) -> Result<(), LabError> {
     let root = lab.root();
     let mounts = mounts::all().map_err(LabError::io("replacing", root))?;
@@ -215,7 +214,7 @@ fn refuse_mounted(lab: &LabPaths) -> Result<(), LabError> {
     }
 }
 
-/// Whether there was no room on the disk, or no more for this user.
+/// Whether the disk or the user's quota is full.
 fn is_full(error: &io::Error) -> bool {
     matches!(
         error.kind(),
@@ -223,30 +222,30 @@ fn is_full(error: &io::Error) -> bool {
     )
 }
 
-/// Where copies are made, by whoever has the lab's lock. A snapshot cannot have that name.
+/// The directory for a copy in progress, guarded by the lab's lock. Its name is not a valid snapshot name.
 fn partial(lab: &LabPaths) -> Utf8PathBuf {
     directory(lab).join(".partial")
 }
 
-/// Removes what copies that were killed have left, and directories without a snapshot.
+/// Removes interrupted copies, and snapshot directories that are empty.
 pub(super) fn clear(lab: &LabPaths) -> Result<(), LabError> {
     let partial = partial(lab);
     file::remove_directory(&partial).map_err(LabError::io("removing", &partial))?;
-    // Refused, as it should be, where there are others.
+    // Fails, as intended, if other snapshots exist.
     for directory in partial.ancestors().skip(1).take(2) {
         let _ = fs::remove_dir(directory);
     }
     Ok(())
 }
 
-/// What has its name then is whole, even where the machine loses its power.
+/// Syncs the copy, so that a named snapshot is complete even after a power cut.
 fn sync(path: &Utf8Path) -> Result<(), LabError> {
     run("sync", &["--file-system", path.as_str()], path)
 }
 
 fn copy(from: &Utf8Path, to: &Utf8Path) -> Result<(), LabError> {
     private_directory(to.parent().unwrap_or(to))?;
-    // What is there of one that did not fit would leave no room for the nodes either.
+    // Remove a failed copy, which may have filled the disk that the nodes need.
     run("sh", &["-c", COPY, "copy", from.as_str(), to.as_str()], to)
         .inspect_err(|_| drop(file::remove_directory(to)))
 }

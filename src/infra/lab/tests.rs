@@ -1,4 +1,4 @@
-//! A lab's record, for tests of what works on one.
+//! Lab records and directories for tests.
 
 use camino::Utf8Path;
 
@@ -8,7 +8,7 @@ use crate::config::Driver;
 use crate::infra::host::process::ProcessId;
 use crate::plan::Plan;
 
-/// The record of a private lab, held by this process, that was brought to one plan and is on its way to another.
+/// The record of a private lab that this process holds, with an applied plan and a target plan.
 pub(crate) fn recorded(plan: Option<&Plan>, target: Option<&Plan>) -> Record {
     let cluster = plan.or(target).unwrap().cluster.clone();
     let connection = Connection {
@@ -21,14 +21,14 @@ pub(crate) fn recorded(plan: Option<&Plan>, target: Option<&Plan>) -> Record {
     record
 }
 
-/// Notes that this process brings a lab's cluster to a plan.
+/// Records that this process starts to apply a plan.
 pub(crate) fn begun(paths: &LabPaths, plan: &Plan) {
     let mut record = Record::read(paths).unwrap().unwrap();
     record.begins(plan);
     record.write(paths).unwrap();
 }
 
-/// A directory of its own with an empty lab in it; both are gone with what is returned first.
+/// An empty lab in a temporary directory. Dropping the first value removes both.
 pub(crate) fn scratch() -> (tempfile::TempDir, LabPaths) {
     let directory = tempfile::tempdir().unwrap();
     let state = Utf8Path::from_path(directory.path()).unwrap();
@@ -37,11 +37,11 @@ pub(crate) fn scratch() -> (tempfile::TempDir, LabPaths) {
     (directory, paths)
 }
 
-/// Makes the files of a lab whose nodes are somebody else's to run; nothing is known of a cluster yet.
+/// Creates the files of a lab in an external libvirt, with no applied plan.
 pub(crate) fn kept(paths: &LabPaths, plan: &Plan) {
     super::instance::private_directory(paths.root()).unwrap();
     let connection = Connection {
-        // Never asked: a lab is found by its record.
+        // Never contacted: a lab is found by its record.
         uri: Some("lxc:///system".to_owned()),
         ..Connection::new(plan.driver)
     };

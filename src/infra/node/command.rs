@@ -1,4 +1,4 @@
-//! One command on a node: quoted, bounded, read to its end.
+//! Runs one command on a node, with quoting, a deadline and an output limit.
 
 use std::time::Duration;
 
@@ -12,11 +12,11 @@ use super::log::{self, CommandLog};
 use super::script::{Capture, Frame, for_login_shell};
 use super::session::Node;
 
-/// Enough for anything that does not wait for something else.
+/// Enough for any command that does not wait for something else.
 const DEFAULT_DEADLINE: Duration = Duration::from_secs(60);
 
-/// More than any command says that is not to show a database; the logs of a client within the cluster have 50 MB. A node that somebody has taken over
-/// would fill this machine's memory otherwise.
+/// The default output limit, so that a compromised node cannot fill this host's memory. Only database dumps are larger;
+/// an in-cluster client's logs have 50 MB.
 const MAX_OUTPUT: usize = 256 << 20;
 
 macro_rules! kube_env {
@@ -33,7 +33,7 @@ pub(crate) const KUBE_ENV: &str = kube_env!();
 /// `.bashrc`). With a proxy, `curl` and `kubectl` would not reach the node itself, and `etcdctl` refuses a flag whose variable is set.
 pub(crate) const CLEAN_ENV: &str = concat!(r#"env -i PATH="$PATH" HOME="$HOME" "#, kube_env!());
 
-/// What a command left behind.
+/// A command's exit status and output.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Output {
     /// Exit status. Death by a signal is an error of its own; on an adopted node it is the status 128 plus the signal's number.
@@ -48,21 +48,21 @@ pub struct Output {
 #[must_use = "a command runs only when `run` or `output` is awaited"]
 pub struct Command {
     node: Node,
-    /// For messages: one line, cut where it gets long.
+    /// The title in errors: the first line, shortened.
     title: String,
     /// The title in the debug log, which has no arguments.
     log_title: String,
-    /// What the node's shell gets, without the bound.
+    /// The command line for the node's shell, without the timeout.
     line: String,
     stdin: Input,
     deadline: Duration,
     most: usize,
 }
 
-/// What a command reads.
+/// A command's standard input.
 enum Input {
     Bytes(Vec<u8>),
-    /// However large: it is never in memory whole.
+    /// Streamed, so it may be of any size.
     File(tokio::fs::File),
 }
 
@@ -105,14 +105,14 @@ impl Command {
         }
     }
 
-    /// Bounds the command, the connecting before it included; when the time is over the channel is closed, the node
-    /// kills the command, and the error says what came until then.
+    /// Sets the deadline, which includes connecting. When it passes, the channel is closed, the node kills the command,
+    /// and the error shows the output so far.
     pub fn deadline(mut self, deadline: Duration) -> Self {
         self.deadline = deadline;
         self
     }
 
-    /// Takes so many bytes at most of what it says; more is an error. 256 MiB unless this says otherwise.
+    /// Limits the output to this many bytes; more is an error. The default is 256 MiB.
     pub fn at_most(mut self, most: usize) -> Self {
         self.most = most;
         self
@@ -146,7 +146,7 @@ impl Command {
             .unwrap_or_else(|error| String::from_utf8_lossy(error.as_bytes()).into_owned()))
     }
 
-    /// [`Command::run`] for a command whose output is a file: what had come of it is not told with an error, since it may be a key.
+    /// [`Command::run`] for a command that prints a file. Errors omit standard output, which may be a key.
     pub async fn run_bytes(self) -> Result<Vec<u8>, NodeError> {
         self.succeeded().await.map_err(|mut error| {
             if let NodeError::Command(command) = &mut error {
@@ -172,7 +172,7 @@ impl Command {
         })))
     }
 
-    /// Runs it and returns whatever the status is.
+    /// Runs the command and returns its output, whatever its exit status.
     pub async fn output(self) -> Result<Output, NodeError> {
         let log = CommandLog::start(self.node.name().as_str(), &self.log_title);
         let result = self.execute().await;
@@ -196,7 +196,7 @@ impl Command {
             Ok(Err(error)) => return Err(error),
             Ok(Ok((channel, _permit))) => {
                 let (mut read, write) = channel.split();
-                // The node's own clock ends what nobody waits for any more, also when regent or the link died.
+                // The node enforces the deadline too, in case regent or the connection dies.
                 let line = format!(
                     "exec {CLEAN_ENV} timeout -k 5 {} {}",
                     node_timeout_seconds(self.deadline),
@@ -260,13 +260,13 @@ enum Ending {
     Signal(String),
 }
 
-/// Has the node end a command. That is only a message to the session's task, which may itself be stuck on a dead link.
+/// Closes a command's channel. The wait is short, because the session's task may be stuck on a dead connection.
 async fn close(write: &ChannelWriteHalf<Msg>) {
     let _ = timeout(Duration::from_millis(200), write.close()).await;
 }
 
-/// Starts the command, feeds it and reads it until the channel is closed, or it has said too much. Not until the end of its output or its
-/// status: the two come in either order, and data may follow both.
+/// Starts the command, feeds it, and reads until the channel closes or the output limit is exceeded. EOF and the exit
+/// status are not the end: they come in either order, and data may follow both.
 async fn exchange(
     read: &mut ChannelReadHalf,
     write: &ChannelWriteHalf<Msg>,
@@ -343,12 +343,12 @@ async fn send_file(
     }
 }
 
-/// The bound on the node: later than ours, so that ours is the one that speaks.
+/// The node's timeout is later than regent's deadline, so that regent reports the failure.
 fn node_timeout_seconds(deadline: Duration) -> u64 {
     deadline.as_secs() + 2
 }
 
-/// Returns the first line that says something, cut at a length that fits a terminal's line.
+/// Returns the first line that is neither blank nor a comment, shortened to fit a terminal.
 fn headline(text: &str) -> String {
     const LENGTH: usize = 100;
     let line = text

@@ -1,4 +1,4 @@
-//! What can go wrong on a node.
+//! The errors of SSH connections and commands on nodes.
 
 use std::fmt;
 use std::net::SocketAddrV4;
@@ -8,7 +8,7 @@ use camino::Utf8PathBuf;
 
 use crate::name::NodeName;
 
-/// Why something on a node did not work. Every variant but [`NodeError::Key`] names the node.
+/// Why an operation on a node failed. Every variant but [`NodeError::Key`] names the node.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum NodeError {
@@ -17,17 +17,17 @@ pub enum NodeError {
     Key {
         /// Its public half or its comment.
         what: String,
-        /// Why.
+        /// The cause.
         source: russh::keys::ssh_key::Error,
     },
-    /// No connection came about.
+    /// The connection failed.
     #[error("{node}: cannot connect to {address} by SSH")]
     Unreachable {
         /// The node.
         node: NodeName,
-        /// Where it should be.
+        /// The node's SSH address.
         address: SocketAddrV4,
-        /// Why.
+        /// The cause.
         source: russh::Error,
     },
     /// Connecting took longer than allowed.
@@ -35,9 +35,9 @@ pub enum NodeError {
     ConnectDeadline {
         /// The node.
         node: NodeName,
-        /// Where it should be.
+        /// The node's SSH address.
         address: SocketAddrV4,
-        /// How long was waited.
+        /// The timeout.
         limit: Duration,
     },
     /// Another machine answered, or the node lost its identity.
@@ -45,7 +45,7 @@ pub enum NodeError {
     HostKey {
         /// The node.
         node: NodeName,
-        /// Where it should be.
+        /// The node's SSH address.
         address: SocketAddrV4,
         /// The fingerprint of the key it showed.
         found: String,
@@ -55,21 +55,21 @@ pub enum NodeError {
     Refused {
         /// The node.
         node: NodeName,
-        /// Where it is.
+        /// The node's SSH address.
         address: SocketAddrV4,
     },
-    /// The node did not answer a command in time, however often it was asked.
+    /// The node answered no attempt before the deadline.
     #[error("{node}: did not answer within {deadline:?}")]
     NeverReachable {
         /// The node.
         node: NodeName,
-        /// How long was waited.
+        /// The deadline.
         deadline: Duration,
-        /// What the last try met.
+        /// The error of the last attempt.
         #[source]
         last: Box<Self>,
     },
-    /// A command did not end well.
+    /// A command failed.
     #[error(transparent)]
     Command(Box<CommandError>),
     /// A file's path is not absolute, or is that of a directory.
@@ -77,12 +77,12 @@ pub enum NodeError {
     Path {
         /// The node.
         node: NodeName,
-        /// What was given.
+        /// The invalid path.
         path: Utf8PathBuf,
     },
 }
 
-/// A command that did not end well, with what it left behind.
+/// A failed command, with the end of its output.
 #[derive(Debug)]
 pub struct CommandError {
     /// The node.
@@ -97,18 +97,18 @@ pub struct CommandError {
     pub stderr: String,
 }
 
-/// How a command ended, if not well.
+/// How a command failed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum CommandFailure {
-    /// With a status other than 0.
+    /// It exited with a status other than 0.
     Status(u32),
-    /// By a signal, named without `SIG`.
+    /// It was killed by a signal, named without `SIG`.
     Signal(String),
-    /// Not before its deadline.
+    /// It missed its deadline.
     Deadline(Duration),
-    /// It was ended, since it had said more than so many bytes.
+    /// It was stopped after printing more than this many bytes.
     TooMuch(usize),
-    /// The connection died first: nobody knows how, or whether.
+    /// The connection was lost first, so the outcome is unknown.
     LinkLost,
     /// The node's SSH server refused to start it, or root's login shell exited first.
     NotStarted,
@@ -147,7 +147,7 @@ impl fmt::Display for CommandError {
 impl std::error::Error for CommandError {}
 
 impl NodeError {
-    /// Whether the node lives, and has other keys than the lab has of it.
+    /// Whether the node answers, but its keys differ from the lab's.
     pub fn is_of_other_keys(&self) -> bool {
         match self {
             Self::NeverReachable { last, .. } => last.is_of_other_keys(),

@@ -17,8 +17,8 @@ pub struct KeyPair {
 }
 
 impl KeyPair {
-    /// Generates a pair with a generator that the operating system's randomness seeds. `comment` stands at the
-    /// end of the public key and tells a reader of `authorized_keys` whose it is.
+    /// Generates a key pair from the operating system's randomness. `comment` ends the public key, and names its owner
+    /// in `authorized_keys`.
     pub fn generate(comment: &str) -> Result<Self, NodeError> {
         Self::try_generate(comment).map_err(|source| NodeError::Key {
             what: comment.to_owned(),

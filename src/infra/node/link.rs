@@ -1,4 +1,4 @@
-//! One SSH connection: made with a pinned host key, tried for life before each use.
+//! Opens one SSH connection, with a pinned host key and keepalives.
 
 use std::borrow::Cow;
 use std::net::SocketAddrV4;
@@ -24,10 +24,10 @@ const KEEPALIVES: usize = 3;
 /// session is blocked writing to it.
 const USER_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// For the handshakes above TCP. They are quick on an idle machine; the bound is for one that boots five others.
+/// The timeout for the SSH handshake. It is quick on an idle host, but slow on one that boots five other nodes.
 const HANDSHAKE: Duration = Duration::from_secs(10);
 
-/// russh's own, with AES-GCM first: processors have instructions for it, by which `ssh` sends files in two thirds of the time.
+/// russh's ciphers, with AES-GCM first. CPUs accelerate it, so files are sent in two thirds of the time.
 const CIPHERS: &[cipher::Name] = &[
     cipher::AES_256_GCM,
     cipher::CHACHA20_POLY1305,
@@ -38,7 +38,7 @@ const CIPHERS: &[cipher::Name] = &[
 
 pub(super) type Link = Handle<Pinned>;
 
-/// Why a link did not come about.
+/// Why a connection failed.
 pub(super) enum LinkError {
     Ssh(russh::Error),
     HostKey(String),
@@ -59,7 +59,7 @@ impl From<std::io::Error> for LinkError {
 }
 
 impl std::fmt::Debug for LinkError {
-    // russh asks for it; nobody prints it.
+    // russh requires `Debug`, but it is never printed.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("LinkError")
     }
@@ -89,7 +89,7 @@ impl client::Handler for Pinned {
     }
 }
 
-/// What leads to an SSH server.
+/// How to reach an SSH server.
 pub(super) enum Connector {
     /// TCP.
     Address(SocketAddrV4),
@@ -97,7 +97,7 @@ pub(super) enum Connector {
     Command(Transport),
 }
 
-/// Somebody else's login may look for names that nobody knows, and `sudo` once more.
+/// A login on a server may wait for failing DNS lookups, and `sudo` may repeat them.
 const LOGIN: Duration = Duration::from_secs(30);
 
 /// Connects as root within `limit` for TCP and [`HANDSHAKE`] for the rest.

@@ -1,4 +1,4 @@
-//! A reachable machine: commands and files over SSH. The only user of `russh`.
+//! Commands and files on a node, over SSH. The only user of `russh`.
 
 mod command;
 mod error;

@@ -1,4 +1,4 @@
-//! Files put on a node, each atomically, all in one go.
+//! Installs several files on a node in one command, each atomically.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use crate::sha256::Sha256;
 /// A file to put on a node. Owner and group root.
 #[derive(Clone, PartialEq, Eq)]
 pub struct NodeFile {
-    /// Absolute path; missing directories are made.
+    /// The absolute path. Missing directories are created.
     pub path: Utf8PathBuf,
     /// Permission bits.
     pub mode: u32,
@@ -31,14 +31,14 @@ impl std::fmt::Debug for NodeFile {
     }
 }
 
-/// Arguments: path, mode, size and SHA-256 of each file; standard input: their contents, one after the other.
+/// Receives, verifies and installs the files.
 ///
 /// First every file arrives under a temporary name in its own directory, never readable by more than at the end, and all
 /// hashes are compared; only then are those that differ synced, renamed and their directories synced.
 /// So nothing changes unless everything arrived, and a file is never seen half written.
 pub(super) const RECEIVE: &str = include_str!("../scripts/receive-files.sh");
 
-/// How long so many bytes may take to a node: over a link of 4 MB a second, written on a slow disk.
+/// The deadline for sending this many bytes to a node, assuming 4 MB/s and a slow disk.
 pub fn sending(bytes: u64) -> Duration {
     Duration::from_secs(60 + bytes / 4_000_000)
 }

@@ -17,11 +17,11 @@ use crate::name::NodeName;
 /// For TCP's handshake: one repeated SYN (after 1 s) and its answer fit, on any network that nodes share.
 const CONNECT: Duration = Duration::from_secs(3);
 
-/// The same while a node boots. A try that began before the node had its address would otherwise wait for the
-/// next repeated SYN.
+/// The same timeout while a node boots. An attempt from before the node had its address would otherwise wait for the
+/// next SYN retransmission.
 const CONNECT_BOOTING: Duration = Duration::from_millis(500);
 
-/// A server that lives opens a channel at once; one that does not within this time is behind a dead link.
+/// A running server opens a channel at once. After this time the connection counts as dead.
 const OPEN: Duration = Duration::from_secs(5);
 
 /// sshd allows 10 sessions on a connection (`MaxSessions`); some room for one that is being closed.
@@ -102,7 +102,7 @@ impl Node {
         matches!(&self.0.connector, Connector::Command(transport) if transport.foreign_shell)
     }
 
-    /// Waits until the node answers a command, at most `deadline`; the error says what the last try met.
+    /// Waits up to `deadline` until the node runs a command. The error includes that of the last attempt.
     pub async fn wait_reachable(&self, deadline: Duration) -> Result<(), NodeError> {
         let end = Instant::now() + deadline;
         let mut last = None;
@@ -115,10 +115,10 @@ impl Node {
             match timeout(left, attempt).await {
                 Ok(Ok(_)) => return Ok(()),
                 Ok(Err(error)) => last = Some(error),
-                // What was met before says more than that this try was cut short.
+                // An earlier error says more than this timeout.
                 Err(_) => last = last.or(Some(self.link_error(LinkError::Deadline(left)))),
             }
-            // A stranger at the node's address does not become the node by waiting.
+            // Waiting does not fix a wrong host key.
             let wrong_host = matches!(last, Some(NodeError::HostKey { .. }));
             let left = end.saturating_duration_since(Instant::now());
             if let Some(last) = last.take_if(|_| wrong_host || left.is_zero()) {
@@ -133,15 +133,15 @@ impl Node {
         }
     }
 
-    /// Prepares a shell script, fed to `sh -eu` on standard input (so nothing needs quoting and nothing secret
-    /// stands in the process list). It runs only once it has arrived whole; its own standard input is empty.
-    /// Deadline: 60 s unless [`Command::deadline`] says otherwise.
+    /// Prepares a shell script that is fed to `sh -eu` on standard input, so no secret appears in the process list. It
+    /// runs only after it has fully arrived, and its own standard input is empty. Errors show its first line. The
+    /// default [deadline](Command::deadline) is 60 s.
     pub fn script(&self, script: impl Into<String>) -> Command {
         Command::script(self.clone(), &script.into())
     }
 
-    /// Prepares a program with arguments, each quoted. They stand in the process list and in errors.
-    /// Deadline: 60 s unless [`Command::deadline`] says otherwise.
+    /// Prepares a program with quoted arguments. They appear in the process list and in errors, so they must hold no
+    /// secret. The default [deadline](Command::deadline) is 60 s.
     pub fn command<S: AsRef<str>>(&self, argv: impl IntoIterator<Item = S>) -> Command {
         Command::program(self.clone(), argv)
     }
@@ -172,7 +172,7 @@ impl Node {
         if let Ok(Ok(channel)) = timeout(OPEN, link.channel_open_session()).await {
             return Ok((channel, permit));
         }
-        // The connection was dead or about to be. Nothing has been asked of the node yet, so once more is safe.
+        // The connection was dead. The command has not been sent yet, so a retry is safe.
         self.forget(&link).await;
         let link = self.link(CONNECT).await?;
         match timeout(OPEN, link.channel_open_session()).await {
@@ -182,7 +182,7 @@ impl Node {
         }
     }
 
-    /// Returns the open connection, or opens one. Whoever comes while one is being opened waits for that one.
+    /// Returns the open connection, or opens one. Concurrent callers share the attempt.
     async fn link(&self, limit: Duration) -> Result<Arc<Link>, NodeError> {
         let mut slot = self.0.link.lock().await;
         if let Some(link) = slot.as_ref().filter(|link| !link.is_closed()) {

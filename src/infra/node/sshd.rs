@@ -1,4 +1,4 @@
-//! An SSH server in this process, for tests. What a command is run with is the test's to say.
+//! An in-process SSH server for tests. The test decides how commands run.
 
 use std::borrow::Cow;
 use std::collections::HashMap;
@@ -19,27 +19,27 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::{KeyPair, Output};
 
-/// What carries out a command line; where there is nothing, the channel ends without a word.
+/// Maps a command line to its handler. For `None`, the channel closes without a status.
 pub(crate) type Shell = Arc<dyn Fn(&str) -> Option<Work> + Send + Sync>;
 
-/// Who carries out a command.
+/// The handler of a command.
 pub(crate) enum Work {
     /// A process, with the standard streams that it is given.
     Process(Box<Command>),
-    /// Somebody who begins when he has all that the command reads.
+    /// A function that starts once all input has arrived.
     Whole(Whole),
 }
 
-/// From what a command reads to what it leaves behind.
+/// Maps a command's input to its output.
 pub(crate) type Whole = Box<dyn FnOnce(Vec<u8>) -> BoxFuture<'static, Output> + Send>;
 
-/// The server, until it is dropped: then its connections end, and what it has begun goes on.
+/// A running server. Dropping it closes its connections; commands that it has started keep running.
 pub(crate) struct Sshd {
     _accepting: AbortOnDropHandle<()>,
 }
 
 impl Sshd {
-    /// Serves root, who shows the authorized public key; counts the commands that it starts.
+    /// Accepts root with the authorized public key, and counts the commands that it starts.
     pub(crate) fn serve(
         listener: TcpListener,
         host: &KeyPair,
@@ -51,7 +51,7 @@ impl Sshd {
             keys: vec![PrivateKey::from_openssh(&host.private).unwrap()],
             auth_rejection_time: Duration::ZERO,
             preferred: russh::Preferred {
-                // What is agreed on by default costs more than all else of a command.
+                // The default key exchange costs more than the rest of a command.
                 kex: Cow::Borrowed(&[kex::CURVE25519]),
                 ..russh::Preferred::default()
             },
@@ -149,7 +149,7 @@ async fn run(channel: Channel<Msg>, line: String, shell: Shell) {
     }
 }
 
-/// Reads what a command is given, to its end.
+/// Reads a command's whole input.
 async fn all(mut read: ChannelReadHalf) -> Vec<u8> {
     let mut input = Vec::new();
     loop {
@@ -185,7 +185,7 @@ async fn stream(command: &mut Command, mut read: ChannelReadHalf, write: &Channe
 
 async fn end(write: &ChannelWriteHalf<Msg>, errors: Vec<u8>, status: u32) {
     let _ = write.extended_data_bytes(1, errors).await;
-    // The order that catches those who stop reading at the end of the output.
+    // This order catches clients that stop reading at EOF.
     let _ = write.eof().await;
     let _ = write.exit_status(status).await;
     let _ = write.close().await;

@@ -14,7 +14,7 @@ use super::sshd::{Sshd, Work};
 use super::*;
 use crate::sha256::Sha256;
 
-/// What becomes of connections through the relay.
+/// The state of connections through the relay.
 #[derive(Clone, Copy, PartialEq)]
 enum LinkState {
     Up,
@@ -40,7 +40,7 @@ async fn relay(from: TcpStream, to: SocketAddrV4, mut link_state: watch::Receive
         _ = link_state.wait_for(|w| *w != LinkState::Up) => false,
     };
     if !done && *link_state.borrow() == LinkState::Silent {
-        // Both sockets stay open and nobody reads them.
+        // Both sockets stay open and unread.
         std::future::pending::<()>().await;
     }
 }
@@ -63,7 +63,7 @@ async fn machine() -> Machine {
     machine_with(&client, &host, &client.public, &host).await
 }
 
-/// A machine that shows `shown` and lets `authorized` in, and a node that uses `client` and expects `host`.
+/// A server that presents `shown` and accepts `authorized`, and a node that uses `client` and expects `host`.
 async fn machine_with(
     client: &KeyPair,
     host: &KeyPair,
@@ -200,7 +200,7 @@ async fn arguments_arrive_as_they_are() {
 }
 
 #[tokio::test]
-async fn much_output_and_much_input_stay_whole() {
+async fn large_input_and_output_arrive_intact() {
     const SIZE: usize = 10 << 20;
     let m = machine().await;
     let zeros = m
@@ -209,7 +209,7 @@ async fn much_output_and_much_input_stay_whole() {
     assert_eq!(zeros.output().await.unwrap().stdout.len(), SIZE);
 
     let input: Vec<u8> = (0..SIZE).map(|i| (i % 251) as u8).collect();
-    // Not echoed: this server stops reading while a command does not, also what would let the command go on.
+    // Do not echo the input: while a command blocks, this server reads nothing, not even window updates.
     let sum = m
         .node
         .command(["sha256sum"])
@@ -223,9 +223,9 @@ async fn much_output_and_much_input_stay_whole() {
     m.node.command(["true"]).stdin(input).run().await.unwrap();
 }
 
-/// A node that never ended its answer had all of this machine's memory.
+/// Endless output from a node must not fill this host's memory.
 #[tokio::test]
-async fn who_says_too_much_is_not_heard_out() {
+async fn output_beyond_the_limit_is_an_error() {
     let m = machine().await;
     let endless = m.node.command(["cat", "/dev/zero"]).at_most(1 << 20);
     let error = failure(endless.run().await.unwrap_err());
@@ -255,7 +255,7 @@ async fn a_strange_host_key_and_a_strange_client_are_refused() {
     let stranger = machine_with(&a, &b, &a.public, &a).await;
     let error = stranger.node.command(["true"]).run().await.unwrap_err();
     assert!(matches!(error, NodeError::HostKey { .. }), "{error}");
-    // Waiting for a stranger to become the node is futile, so it ends at once.
+    // Waiting does not fix a wrong host key, so it fails at once.
     let began = Instant::now();
     stranger
         .node
@@ -272,7 +272,7 @@ async fn a_strange_host_key_and_a_strange_client_are_refused() {
 #[tokio::test]
 async fn a_deadline_holds_and_shows_what_came() {
     let m = machine().await;
-    // Long enough for the first word on a busy machine.
+    // Long enough for the first line on a busy host.
     let (began, deadline) = (Instant::now(), Duration::from_secs(2));
     let slow = m.node.script("echo first; sleep 300; echo last");
     let error = failure(slow.deadline(deadline).run().await.unwrap_err());
@@ -319,7 +319,7 @@ async fn a_lost_link_is_no_success_and_is_replaced() {
     // A channel that closes without a status is no success either.
     let error = failure(m.node.command(["vanish"]).run().await.unwrap_err());
     assert_eq!(error.failure, CommandFailure::LinkLost);
-    // After a farewell, too, the next use connects again.
+    // The next use also reconnects after a deliberate disconnect.
     m.node.disconnect().await;
     m.node.command(["true"]).run().await.unwrap();
     assert_eq!(m.connections.load(Ordering::Relaxed), 3);
@@ -338,7 +338,7 @@ async fn many_commands_share_one_connection() {
 }
 
 #[tokio::test]
-async fn nobody_there_is_told_with_the_last_error() {
+async fn an_unreachable_node_reports_the_last_error() {
     let (listener, address) = listen().await;
     drop(listener);
     let key = KeyPair::generate("k").unwrap();
@@ -356,7 +356,7 @@ async fn nobody_there_is_told_with_the_last_error() {
 }
 
 #[tokio::test]
-async fn files_are_pushed_once_and_whole() {
+async fn only_changed_files_are_replaced() {
     use std::os::unix::fs::{MetadataExt, PermissionsExt};
     let m = machine().await;
     let directory = tempfile::tempdir().unwrap();
@@ -400,7 +400,7 @@ async fn files_are_pushed_once_and_whole() {
 }
 
 #[tokio::test]
-async fn a_push_that_does_not_arrive_whole_changes_nothing() {
+async fn a_corrupt_push_changes_nothing() {
     let m = machine().await;
     const SUM: &str = "0000000000000000000000000000000000000000000000000000000000000000";
     let directory = tempfile::tempdir().unwrap();

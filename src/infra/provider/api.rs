@@ -1,5 +1,5 @@
-//! What the rest of regent may ask of whatever runs nodes. Nothing above knows which provider it is; what not every one can
-//! do is a capability, and one that lacks it says so by the default.
+//! The interface between regent and whatever runs its nodes. Methods that not every provider supports are marked as
+//! capabilities, and default to "unsupported".
 
 use std::fmt;
 use std::time::Instant;
@@ -17,28 +17,28 @@ use crate::plan::render::libvirt::Accelerator;
 use crate::plan::{NodePlan, NodeRole};
 use crate::store::image::{MachineImage, NodeImage};
 
-/// What a provider answers, in its time.
+/// The future that a provider's method returns.
 pub type Answer<'a, T> = BoxFuture<'a, Result<T, ProviderError>>;
 
-/// What runs nodes.
+/// Creates, starts and removes nodes, and injects faults into them.
 pub trait Provider: fmt::Debug + Send + Sync {
-    /// Makes the nodes' network exist and run. Idempotent.
+    /// Creates and starts the nodes' network. Idempotent.
     fn ensure_network(&self) -> Answer<'_, ()>;
 
-    /// Makes the node exist and run, and undoes what was done to it, as [`Self::heal`] does; true if it had to be started or resumed.
-    /// Idempotent.
+    /// Creates and starts the node, and reverts its faults as [`Self::heal`] does. Returns true if it had to be started
+    /// or resumed. Idempotent.
     fn ensure_node<'a>(&'a self, node: &'a NodePlan, media: &'a NodeMedia) -> Answer<'a, bool>;
 
-    /// Removes the node with all that the provider keeps of it, its disk too. Idempotent. Where it `comes_back`, what it boots may stay.
+    /// Removes the node and its disk. Idempotent. If it `comes_back`, its image may stay.
     fn remove_node<'a>(&'a self, node: &'a NodeName, comes_back: bool) -> Answer<'a, ()>;
 
-    /// Takes a machine that somebody else has set up for no node of this lab's any more, and changes nothing on it.
+    /// Stops treating an adopted server as a node of this lab, without changing the server.
     fn disown(&self, node: &NodeName) {
         let _ = node;
     }
 
-    /// Capability: keeping disks. Ends a node for certain, and puts its disk where nothing boots from it: the next
-    /// [`Self::ensure_node`] makes a new one. Where it is now; none where it had none. Idempotent.
+    /// Capability: keeping disks. Stops a node and moves its disk aside, so that the next [`Self::ensure_node`] creates
+    /// a new one. Returns the disk's new path, if it had one. Idempotent.
     fn set_aside<'a>(&'a self, node: &'a NodeName) -> Answer<'a, Option<Utf8PathBuf>> {
         let refused = ProviderError::Missing {
             node: node.clone(),
@@ -48,33 +48,34 @@ pub trait Provider: fmt::Debug + Send + Sync {
         async { Err(refused) }.boxed()
     }
 
-    /// The lab's nodes that there are, planned or not, with their states.
+    /// The lab's existing nodes, planned or not, with their states.
     fn nodes(&self) -> Answer<'_, Vec<(NodeName, DomainState)>>;
 
     /// A stream of lifecycle events from now on.
     fn changes(&self) -> Answer<'_, broadcast::Receiver<DomainChange>>;
 
-    /// What tells one boot of a node from the next. None while it is dead.
+    /// An identifier that changes with each boot of a node. `None` while the node is off.
     fn boot_identity<'a>(&'a self, node: &'a NodeName) -> Answer<'a, Option<String>>;
 
-    /// Undoes whatever was done: starts a dead node from its kept disk, resumes a paused one, plugs its cable in and gives it
-    /// back its disk.
+    /// Reverts every fault: starts a stopped node from its disk, resumes a paused one, and restores its link and disk
+    /// speed.
     fn heal<'a>(&'a self, node: &'a NodeName) -> Answer<'a, ()>;
 
-    /// Capability: memory. Ends a paused node whose memory can be kept: its next start goes on from there. Another stays paused.
+    /// Capability: memory. Saves a paused node's memory and stops it, so that its next start resumes from there.
+    /// Without this capability the node stays paused.
     fn save_memory<'a>(&'a self, node: &'a NodeName) -> Answer<'a, ()> {
         let _ = node;
         async { Ok(()) }.boxed()
     }
 
-    /// Capability: faults. How far one does to a node what its name says.
+    /// Capability: faults. How fully the node supports a fault.
     fn strength(&self, node: &NodeName, fault: Fault) -> Strength {
         let _ = (node, fault);
         Strength::Missing("regent has no provider that controls this node")
     }
 
-    /// Does a fault to the node, and returns when it is done: for a cut, kill or stop the node's process is gone.
-    /// Returns the instant just before the fault was applied.
+    /// Injects a fault and waits for it: after a cut, kill or stop, the node's process is gone. Returns the instant
+    /// just before the injection.
     fn inject<'a>(&'a self, node: &'a NodeName, fault: Fault) -> Answer<'a, Instant> {
         let why = match self.strength(node, fault) {
             Strength::Missing(why) => why,
@@ -88,30 +89,31 @@ pub trait Provider: fmt::Debug + Send + Sync {
         async { Err(refused) }.boxed()
     }
 
-    /// Capability: processors. What runs those of a node that is a virtual machine; none where the node is not one.
+    /// Capability: accelerators. The accelerator of a virtual machine; `None` for other nodes.
     fn accelerator<'a>(&'a self, node: &'a NodeName) -> Answer<'a, Option<Accelerator>> {
         let _ = node;
         async { Ok(None) }.boxed()
     }
 
-    /// Capability: disks of its own. What a node boots for as long as its disk lives; none where there is none, or nobody knows.
+    /// Capability: own disks. The image that a node's disk was created from; `None` if there is no disk or the image is
+    /// unknown.
     fn boots<'a>(&'a self, node: &'a NodeName) -> Answer<'a, Option<Boot>> {
         let _ = node;
         async { Ok(None) }.boxed()
     }
 
-    /// Capability: console. The last lines that a node's said; none where it has no console, or it said nothing.
+    /// Capability: console. The last lines of a node's console; `None` if it has no console or no output.
     fn console<'a>(&'a self, node: &'a NodeName) -> BoxFuture<'a, Option<String>> {
         let _ = node;
         async { None }.boxed()
     }
 }
 
-/// What a node boots from and who it is. The driver decides how the node gets it (lxc: files in the overlay;
-/// qemu: systemd credentials).
+/// A node's image and identity. The driver decides how the node gets them (lxc: files in the overlay; qemu: systemd
+/// credentials).
 #[derive(Debug, Clone)]
 pub struct NodeMedia {
-    /// What it boots from.
+    /// The image.
     pub boot: Boot,
     /// The node's host key.
     pub host: KeyPair,
@@ -119,7 +121,7 @@ pub struct NodeMedia {
     pub authorized: String,
 }
 
-/// What a node boots from, in the store: read-only, shared by all nodes.
+/// A node's image in the store: read-only, and shared by all nodes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Boot {
@@ -135,7 +137,7 @@ pub enum Boot {
 }
 
 impl Boot {
-    /// What a planned node boots from.
+    /// The image of a planned node.
     pub fn of(image: &NodeImage, node: &NodePlan) -> Self {
         match &image.machine {
             Some(machine) => Self::Machine(machine.clone()),
@@ -182,9 +184,9 @@ impl DomainState {
 /// A lifecycle event, as it came from libvirt.
 #[derive(Debug, Clone, PartialEq)]
 pub struct DomainChange {
-    /// When it arrived.
+    /// The time of arrival.
     pub at: Instant,
-    /// Which node.
+    /// The node.
     pub node: NodeName,
     /// libvirt's word: `defined`, `started`, `suspended`, `resumed`, `stopped`, `shutdown`, `crashed`, `undefined`.
     pub change: &'static str,
@@ -193,14 +195,14 @@ pub struct DomainChange {
 }
 
 impl DomainChange {
-    /// Tells whoever listens what has just become of a node.
+    /// Broadcasts a change of a node.
     pub(super) fn tell(
         listeners: &broadcast::Sender<Self>,
         node: &NodeName,
         change: &'static str,
         state: DomainState,
     ) {
-        // Nobody listening is fine.
+        // There may be no listener.
         let _ = listeners.send(Self {
             at: Instant::now(),
             node: node.clone(),

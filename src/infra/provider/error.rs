@@ -1,4 +1,4 @@
-//! What can go wrong between regent and what runs its nodes.
+//! The errors of providers.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -12,14 +12,14 @@ use crate::infra::lab::RemoteError;
 use crate::name::NodeName;
 use crate::xml::XmlError;
 
-/// Why something that the provider was asked for did not work.
+/// Why a provider's operation failed.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ProviderError {
     /// libvirt cannot be reached.
     #[error("libvirt does not answer at {uri}: {message} (libvirt error {code})")]
     Connect {
-        /// Where it should be.
+        /// The libvirt URI.
         uri: String,
         /// libvirt's error number.
         code: u32,
@@ -53,21 +53,21 @@ pub enum ProviderError {
         /// libvirt's message.
         message: String,
     },
-    /// libvirt did not answer in time; the call was left behind.
+    /// libvirt did not answer in time, and the call was abandoned.
     #[error("libvirt did not answer within {} s while {doing}", .waited.as_secs())]
     Silent {
-        /// What it was asked for.
+        /// The operation.
         doing: &'static str,
-        /// For how long it was waited for.
+        /// The timeout.
         waited: Duration,
     },
-    /// A network of the lab's name is not the lab's.
+    /// A network has the lab's name, but not its identifier.
     #[error("the libvirt network {0} already exists and does not belong to this lab")]
     ForeignNetwork(String),
-    /// What is remembered of this machine is damaged.
+    /// A state file on this host is damaged.
     #[error(transparent)]
     File(#[from] ReadError),
-    /// The host that has the nodes could not be worked on.
+    /// An operation on the nodes' remote host failed.
     #[error(transparent)]
     Remote(#[from] RemoteError),
     /// The libvirt of another host runs no virtual machines.
@@ -78,7 +78,7 @@ pub enum ProviderError {
         /// libvirt's message.
         message: String,
     },
-    /// QEMU runs as somebody there who cannot read a lab's files.
+    /// QEMU on the remote host runs as a user that cannot read a lab's files.
     #[error("QEMU runs as {owner} on {host}, but only root can read a lab's files")]
     QemuOwner {
         /// The host.
@@ -86,7 +86,7 @@ pub enum ProviderError {
         /// Numbers of user and group.
         owner: String,
     },
-    /// Somebody else's storage pool has the name that regent's needs.
+    /// An unrelated storage pool has the name that regent needs.
     #[error(
         "{host} has a storage pool `{pool}` that regent did not create; regent leaves it alone"
     )]
@@ -99,7 +99,7 @@ pub enum ProviderError {
     /// A file could not be sent to another host.
     #[error("sending {file} to {host}: {message}")]
     Upload {
-        /// The file here.
+        /// The local file.
         file: Utf8PathBuf,
         /// The host.
         host: String,
@@ -128,16 +128,16 @@ pub enum ProviderError {
         /// The domain.
         domain: String,
     },
-    /// A machine that exists has somebody else's node.
+    /// The server runs a node of another cluster.
     #[error("{node}: its server runs a node of another cluster, which regent leaves alone")]
     Taken {
-        /// The node that was to be there.
+        /// The node that was planned for it.
         node: NodeName,
     },
-    /// Machines that exist could not be asked to give up their nodes: by node, which one and why.
+    /// Nodes could not be removed from their servers. Maps each node to its server and the cause.
     #[error("not removed: {}", .0.iter().map(|(node, left)| format!("{node} on {left}")).collect::<Vec<_>>().join("; "))]
     Left(BTreeMap<NodeName, String>),
-    /// The node's state does not allow it.
+    /// The node's state does not allow the action.
     #[error("cannot {action} {node}: it is {state}")]
     State {
         /// The node.
@@ -147,26 +147,26 @@ pub enum ProviderError {
         /// `cut`, `stop`…
         action: &'static str,
     },
-    /// The driver cannot do it.
+    /// The provider does not support the action.
     #[error("cannot {action} {node}: {why}")]
     Missing {
         /// The node.
         node: NodeName,
         /// `reset`, `slow down`…
         action: &'static str,
-        /// What is missing.
+        /// The reason.
         why: &'static str,
     },
-    /// The node did not come to the state in time.
+    /// The node did not reach the state in time.
     #[error("{node} did not become {wanted} within {waited:.1?}: it is still {last}")]
     Deadline {
         /// The node.
         node: NodeName,
-        /// What it should have become.
+        /// The expected state.
         wanted: DomainState,
-        /// What it was last.
+        /// The last observed state.
         last: DomainState,
-        /// How long it was waited for.
+        /// The time waited.
         waited: Duration,
     },
     /// A node's process outlived a SIGKILL.
@@ -174,7 +174,7 @@ pub enum ProviderError {
     Unkillable {
         /// The node.
         node: NodeName,
-        /// Its number on the host.
+        /// The PID on the host.
         pid: u32,
     },
     /// A file operation failed.
@@ -182,14 +182,14 @@ pub enum ProviderError {
     Io {
         /// The node, or the network.
         subject: String,
-        /// `making`, `copying`…
+        /// `creating`, `copying`…
         doing: &'static str,
         /// The file or directory.
         path: Utf8PathBuf,
-        /// Why.
+        /// The cause.
         source: io::Error,
     },
-    /// What the node should boot is for another kind of node.
+    /// The image is for another kind of node.
     #[error("{node}: there is no {wanted} to boot")]
     Media {
         /// The node.
@@ -202,7 +202,7 @@ pub enum ProviderError {
     Copy {
         /// The node.
         node: NodeName,
-        /// Why.
+        /// The cause.
         source: crate::store::FileError,
     },
     /// A program of the host failed.
@@ -210,19 +210,19 @@ pub enum ProviderError {
     Program {
         /// The node.
         node: NodeName,
-        /// What was run.
+        /// The command line.
         program: String,
-        /// What it said, or how it ended.
+        /// Its standard error, or its exit status.
         said: String,
     },
-    /// A document could not be written or read.
+    /// libvirt XML could not be written or parsed.
     #[error("{doing} the XML of {name}")]
     Xml {
         /// `writing` or `reading`.
         doing: &'static str,
         /// The domain or network.
         name: String,
-        /// Why.
+        /// The cause.
         source: XmlError,
     },
     /// The work was dropped by its runtime.
@@ -231,7 +231,7 @@ pub enum ProviderError {
 }
 
 impl ProviderError {
-    /// Returns what turns an error of the system into one that says what was being done, and for whom.
+    /// Returns a function that adds the subject, the operation and the path to an I/O error.
     pub(super) fn io(
         subject: &impl ToString,
         doing: &'static str,
@@ -246,7 +246,7 @@ impl ProviderError {
         }
     }
 
-    /// The same for a document of a domain, a network or a storage pool.
+    /// Returns a function that adds the operation and the domain, network or storage pool to an XML error.
     pub(super) fn xml(doing: &'static str, name: &str) -> impl FnOnce(XmlError) -> Self {
         let name = name.to_owned();
         move |source| Self::Xml {

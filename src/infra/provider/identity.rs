@@ -1,4 +1,4 @@
-//! Who a node is: the few files that it must have before it first boots. Pure.
+//! A node's identity: the few files that it needs before its first boot. Pure.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
@@ -8,15 +8,15 @@ use crate::infra::node::NodeFile;
 use crate::plan::NodePlan;
 use crate::plan::render::libvirt::CREDENTIALS;
 
-/// Where networkd looks, and what it is told by credential: it may run before any file could be written.
+/// networkd's configuration. A VM gets it as its own credential, because networkd may start before any file is written.
 const NETWORK: &str = "/etc/systemd/network/10-lab.network";
 
-/// Returns the files that make a root file system this node's: its keys, and what is planned for it, so that it boots
-/// with its address and routes and need not be told them first.
+/// Returns the files that personalize a root file system: the node's keys and its planned files, so that it boots with
+/// its address and routes.
 pub(super) fn files(node: &NodePlan, media: &NodeMedia) -> Vec<NodeFile> {
     let mut files = vec![
         file("/etc/hostname", 0o644, format!("{}\n", node.name)),
-        // Empty: systemd makes one up at the first boot.
+        // Empty, so that systemd generates one at the first boot.
         file("/etc/machine-id", 0o444, String::new()),
         file("/root/.ssh/authorized_keys", 0o600, line(&media.authorized)),
     ];
@@ -25,9 +25,8 @@ pub(super) fn files(node: &NodePlan, media: &NodeMedia) -> Vec<NodeFile> {
     files
 }
 
-/// Returns the same for a virtual machine, whose disk is made before anybody knows whose it will be: systemd in the
-/// guest takes these credentials at each boot. Files are only made where there are none yet, so that what is written
-/// to the node later stays.
+/// Returns the same data as systemd credentials, for a virtual machine, whose disk image is generic. systemd applies
+/// them at each boot but creates only missing files, so later changes on the node stay.
 pub(super) fn credentials(
     node: &NodePlan,
     media: &NodeMedia,
@@ -88,9 +87,9 @@ mod tests {
     use crate::infra::provider::Boot;
     use crate::plan::derive;
 
-    /// A machine is told what a container finds in its root file system, by other means.
+    /// A VM's credentials carry everything that a container gets as files.
     #[test]
-    fn a_machine_is_told_all_that_a_container_finds() {
+    fn a_vm_gets_the_same_identity_as_a_container() {
         let plan = derive::plan(
             &ClusterSpec::new("demo".parse().unwrap()),
             Driver::Qemu,

@@ -1,4 +1,4 @@
-//! A provider in memory, for tests: nodes are states, and whoever made it is told when one starts or ends.
+//! An in-memory provider for tests. Nodes are only states, and a listener hears when one starts or stops.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -15,27 +15,27 @@ use super::{
 use crate::name::NodeName;
 use crate::plan::NodePlan;
 
-/// What became of a node.
+/// A change of a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Fate {
-    /// It has power.
+    /// The node was powered on.
     Started,
-    /// It has none.
+    /// The node was powered off.
     Ended,
-    /// Its disk is gone.
+    /// The node's disk was removed.
     Removed,
 }
 
-/// Told of what becomes of nodes.
+/// Receives the changes of nodes.
 type Listener = Box<dyn Fn(&NodeName, Fate) + Send + Sync>;
 
-/// What each node boots, for as long as its disk lives.
+/// The image of each node's disk.
 pub(crate) type Boots = Arc<Mutex<BTreeMap<NodeName, Boot>>>;
 
-/// Nodes that can be made, started, cut and removed; nothing else can be done to them.
+/// Nodes that can only be created, started, cut and removed.
 pub(crate) struct Memory {
     nodes: Mutex<BTreeMap<NodeName, (DomainState, u64)>>,
-    /// Those that never start again.
+    /// The nodes that can never start again.
     broken: Mutex<BTreeSet<NodeName>>,
     boots: Boots,
     listener: Listener,
@@ -63,13 +63,13 @@ impl Memory {
             .map_or(DomainState::Undefined, |(state, _)| *state)
     }
 
-    /// Ends a node for good.
+    /// Stops a node permanently.
     pub(crate) fn break_down(&self, node: &NodeName) {
         self.broken.lock().unwrap().insert(node.clone());
         self.bring(node, DomainState::Off);
     }
 
-    /// Brings a node to a state; returns whether that changed anything.
+    /// Sets a node's state, and returns whether it changed.
     pub(crate) fn bring(&self, node: &NodeName, state: DomainState) -> bool {
         let mut nodes = self.nodes.lock().unwrap();
         let entry = nodes

@@ -1,4 +1,4 @@
-//! What runs nodes.
+//! Providers run nodes: in libvirt, on existing servers, or in memory for tests.
 
 mod api;
 mod capabilities;

@@ -1,4 +1,4 @@
-//! From a lab to what runs its nodes.
+//! Selects the provider for a lab.
 
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use crate::event::Events;
 use crate::infra::lab::{Lab, LabLocation};
 use crate::plan::Plan;
 
-/// Connects to what runs a lab's nodes.
+/// Connects to the provider that runs a lab's nodes.
 ///
 /// # Errors
 /// When its libvirt does not answer.
@@ -28,7 +28,7 @@ pub async fn connect(
     }
 }
 
-/// Removes whatever carries a lab's identifier from where it is not the lab's own.
+/// Removes everything with a lab's identifier from an external libvirt or from servers.
 pub(crate) fn sweep(
     place: &LabLocation,
     driver: Driver,

@@ -1,4 +1,4 @@
-//! The `cluster.yaml` for machines that were looked at. Pure.
+//! Writes `cluster.yaml` for checked servers. Pure.
 
 use std::net::Ipv4Addr;
 
@@ -9,22 +9,23 @@ use super::Machine;
 use crate::config::yaml;
 use crate::config::{MachineAddress, SshSpec};
 
-/// Why machines have no file.
+/// Why no `cluster.yaml` can be written for these servers.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum DescribeError {
-    /// They are in several networks; what each has.
+    /// The servers are in different networks. Lists each server's address.
     #[error("the servers share no network: {}", .0.join("; "))]
     Apart(Vec<String>),
-    /// It could not be written.
+    /// The YAML could not be written.
     #[error(transparent)]
     Yaml(#[from] yaml::Error),
 }
 
-/// Writes the file of a cluster on these machines, of which the first so many are its control plane and its load balancers, at a free address.
+/// Writes `cluster.yaml` for these servers. The first `control_plane` of them run the control plane and the load
+/// balancers, at the free address `endpoint`.
 ///
 /// # Errors
-/// When they are not in one network.
+/// When the servers share no network.
 pub fn describe(
     machines: &[Machine],
     control_plane: usize,

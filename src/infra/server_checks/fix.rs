@@ -1,6 +1,7 @@
-//! What `--fix` mends: what ends nothing, starts nothing again and throws nothing away. Of all findings that is one.
+//! `--fix` makes only repairs that stop, restart and delete nothing. The only one is to enable IP forwarding.
 //!
-//! Not swap, without which memory may run out; no clock, which would jump; no name or identifier, by which others know the machine.
+//! It leaves swap (memory could run out), the clock (it would jump), and names and identifiers (other systems rely on
+//! them).
 
 use camino::Utf8Path;
 use futures::future::join_all;
@@ -8,14 +9,15 @@ use futures::future::join_all;
 use super::{Seen, run};
 use crate::event::{Events, chain};
 
-/// Has a machine hand on packets. By a file of its own, and no other is read: that might set what somebody has changed since.
+/// Enables IP forwarding in a file of its own. Other sysctl files are not reloaded, which could undo manual changes.
 pub(super) const FORWARD: &str = "echo net.ipv4.ip_forward=1 >/etc/sysctl.d/90-ip-forward.conf && sysctl -w net.ipv4.ip_forward=1";
 
-/// Takes that back.
+/// Reverts [`FORWARD`].
 const UNDO: &str = "rm /etc/sysctl.d/90-ip-forward.conf && sysctl -w net.ipv4.ip_forward=0";
 
-/// Mends it on all machines at once, and says what was done and what takes that back; `config` is as for [`look`](super::look()). Returns whether
-/// anything was tried. What fails is a warning: the next look names it again.
+/// Repairs all servers concurrently, and reports each change with the command that undoes it. `config` is as for
+/// [`look`](super::look()). Returns whether anything was attempted. A failure is only a warning, because the next check
+/// reports the problem again.
 pub async fn fix(seen: &Seen, config: Option<&Utf8Path>, events: &Events) -> bool {
     let lacking = seen.machines.iter().filter(|machine| !machine.forwards);
     let each = lacking.map(async |machine| {

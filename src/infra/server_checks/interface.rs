@@ -1,4 +1,4 @@
-//! Which of a machine's interfaces a cluster is to use: the one that is named, else the one that reaches the others.
+//! Chooses the interface that a cluster uses on each server: the named one, or else the one that reaches the others.
 
 use std::collections::BTreeSet;
 
@@ -8,18 +8,18 @@ use ipnet::Ipv4Net;
 use super::ssh_session::SshSession;
 use crate::infra::node::{ScriptFile, script_file};
 
-/// Prints a line of name and address for each, those of the default route first: kubeadm would take that one.
+/// Lists a server's interfaces and addresses.
 pub(super) const LIST: ScriptFile = script_file!("../scripts/list-interfaces.sh");
 
-/// Prints those of its arguments that do not answer for their address, which they do behind any firewall.
+/// Prints the peers that do not answer ARP.
 const SILENT_PEERS: ScriptFile = script_file!("../scripts/silent-peers.sh");
 
-/// An address of a machine.
+/// An address of a server.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Interface {
     /// Such as `eth0`.
     pub name: String,
-    /// With the length of its network's prefix.
+    /// The address with its prefix length.
     pub address: Ipv4Net,
 }
 
@@ -34,7 +34,8 @@ impl Interface {
     }
 }
 
-/// For each network in which every machine has an address of its own, these; in the first machine's order. Docker's is the same on all.
+/// Returns the servers' interfaces for each network in which all have distinct addresses, in the first server's order.
+/// That excludes Docker's bridge.
 fn shared(machines: &[Vec<Interface>]) -> Vec<Vec<&Interface>> {
     let of_all = |first: &Interface| {
         let is_there = |one: &&Interface| one.address.trunc() == first.address.trunc();
@@ -47,7 +48,8 @@ fn shared(machines: &[Vec<Interface>]) -> Vec<Vec<&Interface>> {
     first.filter_map(of_all).collect()
 }
 
-/// The interface of each machine in the network where most hear one another; none where they share none, or one is alone.
+/// Returns each server's interface in the network where most of them reach each other. `None` if they share none, or
+/// there is only one server.
 pub(super) async fn choose<'a>(
     machines: &'a [Vec<Interface>],
     sessions: &mut [SshSession],
@@ -62,7 +64,7 @@ pub(super) async fn choose<'a>(
         let peers: Vec<_> = peers
             .map(|(_, one)| one.address.addr().to_string())
             .collect();
-        // Who fails here fails the look too, which tells of it.
+        // A server that fails here also fails the main check, which reports it.
         let said = session.run(&SILENT_PEERS.with(peers)).await;
         said.unwrap_or_default()
     });
@@ -70,7 +72,7 @@ pub(super) async fn choose<'a>(
     best(networks, &silent)
 }
 
-/// The first of those networks of whose addresses the fewest lines have one.
+/// The first network with the fewest addresses among the lines of `silent`.
 fn best<'a>(networks: Vec<Vec<&'a Interface>>, silent: &str) -> Option<Vec<&'a Interface>> {
     networks.into_iter().min_by_key(|all| {
         let is_there = |line: &&str| all.iter().any(|one| line.parse() == Ok(one.address.addr()));
@@ -83,7 +85,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_network_is_taken_in_which_they_hear_one_another() {
+    fn the_network_in_which_servers_reach_each_other_is_chosen() {
         let machines: [Vec<_>; 2] = [
             "docker0 172.17.0.1/16\nout 203.0.113.1/24\nvpn 10.8.0.1/24\nin 10.0.0.1/24",
             "eth0 10.0.0.2/24\ndocker0 172.17.0.1/16\neth1 203.0.113.2/24",

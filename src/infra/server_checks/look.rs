@@ -1,4 +1,4 @@
-//! Machines as `ssh` shows them.
+//! Collects facts about servers over SSH.
 
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
@@ -17,67 +17,67 @@ use crate::infra::lab::{self, Login, RemoteError};
 use crate::infra::node::{ScriptFile, script_file};
 use crate::plan::{NodePlan, NodeRole};
 
-/// One `key=value` a line.
+/// Prints a server's facts, one `key=value` per line.
 const LOOK: &str = include_str!("look.sh");
 
-/// Whom it does not reach.
+/// Prints the peers that a server cannot reach.
 const REACH: ScriptFile = script_file!("reach.sh");
 
-/// Where it tries them: the API, etcd's clients and members, kubelet.
+/// The ports to test: the API, etcd's client and peer ports, and the kubelet.
 const PORTS: [&str; 4] = ["6443", "2379", "2380", "10250"];
 
-/// Who has an address.
+/// Prints something if an address is in use.
 const TAKEN: &str = include_str!("taken.sh");
 
-/// Ends what listens on a machine for the look. It would end by itself, but until then Kubernetes would find its ports taken.
+/// Stops the check's listeners. They expire by themselves, but until then they would block Kubernetes' ports.
 const CLOSE: &str = "systemctl stop regent-preflight.service";
 
-/// What mends that a machine cannot be looked at.
+/// The hint for a server that regent cannot log in to.
 pub(crate) const LOG_IN: &str = "`ssh HOST true` must work without a prompt, as root or as a user with passwordless `sudo`. Under `sudo`, regent \
  uses root's SSH keys and configuration: try `sudo ssh HOST true`, name a key (`ssh.key` in cluster.yaml, or \
  `--key`), or keep your agent (`sudo --preserve-env=SSH_AUTH_SOCK`)";
 
-/// What was seen of machines.
+/// The facts about a set of servers.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Seen {
-    /// Those that could be looked at.
+    /// The servers that were checked.
     pub machines: Vec<Machine>,
-    /// What `ssh` calls the others, and why not.
+    /// The SSH destination and the error of each other server.
     pub closed: Vec<(String, String)>,
 }
 
-/// Why a machine could not be looked at.
+/// Why a server could not be checked.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum LookError {
     /// `ssh` could not be started.
     #[error("cannot run ssh")]
     Ssh(#[from] std::io::Error),
-    /// It, or the shell at its other end, has failed.
+    /// `ssh` or the remote shell failed.
     #[error("{host}: {said}")]
     Refused {
-        /// Which machine.
+        /// The server.
         host: String,
-        /// What was said last.
+        /// The error message.
         said: String,
     },
-    /// It lacks the interface that is named.
+    /// The server lacks the named interface.
     #[error("{host} has no address on {name}; it has {has}")]
     NoInterface {
-        /// Which machine.
+        /// The server.
         host: String,
-        /// Which interface.
+        /// The interface.
         name: String,
-        /// Its others.
+        /// The interfaces that it has.
         has: String,
     },
-    /// The jump host before them hands on no connections.
+    /// The jump host does not forward connections.
     #[error(transparent)]
     Jump(#[from] RemoteError),
 }
 
 impl LookError {
-    /// Which machine has refused, and what was said; an error where no machine is to blame.
+    /// Returns the server and its message, or the error itself if it is not one server's fault.
     fn refusal(self) -> Result<(String, String), Self> {
         match self {
             Self::Refused { host, said } => Ok((host, said)),
@@ -86,11 +86,10 @@ impl LookError {
     }
 }
 
-/// Looks at machines, all at the same time; `config` is in the place of the user's `~/.ssh/config`. They are then asked whether they reach one another:
-/// by the interface that is `named`, else in a network of all of them in which they do, else at the addresses by which their default routes lead out.
+/// Checks servers concurrently; `config` replaces the user's `~/.ssh/config`. Then tests that they reach each other: on
+/// the `named` interface, or else in a working shared network, or else at the addresses of their default routes.
 ///
-/// # Errors
-/// When there is no `ssh`, or a machine lacks that interface.
+/// When `ssh` is missing, or a server lacks the named interface.
 pub async fn look(
     hosts: &[Destination],
     named: Option<&str>,
@@ -115,7 +114,7 @@ pub async fn look(
     check_all(looks.collect(), &[], closed, ApiRoute::Never).await
 }
 
-/// The interfaces that a machine has listed; only those of a name, where one is given.
+/// Parses a server's interfaces, keeping only the `named` one if given.
 fn interfaces(
     host: &Destination,
     said: &str,
@@ -133,7 +132,7 @@ fn interfaces(
     }
 }
 
-/// What was found where machines have let regent in; the others are added to `closed`.
+/// Returns the successful results, and adds the failed servers to `closed`.
 fn split_failures<T>(
     all: Vec<Result<T, LookError>>,
     closed: &mut Vec<(String, String)>,
@@ -148,19 +147,19 @@ fn split_failures<T>(
     Ok(found)
 }
 
-/// How etcd and the API on machines will be asked from here.
+/// How this host will reach etcd and the API on the servers.
 enum ApiRoute {
-    /// Whoever makes the cluster need not.
+    /// It will not: another tool creates the cluster.
     Never,
     Direct,
     Through(Login),
 }
 
-/// The same at those that these nodes are to be on, and at the addresses by which a cluster will know them. No disk is timed on which etcd will not write.
-/// They also try the `members` that the cluster has already.
+/// Like [`look`], for the servers of these nodes at their cluster addresses. Disk latency is measured only where etcd
+/// will run. The servers also test their connections to the cluster's existing `members`.
 ///
 /// # Errors
-/// As for [`look`], or when the jump host before them hands on no connections.
+/// As for [`look`], or when the jump host does not forward connections.
 pub async fn look_at_nodes(nodes: &[&NodePlan], members: &[&NodePlan]) -> Result<Seen, LookError> {
     let jump = lab::jump_host(nodes.iter().filter_map(|node| node.machine.as_ref()));
     let machines = nodes.iter().filter_map(|node| {
@@ -183,17 +182,17 @@ pub async fn look_at_nodes(nodes: &[&NodePlan], members: &[&NodePlan]) -> Result
     .await
 }
 
-/// Whether somebody has an address in the network of a machine, that machine included.
+/// Whether an address is in use in a server's network, including on that server.
 ///
 /// # Errors
-/// When the machine cannot be logged in to.
+/// When the login fails.
 pub async fn is_taken(host: &Destination, address: Ipv4Addr) -> Result<bool, LookError> {
     let ask = format!("address={address}\n{TAKEN}");
     let said = run(host, None, &ask).await?;
     Ok(said.contains(&address.to_string()))
 }
 
-/// Looks at each machine, after its shell has been told a line of variables.
+/// Checks each server, after setting a line of shell variables.
 async fn check_all(
     looks: Vec<(&Destination, SshSession, String)>,
     members: &[String],
@@ -232,7 +231,7 @@ async fn check_all(
         }
     };
     let (lost, reached) = join(lost, reached).await;
-    // Also where it was not seen to listen: it may have begun since.
+    // Stop the listeners everywhere: they may have started after they were checked.
     join_all(sessions.iter_mut().map(|session| session.run(CLOSE))).await;
     join_all(sessions.into_iter().map(SshSession::end)).await;
     for (machine, (said, reached)) in machines.iter_mut().zip(lost.into_iter().zip(reached?)) {
@@ -245,7 +244,7 @@ async fn check_all(
     Ok(Seen { machines, closed })
 }
 
-/// What stands behind `key=` in any line.
+/// Returns the value of every `key=` line.
 fn values(said: &str, key: &str) -> Vec<String> {
     let values = said
         .lines()
@@ -253,7 +252,7 @@ fn values(said: &str, key: &str) -> Vec<String> {
     values.map(str::to_owned).collect()
 }
 
-/// Reads a look that took from one moment to another, by this machine's clock.
+/// Parses a server's facts. `begun` and `ended` bracket the check, by this host's clock.
 fn read(host: &Destination, said: &str, (begun, ended): (Timestamp, Timestamp)) -> Machine {
     let all = |key: &str| values(said, key);
     let text = |key: &str| all(key).into_iter().next().unwrap_or_default();
@@ -266,7 +265,7 @@ fn read(host: &Destination, said: &str, (begun, ended): (Timestamp, Timestamp)) 
     );
     let skew = behind.max(ahead).max(0.0);
     let sync: Option<f64> = text("sync").parse().ok();
-    // The other machines are told it in a script of root's, and somebody may have taken this one over.
+    // Validate the address: root scripts on other servers receive it, and this server may be compromised.
     let address: Option<Ipv4Addr> = text("address").parse().ok();
     Machine {
         host: host.to_owned(),
@@ -307,7 +306,8 @@ fn read(host: &Destination, said: &str, (begun, ended): (Timestamp, Timestamp)) 
     }
 }
 
-/// Whom a machine has not reached, and who has answered no ping. A member that says nothing at all may be dead, which keeps nobody from joining.
+/// Returns the peers that a server could not reach, and those that answered no ping. A completely silent member may be
+/// dead, which does not block a join.
 fn out_of_reach(
     said: &str,
     open: &BTreeSet<String>,
@@ -328,7 +328,8 @@ fn out_of_reach(
     (lost, unpinged)
 }
 
-/// Whom a machine has not reached. That a port refuses is as it should be, unless it is one of the `open`.
+/// Returns the peers that a server could not reach. A refused connection is fine, unless the port is among the `open`
+/// ones.
 fn unreached(said: &str, open: &BTreeSet<String>) -> Vec<Peer> {
     let mut peers: Vec<Peer> = Vec::new();
     let mut lines: Vec<_> = said

@@ -1,4 +1,4 @@
-//! What a look shows of one machine.
+//! The facts about one server.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -6,83 +6,83 @@ use std::time::Duration;
 use super::Interface;
 use crate::config::Destination;
 
-/// What a machine has.
+/// The facts about a server.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Machine {
-    /// What `ssh` calls it.
+    /// The SSH destination.
     pub host: Destination,
     /// Its host name.
     pub name: String,
     /// Its distribution and version, `debian 13`.
     pub system: String,
-    /// The kind of its processors, as `uname` calls it.
+    /// The CPU architecture, as `uname` prints it.
     pub architecture: String,
-    /// What is in `/etc/machine-id`.
+    /// The content of `/etc/machine-id`.
     pub id: String,
-    /// Its mainboard's identifier; empty where it has none.
+    /// The product UUID; empty if there is none.
     pub product: String,
-    /// How many processors it has.
+    /// The number of CPUs.
     pub processors: u64,
     /// Its memory, in MiB.
     pub memory_mib: u64,
-    /// Where it swaps.
+    /// The active swap devices.
     pub swaps: Vec<String>,
     /// The file system of `/sys/fs/cgroup`.
     pub cgroup: String,
-    /// For how long it has run.
+    /// The time since the last boot.
     pub uptime: Duration,
-    /// Whether it waits for a boot since an update.
+    /// Whether an update requires a reboot.
     pub outdated: bool,
-    /// The address by which others know it, or else from which it speaks to them.
+    /// The address at which its peers reach it, or else its source address.
     pub address: String,
-    /// The interface that has it.
+    /// The interface with that address.
     pub interface: Option<Interface>,
-    /// Whether that is one of its own.
+    /// Whether one of its interfaces has that address.
     pub own: bool,
     /// Whether it has a default route.
     pub routed: bool,
-    /// The largest packet that it sends from there, in bytes.
+    /// The MTU of that interface, in bytes.
     pub mtu: u64,
-    /// The modules that pods need, and its kernel neither has nor can load.
+    /// The kernel modules that pods need, and that are neither loaded nor loadable.
     pub modules: Vec<String>,
-    /// Whether it hands on packets that are for others.
+    /// Whether IP forwarding is enabled.
     pub forwards: bool,
-    /// Whether its firewall drops what it hands on, unless a rule says otherwise.
+    /// Whether the firewall's default policy drops forwarded packets.
     pub drops: bool,
-    /// Its bridges with several ports, where what passes a bridge does not meet that firewall yet.
+    /// The bridges with several ports whose traffic does not pass the firewall yet.
     pub unfiltered: Vec<String>,
-    /// The links of somebody's containers on the bridge that pods are to have.
+    /// The interfaces of other containers on the bridge that pods need.
     pub containers: Vec<String>,
     /// The version of its containerd, if it has one.
     pub containerd: Option<String>,
-    /// Whether that lets kubelet ask it for containers.
+    /// Whether containerd's CRI plugin is enabled.
     pub cri: bool,
-    /// Its name servers, if all of them are the machine itself.
+    /// The name servers, if all of them are local.
     pub resolver: Option<String>,
-    /// Whether it finds out the address of Kubernetes' images. Who needs none does not ask.
+    /// Whether it resolves Kubernetes' image registry. Not tested if it pulls no images.
     pub resolves: bool,
-    /// Kubernetes' ports on which somebody listens.
+    /// The Kubernetes ports that are already in use.
     pub ports: Vec<String>,
-    /// Its address and port, for each on which it listened for others to try.
+    /// The `ADDRESS PORT` of each listener that the check started for its peers.
     pub open: BTreeSet<String>,
-    /// What an earlier cluster has left.
+    /// The paths that an earlier cluster has left.
     pub kubernetes: Vec<String>,
     /// The space that is left for `/var/lib`, in MiB.
     pub free_mib: u64,
-    /// 99 of 100 small writes are on its disk by then; where it did not take a hundred in a while, all that it took.
+    /// The 99th percentile of 100 small synced writes. On a slow disk, the slowest of those that finished in time.
     pub sync: Option<Duration>,
-    /// By how much its clock and this machine's differ at the least.
+    /// A lower bound of the difference between its clock and this host's.
     pub skew: Duration,
-    /// Others that it does not reach as it must.
+    /// The peers that it cannot fully reach.
     pub lost: Vec<Peer>,
-    /// The addresses of those that answer no ping of its own, so that no large packet was tried.
+    /// The peers that answer no ping, so that the MTU was not tested.
     pub unpinged: Vec<String>,
-    /// Whether this machine reaches etcd and the API there, or the jump host does by which `ssh` gets there.
+    /// Whether this host, or the jump host, reaches the ports of etcd and the API on it.
     pub reached: bool,
 }
 
 impl Machine {
-    /// Its address in the cluster, and which interface has that.
+    /// Describes its cluster address and the interface that has it.
     pub fn place(&self) -> String {
         match &self.interface {
             Some(Interface { name, address }) => format!("{address} on {name}"),
@@ -91,12 +91,12 @@ impl Machine {
     }
 }
 
-/// How another machine is out of reach.
+/// A peer that a server cannot fully reach.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Peer {
     /// Its address.
     pub address: String,
-    /// The ports on which nobody is heard, though somebody listens or nothing at all is said.
+    /// The ports that time out, or that refuse connections although a process listens.
     pub ports: Vec<String>,
     /// Whether large packets get lost.
     pub packets: bool,

@@ -1,4 +1,4 @@
-//! What is in the way of regent's own nodes, which need less of a machine than kubeadm does, and some things besides.
+//! Checks servers for regent's own nodes, which need less than kubeadm in some respects and more in others.
 
 use super::{
     CGROUP, Machine, Peer, Seen, clock, closed, disk_space, hardware, leftovers, network, system,
@@ -7,10 +7,11 @@ use crate::config::MachineAddress;
 use crate::infra::host_checks::{Finding, State, finding, missing};
 use crate::plan::{NodePlan, NodeRole, Plan};
 
-/// What regent sends is 1.6 GB, and is there twice for a moment; in MiB.
+/// In MiB. regent's images take 1.6 GB, and briefly exist twice.
 const IMAGES_MIB: u64 = 4 << 10;
 
-/// What keeps machines from having a node of regent's each, which brings its own Kubernetes, settings and name, and what speaks against it.
+/// Returns the errors and warnings for running a regent node on each server. Such a node brings its own Kubernetes,
+/// settings and name.
 pub fn obstacles(seen: &Seen, plan: &Plan) -> Vec<Finding> {
     let of = |machine: &Machine| {
         let is_here = |address: &MachineAddress| address.address.to_string() == machine.address;
@@ -23,7 +24,7 @@ pub fn obstacles(seen: &Seen, plan: &Plan) -> Vec<Finding> {
             cgroup: CGROUP.to_owned(),
             kubernetes: Vec::new(),
             lost: node.map_or_else(Vec::new, |node| missed(machine, node, plan)),
-            // Nobody asks a worker for etcd or the API.
+            // regent does not connect to etcd or the API on a worker.
             reached: machine.reached || role == Some(NodeRole::Worker),
             ..machine.clone()
         };
@@ -46,7 +47,7 @@ pub fn obstacles(seen: &Seen, plan: &Plan) -> Vec<Finding> {
     closed(seen).into_iter().chain(machines).collect()
 }
 
-/// Whom a machine does not reach, at the ports on which its node will ask them.
+/// Returns a server's unreachable peers, limited to the ports that its node will use.
 fn missed(machine: &Machine, node: &NodePlan, plan: &Plan) -> Vec<Peer> {
     let mut lost = machine.lost.clone();
     for peer in &mut lost {
@@ -60,7 +61,7 @@ fn missed(machine: &Machine, node: &NodePlan, plan: &Plan) -> Vec<Peer> {
     lost
 }
 
-/// What matters to regent's nodes alone.
+/// The checks that only regent's nodes need.
 fn for_nodes(machine: &Machine) -> Vec<State> {
     let mut problems = Vec::new();
     if !machine.own {
@@ -100,7 +101,7 @@ fn for_nodes(machine: &Machine) -> Vec<State> {
     problems
 }
 
-/// And to their pods, which have a bridge, or another network.
+/// The checks for the nodes' pods. `bridged` is true unless an external CNI plugin is used.
 fn for_pods(machine: &Machine, bridged: bool) -> Vec<State> {
     let mut problems = Vec::new();
     if machine.drops && !machine.unfiltered.is_empty() {

@@ -1,4 +1,4 @@
-//! Whether machines are reached from here, by this machine itself or through the jump host by which `ssh` gets there.
+//! Tests whether this host reaches servers, directly or through their jump host.
 
 use std::io::ErrorKind;
 use std::net::SocketAddrV4;
@@ -13,13 +13,14 @@ use super::{LookError, Machine};
 use crate::config::MachineAddress;
 use crate::infra::lab::{self, Login};
 
-/// One lost packet is forgiven.
+/// Long enough for one lost packet to be resent.
 const ANSWER: Duration = Duration::from_secs(3);
 
-/// Where etcd and the API will answer.
+/// The ports of etcd and the API.
 const ASKED: [u16; 2] = [2379, 6443];
 
-/// Whether etcd and the API can be asked from here. That nobody listens is an answer too, unless somebody does.
+/// Whether this host reaches the ports of etcd and the API. A refusal counts as reached, unless a process listens
+/// there.
 pub(super) async fn is_reached(machine: &Machine) -> bool {
     let address = &machine.address;
     let ports = ASKED.map(async |port| match listens(address, port).await {
@@ -29,7 +30,7 @@ pub(super) async fn is_reached(machine: &Machine) -> bool {
     join_all(ports).await == [true, true]
 }
 
-/// The same of machines that are behind a jump host, where only what listens for the look says a word.
+/// The same test through a jump host, where only the check's own listeners can answer.
 pub(super) async fn are_reached(jump: Login, machines: &[Machine]) -> Result<Vec<bool>, LookError> {
     let asked = |machine: &Machine| -> Vec<SocketAddrV4> {
         // `192.0.2.11 6443`
@@ -45,7 +46,7 @@ pub(super) async fn are_reached(jump: Login, machines: &[Machine]) -> Result<Vec
     Ok(machines.iter().map(is_heard).collect())
 }
 
-/// Whether somebody listens on a port; none where nothing is said.
+/// Whether a port accepts connections. `None` if there is no answer.
 async fn listens(address: &str, port: u16) -> Option<bool> {
     let connect = TcpStream::connect((address, port));
     match timeout(ANSWER, connect).await {
@@ -55,17 +56,18 @@ async fn listens(address: &str, port: u16) -> Option<bool> {
     }
 }
 
-/// Logs in to a machine, and sees that it is that one.
+/// Logs in to a server, and checks that it has the expected address.
 ///
 /// # Errors
-/// When it lets nobody in, or `ssh` comes to another one.
+/// When the login fails, or reaches a different server.
 pub async fn lets_in(machine: &MachineAddress) -> Result<(), LookError> {
     let script = Login::from(machine).only_there("true");
     run(&machine.login, None, &script).await.map(drop)
 }
 
-/// Whether a machine is there, even if it lets nobody in: by `ssh`, or by a port of Kubernetes' or of SSH's. Behind a jump host a word has to come
-/// from there, and etcd has none for whoever is no client of its own. Where that cannot be found out it counts as there.
+/// Whether a server is alive, even if the login fails: `ssh` works, or an SSH or Kubernetes port answers. Through a
+/// jump host a port must send data, which etcd does only for its own clients. If the test itself fails, the server
+/// counts as alive.
 pub async fn answers(machine: &MachineAddress) -> bool {
     let address = machine.address.to_string();
     let ssh = machine.login.ssh.port.unwrap_or(22);

@@ -1,4 +1,4 @@
-//! One login for several scripts, which costs more than most of them do.
+//! One SSH login for several scripts, because a login costs more than most scripts.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use crate::infra::lab::{Login, RemoteError, Session, Shell};
 use crate::infra::node::log;
 use crate::infra::node::script::reason;
 
-/// The look takes a second; writes to a slow disk, ten.
+/// A check takes a second, or ten with a slow disk.
 const SCRIPT_TIMEOUT: Duration = Duration::from_secs(40);
 
 /// A root [`Shell`] for async callers. It ends when a script fails, and is killed on drop.
@@ -94,10 +94,10 @@ fn run_in(mut shell: Shell, script: &str) -> Result<(Shell, String), String> {
     }
 }
 
-/// Runs a script on a machine, as root; what it printed.
+/// Runs a script on a server as root, and returns its standard output.
 ///
 /// # Errors
-/// When the machine cannot be logged in to, or the script fails.
+/// When the login or the script fails.
 pub(crate) async fn run(
     host: &Destination,
     config: Option<&Utf8Path>,
@@ -118,7 +118,7 @@ mod tests {
         let host = "m1".parse().unwrap();
         let mut session = SshSession::new(Shell::local(&Login::to(&host, None)), &host);
         let shell = session.run("echo $$").await.unwrap();
-        // None ends it, reads the next one, or leaves it something.
+        // A script cannot end the shell, read the next script, or leave variables behind.
         let said = session.run("left=1; cat; printf a; exit 0").await;
         assert_eq!(said.unwrap(), "a");
         assert_eq!(session.run("echo $$$left").await.unwrap(), shell);

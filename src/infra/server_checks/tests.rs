@@ -71,9 +71,9 @@ fn plan() -> Plan {
     })
 }
 
-/// What a node of regent's brings itself is not asked of its machine.
+/// A server need not provide what a regent node brings itself.
 #[test]
-fn what_is_in_the_way_of_a_node_is_told_and_what_speaks_against_it() {
+fn errors_and_warnings_for_regent_s_nodes_are_reported() {
     type Spoil = fn(&mut Machine);
     let spoilt = |place: usize, spoil: Spoil, plan: &Plan| {
         let mut machines = vec![machine(1), machine(2)];
@@ -118,7 +118,7 @@ fn what_is_in_the_way_of_a_node_is_told_and_what_speaks_against_it() {
     let slow: Spoil = |m| (m.processors, m.sync) = (1, Some(Duration::from_millis(45)));
     let counts = [0, 1].map(|place| spoilt(place, slow, &plan).len());
     assert_eq!(counts, [2, 0]);
-    // Another network for pods has a bridge of its own, or none.
+    // An external CNI plugin has its own bridge, or none.
     let mut other = plan;
     other.network.cni = PodNetwork::None;
     let bridged: Spoil = |m| (m.drops, m.containers) = (true, vec!["veth1".to_owned()]);
@@ -127,9 +127,9 @@ fn what_is_in_the_way_of_a_node_is_told_and_what_speaks_against_it() {
     assert!(spoilt(1, guests, &other)[0].contains("bridged on br0"));
 }
 
-/// `up` refused servers whose firewalls have just the ports that Kubernetes' own table names.
+/// A firewall that opens only the ports in Kubernetes' documentation must pass.
 #[test]
-fn a_firewall_may_close_what_nobody_asks_for() {
+fn a_firewall_may_close_unused_ports() {
     let lost = |place: u8, ports: &[&str]| {
         let peer = Peer {
             address: format!("10.0.0.{}", 3 - place),
@@ -160,9 +160,9 @@ fn a_firewall_may_close_what_nobody_asks_for() {
     assert!(matches!(&*reached(1), [only] if only.contains("cannot reach 10.0.0.1")));
 }
 
-/// It is one finding among the others'.
+/// A failed login is one finding among those of the other servers.
 #[test]
-fn who_cannot_be_logged_in_to_keeps_nobody_from_being_looked_at() {
+fn a_failed_login_does_not_stop_other_checks() {
     let seen = Seen {
         machines: vec![machine(1)],
         closed: vec![("root@10.0.0.2".to_owned(), "Permission denied".to_owned())],
@@ -175,7 +175,7 @@ fn who_cannot_be_logged_in_to_keeps_nobody_from_being_looked_at() {
 }
 
 #[test]
-fn each_thing_that_is_wrong_is_named_with_what_mends_it() {
+fn each_problem_is_reported_with_its_remedy() {
     let pair = || vec![machine(1), machine(2)];
     let told = |machines| told(examine(&seen(machines)));
     let fine = "root@10.0.0.1 is fine: debian 13, 2 CPUs, 2048 MiB, 10.0.0.1, up for 2 days, disk sync latency 1.2 ms";

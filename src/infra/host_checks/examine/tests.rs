@@ -1,7 +1,7 @@
 use super::*;
 use crate::skipped;
 
-/// What cannot hold an overlay is said before a lab is made there, and nothing of the trial stays.
+/// The check reports a directory that cannot hold an overlay, and leaves nothing behind.
 #[test]
 fn case_state_on_overlay() {
     if skipped::without_root() {

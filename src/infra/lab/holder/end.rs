@@ -1,4 +1,4 @@
-//! Ending a holder, and seeing it gone.
+//! Kills a lab's holder and waits until it is gone.
 
 use std::time::{Duration, Instant};
 
@@ -10,9 +10,10 @@ use crate::infra::lab::{LabError, LabPaths};
 /// The kernel kills whatever runs in the lab and waits for it. Measured with six nodes: under 1 s.
 const END: Duration = Duration::from_secs(15);
 
-/// Ends every holder of the lab in this directory, and with it everything that runs there.
+/// Kills every holder of this lab, and with it everything that runs in the lab.
 ///
-/// One that was killed before has no mark any more, while what it holds may live on: it is known as the `recorded` one, and waited for.
+/// A holder that was killed earlier has lost its mark, while its namespace may still have processes. It is found as
+/// `recorded`, and waited for.
 pub(in crate::infra::lab) fn end(
     paths: &LabPaths,
     recorded: Option<ProcessId>,
@@ -28,20 +29,20 @@ fn end_within(
     let root = paths.root();
     let failed = |error| LabError::io("stopping the processes of", root)(error);
     let deadline = Instant::now() + timeout;
-    // Again until none is left: one may have been about to start another.
+    // Repeat until none is left: one may have been about to start another.
     loop {
         let mut holders = marked(root);
         holders.extend(recorded.filter(is_dying));
         if holders.is_empty() {
             return Ok(());
         }
-        // Before they are killed: who has begun a process is known while both live.
+        // Find the cgroups first: ancestry is visible only while the holders run.
         let mut nodes = cgroup::of_cluster(paths.cluster()).map_err(failed)?;
         nodes.retain(|node| cgroup::is_of(node, &holders));
         for holder in &holders {
             holder.kill().map_err(failed)?;
         }
-        // For each: one that is dying shows no environment any more, while what it holds still lives.
+        // Wait for each: a dying holder has lost its mark while its namespace still has processes.
         for holder in holders {
             let left = deadline.saturating_duration_since(Instant::now());
             let gone = holder.wait_released(left, || cgroup::thaw(&nodes));
@@ -55,8 +56,8 @@ fn end_within(
     }
 }
 
-/// Whether the first process of a namespace has given up its memory, and only waits for the others. The record alone is no reason to kill: a copy
-/// of a lab has its original's.
+/// Whether a namespace's PID 1 has released its memory and only waits for the other processes. The record alone is no
+/// reason to kill: a copied lab has the original's.
 fn is_dying(process: &ProcessId) -> bool {
     is_holder(process) && process.arguments().concat().is_empty() && process.is_alive()
 }
@@ -77,13 +78,13 @@ mod tests {
         }
     }
 
-    /// `down` said that a process does not end, and called again that nothing is left.
+    /// A second `down` must not report success while a killed holder is still stuck.
     #[test]
     fn a_holder_that_was_killed_before_is_waited_for() {
         if skipped::without_root() {
             return;
         }
-        // The first of a namespace cannot end before the second is buried, which their parent outside never does.
+        // PID 1 cannot exit until the second process is reaped, which their parent outside never does.
         let script = "sleep 60 & first=$!; sleep 60 & echo $first; exec sleep 60";
         let mut parent = Command::new("unshare")
             .args(["--pid", "sh", "-c", script])

@@ -1,4 +1,4 @@
-//! A lab is entered: found whole, or made.
+//! Creates a lab, or completes an existing one.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -20,14 +20,14 @@ use crate::name::NodeName;
 use crate::plan::{NodeKind, Plan};
 
 impl Lab {
-    /// Makes the lab exist (directory, secrets, namespaces, daemons) and takes its lock until it is dropped.
-    /// Idempotent; daemons that have died are started again.
+    /// Creates the lab (directory, secrets, namespaces, daemons) and holds its lock until it is dropped. Idempotent;
+    /// dead daemons are restarted.
     pub fn enter(paths: &LabPaths, plan: &Plan, events: &Events) -> Result<Self, LabError> {
         private_directory(paths.root())?;
         let lock = lock_or_borrow(paths)?;
         // Again: a `down` may have removed it between the first time and the lock.
         private_directory(paths.root())?;
-        // What is damaged stops it here, before anything is written.
+        // A damaged file stops the command here, before anything is written.
         let known = Record::read(paths)?;
         let secrets = Secrets::load(paths)?;
         check_complete(paths, known.as_ref(), secrets.as_ref())?;
@@ -62,7 +62,7 @@ impl Lab {
         let route = match reach(paths, plan, &record.connection, events) {
             Ok(route) => route,
             Err(error) => {
-                // Refused, as it should be, where there is a lab already.
+                // Fails, as intended, if a lab already exists.
                 if fs::remove_dir(paths.root()).is_ok() {
                     let _ = unlock(paths, lock);
                 }
@@ -71,9 +71,9 @@ impl Lab {
         };
         let identity = (&record.id, &record.connection);
         host.register(paths, &plan.connect, identity, events)?;
-        // Before anything that it stands for: whoever finds the lab half-made must know that it is one.
+        // Write the record before anything else, so that a half-created lab is recognized.
         let written = lock_record(paths)?;
-        // Whoever has lent the lab may have injected or reverted a fault since.
+        // A lender may have injected or reverted a fault meanwhile.
         if let Some(now) = Record::read(paths)? {
             record.faults = now.faults;
         }
@@ -102,8 +102,8 @@ impl Lab {
     }
 }
 
-/// The machines of a plan, and of the one that the cluster was last brought to: nodes may be about to leave theirs. And whom of them
-/// somebody else has set up.
+/// Returns the servers and the adopted nodes of both plans. The recorded plan counts, because its nodes may be about to
+/// leave.
 pub(super) fn machines(
     recorded: Option<&Plan>,
     plan: &Plan,
@@ -122,7 +122,7 @@ pub(super) fn machines(
     )
 }
 
-/// The same with those of which a node was about to come when `up` was interrupted: it is there, whatever the file says now.
+/// Adds the servers on which an interrupted `up` may have created a node, even if `cluster.yaml` no longer lists them.
 pub(super) fn reached(
     before: &Connection,
     (mut machines, adopted): (BTreeMap<NodeName, MachineAddress>, BTreeSet<NodeName>),
@@ -135,8 +135,8 @@ pub(super) fn reached(
     (machines, adopted)
 }
 
-/// Makes sure of a libvirt that is not the lab's own before anything else is done, so that nothing is left on this machine
-/// if it is out of reach; logs in to its host, where that is another one, or to the jump host before machines that exist.
+/// Connects to an external libvirt, a remote host or a jump host. This comes first, so that a failure leaves nothing on
+/// this host.
 fn reach(
     paths: &LabPaths,
     plan: &Plan,
@@ -156,7 +156,7 @@ fn reach(
     }
 }
 
-/// Returns the lab's holder; starts one, after ending what is left of others, if none lives.
+/// Returns the lab's holder. If none runs, stops what is left of earlier ones and starts a new one.
 fn ensure_holder(
     paths: &LabPaths,
     record: Option<&Record>,
@@ -164,14 +164,14 @@ fn ensure_holder(
     events: &Events,
 ) -> Result<Holder, LabError> {
     let connection = record.map(|record| &record.connection);
-    // One that was made for the other kind of nodes, and never had any, is of no use.
+    // A holder for the other driver, which never had nodes, is useless.
     let connection = connection.filter(|connection| connection.driver == driver);
     let recorded = connection.and_then(|connection| connection.holder);
     let living = connection.and_then(|_| holder::living(recorded, paths.root()));
     if let Some(holder) = living {
         return Ok(holder);
     }
-    // Started by a `regent` that was killed before it could write its record: it has not come to its end.
+    // A killed `regent` may have left a half-started holder that is not in the record.
     holder::end(paths, recorded)?;
     if recorded.is_some() {
         events
@@ -180,15 +180,15 @@ fn ensure_holder(
     Holder::start(paths, driver)
 }
 
-/// Refuses secrets without the key of a node that the cluster was brought to, as an older copy has them: with another key nobody would get
-/// into that one again.
+/// Refuses secrets that lack the key of an existing node, as an older copy does. A new key would lock regent out of
+/// that node.
 pub(super) fn check_keys(
     paths: &LabPaths,
     record: Option<&Record>,
     secrets: Option<&Secrets>,
 ) -> Result<(), LabError> {
     let nodes = record.and_then(|record| Some(&record.plan.as_ref()?.nodes));
-    // Somebody else's are told their key each time.
+    // Adopted nodes receive their key with every connection.
     let own = nodes
         .into_iter()
         .flatten()
@@ -203,9 +203,9 @@ pub(super) fn check_keys(
     }
 }
 
-/// Refuses a lab that may have nodes, here or on another host, and has lost its record or its secrets: made anew, either would lock
-/// regent out of them. The record comes first, the secrets second, what the nodes boot third. Without any of these the directory may be
-/// somebody's own, which is refused, too.
+/// Refuses a lab that may have nodes but has lost its record or its secrets: recreating either would lock regent out of
+/// them. They are written in the order record, secrets, image. A directory with none of these is refused if it holds a
+/// user's files.
 pub(in crate::infra::lab) fn check_complete(
     paths: &LabPaths,
     record: Option<&Record>,

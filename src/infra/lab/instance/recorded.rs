@@ -1,4 +1,4 @@
-//! What is recorded of a lab, and how that changes.
+//! Reads and updates a lab's record.
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -15,12 +15,12 @@ use crate::plan::Plan;
 use crate::store::image::NodeImage;
 
 impl Lab {
-    /// What is recorded of the lab, as this process knows it.
+    /// The lab's record as this process last saw it.
     pub fn record(&self) -> Record {
         self.recorded().clone()
     }
 
-    /// Records what the nodes boot, before the first of them is made.
+    /// Records the node image, before the first node is created.
     ///
     /// # Errors
     /// When it cannot be written, or this process does not hold the lab.
@@ -32,8 +32,8 @@ impl Lab {
         })
     }
 
-    /// Records that the cluster is of another version of Kubernetes from now on, whose nodes boot this image. Those that are there go on
-    /// with what they boot until they are made anew.
+    /// Records the cluster's new Kubernetes version and its image. Existing nodes keep their image until they are
+    /// recreated.
     ///
     /// # Errors
     /// As for [`boots`](Self::boots).
@@ -53,7 +53,7 @@ impl Lab {
         })
     }
 
-    /// Records that the cluster is what this plan says, on the way to another.
+    /// Records that the cluster has reached an intermediate plan.
     ///
     /// # Errors
     /// As for [`boots`](Self::boots).
@@ -61,7 +61,7 @@ impl Lab {
         self.change(|record| record.plan = Some(plan.clone()))
     }
 
-    /// Records that the way back from what is under way leads to this plan: the cluster has come to it first.
+    /// Records this plan, which the cluster has reached first, as the rollback target of the running operation.
     ///
     /// # Errors
     /// As for [`boots`](Self::boots).
@@ -73,7 +73,7 @@ impl Lab {
         })
     }
 
-    /// Records that the cluster is what this plan says, and that nothing is under way any more.
+    /// Records that the cluster matches this plan, and that the operation has finished.
     ///
     /// # Errors
     /// As for [`boots`](Self::boots).
@@ -81,7 +81,7 @@ impl Lab {
         self.change(|record| {
             record.plan = Some(plan.clone());
             record.operation = None;
-            // Whoever was leaving has left, and nobody can revert what was done to them.
+            // Faults on removed nodes can no longer be reverted.
             let faults = &mut record.faults;
             faults.retain(|fault| plan.node(&fault.node).is_some());
             let connection = &mut record.connection;
@@ -89,8 +89,9 @@ impl Lab {
         })
     }
 
-    /// Records that what `wanted` has is to be reached, too, before a command begins that may bring the cluster there: whoever waits for it stays in
-    /// the network that it found the lab with. Returns whether the lab has to be found [again](Self::again) for that.
+    /// Adds the addresses of `wanted` to the forwarded ones, before a child command may apply that plan: the waiting
+    /// parent keeps the network that it opened the lab with. Returns whether the lab must be opened
+    /// [again](Self::again).
     ///
     /// # Errors
     /// As for [`boots`](Self::boots).
@@ -98,7 +99,7 @@ impl Lab {
         let known = self.record().connection.reachable;
         let mut all: BTreeSet<_> = known.iter().copied().collect();
         all.extend(remote::reachable([wanted]));
-        // Without any on record nothing stands between this machine and the nodes.
+        // An empty list means that this host reaches the nodes directly.
         if known.is_empty() || all.len() == known.len() {
             return Ok(false);
         }
@@ -106,8 +107,8 @@ impl Lab {
         Ok(true)
     }
 
-    /// Forgets the machines of these nodes, which are gone for good: nobody is asked there any more. Those that `wanted` has are made anew
-    /// elsewhere, and the others are still to leave the cluster.
+    /// Forgets the permanently lost servers of these nodes, so that regent no longer contacts them. Nodes in `wanted`
+    /// are recreated elsewhere; the others still have to leave the cluster.
     ///
     /// # Errors
     /// As for [`boots`](Self::boots).
@@ -143,7 +144,7 @@ impl Lab {
         })
     }
 
-    /// Records that a fault of a node, or with `None` every one, was reverted; returns whether there was one.
+    /// Records that one fault of a node was reverted, or all of them for `None`. Returns whether any was recorded.
     ///
     /// # Errors
     /// As for [`boots`](Self::boots).
@@ -158,7 +159,8 @@ impl Lab {
         Ok(true)
     }
 
-    /// Records what the next Node of a name is to bear, such as all of one that is about to be deleted. What is on record for it already counts.
+    /// Records the labels and taints for the next Node of this name, such as those of a Node about to be deleted. An
+    /// existing entry wins.
     ///
     /// # Errors
     /// As for [`boots`](Self::boots).
@@ -177,7 +179,7 @@ impl Lab {
         self.change(|record| drop(record.to_bear.insert(node.clone(), settings)))
     }
 
-    /// Records that the Node in its place has that again, or that none comes.
+    /// Forgets the recorded labels and taints: the new Node has them, or no Node will come.
     ///
     /// # Errors
     /// As for [`boots`](Self::boots).
@@ -189,8 +191,8 @@ impl Lab {
         self.record.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Changes the record, here and on the disk. What stands there counts: while the lab is [lent](Self::lend), two processes write it, this one
-    /// faults perhaps, and the other plans.
+    /// Changes the record in memory and on disk. It starts from the file, because a [lent](Self::lend) lab has two
+    /// writers: one may record faults, the other plans.
     pub(super) fn change(&self, change: impl FnOnce(&mut Record)) -> Result<(), LabError> {
         let paths = &self.place.paths;
         if self.lock.is_none() {
@@ -210,7 +212,7 @@ impl Lab {
     }
 }
 
-/// Has processes write a lab's record one after the other, for as long as a small file takes.
+/// Takes the short lock that serializes writes to a lab's record.
 pub(super) fn lock_record(paths: &LabPaths) -> Result<File, LabError> {
     let root = paths.root();
     let directory = File::open(root).map_err(LabError::io("opening", root))?;

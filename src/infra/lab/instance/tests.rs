@@ -7,14 +7,14 @@ use crate::infra::lab::{ActiveFault, LockFile};
 use crate::plan::derive::tests::planned;
 use crate::store::image::NodeImage;
 
-/// A process that the holder began is refused as anybody is, unless the lab is lent.
+/// A child of the lock's holder is refused like any other process, unless the lab is lent.
 #[test]
 fn a_lab_is_lent_for_a_while() {
     let (_scratch, paths) = scratch();
     let plan = planned(|_| {});
     kept(&paths, &plan);
     let lab = Lab::hold(&paths).unwrap().unwrap();
-    // The lock says that the process which began this one has it.
+    // Pretend that this process's parent holds the lock.
     let holder = format!(
         "process {} (test) since then",
         std::os::unix::process::parent_id()
@@ -28,7 +28,7 @@ fn a_lab_is_lent_for_a_while() {
     drop(borrowed);
     drop(lent);
     assert!(busy(Lab::hold(&paths)));
-    // A command that goes on without whoever lent it the lab keeps it; afterwards nothing is lent.
+    // A borrower that outlives its lender keeps the lab. Afterwards the lab is no longer lent.
     let lent = lab.lend().unwrap();
     let borrowed = Lab::hold(&paths).unwrap().unwrap();
     drop(lent);
@@ -41,8 +41,7 @@ fn a_lab_is_lent_for_a_while() {
     assert!(!paths.lock_below().exists());
 }
 
-/// While a lab is lent, whoever has lent it injects faults, and a command brings the cluster to another plan: neither undoes what the other has
-/// written.
+/// The lender records faults while the borrower records a plan, and neither overwrites the other.
 #[test]
 fn a_lab_that_is_lent_has_one_record() {
     let (_scratch, paths) = scratch();
@@ -65,7 +64,7 @@ fn a_lab_that_is_lent_has_one_record() {
         (record.plan.as_ref(), record.faults.len()),
         (Some(&plan), 0)
     );
-    // Whoever opens it again holds it as before, also when the first has gone.
+    // A reloaded lab shares the lock, even after the first is dropped.
     drop(lab);
     assert!(matches!(Lab::hold(&paths), Err(LabError::Busy { .. })));
     drop(command);
@@ -75,7 +74,7 @@ fn a_lab_that_is_lent_has_one_record() {
 #[test]
 fn case_secrets_a_lab_with_nodes_never_gets_new_keys_or_a_new_record() {
     let (_scratch, paths) = scratch();
-    // An `up` that was killed early goes on.
+    // An `up` that was killed early can resume.
     check_complete(&paths, None, None).unwrap();
     private_directory(&paths.node(&"m1".parse().unwrap())).unwrap();
     let error = check_complete(&paths, None, None).unwrap_err();
@@ -87,7 +86,7 @@ fn case_secrets_a_lab_with_nodes_never_gets_new_keys_or_a_new_record() {
     assert!(said.contains(paths.secrets().as_str()), "{said}");
 }
 
-/// The nodes may be on another host, where nothing below the lab's directory tells of them.
+/// The nodes may be on a remote host, with no trace in the lab's directory.
 #[test]
 fn case_secrets_what_is_lost_is_missed_without_a_node_in_sight() {
     let (_scratch, paths) = scratch();
@@ -115,7 +114,7 @@ fn case_secrets_what_is_lost_is_missed_without_a_node_in_sight() {
     assert_eq!(missing(Some(&record), Some(&secrets)), None);
 }
 
-/// What was copied before w2 came has no key of it. `up` made another one, and w2 was never let in to again.
+/// Secrets copied before w2 was added lack its key. A new key would lock regent out of w2.
 #[test]
 fn case_secrets_an_older_copy_gets_no_new_keys_for_nodes_that_there_are() {
     let (_scratch, paths) = scratch();
@@ -124,14 +123,14 @@ fn case_secrets_an_older_copy_gets_no_new_keys_for_nodes_that_there_are() {
     let older = names.filter(|name| name.as_str() != "w2");
     let secrets = Secrets::ensure(&paths, older).unwrap();
     let check = |record: &Record| enter::check_keys(&paths, Some(record), Some(&secrets));
-    // It is only about to come.
+    // A node that is still being added needs no key yet.
     check(&recorded(None, Some(&plan))).unwrap();
     let said = check(&recorded(Some(&plan), None)).unwrap_err().to_string();
     let named = said.contains(paths.secrets().as_str()) && said.contains("w2");
     assert!(named, "{said}");
 }
 
-/// A machine that has a node by an interrupted growth is not forgotten when that is taken back; somebody else's is none of regent's.
+/// Rolling back an interrupted scale-up keeps the new node's server on record, but not an adopted server.
 #[test]
 fn a_machine_is_known_until_its_node_has_gone() {
     let machines = |nodes: &[&str]| -> BTreeMap<NodeName, MachineAddress> {
@@ -147,9 +146,9 @@ fn a_machine_is_known_until_its_node_has_gone() {
     assert_eq!(now, machines(&["m1", "w2"]));
 }
 
-/// After an `up` that had brought control-plane nodes whoever had waited for it asked etcd there, and nothing led to them.
+/// After a child `up` adds control-plane nodes, the waiting parent must reach their etcd.
 #[test]
-fn what_a_command_may_bring_is_reached_before_it_begins() {
+fn new_nodes_are_forwarded_before_a_child_command_starts() {
     let (_scratch, paths) = scratch();
     let plan = planned(|spec| spec.control_plane.count = 1);
     let wanted = planned(|_| {});
@@ -168,9 +167,9 @@ fn what_a_command_may_bring_is_reached_before_it_begins() {
     assert!(!is_new(&wanted));
 }
 
-/// Of two machines that are gone for good one has another in its place; the other's node is still to leave.
+/// Two servers are permanently lost. One is replaced; the other's node still has to leave.
 #[test]
-fn machines_that_are_gone_are_asked_no_more() {
+fn lost_servers_are_forgotten() {
     let (_scratch, paths) = scratch();
     let mut plan = planned(|_| {});
     for node in &mut plan.nodes {
@@ -196,7 +195,7 @@ fn machines_that_are_gone_are_asked_no_more() {
     assert_eq!(machines.len(), plan.nodes.len() - 2);
 }
 
-/// An `up` that was killed just after it had removed a node left the fault on record, and there was no `verify` any more.
+/// A fault left on record for a removed node would block `verify`.
 #[test]
 fn a_fault_is_forgotten_with_its_node() {
     let (_scratch, paths) = scratch();
@@ -213,7 +212,7 @@ fn a_fault_is_forgotten_with_its_node() {
     assert_eq!((left.len(), left[0].node.as_str()), (1, "m1"));
 }
 
-/// Nodes that were made before boot what they booted: that is kept for them.
+/// Existing nodes keep their old image, so it stays on record.
 #[test]
 fn a_cluster_of_another_version_knows_what_its_nodes_booted() {
     let (_scratch, paths) = scratch();

@@ -1,4 +1,5 @@
-//! Other ways to the same machines. They are no change of a cluster, so nothing leads back to the old ones: every plan on record has them at once.
+//! Updates the SSH connection settings of servers. That is not a change to the cluster, so every recorded plan gets the
+//! new settings at once, and a rollback keeps them.
 
 use super::recorded::lock_record;
 use super::{Host, Lab, lock_or_borrow, refuse_copy};
@@ -7,7 +8,7 @@ use crate::infra::lab::{LabError, LabPaths, Record};
 use crate::plan::Plan;
 
 impl Record {
-    /// The machines that a plan logs in to in another way: each as it is recorded, and as planned.
+    /// The servers whose SSH connection settings differ in `plan`, each as `[recorded, planned]`.
     pub fn other_ways<'a>(
         &'a self,
         plan: &'a Plan,
@@ -21,7 +22,7 @@ impl Record {
         })
     }
 
-    /// Every plan that it has.
+    /// Every plan in the record.
     pub(super) fn plans_mut(&mut self) -> impl Iterator<Item = &mut Plan> {
         let operation = self.operation.as_mut();
         let begun = operation.map(|operation| [&mut operation.target, &mut operation.before]);
@@ -48,10 +49,10 @@ impl Record {
 }
 
 impl Lab {
-    /// Records the ways that a plan has to the lab's machines, without going any: the old ones may be closed.
+    /// Records a plan's SSH connection settings without connecting, since the old ones may no longer work.
     ///
     /// # Errors
-    /// When somebody else holds the lab, it is a copy, or its record cannot be read or written.
+    /// When another process holds the lab, the lab is a copy, or its record cannot be read or written.
     pub fn take_ways(paths: &LabPaths, plan: &Plan) -> Result<(), LabError> {
         let _held = (lock_or_borrow(paths)?, lock_record(paths)?);
         if let Some(mut record) = Record::read(paths)? {
@@ -69,9 +70,9 @@ mod tests {
     use crate::infra::lab::tests::recorded;
     use crate::plan::derive::tests::planned;
 
-    /// `regent rollback` would have led back to a port at which nobody listens any more.
+    /// `regent rollback` must not return to an SSH port that is now closed.
     #[test]
-    fn the_way_back_has_the_new_way_too() {
+    fn the_rollback_plan_gets_new_ssh_settings() {
         let at = |machine: &str| {
             planned(|spec| {
                 spec.control_plane.machines = vec![machine.parse().unwrap()];

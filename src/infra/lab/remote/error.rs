@@ -1,31 +1,31 @@
-//! What can go wrong between this machine and another host.
+//! The errors of SSH connections to other hosts.
 
 use std::io;
 use std::time::Duration;
 
-/// Why another host could not be worked on.
+/// Why an operation on another host failed.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum RemoteError {
-    /// There is no `ssh` here.
+    /// `ssh` could not be started.
     #[error("cannot run `{program}`")]
     Program {
-        /// What was run.
+        /// The program.
         program: String,
-        /// Why not.
+        /// The cause.
         source: io::Error,
     },
-    /// SSH did not let us in, or did not get there.
+    /// SSH could not connect or authenticate.
     #[error("cannot log in to {host} by SSH: {said}")]
     Login {
         /// The host.
         host: String,
-        /// What SSH said.
+        /// The message of `ssh`.
         said: String,
-        /// What its user can try by hand.
+        /// A command with which the user can test the login.
         attempt: String,
     },
-    /// Whoever logs in there is not root.
+    /// The SSH user is not root.
     #[error("the SSH user on {host} is not root")]
     NotRoot {
         /// The host.
@@ -36,7 +36,7 @@ pub enum RemoteError {
     Lost {
         /// The host.
         host: String,
-        /// What SSH said.
+        /// The message of `ssh`.
         said: String,
     },
     /// No answer came.
@@ -44,37 +44,37 @@ pub enum RemoteError {
     Silent {
         /// The host.
         host: String,
-        /// How long it was waited for.
+        /// The timeout.
         waited: Duration,
     },
-    /// More came than any answer has.
+    /// The output exceeded the size limit.
     #[error("{host} sent too much output")]
     Endless {
         /// The host.
         host: String,
     },
-    /// Something was done there and failed.
+    /// A script on the host failed.
     #[error("{doing} on {host}: {said}")]
     Refused {
         /// The host.
         host: String,
-        /// `killing a machine`…
+        /// The operation, such as `killing a VM`.
         doing: &'static str,
-        /// What the host said.
+        /// The script's output.
         said: String,
     },
-    /// The way from here to the nodes could not be made.
+    /// The local relay to the nodes could not be set up.
     #[error("{doing}")]
     Relay {
-        /// What was being done.
+        /// The operation.
         doing: &'static str,
-        /// Why it failed.
+        /// The cause.
         source: io::Error,
     },
 }
 
 impl RemoteError {
-    /// Returns what turns an error of the system into one that says what was being done.
+    /// Returns a function that adds the operation to an I/O error.
     pub(super) fn relay(doing: &'static str) -> impl FnOnce(io::Error) -> Self {
         move |source| Self::Relay { doing, source }
     }

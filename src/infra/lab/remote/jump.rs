@@ -1,4 +1,4 @@
-//! A jump host, by which the user's `ssh` gets to servers. Whatever else regent asks of them goes that way too.
+//! Jump hosts. If the user's `ssh` reaches servers through one, regent's other connections use it too.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -16,13 +16,13 @@ use super::shell::Session;
 use super::tunnel::Tunnel;
 use crate::config::MachineAddress;
 
-/// Finds the jump host by which the user's `ssh` gets to machines; none where it goes straight to all of them. They share a network, so
-/// whoever leads to one of them reaches the others.
+/// Finds the jump host through which `ssh` reaches these servers, if any. They share a network, so a jump host for one
+/// reaches all.
 pub(crate) fn jump_host<'a>(
     machines: impl IntoIterator<Item = &'a MachineAddress>,
 ) -> Option<Login> {
     let logins = machines.into_iter().map(Login::from);
-    // All at the same time.
+    // Start all `ssh -G` processes before waiting for any.
     let asked: Vec<_> = logins
         .filter_map(|login| Some((login.configuration().ok()?, login)))
         .collect();
@@ -34,15 +34,16 @@ pub(crate) fn jump_host<'a>(
         .find_map(|(said, login)| login.jump(&String::from_utf8_lossy(&said.stdout)))
 }
 
-/// A jump host that is logged in to. Nothing is run there: it may let nobody do that.
+/// A connection to a jump host. It runs no commands, which the host may forbid.
 pub(crate) struct JumpHost {
-    // In the order in which they end.
+    // Fields are dropped in this order.
     relay: Relay,
     _tunnel: Tunnel,
 }
 
 impl JumpHost {
-    /// Logs in. What is `reachable` answers in a network of its own from then on. This process's sockets go below `directory`.
+    /// Logs in, and makes the `reachable` addresses available in a new network namespace. The sockets go below
+    /// `directory`.
     pub(crate) fn log_in(
         login: Login,
         reachable: &[SocketAddrV4],
@@ -55,7 +56,7 @@ impl JumpHost {
         })
     }
 
-    /// The network in which the nodes answer.
+    /// The network namespace from which the nodes are reachable.
     pub(super) fn network(&self) -> &File {
         self.relay.namespace()
     }
@@ -67,14 +68,14 @@ impl fmt::Debug for JumpHost {
     }
 }
 
-/// What is asked of who waits for that. It need not be understood: a server that wants TLS answers that it does.
+/// Sent to a server that waits for the client to speak first. Even a TLS server answers it, with an error.
 const PROBE_REQUEST: &[u8] = b"GET / HTTP/1.0\r\n\r\n";
 
-/// Returns those of some addresses at which somebody has a word to say to whoever comes through a jump host: by itself within `timeout`, or
-/// else within as much again, once it is asked. Who refuses is not among them: from here that is as if nobody were there.
+/// Returns the addresses that send data through the jump host, either within `timeout` or within another `timeout`
+/// after a probe request. A refused connection looks the same as a dead server from here, and does not count.
 ///
 /// # Errors
-/// When it cannot be logged in to.
+/// When the login to the jump host fails.
 pub(crate) fn heard(
     jump: Login,
     addresses: &[SocketAddrV4],
@@ -94,12 +95,12 @@ pub(crate) fn heard(
     }))
 }
 
-/// Reads the first byte that comes from a socket of `ssh`'s; 0: whoever is there ends the connection without one.
+/// Reads the first byte from a forwarded socket. Returns 0 if the peer closes without sending any.
 fn read_first_byte(socket: &Path, timeout: Duration) -> io::Result<usize> {
     let mut stream = UnixStream::connect(socket)?;
     stream.set_read_timeout(Some(timeout))?;
     match stream.read(&mut [0]) {
-        // An SSH server speaks first, and minds whoever has another language.
+        // Wait before probing: an SSH server speaks first, and objects to other protocols.
         Err(error) if error.kind() == ErrorKind::WouldBlock => {
             stream.write_all(PROBE_REQUEST)?;
             stream.read(&mut [0])
@@ -114,7 +115,7 @@ mod tests {
 
     use super::*;
 
-    /// Whether somebody is heard who does this with a connection.
+    /// Whether a peer that handles its connection with `far` counts as answering.
     fn is_heard(far: impl FnOnce(UnixStream) + Send) -> bool {
         let directory = tempfile::tempdir().unwrap();
         let socket = directory.path().join("far");
@@ -125,9 +126,9 @@ mod tests {
         })
     }
 
-    /// A server that lives without SSH counted as gone.
+    /// A running server without SSH must not count as lost.
     #[test]
-    fn who_waits_to_be_asked_is_heard() {
+    fn a_server_that_waits_for_a_request_is_detected() {
         let answer = |mut far: UnixStream, asked: usize| {
             far.read_exact(&mut vec![0; asked]).unwrap();
             far.write_all(b"word").unwrap();
@@ -135,7 +136,7 @@ mod tests {
         assert!(is_heard(|far| answer(far, 0)));
         assert!(is_heard(|far| answer(far, PROBE_REQUEST.len())));
         assert!(!is_heard(drop), "refused");
-        // It ends when it is given up.
+        // This peer returns when the probe gives up.
         let silent = |mut far: UnixStream| drop(far.read_to_end(&mut Vec::new()));
         assert!(!is_heard(silent));
     }

@@ -1,4 +1,4 @@
-//! Whom `ssh` logs in to, and how it is told to be.
+//! Builds `ssh` command lines: the destination, the options and the jump hosts.
 
 use std::io;
 use std::net::Ipv4Addr;
@@ -18,7 +18,7 @@ use crate::infra::node::{CLEAN_ENV, Transport, quoted};
 /// after 15 s, and sets up nothing that is meant for the user's own sessions. The configuration decides all else, including host keys.
 const OPTIONS: [&str; 13] = [
     "BatchMode=yes",
-    // Before the others that would do: images are sent in two thirds of the time (1 GB: 4.3 s, not 6.0 s).
+    // Prefer this cipher: it sends images in two thirds of the time (1 GB in 4.3 s instead of 6.0 s).
     "Ciphers=^aes128-gcm@openssh.com",
     // The user's forwards would take ports and sockets from the user's own sessions, or fail because those have them.
     "ClearAllForwardings=yes",
@@ -31,7 +31,7 @@ const OPTIONS: [&str; 13] = [
     "RemoteCommand=none",
     "ServerAliveCountMax=3",
     "ServerAliveInterval=5",
-    // A socket that an earlier `ssh` of this process made is in the way of the next.
+    // A socket left by an earlier `ssh` of this process would block the next.
     "StreamLocalBindUnlink=yes",
 ];
 
@@ -53,21 +53,21 @@ static HAS_NEWER_OPTIONS: LazyLock<bool> = LazyLock::new(|| {
 /// A socket's path has 107 bytes at most, and `ssh` adds 17 while it makes one.
 const SOCKET: usize = 90;
 
-/// Whom `ssh` logs in to, and with what.
+/// An SSH destination with its options.
 #[derive(Debug, Clone)]
 pub(crate) struct Login {
     /// The program that stands in for `ssh`.
     program: String,
-    /// Options that say who and how; none where the user's own configuration does.
+    /// Options for the user, port, key and jump host. Empty if the user's configuration sets them.
     options: Vec<String>,
-    /// Those by which it shares a connection, which count before [`OPTIONS`].
+    /// Options for connection sharing, which take precedence over [`OPTIONS`].
     sharing: Vec<String>,
     host: String,
-    /// An address without which the host is not the one that is meant.
+    /// An address that the host must have, or it is the wrong host.
     has: Option<Ipv4Addr>,
     /// The last of the jump hosts that its options name.
     jump: Option<Box<Self>>,
-    /// Of a jump host, which may let nobody run a command: the attempt that goes through it to a server.
+    /// For a jump host, which may forbid commands: the test command that goes through it to a server.
     server_attempt: Option<String>,
 }
 
@@ -103,14 +103,14 @@ impl Login {
         }
     }
 
-    /// The same with an option, if that has a value.
+    /// Adds an option if it has a value.
     fn with(mut self, letter: &str, value: Option<impl ToString>) -> Self {
         let option = value.map(|value| [letter.to_owned(), value.to_string()]);
         self.options.extend(option.into_iter().flatten());
         self
     }
 
-    /// To somebody; `config` is in the place of the user's `~/.ssh/config`.
+    /// The login to a destination. `config` replaces the user's `~/.ssh/config`.
     pub(crate) fn to(to: &Destination, config: Option<&Utf8Path>) -> Self {
         let key = to.ssh.key.as_ref();
         let after = |jump: Option<Self>, next: &Destination| {
@@ -119,7 +119,7 @@ impl Login {
                 .with("-p", next.ssh.port)
                 .with("-l", next.ssh.user.as_ref())
                 .with("-i", key)
-                // An agent with many keys would use up the server's patience.
+                // An agent with many keys would exhaust the server's `MaxAuthTries`.
                 .with("-o", key.map(|_| "IdentitiesOnly=yes"))
                 .with("-o", jump.as_ref().map(Self::as_proxy));
             let jump = jump.map(Box::new);
@@ -136,7 +136,7 @@ impl Login {
         )
     }
 
-    /// The option by which another `ssh` goes through this host. With `-J` it would not be shown the key, and might ask questions.
+    /// The option that routes another `ssh` through this host. `-J` would not pass the key on, and might prompt.
     fn as_proxy(&self) -> String {
         let options: Vec<_> = self
             .options
@@ -150,7 +150,7 @@ impl Login {
         )
     }
 
-    /// The last jump host before it: the one that it was told, or that of its [configuration](Self::configuration).
+    /// The last jump host before this host, from its options or else from its [configuration](Self::configuration).
     pub(super) fn jump(&self, configuration: &str) -> Option<Self> {
         let told = self.jump.as_deref().cloned();
         Some(Self {
@@ -164,11 +164,11 @@ impl Login {
         &self.host
     }
 
-    /// The same twice: who lets others use his connection while it lasts, by a socket in a `directory` that is nobody else's, and those. They log in
-    /// themselves where it is gone, or the host allows no further session.
+    /// Returns a master login and a client login that share a connection through a socket in the private `directory`. A
+    /// client logs in by itself if the master is gone or the host allows no more sessions.
     pub(crate) fn shared(&self, directory: &Utf8Path) -> (Self, Self) {
         let socket = directory.join("socket");
-        // `ssh` makes something else of blanks, quotes, `%` and `$`.
+        // `ssh` interprets spaces, quotes, `%` and `$` in the path.
         let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "/._-".contains(letter);
         if socket.as_str().len() > SOCKET || !socket.as_str().chars().all(is_plain) {
             return (self.clone(), self.clone());
@@ -180,13 +180,13 @@ impl Login {
             ],
             ..self.clone()
         };
-        // With `yes` the socket of one that was killed would be in the way.
+        // With `yes`, the socket of a killed master would block the next.
         (with("auto"), with("no"))
     }
 
     /// Returns the `ssh` command line up to the host. Of two values for an option `ssh` takes the first, so `overrides` win.
     fn ssh(&self, overrides: &[&str]) -> Vec<String> {
-        // Killed with us, also where we are killed: `ssh` alone would wait for connections that nobody uses any more.
+        // Make `ssh` die with regent, even on SIGKILL. Otherwise it would keep waiting for connections.
         let killed = ["setpriv", "--pdeathsig", "KILL", "--"];
         let program = [&*self.program, "-T", "-a", "-x", "-e", "none"];
         let newer = NEWER_OPTIONS.into_iter().filter(|_| *HAS_NEWER_OPTIONS);
@@ -263,8 +263,8 @@ impl Login {
         })
     }
 
-    /// A command that ends at once on another machine than is meant. A name that is mistyped, or leads elsewhere by now, would have a node be found
-    /// gone, and that machine be changed.
+    /// Guards a command so that it fails on a server without the expected address. Otherwise a mistyped or reassigned
+    /// host name would make a node seem gone, and regent would change the wrong server.
     pub(crate) fn only_there(&self, command: &str) -> String {
         let Some(address) = self.has else {
             return command.to_owned();
@@ -273,9 +273,9 @@ impl Login {
         format!(r#"[ -n "$(ip -o address show to {address}/32)" ] || {{ {ends}; }}; {command}"#)
     }
 
-    /// Has `ssh` print how it would get there.
+    /// Starts `ssh -G`, which prints the effective configuration.
     pub(super) fn configuration(&self) -> io::Result<Child> {
-        // It runs what the configuration has it run (`Match exec`).
+        // `Match exec` runs arbitrary commands, hence the timeout.
         let mut command = Command::new("timeout");
         command
             .args(["--foreground", "10", &self.program, "-G"])
@@ -284,12 +284,12 @@ impl Login {
             .stdin(Stdio::null())
             .stdout(Stdio::piped())
             .stderr(Stdio::null());
-        // What the configuration looks at, such as the network, is there.
+        // The configuration may test the network, so leave the lab's namespace.
         network::outside(|| command.spawn())
     }
 
-    /// The jump host of such a configuration, the last of several. A `ProxyCommand` names one only where it is an `ssh` that hands on a
-    /// connection; others lead to the one port that they were made for.
+    /// Parses the last jump host from the output of `ssh -G`. A `ProxyCommand` counts only if it is `ssh -W`; other
+    /// commands lead to a single port.
     fn of_jump(configuration: &str) -> Option<Self> {
         let value = |key: &str| {
             let mut lines = configuration.lines();
@@ -308,13 +308,13 @@ impl Login {
         let at = words.iter().position(|word| *word == "-W")?;
         let handed_on: Vec<_> = words.drain(at..words.len().min(at + 2)).collect();
         let all = ["%h:%p", "[%h]:%p", "'[%h]:%p'", "\"[%h]:%p\""];
-        // What a shell would make of the rest is not guessed.
+        // Do not guess how a shell would expand the other words.
         let is_plain = |word: &&str| !word.contains(['%', '\'', '"', '$', '`', '\\']);
         let is_ssh = matches!(&*handed_on, [_, to] if all.contains(to))
             && words.first()?.rsplit('/').next() == Some("ssh")
             && words.iter().all(is_plain);
         let mut words: Vec<_> = words.into_iter().map(str::to_owned).collect();
-        // The host stands before all options or behind them.
+        // The host comes before all options or after them.
         let place = match words.get(1)?.starts_with('-') {
             true => words.len() - 1,
             false => 1,
@@ -323,7 +323,7 @@ impl Login {
         is_ssh.then(|| Self::by(&program, words, &host))
     }
 
-    /// What must work by hand, without a question.
+    /// A command that must succeed without a prompt when the user runs it.
     pub(crate) fn attempt(&self) -> String {
         if let Some(server_attempt) = &self.server_attempt {
             return server_attempt.clone();
@@ -445,9 +445,9 @@ mod tests {
         }
     }
 
-    /// Its account may allow no command, and `ssh bastion true` fails where all is well.
+    /// A jump host's account may forbid commands, so `ssh bastion true` can fail on a working setup.
     #[test]
-    fn a_jump_host_is_tried_by_the_way_through_it() {
+    fn a_jump_host_is_tested_by_connecting_through_it() {
         let server: MachineAddress = "root@192.0.2.11".parse().unwrap();
         let jump = Login::from(&server)
             .jump("proxyjump ops@bastion\n")

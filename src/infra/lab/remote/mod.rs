@@ -1,4 +1,5 @@
-//! Nodes that this machine does not reach by itself, on another host or behind a jump host: a way there. Nothing of it outlives this process.
+//! Routes to nodes that this host cannot reach directly: on a remote host or behind a jump host. A route ends with this
+//! process.
 
 mod error;
 mod jump;
@@ -31,8 +32,8 @@ pub(crate) use shell::{Session, Shell};
 pub(crate) use ssh::{Ssh, SshOptions};
 use tunnel::Tunnel;
 
-/// What this machine connects to on nodes, besides etcd's members: regent itself by SSH, to the API servers and their balancer, and to
-/// kubelets; a user to what they like, as far as it is one of these.
+/// The forwarded ports, other than etcd's: SSH, the API servers and their load balancer, and the kubelets. A user's
+/// commands can reach only these too.
 const PORTS: [(u16, &[NodeRole]); 3] = {
     use NodeRole::{ControlPlane, Etcd, LoadBalancer, Worker};
     [
@@ -42,7 +43,7 @@ const PORTS: [(u16, &[NodeRole]); 3] = {
     ]
 };
 
-/// Returns the addresses and ports of some plans' nodes, etcds and endpoints that can be reached from this machine, in order.
+/// Returns the sorted addresses to forward for these plans: nodes, etcd members and endpoints.
 pub(super) fn reachable<'a>(plans: impl IntoIterator<Item = &'a Plan>) -> Vec<SocketAddrV4> {
     let mut all = BTreeSet::new();
     for plan in plans {
@@ -60,19 +61,19 @@ pub(super) fn reachable<'a>(plans: impl IntoIterator<Item = &'a Plan>) -> Vec<So
     all.into_iter().collect()
 }
 
-/// What leads from here to nodes. Cheap to clone.
+/// The route from this host to the nodes. Cheap to clone.
 #[derive(Debug, Clone)]
 pub(crate) enum Route {
-    /// They are here, or this machine reaches them by itself.
+    /// The nodes are local, or directly reachable.
     Direct,
-    /// They are in another host's libvirt.
+    /// The nodes run in a remote host's libvirt.
     Host(Arc<RemoteHost>),
-    /// The user's `ssh` gets to their machines through a jump host.
+    /// The nodes' servers are behind a jump host.
     Jump(Arc<JumpHost>),
 }
 
 impl Route {
-    /// The host whose libvirt has them.
+    /// The remote libvirt host, if any.
     pub(crate) fn host(&self) -> Option<&Arc<RemoteHost>> {
         match self {
             Self::Host(host) => Some(host),
@@ -80,7 +81,7 @@ impl Route {
         }
     }
 
-    /// The network in which they answer; none for this process's own.
+    /// The network namespace from which the nodes are reachable. `None` means this process's own.
     pub(super) fn network(&self) -> Option<&File> {
         match self {
             Self::Direct => None,
@@ -90,19 +91,19 @@ impl Route {
     }
 }
 
-/// Another host, logged in to as root.
+/// A connection to a remote libvirt host, as root.
 pub(crate) struct RemoteHost {
     uri: RemoteUri,
-    /// Who is told of what takes its time there.
+    /// Receives the progress of slow operations on the host.
     events: Events,
-    // In the order in which they end.
+    // Fields are dropped in this order.
     relay: Option<Relay>,
     tunnel: Tunnel,
 }
 
 impl RemoteHost {
-    /// Logs in. What is `reachable` answers in a network of its own from then on. This process's sockets go to a directory of their own
-    /// below `directory`.
+    /// Logs in, and makes the `reachable` addresses available in a new network namespace. The sockets go in a new
+    /// directory below `directory`.
     pub(crate) fn log_in(
         uri: &RemoteUri,
         reachable: &[SocketAddrV4],
@@ -129,23 +130,23 @@ impl RemoteHost {
         })
     }
 
-    /// The URI of the libvirt there, as its user wrote it.
+    /// The libvirt URI as the user wrote it.
     pub(crate) fn uri(&self) -> &RemoteUri {
         &self.uri
     }
 
-    /// The URI by which this process reaches it: through the `ssh` that is there anyway. One that libvirt started would
-    /// die of a Ctrl-C that is meant for regent.
+    /// The libvirt URI for this process, which uses the existing `ssh`. An `ssh` that libvirt started would die of a
+    /// Ctrl-C meant for regent.
     pub(crate) fn libvirt_uri(&self) -> String {
         format!("qemu:///system?socket={}", self.tunnel.libvirt)
     }
 
-    /// Who is told of what takes its time there.
+    /// Receives the progress of slow operations on the host.
     pub(crate) fn events(&self) -> &Events {
         &self.events
     }
 
-    /// Runs a script there with `sh`; what it said. Nothing secret may stand in it.
+    /// Runs a script on the host with `sh`, and returns its output. The script must hold no secret.
     pub(crate) fn run(&self, doing: &'static str, script: &str) -> Result<String, RemoteError> {
         self.tunnel.ssh.run(doing, script)
     }
@@ -189,7 +190,7 @@ mod tests {
             "198.18.0.31:10250",
         ];
         assert_eq!(found(&[&plan]), expected);
-        // Who is about to leave is asked until then, and so is an etcd that has no node.
+        // Departing nodes stay reachable, and so does an external etcd.
         let before = plan.clone();
         spec.workers.count = 0;
         spec.etcd.external.endpoints = vec!["https://192.0.2.5:2379".parse().unwrap()];

@@ -1,5 +1,5 @@
-//! The nodes' network as seen from here: a network namespace of this process's own, in which every connection to a node
-//! is handed to a Unix socket, and by `ssh` to the node.
+//! A network namespace that mirrors the nodes' addresses. Each connection to one is relayed to a Unix socket, which
+//! `ssh` forwards to the node.
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -20,13 +20,13 @@ use crate::infra::host::network;
 use crate::infra::host::process::ProcessId;
 use crate::infra::lab::holder::first_line;
 
-/// Gives the loopback interface of a new namespace the nodes' addresses, and holds it until standard input ends.
+/// Sets up the namespace, and holds it until standard input closes.
 const SCRIPT: &str = include_str!("../../scripts/relay-namespace.sh");
 
-/// A namespace and some addresses take 10 ms; the rest is for a busy machine.
+/// Creating the namespace takes 10 ms; the rest is for a busy host.
 const NAMESPACE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The running relay; ended when it is dropped, and the namespace with it, unless somebody still stands in it.
+/// A running relay. Dropping it stops it, and frees the namespace unless a thread is still in it.
 pub(super) struct Relay {
     namespace: File,
     stop: CancellationToken,
@@ -34,7 +34,7 @@ pub(super) struct Relay {
 }
 
 impl Relay {
-    /// Listens in a network of its own on these addresses; each is carried to the socket beside it.
+    /// Listens on these addresses in a new network namespace, and relays each to its socket.
     pub(super) fn start(forwards: Vec<(SocketAddrV4, Utf8PathBuf)>) -> Result<Self, RemoteError> {
         let addresses = forwards.iter().map(|(address, _)| *address.ip());
         let namespace = namespace(&addresses.collect())
@@ -85,7 +85,7 @@ impl Relay {
             .map_err(RemoteError::relay("listening in the nodes' network"))
     }
 
-    /// The network in which the nodes answer.
+    /// The network namespace from which the nodes are reachable.
     pub(super) fn namespace(&self) -> &File {
         &self.namespace
     }
@@ -100,7 +100,7 @@ impl Drop for Relay {
     }
 }
 
-/// Makes a network namespace whose loopback interface has these addresses. It lives as long as the file is open.
+/// Creates a network namespace with these addresses on its loopback interface. It lives as long as the file is open.
 fn namespace(addresses: &BTreeSet<Ipv4Addr>) -> io::Result<File> {
     let mut child = Command::new("unshare")
         .args(["--net", "sh", "-euc", SCRIPT, "sh"])
@@ -120,7 +120,7 @@ fn namespace(addresses: &BTreeSet<Ipv4Addr>) -> io::Result<File> {
         Some(Err(error)) => Err(error),
         _ => Err(io::Error::other("`unshare --net` or `ip` failed")),
     };
-    // With its standard input it ends.
+    // The script exits when its standard input closes.
     drop(child.stdin.take());
     if namespace.is_err() {
         let _ = child.kill();
@@ -139,7 +139,7 @@ async fn listen(
     Ok(listeners)
 }
 
-/// Carries every connection. Whatever happens to one is that one's end only.
+/// Relays every incoming connection. A failure affects only that connection.
 async fn accept(listener: TcpListener, socket: Utf8PathBuf) {
     loop {
         match listener.accept().await {
@@ -147,14 +147,13 @@ async fn accept(listener: TcpListener, socket: Utf8PathBuf) {
                 let socket = socket.clone();
                 tokio::spawn(async move { carry(near, &socket).await });
             }
-            // Out of descriptors, most likely; others may be given back.
+            // Probably out of file descriptors, which other connections may release.
             Err(_) => tokio::time::sleep(Duration::from_millis(50)).await,
         }
     }
 }
 
-/// Carries one connection to its end. What the node refuses is reset here, as the node would have; what is silent there
-/// stays silent here.
+/// Relays one connection. If the node refuses it, it is reset here; if the node is silent, it stays silent.
 async fn carry(mut near: TcpStream, socket: &Utf8Path) {
     let carried = match UnixStream::connect(socket).await {
         Ok(mut far) => both_ways(&mut near, &mut far).await,
@@ -162,13 +161,13 @@ async fn carry(mut near: TcpStream, socket: &Utf8Path) {
         Err(error) => Err(error),
     };
     if carried.is_err() {
-        // Whoever waits for an answer is told at once that none will come.
+        // Send a reset, so that the client fails at once.
         let _ = near.set_zero_linger();
     }
 }
 
-/// Copies both ways until both sides have said all. Fails if one broke off, or the far one said nothing at all: that is
-/// how `ssh` tells that the node has refused the connection.
+/// Copies both ways until both sides close. Fails if either breaks off, or if the far side sends nothing, which is how
+/// `ssh` reports a refused connection.
 async fn both_ways(near: &mut TcpStream, far: &mut UnixStream) -> io::Result<()> {
     // Small packets that wait for an answer must not be held back.
     near.set_nodelay(true)?;
@@ -196,7 +195,7 @@ mod tests {
     use std::os::unix::net::UnixListener;
     use std::time::Instant;
 
-    /// Relays one port of an address to a socket that stands for `ssh`'s, and connects to it from within.
+    /// Relays one address to a socket that stands in for `ssh`, and connects from inside the namespace.
     fn within<T: Send>(
         far: impl FnOnce(UnixListener) + Send,
         near: impl FnOnce(TcpStream) -> T + Send,
@@ -213,7 +212,7 @@ mod tests {
             scope.spawn(move || far(listener));
             let near = scope.spawn(|| {
                 network::enter(relay.namespace()).unwrap();
-                // Nobody listens on other ports, nor at other addresses.
+                // Other ports and addresses stay closed.
                 let refused = TcpStream::connect("198.18.0.21:23").unwrap_err();
                 assert_eq!(refused.kind(), io::ErrorKind::ConnectionRefused);
                 TcpStream::connect("198.18.0.22:22").unwrap_err();
@@ -227,9 +226,9 @@ mod tests {
         }))
     }
 
-    /// The user's `ssh` gets to a jump host from where regent was called, not from here.
+    /// `ssh` must reach a jump host from regent's original namespace, not from the relay's.
     #[test]
-    fn who_stands_there_begins_programs_where_this_process_began() {
+    fn a_thread_in_the_relay_can_work_in_the_original_namespace() {
         if skipped::without_root() {
             return;
         }
@@ -250,7 +249,7 @@ mod tests {
     }
 
     #[test]
-    fn both_sides_say_all_and_hear_all() {
+    fn data_is_relayed_both_ways() {
         let far = |listener: UnixListener| {
             let mut far = listener.accept().unwrap().0;
             let mut asked = String::new();
@@ -269,17 +268,17 @@ mod tests {
     }
 
     #[test]
-    fn what_is_refused_there_is_reset_here() {
+    fn a_refused_connection_is_reset() {
         let far = |listener: UnixListener| drop(listener.accept().unwrap());
         let heard = within(far, |mut near| near.read(&mut [0]).unwrap_err().kind());
         assert!(heard.is_none_or(|kind| kind == io::ErrorKind::ConnectionReset));
-        // Nobody carries anything.
+        // No `ssh` listens on the socket.
         let heard = within(drop, |mut near| near.read(&mut [0]).unwrap_err().kind());
         assert!(heard.is_none_or(|kind| kind == io::ErrorKind::ConnectionReset));
     }
 
     #[test]
-    fn what_is_silent_there_is_silent_here() {
+    fn a_silent_connection_stays_silent() {
         let far = |listener: UnixListener| {
             let (mut silent, _) = listener.accept().unwrap();
             // Until the other side has given up.

@@ -17,7 +17,8 @@ use crate::infra::node::Output;
 use crate::infra::node::log::CommandLog;
 use crate::infra::node::script::{Capture, Frame};
 
-/// The most that a script may print. Consoles and lists have some kilobytes; a compromised host must not fill this machine's memory.
+/// The output limit of a script. Consoles and lists have a few kilobytes; a compromised host must not fill this host's
+/// memory.
 const MAX_OUTPUT: usize = 16 << 20;
 
 /// `ConnectTimeout` bounds the first packets only; then come the handshake, the profile and `sudo`.

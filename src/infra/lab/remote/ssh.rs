@@ -1,5 +1,4 @@
-//! The one `ssh` of a process that works on another host: it carries the connections to libvirt and to the nodes, and a
-//! shell there.
+//! A persistent `ssh` to another host. It carries a shell, and the forwarded connections to libvirt and the nodes.
 
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -14,16 +13,16 @@ use super::shell::{Session, Shell};
 use crate::infra::host::network;
 use crate::infra::host::process::ProcessId;
 
-/// A script there takes some ms, or waits some seconds for a process to die. SSH notices a silent host before that.
+/// A script takes milliseconds, or waits some seconds for a process to die. SSH notices a silent host sooner than this.
 const SCRIPT_TIMEOUT: Duration = Duration::from_secs(25);
 
-/// How soon after its end `ssh` is missed where nobody asks anything of the shell.
+/// How often an idle shell is checked for a dead `ssh`.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// The wait between two logins after the first that failed; twice as long each time, up to the second.
+/// The first and the longest delay between login attempts. The delay doubles after each failure.
 const RETRY: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(30));
 
-/// A shell on another host that is opened again when it dies. Ended when it is dropped, or its process dies.
+/// A shell on another host that reconnects when it dies. It ends on drop, or with this process.
 pub(crate) struct Ssh {
     /// None only in `drop`.
     requests: Option<Sender<Request>>,
@@ -32,26 +31,26 @@ pub(crate) struct Ssh {
     host: String,
 }
 
-/// A script to run there.
+/// A script to run on the host.
 struct Request {
     script: String,
     doing: &'static str,
     answer: Sender<Result<String, RemoteError>>,
 }
 
-/// What an `ssh` is started with.
+/// The parameters of an [`Ssh`].
 pub(crate) struct SshOptions {
-    /// Where to.
+    /// The destination.
     pub(crate) login: Login,
-    /// What is started there.
+    /// The kind of shell to start.
     pub(crate) session: Session,
-    /// What is connected to there, an address with its port or a socket, and the Unix sockets here that lead to it. Needs a login
-    /// that [shares](Login::shared) its connection.
+    /// Pairs of a remote address or socket and the local Unix socket that leads to it. They need a login that
+    /// [shares](Login::shared) its connection.
     pub(crate) forwards: Vec<(String, Utf8PathBuf)>,
 }
 
 impl Ssh {
-    /// Logs in, from the network in which this process began.
+    /// Logs in, from this process's original network namespace.
     pub(crate) fn start(options: SshOptions) -> Result<Self, RemoteError> {
         let (requests, received) = mpsc::channel();
         let (ready, begun) = mpsc::channel();
@@ -62,11 +61,11 @@ impl Ssh {
             last_error: String::new(),
             alive: Arc::clone(&alive),
         };
-        // `ssh` is told to die with the thread that started it, so all are started by one that lives as long as this.
+        // `ssh` dies with the thread that started it, so one long-lived thread starts them all.
         let thread = std::thread::Builder::new()
             .name("regent-ssh".to_owned())
             .spawn(move || {
-                // The caller may stand in a lab's, from which nothing leads there.
+                // The caller may be in a lab's namespace, which has no route to the host.
                 let left = network::leave().map_err(RemoteError::relay("leaving a lab's network"));
                 match left.and_then(|()| worker.log_in()) {
                     Ok(shell) => {
@@ -89,7 +88,8 @@ impl Ssh {
         }
     }
 
-    /// Runs a script there with `sh`, and returns what it said. Nothing secret may stand in it.
+    /// Runs a script with `sh`, and returns its output. The script must hold no secret. Errors and the debug log show
+    /// `doing`.
     pub(crate) fn run(&self, doing: &'static str, script: &str) -> Result<String, RemoteError> {
         let (answer, answered) = mpsc::channel();
         let request = Request {
@@ -113,7 +113,7 @@ impl Ssh {
 impl Drop for Ssh {
     fn drop(&mut self) {
         self.requests = None;
-        // Whatever it is doing, it need not be waited for.
+        // Do not wait for a running script.
         let alive = self.alive.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(process) = *alive {
             let _ = process.kill();
@@ -125,7 +125,7 @@ impl Drop for Ssh {
     }
 }
 
-/// The thread that starts `ssh` and speaks with the shell.
+/// The thread that starts `ssh` and talks to the shell.
 struct Worker {
     options: SshOptions,
     /// The message of the last `ssh` that failed.
@@ -134,7 +134,7 @@ struct Worker {
 }
 
 impl Worker {
-    /// Runs what is asked for, and logs in again when `ssh` has died, until nobody can ask any more.
+    /// Runs requests, and reconnects when `ssh` has died, until the [`Ssh`] is dropped.
     fn serve(&mut self, shell: Shell, received: &Receiver<Request>) {
         let mut shell = Some(shell);
         let (mut wait, mut tried) = (RETRY.0, Instant::now());
@@ -179,7 +179,7 @@ impl Worker {
                     said: String::from_utf8_lossy(&output.stdout).trim().to_owned(),
                 }),
                 Err(error) => {
-                    // What it says next would be the answer to an earlier question.
+                    // The shell's next output would belong to the failed script.
                     self.remember(&error);
                     shell = None;
                     Err(error)
@@ -231,7 +231,7 @@ mod tests {
     /// Runs the last argument, as an SSH server does with the command.
     const RUN: &str = r#"for command; do :; done; exec sh -c "$command""#;
 
-    /// In place of `ssh`: the shell is this machine's.
+    /// Options with a fake `ssh` that runs a local shell.
     fn options(directory: &Utf8Path, script: &str) -> SshOptions {
         let program = directory.join("ssh");
         let forward = format!(
@@ -266,14 +266,14 @@ mod tests {
             Err(RemoteError::Refused { said, .. }) => assert_eq!(said, "no"),
             other => panic!("{other:?}"),
         }
-        // A script cannot take the shell with it, nor read what is not its own.
+        // A script can neither end the shell nor read its input.
         assert_eq!(ssh.run("asking", "cat").unwrap(), "");
-        // Nor is one that never ends kept in memory.
+        // Endless output is cut off.
         let endless = ssh.run("asking", "cat /dev/zero");
         assert!(matches!(endless, Err(RemoteError::Endless { .. })));
     }
 
-    /// A jump host may let nobody run anything.
+    /// A jump host may forbid commands.
     #[test]
     fn without_a_shell_ssh_itself_says_that_it_listens() {
         let directory = tempfile::tempdir().unwrap();
@@ -287,7 +287,7 @@ mod tests {
     }
 
     #[test]
-    fn who_is_not_let_in_hears_why_and_what_to_try() {
+    fn a_failed_login_has_its_cause_and_a_test_command() {
         let directory = tempfile::tempdir().unwrap();
         let directory = Utf8Path::from_path(directory.path()).unwrap();
         let script = "echo banner >&2; echo 'Permission denied (publickey).' >&2; exit 255";

@@ -1,4 +1,4 @@
-//! One `ssh` that carries connections: each comes to a Unix socket here, and goes on from the host at the other end.
+//! An `ssh` that forwards local Unix sockets to addresses on the remote side.
 
 use std::fs::File;
 use std::net::SocketAddrV4;
@@ -11,21 +11,21 @@ use super::shell::Session;
 use super::ssh::{Ssh, SshOptions};
 use super::{RemoteError, descriptor};
 
-/// The running `ssh` and its sockets; ended when it is dropped.
+/// The running `ssh` and its sockets. Dropping it ends both.
 pub(super) struct Tunnel {
     pub(super) ssh: Ssh,
-    /// What is reached from there, and the sockets here that lead to it.
+    /// The forwarded addresses and their local sockets.
     pub(super) nodes: Vec<(SocketAddrV4, Utf8PathBuf)>,
-    /// The socket that leads to a libvirt there.
+    /// The local socket for the remote libvirt.
     pub(super) libvirt: Utf8PathBuf,
-    /// The sockets' directory; open, since their paths lead through it.
+    /// The sockets' directory. It stays open because their paths go through its descriptor.
     _opened: File,
     _sockets: tempfile::TempDir,
 }
 
 impl Tunnel {
-    /// Logs in and listens, in a directory of its own below `directory`. Without a shell there, nothing can be run by it. `libvirt` is the
-    /// path of a socket there.
+    /// Logs in, and listens in a new directory below `directory`. `libvirt` is the path of a remote socket. With
+    /// [`Session::None`] the tunnel cannot run scripts.
     pub(super) fn start(
         login: Login,
         session: Session,

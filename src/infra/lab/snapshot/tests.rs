@@ -10,7 +10,7 @@ use crate::plan::derive::tests::planned;
 use crate::skipped;
 use crate::store::image::NodeImage;
 
-/// What a node writes into is its own, on either side; what it has from the store is there once, and so is its memory.
+/// Files that a node writes are copied. The store's files and the saved memory are shared.
 #[test]
 fn a_copy_shares_only_what_the_store_has() {
     let scratch = tempfile::tempdir().unwrap();
@@ -52,15 +52,15 @@ fn a_copy_shares_only_what_the_store_has() {
             "{file}"
         );
     }
-    // Again, over what a kill has left.
+    // Copy again, over the remains of an interrupted copy.
     fs::write(to.join("half"), "").unwrap();
     copy(&from, &to).unwrap();
     assert!(!to.join("half").exists());
 }
 
-/// There is one place for copies, and whoever has the lab may be making one.
+/// All copies use one directory, and the lock's holder may be writing to it.
 #[test]
-fn a_copy_is_left_alone_while_somebody_has_the_lab() {
+fn a_copy_is_kept_while_the_lab_is_locked() {
     let scratch = tempfile::tempdir().unwrap();
     let (lab, name, _) = kept(Utf8Path::from_path(scratch.path()).unwrap());
     let copied = partial(&lab).join("lab");
@@ -78,7 +78,7 @@ fn a_copy_is_left_alone_while_somebody_has_the_lab() {
     assert!(!copied.exists() && !lab.lock().exists());
 }
 
-/// There is no room for a lock, nor for who holds it: `snapshot rm` is what makes some.
+/// `snapshot rm` must free space even when there is no room for the lock file or its content.
 #[test]
 fn a_snapshot_goes_from_a_full_disk() {
     if skipped::without_root() {
@@ -110,9 +110,9 @@ fn a_snapshot_goes_from_a_full_disk() {
     assert!(!left);
 }
 
-/// Who is stuck half-way to another plan makes one before he tries anything, and `regent rollback` is still to lead back from it.
+/// A snapshot taken during an unfinished operation must still allow `regent rollback`.
 #[test]
-fn a_snapshot_knows_the_way_back() {
+fn a_snapshot_keeps_the_rollback_plan() {
     let (_scratch, lab) = scratch();
     let (before, target) = (planned(|_| {}), planned(|spec| spec.workers.count = 3));
     crate::infra::lab::tests::kept(&lab, &before);
@@ -150,7 +150,7 @@ fn a_lab_lives_on_where_the_snapshot_s_image_is_gone() {
     assert!(lab.root().exists());
 }
 
-/// A lab was taken down, and its file got `machines:`: the cluster on these servers was removed for the snapshot.
+/// If `cluster.yaml` got `machines:` after the snapshot, a restore must not remove the cluster on those servers.
 #[test]
 fn nodes_that_are_elsewhere_do_not_go_for_a_snapshot() {
     let scratch = tempfile::tempdir().unwrap();

@@ -1,4 +1,4 @@
-//! A connection to a libvirt, and its end, which nobody waits for.
+//! A libvirt connection that closes in the background.
 
 use std::ffi::c_int;
 use std::ops::Deref;
@@ -10,12 +10,12 @@ use virt::error::Error;
 
 use super::events;
 
-/// How often, and how long apart, a connection that is about to be closed is asked something.
+/// The number of round trips that drain a closing connection, and the pause before each.
 const DRAIN: (u32, Duration) = (3, Duration::from_millis(20));
 
-/// An open connection. It hears of domains' lives once somebody wants to: libvirtd 9.0 may die of a client that leaves
-/// while it is being told of them (a null pointer in its relay, seen once in some hundred commands that pause and resume a node),
-/// so most commands never listen.
+/// An open connection. It subscribes to lifecycle events only on demand: libvirtd 9.0 can crash when a client
+/// disconnects during an event (a null pointer in its relay, seen once in some hundred commands that pause and resume a
+/// node).
 #[derive(Debug)]
 pub(super) struct Connection {
     /// Taken only by `drop`.
@@ -32,7 +32,7 @@ impl Connection {
         }
     }
 
-    /// Calls `sink` for every lifecycle event of any domain from now on, unless another one is called already.
+    /// Calls `sink` for every lifecycle event of any domain from now on, unless a sink is already registered.
     pub(super) fn listen(&self, sink: events::Sink) -> Result<(), Error> {
         let mut listener = self.listener.lock().unwrap_or_else(PoisonError::into_inner);
         if listener.is_none() {
@@ -52,10 +52,9 @@ impl Deref for Connection {
 }
 
 impl Drop for Connection {
-    /// Closes it on a thread of its own, which may hang as long as it likes: a libvirt that does not answer, or the client
-    /// library itself. In libvirt 9.0 an event that arrives while the last reference goes is dispatched in the middle of
-    /// closing, takes a reference to what is being freed and frees it again, which waits for a lock that it holds itself
-    /// (virConnectClose → virNetClientSendWithReply → dispatch → unref → close). So no event may be on its way any more.
+    /// Closes the connection on its own thread, because libvirtd or the client library may hang. In libvirt 9.0, an
+    /// event that arrives during the close takes a reference to the connection and frees it again, which deadlocks
+    /// (virConnectClose → virNetClientSendWithReply → dispatch → unref → close). So pending events are drained first.
     fn drop(&mut self) {
         let Some(connect) = self.connect.take() else {
             return;
@@ -70,7 +69,7 @@ impl Drop for Connection {
                 return drop(connect);
             };
             events::forget(&connect, listener);
-            // What the daemon had begun to send before it heard of that comes before its next answers.
+            // Events that the daemon has already sent arrive before its next replies.
             let (times, pause) = DRAIN;
             for _ in 0..times {
                 std::thread::sleep(pause);
@@ -78,7 +77,7 @@ impl Drop for Connection {
             }
             drop(connect);
         };
-        // Where there can be no thread, the connection ends here and now, as it always did.
+        // If no thread can be started, the connection is closed right here.
         let _ = std::thread::Builder::new()
             .name("libvirt-close".to_owned())
             .spawn(close);
@@ -92,11 +91,11 @@ mod tests {
     use std::sync::atomic::{AtomicU32, Ordering};
     use std::time::Instant;
 
-    /// Connections that are dropped while domains start and stop, by threads that have other things to do.
+    /// Drops connections while other threads suspend and resume domains.
     #[test]
     fn case_exit_hang_dropping_a_connection_never_waits() {
         events::start().unwrap();
-        // A libvirt of this test's own: `test:///default` is one for the whole process, and other tests listen to it.
+        // Use a private test driver: `test:///default` is shared by the whole process, and other tests listen to it.
         let scratch = tempfile::tempdir().unwrap();
         let node = scratch.path().join("node.xml");
         let domain = "<domain type='test'><name>busy</name><memory>1024</memory><os><type>hvm</type></os></domain>";

@@ -1,4 +1,4 @@
-//! The door to libvirt: every call blocks, and fails with what was done to whom.
+//! Blocking libvirt calls, whose errors name the operation and its object.
 
 use std::sync::mpsc;
 use std::time::Duration;
@@ -17,29 +17,29 @@ use crate::plan::render::libvirt as render;
 #[derive(Debug)]
 pub(super) struct Libvirt {
     pub(super) connect: Connection,
-    /// Of a libvirt on another host.
+    /// The remote host, if any.
     host: Option<String>,
 }
 
-/// Another host that is silent for so many seconds, so many times, is taken for lost: as by SSH.
+/// The keepalive interval in seconds, and the count, for a remote host. They match those of SSH.
 const REMOTE_KEEPALIVE: (i32, u32) = (5, 3);
 
-/// The same of a daemon on this machine, which may be very busy: it hangs.
+/// The same for a local daemon, which may be very busy.
 const LOCAL_KEEPALIVE: (i32, u32) = (10, 6);
 
-/// A daemon that does not greet within this time hangs: it takes some milliseconds. libvirt itself waits for ever.
+/// Connecting takes milliseconds, so a daemon that exceeds this is hung. libvirt itself would wait forever.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// So many times a domain is asked to stand still.
+/// How often to try suspending a domain.
 const SUSPEND_ATTEMPTS: u32 = 10;
 
-/// What a domain that could not be made to stand still runs before it is asked again, times the tries so far.
+/// The pause after a failed suspend, multiplied by the number of attempts so far.
 const SUSPEND_BACKOFF: Duration = Duration::from_millis(100);
 
 type Result<T> = std::result::Result<T, ProviderError>;
 
 impl Libvirt {
-    /// Connects to a lab's.
+    /// Connects to a lab's libvirt.
     pub(super) fn at(place: &LabLocation) -> Result<Self> {
         match place.route.host() {
             None => Self::open(&place.uri),
@@ -47,11 +47,11 @@ impl Libvirt {
         }
     }
 
-    /// The same for another host's.
+    /// Connects to a remote host's libvirt.
     pub(super) fn far(host: &RemoteHost) -> Result<Self> {
         let uri = host.uri();
         let mut libvirt = Self::open(&host.libvirt_uri()).map_err(|error| match error {
-            // How it is reached from here says nothing to its user.
+            // Show the user's URI, not the forwarded socket.
             ProviderError::Connect { code, message, .. } => ProviderError::Connect {
                 uri: uri.to_string(),
                 code,
@@ -77,7 +77,7 @@ impl Libvirt {
         events::start().map_err(failed)?;
         let (sender, opened) = mpsc::channel();
         let address = uri.to_owned();
-        // Whoever is not waited for any more closes what they have opened.
+        // After a timeout, the thread closes the connection that it opens.
         std::thread::spawn(move || sender.send(Connect::open(Some(&address))).is_ok());
         let silent = |_| ProviderError::Silent {
             doing: "connecting",
@@ -85,7 +85,7 @@ impl Libvirt {
         };
         let opened = opened.recv_timeout(CONNECT_TIMEOUT).map_err(silent)?;
         let connect = opened.map_err(failed)?;
-        // What is no daemon, such as libvirt's own for tests, has none and needs none.
+        // Drivers without a daemon, such as the test driver, neither support nor need keepalives.
         let _ = connect.set_keep_alive(LOCAL_KEEPALIVE.0, LOCAL_KEEPALIVE.1);
         Ok(Self {
             connect: Connection::new(connect),
@@ -115,7 +115,7 @@ impl Libvirt {
         }
     }
 
-    /// Returns whose the domain is by its tag; none if there is no domain or no tag.
+    /// Returns the owner in the domain's tag; `None` if there is no domain or no tag.
     pub(super) fn owner(&self, name: &str) -> Result<Option<render::Owner>> {
         let Some(domain) = self.domain(name)? else {
             return Ok(None);
@@ -132,7 +132,7 @@ impl Libvirt {
         render::interfaces(&document(&domain, name)?).map_err(ProviderError::xml("reading", name))
     }
 
-    /// Returns what runs the domain's processors; none for a container.
+    /// Returns the domain's accelerator; `None` for a container.
     pub(super) fn accelerator(&self, name: &str) -> Result<Option<render::Accelerator>> {
         let Some(domain) = self.domain(name)? else {
             return Ok(None);
@@ -140,8 +140,8 @@ impl Libvirt {
         render::accelerator(&document(&domain, name)?).map_err(ProviderError::xml("reading", name))
     }
 
-    /// Returns the domains with the lab's tag: node, domain name, state. Others' domains come and go as they like, also
-    /// between two of these calls.
+    /// Returns the node, name and state of each domain with the lab's tag. Other domains may disappear between two
+    /// calls.
     pub(super) fn of_lab(&self, lab: &LabId) -> Result<Vec<(NodeName, String, DomainState)>> {
         let mut found = Vec::new();
         let failed = refused("listing the domains of lab", lab.as_str());
@@ -164,7 +164,7 @@ impl Libvirt {
         Ok(found)
     }
 
-    /// Returns the names of all domains, whoever they belong to.
+    /// Returns the names of all domains, including those of other owners.
     pub(super) fn names(&self) -> Result<Vec<String>> {
         let failed = || refused("listing", "all domains");
         let domains = self.connect.list_all_domains(0).map_err(failed())?;
@@ -172,7 +172,7 @@ impl Libvirt {
         names.collect()
     }
 
-    /// Whether QEMU is there, and may ask for an accelerator: what that makes of a domain, or why it makes none.
+    /// Checks that QEMU is installed and offers this accelerator. The error is libvirt's message.
     pub(super) fn offers(
         &self,
         accelerator: render::Accelerator,
@@ -184,7 +184,7 @@ impl Libvirt {
             .map_err(|error| error.message().to_owned())
     }
 
-    /// As whom QEMU runs, `+UID:+GID`, as far as libvirt says so.
+    /// The `+UID:+GID` that QEMU runs as, if libvirt reports it.
     pub(super) fn qemu_owner(&self) -> Result<Option<String>> {
         let name = self.host.as_deref().unwrap_or("this machine");
         let said = self
@@ -204,7 +204,7 @@ impl Libvirt {
         self.with(name, "destroying", Domain::destroy)
     }
 
-    /// Forgets the domain, and its memory where that was saved: libvirt refuses to without being told so.
+    /// Undefines the domain. Saved memory needs a flag, without which libvirt refuses.
     pub(super) fn undefine(&self, name: &str) -> Result<()> {
         self.with(name, "undefining", |domain| {
             domain.undefine().or_else(|refused| {
@@ -214,7 +214,7 @@ impl Libvirt {
         })
     }
 
-    /// Whether the memory of the domain, a virtual machine, is saved: its next start goes on from there.
+    /// Whether a virtual machine has saved memory, from which its next start resumes.
     pub(super) fn has_memory(&self, name: &str) -> Result<bool> {
         let saved = self
             .domain(name)?
@@ -235,24 +235,23 @@ impl Libvirt {
         self.with(name, "resetting", Domain::reset)
     }
 
-    /// Changes a device of the running domain, found by what its document says.
+    /// Updates the device of the running domain that this XML describes.
     pub(super) fn change_device(&self, name: &str, document: &str) -> Result<()> {
         self.with(name, "changing", |domain| {
             domain.update_device_flags(document, virt::sys::VIR_DOMAIN_AFFECT_LIVE)
         })
     }
 
-    /// Lets the disk of the running domain answer so many requests a second; 0: as many as it can.
+    /// Limits the running domain's disk to this many requests per second; 0 removes the limit.
     pub(super) fn throttle(&self, name: &str, requests: u64) -> Result<()> {
         self.with(name, "throttling the disk of", |domain| {
             throttle::disk(domain, render::DISK_TARGET, requests)
         })
     }
 
-    /// Stops the domain's processors. libvirt gives the processes of a container a second for it, and then lets them run on
-    /// (`lxcFreezeContainer` in its `lxc_driver.c`). That fails where a process with threads is about to `exec`: it waits in the
-    /// kernel for the end of threads that stand still already. So the domain runs for a moment before it is asked again, longer
-    /// each time: asked at once, a busy machine gets none of those threads to their end.
+    /// Suspends the domain. libvirt gives a container one second to freeze, and then thaws it (`lxcFreezeContainer` in
+    /// `lxc_driver.c`). That fails if a threaded process is about to `exec`: it waits in the kernel for threads that
+    /// are already frozen. So each retry waits longer, which lets those threads exit on a busy host.
     pub(super) fn suspend(&self, name: &str) -> Result<()> {
         let mut tries = 1..SUSPEND_ATTEMPTS;
         loop {
@@ -267,12 +266,12 @@ impl Libvirt {
         }
     }
 
-    /// Lets the domain's processors run on.
+    /// Resumes the domain.
     pub(super) fn resume(&self, name: &str) -> Result<()> {
         self.with(name, "resuming", Domain::resume)
     }
 
-    /// Says of a call that failed because nobody listens any more that this is why.
+    /// Attributes a failed call to the lost connection, if the connection is dead.
     pub(super) fn explained(&self, error: ProviderError) -> ProviderError {
         match error {
             ProviderError::Libvirt {
@@ -297,8 +296,8 @@ impl Libvirt {
         }
     }
 
-    /// Whether somebody answers. A connection whose end has just been noticed counts as open a moment longer; only a call
-    /// tells, and this one asks nothing that a libvirt may refuse.
+    /// Whether libvirt answers. A connection that has just died still counts as alive, so this also makes a call that
+    /// libvirt never refuses.
     fn is_connected(&self) -> bool {
         self.connect.is_alive().unwrap_or(false) && self.connect.lib_version().is_ok()
     }
@@ -339,7 +338,7 @@ fn state(domain: &Domain, name: &str) -> Result<DomainState> {
         }
         Some(State::Paused) => DomainState::Paused,
         Some(State::Shutoff | State::Crashed | State::NoState) => DomainState::Off,
-        // What `virt` makes of a domain that went away between two calls.
+        // `virt` reports this for a domain that disappeared between two calls.
         None => DomainState::Undefined,
     })
 }

@@ -1,4 +1,4 @@
-//! What a node's console said, fit for a reader.
+//! Reads the end of a node's console log, as plain text.
 
 use std::fs::File;
 use std::io::{self, Read as _, Seek as _, SeekFrom};
@@ -7,10 +7,10 @@ use camino::Utf8Path;
 
 use crate::event::plain;
 
-/// More than this many lines at the end nobody reads.
+/// The number of lines to show.
 const LINES: usize = 25;
 
-/// As many bytes as those lines can have, and some.
+/// Enough bytes for those lines.
 pub(super) const BYTES: u64 = 16 << 10;
 
 /// Returns the end of a console's log.
@@ -23,7 +23,7 @@ pub(super) fn end(log: &Utf8Path) -> io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-/// Returns the last lines of what a console said.
+/// Returns the last lines of console output, without escape codes.
 pub(super) fn legible(said: &[u8]) -> String {
     let text = plain(&String::from_utf8_lossy(said));
     let lines: Vec<_> = text

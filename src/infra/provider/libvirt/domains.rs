@@ -1,4 +1,4 @@
-//! What is done to domains, one call after the other. Everything blocks.
+//! Blocking operations on a lab's domains.
 
 use std::sync::{Mutex, PoisonError};
 use std::time::Instant;
@@ -18,19 +18,19 @@ use crate::plan::{NodePlan, Plan};
 
 type Result<T> = std::result::Result<T, ProviderError>;
 
-/// What a connection to a lab's libvirt works on.
+/// The state behind a connection to a lab's libvirt.
 #[derive(Debug)]
 pub(super) struct Inner {
     pub(super) place: LabLocation,
-    /// With every node that the lab may have.
+    /// The plan, extended by every node that the lab may have.
     pub(super) plan: Plan,
     pub(super) libvirt: Libvirt,
     pub(super) driver: Box<dyn Driver>,
     pub(super) changes: broadcast::Sender<DomainChange>,
     pub(super) events: Events,
-    /// Held during a start. Concurrent ones make libvirt's cgroup for all machines together, and where one of them fails
-    /// libvirt removes it with the still empty groups of the others (virCgroupNewPartition in its vircgroup.c). Seen once:
-    /// `Unable to write to '…/cpuset/machine/lxc-104-vmtest-w2.libvirt-lxc/tasks'`.
+    /// Serializes starts. Concurrent starts create libvirt's `machine` cgroup together, and if one fails, libvirt
+    /// removes it with the others' still empty groups (virCgroupNewPartition in vircgroup.c). Seen once: `Unable to
+    /// write to '…/cpuset/machine/lxc-104-vmtest-w2.libvirt-lxc/tasks'`.
     pub(super) starting: Mutex<()>,
 }
 
@@ -55,8 +55,8 @@ impl Inner {
         self.plan.driver == config::Driver::Lxc && cgroup::is_frozen(domain)
     }
 
-    /// On version 2 of cgroups libvirt suspends no container: its `vircgroupv2.c` has no `setFreezerState`. The kernel does, and then nobody else
-    /// tells of it.
+    /// On cgroup v2, libvirt cannot suspend a container: `vircgroupv2.c` has no `setFreezerState`. regent then freezes
+    /// the cgroup and broadcasts the change itself.
     fn suspend(&self, node: &NodeName, domain: &str) -> Result<()> {
         let frozen = match self.plan.driver {
             config::Driver::Lxc => cgroup::freeze(domain),
@@ -84,13 +84,13 @@ impl Inner {
         Ok(())
     }
 
-    /// Makes the node's domain exist and run; true if it had to be started.
+    /// Defines and starts the node's domain. Returns true if it had to be started or resumed.
     pub(super) fn ensure(&self, node: &NodePlan, media: &NodeMedia) -> Result<bool> {
         match self.state(&node.domain)? {
             DomainState::Undefined => {}
             DomainState::Off => self.check_owner(&node.name)?,
             state @ (DomainState::Running | DomainState::Paused) => {
-                // One that is silent may have its cable out.
+                // A running node may have its link down.
                 self.heal(&node.name)?;
                 return Ok(state == DomainState::Paused);
             }
@@ -104,7 +104,7 @@ impl Inner {
     }
 
     fn start(&self, node: &NodeName, domain: &str) -> Result<()> {
-        // Together: a lab's own libvirt puts machines into no cgroups.
+        // Restores need no lock: a private libvirt puts VMs in no cgroups.
         if self.wake(node, domain)? {
             return Ok(());
         }
@@ -125,7 +125,7 @@ impl Inner {
         self.driver.set_aside(&guest)
     }
 
-    /// A node that has neither a domain nor a process any more.
+    /// Removes a node's domain and processes, and keeps its files.
     fn ended<'a>(&'a self, node: &'a NodeName, domain: &'a str) -> Result<Guest<'a>> {
         let guest = self.guest(node, domain);
         if self.libvirt.state(domain)? != DomainState::Undefined {
@@ -155,7 +155,7 @@ impl Inner {
         let Some(process) = self.driver.find(&self.place, &domain)? else {
             return Err(refused);
         };
-        // Only a cut needs nobody in the node, or in libvirt, to act.
+        // Only a power cut works on a paused node.
         let alive = state == DomainState::Running
             || (state == DomainState::Paused && fault == Fault::PowerCut);
         if !alive {
@@ -182,7 +182,7 @@ impl Inner {
         match self.state(&domain)? {
             DomainState::Running => self.unimpair(node, &domain),
             DomainState::Paused => match self.resume(node, &domain) {
-                // Whoever was having its memory saved was killed, and libvirt has come to the end of that.
+                // An interrupted command was saving the node's memory, and libvirt has just finished.
                 Err(_) if self.state(&domain)? == DomainState::Off => self.heal(node),
                 resumed => resumed.and_then(|()| self.unimpair(node, &domain)),
             },
@@ -198,13 +198,13 @@ impl Inner {
         }
     }
 
-    /// Undoes what a running node may suffer from. A node that is started begins without it.
+    /// Restores a running node's link and disk speed. A fresh start does that by itself.
     fn unimpair(&self, node: &NodeName, domain: &str) -> Result<()> {
         let guest = self.guest(node, domain);
         self.driver.plug(&guest, &self.plan, Plug::In)?;
         match self.driver.strength(Fault::SlowDisk) {
             Strength::Missing(_) => Ok(()),
-            // 0: as many as it can.
+            // 0 removes the limit.
             Strength::Full | Strength::Weaker(_) => self.libvirt.throttle(domain, 0),
         }
     }
@@ -230,13 +230,13 @@ impl Inner {
     }
 }
 
-/// Whether the libvirt at a URI takes connections.
+/// Checks that the libvirt at a URI accepts connections.
 pub(crate) fn answers(uri: &str) -> Result<()> {
     Libvirt::open(uri).map(drop)
 }
 
-/// Removes every domain with the lab's tag, and its network, from a libvirt that is not the lab's own. What else has such a
-/// name stays.
+/// Removes the lab's domains and network from an external libvirt. Objects without the lab's tag stay, whatever their
+/// names.
 pub(crate) fn sweep(place: &LabLocation, driver: config::Driver) -> Result<()> {
     let cluster = place.paths.cluster();
     let driver = driver::of(driver, place);
@@ -264,7 +264,7 @@ fn remove_domain(driver: &dyn Driver, guest: &Guest<'_>) -> Result<()> {
         node,
         domain,
     } = *guest;
-    // libvirt's own way takes two seconds and ends in the same.
+    // libvirt's own destroy takes two seconds for the same result.
     if let Some(process) = driver.find(place, domain)? {
         driver.kill(node, domain, process)?;
     }
@@ -272,7 +272,7 @@ fn remove_domain(driver: &dyn Driver, guest: &Guest<'_>) -> Result<()> {
         && let Err(error) = libvirt.destroy(domain)
         && libvirt.state(domain)?.is_active()
     {
-        // It had not ended by itself meanwhile.
+        // The domain did not stop by itself meanwhile.
         return Err(error);
     }
     if place.holder.is_none() {

@@ -1,4 +1,4 @@
-//! The boundary between kinds of nodes: what containers and virtual machines do each in their own way.
+//! The interface for everything that differs between containers and virtual machines.
 
 use std::fmt;
 use std::time::{Duration, Instant};
@@ -23,7 +23,7 @@ type Result<T> = std::result::Result<T, ProviderError>;
 /// A node as a driver sees it.
 #[derive(Clone, Copy)]
 pub(super) struct Guest<'a> {
-    /// Where it lives.
+    /// The lab's location.
     pub(super) place: &'a LabLocation,
     /// The libvirt that has its domain.
     pub(super) libvirt: &'a Libvirt,
@@ -36,15 +36,15 @@ pub(super) struct Guest<'a> {
 /// Whether a node's cable is plugged in.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Plug {
-    /// It hears and is heard.
+    /// The link is up.
     In,
-    /// The node lives and hears nobody.
+    /// The node runs, but its link is down.
     Out,
 }
 
-/// A kind of node. Everything blocks; everything can be repeated after an interruption.
+/// Runs one kind of node. Every method blocks, and can be repeated after an interruption.
 pub(super) trait Driver: fmt::Debug + Send + Sync {
-    /// Makes everything that the node's domain refers to, and writes the domain's document.
+    /// Creates everything that the node's domain refers to, and returns the domain's XML.
     fn prepare(
         &self,
         guest: &Guest<'_>,
@@ -53,29 +53,28 @@ pub(super) trait Driver: fmt::Debug + Send + Sync {
         media: &NodeMedia,
     ) -> Result<String>;
 
-    /// Removes what an earlier life of the node left in the way of the next, and mounts what a boot of the host has unmounted; a machine needs
-    /// neither.
+    /// Prepares a restart: removes leftovers of the previous run, and remounts what a host reboot has unmounted. A VM
+    /// needs neither.
     fn clear(&self, _: &Guest<'_>) -> Result<()> {
         Ok(())
     }
 
-    /// Finds the running node's process: the one whose end is the node's end. libvirt may not have heard of it yet. It is a
-    /// process of the machine that the node is on, and only a driver knows which that is.
+    /// Finds the process whose exit ends the node; libvirt may not know it yet. It runs on the node's host, which only
+    /// the driver knows.
     fn find(&self, place: &LabLocation, domain: &str) -> Result<Option<ProcessId>>;
 
-    /// Cuts the power of a node with this process: its peers hear nothing, everything in its memory is gone. Returns the
-    /// instant just before.
+    /// Cuts a node's power: its peers get no packets, and its memory is lost. Returns the instant just before.
     ///
-    /// For a machine a SIGKILL is all: the guest's network stack is in the memory that goes, so nothing is said to anyone.
-    /// Switching its link off first would let it run on, and store what it has acknowledged, for as long as that takes. On
-    /// another host the cut is a little after what is returned, since the SIGKILL travels there first.
+    /// For a VM, SIGKILL is enough, because its network stack dies with its memory. Taking the link down first would
+    /// give it time to store what it has acknowledged. On a remote host the cut happens slightly after the returned
+    /// instant.
     fn cut(&self, guest: &Guest<'_>, process: ProcessId) -> Result<Instant> {
         let before = Instant::now();
         self.kill(guest.node, guest.domain, process)?;
         Ok(before)
     }
 
-    /// Ends a node with this process while its network is there.
+    /// Kills a node while its network stays up.
     fn destroy(&self, guest: &Guest<'_>, process: ProcessId) -> Result<()> {
         guest.libvirt.destroy(guest.domain)?;
         self.kill(guest.node, guest.domain, process)
@@ -89,7 +88,7 @@ pub(super) trait Driver: fmt::Debug + Send + Sync {
         guest.libvirt.shut_down(guest.domain)
     }
 
-    /// Ends whatever is left of a node without a domain.
+    /// Kills what is left of a node that has no domain.
     fn end(&self, guest: &Guest<'_>) -> Result<()> {
         match self.find(guest.place, guest.domain)? {
             Some(process) => self.kill(guest.node, guest.domain, process),
@@ -104,12 +103,12 @@ pub(super) trait Driver: fmt::Debug + Send + Sync {
         host::remove_if_exists(node, file::remove_directory, &directory)
     }
 
-    /// Whether a node's files can be kept when it goes; why not.
+    /// Checks that a node's files can be kept after its removal.
     fn can_set_aside(&self, _: &NodeName) -> Result<()> {
         Ok(())
     }
 
-    /// Puts the files of a node that has ended where nothing boots from them; where that is, if there are any.
+    /// Moves a stopped node's files aside, and returns their new path if there are any.
     fn set_aside(&self, guest: &Guest<'_>) -> Result<Option<Utf8PathBuf>> {
         let (node, paths) = (guest.node, &guest.place.paths);
         let (from, to) = (paths.node(node), paths.set_aside(node, Timestamp::now()));
@@ -123,25 +122,25 @@ pub(super) trait Driver: fmt::Debug + Send + Sync {
         Ok(Some(to))
     }
 
-    /// Removes what a libvirt that is not the lab's own keeps of a domain that is gone.
+    /// Removes the files that an external libvirt keeps for a removed domain.
     fn remove_traces(&self, domain: &str) -> Result<()>;
 
-    /// Removes what such a libvirt keeps of a whole cluster whose domains are gone, and of its network.
+    /// Removes the files that an external libvirt keeps for a removed cluster and its network.
     fn sweep(&self, _: &Libvirt, _: &ClusterName, network: &str) -> Result<()> {
         host::remove_network_traces(network)
     }
 
-    /// Plugs the cable of a running node in, or out.
+    /// Sets a running node's link up or down.
     fn plug(&self, guest: &Guest<'_>, plan: &Plan, state: Plug) -> Result<()>;
 
-    /// How far a fault does what its name says.
+    /// How fully this driver supports a fault.
     fn strength(&self, fault: Fault) -> Strength;
 
-    /// The end of what the node's console has said, where it has one.
+    /// The end of the node's console output, if it has a console.
     fn console(&self, guest: &Guest<'_>) -> Option<Vec<u8>>;
 }
 
-/// The driver of a kind of node at a place.
+/// Returns the driver for a lab's location.
 pub(super) fn of(driver: config::Driver, place: &LabLocation) -> Box<dyn Driver> {
     match (driver, place.route.host()) {
         (config::Driver::Lxc, _) => Box::new(lxc::Lxc),
@@ -150,7 +149,7 @@ pub(super) fn of(driver: config::Driver, place: &LabLocation) -> Box<dyn Driver>
     }
 }
 
-/// Kills a node's process and waits until it is gone; `release` lets go of what keeps it from dying.
+/// Kills a node's process and waits until it is gone. `release` removes what keeps it from dying.
 pub(super) fn kill(
     node: &NodeName,
     process: ProcessId,

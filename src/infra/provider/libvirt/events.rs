@@ -14,8 +14,8 @@ use virt::sys;
 
 use super::DomainState;
 
-/// What is called with a domain's name, libvirt's word for the event and the state that follows from it.
-/// Runs on the event thread and must not block.
+/// A callback for a domain's name, libvirt's event name and the resulting state. It runs on the event thread, and must
+/// not block.
 pub(super) type Sink = Box<dyn Fn(&str, &'static str, DomainState) + Send + Sync>;
 
 /// Starts libvirt's event loop, once in the life of the process. Must come before the first connection: a
@@ -29,7 +29,7 @@ pub(super) fn start() -> Result<(), Error> {
             std::thread::Builder::new()
                 .name("libvirt-events".to_owned())
                 .spawn(|| {
-                    // The thread outlives every lab and must not keep the network of the one that began it.
+                    // The thread outlives every lab, and must not keep a lab's network namespace alive.
                     let _ = crate::infra::host::network::leave();
                     loop {
                         // An iteration that fails has handled nothing; the next one starts afresh.
@@ -135,9 +135,9 @@ mod tests {
     use std::sync::mpsc;
     use std::time::Duration;
 
-    /// libvirt's own test driver, in this process: define, start, destroy, undefine and what is heard of it.
+    /// Checks the events of a domain's lifecycle, with libvirt's in-process test driver.
     #[test]
-    fn a_domain_s_life_is_heard() {
+    fn lifecycle_events_arrive() {
         start().unwrap();
         let connect = Connect::open(Some("test:///default")).unwrap();
         let (heard, hearing) = mpsc::channel();

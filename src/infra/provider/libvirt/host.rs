@@ -1,4 +1,4 @@
-//! Files and programs of the host, for nodes.
+//! Helpers for node files and programs on this host.
 
 use std::fs;
 use std::io;
@@ -13,7 +13,7 @@ use crate::name::NodeName;
 
 type Result<T> = std::result::Result<T, ProviderError>;
 
-/// Makes something whole or not at all: `make` makes it under another name beside it, which it changes at the end.
+/// Creates a path atomically, unless it exists: `make` creates it under a temporary name, which is then renamed.
 pub(super) fn create_once(
     node: &NodeName,
     path: &Utf8Path,
@@ -28,15 +28,15 @@ pub(super) fn create_once(
     fs::rename(&partial, path).map_err(ProviderError::io(node, "renaming", &partial))
 }
 
-/// What a node boots, beside its disk.
+/// The file next to a node's disk that records its image.
 const BOOT: &str = "boot.json";
 
-/// Reads what the node with this directory boots.
+/// Reads the image of the node with this directory.
 pub(super) fn boots(directory: &Utf8Path) -> std::result::Result<Option<Boot>, ReadError> {
     file::read_json(&directory.join(BOOT))
 }
 
-/// Returns what a node boots for as long as its disk lives, which belongs to that: what it was given when its directory was made.
+/// Returns the image that a node's disk belongs to. The first call records `media`'s image, which then never changes.
 pub(super) fn first_boot(node: &NodeName, directory: &Utf8Path, media: &NodeMedia) -> Result<Boot> {
     if let Some(boot) = boots(directory)? {
         return Ok(boot);
@@ -56,14 +56,14 @@ fn remove_any(path: &Utf8Path) -> io::Result<()> {
     }
 }
 
-/// Makes a directory, and those above it, with a mode.
+/// Creates a directory with this mode, and its parents.
 pub(super) fn make_directory(node: &NodeName, directory: &Utf8Path, mode: u32) -> Result<()> {
     fs::create_dir_all(directory)
         .and_then(|()| fs::set_permissions(directory, fs::Permissions::from_mode(mode)))
         .map_err(ProviderError::io(node, "creating", directory))
 }
 
-/// Removes something; that it is gone already is fine.
+/// Removes a path. Succeeds if it is already gone.
 pub(super) fn remove_if_exists(
     subject: &str,
     remove: impl Fn(&Utf8Path) -> io::Result<()>,
@@ -77,7 +77,7 @@ pub(super) fn remove_if_exists(
     }
 }
 
-/// Removes what a libvirt that is not the lab's own keeps of a network that is gone.
+/// Removes the directories that an external libvirt keeps for a removed network.
 pub(super) fn remove_network_traces(network: &str) -> Result<()> {
     let directory = Utf8Path::new("/run/libvirt/network").join(network);
     remove_if_exists(
@@ -88,7 +88,7 @@ pub(super) fn remove_network_traces(network: &str) -> Result<()> {
     remove_if_exists(network, |path| fs::remove_dir(path), &directory)
 }
 
-/// Runs a program, which must end well.
+/// Runs a program, and fails unless it exits with 0.
 pub(super) fn run(node: &NodeName, command: &mut Command) -> Result<()> {
     let program = format!("{command:?}").replace('"', "");
     let failed = |said: String| ProviderError::Program {
@@ -104,7 +104,7 @@ pub(super) fn run(node: &NodeName, command: &mut Command) -> Result<()> {
         return Ok(());
     }
     let said = String::from_utf8_lossy(&output.stderr).trim().to_owned();
-    // The C library's words, which `cp` repeats for every file.
+    // The C library's message, which `cp` repeats for every file.
     if said.contains("No space left on device") {
         let full = io::Error::from(io::ErrorKind::StorageFull);
         return Err(ProviderError::io(node, "running", Utf8Path::new(&program))(
@@ -122,7 +122,7 @@ mod tests {
     use super::*;
     use crate::infra::node::KeyPair;
 
-    /// An overlay over another image than it was made for is of no use: the node may be made anew of a new one, and not changed to it.
+    /// An overlay works only over the image that it was created for. A new image needs a recreated node.
     #[test]
     fn a_node_boots_what_it_was_made_with() {
         let directory = tempfile::tempdir().unwrap();
@@ -145,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_cut_short_is_made_again_and_what_is_whole_is_left() {
+    fn a_partial_file_is_recreated_and_a_complete_one_is_kept() {
         let directory = tempfile::tempdir().unwrap();
         let path = Utf8Path::from_path(directory.path()).unwrap().join("disk");
         let node: NodeName = "m1".parse().unwrap();

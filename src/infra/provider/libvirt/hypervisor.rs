@@ -1,4 +1,4 @@
-//! The lab's libvirt as a provider: calls that block, each on a thread of its own and for a bounded time.
+//! The libvirt provider. Each blocking call runs on its own thread, with a timeout.
 
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
@@ -27,7 +27,7 @@ pub(super) struct Hypervisor(Arc<Inner>);
 
 type Result<T> = std::result::Result<T, ProviderError>;
 
-/// Events that a receiver may be behind before it misses some: a few for each of a dozen nodes.
+/// The capacity of the event channel: a few events for each of a dozen nodes.
 const CHANGES: usize = 256;
 
 /// Connects to the libvirt that runs a lab's nodes.
@@ -40,7 +40,7 @@ pub(in crate::infra::provider) async fn connect(
         return Err(ProviderError::DaemonDead);
     }
     let (place, mut plan, events) = (lab.place().clone(), plan.clone(), events.clone());
-    // Who leaves, or was being added, has a cable too.
+    // Nodes that are leaving or half added can get link faults too.
     let record = lab.record();
     let others = record
         .nodes()
@@ -139,7 +139,7 @@ impl Provider for Hypervisor {
     fn heal<'a>(&'a self, node: &'a NodeName) -> Answer<'a, ()> {
         async move {
             if self.0.place.holder.is_none() {
-                // A boot of its host has switched the network off.
+                // A reboot of the host has stopped the network.
                 self.ensure_network().await?;
             }
             self.undo(node).await
@@ -195,7 +195,7 @@ impl Hypervisor {
             .await
     }
 
-    /// Works with the connection, for so long at most, and says of what failed whether the connection is the reason.
+    /// Runs `work` with a timeout, and attributes its error to a lost connection where that is the cause.
     async fn bounded<T: Send + 'static>(
         &self,
         limit: Duration,
@@ -217,19 +217,19 @@ fn node_of(cluster: &ClusterName, domain: &str) -> Option<NodeName> {
         .ok()
 }
 
-/// A libvirt that takes no connection within this time is stuck: it takes some milliseconds.
+/// Connecting takes milliseconds, so a libvirt that exceeds this is stuck.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// The same of one that does not list its domains.
+/// The timeout for listing domains.
 const LIST_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// The same of one that makes a node, or saves its memory: a disk may have to come to another host first, or be slow, which is what takes long.
+/// The timeout for creating a node or saving its memory. The disk may be slow, or may have to be uploaded first.
 const CREATE_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 
-/// The same of whatever else it is asked for. That takes seconds; of several nodes that start, each waits for the ones before it.
+/// The timeout for other calls. They take seconds, but starting nodes wait for each other.
 const CALL_TIMEOUT: Duration = Duration::from_secs(3 * 60);
 
-/// Does something that blocks, for so long at most: then it is left behind, on its thread.
+/// Runs blocking work with a timeout, after which its thread is abandoned.
 async fn within<T: Send + 'static>(
     limit: Duration,
     doing: &'static str,

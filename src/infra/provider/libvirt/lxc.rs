@@ -1,4 +1,4 @@
-//! Nodes that are system containers: what libvirt does not do for them. Everything here blocks.
+//! The driver for system containers: the work that libvirt does not do for them. Everything here blocks.
 //!
 //! A node's root is an overlay over the shared, read-only root of the store, mounted where the lab's libvirt
 //! runs. Below its directory: `upper`, `work`, `root` (the mount), `var/…` (bind mounts of the real disk).
@@ -92,8 +92,8 @@ impl Driver for Lxc {
         }))
     }
 
-    /// First the network, so that nothing of the death is heard: the kernel, which lives on, would tell. Then everything
-    /// at once. Measured under full load: silent and killed after 0.6 ms, gone after 30 to 100 ms.
+    /// Takes the link down first, or the surviving kernel would notify the peers. Then kills every process at once.
+    /// Measured under full load: silent and killed after 0.6 ms, gone after 30 to 100 ms.
     fn cut(&self, guest: &Guest<'_>, process: ProcessId) -> Result<Instant> {
         let Guest { node, domain, .. } = *guest;
         let links = links(guest)?;
@@ -105,7 +105,7 @@ impl Driver for Lxc {
         Ok(before)
     }
 
-    /// The host's end of the cable is switched off. libvirt has no link state for containers.
+    /// Switches the host's end of the link, because libvirt has no link state for containers.
     fn plug(&self, guest: &Guest<'_>, _: &Plan, state: Plug) -> Result<()> {
         let links = links(guest)?;
         match state {
@@ -115,7 +115,8 @@ impl Driver for Lxc {
         .map_err(ProviderError::io(guest.node, "switching", network()))
     }
 
-    /// Not by libvirt, which sends SIGTERM to every process and SIGKILL 1.6 s later (`virCgroupKillPainfully`): two faults, the first of them orderly.
+    /// Bypasses libvirt, which sends SIGTERM and, 1.6 s later, SIGKILL (`virCgroupKillPainfully`). That would be a
+    /// partly clean shutdown.
     fn destroy(&self, guest: &Guest<'_>, process: ProcessId) -> Result<()> {
         self.kill(guest.node, guest.domain, process)
     }
@@ -161,7 +162,7 @@ impl Driver for Lxc {
         Ok(())
     }
 
-    /// Empty directories, a log. In a lab of its own these go with the lab.
+    /// Removes empty directories, a socket and a log. A private lab removes them with its directory.
     fn remove_traces(&self, domain: &str) -> Result<()> {
         let libvirt = Utf8Path::new("/run/libvirt/lxc");
         for place in ["dev", "devpts", "fuse"] {
@@ -194,7 +195,7 @@ impl Driver for Lxc {
     }
 }
 
-/// How far a fault does to a container what its name says.
+/// How fully a container supports a fault.
 pub(crate) fn strength(fault: Fault) -> Strength {
     match fault {
         Fault::PowerCut => Strength::Weaker(
@@ -216,13 +217,13 @@ pub(crate) fn strength(fault: Fault) -> Strength {
     }
 }
 
-/// A node's cgroups. In a libvirt that is not the lab's own nobody else's container has its name.
+/// A node's cgroups. In an external libvirt, no other container has its name.
 fn cgroups(guest: &Guest<'_>) -> io::Result<Vec<Utf8PathBuf>> {
     let holder = guest.place.holder.map(|holder| holder.0);
     cgroup::of_container(guest.domain, holder)
 }
 
-/// Removes what dead containers left in the node's cgroups, in which the kubelet would look for seconds per container.
+/// Removes the cgroups of dead containers, each of which would delay the kubelet by seconds.
 fn clear_cgroups(guest: &Guest<'_>) -> Result<()> {
     cgroups(guest)
         .and_then(|directories| cgroup::remove(&directories))
@@ -240,13 +241,13 @@ fn links(guest: &Guest<'_>) -> Result<Links> {
     Links::find(holder, &names).map_err(ProviderError::io(guest.node, "looking for", network()))
 }
 
-/// What a node's cables are called in errors.
+/// The name of a node's interfaces in errors.
 fn network() -> &'static Utf8Path {
     Utf8Path::new("the network")
 }
 
-/// Mounts the root of a node that is made. A boot of this machine has unmounted it, while a libvirt that is not the lab's own still knows the node, and
-/// would start it on an empty directory.
+/// Remounts an existing node's root. After a host reboot, an external libvirt still knows the node, and would start it
+/// on an empty directory.
 fn mount_again(place: &LabLocation, node: &NodeName) -> Result<()> {
     match boots(&place.paths.node(node))? {
         Some(Boot::Container { root, .. }) => mount(place, node, &root),
@@ -275,7 +276,7 @@ fn is_mounted(place: &LabLocation, node: &NodeName) -> Result<bool> {
         place
             .mounts()
             .map_err(ProviderError::io(node, "looking for the mount of", &point))?;
-    // A mount is named by where symbolic links lead.
+    // The mount table has paths with symbolic links resolved.
     let point = point.canonicalize_utf8().unwrap_or(point);
     Ok(mounts.contains(&point))
 }
@@ -302,7 +303,7 @@ fn write(node: &NodeName, root: &Utf8Path, file: &NodeFile) -> Result<()> {
         .map_err(ProviderError::io(node, "writing", &path))
 }
 
-/// A machine that loses its power soon after would have the file, and nothing in it.
+/// Syncs a file, which could otherwise be empty after the host loses power.
 fn sync(path: &Utf8Path) -> io::Result<()> {
     fs::File::open(path)?.sync_all()
 }
@@ -342,7 +343,7 @@ mod tests {
     use crate::infra::lab::tests::{kept, scratch};
     use crate::plan::derive::tests::planned;
 
-    /// Whoever started one after a boot of the machine gave libvirt an empty directory.
+    /// After a host reboot, a start must not give libvirt an empty root directory.
     #[test]
     fn a_node_that_is_started_has_its_root() {
         let (_scratch, paths) = scratch();
@@ -356,7 +357,7 @@ mod tests {
             containerd: None,
         };
         write_json(&directory.join("boot.json"), &boot).unwrap();
-        // What is not there nobody can mount: it was tried.
+        // The image is missing, so the error proves that the mount was attempted.
         let told = mount_again(lab.place(), &node).unwrap_err().to_string();
         assert!(told.contains("lowerdir=/store/gone"), "{told}");
     }

@@ -1,6 +1,7 @@
-//! The memory of machines that are off, as libvirt's managed save keeps it: in the lab's own directory, so that a copy of that has it too.
+//! Saves and restores the memory of virtual machines with libvirt's managed save. The files are in the lab's directory,
+//! so snapshots include them.
 //!
-//! It fits the disk that the machine had then. So it is gone, for good, before the machine goes on.
+//! Saved memory matches only the disk of that moment, so it is durably removed before the VM resumes.
 
 use std::fs::File;
 
@@ -15,7 +16,7 @@ use crate::name::NodeName;
 type Result<T> = std::result::Result<T, ProviderError>;
 
 impl Inner {
-    /// Ends a machine that is paused; its next start goes on from its memory. Does nothing where none is kept.
+    /// Saves a paused VM's memory and stops it. Does nothing if this lab keeps no memory.
     pub(super) fn save_memory(&self, node: &NodeName) -> Result<()> {
         if !self.keeps_memory() {
             return Ok(());
@@ -26,22 +27,23 @@ impl Inner {
         self.libvirt.with(&domain, "saving the memory of", save)
     }
 
-    /// Starts a machine from its memory; whether it runs. What cannot be read back, as by another QEMU, is given up.
+    /// Starts a VM from its saved memory, and returns whether it runs. Unreadable memory, as from another QEMU, is
+    /// discarded.
     pub(super) fn wake(&self, node: &NodeName, domain: &str) -> Result<bool> {
         if !self.keeps_memory() || !self.libvirt.has_memory(domain)? {
             return Ok(false);
         }
         let started = self.libvirt.start(domain);
         let why = match &started {
-            // As it was when it was saved.
+            // The VM was paused when it was saved.
             Ok(()) if self.libvirt.state(domain)? == DomainState::Paused => {
                 return self.resume(node, domain).map(|()| true);
             }
-            // libvirt boots the machine then.
+            // libvirt has booted the VM from its disk instead.
             Ok(()) => "the save was incomplete".to_owned(),
             Err(error) => {
                 self.forget_memory(node, domain)?;
-                // QEMU says the reason last.
+                // QEMU prints the reason last.
                 let said = chain(error);
                 said.lines().last().unwrap_or_default().to_owned()
             }
@@ -52,7 +54,7 @@ impl Inner {
         Ok(started.is_ok())
     }
 
-    /// Makes sure that a machine does not start from what was saved of its memory, not even after the host has lost its power.
+    /// Removes a VM's saved memory durably, so that it is not used even after the host loses power.
     pub(super) fn forget_memory(&self, node: &NodeName, domain: &str) -> Result<()> {
         if !self.keeps_memory() {
             return Ok(());
@@ -69,7 +71,7 @@ impl Inner {
             .map_err(ProviderError::io(node, "syncing", &directory))
     }
 
-    /// Containers have none that could be kept, and in a libvirt that is not the lab's own its owner may save some himself.
+    /// Containers cannot save their memory, and saved memory in an external libvirt may be its owner's.
     fn keeps_memory(&self) -> bool {
         self.place.holder.is_some() && self.plan.driver == Driver::Qemu
     }

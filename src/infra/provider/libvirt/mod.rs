@@ -1,7 +1,7 @@
 //! Nodes on libvirt: domains and networks; the only user of `virt`.
 //!
-//! [`connect`] is the one door. Behind it, [`driver`] is what containers and virtual machines do each in their own
-//! way; all else is the same for both.
+//! [`connect`] is the only entry point. [`driver`] holds what differs between containers and virtual machines; the rest
+//! is shared.
 
 mod closing;
 mod connection;

@@ -1,4 +1,4 @@
-//! The lab's network, as libvirt has it.
+//! Creates and removes the lab's libvirt network.
 
 use virt::error::ErrorNumber;
 use virt::network::Network;
@@ -11,7 +11,7 @@ use crate::plan::render::libvirt as render;
 type Result<T> = std::result::Result<T, ProviderError>;
 
 impl Libvirt {
-    /// Defines the lab's network and starts it, as far as that is not so yet.
+    /// Defines and starts the lab's network. Idempotent.
     pub(super) fn ensure_network(&self, lab: &LabId, name: &str, document: &str) -> Result<()> {
         let network = match self.network(name)? {
             Some(network) if !is_of_lab(&network, lab, name)? => {
@@ -34,7 +34,7 @@ impl Libvirt {
         Ok(())
     }
 
-    /// Stops and undefines the network, as far as it is there and the lab's; whether it was not somebody else's.
+    /// Stops and undefines the lab's network if it exists. Returns false if the name belongs to an unrelated network.
     pub(super) fn remove_network(&self, lab: &LabId, name: &str) -> Result<bool> {
         let Some(network) = self.network(name)? else {
             return Ok(true);

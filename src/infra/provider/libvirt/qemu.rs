@@ -1,4 +1,4 @@
-//! Nodes that are virtual machines: what libvirt does not do for them. Everything here blocks.
+//! The driver for local virtual machines: the work that libvirt does not do for them. Everything here blocks.
 //!
 //! Below a node's directory: `disk.qcow2`, an overlay over the disk in the store that all nodes share, `credentials`,
 //! which QEMU hands to systemd in the guest, and `console.log`.
@@ -25,7 +25,7 @@ type Result<T> = std::result::Result<T, ProviderError>;
 /// Virtual machines.
 #[derive(Debug, Default)]
 pub(super) struct Qemu {
-    /// Asked for once: several nodes start at the same time, and finding out may boot a guest.
+    /// Cached, because several nodes start at once and the test may boot a VM.
     accelerator: OnceLock<Accelerator>,
 }
 
@@ -95,7 +95,7 @@ impl Driver for Qemu {
     }
 }
 
-/// What a machine boots, if that is what there is to boot.
+/// Returns the VM image, or fails if `boot` is for a container.
 pub(super) fn image<'a>(node: &NodePlan, boot: &'a Boot) -> Result<&'a MachineImage> {
     match boot {
         Boot::Machine(image) => Ok(image),
@@ -106,7 +106,7 @@ pub(super) fn image<'a>(node: &NodePlan, boot: &'a Boot) -> Result<&'a MachineIm
     }
 }
 
-/// Writes the document of a node's domain.
+/// Renders the XML of a node's domain.
 pub(super) fn document(
     lab: &LabId,
     plan: &Plan,
@@ -117,7 +117,7 @@ pub(super) fn document(
         .map_err(ProviderError::xml("writing", &node.domain))
 }
 
-/// Plugs the cable in, or out: libvirt's link state.
+/// Sets the link state through libvirt.
 pub(super) fn plug(guest: &Guest<'_>, plan: &Plan, state: Plug) -> Result<()> {
     let Some(node) = plan.node(guest.node) else {
         return Ok(());
@@ -131,7 +131,7 @@ pub(super) fn plug(guest: &Guest<'_>, plan: &Plan, state: Plug) -> Result<()> {
     guest.libvirt.change_device(guest.domain, &device)
 }
 
-/// How far a fault does to a virtual machine what its name says.
+/// How fully a virtual machine supports a fault.
 pub(super) fn strength(fault: Fault) -> Strength {
     match fault {
         Fault::PowerCut | Fault::Reset => Strength::Weaker(
@@ -141,7 +141,7 @@ pub(super) fn strength(fault: Fault) -> Strength {
         Fault::Kill => Strength::Weaker(
             "the VM keeps running until QEMU exits; writes that reached the virtual disk survive, synced or not",
         ),
-        // A machine that stands still acknowledges nothing, as one whose hypervisor has stalled.
+        // A paused VM acknowledges nothing, like one whose hypervisor has stalled.
         Fault::Stop | Fault::Pause | Fault::LinkDown | Fault::SlowDisk => Strength::Full,
     }
 }
@@ -154,7 +154,7 @@ pub(super) fn names(arguments: &[String], domain: &str) -> bool {
     })
 }
 
-/// Writes what the guest is told about itself. The host key is among it: readable for root only, as all of the lab.
+/// Writes the VM's systemd credentials. They include the host key, so only root may read them.
 fn write_credentials(directory: &Utf8Path, node: &NodePlan, media: &NodeMedia) -> Result<()> {
     make_directory(&node.name, directory, 0o700)?;
     for (name, content) in identity::credentials(node, media) {
@@ -165,14 +165,14 @@ fn write_credentials(directory: &Utf8Path, node: &NodePlan, media: &NodeMedia) -
     Ok(())
 }
 
-/// Makes a disk that shows another one and keeps what is written to it for itself.
+/// Creates a copy-on-write overlay of a disk.
 fn make_overlay(
     place: &LabLocation,
     node: &NodeName,
     disk: &Utf8Path,
     overlay: &Utf8Path,
 ) -> Result<()> {
-    // The name of the disk below stands in the overlay, so it must be the one by which QEMU will find it.
+    // The overlay stores its backing file's path, so that path must be valid where QEMU runs.
     let (below, directory) = (place.host(disk), place.node(node));
     let overlay = directory.join(overlay.file_name().unwrap_or(render::DISK));
     let arguments = ["create", "-q", "-f", "qcow2", "-F", "raw", "-b"];

@@ -1,4 +1,4 @@
-//! Virtual machines on another host: its libvirt keeps their files, and a shell there does what libvirt does not.
+//! The driver for virtual machines on a remote host. Its libvirt stores their files, and a shell does the rest.
 //! Everything here blocks.
 
 use std::sync::{Arc, Mutex, PoisonError};
@@ -23,15 +23,15 @@ use crate::store::image::MachineImage;
 
 type Result<T> = std::result::Result<T, ProviderError>;
 
-/// A guest of some MB takes one or two seconds to its first process; the rest is for a busy host.
+/// The test VM reaches init in one or two seconds; the rest is for a busy host.
 const TRIAL: Duration = Duration::from_secs(15);
 
 /// Virtual machines on another host.
 #[derive(Debug)]
 pub(super) struct RemoteQemu {
     host: Arc<RemoteHost>,
-    /// Held while files are made there: images are sent and the accelerator is found out once for all nodes, and libvirt
-    /// does not look through a pool while it makes a volume in it.
+    /// Locked while files are created on the host: images are uploaded and KVM is tested once for all nodes, and
+    /// libvirt cannot refresh a pool while it creates a volume.
     accelerator: Mutex<Option<Accelerator>>,
 }
 
@@ -85,7 +85,7 @@ impl Driver for RemoteQemu {
         qemu::document(&guest.place.id, plan, node, &machine)
     }
 
-    /// The number that libvirt has written down there, if it is still that of this domain's QEMU.
+    /// Reads libvirt's PID file, and checks that the process is still this domain's QEMU.
     fn find(&self, _: &LabLocation, domain: &str) -> Result<Option<ProcessId>> {
         let script = script_file!("../../scripts/find-qemu.sh").with([domain]);
         let said = self.host.run("finding a VM's process", &script)?;
@@ -131,7 +131,7 @@ impl Driver for RemoteQemu {
 
     fn sweep(&self, libvirt: &Libvirt, cluster: &ClusterName, network: &str) -> Result<()> {
         if let Some(pool) = Pool::find(libvirt, &self.host)? {
-            // A volume is its domain's; ours are gone, so one that is still there is another lab's.
+            // This lab's domains are gone, so a volume whose domain still exists belongs to another lab.
             let domains = libvirt.names()?;
             let is_taken = |name: &str| {
                 let domain = name.split_once('.').map(|(domain, _)| domain);
@@ -162,7 +162,7 @@ impl Driver for RemoteQemu {
 }
 
 impl RemoteQemu {
-    /// What runs the cluster's processors there: what runs those that it has, else what a trial shows.
+    /// Returns the accelerator of the cluster's existing VMs, or else tests KVM.
     fn find_accelerator(
         &self,
         guest: &Guest<'_>,
@@ -192,7 +192,8 @@ impl RemoteQemu {
         Ok(Accelerator::Emulated)
     }
 
-    /// Boots a tiny guest: that a host offers KVM proves little, also there. Why it does not boot, as a clause.
+    /// Boots a tiny VM, because a host that offers KVM may still fail to run one. The inner error says why it did not
+    /// boot.
     fn try_guest(
         &self,
         (libvirt, lab): (&Libvirt, &LabId),
@@ -211,7 +212,7 @@ impl RemoteQemu {
             .map_err(ProviderError::xml("writing", &domain))?;
         let console = &machine.files.console;
         let forget = || -> Result<()> {
-            // One of an earlier lab of that name was left behind; what no regent made is nobody's to remove.
+            // Remove a leftover of an earlier lab with this name, but never a domain that regent did not create.
             let owner = libvirt.owner(&domain)?;
             let ours = owner.is_some_and(|owner| owner.cluster == plan.cluster);
             if !ours && libvirt.state(&domain)? != DomainState::Undefined {
@@ -230,7 +231,7 @@ impl RemoteQemu {
             self.host.run("removing the test VM's logs", &script)?;
             Ok(())
         };
-        // One that was interrupted.
+        // Clean up after an interrupted test.
         forget()?;
         self.host.events().note(format!(
             "booting a small VM on {} to test KVM",
@@ -239,12 +240,12 @@ impl RemoteQemu {
         libvirt.define(&domain, &document)?;
         let started = libvirt.start(&domain);
         let deadline = Instant::now() + TRIAL;
-        // Paused is how QEMU leaves a guest whose processor cannot go on.
+        // QEMU pauses a VM whose CPU cannot continue.
         while started.is_ok()
             && libvirt.state(&domain)? == DomainState::Running
             && Instant::now() < deadline
         {
-            // Ten looks a second at a domain that lives for a second or two.
+            // The VM runs for a second or two, so poll ten times a second.
             std::thread::sleep(Duration::from_millis(100));
         }
         let script = format!("tail -c {} {console}", console::BYTES);
@@ -258,13 +259,14 @@ impl RemoteQemu {
     }
 }
 
-/// The name of a trial's domain, as if it were a node.
+/// The node name of the test VM.
 fn trial_name() -> NodeName {
     #[expect(clippy::expect_used, reason = "a literal that is a name")]
     "trial".parse().expect("a name")
 }
 
-/// Reads a process from its number, its `/proc/PID/stat`, and its arguments, a line each; none if it is dead, or another.
+/// Parses a PID, its `/proc/PID/stat` and its arguments, one per line. `None` if the process is dead or not this
+/// domain's.
 fn process(said: &str, domain: &str) -> Option<ProcessId> {
     let mut lines = said.lines();
     let pid = lines.next()?.parse().ok()?;
@@ -273,7 +275,7 @@ fn process(said: &str, domain: &str) -> Option<ProcessId> {
     qemu::names(&arguments, domain).then_some(ProcessId { pid, started })
 }
 
-/// Looks whether another host has all that machines need, without changing anything; what was found, in words.
+/// Checks that a remote host can run virtual machines, without changing it. Returns a summary for the user.
 ///
 /// # Errors
 /// When it cannot be reached, or lacks something.

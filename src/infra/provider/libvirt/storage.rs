@@ -1,5 +1,5 @@
-//! Another host's storage pool: images by the names that they have in the store, and what is a domain's own. Everything
-//! here blocks.
+//! regent's storage pool on a remote host. It holds images under their store names, and each domain's own volumes.
+//! Everything here blocks.
 
 use std::fs::File;
 use std::time::{Duration, Instant};
@@ -28,7 +28,7 @@ pub(super) struct Pool<'a> {
 }
 
 impl<'a> Pool<'a> {
-    /// Makes the pool exist, run, and know what is in its directory.
+    /// Defines, starts and refreshes the pool.
     pub(super) fn ensure(libvirt: &'a Libvirt, host: &'a RemoteHost) -> Result<Self> {
         let found = match Self::find(libvirt, host)? {
             Some(found) => found,
@@ -45,7 +45,7 @@ impl<'a> Pool<'a> {
         Ok(found)
     }
 
-    /// Finds the pool, running or not; somebody else's of the same name is an error.
+    /// Finds the pool, running or not. An unrelated pool of the same name is an error.
     pub(super) fn find(libvirt: &'a Libvirt, host: &'a RemoteHost) -> Result<Option<Self>> {
         let found = libvirt.connect.lookup_storage_pool_by_name(volume::POOL);
         let found = absent(found, ErrorNumber::NoStoragePool)
@@ -69,8 +69,8 @@ impl<'a> Pool<'a> {
         }))
     }
 
-    /// Makes an image of the store be there, whole: it is sent under another name, which it changes at the end. Its path
-    /// there; whatever is in the store under a name is the same forever, and so is its copy.
+    /// Uploads an image under a temporary name, renames it, and returns its remote path. Store names are immutable, so
+    /// an existing copy is reused.
     pub(super) fn ensure_image(
         &self,
         image: &Utf8Path,
@@ -81,7 +81,7 @@ impl<'a> Pool<'a> {
         if self.volume(name)?.is_some() {
             return Ok(path);
         }
-        // Of this lab, which only one process at a time makes: another lab may send the same now.
+        // Name it after the lab, which only one process changes at a time. Another lab may be uploading the same image.
         let partial = volume::of_domain(&format!("{cluster}-partial"), name);
         self.remove(&partial)?;
         let failed = |message: String| ProviderError::Upload {
@@ -101,7 +101,7 @@ impl<'a> Pool<'a> {
         let what = format!("sending {name} to {}", self.host.uri().host());
         let mut told = 0;
         upload::sparse(&self.libvirt.connect, &made, &file, |done| {
-            // Now and then: every message has a part of a megabyte.
+            // Limit the rate of events: each message carries less than a megabyte.
             if done == total || done - told >= PROGRESS {
                 told = done;
                 let what = what.clone();
@@ -120,7 +120,7 @@ impl<'a> Pool<'a> {
         Ok(path)
     }
 
-    /// Makes a disk over an image, unless it is there; it is the node's, with all that it has written.
+    /// Creates a node's overlay of an image. An existing overlay keeps its data.
     pub(super) fn ensure_overlay(
         &self,
         name: &str,
@@ -135,7 +135,7 @@ impl<'a> Pool<'a> {
         self.create(name, &document).map(drop)
     }
 
-    /// Makes a file for its owner's eyes, instead of one that may be there.
+    /// Creates or replaces a file that only its owner can read.
     pub(super) fn write_secret(&self, name: &str, content: &[u8]) -> Result<()> {
         self.remove(name)?;
         let document = written(volume::raw_volume(name, content.len() as u64, true))?;
@@ -149,7 +149,7 @@ impl<'a> Pool<'a> {
         })
     }
 
-    /// Removes the volumes whose names are wanted gone.
+    /// Removes the volumes whose names match.
     pub(super) fn remove_all(&self, gone: impl Fn(&str) -> bool) -> Result<()> {
         self.start()?;
         let names = self
@@ -162,13 +162,13 @@ impl<'a> Pool<'a> {
             .try_for_each(|name| self.remove(name))
     }
 
-    /// Makes it run, and know what has come into its directory by other ways.
+    /// Starts and refreshes the pool.
     fn start(&self) -> Result<()> {
         if !self.pool.is_active().map_err(refused(
             "reading the state of the storage pool",
             volume::POOL,
         ))? {
-            // The directory first, which may be there.
+            // Build its directory first, which may already exist.
             self.pool
                 .build(0)
                 .and_then(|()| self.pool.create(0))
@@ -199,7 +199,7 @@ impl<'a> Pool<'a> {
         .map_err(refused("looking for the volume", name))
     }
 
-    /// Refused while another process has a volume made, which takes some ms.
+    /// Retries, because libvirt refuses a refresh for the milliseconds in which another process creates a volume.
     fn refresh(&self) -> Result<()> {
         let deadline = Instant::now() + BUSY;
         loop {
@@ -216,10 +216,10 @@ impl<'a> Pool<'a> {
     }
 }
 
-/// How long a pool may have something else to do. Volumes here are made without their content.
+/// How long a pool may be busy. Volumes are created empty, which is quick.
 const BUSY: Duration = Duration::from_secs(5);
 
-/// How often progress is told, in bytes: a few times a second.
+/// The number of bytes between progress events: a few per second.
 const PROGRESS: u64 = 32 << 20;
 
 fn written(document: std::result::Result<String, XmlError>) -> Result<String> {

@@ -7,7 +7,7 @@ use virt::domain::Domain;
 use virt::error::Error;
 use virt::sys;
 
-/// Lets a disk of a running domain answer at most so many requests a second; 0: as many as it can.
+/// Limits a running domain's disk to this many requests per second; 0 removes the limit.
 pub(super) fn disk(domain: &Domain, disk: &str, requests: u64) -> Result<(), Error> {
     let disk = CString::new(disk)?;
     let mut parameter = sys::virTypedParameter {

@@ -1,4 +1,4 @@
-//! Bytes of files, sent to volumes. `virt` has no safe interface for holes.
+//! Uploads files to libvirt volumes. `virt` has no safe interface for holes.
 #![expect(unsafe_code, reason = "virStreamSendHole is only in virt::sys")]
 
 use std::fs::File;
@@ -15,7 +15,7 @@ use virt::sys;
 /// As much as one of libvirt's messages holds.
 const CHUNK: usize = 256 << 10;
 
-/// Why a file did not arrive.
+/// Why an upload failed.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum UploadError {
     #[error("{}", .0.message())]
@@ -24,7 +24,7 @@ pub(super) enum UploadError {
     File(#[from] io::Error),
 }
 
-/// Sends what is written in a file, and says where nothing is; `done` hears how much of it was seen to.
+/// Uploads a sparse file, keeping its holes. `done` receives the offset reached.
 pub(super) fn sparse(
     connect: &Connect,
     volume: &StorageVol,
@@ -81,10 +81,10 @@ fn send(
     let stream = Stream::new(connect, 0)?;
     volume.upload(&stream, 0, 0, flags)?;
     match write(&stream) {
-        // Only now has all of it arrived.
+        // The upload is complete only after `finish`.
         Ok(()) => Ok(stream.finish()?),
         Err(error) => {
-            // The error that came first says more than one of this.
+            // Report the first error, not that of the abort.
             let _ = stream.abort();
             Err(error)
         }
@@ -109,7 +109,7 @@ fn hole(stream: &Stream, length: u64) -> Result<(), UploadError> {
     }
 }
 
-/// Where the next byte is that was written; none behind the last.
+/// Returns the offset of the next data, or `None` if only a hole follows.
 fn start_of_data(file: &File, at: u64) -> io::Result<Option<u64>> {
     match seek(file, SeekFrom::Data(at)) {
         Ok(data) => Ok(Some(data)),

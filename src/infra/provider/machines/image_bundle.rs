@@ -1,4 +1,4 @@
-//! An image of the store on its way to a machine.
+//! Transfers an image from the store to a server.
 
 use std::fs::{self, File};
 use std::io::{self, Seek as _, SeekFrom};
@@ -16,7 +16,7 @@ use crate::store;
 
 type Result<T> = std::result::Result<T, ProviderError>;
 
-/// Sends an image as it is.
+/// Sends an image uncompressed.
 pub(super) fn send_plain(machine: &Machine, name: &str, image: &Utf8Path) -> Result<()> {
     machine.send("receiving an image", &["receive", name, ""], |stdin| {
         let sent = store::archive(image).stdout(stdin).status()?;
@@ -27,27 +27,28 @@ pub(super) fn send_plain(machine: &Machine, name: &str, image: &Utf8Path) -> Res
     })
 }
 
-/// One that is packed.
+/// A compressed image, bound for one server.
 pub(super) struct ImageBundle<'a> {
     pub(super) machine: &'a Machine,
     pub(super) node: &'a NodePlan,
-    /// What the image is called, here and there.
+    /// The image's name, in the store and on the server.
     pub(super) name: &'a str,
-    /// Where it is packed.
+    /// The compressed file.
     pub(super) path: &'a Utf8Path,
-    /// That, open: it is removed as soon as any machine fails to unpack it.
+    /// The same file, kept open because it is removed as soon as any server fails to unpack it.
     pub(super) file: File,
     pub(super) events: &'a Events,
 }
 
 impl ImageBundle<'_> {
-    /// Sends it, and has it unpacked.
+    /// Uploads and unpacks the image.
     pub(super) fn send(&self) -> Result<()> {
         self.upload()?;
         self.discard_on_error(self.run("unpacking an image", &["use_up", self.name]))
     }
 
-    /// Has the machine keep it; its length and its hash. What has come of it before is not sent again, unless that turns out to be something else.
+    /// Uploads the file, and returns its size and hash. Resumes a partial upload, and restarts if the result is
+    /// corrupt.
     fn upload(&self) -> Result<(u64, Sha256)> {
         let unreadable = |source| ReadError::Io {
             path: self.path.to_owned(),
@@ -57,7 +58,7 @@ impl ImageBundle<'_> {
         let sha256 = self.from(0).and_then(Sha256::of_all).map_err(unreadable)?;
         let from = self.bytes_received(&sha256)?.min(bytes);
         match self.upload_from(from, bytes, &sha256) {
-            // Its power was cut, say, before its disk had all that.
+            // The partial file was corrupt, for example after a power cut.
             Err(_) if from > 0 && matches!(self.bytes_received(&sha256), Ok(0)) => {
                 self.upload_from(0, bytes, &sha256)?;
             }
@@ -66,7 +67,7 @@ impl ImageBundle<'_> {
         Ok((bytes, sha256))
     }
 
-    /// How many bytes the machine has of it.
+    /// The number of bytes that the server already has.
     fn bytes_received(&self, sha256: &Sha256) -> Result<u64> {
         let function = format!("begun {sha256}");
         let said = self.machine.call("looking for an image", &function)?;
@@ -98,7 +99,7 @@ impl ImageBundle<'_> {
         self.machine.send(doing, function, |_| Ok(()))
     }
 
-    /// It may be damaged: another try packs it anew.
+    /// Removes the compressed file after a failure. It may be damaged, and the next attempt recreates it.
     fn discard_on_error(&self, taken: Result<()>) -> Result<()> {
         taken.inspect_err(|_| drop(fs::remove_file(self.path)))
     }
@@ -134,7 +135,7 @@ impl ImageReceiver for ImageBundle<'_> {
             .map(drop)
     }
 
-    /// Where a firewall is in the way, or something else comes, it is sent after all.
+    /// Falls back to an upload if a firewall blocks the fetch or the hash differs.
     fn fetch(&self, offer: &Offer) -> Result<()> {
         self.note(&format!("fetching {} from {}", self.name, offer.by));
         let (bytes, sha256) = (offer.bytes.to_string(), offer.sha256.to_string());
@@ -162,12 +163,12 @@ mod tests {
     use crate::infra::provider::machines::machine::SCRIPT;
     use crate::skipped;
 
-    /// Whether a machine has an image after it has fetched `handed` for `packed`, and that nothing else is left.
+    /// Whether a server that expects `packed` and gets `handed` installs the image. Asserts that no other file is left.
     fn is_fetched(home: &Utf8Path, packed: &[u8], handed: Vec<u8>) -> bool {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let port = listener.local_addr().unwrap().port();
         let offer = std::thread::spawn(move || {
-            // The first only looks whether somebody is there.
+            // The first connection only probes the port.
             for stream in listener.incoming().take(2) {
                 let _ = stream.unwrap().write_all(&handed);
             }
@@ -186,7 +187,7 @@ mod tests {
         is_fetched
     }
 
-    /// Another machine may have been taken over, and so may the way from there.
+    /// The offering server, or the network in between, may be compromised.
     #[test]
     fn nothing_is_unpacked_but_what_regent_has_packed() {
         let scratch = tempfile::tempdir().unwrap();
@@ -208,12 +209,12 @@ mod tests {
     }
 
     #[test]
-    fn what_was_cut_off_is_gone_on_with() {
+    fn an_interrupted_upload_resumes() {
         let scratch = tempfile::tempdir().unwrap();
         let home = Utf8Path::from_path(scratch.path()).unwrap();
         let packed: Vec<u8> = (0..3_000_000_u32).map(|at| (at % 251) as u8).collect();
         let (bytes, sha256) = (packed.len(), Sha256::of(&packed));
-        // How much is left to go on with.
+        // Returns the size of the partial file that remains.
         let keep = |from: usize, sent: &[u8]| {
             let keep =
                 format!("home={home}; (keep {bytes} {sha256} {from}) || true; begun {sha256}");

@@ -1,4 +1,4 @@
-//! One machine, worked on by a script that is its whole interface. Everything here blocks.
+//! One server, which regent controls only through the functions of `node.sh`. Everything here blocks.
 
 use std::fs::Permissions;
 use std::io::{self, BufRead as _, BufReader, Read};
@@ -20,35 +20,36 @@ use crate::sha256::Sha256;
 
 type Result<T> = std::result::Result<T, ProviderError>;
 
-/// What is done there.
+/// The script that does all work on a server.
 pub(super) const SCRIPT: &str = include_str!("node.sh");
 
-/// Who could not be reached is not tried again so soon.
+/// How long a failed login is remembered before the next attempt.
 const RETRY_DELAY: Duration = Duration::from_secs(10);
 
-/// A machine that exists.
+/// An existing server.
 #[derive(Debug)]
 pub(in crate::infra::provider) struct Machine {
     login: Login,
-    /// Whether somebody else has set it up as the node.
+    /// The kind of the server's node.
     pub(super) kind: NodeKind,
-    /// Whether the node that it is has turned out to be another cluster's.
+    /// Whether the adopted server has turned out to belong to another cluster.
     pub(super) disowned: AtomicBool,
     shell: Mutex<Shell>,
 }
 
-/// The shell there.
+/// The state of the shell on the server.
 enum Shell {
-    /// Nobody has logged in yet.
+    /// No login has been attempted yet.
     None,
     Open {
         ssh: Ssh,
-        /// Who goes by its connection: a login costs both ends a sixth of a second, and one `up` would need four for each machine.
+        /// Reuses the shell's connection: a login costs both ends a sixth of a second, and one `up` would need four per
+        /// server.
         shared_login: Box<Login>,
         /// Holds the control socket.
         _directory: tempfile::TempDir,
     },
-    /// Since when, and why not.
+    /// The time and the message of a failed login.
     Unreached(Instant, String),
 }
 
@@ -58,13 +59,13 @@ impl std::fmt::Debug for Shell {
     }
 }
 
-/// What there is of a node.
+/// A node's status, as its server reports it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct NodeStatus {
-    /// Whose it is.
+    /// The lab and node that have claimed the server.
     pub(super) owner: String,
     pub(super) state: DomainState,
-    /// What tells this boot from the next.
+    /// An identifier that changes with each boot.
     pub(super) boot: Option<String>,
 }
 
@@ -83,7 +84,7 @@ impl Machine {
         self.kind == NodeKind::Adopted
     }
 
-    /// Calls a function of the script; what it said.
+    /// Calls a function of the script, and returns its output.
     pub(super) fn call(&self, doing: &'static str, function: &str) -> Result<String> {
         let mut shell = self.shell.lock().unwrap_or_else(PoisonError::into_inner);
         if let Shell::Unreached(since, said) = &*shell
@@ -136,7 +137,7 @@ impl Machine {
         })
     }
 
-    /// Calls a function of the script that reads what `input` writes. It takes as long as that.
+    /// Calls a function of the script with `input` writing its standard input. There is no timeout.
     pub(super) fn send(
         &self,
         doing: &'static str,
@@ -162,7 +163,7 @@ impl Machine {
         }
     }
 
-    /// Looks at what there is of a node.
+    /// Reads the node's status.
     pub(super) fn status(&self) -> Result<NodeStatus> {
         let function = match self.kind {
             NodeKind::Adopted => "host",
@@ -190,7 +191,7 @@ impl Machine {
     }
 }
 
-/// The first lines of what a machine complains of, which is read to its end: whose disk is full does so for each file of an image.
+/// Reads standard error to its end, and returns the first lines. A full disk causes one line for each file of an image.
 fn first_error_lines(stderr: impl Read) -> String {
     let mut lines = BufReader::new(stderr).lines().map_while(io::Result::ok);
     let first: Vec<_> = lines.by_ref().take(10).collect();
@@ -198,10 +199,10 @@ fn first_error_lines(stderr: impl Read) -> String {
     first.join("\n")
 }
 
-/// What a machine says of its owner that has nothing of regent's.
+/// The owner that an unclaimed server reports.
 pub(super) const NO_OWNER: &str = "nobody";
 
-/// The owner that a node's machine has on record.
+/// The owner that a server records for a lab's node.
 pub(super) fn owner(lab: &LabId, node: &crate::name::NodeName) -> String {
     format!("{}/{node}", lab.as_str())
 }
@@ -217,7 +218,7 @@ const SERVE: &str = include_str!("serve.sh");
 /// The connection to an adopted node. Its preamble holds the host key and the client key that the SSH server is started with.
 pub(crate) fn way_to_host(machine: &MachineAddress, host: &KeyPair, client: &KeyPair) -> Transport {
     let [private, public] = [&host.private, &client.public].map(|key| format!("{}\n", key.trim()));
-    // Whoever else works on this cluster has other keys.
+    // Other operators of this cluster have other keys, and get another directory.
     let whose = &Sha256::of(public.as_bytes()).to_string()[..16];
     let script = format!("set -- {whose} {} {}\n{SERVE}", private.len(), public.len());
     Transport {

@@ -1,4 +1,5 @@
-//! Nodes on machines that exist: each in a system container that shares its machine's network. regent comes there by the user's own `ssh`.
+//! Nodes on existing servers, each in a system container that shares its server's network. regent reaches them with the
+//! user's own `ssh`.
 
 mod fault;
 mod image_bundle;

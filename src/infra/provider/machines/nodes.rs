@@ -1,4 +1,4 @@
-//! The machines' nodes as a provider.
+//! The provider for nodes on existing servers.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -31,7 +31,8 @@ use crate::store::image::DATABASES;
 
 type Result<T> = std::result::Result<T, ProviderError>;
 
-/// A machine that lives says within some hundred ms what there is, the login included; one that does not is off, as far as anybody can tell.
+/// A running server reports its status within a few hundred milliseconds, including the login. A slower one counts as
+/// off.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// A dozen nodes, a few changes each.
@@ -39,25 +40,25 @@ const CHANGES: usize = 256;
 
 const UNIT: &str = include_str!("regent-node.service");
 
-/// The machines of a lab. Cheap to clone.
+/// The servers of a lab. Cheap to clone.
 #[derive(Debug, Clone)]
 pub(in crate::infra::provider) struct Machines(Arc<Inner>);
 
 #[derive(Debug)]
 pub(super) struct Inner {
     lab: LabId,
-    /// The range of all pods where their network is not regent's, whose routes are known by nothing else.
+    /// The pod subnet if an external CNI plugin is used. Its routes can be recognized only by that range.
     pods: Option<Ipv4Net>,
     machines: BTreeMap<NodeName, Machine>,
     changes: broadcast::Sender<DomainChange>,
-    /// Whoever makes a node holds it.
+    /// Each thread that creates a node holds a clone, so the reference count tells how many do.
     making: Arc<()>,
     offers: Offers,
     events: Events,
 }
 
 impl Machines {
-    /// Reaches nobody yet.
+    /// Creates the provider without connecting.
     pub(in crate::infra::provider) fn new(
         place: &LabLocation,
         pods: Option<Ipv4Net>,
@@ -77,7 +78,7 @@ impl Machines {
         }))
     }
 
-    /// Works with a node's machine, on a thread that may block.
+    /// Runs blocking work with a node's server.
     async fn with<T: Send + 'static>(
         &self,
         node: &NodeName,
@@ -99,12 +100,12 @@ impl Machines {
 }
 
 impl Inner {
-    /// Tells whoever listens what has become of a node.
+    /// Broadcasts a change of a node.
     pub(super) fn tell(&self, node: &NodeName, change: &'static str, state: DomainState) {
         DomainChange::tell(&self.changes, node, change, state);
     }
 
-    /// The state of this lab's node on a machine; another's is an error.
+    /// The state of this lab's node on a server. Another cluster's node is an error.
     pub(super) fn state(&self, machine: &Machine, node: &NodeName) -> Result<DomainState> {
         if machine.disowned.load(Ordering::Relaxed) {
             return Ok(DomainState::Undefined);
@@ -131,7 +132,7 @@ impl Inner {
             DomainState::Undefined => self.make(machine, node, media)?,
             DomainState::Off | DomainState::Paused | DomainState::Running => {}
         }
-        // One that runs may have been silenced.
+        // A running node may have its link down.
         machine.call("starting the node", "start")?;
         if state == DomainState::Running {
             return Ok(false);
@@ -140,7 +141,7 @@ impl Inner {
         Ok(true)
     }
 
-    /// Sends what the machine lacks, and makes the node of it.
+    /// Sends the images that the server lacks, and creates the node.
     fn make(&self, machine: &Machine, node: &NodePlan, media: &NodeMedia) -> Result<()> {
         let Boot::Container { root, containerd } = &media.boot else {
             return Err(ProviderError::Media {
@@ -150,7 +151,7 @@ impl Inner {
         };
         let _making = Arc::clone(&self.making);
         let owner = owner(&self.lab, &node.name);
-        // A load balancer has the first alone.
+        // A load balancer needs only the root image.
         let images = [Some(root), containerd.as_ref()].into_iter().flatten();
         let images: Vec<_> = images.filter_map(|image| image.file_name()).collect();
         let claim = format!("claim {owner} {}", images.join(" "));
@@ -173,14 +174,14 @@ impl Inner {
         })
     }
 
-    /// Makes an image of the store be there; its path there.
+    /// Sends an image unless the server has it, and returns its path there.
     fn send(&self, machine: &Machine, node: &NodePlan, image: &Utf8Path) -> Result<String> {
         let name = image.file_name().unwrap_or_default();
         let there = format!("/var/lib/regent-node/images/{name}");
         let form = machine.call("looking for an image", &format!("has {name}"))?;
         let packed = match form.trim() {
             "yes" => return Ok(there),
-            // What cannot be packed here goes as it is.
+            // An image that cannot be compressed here is sent uncompressed.
             "packed" => store::packed(image).ok(),
             _ => None,
         };
@@ -197,7 +198,7 @@ impl Inner {
             file,
             events: &self.events,
         };
-        // Its own, and that of who asks.
+        // A count of two is the provider and this thread, so no other server needs the image.
         match Arc::strong_count(&self.making) {
             ..=2 => bundle.send()?,
             _ => self.offers.take(name, &bundle)?,
@@ -225,7 +226,7 @@ impl Inner {
     }
 }
 
-/// Refuses to do to a machine that somebody else has set up what only a node of regent's own comes back from.
+/// Refuses an action on an adopted node, which regent could not undo.
 fn refuse_adopted(machine: &Machine, node: &NodeName, action: &'static str) -> Result<()> {
     match machine.kind {
         NodeKind::Adopted => Err(ProviderError::Missing {
@@ -238,7 +239,7 @@ fn refuse_adopted(machine: &Machine, node: &NodeName, action: &'static str) -> R
 }
 
 impl Provider for Machines {
-    /// It is there.
+    /// The servers' network already exists.
     fn ensure_network(&self) -> Answer<'_, ()> {
         async { Ok(()) }.boxed()
     }
@@ -259,7 +260,7 @@ impl Provider for Machines {
                     Ok(())
                 });
             }
-            // Images may have come before any node did, or it was set aside.
+            // Even without a node, the server may have images or a set-aside disk.
             let function = ["remove", if comes_back { "images" } else { "" }];
             machine.send("removing the node", &function, |_| Ok(()))?;
             if state != DomainState::Undefined {
@@ -289,7 +290,7 @@ impl Provider for Machines {
         .boxed()
     }
 
-    /// Who does not answer in time is off.
+    /// A server that does not answer in time counts as off.
     fn nodes(&self) -> Answer<'_, Vec<(NodeName, DomainState)>> {
         async move {
             let statuses = self.0.machines.keys().map(async |node| {
@@ -309,7 +310,7 @@ impl Provider for Machines {
         .boxed()
     }
 
-    /// What this process does to them: nothing there tells of more.
+    /// Only the changes that this process makes: servers send no events.
     fn changes(&self) -> Answer<'_, broadcast::Receiver<DomainChange>> {
         async { Ok(self.0.changes.subscribe()) }.boxed()
     }
@@ -319,7 +320,7 @@ impl Provider for Machines {
             .boxed()
     }
 
-    /// Nobody knows it of who does not answer, or was made before machines were told.
+    /// The image is unknown if the server does not answer, or if its node predates `boot.json`.
     fn boots<'a>(&'a self, node: &'a NodeName) -> Answer<'a, Option<Boot>> {
         async {
             let said = self.with(node, |_, machine, _| {
@@ -363,10 +364,10 @@ impl Provider for Machines {
     }
 }
 
-/// Removes a lab's nodes from their machines; nodes that somebody else has set up stay.
+/// Removes a lab's nodes from their servers. Adopted nodes stay.
 ///
 /// # Errors
-/// Names every machine that may still have one.
+/// Names every server that may still have a node.
 pub(in crate::infra::provider) fn sweep(place: &LabLocation, events: &Events) -> Result<()> {
     let remove = |node: &NodeName, machine: &Machine| -> Result<()> {
         if machine.is_adopted() {

@@ -1,4 +1,5 @@
-//! An image that several machines lack goes to one of them, and the others fetch it there: a slow way to them carries it once.
+//! Distributes images: one server receives an image and the others fetch it from there, so it crosses a slow link only
+//! once.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
@@ -7,20 +8,20 @@ use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use crate::name::NodeName;
 use crate::sha256::Sha256;
 
-/// A packed image that a machine hands out to whoever connects.
+/// A compressed image that a server serves to any client.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Offer {
-    /// The node that the machine is for.
+    /// The offering server's node.
     pub(super) by: NodeName,
-    /// Where it listens.
+    /// The address that it listens on.
     pub(super) address: Ipv4Addr,
-    /// How long the image is. Nobody takes more.
+    /// The image's size. Receivers read no more than this.
     pub(super) bytes: u64,
-    /// Nobody unpacks what has another one.
+    /// The image's hash. Receivers unpack nothing that differs.
     pub(super) sha256: Sha256,
 }
 
-/// What is offered now, by the name of the image.
+/// The current offers, by image name.
 #[derive(Debug, Default)]
 pub(super) struct Offers {
     states: Mutex<BTreeMap<String, State>>,
@@ -29,33 +30,33 @@ pub(super) struct Offers {
 
 #[derive(Debug)]
 enum State {
-    /// It is on its way to who will offer it.
+    /// The image is being sent to the server that will offer it.
     Coming,
-    /// So many fetch it.
+    /// The offer, and the number of servers that are fetching it.
     Open(Offer, usize),
 }
 
-/// The two ways by which a machine comes by an image.
+/// A server that can receive an image, from regent or from another server.
 pub(super) trait ImageReceiver {
-    /// Why it has not.
+    /// Why a transfer failed.
     type Error;
 
-    /// Has it sent, and offers it.
+    /// Receives the image from regent, and offers it.
     fn offer(&self) -> Result<Offer, Self::Error>;
 
-    /// Unpacks what it offers.
+    /// Unpacks the offered image.
     fn unpack(&self) -> Result<(), Self::Error>;
 
-    /// Offers nothing any more, and keeps nothing that is packed.
+    /// Ends the offer, and removes the compressed file.
     fn withdraw(&self) -> Result<(), Self::Error>;
 
-    /// Fetches it from another one, and unpacks it.
+    /// Fetches the image from another server, and unpacks it.
     fn fetch(&self, offer: &Offer) -> Result<(), Self::Error>;
 }
 
 impl Offers {
-    /// Has a machine come by an image. The first offers it until it has unpacked it and nobody fetches any more; whoever comes meanwhile waits for
-    /// that offer, and takes the first one's place if it comes to nothing. Blocks.
+    /// Gets an image onto a server. The first server offers it until it has unpacked it and all fetches are done. Later
+    /// ones wait for that offer, and take over if it fails. Blocks.
     pub(super) fn take<T: ImageReceiver>(&self, image: &str, receiver: &T) -> Result<(), T::Error> {
         let mut states = self.wait_while(image, |state| matches!(state, State::Coming));
         if let Some(State::Open(offer, fetching)) = states.get_mut(image) {
@@ -87,7 +88,7 @@ impl Offers {
         self.states.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// All states, as soon as that of an image is not so.
+    /// Waits while an image's state matches, and then returns all states.
     fn wait_while(
         &self,
         image: &str,
@@ -107,7 +108,7 @@ mod tests {
 
     use super::*;
 
-    /// Tells what it does, and meets another one where that is planned.
+    /// Records its calls, and waits at a barrier in the chosen one.
     struct FakeReceiver<'a> {
         node: &'static str,
         all: &'a Mutex<Vec<String>>,
@@ -175,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn who_cannot_offer_keeps_nobody_waiting() {
+    fn a_failed_offer_does_not_block_other_servers() {
         let (offers, all, alone) = (Offers::default(), Mutex::default(), Barrier::new(1));
         for (node, fails) in [("m1", true), ("m2", false)] {
             let told = FakeReceiver {

@@ -1,4 +1,4 @@
-//! What a machine is told of its node.
+//! Packs a node's files and settings for its server.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -8,7 +8,7 @@ use camino::{Utf8Path, Utf8PathBuf};
 
 use crate::infra::node::NodeFile;
 
-/// Writes a node's files, and what its machine is told of it, as a tar file.
+/// Writes a node's settings (`told`) and files as a tar archive.
 pub(super) fn pack(
     output: ChildStdin,
     told: &[(&str, String)],

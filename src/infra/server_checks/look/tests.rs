@@ -1,7 +1,7 @@
 use super::*;
 
 #[test]
-fn a_look_is_read_and_a_clock_is_off_only_outside_of_it() {
+fn facts_are_parsed_and_skew_excludes_the_check_s_duration() {
     let at = |seconds| Timestamp::from_second(seconds).unwrap();
     let said = |(begin, end): (&str, &str)| {
         format!(
@@ -13,15 +13,15 @@ fn a_look_is_read_and_a_clock_is_off_only_outside_of_it() {
     assert_eq!((&*machine.system, machine.memory_mib), ("debian 13", 2048));
     assert_eq!(machine.ports, ["6443", "2379"]);
     assert_eq!(machine.sync, Some(Duration::from_micros(1500)));
-    // The second one is behind, the third ahead by less than the look takes.
+    // The second clock is behind; the third is ahead by less than the check's duration.
     let clocks = [("100.5", "102.5"), ("98", "100"), ("102.5", "105")];
     let skews = clocks.map(|clock| read(clock).skew.as_secs());
     assert_eq!(skews, [0, 2, 2]);
 }
 
-/// What one server called its address the others ran, as root.
+/// A compromised server must not inject commands into other servers through its address.
 #[test]
-fn a_machine_s_address_is_one_or_none() {
+fn an_invalid_address_is_dropped() {
     let at = Timestamp::UNIX_EPOCH;
     for (said, taken) in [
         ("10.0.0.2", "10.0.0.2"),
@@ -37,7 +37,7 @@ fn a_machine_s_address_is_one_or_none() {
     }
 }
 
-/// Servers with Docker and without a default route all had the same address, and were not asked whether they reach one another.
+/// Without a default route, every server with Docker would otherwise report the same address, and skip the peer test.
 #[test]
 fn without_a_default_route_a_machine_has_the_address_that_was_logged_in_to() {
     const STANDS_IN: &str = "systemctl() { :; }
@@ -47,7 +47,7 @@ fn without_a_default_route_a_machine_has_the_address_that_was_logged_in_to() {
     let at = Timestamp::UNIX_EPOCH;
     for (connection, taken) in [
         ("10.0.0.9 50000 10.0.0.2 22", "10.0.0.2"),
-        // Translated on the way, or not told.
+        // The address is translated, or `SSH_CONNECTION` is unset.
         ("192.0.2.9 50000 192.0.2.2 22", "172.17.0.1"),
         ("", "172.17.0.1"),
     ] {
@@ -62,10 +62,10 @@ fn without_a_default_route_a_machine_has_the_address_that_was_logged_in_to() {
     }
 }
 
-/// A disk that others are busy with took longer than anybody waits for a look.
+/// A busy disk must not make the check time out.
 #[test]
 fn a_slow_disk_is_judged_by_the_writes_that_it_takes_in_a_while() {
-    // A second goes by at every look at the clock.
+    // Each read of the clock advances it by a second.
     const STANDS_IN: &str = r#"
         mktemp() { echo file; }
         read() { echo >>clock; eval "$2=$(wc -l <clock)"; }
@@ -82,9 +82,9 @@ fn a_slow_disk_is_judged_by_the_writes_that_it_takes_in_a_while() {
     assert_eq!(String::from_utf8(looked.stdout).unwrap(), "sync=0.9\n");
 }
 
-/// `up` came to its end on such a server, and its pods answered nobody.
+/// On such a server `up` would succeed, but its pods would be unreachable.
 #[test]
-fn a_firewall_that_drops_what_it_hands_on_may_have_a_table_of_its_own() {
+fn a_forward_drop_policy_is_found_in_nftables_too() {
     const STANDS_IN: &str = r#"iptables() { echo "-P FORWARD POLICY"; }
         nft() { [ "$3" != "$family" ] || echo 'type filter hook forward priority filter; policy drop;'; }"#;
     let (_, asks) = LOOK.split_once("/ip_forward)\"\n").unwrap();
@@ -95,7 +95,7 @@ fn a_firewall_that_drops_what_it_hands_on_may_have_a_table_of_its_own() {
         ("DROP", "none", true),
         ("ACCEPT", "ip", true),
         ("ACCEPT", "inet", true),
-        // Docker has it so for IPv6 alone.
+        // Docker sets this policy for IPv6 only.
         ("ACCEPT", "ip6", false),
     ] {
         let stands_in = STANDS_IN.replace("POLICY", policy);
@@ -114,10 +114,10 @@ fn a_firewall_that_drops_what_it_hands_on_may_have_a_table_of_its_own() {
 }
 
 #[test]
-fn whom_a_machine_does_not_reach_is_one_peer_each() {
+fn failures_are_grouped_by_peer() {
     let said = "packet=10.0.0.3\ndropped=10.0.0.2 2380\nrefused=10.0.0.2 6443\ndropped=10.0.0.2 2379\npacket=10.0.0.2\n\
                 refused=10.0.0.2 10250\nrefused=10.0.0.4 6443\n";
-    // Who is refused there has met a firewall.
+    // A refusal on an open port means a firewall.
     let open = BTreeSet::from(["10.0.0.2 6443".to_owned()]);
     let peer = |address: &str, ports: &[&str]| Peer {
         address: address.to_owned(),
@@ -131,7 +131,7 @@ fn whom_a_machine_does_not_reach_is_one_peer_each() {
     assert_eq!(unreached(said, &open), wanted);
 }
 
-/// A server without `ping` found every address free, and each one found its own so.
+/// The test must work without `ping`, and must find the server's own address.
 #[test]
 fn an_address_is_taken_that_a_neighbour_has_or_the_machine_itself() {
     const NETWORK: &str = r#"set -e

@@ -8,12 +8,13 @@ use crate::infra::provider::Boot;
 use crate::infra::provider::machines::pack::pack;
 use crate::{skipped, store};
 
-/// A file of an image: more than a pipe holds, so who was given it has begun to unpack.
+/// The content of an image's file. It exceeds a pipe's buffer, so the receiver has started to unpack when the write
+/// returns.
 fn file() -> Vec<u8> {
     vec![7; 300_000]
 }
 
-/// Has a machine take an image, and gives it what comes first.
+/// Starts to receive an image, and writes the first part of its stream.
 fn begin(home: &Utf8Path, form: &str, stream: &[u8]) -> Child {
     let receive = format!("home={home}; receive image '{form}'");
     let mut taking = Command::new("sh")
@@ -22,12 +23,12 @@ fn begin(home: &Utf8Path, form: &str, stream: &[u8]) -> Child {
         .stderr(Stdio::null())
         .spawn()
         .unwrap();
-    // Who refuses it need not read to the end.
+    // A receiver that rejects the image need not read to the end.
     let _ = taking.stdin.as_mut().unwrap().write_all(stream);
     taking
 }
 
-/// Gives it the rest; whether it has the image then.
+/// Writes the rest, and returns whether the image was installed.
 fn is_taken(home: &Utf8Path, mut taking: Child, rest: &[u8]) -> bool {
     let _ = taking.stdin.take().unwrap().write_all(rest);
     let taken = taking.wait().unwrap().success();
@@ -36,9 +37,9 @@ fn is_taken(home: &Utf8Path, mut taking: Child, rest: &[u8]) -> bool {
     taken
 }
 
-/// Where `up` was killed as it sent an image, what had come by then could be taken for all of it.
+/// If `up` is killed during a transfer, the partial image must not count as complete.
 #[test]
-fn an_image_is_taken_whole_or_not_at_all() {
+fn an_image_is_installed_atomically() {
     let scratch = tempfile::tempdir().unwrap();
     let scratch = Utf8Path::from_path(scratch.path()).unwrap();
     let image = scratch.join("store/image");
@@ -55,7 +56,7 @@ fn an_image_is_taken_whole_or_not_at_all() {
     assert!(!taken("cut", "", most));
     assert!(taken("plain", "", &plain));
 
-    // The next `up` came before the machine knew that the sender was gone, and lost what it had sent by then.
+    // The next `up` may start before the server notices that the first sender is gone, and must not lose its transfer.
     let home = scratch.join("again");
     let [gone, next] = [(); 2].map(|()| begin(&home, "", most));
     assert!(!is_taken(&home, gone, &[]));
@@ -67,22 +68,22 @@ fn an_image_is_taken_whole_or_not_at_all() {
     };
     let mut packed = fs::read(packed).unwrap();
     assert!(taken("packed", "packed", &packed));
-    // In its checksum, which comes behind all else.
+    // Damage the checksum, which comes last.
     *packed.last_mut().unwrap() ^= 1;
     assert!(!taken("damaged", "packed", &packed));
 }
 
-/// Nobody knew it of a node on a server, and `up --renew` did nothing there.
+/// `up --renew` needs to know the image of a node on a server.
 #[test]
-fn a_node_is_known_by_what_it_was_made_of() {
+fn a_node_reports_its_image() {
     let scratch = tempfile::tempdir().unwrap();
     let home = Utf8Path::from_path(scratch.path()).unwrap();
-    // Noted of the machine already.
+    // Pretend that the server's settings are already saved.
     for name in ["sysctl", "tables", "chains"] {
         fs::write(home.join(name), "").unwrap();
     }
     let call = |function: &str| {
-        // What is the machine's own stays as it is.
+        // Stub the commands that would change this host.
         let own =
             r#"systemctl() { :; }; sync() { :; }; mv() { [ "$1" = unit ] || command mv "$@"; }"#;
         let script = format!("home={home}; node={home}/node; {own}; {function}");
@@ -112,12 +113,12 @@ fn a_node_is_known_by_what_it_was_made_of() {
         serde_json::from_slice::<Boot>(&said.stdout).ok()
     };
     assert_eq!(boots(), Some(boot));
-    // One that was made before that was noted.
+    // An older node has no such file.
     fs::remove_file(home.join("node/boot.json")).unwrap();
     assert_eq!(boots(), None);
 }
 
-/// Calls functions of the script, which have nothing within reach but what is in `home`; what they and `systemctl` are told.
+/// Calls functions of the script, confined to `home`. Returns their output and the arguments of `systemctl`.
 fn calls(home: &Utf8Path, functions: &str) -> String {
     let within = format!(
         "home={home} node={home}/node kubernetes={home}/kubernetes unit=nobodys.service
@@ -130,9 +131,9 @@ fn calls(home: &Utf8Path, functions: &str) -> String {
     String::from_utf8(output.stdout).unwrap()
 }
 
-/// Somebody was told to remove another cluster's node, did so, and was told it again: what was set aside of it was still there.
+/// A sweep must also remove set-aside disks, or the server would still count as another cluster's.
 #[test]
-fn what_was_set_aside_goes_with_all_else() {
+fn a_sweep_removes_set_aside_disks() {
     let scratch = tempfile::tempdir().unwrap();
     let home = Utf8Path::from_path(scratch.path()).unwrap().join("home");
     fs::create_dir_all(home.join("set-aside-20270101T000000")).unwrap();
@@ -141,14 +142,14 @@ fn what_was_set_aside_goes_with_all_else() {
     assert_eq!(calls(&home, "state"), "other/m1 undefined\n");
     let told = calls(&home, "sweep");
     assert!(!home.exists());
-    // The unit refuses to be stopped for as long as its file says so.
+    // The unit refuses to stop until its file is removed and reloaded.
     let (_, then) = told.split_once("daemon-reload\n").unwrap();
     assert!(then.starts_with("stop nobodys.service\n"), "{told}");
 }
 
-/// Who was killed as he renewed its certificates had taken the first of these files away, and `up` found the node in no cluster any more.
+/// An interrupted certificate renewal may have removed `kubelet.conf`. The server is still a node then.
 #[test]
-fn a_node_of_somebody_s_is_one_until_it_is_reset() {
+fn an_adopted_server_is_a_node_until_it_is_reset() {
     let scratch = tempfile::tempdir().unwrap();
     let home = Utf8Path::from_path(scratch.path()).unwrap();
     fs::create_dir_all(home.join("kubernetes/pki")).unwrap();
@@ -161,9 +162,9 @@ fn a_node_of_somebody_s_is_one_until_it_is_reset() {
     assert_eq!(calls(home, "host"), "nobody undefined\n");
 }
 
-/// A server whose disk was full had `up` fail with thousands of lines.
+/// A full disk must not make `up` print thousands of lines.
 #[test]
-fn of_many_complaints_the_first_are_told() {
+fn only_the_first_error_lines_are_kept() {
     let all = "tar: ./a: Cannot write: No space left on device\n".repeat(5000);
     let mut stderr = all.as_bytes();
     assert_eq!(first_error_lines(&mut stderr).lines().count(), 10);
@@ -171,9 +172,9 @@ fn of_many_complaints_the_first_are_told() {
     assert_eq!(first_error_lines(&b"one\ntwo\n"[..]), "one\ntwo");
 }
 
-/// `regent down` waited for ever where a pod's files were on a machine that was gone.
+/// `regent down` must not hang on a pod whose files are on a lost server.
 #[test]
-fn who_cannot_die_is_not_waited_for_for_ever() {
+fn an_unkillable_node_times_out() {
     let immortal = "alive() { first=1; }; kill() { :; }; freeze() { :; }; sleep() { :; }; end";
     let ended = Command::new("timeout")
         .args(["30", "sh", "-c", SCRIPT, "sh", "eval", immortal])
@@ -184,7 +185,7 @@ fn who_cannot_die_is_not_waited_for_for_ever() {
     assert!(said.contains("does not end"), "{said}");
 }
 
-/// The module that the node had loaded went on handing a server's virtual machines to its firewall.
+/// The `br_netfilter` that a node loaded must not keep sending the server's VM traffic through its firewall.
 #[test]
 fn bridges_are_not_filtered_after_a_node_if_they_were_not_before() {
     let scratch = tempfile::tempdir().unwrap();
