@@ -180,7 +180,7 @@ pub fn two_operators_at_once(program: &Program) -> Seen {
             false => (second, first),
         };
         expect(done.status.success(), said(&done))?;
-        let refused = told.status.code() == Some(FAILED) && said(&told).contains("is held by");
+        let refused = told.status.code() == Some(FAILED) && said(&told).contains("is locked by");
         expect(refused, format!("who holds the lab: {}", said(&told)))?;
         settled(program)?;
     }

@@ -369,7 +369,7 @@ pub fn guest(image: &NodeImage) -> Seen {
         Err(error)
             if error
                 .to_string()
-                .contains("`guest-m2` that is not regent's") => {}
+                .contains("`guest-m2` that does not belong to this lab") => {}
         other => return Err(format!("a node with somebody else's name: {other:?}").into()),
     }
     drop(running);

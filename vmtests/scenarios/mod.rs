@@ -147,7 +147,7 @@ async fn the_commands_see_the_cluster(cluster: &Cluster) -> Seen {
     let begun = Instant::now();
     let machines = examined_as_machines(cluster, regent, &[])?;
     let took = begun.elapsed();
-    let taken = machines.matches("/etc/kubernetes/kubelet.conf is there");
+    let taken = machines.matches("/etc/kubernetes/kubelet.conf exists");
     expect(
         taken.count() == 5 && !machines.contains("says nothing"),
         machines,
@@ -185,7 +185,7 @@ END
 
 /// A load balancer, which needs to hand on no packets, does so after `--fix`, and not before.
 async fn what_is_harmless_is_mended(cluster: &Cluster, regent: &str) -> Result<(), Box<dyn Error>> {
-    const FINDING: &str = "does not hand on packets";
+    const FINDING: &str = "IP forwarding is disabled";
     let lb1 = cluster.node("lb1")?;
     let before = lb1.script("sysctl -n net.ipv4.ip_forward; sysctl -qw net.ipv4.ip_forward=0");
     let before = before.run().await?;

@@ -266,7 +266,7 @@ fn becomes_highly_available(servers: &Servers, up: impl FnOnce(&Servers) -> Seen
         format!("the same pods, not {now}, before {before}"),
     )?;
     let shared = refuses(servers.command(&["down"])?, FAILED)?;
-    expect(shared.contains("m1, m2 would be gone"), shared)?;
+    expect(shared.contains("this would remove m1, m2 from"), shared)?;
 
     let stays = refuses(servers.command(&["replace", "server1"])?, FAILED)?;
     expect(stays.contains("somebody has installed"), stays)?;

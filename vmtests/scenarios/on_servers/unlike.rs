@@ -28,24 +28,24 @@ const OTHER_PORT: &str = "echo Port 2222 >/etc/ssh/sshd_config.d/port.conf; syst
 const SPOILT: [[&str; 2]; 6] = [
     [
         "sysctl -w net.ipv4.ip_forward=0",
-        "does not hand on packets",
+        "IP forwarding is disabled",
     ],
     ["hostname server1", "have the same host name, server1"],
     [
         "ip link set eth0 mtu 1400",
-        "1500 bytes do not reach 203.0.113.23 whole",
+        "1500 bytes do not reach 203.0.113.23 unfragmented",
     ],
     [
         "iptables -A INPUT -p tcp --dport 2380 -j DROP",
-        "does not reach 203.0.113.24 on port 2380",
+        "cannot reach 203.0.113.24 on port 2380",
     ],
     [
         "echo Port 22 >>/etc/ssh/sshd_config; echo Port 6443 >>/etc/ssh/sshd_config; systemctl restart ssh",
-        "somebody listens on port 6443",
+        "another process listens on port 6443",
     ],
     [
         "printf 'ID=fedora\\nVERSION_ID=43\\n' >/etc/os-release",
-        "it has fedora 43",
+        "does not support fedora 43",
     ],
 ];
 
@@ -89,15 +89,15 @@ pub fn six_servers_are_looked_at(_: &NodeImage) -> Seen {
     let all = SPOILT.iter().all(|[_, said]| told.contains(said));
     expect(all && told.matches("/24 on eth0").count() == 6, told)?;
     let apart = doctor("--interface eth1", 1)?;
-    expect(apart.matches("it does not reach").count() == 30, apart)?;
+    expect(apart.matches("cannot reach").count() == 30, apart)?;
     let none = doctor("--interface eth2", USAGE)?;
-    expect(none.contains("no address on eth2, but eth1"), none)?;
+    expect(none.contains("no address on eth2; it has eth1"), none)?;
     servers.are_as_before()?;
     servers.on(5, "rm /usr/bin/ping")?;
     let fixed = doctor("--fix", 1)?;
-    let is_fixed = fixed.contains("hands on packets now") && !fixed.contains(SPOILT[0][1]);
+    let is_fixed = fixed.contains("enabled IP forwarding") && !fixed.contains(SPOILT[0][1]);
     expect(
-        is_fixed && fixed.matches("no ping is answered").count() == 1,
+        is_fixed && fixed.matches("ping gets no answer").count() == 1,
         fixed,
     )?;
     servers.end()?;
@@ -151,7 +151,7 @@ fn the_way_changes(servers: &Servers, first: &str, second: &str) -> Result {
     let wrong = right.replace(second, first).replace("2222", "22");
     fs::write(&path, wrong.replace("admin", "root"))?;
     let other = refuses(servers.command(&["up"])?, LACKING)?;
-    expect(other.contains("this is another machine"), other)?;
+    expect(other.contains("this is a different server"), other)?;
 
     let key = directory.join("key");
     fs::rename(&key, directory.join("the key"))?;
