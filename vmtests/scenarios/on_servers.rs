@@ -94,7 +94,9 @@ pub fn servers_become_a_cluster(_: &NodeImage) -> Seen {
     let is_once = sent.contains(&told.matches(": sending ").count());
     expect(up.status.success() && is_once, told)?;
     let taken = refuses(servers.regent("rho", &["up"])?, LACKING)?;
-    let named = taken.matches("another process listens on port 6443").count();
+    let named = taken
+        .matches("another process listens on port 6443")
+        .count();
     expect(named == 3, taken)?;
     servers.regent("pi", &[])?;
     is_unchanged(&servers)?;

@@ -338,11 +338,11 @@ mod tests {
         };
         let spec = ClusterSpec::new("demo".parse().unwrap());
         let manifests = vec![("a.yaml".to_owned(), "kind: X\n".to_owned())];
-        let beside = derive::ReferencedFiles {
+        let referenced = derive::ReferencedFiles {
             manifests,
             ..derive::ReferencedFiles::default()
         };
-        let plan = derive::plan(&spec, Driver::Lxc, beside);
+        let plan = derive::plan(&spec, Driver::Lxc, referenced);
         let mut record = Record::new(paths, connection).unwrap();
         record.operation = operation(&plan, None);
         record.plan = Some(plan);

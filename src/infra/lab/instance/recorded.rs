@@ -119,8 +119,9 @@ impl Lab {
     ) -> Result<(), LabError> {
         self.change(|record| {
             for plan in record.plans_mut() {
-                let anew = |name: &NodeName| gone.contains(name) && wanted.node(name).is_some();
-                plan.nodes.retain(|node| !anew(&node.name));
+                let is_recreated =
+                    |name: &NodeName| gone.contains(name) && wanted.node(name).is_some();
+                plan.nodes.retain(|node| !is_recreated(&node.name));
                 let nodes = plan.nodes.iter_mut();
                 for node in nodes.filter(|node| gone.contains(&node.name)) {
                     node.machine = None;

@@ -113,8 +113,8 @@ impl RemoteHost {
         let libvirt = uri.socket().to_string();
         let (login, directory) = (Login::from(uri), directory.as_std_path());
         let tunnel = Tunnel::start(login, Session::User, reachable, Some(libvirt), directory)?;
-        let who = tunnel.ssh.run("checking the SSH user", "id -u")?;
-        if who.trim() != "0" {
+        let uid = tunnel.ssh.run("checking the SSH user", "id -u")?;
+        if uid.trim() != "0" {
             let host = uri.host().to_owned();
             return Err(RemoteError::NotRoot { host });
         }
