@@ -123,7 +123,7 @@ impl Api {
     /// Returns when a node's kubelet last renewed its lease, as the API's text.
     pub(super) async fn heartbeat(&self, node: &str) -> Result<Option<String>, ApiError> {
         let path = format!("/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases/{node}");
-        let lease: Lease = self.list("show a node's lease", &path).await?;
+        let lease: Lease = self.list("get a node's Lease", &path).await?;
         let renewed = lease.spec.and_then(|spec| spec.renew_time);
         Ok(renewed.map(|time| time.0.to_string()))
     }
@@ -176,7 +176,7 @@ impl Api {
     pub(super) async fn remove_namespace(&self, namespace: &str) -> Result<(), ApiError> {
         let path = format!("/api/v1/namespaces/{namespace}");
         let request = send(&self.endpoint, Method::DELETE, &path, json!({}));
-        self.bounded("remove the load's namespace", &[200, 202, 404], request)
+        self.bounded("delete the test namespace", &[200, 202, 404], request)
             .await?;
         Ok(())
     }
@@ -184,7 +184,9 @@ impl Api {
     /// Removes every namespace that an owner has made.
     pub(super) async fn remove_namespaces_of(&self, owner: &str) -> Result<(), ApiError> {
         let path = format!("/api/v1/namespaces?labelSelector={OWNER}%3D{owner}");
-        let left: List<Namespace> = self.list("list what earlier loads left", &path).await?;
+        let left: List<Namespace> = self
+            .list("list the namespaces of earlier runs", &path)
+            .await?;
         for name in left.items.into_iter().filter_map(|left| left.metadata.name) {
             self.remove_namespace(&name).await?;
         }
@@ -262,7 +264,7 @@ impl Api {
 
     /// Reads everything that the load has stored, through etcd's quorum: no resource version is asked for.
     pub(super) async fn stored(&self, namespace: &str) -> Result<Vec<Stored>, ApiError> {
-        let what = "read everything that was written";
+        let what = "read back the writes";
         let mut stored = Vec::new();
         let mut next = String::new();
         loop {
@@ -308,9 +310,7 @@ impl Api {
     /// Whether the API server says that it is ready.
     pub(super) async fn ready(&self) -> bool {
         let request = get(&self.endpoint, "/readyz");
-        self.bounded("say that it is ready", &[200], request)
-            .await
-            .is_ok()
+        self.bounded("get /readyz", &[200], request).await.is_ok()
     }
 
     async fn list<T: DeserializeOwned>(&self, what: &str, path: &str) -> Result<T, ApiError> {

@@ -157,23 +157,23 @@ fn control_plane(seen: &Seen) -> State {
         .collect();
     match *names {
         [] => doubtful(
-            "no node has the role",
-            "its API servers are run by somebody else: ask there",
+            "no node has the control-plane role",
+            "the control plane is managed elsewhere: check its availability with its provider",
         ),
         [only] => missing(
             format!(
-                "{only} is the only node: without it nothing changes any more, and it has the only copy of etcd's data"
+                "{only} is the only control-plane node: if it fails, the API is down, and it holds the only copy of etcd's data"
             ),
-            "`regent adopt`, name two more servers in the file that it writes, and `regent up` has them join; by hand: an endpoint, then `kubeadm \
-             join --control-plane`",
+            "run `regent adopt`, add two control-plane servers to the cluster.yaml that it writes, then run `regent up`; \
+             manually: set up a control plane endpoint, then run `kubeadm join --control-plane`",
         ),
         _ if names.len().is_multiple_of(2) => doubtful(
             format!(
-                "{} nodes survive no more losses than {}",
+                "{} control-plane nodes tolerate no more failures than {}",
                 names.len(),
                 names.len() - 1
             ),
-            "one more in the file: `regent up`, by its step `join control plane`; by hand: `kubeadm join --control-plane`",
+            "add a control-plane node to cluster.yaml and run `regent up` (step `join control plane`); manually: `kubeadm join --control-plane`",
         ),
         _ => fine(names.join(", ")),
     }
@@ -182,15 +182,16 @@ fn control_plane(seen: &Seen) -> State {
 fn endpoint(seen: &Seen) -> State {
     if !seen.by_kubeadm {
         return doubtful(
-            "kubeadm has not made this cluster, so nothing says whether it has one",
-            "see that what kubeconfigs name is no single node",
+            "kubeadm did not create this cluster, so its control plane endpoint is unknown",
+            "check that the server in your kubeconfigs is not the address of a single node",
         );
     }
     let Some(endpoint) = &seen.endpoint else {
         return missing(
-            "there is none: nodes and clients know one API server only, and kubeadm lets no further control-plane node join",
-            "the same `regent up` gives it one in place, where the file names a free address; by hand: a load balancer or a virtual IP, then \
-             `controlPlaneEndpoint` in the ConfigMap kubeadm-config, its name in the API server's certificate, and its address in every kubeconfig",
+            "`controlPlaneEndpoint` is not set: nodes and clients use a single API server, and kubeadm refuses to join another control-plane node",
+            "name a free address for the endpoint in cluster.yaml, and `regent up` adds it in place; manually: set up a \
+             load balancer or virtual IP, then add it to `controlPlaneEndpoint` in ConfigMap kubeadm-config, the API \
+             server certificate and every kubeconfig",
         );
     };
     let host = endpoint
@@ -201,11 +202,12 @@ fn endpoint(seen: &Seen) -> State {
     match control_plane_nodes(seen).find(is_its_own) {
         Some(node) => missing(
             format!(
-                "{endpoint} is {}'s own address: without that node nobody finds the other API servers",
+                "{endpoint} is {}'s own address: if that node fails, clients cannot reach the other API servers",
                 node.name
             ),
-            "`regent adopt`, name a load balancer in the file that it writes, and `regent up` has every node know that instead, in place, by its step `repoint`; by hand: its \
-             address in `controlPlaneEndpoint` of the ConfigMap kubeadm-config, in the API servers' certificates, and in every kubeconfig",
+            "run `regent adopt`, add a load balancer to the cluster.yaml that it writes, then run `regent up`, which switches \
+             every node to it in place (step `repoint`); manually: put its address in `controlPlaneEndpoint` in ConfigMap \
+             kubeadm-config, the API server certificates and every kubeconfig",
         ),
         None => fine(endpoint),
     }
@@ -222,15 +224,15 @@ fn connections(seen: &Seen) -> State {
     let each: Vec<_> = answered.values().map(usize::to_string).collect();
     match each.len() {
         _ if lost > 0 => missing(
-            format!("{lost} of {all} new ones got no answer"),
-            "have the load balancer ask each API server for /readyz by TLS every few seconds, and lead nobody to one that fails",
+            format!("{lost} of {all} new connections got no response"),
+            "configure the load balancer to check /readyz on each API server over TLS every few seconds, and to stop using a server that fails",
         ),
         known if known < servers => doubtful(
-            format!("{known} of {servers} API servers answered all {all} new ones"),
-            "have the load balancer lead to each in turn, on layer 4; or this kubeconfig leads past it",
+            format!("all {all} new connections went to only {known} of {servers} API servers"),
+            "configure the load balancer for layer 4 round-robin, and check that this kubeconfig does not bypass it",
         ),
         _ => fine(format!(
-            "{all} new ones, by API server: {}",
+            "{all} new connections, per API server: {}",
             each.join(", ")
         )),
     }
@@ -241,10 +243,10 @@ fn etcd(seen: &Seen) -> State {
     if seen.members.is_empty() {
         return match seen.flags.iter().any(|flag| flag.starts_with(external)) {
             true => missing(
-                "no member is there",
-                "`kubectl get pods -n kube-system` tells why",
+                "no etcd pod exists",
+                "run `kubectl get pods -n kube-system` to see why",
             ),
-            false => fine("elsewhere, which the API does not show"),
+            false => fine("external, so it cannot be checked through the API"),
         };
     }
     let sick = seen.members.iter().filter(|member| !member.ready);
@@ -257,28 +259,32 @@ fn etcd(seen: &Seen) -> State {
     let unless = match seen.left {
         Some(_) => "",
         None => {
-            ", unless etcd counts one that has no pod any more (not looked at: `etcdctl member list`)"
+            ", unless etcd still lists a member that has no pod (not checked: run `etcdctl member list`)"
         }
     };
     match (sick.is_empty(), well > needed) {
         (true, _) if all > 2 => fine(format!(
-            "{all} members, of which {} can be lost{unless}",
+            "{all} members, of which {} can fail{unless}",
             all - needed
         )),
         (true, _) => doubtful(
             match all {
-                1 => "there is one member, which cannot be lost",
-                _ => "there are two members, of which none can be lost",
+                1 => "etcd has one member and tolerates no failure",
+                _ => "etcd has two members and tolerates no failure",
             },
-            "three control-plane nodes can miss one",
+            "use three control-plane nodes, which tolerate one failure",
         ),
         (false, spare) => missing(
             format!(
-                "{} is not ready; {well} of {needed} members that are needed{}",
+                "{} is not ready; ready members: {well}, quorum: {needed}{}",
                 sick.join(", "),
-                if spare { "" } else { ": none can be lost" }
+                if spare {
+                    ""
+                } else {
+                    "; no further member can fail"
+                }
             ),
-            "`kubectl logs -n kube-system` of it tells why",
+            "run `kubectl logs -n kube-system` on that pod to see why",
         ),
     }
 }
@@ -287,14 +293,14 @@ fn api_servers(seen: &Seen) -> State {
     let absent = control_plane_nodes(seen).filter(|node| !seen.serving.contains(&node.name));
     let absent: Vec<_> = absent.map(|node| node.name.as_str()).collect();
     match absent.is_empty() {
-        true => fine(format!("{} serve", seen.serving.len())),
+        true => fine(format!("{} serving", seen.serving.len())),
         false => missing(
             format!(
-                "{} does not serve: {} are left",
+                "{} is not serving; API servers left: {}",
                 absent.join(", "),
                 seen.serving.len()
             ),
-            "`kubectl get pods -n kube-system -l component=kube-apiserver` tells why",
+            "run `kubectl get pods -n kube-system -l component=kube-apiserver` to see why",
         ),
     }
 }
@@ -306,7 +312,7 @@ fn nodes(seen: &Seen) -> State {
         true => fine(format!("{} are Ready", seen.nodes.len())),
         false => missing(
             format!("{} is not Ready", away.join(", ")),
-            "`kubectl describe node` tells why",
+            "run `kubectl describe node` to see why",
         ),
     }
 }
@@ -332,15 +338,17 @@ fn dns(seen: &Seen) -> State {
     let mut on = on.into_iter();
     match (on.next(), on.next()) {
         (None, _) => missing(
-            "no CoreDNS is ready: no pod finds a name",
-            "`kubectl get pods -n kube-system -l k8s-app=kube-dns` tells why",
+            "no CoreDNS pod is ready: pods cannot resolve names",
+            "run `kubectl get pods -n kube-system -l k8s-app=kube-dns` to see why",
         ),
         (Some(only), None) if seen.nodes.len() > 1 => missing(
             format!(
-                "every CoreDNS is on {only}: without that node no pod finds a name for {} s",
+                "every CoreDNS pod is on {only}: if that node fails, DNS is down for {} s",
                 missed_for(seen)
             ),
-            "`regent up`, by its step `settle`, where there are several that may run on any node and a control-plane node joins; by hand: `kubectl rollout restart deployment coredns -n kube-system`, and an anti-affinity keeps them apart",
+            "`regent up` spreads them when a control-plane node joins (step `settle`), if there are several replicas that may \
+             run on any node; manually: run `kubectl rollout restart deployment coredns -n kube-system`, and add a pod \
+             anti-affinity to keep them apart",
         ),
         (Some(_), None) => fine("on the only node"),
         (Some(_), Some(_)) => fine(format!("on {} nodes", on.count() + 2)),
@@ -352,11 +360,11 @@ const PATIENCE: i64 = 120;
 
 fn lost_workers(seen: &Seen) -> State {
     let missed = missed_for(seen);
-    let what = format!("what ran on one runs elsewhere after {missed} s");
+    let what = format!("pods of a failed worker are rescheduled after {missed} s");
     match missed > PATIENCE {
         true => doubtful(
             what,
-            "`--node-monitor-grace-period` of the controller manager and `--default-unreachable-toleration-seconds` of the API server",
+            "lower `--node-monitor-grace-period` on the controller manager and `--default-unreachable-toleration-seconds` on the API server",
         ),
         false => fine(what),
     }
@@ -372,8 +380,8 @@ fn versions(seen: &Seen) -> State {
     match versions.len() {
         0 | 1 => fine(versions.concat()),
         _ => doubtful(
-            format!("nodes are of {}", versions.join(" and ")),
-            "an upgrade has not ended",
+            format!("kubelet versions differ: {}", versions.join(" and ")),
+            "finish the upgrade",
         ),
     }
 }

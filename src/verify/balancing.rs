@@ -27,11 +27,11 @@ const PATIENCE: Duration = Duration::from_secs(20);
 pub struct Balancing {
     /// How many were begun.
     pub connections: usize,
-    /// How many of them had no good answer within a second.
+    /// How many of them failed or were slow within a second.
     pub bad: usize,
     /// From the fault until the last of those was begun; none if there were hardly any, or if they went on to the end.
     pub noticed_ms: Option<f64>,
-    /// Whether it checks API servers by TLS. Only one that stands still for long enough tells: its port goes on taking connections.
+    /// Whether its health check uses TLS. Only one that stands still for long enough tells: its port goes on taking connections.
     pub by_tls: Option<bool>,
 }
 
@@ -64,15 +64,15 @@ impl fmt::Display for Balancing {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
-            "load balancer: {} of {} new connections through it had no good answer",
+            "load balancer: {} of {} new connections failed or were slow",
             self.bad, self.connections
         )?;
         if let Some(ms) = self.noticed_ms {
             write!(f, ", until {:.2} s after the fault", ms / 1e3)?;
         }
         f.write_str(match self.by_tls {
-            Some(true) => ": it checks API servers by TLS",
-            Some(false) => ", to the end: it does not seem to check API servers by TLS",
+            Some(true) => ": its health check uses TLS",
+            Some(false) => ", until the fault ended: its health check does not seem to use TLS",
             None => "",
         })
     }
@@ -112,11 +112,11 @@ mod tests {
     fn a_load_balancer_that_notices_is_told_from_one_that_does_not() {
         assert_eq!(judge(&evidence()).balancing, None, "it is regent's own");
         for (seconds, stills, end) in [
-            (0, true, "had no good answer"),
-            (6, true, " s after the fault: it checks API servers by TLS"),
-            (30, true, "it does not seem to check API servers by TLS"),
+            (0, true, "failed or were slow"),
+            (6, true, " s after the fault: its health check uses TLS"),
+            (30, true, "its health check does not seem to use TLS"),
             (6, false, " s after the fault"),
-            (30, false, "had no good answer"),
+            (30, false, "failed or were slow"),
         ] {
             let said = said(3, seconds, stills).unwrap();
             assert!(said.ends_with(end), "{said}");

@@ -72,7 +72,7 @@ pub struct Baseline {
 #[non_exhaustive]
 pub enum BaselineError {
     /// It cannot be read or written.
-    #[error("cannot use {path}")]
+    #[error("cannot access the baseline {path}")]
     File {
         /// Where it is.
         path: Utf8PathBuf,
@@ -81,7 +81,7 @@ pub enum BaselineError {
         source: io::Error,
     },
     /// It is something else.
-    #[error("{path} is no baseline that this regent knows")]
+    #[error("{path} is not a baseline that this version of regent can read")]
     Format {
         /// Where it is.
         path: Utf8PathBuf,
@@ -90,7 +90,7 @@ pub enum BaselineError {
         source: serde_json::Error,
     },
     /// Something else was done then.
-    #[error("the baseline is of `{before}`, and this is `{now}`")]
+    #[error("the baseline was recorded for `{before}`, but this run is `{now}`")]
     Scenario {
         /// What the baseline is of.
         before: String,
@@ -98,7 +98,9 @@ pub enum BaselineError {
         now: String,
     },
     /// So few runs cannot show anything.
-    #[error("{now} runs against {before} cannot show that anything is worse, {least} can")]
+    #[error(
+        "{now} runs cannot show a regression against a baseline of {before}: use `--times {least}` or more"
+    )]
     TooFew {
         /// How many the baseline has.
         before: usize,
@@ -109,7 +111,7 @@ pub enum BaselineError {
     },
     /// This machine is another one, or has other things to do.
     #[error(
-        "this machine takes {now_ms:.1} ms for work that took {before_ms:.1} ms for the baseline: figures of machines so different cannot be compared"
+        "the CPU calibration takes {now_ms:.1} ms on this host and took {before_ms:.1} ms for the baseline, too different to compare: record a new baseline on this host"
     )]
     Machine {
         /// How long it took then.
@@ -193,7 +195,7 @@ impl Baseline {
             }),
             None => Err(BaselineError::Format {
                 path: path.to_owned(),
-                source: serde::de::Error::custom("it has no runs"),
+                source: serde::de::Error::custom("it contains no runs"),
             }),
         }
     }
@@ -291,7 +293,7 @@ pub fn compared(worse: &[Regression], slower: f64) -> String {
     if more >= 1.0 {
         let _ = writeln!(
             text,
-            "  this machine takes {more:.0} % longer for the same work than it did then: so much of every figure is put down to it",
+            "  this host is {more:.0} % slower than when the baseline was recorded; the comparison allows for that",
         );
     }
     text

@@ -74,12 +74,22 @@ impl Budget {
             Self::WriteOutage => "outage of writes",
             Self::WatchGap => "longest gap of the watch",
             Self::HangingRequests => "longest hanging request",
-            Self::ClusterDnsSilence => "silence of cluster DNS",
-            Self::KubernetesServiceSilence => "silence of the kubernetes Service",
-            Self::PodServiceSilence => "silence from pod to Service",
+            Self::ClusterDnsSilence => "longest gap of cluster DNS",
+            Self::KubernetesServiceSilence => "longest gap of the kubernetes Service",
+            Self::PodServiceSilence => "longest gap from pod to Service",
             Self::PodsElsewhere => "pods Ready elsewhere",
             Self::NodeReady => "node Ready again",
             Self::NodeServing => "node serves again",
+        }
+    }
+
+    /// Returns the name of its JUnit test case. CI systems track a case by its name, so these never change.
+    pub(super) fn junit_name(self) -> &'static str {
+        match self {
+            Self::ClusterDnsSilence => "silence of cluster DNS",
+            Self::KubernetesServiceSilence => "silence of the kubernetes Service",
+            Self::PodServiceSilence => "silence from pod to Service",
+            _ => self.title(),
         }
     }
 

@@ -8,7 +8,7 @@ use camino::Utf8Path;
 use super::etcd::Etcd;
 use super::evidence::{EvidenceError, pretty, write_file};
 use crate::clients::etcd::ask_on_node;
-use crate::infra::node::Node;
+use crate::infra::node::{Node, script_file};
 use crate::infra::site::Site;
 use crate::plan::{NodePlan, NodeRole};
 
@@ -18,38 +18,7 @@ const PATIENCE: Duration = Duration::from_secs(15);
 /// The largest file. A journal of a run has some hundred kilobytes.
 const LARGEST: usize = 4 << 20;
 
-const JOURNAL: (&str, &str) = (
-    "journal.txt",
-    "journalctl --no-pager --output=short-precise --lines=5000",
-);
-
-const KUBERNETES: [(&str, &str); 3] = [
-    (
-        "pods.txt",
-        // What other pods write is their users'.
-        "for log in /var/log/pods/kube-system_*/*/*.log /var/log/pods/regent-verify-*/*/*.log; do [ -f \"$log\" ] || continue; echo \"== $log\"; tail -n 300 \"$log\"; done",
-    ),
-    (
-        "kubeadm.txt",
-        "for log in /var/log/regent/*.log; do [ -f \"$log\" ] || continue; echo \"== $log\"; tail -n 500 \"$log\"; done",
-    ),
-    (
-        "cluster.txt",
-        "[ ! -f /etc/kubernetes/admin.conf ] || kubectl --kubeconfig /etc/kubernetes/admin.conf --request-timeout=10s \
-         get nodes,pods,leases --all-namespaces --output=wide || true",
-    ),
-];
-
-/// A member that catches up writes three lines for each request that has waited, hundreds in a second: the end of its log, which `pods.txt` has, then
-/// says nothing of why they did.
-const ETCD_LOG: &str = r#"for log in /var/log/pods/kube-system_etcd-*/*/*.log; do [ -f "$log" ] || continue; echo "== $log"
-grep -vE '"msg":"(trace|apply request took too long|request stats)' "$log" | tail -n 2000 || true; done"#;
-
-const HAPROXY: (&str, &str) = (
-    "haproxy.txt",
-    "for what in 'show info' 'show servers state' 'show stat'; do echo \"== $what\"; \
-     echo \"$what\" | socat -t5 - UNIX-CONNECT:/run/haproxy/admin.sock || true; done",
-);
+const JOURNAL: &str = "journalctl --no-pager --output=short-precise --lines=5000";
 
 /// Fills `OUT/bundle/`, a directory for each node. A node that does not answer gets a file that says so.
 pub(super) async fn collect(site: &Site, etcd: &Etcd, out: &Utf8Path) -> Result<(), EvidenceError> {
@@ -64,7 +33,7 @@ pub(super) async fn collect(site: &Site, etcd: &Etcd, out: &Utf8Path) -> Result<
             }
             for (file, script) in commands(planned) {
                 let Some(text) = fetch(node, &script).await else {
-                    return write_file(&directory, "silent.txt", "the node did not answer\n");
+                    return write_file(&directory, "silent.txt", "the node did not respond\n");
                 };
                 write_file(&directory, file, &text)?;
             }
@@ -86,26 +55,37 @@ pub(super) async fn collect(site: &Site, etcd: &Etcd, out: &Utf8Path) -> Result<
 }
 
 fn commands(node: &NodePlan) -> Vec<(&'static str, String)> {
-    let mut commands = vec![JOURNAL];
+    let mut commands = vec![("journal.txt", JOURNAL.to_owned())];
     if node.balances() {
-        commands.push(HAPROXY);
+        commands.push((
+            "haproxy.txt",
+            script_file!("scripts/haproxy_state.sh").plain(),
+        ));
     }
     if node.role != NodeRole::LoadBalancer {
-        commands.extend(KUBERNETES);
+        commands.extend([
+            ("pods.txt", script_file!("scripts/pod_logs.sh").plain()),
+            (
+                "kubeadm.txt",
+                script_file!("scripts/kubeadm_logs.sh").plain(),
+            ),
+            (
+                "cluster.txt",
+                script_file!("scripts/cluster_state.sh").plain(),
+            ),
+        ]);
     }
-    let etcd = node.has_member().then(|| {
+    if node.has_member() {
+        let log = script_file!("scripts/etcd_log.sh").plain();
         let metrics = ask_on_node("/metrics");
-        let script = format!("{ETCD_LOG}\necho '== metrics'; {metrics} | grep '^etcd_' || true");
-        ("etcd.txt", script)
-    });
-    let commands = commands
-        .into_iter()
-        .map(|(file, script)| (file, script.to_owned()));
-    commands.chain(etcd).collect()
+        let script = format!("{log}echo '== metrics'; {{ {metrics}\n}} | grep '^etcd_' || true");
+        commands.push(("etcd.txt", script));
+    }
+    commands
 }
 
 async fn fetch(node: &Node, script: &str) -> Option<String> {
-    let script = format!("{{ {script}; }} 2>&1 | tail -c {LARGEST}");
+    let script = format!("{{ {script}\n}} 2>&1 | tail -c {LARGEST}");
     let text = node.script(script).deadline(PATIENCE).run().await.ok()?;
     Some(redact(&text))
 }

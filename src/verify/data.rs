@@ -47,11 +47,13 @@ pub(super) async fn read(
                 Err(error) => last = Some(error),
             }
         }
-        Err(last.map_or("no member".to_owned(), |error| error.to_string()))
+        Err(last.map_or("no member is available".to_owned(), |error| {
+            error.to_string()
+        }))
     });
     let (revision, keys_of_quorum) = match quorum.await {
         Ok(found) => found,
-        Err(why) => return (Vec::new(), vec![format!("etcd could not be read: {why}")]),
+        Err(why) => return (Vec::new(), vec![format!("cannot read from etcd: {why}")]),
     };
     let own = living.iter().map(|(node, at)| {
         let (client, maps) = (&client, &maps);
@@ -78,7 +80,7 @@ pub(super) async fn read(
                 keys,
             }),
             Err(why) => trouble.push(format!(
-                "{node}'s etcd member could not be read as it was at revision {revision}: {why}"
+                "cannot read revision {revision} from etcd member {node}: {why}"
             )),
         }
     }

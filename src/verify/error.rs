@@ -15,7 +15,7 @@ use crate::reconcile::ReconcileError;
 #[non_exhaustive]
 pub enum VerifyError {
     /// The evidence could not be kept.
-    #[error("cannot keep the evidence")]
+    #[error("cannot save the evidence")]
     Evidence(#[from] EvidenceError),
     /// The kubeconfig could not be read.
     #[error("cannot read {path}")]
@@ -27,13 +27,13 @@ pub enum VerifyError {
         source: std::io::Error,
     },
     /// The control plane endpoint cannot be spoken to.
-    #[error("cannot speak to the control plane endpoint")]
+    #[error("cannot connect to the control plane endpoint")]
     Endpoint(#[from] KubeconfigError),
     /// No control-plane node is a member of the cluster.
-    #[error("no control-plane node to ask")]
+    #[error("cannot find a control-plane node to query")]
     Recipe(#[from] ReconcileError),
     /// The domains' changes cannot be watched.
-    #[error("cannot watch the nodes' domains")]
+    #[error("cannot watch the nodes' lifecycle events")]
     Provider(#[from] ProviderError),
     /// etcd cannot be observed.
     #[error("cannot observe etcd")]

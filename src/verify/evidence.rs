@@ -84,13 +84,13 @@ pub enum EvidenceError {
         source: io::Error,
     },
     /// A file is of another run, or was changed.
-    #[error("{path} does not belong to run.json: it is of another run, or was changed since")]
+    #[error("{path} does not belong to run.json: it is from another run, or was modified")]
     Foreign {
         /// Which.
         path: Utf8PathBuf,
     },
     /// It is in the format of another regent, and would be judged by rules that it was not recorded for.
-    #[error("{path} has the format `{found}`, and this regent judges `{RUN_SCHEMA}`")]
+    #[error("{path} has the format `{found}`, but this version of regent reads `{RUN_SCHEMA}`")]
     Schema {
         /// `run.json`.
         path: Utf8PathBuf,
@@ -98,7 +98,7 @@ pub enum EvidenceError {
         found: String,
     },
     /// A file is not what regent writes.
-    #[error("{path}:{line} is no evidence that this regent knows")]
+    #[error("{path}:{line} is not in an evidence format that this version of regent can read")]
     Format {
         /// Which file.
         path: Utf8PathBuf,

@@ -35,9 +35,6 @@ const LOAD_SHARE: f64 = 0.9;
 /// Of a run of a minute six seconds: more than any budget allows for.
 const STOLEN: f64 = 0.1;
 
-/// How the first reason begins where more was stolen; the others are those of a failure.
-const BUSY_HOST: &str = "this machine's host gave";
-
 /// Judges a run by its evidence alone.
 pub fn judge(evidence: &Evidence) -> Verdict {
     let run = &evidence.run;
@@ -58,7 +55,7 @@ pub fn judge(evidence: &Evidence) -> Verdict {
     let elsewhere = bystanders(evidence);
     let broken = broken_promises(&ledger, &watch, &registers);
     let mut void = void_reasons(evidence, &lanes);
-    void.extend(registers.unclear());
+    void.extend(undecided(&registers));
     let missed = [
         missed_budgets(evidence, &ledger, &budgets, &views),
         inside::too_many(run, &inside),
@@ -73,11 +70,11 @@ pub fn judge(evidence: &Evidence) -> Verdict {
     } else if !void.is_empty() {
         (Ruling::Void, void)
     } else if !missed.is_empty() && run.tester.stolen_share > STOLEN {
-        let why = format!(
-            "{BUSY_HOST} {:.0} % of its processors to others, which may be why it is no pass",
-            run.tester.stolen_share * 100.0,
-        );
-        (Ruling::Void, [vec![why], missed].concat())
+        let stolen_share = run.tester.stolen_share;
+        (
+            Ruling::Void,
+            [vec![Reason::BusyHost { stolen_share }], missed].concat(),
+        )
     } else if !missed.is_empty() {
         (Ruling::Fail, missed)
     } else {
@@ -90,7 +87,8 @@ pub fn judge(evidence: &Evidence) -> Verdict {
     Verdict {
         schema: SCHEMA.to_owned(),
         verdict,
-        reasons,
+        reasons: texts(&reasons),
+        reason_kinds: reasons.iter().map(Reason::kind).collect(),
         run: run.name.clone(),
         cluster: run.cluster.clone(),
         started: run.started,
@@ -124,10 +122,10 @@ pub fn judge(evidence: &Evidence) -> Verdict {
 
 /// The failure that a run would be if a busy host were no excuse; none where it is void for another reason, or is not void.
 pub(super) fn without_excuse(verdict: &Verdict) -> Option<Verdict> {
-    let (excuse, missed) = verdict.reasons.split_first()?;
-    excuse.starts_with(BUSY_HOST).then(|| Verdict {
+    (verdict.kinds().next()? == ReasonKind::BusyHost).then(|| Verdict {
         verdict: Ruling::Fail,
-        reasons: missed.to_vec(),
+        reasons: verdict.reasons.iter().skip(1).cloned().collect(),
+        reason_kinds: verdict.kinds().skip(1).collect(),
         ..verdict.clone()
     })
 }
@@ -201,12 +199,15 @@ pub(super) fn broken_promises(
     ledger: &Ledger,
     watch: &WatchReport,
     registers: &RegistersReport,
-) -> Vec<String> {
+) -> Vec<Reason> {
     let found = [
         ("acknowledged writes lost", ledger.lost_names.as_slice()),
         ("acknowledged writes altered", &ledger.altered),
         ("rejected writes stored", &ledger.resurrected),
-        ("writes ordered against real time", &ledger.misordered),
+        (
+            "writes whose resource version contradicts real-time order",
+            &ledger.misordered,
+        ),
         (
             "stored writes that the watch never delivered",
             &watch.missed,
@@ -219,9 +220,12 @@ pub(super) fn broken_promises(
             "writes that the watch delivered out of order",
             &watch.disordered,
         ),
-        ("writes that the watch delivered altered", &watch.altered),
         (
-            "writes that the watch delivered, and that are lost",
+            "writes that the watch delivered with the wrong content or version",
+            &watch.altered,
+        ),
+        (
+            "writes that the watch delivered but that were then lost",
             &watch.lost,
         ),
         (
@@ -229,59 +233,41 @@ pub(super) fn broken_promises(
             &watch.resurrected,
         ),
         (
-            "lists of the registers that show no single moment",
+            "register lists that are not a consistent snapshot",
             &registers.mixed,
         ),
-        (
-            "lists of the registers that are behind what was known before",
-            &registers.behind,
-        ),
+        ("register lists that returned stale data", &registers.behind),
     ];
-    let mut reasons: Vec<String> = found
-        .into_iter()
-        .filter(|(_, names)| !names.is_empty())
-        .map(|(what, names)| format!("{what}: {} ({})", names.len(), some_of(names)))
+    let found = found.into_iter().filter(|(_, names)| !names.is_empty());
+    let mut violations: Vec<_> = found
+        .map(|(what, names)| Violation::Objects {
+            what,
+            names: names.to_vec(),
+        })
         .collect();
-    for (member, names) in &ledger.in_etcd {
-        let whose = match member.as_str() {
-            "quorum" => "what a quorum of etcd holds".to_owned(),
-            member => format!("what etcd's member {member} holds"),
-        };
-        reasons.push(format!(
-            "{whose} is not what was answered: {} ({})",
-            names.len(),
-            some_of(names)
-        ));
+    for (member, names) in ledger.in_etcd.clone() {
+        violations.push(Violation::EtcdData { member, names });
     }
     if ledger.stale_reads > 0 {
-        reasons.push(format!(
-            "{} linearizable reads did not find a write acknowledged before",
-            ledger.stale_reads
-        ));
+        violations.push(Violation::StaleReads(ledger.stale_reads));
     }
     if watch.relisted > 0 {
-        reasons.push(format!(
-            "the watch lost its place (410 Gone), {} writes came only by listing anew",
-            watch.relisted
-        ));
+        let relisted = watch.relisted;
+        violations.push(Violation::WatchExpired { relisted });
     }
     for (name, calls) in &registers.contradictions {
-        let calls: Vec<_> = calls.iter().map(ToString::to_string).collect();
-        reasons.push(format!(
-            "no order of the calls to the register {name} explains their answers: {}",
-            calls.join(", ")
-        ));
+        violations.push(Violation::NotLinearizable {
+            register: name.clone(),
+            calls: texts(calls),
+        });
     }
-    reasons
+    violations.into_iter().map(Reason::Violation).collect()
 }
 
-/// Names the first three: enough to begin to search with.
-fn some_of(names: &[String]) -> String {
-    let first = names.iter().take(3).cloned().collect::<Vec<_>>().join(", ");
-    match names.len().saturating_sub(3) {
-        0 => first,
-        more => format!("{first} and {more} more"),
-    }
+/// Returns a reason for each register whose linearizability check was inconclusive.
+pub(super) fn undecided(registers: &RegistersReport) -> impl Iterator<Item = Reason> {
+    let names = registers.undecided.iter().cloned();
+    names.map(|name| Reason::Void(Void::RegisterUndecided(name)))
 }
 
 /// Says which budgets were not held, and what else is missing for a pass.
@@ -290,49 +276,39 @@ fn missed_budgets(
     ledger: &Ledger,
     budgets: &[BudgetCheck],
     views: &[View],
-) -> Vec<String> {
-    let mut reasons: Vec<String> = budgets
+) -> Vec<Reason> {
+    let mut reasons: Vec<Reason> = budgets
         .iter()
         .filter(|check| !check.held)
-        .map(|check| {
-            let limit = check.limit_ms as f64 / 1e3;
-            let measured = match check.measured_ms {
-                Some(ms) => format!("{:.2} s", ms / 1e3),
-                None => check.budget.endless().to_owned(),
-            };
-            let partial = views
+        .map(|check| Reason::OverBudget {
+            check: check.clone(),
+            partial: views
                 .iter()
-                .any(|view| Budget::of(view.probe) == check.budget && view.is_partial());
-            let measured = match partial {
-                true => format!("{measured} in which more than 1 request in 20 was bad"),
-                false => measured,
-            };
-            format!(
-                "{}: {measured}, the budget is {limit} s",
-                check.budget.title()
-            )
+                .any(|view| Budget::of(view.probe) == check.budget && view.is_partial()),
         })
         .collect();
     if !ledger.read {
-        reasons
-            .push("the quorum read after healing was not done, so no write is proven".to_owned());
+        reasons.push(Reason::NoFinalRead);
     }
     if !ledger.etcd_read {
-        reasons.push("etcd itself was not read after healing, so no write is proven".to_owned());
+        reasons.push(Reason::NoEtcdRead);
     }
-    reasons.extend(failed(&evidence.run));
-    reasons.extend(evidence.run.trouble.iter().cloned());
+    reasons.extend(failed(&evidence.run).map(Reason::Recorded));
+    reasons.extend(evidence.run.trouble.iter().cloned().map(Reason::Recorded));
     reasons.extend(not_as_before(&evidence.run));
     reasons
 }
 
 mod inside;
+mod reason;
 mod surroundings;
 mod view;
 mod void;
 
 pub(super) use inside::{counted, over, without};
-pub(super) use surroundings::is_of_bystander;
+pub use reason::ReasonKind;
+pub(super) use reason::texts;
+use reason::{Reason, Violation, Void};
 use surroundings::{bystanders, failed, not_as_before};
 use view::View;
 use void::void_reasons;

@@ -14,10 +14,10 @@ use crate::config::yaml;
 #[non_exhaustive]
 pub enum KubeconfigError {
     /// It is not one.
-    #[error("the kubeconfig cannot be read")]
+    #[error("cannot parse the kubeconfig")]
     Yaml(#[source] yaml::Error),
     /// It lacks something.
-    #[error("the kubeconfig has no {0}")]
+    #[error("the kubeconfig must have a {0}")]
     Missing(&'static str),
     /// Something in it is not base64.
     #[error("the kubeconfig's {what} is not base64")]
@@ -29,7 +29,7 @@ pub enum KubeconfigError {
         source: base64::DecodeError,
     },
     /// Its server is not the plan's control plane endpoint.
-    #[error("the kubeconfig's server is {found}, the plan's endpoint is {planned}")]
+    #[error("the kubeconfig's server is {found}, but the control plane endpoint is {planned}")]
     Elsewhere {
         /// What the kubeconfig says.
         found: String,

@@ -54,7 +54,7 @@ pub use evidence::{
     Evidence, EvidenceError, FaultRecord, Phases, Proof, RunRecord, Subject, Tester, Workload,
 };
 pub use in_cluster_probes::{Dependency, Question};
-pub use judge::judge;
+pub use judge::{ReasonKind, judge};
 pub use kubeconfig::KubeconfigError;
 pub use ledger::{Ledger, WatchReport, ledger, watch, watch_samples};
 pub use left::{LeftError, reopen};

@@ -6,6 +6,9 @@ use serde::{Deserialize, Serialize};
 
 use super::clock::Moment;
 
+/// The stored `change` of a node that a command recreated.
+pub(super) const RECREATED: &str = "made anew";
+
 /// Something that was seen.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
@@ -168,14 +171,17 @@ impl fmt::Display for Occurrence {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Phase { phase } => f.write_str(match phase {
-                Phase::Baseline => "load flows",
-                Phase::Command => "the command begins",
+                Phase::Baseline => "load started",
+                Phase::Command => "command started",
                 Phase::Fault => "fault",
                 Phase::Heal => "healing",
                 Phase::Settle => "node is back",
-                Phase::Ended => "the command has ended",
-                Phase::Check => "load ended, checking",
+                Phase::Ended => "command ended",
+                Phase::Check => "load ended, checking the data",
             }),
+            Self::Domain { node, change, .. } if change == RECREATED => {
+                write!(f, "{node} recreated")
+            }
             Self::Domain { node, change, .. } => write!(f, "{node} {change}"),
             Self::Server {
                 server,
@@ -189,17 +195,17 @@ impl fmt::Display for Occurrence {
                 };
                 write!(f, "{server} {state}: {reason}")
             }
-            Self::VirtualIp { node } => write!(f, "{node} has the endpoint's address"),
+            Self::VirtualIp { node } => write!(f, "{node} holds the virtual IP"),
             Self::Leader {
                 node: Some(node),
                 term,
-            } => write!(f, "{node} leads in term {term}"),
+            } => write!(f, "{node} is the leader in term {term}"),
             Self::Leader { node: None, term } => write!(f, "no leader in term {term}"),
             Self::Member { node, answers } => {
                 let verb = if *answers {
-                    "answers"
+                    "responds"
                 } else {
-                    "does not answer"
+                    "does not respond"
                 };
                 write!(f, "member {node} {verb}")
             }
@@ -207,15 +213,15 @@ impl fmt::Display for Occurrence {
             Self::Lease { lease, holder } => write!(f, "{lease} held by {holder}"),
             Self::Node { node, ready } => write!(f, "{node} Ready={ready}"),
             Self::Work { node, under_way } => match under_way {
-                true => write!(f, "regent works on {node}"),
-                false => write!(f, "regent is done with {node}"),
+                true => write!(f, "regent started work on {node}"),
+                false => write!(f, "regent finished work on {node}"),
             },
             Self::Pod { pod, node, state } => {
                 let state = match state {
                     PodState::Waiting => "waiting",
                     PodState::Ready => "Ready",
-                    PodState::Leaving => "leaving",
-                    PodState::Gone => "gone",
+                    PodState::Leaving => "terminating",
+                    PodState::Gone => "deleted",
                 };
                 write!(f, "{pod} on {node}: {state}")
             }

@@ -48,9 +48,9 @@ fn missing((checks, changed): (Vec<Check>, Vec<NodeName>)) -> Missing {
     let missing = checks
         .into_iter()
         .filter_map(|check| Some(format!("{}: {}", check.name, check.missing?)));
-    let changed = changed
-        .into_iter()
-        .map(|node| format!("{node}'s files are not as `up` left them: `regent up` mends that"));
+    let changed = changed.into_iter().map(|node| {
+        format!("generated files on {node} were modified: run `regent up` to restore them")
+    });
     (missing.collect(), changed.collect())
 }
 
@@ -67,7 +67,9 @@ async fn until_nothing_is_missing<F: Future<Output = Missing>>(
         let Ok((missing, changed)) = timeout_at(end, look()).await else {
             // Never seen whole counts as never healthy.
             if last.is_empty() {
-                last.push(format!("no answer within {patience:?}"));
+                last.push(format!(
+                    "the health checks did not finish within {patience:?}"
+                ));
             }
             return last;
         };
@@ -133,7 +135,7 @@ mod tests {
         };
         let checks = vec![check("etcd", None), check("DNS", Some("coredns 1 of 2"))];
         let told = missing((checks, vec!["lb1".parse().unwrap()]));
-        let files = "lb1's files are not as `up` left them: `regent up` mends that";
+        let files = "generated files on lb1 were modified: run `regent up` to restore them";
         assert_eq!(told.0, ["DNS: coredns 1 of 2"]);
         assert_eq!(told.1, [files]);
         let look = || async { (Vec::new(), told.1.clone()) };
@@ -149,6 +151,6 @@ mod tests {
         let look = std::future::pending::<Missing>;
         let missing =
             until_nothing_is_missing(look, |_| {}, Duration::from_millis(20), PAUSE).await;
-        assert_eq!(missing, ["no answer within 20ms"]);
+        assert_eq!(missing, ["the health checks did not finish within 20ms"]);
     }
 }

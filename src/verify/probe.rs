@@ -16,7 +16,7 @@ use super::clock::{Clock, millis};
 use super::error::VerifyError;
 use super::evidence::Phases;
 use super::history::{History, Stored};
-use super::judge::{broken_promises, went_through};
+use super::judge::{broken_promises, texts, undecided, went_through};
 use super::ledger::{Ledger, WatchReport, ledger, watch};
 use super::operation::{Operation, OperationRecord};
 use super::registers::{RegistersReport, registers};
@@ -111,7 +111,7 @@ pub async fn probe(
             longest: Duration::MAX,
         };
         let probes = Probes::start(order, || Ok::<_, io::Error>(())).await?;
-        events.note("clients use the cluster");
+        events.note("the probes are running");
         let operation = match watched {
             Watched::Time(time) => {
                 tokio::select! {
@@ -139,7 +139,7 @@ pub async fn probe(
     let probed = probed.await;
     // Where the API is gone it stays, and has a name that says what it was for.
     if let Err(error) = api.remove_namespace(&namespace).await {
-        events.warn(format!("the namespace {namespace} is still there: {error}"));
+        events.warn(format!("namespace {namespace} was left behind: {error}"));
     }
     probed
 }
@@ -185,13 +185,11 @@ impl Probed {
         };
         let (ledger, watch) = (ledger(&history, &samples), watch(&history));
         let registers = registers(&history);
-        let mut reasons = broken_promises(&ledger, &watch.in_place(), &registers);
+        let mut reasons = texts(&broken_promises(&ledger, &watch.in_place(), &registers));
         if !ledger.read {
-            reasons.push(
-                "what was written could not be read afterwards, so no write is proven".to_owned(),
-            );
+            reasons.push("the writes could not be read back, so no write is verified".to_owned());
         }
-        reasons.extend(registers.unclear());
+        reasons.extend(undecided(&registers).map(|reason| reason.to_string()));
         reasons.extend(operation.as_ref().and_then(OperationRecord::failure));
         let (mut probes, mut outages_ms) = (BTreeMap::new(), BTreeMap::new());
         for (probe, (report, cost)) in went_through(&samples, &history, phases) {
@@ -269,7 +267,7 @@ mod tests {
         assert!(text.contains("losses not checked"), "{text}");
         let unread = unread.reasons;
         assert_eq!(unread.len(), 1, "{unread:?}");
-        assert!(unread[0].contains("no write is proven"), "{unread:?}");
+        assert!(unread[0].contains("no write is verified"), "{unread:?}");
     }
 
     /// Every other read fails for ten seconds, and none waits long for the next good one.

@@ -49,14 +49,6 @@ impl RegistersReport {
             && self.mixed.is_empty()
             && self.behind.is_empty()
     }
-
-    /// Says of which registers nothing is known.
-    pub(super) fn unclear(&self) -> impl Iterator<Item = String> {
-        let undecided = self.undecided.iter();
-        undecided.map(|name| {
-            format!("whether the answers of the register {name} have an order was not found out")
-        })
-    }
 }
 
 /// Checks every register for itself, and the lists of all of them.

@@ -144,7 +144,7 @@ impl Series {
         type Column = (&'static str, fn(&Figure) -> Option<Percentile>);
         let mut text = format!("{} of {} runs passed", self.passed, self.runs);
         if self.void > 0 {
-            let _ = write!(text, ", {} showed nothing and are left out", self.void);
+            let _ = write!(text, "; void runs left out: {}", self.void);
         }
         let columns: [Column; 3] = [
             ("P50", |figure| figure.p50),
@@ -153,9 +153,13 @@ impl Series {
         ];
         let known = |(_, of): &Column| self.figures.iter().any(|figure| of(figure).is_some());
         let columns: Vec<Column> = columns.into_iter().filter(known).collect();
-        let _ = write!(text, "\n\n  {:<33} {:>5} {:>9}", "figure", "runs", "min");
+        let _ = write!(
+            text,
+            "\n\n  {:<33} {:>5} {:>9}",
+            "measurement", "runs", "min"
+        );
         for (name, _) in &columns {
-            let _ = write!(text, " {name:>20}");
+            let _ = write!(text, " {name:>22}");
         }
         let _ = writeln!(text, " {:>9}", "max");
         let shown = |ms: Option<f64>| ms.map_or(ENDLESS.to_owned(), seconds);
@@ -165,7 +169,7 @@ impl Series {
             for (_, of) in &columns {
                 let _ = write!(
                     text,
-                    " {:>20}",
+                    " {:>22}",
                     of(figure).map_or_else(String::new, interval)
                 );
             }
@@ -175,22 +179,35 @@ impl Series {
             };
             let _ = writeln!(text, " {:>9}{never}", shown(figure.max_ms));
         }
-        text.push_str(
-            "  in brackets: where it lies by 95 %, `?` where no run went so far; P95 takes 20 runs, P99 100\n",
-        );
+        let percentiles = self
+            .figures
+            .iter()
+            .flat_map(|figure| [figure.p50, figure.p95, figure.p99]);
+        let has_interval = percentiles
+            .flatten()
+            .any(|one| one.low_ms.or(one.high_ms).is_some());
+        text.push_str(match has_interval {
+            true => {
+                "  in brackets: the 95 % confidence interval; a missing bound needs more runs\n"
+            }
+            false => "  too few runs for a confidence interval\n",
+        });
+        if self.figures.iter().all(|figure| figure.p99.is_none()) {
+            text.push_str("  P95 needs 20 runs, P99 needs 100\n");
+        }
         text
     }
 }
 
-/// A percentile with its interval, such as `1.30 s (1.10–?)`.
+/// Formats a percentile with the known bounds of its confidence interval, such as `1.30 s (1.10–1.45)`.
 fn interval(percentile: Percentile) -> String {
-    let end = |ms: Option<f64>| ms.map_or("?".to_owned(), |ms| format!("{:.2}", ms / 1e3));
-    let Percentile {
-        ms,
-        low_ms,
-        high_ms,
-    } = percentile;
-    format!("{} ({}–{})", seconds(ms), end(low_ms), end(high_ms))
+    let value = seconds(percentile.ms);
+    match [percentile.low_ms, percentile.high_ms].map(|ms| ms.map(|ms| ms / 1e3)) {
+        [Some(low), Some(high)] => format!("{value} ({low:.2}–{high:.2})"),
+        [Some(low), None] => format!("{value} (from {low:.2})"),
+        [None, Some(high)] => format!("{value} (up to {high:.2})"),
+        [None, None] => value,
+    }
 }
 
 #[cfg(test)]
@@ -222,8 +239,11 @@ mod tests {
         assert_eq!((p95, p99), (None, None));
         let text = found.text();
         assert!(text.starts_with("3 of 3 runs passed\n"), "{text}");
-        let line =
-            "  writes: outage                        3    1.10 s         1.30 s (?–?)    1.80 s\n";
+        let line = "  writes: outage                        3    1.10 s                 1.30 s    1.80 s\n";
+        assert!(
+            text.contains("too few runs for a confidence interval") && !text.contains('?'),
+            "{text}"
+        );
         assert!(text.contains(line), "{text}");
         let head = text.lines().nth(2).unwrap();
         assert!(head.ends_with("P50       max"), "{head}");

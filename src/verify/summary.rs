@@ -45,7 +45,7 @@ pub fn headline(verdict: &Verdict) -> String {
         format!("{} acknowledged writes not checked", ledger.acknowledged)
     };
     let emulated = if is_emulated(verdict) {
-        " (emulated: real machines take other times)"
+        " (emulated CPUs: times differ on real hardware)"
     } else {
         ""
     };
@@ -128,7 +128,7 @@ pub fn summary(verdict: &Verdict) -> String {
         let _ = writeln!(
             text,
             "\n  {:<18} {:>9} {:>7} {:>9} {:>16} {:>10}",
-            "inside, worst node", "questions", "failed", "silence", "unanswered, 30 s", "node"
+            "from pods", "requests", "failed", "gap", "in worst 30 s", "worst node"
         );
     }
     for (of, report) in &verdict.inside {
@@ -175,11 +175,11 @@ fn probes_seen(
         text,
         "\n  {:<18} {:>8} {:>7} {:>5} {:>9} {:>9} {:>9} {:>9} {:>9} {:>11}",
         "probe",
-        "samples",
+        "requests",
         "failed",
         "slow",
         "outage",
-        "longest",
+        "slowest",
         "gap",
         "p50",
         "p99",
@@ -250,14 +250,14 @@ fn data_facts(ledger: &Ledger, watch: &WatchReport, registers: &RegistersReport)
             registers.indeterminate,
             match (registers.contradictions.len(), registers.undecided.len()) {
                 (0, 0) => "linearizable",
-                (0, _) => "whether they are linearizable was not found out",
+                (0, _) => "linearizability undecided",
                 _ => "not linearizable",
             },
         ));
     }
     if registers.lists > 0 {
         lines.push(format!(
-            "lists: {} of the registers, {} of no single moment, {} behind",
+            "register lists: {} checked, {} inconsistent, {} stale",
             registers.lists,
             registers.mixed.len(),
             registers.behind.len(),
@@ -276,7 +276,7 @@ pub(super) fn facts(verdict: &Verdict) -> Vec<String> {
         .zip(took)
         .map(|(status, (from, to))| {
             format!(
-                "command: ended with {status} after {}",
+                "command: exited with status {status} after {}",
                 seconds(to.millis_from(from))
             )
         })
@@ -307,13 +307,10 @@ pub(super) fn facts(verdict: &Verdict) -> Vec<String> {
     }
     let tester = &verdict.tester;
     let busy = tester.busy_share.map_or_else(String::new, |busy| {
-        format!(
-            "; this machine's processors were {:.0} % busy",
-            busy * 100.0
-        )
+        format!("; this host's CPUs were {:.0} % busy", busy * 100.0)
     });
     lines.push(format!(
-        "probes took {:.1} % of one core{busy}",
+        "probes used {:.1} % of one core{busy}",
         tester.cpu_share * 100.0
     ));
     if let Some(weakness) = &verdict.fault.weakness {
@@ -321,7 +318,7 @@ pub(super) fn facts(verdict: &Verdict) -> Vec<String> {
     }
     if let Some(way) = verdict.subject.versions.get(CLIENTS) {
         lines.push(format!(
-            "note: clients came {way}: all times have that way in them"
+            "note: the probes connected {way}, which adds to all times"
         ));
     }
     lines
@@ -331,10 +328,7 @@ pub(super) fn facts(verdict: &Verdict) -> Vec<String> {
 fn struck(during: &[OperationRecord]) -> Option<String> {
     let (first, again) = during.split_first()?;
     Some(match first.failure() {
-        None => format!(
-            "`{}` ended well in spite of the fault",
-            in_brief(&first.command)
-        ),
+        None => format!("`{}` succeeded despite the fault", in_brief(&first.command)),
         Some(failure) if again.is_empty() => failure,
         Some(failure) => format!("{failure}; it was run again after the fault"),
     })

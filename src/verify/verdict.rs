@@ -9,6 +9,7 @@ use super::balancing::Balancing;
 use super::budget::{Budget, BudgetCheck};
 use super::evidence::{FaultRecord, Phases, Proof, Subject, Tester};
 use super::in_cluster_probes::Dependency;
+use super::judge::ReasonKind;
 use super::ledger::{Ledger, WatchReport};
 use super::observation::Observation;
 use super::operation::OperationRecord;
@@ -42,6 +43,9 @@ pub struct Verdict {
     pub verdict: Ruling,
     /// Why, where it is not a pass: one sentence each, the weightiest first.
     pub reasons: Vec<String>,
+    /// The category of each reason, in the same order. Empty in verdicts of release 0.1.0.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub reason_kinds: Vec<ReasonKind>,
     /// The run's name.
     pub run: String,
     /// The cluster.
@@ -95,6 +99,21 @@ pub struct Verdict {
 }
 
 impl Verdict {
+    /// Returns the category of each reason, also for a verdict that release 0.1.0 wrote.
+    pub(super) fn kinds(&self) -> impl Iterator<Item = ReasonKind> {
+        self.reasons.iter().enumerate().map(|(index, text)| {
+            let stored = self.reason_kinds.get(index).copied();
+            stored.unwrap_or_else(|| ReasonKind::of_released(text))
+        })
+    }
+
+    /// Returns how many nodes became NotReady although the fault did not hit them.
+    pub(super) fn bystanders_not_ready(&self) -> usize {
+        self.kinds()
+            .filter(|kind| *kind == ReasonKind::BystanderNotReady)
+            .count()
+    }
+
     /// How long one kind of client was without the cluster, in milliseconds; none if that did not end. That is the outage of the fault, or what broke
     /// the budget, which may have come after the revert.
     pub(super) fn outage_ms(&self, probe: Probe) -> Option<f64> {

@@ -21,7 +21,7 @@ pub(super) enum WorkloadError {
     #[error(transparent)]
     Api(#[from] super::api::ApiError),
     /// The pods did not become Ready.
-    #[error("{ready} of {wanted} pods of the workload were Ready after {} s", PATIENCE.as_secs())]
+    #[error("only {ready} of {wanted} test pods were Ready after {} s", PATIENCE.as_secs())]
     NotReady {
         /// How many were, when last seen.
         ready: usize,

@@ -43,9 +43,9 @@ pub(super) fn count(left: &BTreeSet<String>, members: usize, well: usize) -> Sta
     let at: Vec<_> = left.iter().map(String::as_str).collect();
     missing(
         format!(
-            "it counts a member at {}, which has no pod any more: {needed} of {all} have to answer, and {well} do, of which {lost} can be lost",
+            "etcd still lists a member at {}, which has no pod: quorum is {needed} of {all}, and {well} are ready, of which {lost} can fail",
             at.join(", ")
         ),
-        "`regent up`, by its step `forget member`, once there is no Node of it; by hand: `etcdctl member remove`, by the identifier that `etcdctl member list` shows",
+        "delete its Node if it still has one, then run `regent up` (step `forget member`); manually: `etcdctl member remove` with the ID from `etcdctl member list`",
     )
 }

@@ -86,29 +86,33 @@ fn each_defect_is_named_with_what_it_means() {
     assert_eq!(wrong(|_| {}), []);
     type Change = fn(&mut Seen);
     let cases: [(&str, &str, Change); 20] = [
-        ("certificates", "1 of 4 new connections met", |seen| {
+        ("certificates", "1 of 4 new connections reached", |seen| {
             seen.unproven = 1;
-        }),
-        ("connections", "1 of 3 new ones got no answer", |seen| {
-            seen.shown[1] = None;
         }),
         (
             "connections",
-            "1 of 3 API servers answered all 20",
+            "1 of 3 new connections got no response",
+            |seen| {
+                seen.shown[1] = None;
+            },
+        ),
+        (
+            "connections",
+            "all 20 new connections went to only 1 of 3",
             |seen| {
                 seen.shown = vec![Some(vec![1]); 20];
             },
         ),
         (
             "connections",
-            "2 of 3 API servers answered all 20",
+            "all 20 new connections went to only 2 of 3",
             |seen| {
                 seen.shown = vec![Some(vec![1]); 19];
                 seen.shown.push(Some(vec![2]));
             },
         ),
-        ("endpoint", "there is none", |seen| seen.endpoint = None),
-        ("endpoint", "kubeadm has not made", |seen| {
+        ("endpoint", "is not set", |seen| seen.endpoint = None),
+        ("endpoint", "kubeadm did not create", |seen| {
             (seen.by_kubeadm, seen.endpoint) = (false, None);
         }),
         ("endpoint", "is m1's own address", |seen| {
@@ -120,18 +124,18 @@ fn each_defect_is_named_with_what_it_means() {
         }),
         (
             "etcd",
-            "etcd-m2 is not ready; 2 of 2 members that are needed: none can be lost",
+            "etcd-m2 is not ready; ready members: 2, quorum: 2; no further member can fail",
             |seen| {
                 seen.members[1].ready = false;
             },
         ),
         (
             "etcd",
-            "a member at 192.0.2.9, which has no pod any more: 3 of 4 have to answer, and 3 do, of which none can be lost",
+            "a member at 192.0.2.9, which has no pod: quorum is 3 of 4, and 3 are ready, of which none can fail",
             |seen| seen.left = Some(["192.0.2.9".to_owned()].into()),
         ),
-        ("etcd", "no member is there", |seen| seen.members.clear()),
-        ("API servers", "m3 does not serve", |seen| {
+        ("etcd", "no etcd pod exists", |seen| seen.members.clear()),
+        ("API servers", "m3 is not serving", |seen| {
             seen.serving.retain(|name| name != "m3");
         }),
         ("nodes", "w1 is not Ready", |seen| {
@@ -139,12 +143,12 @@ fn each_defect_is_named_with_what_it_means() {
         }),
         (
             "DNS",
-            "every CoreDNS is on m1: without that node no pod finds a name for 30 s",
+            "every CoreDNS pod is on m1: if that node fails, DNS is down for 30 s",
             |seen| {
                 seen.dns[1].node = Some("m1".to_owned());
             },
         ),
-        ("DNS", "no CoreDNS is ready", |seen| seen.dns.clear()),
+        ("DNS", "no CoreDNS pod is ready", |seen| seen.dns.clear()),
         ("lost workers", "after 350 s", |seen| seen.flags.truncate(2)),
         ("versions", "v1.36.3 and v1.37.2", |seen| {
             seen.nodes[3].kubelet = "v1.36.3".to_owned();
@@ -152,14 +156,18 @@ fn each_defect_is_named_with_what_it_means() {
         ("certificates", "until 2027-01-02", |seen| {
             seen.certified_until = Some("2027-01-02T00:00:00Z".parse().unwrap());
         }),
-        ("certificates", "was not seen", |seen| {
+        ("certificates", "could not be read", |seen| {
             seen.certified_until = None;
         }),
-        ("control plane", "no node has the role", |seen| {
-            for node in &mut seen.nodes {
-                node.control_plane = false;
-            }
-        }),
+        (
+            "control plane",
+            "no node has the control-plane role",
+            |seen| {
+                for node in &mut seen.nodes {
+                    node.control_plane = false;
+                }
+            },
+        ),
     ];
     for (subject, what, change) in cases {
         let wrong = wrong(change);
@@ -179,7 +187,7 @@ fn what_was_not_looked_at_is_said() {
     };
     let findings = examine(&seen, "2026-12-20T00:00:00Z".parse().unwrap());
     let etcd = findings.iter().find(|finding| finding.subject == "etcd");
-    assert!(matches!(&etcd.unwrap().state, State::Fine { what } if what.contains("not looked at")));
+    assert!(matches!(&etcd.unwrap().state, State::Fine { what } if what.contains("not checked")));
 }
 
 /// One that reboots has its pod all the while.
@@ -213,7 +221,10 @@ fn etcd_may_be_elsewhere_and_one_node_has_everything() {
         (seen.endpoint, seen.serving) = (None, ["m1".to_owned()].into());
         seen.shown = vec![Some(vec![1]); 20];
     });
-    assert_eq!(tutorial[2].1, "there is one member, which cannot be lost");
+    assert_eq!(
+        tutorial[2].1,
+        "etcd has one member and tolerates no failure"
+    );
     let subjects: Vec<_> = tutorial.iter().map(|(subject, _)| &**subject).collect();
     assert_eq!(subjects, ["control plane", "endpoint", "etcd"]);
 }

@@ -193,7 +193,7 @@ fn what_a_slower_machine_explains_is_not_the_clusters() {
     assert_eq!(worse(&[26.0]), (1.3, 0));
     for other in [31.0, 13.0] {
         let refused = before.slower(&[other]).unwrap_err().to_string();
-        let said = format!("this machine takes {other:.1} ms for work that took 20.0 ms");
+        let said = format!("the CPU calibration takes {other:.1} ms on this host and took 20.0 ms");
         assert!(refused.starts_with(&said), "{refused}");
     }
 }
@@ -235,12 +235,12 @@ fn what_cannot_be_compared_is_refused() {
     let other = read("pause m2", 5).unwrap_err().to_string();
     assert_eq!(
         other,
-        "the baseline is of `power-cut etcd-leader`, and this is `pause m2`"
+        "the baseline was recorded for `power-cut etcd-leader`, but this run is `pause m2`"
     );
     let few = read("power-cut etcd-leader", 2).unwrap_err().to_string();
     assert_eq!(
         few,
-        "2 runs against 5 cannot show that anything is worse, 7 can"
+        "2 runs cannot show a regression against a baseline of 5: use `--times 7` or more"
     );
     let with = |runs: &[Option<f64>]| Baseline {
         figures: evidence()
@@ -255,7 +255,7 @@ fn what_cannot_be_compared_is_refused() {
     let once = read("power-cut etcd-leader", 10).unwrap_err().to_string();
     assert_eq!(
         once,
-        "10 runs against 1 cannot show that anything is worse, 2199 can"
+        "10 runs cannot show a regression against a baseline of 1: use `--times 2199` or more"
     );
     with(&[]).write(&path).unwrap();
     assert!(read("power-cut etcd-leader", 10).is_err());
@@ -274,7 +274,7 @@ fn what_cannot_be_compared_is_refused() {
         read("pause m2", 5)
             .unwrap_err()
             .to_string()
-            .contains("no baseline")
+            .contains("is not a baseline")
     );
 }
 
@@ -289,8 +289,5 @@ fn what_is_worse_is_told_with_its_figures() {
     assert!(line.contains(" s → 2."), "{line}");
     assert_eq!(compared(&[], 1.0), "no worse than the baseline\n");
     let text = compared(&[], 1.2);
-    assert!(
-        text.contains("\n  this machine takes 20 % longer"),
-        "{text}"
-    );
+    assert!(text.contains("\n  this host is 20 % slower"), "{text}");
 }

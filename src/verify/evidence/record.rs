@@ -82,7 +82,7 @@ impl RunRecord {
         self.fault = fault;
         if nothing_moves {
             self.workload = None;
-            let unseen = "no pod of the test was on it, so nothing is said of how pods move";
+            let unseen = "no test pod ran on the node, so rescheduling was not measured";
             self.fault.weaken(unseen);
         }
         // A lost worker is held until its pods are elsewhere, whatever was asked for.
@@ -289,7 +289,7 @@ mod tests {
         assert_eq!(run.workload, None);
         let told = run.fault.weakness.unwrap();
         assert!(
-            told.starts_with("the page cache survives; no pod of the test was on it"),
+            told.starts_with("the page cache survives; no test pod ran on the node"),
             "{told}"
         );
     }

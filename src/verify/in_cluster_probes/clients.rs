@@ -10,8 +10,8 @@ use regent_load::Load;
 use serde_json::{Value, json};
 
 use super::{Dependency, Question, every, questions};
-use crate::config::{Connect, Driver};
-use crate::infra::node::{Node, NodeError};
+use crate::infra::node::{Node, NodeError, ScriptFile, script_file};
+use crate::infra::provider::Capabilities;
 use crate::infra::site::Site;
 use crate::name::NodeName;
 use crate::plan::Plan;
@@ -38,14 +38,17 @@ const PATIENCE: Duration = Duration::from_secs(60);
 /// So many good answers in a row show that a client has begun.
 const SETTLED: usize = 5;
 
-/// Shows the last words of a client's logs.
-const LAST: &str = r#"tail -n 60 "$@""#;
+/// Prints one of the three parts below of a probe pod's log.
+const PROBE_LOG: ScriptFile = script_file!("../scripts/probe_log.sh");
 
-/// Shows what comes to them in the next 2 s. What is there already is of before, whatever the clock said that it was written by.
-const NEXT: &str = r#"timeout 2 tail -q -s 0.2 -n 0 -f "$@" || true"#;
+/// The last lines.
+const LAST: &str = "last";
 
-/// Shows all of them.
-const ALL: &str = r#"zcat -f "$@""#;
+/// The lines written in the next 2 s. Existing lines predate a node's return, whatever their timestamps say.
+const NEXT: &str = "next";
+
+/// The whole log.
+const ALL: &str = "all";
 
 /// Why there are no clients inside.
 #[derive(Debug, thiserror::Error)]
@@ -58,7 +61,7 @@ pub(in crate::verify) enum ClientsError {
     #[error(transparent)]
     Image(#[from] Box<ReconcileError>),
     /// A client did not get good answers.
-    #[error("the client in the cluster on {node} got no good answers within {} s: {last}", PATIENCE.as_secs())]
+    #[error("requests from the probe pod on {node} did not succeed within {} s: {last}", PATIENCE.as_secs())]
     NotGood {
         /// Its node.
         node: NodeName,
@@ -66,7 +69,7 @@ pub(in crate::verify) enum ClientsError {
         last: String,
     },
     /// What a client has seen could not be read.
-    #[error("what the client in the cluster on {node} saw cannot be read")]
+    #[error("cannot read the log of the probe pod on {node}")]
     Unread {
         /// Its node.
         node: NodeName,
@@ -95,7 +98,8 @@ impl<'a> Clients<'a> {
 
     /// Makes them, and waits until each gets good answers to everything.
     pub(in crate::verify) async fn start(&self, api: &Api, load: Load) -> Result<(), ClientsError> {
-        for node in self.site.plan.adopted() {
+        let nodes = self.site.plan.nodes.iter();
+        for node in nodes.filter(|node| !node.kind().has_regent_image()) {
             let given = reconcile::give_image(self.site, &node.name, IMAGE).await;
             given.map_err(Box::new)?;
         }
@@ -118,7 +122,7 @@ impl<'a> Clients<'a> {
 
     /// Waits until a client gets good answers to everything, by what is `shown` of its logs.
     async fn served(&self, node: &NodeName, shown: &str) -> Result<(), ClientsError> {
-        let mut last = "nothing seen yet".to_owned();
+        let mut last = "no output yet".to_owned();
         let good = async {
             while let Err(missing) = self.answered(node, shown).await {
                 last = missing;
@@ -171,21 +175,15 @@ impl<'a> Clients<'a> {
         let Some(session) = self.site.node(node) else {
             return Ok(String::new());
         };
-        // kubelet begins a new file after 10 MB, which is an hour, and packs the older ones.
-        let script = format!(
-            "set -- /var/log/pods/{}_{LABEL}-*/*/*.log*\n[ ! -e \"$1\" ] || {shown}\n",
-            self.namespace
-        );
+        let directory = format!("/var/log/pods/{}_{LABEL}", self.namespace);
+        let script = PROBE_LOG.with([directory.as_str(), shown]);
         session.script(script).deadline(PATIENCE).run().await
     }
 
     /// How far a node's clock is ahead of this machine's, in microseconds. That of a container here is the same one.
     async fn ahead(&self, node: &NodeName) -> Result<i64, NodeError> {
         let session: Option<&Node> = self.site.node(node);
-        let Plan {
-            driver, connect, ..
-        } = &self.site.plan;
-        let same = *driver == Driver::Lxc && *connect != Connect::Machines;
+        let same = Capabilities::of(&self.site.plan).local_containers;
         let Some(session) = session.filter(|_| !same) else {
             return Ok(0);
         };
@@ -212,7 +210,7 @@ fn settled(log: &str, node: &NodeName) -> Result<(), String> {
             return Err(format!("{of}: {} after {took:.1} s", bad.outcome));
         }
         if last.len() < SETTLED {
-            return Err(format!("{of}: {} of {SETTLED} answers", last.len()));
+            return Err(format!("{of}: {} of {SETTLED} responses", last.len()));
         }
     }
     Ok(())
@@ -277,11 +275,15 @@ mod tests {
     /// A node that is back has everything in its logs that its client was answered before.
     #[test]
     fn what_was_answered_before_shows_nothing() {
-        let mut log = tempfile::NamedTempFile::new().unwrap();
+        let pods = tempfile::tempdir().unwrap();
+        let container = pods.path().join("pod-1/probe");
+        std::fs::create_dir_all(&container).unwrap();
+        let mut log = std::fs::File::create(container.join("0.log")).unwrap();
         writeln!(log, "before").unwrap();
         let mut shown = Command::new("sh")
-            .args(["-euc", NEXT, "sh"])
-            .arg(log.path())
+            .args(["-euc", PROBE_LOG.text, "sh"])
+            .arg(pods.path().join("pod"))
+            .arg(NEXT)
             .stdout(Stdio::piped())
             .spawn()
             .unwrap();
@@ -316,7 +318,7 @@ mod tests {
         let late = told(&good(4_000_000, 5)).unwrap_err();
         assert_eq!(late, "cluster DNS: good after 4.0 s");
         let few = told(&good(2000, 4)).unwrap_err();
-        assert_eq!(few, "cluster DNS: 4 of 5 answers");
+        assert_eq!(few, "cluster DNS: 4 of 5 responses");
         // Begun long before the others, and given up among them.
         let hung = line(Dependency::PodService, -4_700_000, 5_000_000, "timeout");
         let hung = told(&(good(2000, 5) + &hung)).unwrap_err();
@@ -327,7 +329,7 @@ mod tests {
     fn a_client_asks_what_its_cluster_has() {
         let plan = derive::plan(
             &ClusterSpec::new("demo".parse().unwrap()),
-            Driver::Lxc,
+            crate::config::Driver::Lxc,
             ReferencedFiles::default(),
         );
         let clients = clients(&plan, Ipv4Addr::new(10, 96, 7, 7), Load::default());

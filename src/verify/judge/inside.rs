@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use super::reason::{BadPodRequests, Reason, Void};
 use super::{LOAD_SHARE, sick};
 use crate::name::NodeName;
 use crate::verify::clock::{Moment, millis};
@@ -154,22 +155,25 @@ pub(in crate::verify) fn without(reports: &BTreeMap<Dependency, InsideReport>) -
 pub(super) fn too_many(
     run: &RunRecord,
     reports: &BTreeMap<Dependency, InsideReport>,
-) -> Vec<String> {
-    let when = counted(run.operation.is_some());
-    let over = unanswered(reports);
-    over.map(|(of, report)| {
-        format!(
-            "{of}: {:.0} % of the questions of {when} had no good answer on {}, at most {:.0} % may",
-            report.unanswered_share * 100.0,
-            report.unanswered_on.as_ref().unwrap_or(&report.node),
-            allowed(*of) * 100.0,
-        )
-    })
-    .collect()
+) -> Vec<Reason> {
+    let period = counted(run.operation.is_some());
+    unanswered(reports)
+        .map(|(of, report)| Reason::PodRequestsFailed {
+            of: *of,
+            node: report
+                .unanswered_on
+                .as_ref()
+                .unwrap_or(&report.node)
+                .clone(),
+            share: report.unanswered_share,
+            limit: allowed(*of),
+            period,
+        })
+        .collect()
 }
 
 /// Says which pods are served worse than before once the node is back: what it took out of the Services is in them again, and answers.
-pub(super) fn not_as_before(evidence: &Evidence) -> Vec<String> {
+pub(super) fn not_as_before(evidence: &Evidence) -> Vec<Reason> {
     let back = Occurrence::Phase {
         phase: Phase::Settle,
     };
@@ -185,7 +189,8 @@ pub(super) fn not_as_before(evidence: &Evidence) -> Vec<String> {
             since().count(),
         );
         (bad as f64 > FEW * all as f64).then(|| {
-            format!("not as before the fault: {bad} of {all} questions of {of} on {node} had no good answer")
+            let node = node.clone();
+            Reason::PodsNotRecovered(BadPodRequests { of, node, bad, all })
         })
     };
     lanes(evidence).into_iter().filter_map(worse).collect()
@@ -196,21 +201,21 @@ pub(super) fn not_as_before(evidence: &Evidence) -> Vec<String> {
 pub(super) fn unseen(evidence: &Evidence) -> Option<String> {
     let run = &evidence.run;
     let what = match run.fault.hit().count() {
-        hit if run.hit(&evidence.events).len() > hit => "made anew",
+        hit if run.hit(&evidence.events).len() > hit => "recreated",
         2.. => "hit",
         _ => return None,
     };
     (!run.inside.is_empty() && spared(evidence).is_empty()).then(|| {
-        format!("every node that had a client inside the cluster was {what}: nothing is said of what pods went through")
+        format!("every node with a probe pod was {what}, so the effect on pods was not measured")
     })
 }
 
 /// Says why the clients inside show nothing: there are none, they stopped, or were sick before.
-pub(super) fn void(evidence: &Evidence) -> Vec<String> {
+pub(super) fn void(evidence: &Evidence) -> Vec<Void> {
     let run = &evidence.run;
     let lanes = lanes(evidence);
     if lanes.is_empty() && unseen(evidence).is_none() {
-        return vec!["no client inside the cluster was on a node that was not hit".to_owned()];
+        return vec![Void::NoProbePod];
     }
     let mut reasons = Vec::new();
     for ((node, of), asked) in lanes {
@@ -220,19 +225,19 @@ pub(super) fn void(evidence: &Evidence) -> Vec<String> {
         let before: Vec<_> = before.collect();
         let bad = before.iter().filter(|asked| !asked.good()).count();
         if sick(bad, before.len()) {
-            reasons.push(format!(
-                "the cluster was sick before: {bad} of {} questions of {of} on {node} had no good answer",
-                before.len()
-            ));
+            let (node, all) = (node.clone(), before.len());
+            reasons.push(Void::BadPodBaseline(BadPodRequests { of, node, bad, all }));
         }
         let watched = run.phases.end.since(run.phases.load);
         let wanted =
             watched.saturating_sub(LAST_WORD).as_secs_f64() / every(run.load).as_secs_f64();
         if before.is_empty() || (asked.len() as f64) < LOAD_SHARE * wanted {
-            reasons.push(format!(
-                "the client inside the cluster on {node} stopped: {} of {wanted:.0} questions of {of} were seen",
-                asked.len()
-            ));
+            reasons.push(Void::ProbePodStopped {
+                of,
+                node: node.clone(),
+                seen: asked.len(),
+                scheduled: wanted,
+            });
         }
     }
     reasons

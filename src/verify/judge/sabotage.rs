@@ -147,7 +147,7 @@ fn case_partial() {
             "the same, in words",
             |evidence| fail_each(evidence, Probe::Write, 2, (HEAL, 4_000, 8_000)),
             Ruling::Fail,
-            " s in which more than 1 request in 20 was bad, the budget is 3 s",
+            " s in which more than 1 request in 20 failed or was slow, the budget is 3 s",
         ),
         (
             "half of the requests fail in the hold, long after the fault",
@@ -206,7 +206,7 @@ fn case_stall() {
             }
         },
         Ruling::Void,
-        "the tester stood still: no sample of writes was begun for 3.0",
+        "the load generator stalled: no request (writes) started for 3.0",
     )]);
     // Even a shorter stop is not hidden: a request waits from its turn on.
     let mut sample = evidence().samples[0];
@@ -263,13 +263,13 @@ fn case_hang() {
                 }
             },
             Ruling::Void,
-            "no kept connection on the API server of m1, m2",
+            "no reused connection on the API server of m1, m2",
         ),
         (
             "nobody looked where connections ended",
             |evidence| evidence.history.covered.clear(),
             Ruling::Void,
-            "nobody knows which API servers had clients",
+            "does not say which API servers had clients",
         ),
     ]);
 }
@@ -308,19 +308,19 @@ fn case_after() {
                 evidence.run.after = Some(vec![missing]);
             },
             Ruling::Fail,
-            "not as before the fault: load balancer: lb1 does not use m2",
+            "the cluster did not recover: load balancer: lb1 does not use m2",
         ),
         (
             "nobody looked",
             |evidence| evidence.run.after = None,
             Ruling::Fail,
-            "nobody looked",
+            "health was not checked",
         ),
         (
             "a bystander NotReady",
             |evidence| saw(evidence, FAULT.0 + 21 * S, node("w2", "Unknown")),
             Ruling::Fail,
-            "w2 was not hit and yet not Ready (its condition became Unknown 21.0 s after the fault)",
+            "w2 was not hit but became NotReady (Ready=Unknown 21.0 s after the fault)",
         ),
         (
             "the load balancer goes on sending to the dead server",
@@ -368,7 +368,7 @@ fn runs_that_show_nothing() {
             "fault that did not take effect",
             |evidence| evidence.run.proofs[1].holds = false,
             Ruling::Void,
-            "the fault did not bite",
+            "the fault did not take effect",
         ),
         (
             "load at a tenth",
@@ -387,13 +387,13 @@ fn runs_that_show_nothing() {
                 evidence.run.load.rate_hz = 2;
             },
             Ruling::Void,
-            "2 samples a second of each probe",
+            "2 requests per second for each probe",
         ),
         (
             "history of another run",
             |evidence| evidence.run.name = "20261122T202600Z-other-kill-m1".to_owned(),
             Ruling::Void,
-            "the evidence is of another run",
+            "the evidence is from another run",
         ),
     ]);
 }

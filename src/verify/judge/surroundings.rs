@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::verify::clock::Moment;
+use super::reason::{Offset, Reason, Void};
 use crate::verify::evidence::{Evidence, RunRecord};
 use crate::verify::history::Covered;
 use crate::verify::observation::{Observation, Occurrence};
@@ -14,7 +14,7 @@ const ENDS_DOMAIN: [&str; 4] = ["power-cut", "kill", "stop", "pause"];
 
 /// Says what changed the cluster's nodes besides the fault: the node that was hit was started before its time, or
 /// another one was stopped or started.
-pub(super) fn meddling(evidence: &Evidence) -> Vec<String> {
+pub(super) fn meddling(evidence: &Evidence) -> Vec<Void> {
     let run = &evidence.run;
     let (Some(fault), Some(_)) = (run.phases.fault, run.fault.node.as_ref()) else {
         return Vec::new();
@@ -37,7 +37,7 @@ pub(super) fn meddling(evidence: &Evidence) -> Vec<String> {
     // A command starts and ends nodes as it likes, and brings back whom it finds dead.
     let left_alone = |event: &&Observation| run.phases.command.is_none_or(|begun| event.at < begun);
     for event in evidence.events.iter().filter(left_alone) {
-        let (at, held) = (after(event.at, fault), hold.contains(event.at));
+        let (at, held) = (Offset(event.at.millis_from(fault)), hold.contains(event.at));
         match &event.what {
             Occurrence::Domain {
                 node,
@@ -48,22 +48,19 @@ pub(super) fn meddling(evidence: &Evidence) -> Vec<String> {
                 // The word `shutdown` comes before an end that is meant.
                 let revived = *running && change != "shutdown";
                 if own && revived && stays_off && held {
-                    reasons.push(format!(
-                        "the fault did not last: {node} {change} {at}, before it was to be reverted"
-                    ));
+                    let (node, change) = (node.clone(), change.clone());
+                    reasons.push(Void::RevertedEarly { node, change, at });
                 }
                 if !own && load.contains(event.at) {
-                    reasons.push(format!(
-                        "something else changed the cluster: {node} {change} {at}"
-                    ));
+                    let (node, change) = (node.clone(), change.clone());
+                    reasons.push(Void::OtherNodeChanged { node, change, at });
                 }
             }
             Occurrence::Node { node, ready } if is_hit(node) && stays_away => {
                 let was_lost = lost.remove(node);
                 if ready == "True" && was_lost && held {
-                    reasons.push(format!(
-                        "the fault did not last: {node} was Ready again {at}, before it was to be reverted"
-                    ));
+                    let (node, change) = (node.clone(), "was Ready again".to_owned());
+                    reasons.push(Void::RevertedEarly { node, change, at });
                 }
                 if ready != "True" && held {
                     lost.insert(node);
@@ -73,14 +70,6 @@ pub(super) fn meddling(evidence: &Evidence) -> Vec<String> {
         }
     }
     reasons
-}
-
-/// What is said of a node that was not hit.
-const SUFFERED: &str = "was not hit and yet not Ready";
-
-/// Whether a reason is of a node that was not hit and suffered for a while. One that still does is also not as before.
-pub(in crate::verify) fn is_of_bystander(reason: &str) -> bool {
-    reason.contains(SUFFERED)
 }
 
 /// Whether the run's command worked on a node when this was seen of it, and was not done with it before it was Ready again. A fault alone works on
@@ -106,7 +95,7 @@ fn is_worked_on(evidence: &Evidence, seen: usize, node: &str) -> bool {
 }
 
 /// Says which nodes that were not hit did not stay Ready. Who has just joined need not be yet, nor who is upgraded where he is.
-pub(super) fn bystanders(evidence: &Evidence) -> Vec<String> {
+pub(super) fn bystanders(evidence: &Evidence) -> Vec<Reason> {
     let run = &evidence.run;
     let Some(fault) = run.phases.fault else {
         return Vec::new();
@@ -123,29 +112,30 @@ pub(super) fn bystanders(evidence: &Evidence) -> Vec<String> {
         let bystander = !hit.iter().any(|hit| hit.as_str() == node) && ready != "True" && !joins;
         let suffers = bystander && !is_worked_on(evidence, place, node);
         if suffers && event.at >= fault && told.insert(node) {
-            reasons.push(format!(
-                "{node} {SUFFERED} (its condition became {ready} {})",
-                after(event.at, fault)
-            ));
+            reasons.push(Reason::BystanderNotReady {
+                node: node.clone(),
+                ready: ready.clone(),
+                at: Offset(event.at.millis_from(fault)),
+            });
         }
     }
     reasons
 }
 
 /// Says which API servers had no load: what became of their clients was not seen.
-pub(super) fn uncovered(evidence: &Evidence) -> Vec<String> {
+pub(super) fn uncovered(evidence: &Evidence) -> Vec<Void> {
     let covered = &evidence.history.covered;
     if covered.is_empty() {
-        return vec!["nobody knows which API servers had clients".to_owned()];
+        return vec![Void::CoverageUnknown];
     }
-    let lacking = |what: &str, lacks: fn(&Covered) -> bool| {
+    let lacking = |what: &'static str, lacks: fn(&Covered) -> bool| {
         let servers = covered.iter().filter(|server| lacks(server));
         let servers: Vec<_> = servers.map(|server| server.server.as_str()).collect();
         let servers = servers.join(", ");
-        (!servers.is_empty()).then(|| format!("no {what} on the API server of {servers}"))
+        (!servers.is_empty()).then_some(Void::Uncovered { what, servers })
     };
     let found = [
-        lacking("kept connection", |server| server.kept == 0),
+        lacking("reused connection", |server| server.kept == 0),
         lacking("watch", |server| !server.watched),
     ];
     found.into_iter().flatten().collect()
@@ -157,7 +147,7 @@ pub(super) fn failed(run: &RunRecord) -> Option<String> {
 }
 
 /// Says whether the history is of another run: every write carries the name of the run that made it.
-pub(super) fn foreign(evidence: &Evidence) -> Option<String> {
+pub(super) fn foreign(evidence: &Evidence) -> Option<Void> {
     let own = &evidence.run.name;
     let of_run = |content: &str| {
         let rest = content.strip_prefix(own.as_str());
@@ -166,34 +156,22 @@ pub(super) fn foreign(evidence: &Evidence) -> Option<String> {
     let writes = &evidence.history.writes;
     let others: Vec<_> = writes.iter().filter(|w| !of_run(&w.content)).collect();
     let first = others.first()?;
-    Some(format!(
-        "the evidence is of another run: {} of {} writes do not carry the name {own} ({} says `{}`)",
-        others.len(),
-        writes.len(),
-        first.name,
-        first.content.chars().take(80).collect::<String>(),
-    ))
+    Some(Void::OtherRun {
+        run: own.clone(),
+        others: others.len(),
+        all: writes.len(),
+        write: first.name.clone(),
+        content: first.content.chars().take(80).collect(),
+    })
 }
 
 /// Says which preconditions did not hold again after the revert.
-pub(super) fn not_as_before(run: &RunRecord) -> Vec<String> {
+pub(super) fn not_as_before(run: &RunRecord) -> Vec<Reason> {
     match &run.after {
-        Some(missing) => missing
-            .iter()
-            .map(|what| format!("not as before the fault: {what}"))
-            .collect(),
+        Some(missing) => missing.iter().cloned().map(Reason::NotRecovered).collect(),
         None if run.phases.heal.is_some() || run.operation.is_some() => {
-            vec!["nobody looked whether everything was as before the fault".to_owned()]
+            vec![Reason::RecoveryNotChecked]
         }
         None => Vec::new(),
-    }
-}
-
-fn after(at: Moment, fault: Moment) -> String {
-    let seconds = at.millis_from(fault) / 1e3;
-    if seconds < 0.0 {
-        format!("{:.1} s before the fault", -seconds)
-    } else {
-        format!("{seconds:.1} s after the fault")
     }
 }

@@ -72,7 +72,7 @@ fn a_contradiction_is_told_whole() {
         ..RegistersReport::default()
     };
     let good = judged(|_| {});
-    let broken = broken_promises(&good.ledger, &good.watch, &registers);
+    let broken = texts(&broken_promises(&good.ledger, &good.watch, &registers));
     assert!(broken[0].ends_with(&said.join(", ")), "{broken:?}");
 }
 
@@ -134,10 +134,10 @@ fn a_fault_that_did_not_bite_makes_the_run_void() {
     expect(
         &verdict,
         Ruling::Void,
-        "the fault did not bite: not so that m2 no longer answers",
+        "the fault did not take effect: could not confirm that m2 no longer answers",
     );
     let verdict = judged(|evidence| evidence.run.proofs.clear());
-    expect(&verdict, Ruling::Void, "the fault did not bite");
+    expect(&verdict, Ruling::Void, "the fault did not take effect");
     let verdict = judged(|evidence| evidence.run.phases.fault = None);
     expect(&verdict, Ruling::Void, "no fault was injected");
     assert!(verdict.budgets.is_empty());
@@ -146,7 +146,11 @@ fn a_fault_that_did_not_bite_makes_the_run_void() {
 #[test]
 fn a_cluster_that_was_sick_before_makes_the_run_void() {
     let verdict = judged(|evidence| evidence.run.sick.push("nodes: not ready: w2".to_owned()));
-    expect(&verdict, Ruling::Void, "sick before: nodes: not ready: w2");
+    expect(
+        &verdict,
+        Ruling::Void,
+        "unhealthy before the fault: nodes: not ready: w2",
+    );
     let verdict = judged(|evidence| {
         for sample in evidence.samples.iter_mut().take(100) {
             sample.outcome = Outcome::Timeout;
@@ -155,7 +159,7 @@ fn a_cluster_that_was_sick_before_makes_the_run_void() {
     expect(
         &verdict,
         Ruling::Void,
-        "samples of new connections were bad",
+        "requests (new connections) failed or were slow",
     );
 }
 
@@ -187,7 +191,7 @@ fn a_busy_cluster_may_calm_down_before_the_baseline() {
     };
     let calm = baseline(5);
     assert_eq!(calm.verdict, Ruling::Pass, "{:?}", calm.reasons);
-    let said = "samples of new connections were bad";
+    let said = "requests (new connections) failed or were slow";
     expect(&baseline(4), Ruling::Void, said);
 }
 
@@ -205,7 +209,7 @@ fn requests_that_hung_before_the_fault_are_sickness() {
             evidence.run.phases.baseline = Some(Moment(5_000_000));
         })
     };
-    let sick = "the cluster was sick before: 27 of 100 samples of reads were bad";
+    let sick = "the cluster was unhealthy before the fault: 27 of 100 requests (reads) failed or were slow";
     expect(&hanging(5000, 9000), Ruling::Void, sick);
     // Of what began in the last second the fault may be the cause.
     let caught = hanging(9000, 10_000);
@@ -240,7 +244,7 @@ fn without_the_final_read_nothing_is_proven() {
     expect(
         &verdict,
         Ruling::Fail,
-        "the quorum read after healing was not done",
+        "the final quorum read did not complete",
     );
 }
 
@@ -340,7 +344,9 @@ fn damaged_evidence_is_named() {
     std::fs::write(path.join("run.json"), run.to_string()).unwrap();
     let error = crate::verify::evaluate(path).unwrap_err().to_string();
     assert!(
-        error.ends_with("events.jsonl:1 is no evidence that this regent knows"),
+        error.ends_with(
+            "events.jsonl:1 is not in an evidence format that this version of regent can read"
+        ),
         "{error}"
     );
 }

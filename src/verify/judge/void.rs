@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use super::reason::{Offset, Reason, Void};
 use super::surroundings::{foreign, meddling, uncovered};
 use super::{LOAD_SHARE, inside, sick};
 use crate::verify::clock::Moment;
@@ -28,37 +29,31 @@ const TOO_LATE: Duration = Duration::from_millis(250);
 pub(super) fn void_reasons(
     evidence: &Evidence,
     lanes: &BTreeMap<Probe, Vec<Sample>>,
-) -> Vec<String> {
+) -> Vec<Reason> {
     let run = &evidence.run;
-    let mut reasons: Vec<String> = run
-        .sick
-        .iter()
-        .map(|what| format!("the cluster was sick before: {what}"))
-        .collect();
+    let unhealthy = run.sick.iter().cloned().map(Void::Unhealthy);
+    let mut reasons: Vec<Reason> = unhealthy.map(Reason::Void).collect();
     let Some(fault) = run.phases.fault else {
-        reasons.extend(run.trouble.iter().cloned());
-        reasons.push("no fault was injected".to_owned());
+        reasons.extend(run.trouble.iter().cloned().map(Reason::Recorded));
+        reasons.push(Reason::Void(Void::NoFault));
         return reasons;
     };
-    reasons.extend(run.violations.iter().cloned());
-    reasons.extend(meddling(evidence));
-    reasons.extend(foreign(evidence));
-    reasons.extend(inside::void(evidence));
-    reasons.extend(uncovered(evidence));
+    reasons.extend(run.violations.iter().cloned().map(Reason::Recorded));
+    let mut void = meddling(evidence);
+    void.extend(foreign(evidence));
+    void.extend(inside::void(evidence));
+    void.extend(uncovered(evidence));
     if run.load.rate_hz < LOWEST_RATE {
-        reasons.push(format!(
-            "the load was too low: {} samples a second of each probe, at least {LOWEST_RATE} are wanted",
-            run.load.rate_hz
-        ));
+        void.push(Void::RateTooLow {
+            rate_hz: run.load.rate_hz,
+            least: LOWEST_RATE,
+        });
     }
     for proof in run.proofs.iter().filter(|proof| !proof.holds) {
-        reasons.push(format!(
-            "the fault did not bite: not so that {}",
-            proof.what
-        ));
+        void.push(Void::ProofFailed(proof.what.clone()));
     }
     if run.proofs.is_empty() {
-        reasons.push("the fault did not bite: nothing shows it".to_owned());
+        void.push(Void::NoProof);
     }
     for probe in Probe::ALL {
         let samples = lanes.get(&probe).map_or(&[][..], Vec::as_slice);
@@ -67,23 +62,19 @@ pub(super) fn void_reasons(
             .filter(|sample| run.phases.in_baseline(sample.start, sample.end))
             .collect();
         let bad = before.iter().filter(|sample| sample.bad()).count();
-        if sick(bad, before.len()) {
-            let (title, all) = (probe.title(), before.len());
-            reasons.push(format!(
-                "the cluster was sick before: {bad} of {all} samples of {title} were bad"
-            ));
+        let all = before.len();
+        if sick(bad, all) {
+            void.push(Void::BadBaseline { probe, bad, all });
         }
         if before.is_empty() {
-            reasons.push(format!(
-                "the load was too low: no {} before the fault",
-                probe.title()
-            ));
+            void.push(Void::NoBaselineRequests(probe));
         } else if probe != Probe::Watch {
             // The watch's samples follow the writes; it has no schedule of its own.
-            reasons.extend(low_load(probe, samples, run.load, run.phases));
-            reasons.extend(stalled(probe, samples, run.phases, fault));
+            void.extend(low_load(probe, samples, run.load, run.phases));
+            void.extend(stalled(probe, samples, run.phases, fault));
         }
     }
+    reasons.extend(void.into_iter().map(Reason::Void));
     reasons
 }
 
@@ -93,7 +84,7 @@ pub(super) fn stalled(
     samples: &[Sample],
     phases: Phases,
     fault: Moment,
-) -> Option<String> {
+) -> Option<Void> {
     let pause = longest_pause(
         samples,
         Window {
@@ -101,13 +92,10 @@ pub(super) fn stalled(
             to: phases.end,
         },
     );
-    (pause.length() > STALLED).then(|| {
-        format!(
-            "the tester stood still: no sample of {} was begun for {:.2} s, {:.2} s from the fault on",
-            probe.title(),
-            pause.length().as_secs_f64(),
-            pause.from.millis_from(fault) / 1e3
-        )
+    (pause.length() > STALLED).then(|| Void::Stalled {
+        probe,
+        length: pause.length(),
+        at: Offset(pause.from.millis_from(fault)),
     })
 }
 
@@ -116,26 +104,27 @@ pub(super) fn low_load(
     samples: &[Sample],
     load: Load,
     phases: Phases,
-) -> Option<String> {
-    let title = probe.title();
+) -> Option<Void> {
     let wanted = phases.end.since(phases.load).as_secs_f64() / load.period().as_secs_f64();
     let begun = samples
         .iter()
         .filter(|sample| sample.scheduled < phases.end)
         .count();
     if (begun as f64) < LOAD_SHARE * wanted {
-        return Some(format!(
-            "the load was too low: {begun} of {wanted:.0} samples of {title} were begun"
-        ));
+        return Some(Void::TooFewRequests {
+            probe,
+            started: begun,
+            scheduled: wanted,
+        });
     }
     let late = samples
         .iter()
         .filter(|sample| sample.start.since(sample.scheduled) > TOO_LATE)
         .count();
-    (late as f64 > LATE_SHARE * begun as f64).then(|| {
-        format!(
-            "the load was too low: {late} of {begun} samples of {title} started over {} ms late",
-            TOO_LATE.as_millis()
-        )
+    (late as f64 > LATE_SHARE * begun as f64).then_some(Void::LateRequests {
+        probe,
+        late,
+        started: begun,
+        limit: TOO_LATE,
     })
 }

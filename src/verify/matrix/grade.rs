@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use crate::config::Limit;
 use crate::verify::budget::Budget;
 use crate::verify::clock::millis;
-use crate::verify::judge::{broken_promises, is_of_bystander, over, without};
+use crate::verify::judge::{broken_promises, over, without};
 use crate::verify::verdict::{Ruling, Verdict};
 
 /// Requests that fail at once leave a gap between the last bad one and the revert.
@@ -60,10 +60,10 @@ impl Grade {
             Ruling::Fail => {}
         }
         let missed: Vec<_> = verdict.budgets.iter().filter(|one| !one.held).collect();
-        let suffered = verdict.reasons.iter().filter(|why| is_of_bystander(why));
+        let suffered = verdict.bystanders_not_ready();
         let relisted = usize::from(watch.relisted > 0);
         // Something is not as it was, which no budget limits.
-        if verdict.reasons.len() > missed.len() + over(inside) + suffered.count() + relisted {
+        if verdict.reasons.len() > missed.len() + over(inside) + suffered + relisted {
             return Some(Self::NeedsHelp);
         }
         let healed = phases.fault.zip(phases.heal);

@@ -96,7 +96,7 @@ mod tests {
         let told = recorder.all().into_iter().map(|seen| seen.what.to_string());
         assert_eq!(
             told.collect::<Vec<_>>().join(", "),
-            "member m1 answers, member m2 answers, m1 leads in term 5, m2 leads in term 6"
+            "member m1 responds, member m2 responds, m1 is the leader in term 5, m2 is the leader in term 6"
         );
     }
 }

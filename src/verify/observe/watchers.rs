@@ -256,10 +256,10 @@ mod tests {
             news.iter().map(ToString::to_string).collect()
         };
         assert_eq!(told(None, "True"), ["m1 Ready=True"]);
-        let lost = ["regent works on m1", "m1 Ready=Unknown"];
+        let lost = ["regent started work on m1", "m1 Ready=Unknown"];
         assert_eq!(told(Some("draining"), "Unknown"), lost);
         assert_eq!(told(Some("drained"), "Unknown"), [""; 0]);
-        let back = ["m1 Ready=True", "regent is done with m1"];
+        let back = ["m1 Ready=True", "regent finished work on m1"];
         assert_eq!(told(None, "True"), back);
     }
 }

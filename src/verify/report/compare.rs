@@ -131,7 +131,11 @@ impl Comparison {
             let _ = writeln!(text, "{run}");
         }
         if !self.figures.is_empty() {
-            let _ = writeln!(text, "\n  {:<33} {:>9} {:>9}", "figure", "first", "second");
+            let _ = writeln!(
+                text,
+                "\n  {:<33} {:>9} {:>9}",
+                "measurement", "first", "second"
+            );
         }
         for Beside { what, ms } in &self.figures {
             let [first, second] = ms.map(shown);

@@ -2,6 +2,7 @@
 
 use serde::Serialize;
 
+use super::svg::is_invalid_in_xml;
 use crate::verify::verdict::{Ruling, Verdict};
 use crate::verify::{Cell, Matrix, Seen};
 use crate::xml::{self, XmlError};
@@ -84,7 +85,7 @@ pub(super) fn junit(verdict: &Verdict) -> Result<String, XmlError> {
                 seconds(check.limit_ms as f64)
             ),
         });
-        cases.push(case(check.budget.title().to_owned(), measured, broken));
+        cases.push(case(check.budget.junit_name().to_owned(), measured, broken));
     }
     let ledger = (!verdict.ledger.sound()).then(|| "see verdict.json, ledger".to_owned());
     cases.push(case(
@@ -154,7 +155,6 @@ impl Suite {
 
 fn document(suite: Suite) -> Result<String, XmlError> {
     let mut text = xml::to_string("testsuites", &Suites { testsuite: suite })?;
-    // A command's last words may have colours, for which XML has no characters.
-    text.retain(|sign| !sign.is_control() || sign == '\n');
+    text.retain(|character| !is_invalid_in_xml(character));
     Ok(text)
 }

@@ -98,7 +98,7 @@ fn inside(evidence: &Evidence, of: Dependency) -> Lane {
         server: None,
     });
     Lane {
-        label: format!("inside: {of}"),
+        label: format!("from pods: {of}"),
         content: Content::Samples(samples.collect()),
     }
 }

@@ -2,11 +2,13 @@
 
 mod calls;
 mod compare;
+mod impact;
 mod junit;
 mod lanes;
 mod page;
 mod runs;
 mod serve;
+mod share;
 mod spread;
 mod svg;
 

@@ -8,6 +8,7 @@ use minijinja::value::{Serde, Value};
 use minijinja::{Environment, context};
 
 use super::calls;
+use super::impact::impact;
 use super::junit::junit;
 use super::lanes::{Content, Lane, lanes};
 use super::spread::{Spread, spreads};
@@ -19,7 +20,7 @@ use crate::verify::in_cluster_probes::every;
 use crate::verify::judge::counted;
 use crate::verify::operation::in_brief;
 use crate::verify::outage::Window;
-use crate::verify::summary::{facts, headline, is_emulated, unanswered, word};
+use crate::verify::summary::{facts, headline, is_emulated, never_started, unanswered, word};
 use crate::verify::verdict::Verdict;
 
 const TEMPLATE: &str = include_str!("report.html");
@@ -77,14 +78,16 @@ pub(super) fn page(evidence: &Evidence, verdict: &Verdict) -> Result<String, min
     let (bad, all_bad) = bad(&lanes, origin, &servers);
     let of_command = verdict.operation.is_some();
     let since = match phases.fault {
-        None => "the beginning of the load",
-        Some(_) if of_command => "the beginning of the command",
+        None => "the start of the load",
+        Some(_) if of_command => "the start of the command",
         Some(_) => "the fault",
     };
     let words = context! {
         v => Value::from(Serde(verdict)),
         word => word(verdict.verdict),
         headline => headline(verdict),
+        impact => impact(verdict),
+        started => !never_started(verdict),
         emulated => is_emulated(verdict),
         probes => probes(verdict),
         inside => inside(verdict),

@@ -69,7 +69,7 @@ fn run(directory: &Utf8Path, name: &str) -> Option<Value> {
             context! { class, word, name, page, told }
         }
         Err(error) => {
-            let told = format!("verdict.json cannot be read: {error}");
+            let told = format!("cannot read verdict.json: {error}");
             context! { class => "void", word => "?", name, page, told }
         }
     })

@@ -38,7 +38,11 @@ pub async fn serve(listener: TcpListener, directory: Utf8PathBuf) -> io::Result<
 
 fn answer<B>(directory: &Utf8Path, request: &Request<B>) -> Response<Full<Bytes>> {
     let (status, kind, body) = match request.method() {
-        _ if !is_meant(request) => (StatusCode::FORBIDDEN, TEXT, b"ask for localhost\n".to_vec()),
+        _ if !is_meant(request) => (
+            StatusCode::FORBIDDEN,
+            TEXT,
+            b"the Host header must be localhost or 127.0.0.1\n".to_vec(),
+        ),
         &Method::GET => match file(directory, request.uri().path()) {
             Ok((kind, body)) => (StatusCode::OK, kind, body),
             Err(error) => {

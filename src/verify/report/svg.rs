@@ -3,8 +3,10 @@
 
 use std::collections::BTreeSet;
 use std::fmt::Write;
+use std::time::Duration;
 
 use super::lanes::{Content, Lane, Look, State};
+use super::share::intervals;
 use crate::verify::clock::Moment;
 use crate::verify::evidence::RunRecord;
 use crate::verify::outage::Window;
@@ -16,13 +18,17 @@ const WIDTH: f64 = 1160.0;
 const LEFT: f64 = 190.0;
 /// Where they end.
 const RIGHT: f64 = WIDTH - 20.0;
-/// Room for the phases' names above the lanes.
-const TOP: f64 = 26.0;
+/// Room for the legend and the phase names above the lanes.
+const TOP: f64 = 50.0;
 /// Room for the time axis below them.
 const BOTTOM: f64 = 26.0;
 /// Height of a lane of samples and of one of states.
 const TALL: f64 = 30.0;
 const FLAT: f64 = 18.0;
+/// Height of the mark for one failed or slow request, at the top of its lane.
+const MARK: f64 = 3.0;
+/// Height of a column in which every request failed or was slow.
+const FULL: f64 = TALL - MARK - 1.0;
 /// Between two lanes.
 const GAP: f64 = 5.0;
 /// A character of a label is about this wide.
@@ -32,11 +38,11 @@ const CHARACTER: f64 = 6.2;
 const STYLE: &str = "
 .t{font:11px system-ui,sans-serif;fill:#1f2328}.s{fill:#656d76}.e{text-anchor:end}.m{text-anchor:middle}
 svg{background:#fff}.b{fill:#f6f8fa}.g{stroke:#d0d7de;stroke-width:1}.f{fill:#cf222e;fill-opacity:.09}.h{fill:#0969da;fill-opacity:.09}
-.ok{stroke:#2da44e;stroke-width:1;fill:none}.bad{fill:#cf222e}.slow{fill:#d4a72c}
+.ok,.key{stroke:#2da44e;stroke-width:1;fill:none}.bad{fill:#cf222e}.slow{fill:#d4a72c}
 .good{fill:#aceebb}.doubt{fill:#f5d67b}.down{fill:#ff8182}
 .p0{fill:#b6e3ff}.p1{fill:#ecd8ff}.p2{fill:#ffd8b5}.p3{fill:#c4f0e8}.p4{fill:#ffd3eb}
 @media (prefers-color-scheme:dark){svg{background:#0d1117}.t{fill:#e6edf3}.s{fill:#8d96a0}.b{fill:#161b22}.g{stroke:#30363d}
-.f{fill-opacity:.22}.h{fill-opacity:.22}.ok{stroke:#3fb950}.good{fill:#1f6f36}.doubt{fill:#845306}.down{fill:#a40e26}
+.f{fill-opacity:.22}.h{fill-opacity:.22}.ok,.key{stroke:#3fb950}.good{fill:#1f6f36}.doubt{fill:#845306}.down{fill:#a40e26}
 .p0{fill:#0a4d8c}.p1{fill:#5a3a8c}.p2{fill:#7a3d0c}.p3{fill:#0f5d55}.p4{fill:#7d2457}}
 @media print{.t{fill:#000}}";
 
@@ -47,6 +53,7 @@ pub(super) fn draw(lanes: &[Lane], run: &RunRecord, window: Window) -> String {
         text: String::new(),
         window,
         origin: run.phases.origin(),
+        period: run.load.period(),
         bottom: TOP + heights,
     };
     let whole = drawing.bottom + BOTTOM;
@@ -56,6 +63,7 @@ pub(super) fn draw(lanes: &[Lane], run: &RunRecord, window: Window) -> String {
         "<svg xmlns=\"http://www.w3.org/2000/svg\" viewBox=\"0 0 {WIDTH} {whole}\" role=\"img\" data-from=\"{from}\" data-to=\"{to}\">\
          <style>{STYLE}\n</style>\n"
     );
+    drawing.legend();
     drawing.axis();
     drawing.phases(run);
     let mut top = TOP;
@@ -78,6 +86,8 @@ struct Drawing {
     text: String,
     window: Window,
     origin: Moment,
+    /// The time between two requests of a probe.
+    period: Duration,
     bottom: f64,
 }
 
@@ -88,6 +98,27 @@ impl Drawing {
             moment.since(self.window.from).as_secs_f64() / self.window.length().as_secs_f64();
         let x = LEFT + share.clamp(0.0, 1.0) * (RIGHT - LEFT);
         (x * 10.0).round() / 10.0
+    }
+
+    /// Draws the legend with paths, because the page's script moves every rectangle when it zooms.
+    fn legend(&mut self) {
+        const LINES: &str = "v-4m3 4v-10m3 10v-6m3 6v-4";
+        const SQUARE: &str = "v-10h10v10z";
+        const MARKS: &str = "m0-7v-3h2v3zm4 0v-3h2v3zm4 0v-3h2v3z";
+        let mut x = LEFT;
+        for (class, shape, label) in [
+            ("key", LINES, "successful request (taller is slower)"),
+            ("bad", SQUARE, "share that failed (full height is 100 %)"),
+            ("slow", SQUARE, "share that took over 1 s"),
+            ("bad", MARKS, "single failed or slow requests"),
+        ] {
+            let _ = writeln!(
+                self.text,
+                "<path class=\"{class}\" d=\"M{x} 17{shape}\"/><text class=\"t\" x=\"{}\" y=\"16\">{label}</text>",
+                x + 15.0
+            );
+            x = (x + 30.0 + label.len() as f64 * CHARACTER).round();
+        }
     }
 
     fn axis(&mut self) {
@@ -158,7 +189,10 @@ impl Drawing {
             LEFT - 8.0,
         );
         match &lane.content {
-            Content::Samples(samples) => self.samples(samples, top),
+            Content::Samples(samples) => {
+                self.samples(samples, top);
+                self.shares(samples, top);
+            }
             Content::States(states) => {
                 for state in states {
                     self.state(state, top);
@@ -202,25 +236,51 @@ impl Drawing {
         let _ = writeln!(self.text, "<path class=\"ok\" d=\"{path}\"/>");
     }
 
-    /// Bars from their start to their end.
+    /// Draws a column for each interval: the share of failed requests, with the share of slow ones on top.
+    fn shares(&mut self, samples: &[Sample], top: f64) {
+        for interval in intervals(samples, self.window, self.origin, self.period) {
+            let Window { from, to } = interval.window;
+            let (x, width) = (self.x(from), round(self.x(to) - self.x(from)));
+            let (from, to, requests) = (self.seconds(from), self.seconds(to), interval.requests);
+            let mut y = top + TALL;
+            for (class, count, what) in [
+                ("bad", interval.failed, "failed"),
+                ("slow", interval.slow, "took over 1 s"),
+            ] {
+                if count == 0 {
+                    continue;
+                }
+                let share = f64::from(count) / f64::from(requests);
+                let height = round(share * FULL).max(1.0);
+                y = round(y - height);
+                let _ = writeln!(
+                    self.text,
+                    "<rect class=\"{class}\" x=\"{x}\" y=\"{y}\" width=\"{width}\" height=\"{height}\">\
+                     <title>{from} to {to} s: {count} of {requests} requests {what} ({:.0} %)</title></rect>",
+                    share * 100.0
+                );
+            }
+        }
+    }
+
+    /// Marks the start of each failed or slow request.
     fn bad<'a>(&mut self, samples: impl Iterator<Item = &'a Sample>, top: f64) {
         let mut before = None;
         for sample in samples {
             if sample.end < self.window.from || sample.start >= self.window.to {
                 continue;
             }
-            let (x, end) = (self.x(sample.start), self.x(sample.end));
+            let x = self.x(sample.start);
             let class = if sample.slow() { "slow" } else { "bad" };
-            let width = round((end - x).max(1.5));
             // Who is without the API for ten minutes has ten thousands of them, which no browser could show.
-            let looks = Some((class, half(x), half(x + width)));
+            let looks = Some((class, half(x)));
             if looks == before {
                 continue;
             }
             before = looks;
             let _ = writeln!(
                 self.text,
-                "<rect class=\"{class}\" x=\"{x}\" y=\"{top}\" width=\"{width}\" height=\"{TALL}\" fill-opacity=\".55\"><title>{} s: {} after {:.0} ms</title></rect>",
+                "<rect class=\"{class}\" x=\"{x}\" y=\"{top}\" width=\"1.5\" height=\"{MARK}\"><title>{} s: {} after {:.0} ms</title></rect>",
                 self.seconds(sample.start),
                 sample.outcome,
                 sample.latency().as_secs_f64() * 1e3,
@@ -276,9 +336,15 @@ fn step(seconds: f64) -> f64 {
     STEPS.into_iter().find(fits).unwrap_or(300.0)
 }
 
+/// Whether a character must be left out of XML. Output from a command or a node may contain colour codes.
+pub(super) fn is_invalid_in_xml(character: char) -> bool {
+    (character.is_control() && character != '\n') || matches!(character, '\u{fffe}' | '\u{ffff}')
+}
+
 /// Escapes text for XML.
 fn escape(text: &str) -> String {
-    text.replace('&', "&amp;")
+    text.replace(is_invalid_in_xml, "")
+        .replace('&', "&amp;")
         .replace('<', "&lt;")
         .replace('>', "&gt;")
         .replace('"', "&quot;")

@@ -2,7 +2,9 @@ use std::time::Duration;
 
 use camino::Utf8Path;
 
+use super::impact::impact;
 use super::junit::junit;
+use super::lanes::lanes;
 use super::page::{page, write};
 use super::svg::draw;
 use crate::verify::clock::Moment;
@@ -15,7 +17,7 @@ use crate::verify::operation::OperationRecord;
 use crate::verify::outage::Window;
 use crate::verify::sample::{Outcome, Probe, Sample};
 use crate::verify::scenario::{Fault, Scenario};
-use crate::verify::summary::{headline, summary};
+use crate::verify::summary::{brief, headline, summary};
 
 pub(in crate::verify) fn snapshot(name: &str, text: &str) {
     let mut settings = insta::Settings::clone_current();
@@ -64,11 +66,13 @@ fn junit_of_every_ruling() {
 
 #[test]
 fn words_for_a_terminal() {
+    snapshot("brief-pass.txt", &brief(&judge(&evidence())));
+    snapshot("brief-fail.txt", &brief(&judge(&failed())));
     snapshot("summary-pass.txt", &summary(&judge(&evidence())));
     snapshot("summary-fail.txt", &summary(&judge(&failed())));
     assert_eq!(
         headline(&judge(&void())),
-        "VOID etcd leader m2 lost power: the fault did not bite: not so that the init process that m2 booted with is gone"
+        "VOID etcd leader m2 lost power: the fault did not take effect: could not confirm that the init process that m2 booted with is gone"
     );
 }
 
@@ -102,10 +106,10 @@ fn a_command_on_a_busy_machine_is_described_as_such() {
     let html = page(&evidence, &judge(&evidence)).unwrap();
     for said in [
         "Around the longest gap",
-        "Seconds from the beginning of the command",
-        "4 times a second each",
-        "the questions of the worst 30 s of the command",
-        "Outage: the longest time without a completed good sample",
+        "Seconds from the start of the command",
+        "4 requests per second to each",
+        "took over 1 s in the worst 30 s of the command",
+        "Outage: the longest time without a good response",
     ] {
         assert!(html.contains(said), "{said}");
     }
@@ -138,8 +142,8 @@ fn without_a_fault_time_begins_with_the_load() {
     (phases.load, phases.fault, phases.heal) = (FAULT, None, None);
     let html = page(&evidence, &judge(&evidence)).unwrap();
     for said in [
-        "Seconds from the beginning of the load",
-        "<title>+1.40 s (at most 500 ms earlier): m3 leads in term 5</title>",
+        "Seconds from the start of the load",
+        "<title>+1.40 s (at most 500 ms earlier): m3 is the leader in term 5</title>",
         "<td>+1.400",
     ] {
         assert!(html.contains(said), "{said}");
@@ -176,7 +180,7 @@ fn a_page_stays_small_however_long_an_outage_is() {
     let html = page(&evidence, &verdict).unwrap();
     let bars = html.matches("timeout after 10000 ms").count();
     assert!((500..5000).contains(&bars), "{bars}");
-    assert!(html.contains("the first of each client; samples.jsonl"));
+    assert!(html.contains("the first of each probe; samples.jsonl"));
     assert_eq!(html.matches("timeout<td>10000.0 ms").count(), 2000 - 11);
 }
 
@@ -202,7 +206,7 @@ fn a_contradiction_is_drawn() {
     let verdict = judge(&evidence);
     let (name, calls) = verdict.registers.contradictions.iter().next().unwrap();
     let html = page(&evidence, &verdict).unwrap();
-    let head = format!("No order explains the answers of the register {name}");
+    let head = format!("Calls are not linearizable on register {name}");
     assert!(html.contains(&head) && html.contains("class=\"down\""));
     for call in calls {
         assert!(html.contains(&format!("<li>{call}</li>")), "{call}");
@@ -246,7 +250,7 @@ fn figures_of_two_nodes_are_not_taken_for_one_s() {
 #[test]
 fn clients_that_came_through_ssh_are_told() {
     let mut verdict = judge(&evidence());
-    let said = "clients came through ssh";
+    let said = "the probes connected through ssh";
     assert!(!summary(&verdict).contains(said));
     let versions = &mut verdict.subject.versions;
     versions.insert("clients".to_owned(), "through ssh".to_owned());
@@ -260,10 +264,10 @@ fn emulated_times_are_called_so() {
     let real = headline(&verdict);
     let versions = &mut verdict.subject.versions;
     versions.insert("accelerator".to_owned(), "emulated".to_owned());
-    let said = "(emulated: real machines take other times)";
+    let said = "(emulated CPUs: times differ on real hardware)";
     assert_eq!(headline(&verdict), format!("{real} {said}"));
     let page = page(&evidence(), &verdict).unwrap();
-    assert_eq!(page.matches("(emulated processors)").count(), 7);
+    assert_eq!(page.matches("(emulated CPUs)").count(), 7);
     assert!(page.contains(said));
 }
 
@@ -277,6 +281,93 @@ fn a_saturated_machine_is_told_beside_the_reasons() {
         run.run.tester.busy_share = Some(busy);
         let text = summary(&judge(&run));
         let (reasons, _) = text.split_once("\n\n").unwrap();
-        assert_eq!(reasons.contains("no processor to spare"), told, "{text}");
+        assert_eq!(reasons.contains("CPUs were saturated"), told, "{text}");
+    }
+}
+
+/// In the fixture one request in five from pods to a Service fails, and each hangs for 5 s.
+#[test]
+fn a_lane_is_red_only_by_the_share_of_requests_that_failed() {
+    let evidence = evidence();
+    let mut lanes = lanes(&evidence);
+    lanes.retain(|lane| lane.label.ends_with(Dependency::PodService.title()));
+    let (from, to) = (evidence.run.phases.load, evidence.run.phases.end);
+    let drawn = draw(&lanes, &evidence.run, Window { from, to });
+    let red = drawn
+        .lines()
+        .filter(|line| line.starts_with("<rect class=\"bad\""));
+    let heights = red.map(|line| {
+        line.split("height=\"")
+            .nth(1)
+            .unwrap()
+            .split('"')
+            .next()
+            .unwrap()
+    });
+    let tallest = heights
+        .map(|height| height.parse().unwrap())
+        .fold(0.0, f64::max);
+    assert_eq!(tallest, 5.2, "a fifth of a full column of 26");
+    assert!(
+        drawn.contains("+0.00 to +0.50 s: 4 of 20 requests failed (20 %)"),
+        "{drawn}"
+    );
+    assert!(drawn.contains("share that failed (full height is 100 %)"));
+}
+
+#[test]
+fn the_report_says_what_users_would_have_noticed() {
+    let passed = "API clients had an outage of up to 1.22 s (25 of 5200 API requests failed or took over 1 s); \
+        up to 17 % of a pod's requests (kubernetes Service) failed or were slow in the worst 30 s; \
+        no acknowledged write was lost.";
+    assert_eq!(impact(&judge(&evidence())).unwrap(), passed);
+    let lost = impact(&judge(&failed())).unwrap();
+    assert!(lost.ends_with("; 1 acknowledged write was lost."), "{lost}");
+
+    let mut verdict = judge(&evidence());
+    verdict.probes.get_mut(&Probe::Read).unwrap().recovered = false;
+    verdict.inside.clear();
+    verdict.ledger.read = false;
+    let unknown = impact(&verdict).unwrap();
+    for part in [
+        "did not end",
+        "pods was not measured",
+        "could not be checked",
+    ] {
+        assert!(unknown.contains(part), "{unknown}");
+    }
+}
+
+#[test]
+fn a_run_that_never_started_shows_its_reason_and_no_measurements() {
+    let mut evidence = evidence();
+    (evidence.samples, evidence.inside) = (Vec::new(), Vec::new());
+    evidence.history = crate::verify::History::default();
+    evidence.run.phases.fault = None;
+    evidence.run.trouble.push("denied by <policy>".to_owned());
+    let verdict = judge(&evidence);
+    let html = page(&evidence, &verdict).unwrap();
+    assert!(html.contains("<li class=\"broken\">denied by &lt;policy&gt;</li>"));
+    for absent in ["0.00 s", "<svg", "<script", "would have noticed"] {
+        assert!(!html.contains(absent), "{absent}");
+    }
+    assert_eq!(brief(&verdict).lines().count(), 2);
+}
+
+#[test]
+fn text_from_the_cluster_stays_text_in_xml() {
+    let hostile = "<b>&\u{1b}[31m\u{ffff}";
+    let mut evidence = evidence();
+    evidence.run.sick.push(hostile.to_owned());
+    for event in &mut evidence.events {
+        if let crate::verify::Occurrence::Server { reason, .. } = &mut event.what {
+            hostile.clone_into(reason);
+        }
+    }
+    let (from, to) = (evidence.run.phases.load, evidence.run.phases.end);
+    let drawn = draw(&lanes(&evidence), &evidence.run, Window { from, to });
+    for xml in [drawn, junit(&judge(&evidence)).unwrap()] {
+        assert!(xml.contains("&amp;[31m") && !xml.contains("<b>"), "{xml}");
+        assert!(!xml.contains(['\u{1b}', '\u{ffff}']));
     }
 }

@@ -55,7 +55,7 @@ impl Run<'_> {
                         .map_or(Ok(()), Err);
                 }
                 Some(bad) => {
-                    let waits = format!("waiting until clients are served well: {bad}");
+                    let waits = format!("waiting for a stable baseline: {bad}");
                     self.site.events.warn(waits);
                 }
             }
@@ -101,7 +101,12 @@ fn badly(served: &Served, share: f64) -> Option<String> {
         *good == 0 || *bad as f64 > share * all
     });
     let bad: Vec<_> = bad
-        .map(|(client, (good, bad))| format!("{bad} of {} of {client} were bad", good + bad))
+        .map(|(client, (good, bad))| {
+            format!(
+                "{bad} of {} requests ({client}) failed or were slow",
+                good + bad
+            )
+        })
         .collect();
     (!bad.is_empty()).then(|| bad.join("; "))
 }
@@ -129,6 +134,9 @@ mod tests {
     fn who_is_served_badly_is_named() {
         let clients = [("reads", 195, 5), ("watch", 0, 0), ("writes", 200, 0)];
         let said = badly(&served(&clients), SICK_SHARE).unwrap();
-        assert_eq!(said, "5 of 200 of reads were bad; 0 of 0 of watch were bad");
+        assert_eq!(
+            said,
+            "5 of 200 requests (reads) failed or were slow; 0 of 0 requests (watch) failed or were slow"
+        );
     }
 }

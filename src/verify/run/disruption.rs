@@ -11,7 +11,7 @@ use crate::name::NodeName;
 use crate::verify::evidence::Proof;
 use crate::verify::inject::{InjectError, Injector, each};
 use crate::verify::left;
-use crate::verify::observation::{Occurrence, Phase};
+use crate::verify::observation::{Occurrence, Phase, RECREATED};
 use crate::verify::operation::{Operation, in_brief};
 use crate::verify::recovery::{hosts_pods, recovery};
 
@@ -144,7 +144,7 @@ impl Run<'_> {
                 self.record.operation = Some(ended.record);
             }
             Err(error) => {
-                let why = format!("the command could not be run: {error}");
+                let why = format!("cannot run the command: {error}");
                 return self.record.trouble.push(why);
             }
         }
@@ -172,7 +172,7 @@ impl Run<'_> {
         let phases = &self.record.phases;
         let begun = phases.command.or(phases.fault).unwrap_or(at);
         for (node, running) in left::made_anew(&self.boots, &after) {
-            let change = if running { "made anew" } else { "undefined" };
+            let change = if running { RECREATED } else { "undefined" };
             let what = Occurrence::Domain {
                 node: node.to_string(),
                 change: change.to_owned(),

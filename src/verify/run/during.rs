@@ -75,7 +75,7 @@ impl Run<'_> {
                 Err(error) => not_run(&error),
             },
         };
-        self.record.trouble.push(format!("before the fault {why}"));
+        self.record.trouble.push(format!("before the fault: {why}"));
         None
     }
 
@@ -99,7 +99,7 @@ impl Run<'_> {
         if let Some(fault) = self.record.phases.fault {
             self.record.proofs.push(Proof {
                 what: format!(
-                    "`{}` was under way as the fault struck",
+                    "`{}` was running when the fault was injected",
                     in_brief(&ended.record.command)
                 ),
                 holds: self.recorder.clock.at(at) >= fault,
@@ -111,7 +111,7 @@ impl Run<'_> {
         let Some(failure) = failure.filter(|_| !interrupt.is_cancelled()) else {
             return;
         };
-        events.warn(format!("{failure}: it is run again, now without a fault"));
+        events.warn(format!("{failure}; running it again without the fault"));
         match operation.run(events.clone(), interrupt).await {
             Ok(again) => self.record.during.push(again.record),
             Err(error) => self.record.trouble.push(not_run(&error)),
@@ -120,12 +120,12 @@ impl Run<'_> {
 }
 
 fn not_run(error: &io::Error) -> String {
-    format!("the command could not be run: {error}")
+    format!("cannot run the command: {error}")
 }
 
 fn too_early(operation: &Operation) -> String {
     let cue = operation.cue.as_deref().unwrap_or_default();
-    format!("the command has ended, which was to go on for a second after saying `{cue}`")
+    format!("the command exited too early: it must keep running for 1 s after it prints `{cue}`")
 }
 
 /// Passes on what a command says; the token is cancelled as soon as that has the cue in it, and without one at once.

@@ -92,7 +92,7 @@ fn clock_was_set(now: Moment, wall: Moment) -> Option<String> {
     let by = wall.millis_from(now) / 1e3;
     (apart > STEP).then(|| {
         format!(
-            "this machine's clock was set by {by:+.2} s: when pods got their answers is not known"
+            "this host's clock jumped by {by:+.2} s, so the timing of the pods' requests is unknown"
         )
     })
 }
@@ -109,7 +109,7 @@ mod tests {
         }
         for (wall, by) in [(55_000, "-5.00"), (65_000, "+5.00"), (60_251, "+0.25")] {
             let why = told(wall).unwrap();
-            assert!(why.contains(&format!("was set by {by} s")), "{why}");
+            assert!(why.contains(&format!("jumped by {by} s")), "{why}");
         }
     }
 }

@@ -39,7 +39,7 @@ impl Run<'_> {
         let (load, busy) = pace::fitting(self.beside()).await;
         if load != self.record.load {
             self.site.events.warn(format!(
-                "this machine's processors are {:.0} % busy before the load: clients ask {} times a second, not {}",
+                "this host's CPUs are {:.0} % busy before the load: each probe sends {} requests per second instead of {}",
                 busy * 100.0,
                 load.rate_hz,
                 self.record.load.rate_hz,
@@ -65,7 +65,7 @@ impl Run<'_> {
         let lower = pace::lower(rate_hz, busy, self.beside())
             .filter(|_| self.scenario.rate_hz.is_none())?;
         self.site.events.warn(format!(
-            "this machine's processors are {:.0} % busy under the load: clients begin anew, and ask {lower} times a second, not {rate_hz}",
+            "this host's CPUs are {:.0} % busy under the load: restarting it with {lower} requests per second instead of {rate_hz}",
             busy * 100.0,
         ));
         Some(lower)
@@ -179,7 +179,7 @@ impl Run<'_> {
                 self.recorder.now(Occurrence::Server {
                     server: server.to_string(),
                     state: ServerState::Up,
-                    reason: "at the beginning".to_owned(),
+                    reason: "initial state".to_owned(),
                 });
             }
         }

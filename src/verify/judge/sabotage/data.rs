@@ -37,7 +37,7 @@ fn data_that_is_not_as_etcd_promised() {
                 }
             },
             Ruling::Fail,
-            "writes ordered against real time",
+            "writes whose resource version contradicts real-time order",
         ),
         (
             "acknowledged write altered in etcd",
@@ -64,7 +64,7 @@ fn data_that_is_not_as_etcd_promised() {
                 });
             },
             Ruling::Fail,
-            "1 linearizable reads did not find a write acknowledged before",
+            "linearizable reads that missed an acknowledged write: 1",
         ),
         (
             "one read answered by a member that is behind",
@@ -77,7 +77,7 @@ fn data_that_is_not_as_etcd_promised() {
                 }
             },
             Ruling::Fail,
-            "no order of the calls to the register r-",
+            "calls are not linearizable on register r-",
         ),
         (
             "the second page of a list is of a second before the first",
@@ -86,7 +86,7 @@ fn data_that_is_not_as_etcd_promised() {
                 lists[41].shown[1] = lists[40].shown[1].clone();
             },
             Ruling::Fail,
-            "lists of the registers that show no single moment: 1 (client 0 at 43.100 s: revision 1861",
+            "register lists that are not a consistent snapshot: 1 (client 0 at 43.100 s: revision 1861",
         ),
         (
             "a list of the newest state answered from a cache that is two seconds behind",
@@ -96,7 +96,7 @@ fn data_that_is_not_as_etcd_promised() {
                     (lists[40].revision, lists[40].shown.clone());
             },
             Ruling::Fail,
-            "lists of the registers that are behind what was known before: 1 (client 0 at 44.100 s: revision 1841",
+            "register lists that returned stale data: 1 (client 0 at 44.100 s: revision 1841",
         ),
     ]);
 }
@@ -112,7 +112,7 @@ fn case_rollback() {
                 }
             },
             Ruling::Fail,
-            "what a quorum of etcd holds is not what was answered",
+            "keys in etcd that contradict the API's responses",
         ),
         (
             "one member behind",
@@ -122,13 +122,13 @@ fn case_rollback() {
                     .retain(|_, version| *version < 2200);
             },
             Ruling::Fail,
-            "what etcd's member m3 holds is not what was answered",
+            "keys on etcd member m3 that contradict the API's responses or the quorum",
         ),
         (
             "one member has another revision of one write",
             |evidence| *evidence.history.kept[2].keys.get_mut("w-000500").unwrap() += 1,
             Ruling::Fail,
-            "what etcd's member m2 holds is not what was answered: 1 (w-000500)",
+            "keys on etcd member m2 that contradict the API's responses or the quorum: 1 (w-000500)",
         ),
         (
             "one member has what the others have not",
@@ -137,7 +137,7 @@ fn case_rollback() {
                 keys.insert("w-999999".to_owned(), 8000);
             },
             Ruling::Fail,
-            "what etcd's member m1 holds is not what was answered: 1 (w-999999)",
+            "keys on etcd member m1 that contradict the API's responses or the quorum: 1 (w-999999)",
         ),
         (
             "a member could not be read",
@@ -152,7 +152,7 @@ fn case_rollback() {
             "nobody read etcd",
             |evidence| evidence.history.kept.clear(),
             Ruling::Fail,
-            "etcd itself was not read after healing",
+            "etcd was not read directly",
         ),
     ]);
 }
@@ -197,7 +197,7 @@ fn case_watch() {
                 }
             },
             Ruling::Fail,
-            "writes that the watch delivered, and that are lost: 1",
+            "writes that the watch delivered but that were then lost: 1",
         ),
         (
             "event doubled",
@@ -221,13 +221,13 @@ fn case_watch() {
                 delivery.content.push('!');
             },
             Ruling::Fail,
-            "writes that the watch delivered altered: 1",
+            "writes that the watch delivered with the wrong content or version: 1",
         ),
         (
             "the watch lost its place",
             |evidence| evidence.history.deliveries[200].how = How::Relisted,
             Ruling::Fail,
-            "the watch lost its place (410 Gone), 1 writes came only by listing anew",
+            "the watch expired (410 Gone); writes that arrived only through a new list: 1",
         ),
     ]);
 }

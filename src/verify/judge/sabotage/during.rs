@@ -32,7 +32,7 @@ fn a_command_may_change_the_cluster_as_the_fault_strikes() {
     fail_each(&mut evidence, Probe::Read, 1, (Moment(9 * S), 100, 900));
     let verdict = judge(&evidence);
     assert_eq!(verdict.verdict, Ruling::Pass, "{:?}", verdict.reasons);
-    assert!(summary(&verdict).contains("`regent replace w2` ended well"));
+    assert!(summary(&verdict).contains("`regent replace w2` succeeded"));
 
     evidence.run.phases.command = None;
     let verdict = judge(&evidence);
@@ -40,7 +40,7 @@ fn a_command_may_change_the_cluster_as_the_fault_strikes() {
     for reason in [
         "something else changed the cluster: w2 stopped",
         "the fault did not last: m2 started",
-        "the cluster was sick before",
+        "the cluster was unhealthy before the fault",
     ] {
         let said = verdict.reasons.iter().any(|said| said.contains(reason));
         assert!(said, "{reason} in {:?}", verdict.reasons);
@@ -73,7 +73,7 @@ fn a_command_that_the_fault_struck_has_to_end_well_in_the_end() {
                 });
             },
             Ruling::Void,
-            "not so that `regent replace w2` was under way",
+            "could not confirm that `regent replace w2` was under way",
         ),
     ]);
 }

@@ -93,7 +93,7 @@ fn a_command_that_costs_too_much_fails() {
                 saw(evidence, FAULT.0 + 12 * S, node("w1", "Unknown"));
             },
             Ruling::Fail,
-            "w1 was not hit and yet not Ready",
+            "w1 was not hit but became NotReady",
         ),
         (
             "an acknowledged write is gone",
@@ -113,7 +113,7 @@ fn a_command_that_costs_too_much_fails() {
                 evidence.run.after = Some(vec!["etcd: no quorum".to_owned()]);
             },
             Ruling::Fail,
-            "not as before the fault: etcd: no quorum",
+            "the cluster did not recover: etcd: no quorum",
         ),
         (
             "nobody looked afterwards",
@@ -122,7 +122,7 @@ fn a_command_that_costs_too_much_fails() {
                 evidence.run.after = None;
             },
             Ruling::Fail,
-            "nobody looked",
+            "health was not checked",
         ),
         (
             "half of one node's DNS questions go unanswered, late in a long command",
@@ -140,7 +140,7 @@ fn a_command_that_costs_too_much_fails() {
                 }
             },
             Ruling::Fail,
-            "cluster DNS: 33 % of the questions of the worst 30 s of the command",
+            "cluster DNS: 33 % of the requests from w2 failed or were slow in the worst 30 s of the command",
         ),
         (
             "the load stops half-way",
@@ -178,7 +178,7 @@ fn who_is_upgraded_where_he_is_is_no_bystander_until_he_should_be_back() {
     upgraded(&mut good, Some(14));
     assert_eq!(judge(&good).reasons, [""; 0]);
 
-    let suffered = "w1 was not hit and yet not Ready";
+    let suffered = "w1 was not hit but became NotReady";
     each(&[
         (
             "a node that is worked on never comes back",

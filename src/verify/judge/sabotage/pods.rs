@@ -44,7 +44,7 @@ fn what_pods_depend_on_is_part_of_the_claim() {
                 );
             },
             Ruling::Fail,
-            "silence of cluster DNS",
+            "longest gap of cluster DNS",
         ),
         (
             "half of one node's DNS questions go unanswered",
@@ -63,7 +63,7 @@ fn what_pods_depend_on_is_part_of_the_claim() {
                 );
             },
             Ruling::Fail,
-            "cluster DNS: 33 % of the questions",
+            "cluster DNS: 33 % of the requests",
         ),
         (
             "hardly a DNS question is answered, late in a longer hold",
@@ -77,7 +77,7 @@ fn what_pods_depend_on_is_part_of_the_claim() {
                 });
             },
             Ruling::Fail,
-            "cluster DNS: 19 % of the questions of the worst 30 s",
+            "cluster DNS: 19 % of the requests from w2 failed or were slow in the worst 30 s",
         ),
         (
             "the kubernetes Service never comes back on one node",
@@ -94,7 +94,7 @@ fn what_pods_depend_on_is_part_of_the_claim() {
                 );
             },
             Ruling::Fail,
-            "silence of the kubernetes Service: no end",
+            "longest gap of the kubernetes Service: no end",
         ),
         (
             "answers take four seconds",
@@ -105,7 +105,7 @@ fn what_pods_depend_on_is_part_of_the_claim() {
                 });
             },
             Ruling::Fail,
-            "silence from pod to Service",
+            "longest gap from pod to Service",
         ),
         (
             "a Service goes on sending to a dead pod when the node is back",
@@ -118,7 +118,7 @@ fn what_pods_depend_on_is_part_of_the_claim() {
                 });
             },
             Ruling::Fail,
-            "not as before the fault: 10 of 50 questions of pod to Service on w2 had no good answer",
+            "the cluster did not recover: 10 of 50 requests (pod to Service) from w2 failed or were slow",
         ),
         (
             "DNS was sick before",
@@ -130,7 +130,7 @@ fn what_pods_depend_on_is_part_of_the_claim() {
                 }
             },
             Ruling::Void,
-            "questions of cluster DNS on m1 had no good answer",
+            "requests (cluster DNS) from m1 failed or were slow",
         ),
         (
             "a client stops with the fault",
@@ -140,19 +140,19 @@ fn what_pods_depend_on_is_part_of_the_claim() {
                     .retain(|asked| asked.node.as_str() != "w1" || asked.start < FAULT);
             },
             Ruling::Void,
-            "the client inside the cluster on w1 stopped",
+            "the probe pod on w1 stopped",
         ),
         (
             "nobody asked",
             |evidence| evidence.run.inside.clear(),
             Ruling::Void,
-            "no client inside the cluster",
+            "no probe pod",
         ),
         (
             "the clients' words are not there",
             |evidence| evidence.inside.clear(),
             Ruling::Void,
-            "the client inside the cluster on m1 stopped: 0 of 570 questions of cluster DNS",
+            "the probe pod on m1 stopped: 0 of 570 requests (cluster DNS)",
         ),
     ]);
 }
@@ -279,7 +279,7 @@ fn what_pods_may_go_through() {
                 });
             },
             Ruling::Fail,
-            "cluster DNS: 10 % of the questions of the worst 30 s of the fault had no good answer on w2, at most 10 % may",
+            "cluster DNS: 10 % of the requests from w2 failed or were slow in the worst 30 s of the fault, the limit is 10 %",
         ),
         (
             "more than a tenth once the node is back",
@@ -290,25 +290,25 @@ fn what_pods_may_go_through() {
                 });
             },
             Ruling::Fail,
-            "not as before the fault: 6 of 50 questions of cluster DNS on w2",
+            "the cluster did not recover: 6 of 50 requests (cluster DNS) from w2",
         ),
         (
             "three of a hundred before",
             |evidence| sick_before(evidence, 3),
             Ruling::Void,
-            "3 of 100 questions of cluster DNS on m1 had no good answer",
+            "3 of 100 requests (cluster DNS) from m1 failed or were slow",
         ),
         (
             "two of forty before",
             |evidence| sick_in_a_short_baseline(evidence, 2),
             Ruling::Void,
-            "2 of 40 questions of cluster DNS on m1 had no good answer",
+            "2 of 40 requests (cluster DNS) from m1 failed or were slow",
         ),
         (
             "less than nine tenths of 570 were asked",
             |evidence| thin_out(evidence, 650 - 512),
             Ruling::Void,
-            "w1 stopped: 512 of 570 questions",
+            "w1 stopped: 512 of 570 requests",
         ),
         (
             "a client that began with the fault",
@@ -318,19 +318,19 @@ fn what_pods_may_go_through() {
                     .retain(|asked| asked.node.as_str() != "w1" || asked.start >= FAULT);
             },
             Ruling::Void,
-            "w1 stopped: 550 of 570 questions",
+            "w1 stopped: 550 of 570 requests",
         ),
         (
             "the last good answer came eight seconds before the end",
             |evidence| silent_at_the_end(evidence, 8 * S),
             Ruling::Fail,
-            "silence of cluster DNS: no end",
+            "longest gap of cluster DNS: no end",
         ),
         (
             "the last good answer came a little later",
             |evidence| silent_at_the_end(evidence, 8 * S - 1000),
             Ruling::Fail,
-            "silence of cluster DNS: 8.00 s",
+            "longest gap of cluster DNS: 8.00 s",
         ),
     ]);
 }

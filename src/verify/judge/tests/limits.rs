@@ -43,15 +43,18 @@ fn nine_tenths_of_the_load_are_enough_and_a_tenth_of_it_may_be_late() {
             false => begun(turn, turn),
         });
         let samples: Vec<_> = begun.collect();
-        low_load(Probe::Read, &samples, LOAD, PHASES)
+        low_load(Probe::Read, &samples, LOAD, PHASES).map(|void| void.to_string())
     };
     let low = |what: &str| Some(format!("the load was too low: {what}"));
     assert_eq!(told(90, 0, 0), None);
-    assert_eq!(told(89, 0, 0), low("89 of 100 samples of reads were begun"));
+    assert_eq!(
+        told(89, 0, 0),
+        low("only 89 of 100 requests (reads) started")
+    );
     assert_eq!(told(100, 10, 250_001), None);
     assert_eq!(
         told(100, 11, 250_001),
-        low("11 of 100 samples of reads started over 250 ms late")
+        low("11 of 100 requests (reads) started over 250 ms late")
     );
     assert_eq!(told(100, 100, 250_000), None);
     // What had its turn at the end is not of the run.
@@ -68,11 +71,11 @@ fn a_tester_that_began_nothing_for_over_a_second_stood_still() {
         let after = (500_000 + pause..5_000_000).step_by(500_000);
         let starts = [0, 500_000].into_iter().chain(after);
         let samples: Vec<_> = starts.map(|start| begun(start, start)).collect();
-        stalled(Probe::Read, &samples, PHASES, Moment(2_000_000))
+        stalled(Probe::Read, &samples, PHASES, Moment(2_000_000)).map(|void| void.to_string())
     };
     assert_eq!(told(1_000_000), None);
     let told = told(1_200_000).unwrap();
-    let expected = "the tester stood still: no sample of reads was begun for 1.20 s, -1.50 s from the fault on";
+    let expected = "the load generator stalled: no request (reads) started for 1.20 s, from 1.5 s before the fault";
     assert_eq!(told, expected);
 }
 
@@ -89,7 +92,7 @@ fn five_samples_a_second_are_enough() {
     };
     let enough = at(5);
     assert_eq!(enough.verdict, Ruling::Pass, "{:?}", enough.reasons);
-    expect(&at(4), Ruling::Void, "the load was too low: 4 samples");
+    expect(&at(4), Ruling::Void, "the load was too low: 4 requests");
 }
 
 #[test]
@@ -113,7 +116,7 @@ fn one_bad_sample_in_fifty_before_the_fault_is_forgiven() {
     expect(
         &bad(5),
         Ruling::Void,
-        "5 of 200 samples of new connections were bad",
+        "5 of 200 requests (new connections) failed or were slow",
     );
 }
 

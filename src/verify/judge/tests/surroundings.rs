@@ -36,11 +36,11 @@ fn a_fault_lasts_until_it_is_reverted() {
     let told = |kind: &str, events: &[(i64, Occurrence)]| {
         let mut evidence = seen(events);
         kind.clone_into(&mut evidence.run.fault.kind);
-        meddling(&evidence)
+        texts(&meddling(&evidence))
     };
     let not_last = |what: &str| {
         vec![format!(
-            "the fault did not last: m2 {what} after the fault, before it was to be reverted"
+            "the fault did not last: m2 {what} after the fault, before regent reverted it"
         )]
     };
     // A node without power stays without, until it is given back.
@@ -119,7 +119,7 @@ fn several_may_be_hit_at_once() {
     let told = |events: &[(i64, Occurrence)]| {
         let mut evidence = seen(events);
         evidence.run.fault.others = vec!["m3".parse().unwrap()];
-        (meddling(&evidence), bystanders(&evidence))
+        (texts(&meddling(&evidence)), texts(&bystanders(&evidence)))
     };
     let off = |node, ms| (ms, domain(node, "destroyed", false));
     let lost = |node, ms| (ms, ready(node, "Unknown"));
@@ -160,7 +160,7 @@ fn nobody_else_changes_a_node_while_the_load_flows() {
             "" => Vec::new(),
             what => vec![format!("something else changed the cluster: {what}")],
         };
-        assert_eq!(meddling(&seen(&[(ms, what)])), expected);
+        assert_eq!(texts(&meddling(&seen(&[(ms, what)]))), expected);
     }
 }
 
@@ -175,9 +175,8 @@ fn a_bystander_is_told_once_with_what_it_became_first() {
         (2500, ready("w3", "False")),
         (3000, ready("w1", "True")),
     ]));
-    let told =
-        "w2 was not hit and yet not Ready (its condition became Unknown 0.0 s after the fault)";
-    assert_eq!(found, [told]);
+    let told = "w2 was not hit but became NotReady (Ready=Unknown 0.0 s after the fault)";
+    assert_eq!(texts(&found), [told]);
 }
 
 #[test]
@@ -223,12 +222,34 @@ fn who_hits_every_node_at_once_is_told_that_pods_were_not_seen() {
     assert_eq!(verdict.verdict, Ruling::Pass, "{:?}", verdict.reasons);
     assert!(verdict.inside.is_empty());
     let weakness = verdict.fault.weakness.unwrap();
-    assert!(
-        weakness.contains("inside the cluster was hit"),
-        "{weakness}"
-    );
+    assert!(weakness.contains("with a probe pod was hit"), "{weakness}");
 
     let mut one = evidence();
     one.run.inside = vec![hit];
     assert_eq!(judge(&one).verdict, Ruling::Void);
+}
+
+/// The matrix grades a run by the kinds of its reasons. Verdicts of release 0.1.0 have only their wording.
+#[test]
+fn reasons_are_classified_by_kind_and_released_ones_by_wording() {
+    let mut evidence = seen(&[(0, ready("w2", "Unknown"))]);
+    evidence.run.tester.stolen_share = 0.3;
+    let mut reworded = judge(&evidence);
+    let mut released = serde_json::to_value(&reworded).unwrap();
+    reworded.reasons.fill("any wording".to_owned());
+    let kinds = released.as_object_mut().unwrap().remove("reason_kinds");
+    assert_eq!(
+        kinds.unwrap(),
+        serde_json::json!(["busy_host", "bystander_not_ready"])
+    );
+    released["reasons"] = serde_json::json!([
+        "this machine's host gave 30 % of its processors to others, which may be why it is no pass",
+        "w2 was not hit and yet not Ready (its condition became Unknown 0.0 s after the fault)",
+    ]);
+    for verdict in [reworded, serde_json::from_value(released).unwrap()] {
+        let failed = without_excuse(&verdict).unwrap();
+        assert_eq!((failed.verdict, failed.reasons.len()), (Ruling::Fail, 1));
+        assert_eq!(failed.bystanders_not_ready(), 1);
+        assert_eq!(without_excuse(&failed), None);
+    }
 }

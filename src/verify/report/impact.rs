@@ -1,0 +1,70 @@
+//! One sentence that says what the cluster's users would have noticed.
+
+use crate::verify::judge::broken_promises;
+use crate::verify::sample::Probe;
+use crate::verify::summary::seconds;
+use crate::verify::verdict::{ProbeReport, Verdict};
+
+/// Returns the effect on API clients, pods and data. None if no fault was injected and no command ran.
+pub(super) fn impact(verdict: &Verdict) -> Option<String> {
+    verdict.phases.fault?;
+    let (api, pods, data) = (api_clients(verdict), pods(verdict), data(verdict));
+    Some(format!("{api}; {pods}; {data}."))
+}
+
+fn api_clients(verdict: &Verdict) -> String {
+    // The watch's samples are deliveries of writes, not requests.
+    let total = |count: fn(&ProbeReport) -> u64| -> u64 {
+        let probes = verdict.probes.iter();
+        let probes = probes.filter(|(probe, _)| **probe != Probe::Watch);
+        probes.map(|(_, report)| count(report)).sum()
+    };
+    let bad = total(|report| report.failed + report.slow);
+    let requests = match bad {
+        0 => "no API request failed or was slow".to_owned(),
+        _ => format!(
+            "{bad} of {} API requests failed or took over 1 s",
+            total(|report| report.samples)
+        ),
+    };
+    let outages = verdict.probes.keys().map(|probe| verdict.outage_ms(*probe));
+    let outages: Option<Vec<f64>> = outages.collect();
+    match outages.map(|outages| outages.into_iter().fold(0.0, f64::max)) {
+        None => format!("API clients had an outage that did not end ({requests})"),
+        Some(0.0) => requests,
+        Some(ms) => format!(
+            "API clients had an outage of up to {} ({requests})",
+            seconds(ms)
+        ),
+    }
+}
+
+fn pods(verdict: &Verdict) -> String {
+    let reports = || verdict.inside.iter();
+    if let Some((of, _)) = reports().find(|(_, report)| !report.recovered) {
+        return format!("requests from pods ({of}) did not recover");
+    }
+    match reports().max_by(|(_, a), (_, b)| a.unanswered_share.total_cmp(&b.unanswered_share)) {
+        None => "the effect on pods was not measured".to_owned(),
+        Some((of, worst)) if worst.unanswered_share > 0.0 => format!(
+            "up to {:.0} % of a pod's requests ({of}) failed or were slow in the worst 30 s",
+            (worst.unanswered_share * 100.0).max(1.0),
+        ),
+        Some(_) if reports().any(|(_, report)| report.failed > 0) => {
+            "some requests from pods failed or were slow".to_owned()
+        }
+        Some(_) => "pods on unaffected nodes had no outage".to_owned(),
+    }
+}
+
+fn data(verdict: &Verdict) -> String {
+    let ledger = &verdict.ledger;
+    let violations = broken_promises(ledger, &verdict.watch.in_place(), &verdict.registers);
+    match ledger.lost {
+        0 if !violations.is_empty() => "the cluster returned inconsistent data".to_owned(),
+        0 if !ledger.read || !ledger.etcd_read => "the writes could not be checked".to_owned(),
+        0 => "no acknowledged write was lost".to_owned(),
+        1 => "1 acknowledged write was lost".to_owned(),
+        lost => format!("{lost} acknowledged writes were lost"),
+    }
+}
