@@ -1,5 +1,5 @@
-//! The cluster's API as a verification needs it besides the probes: each request but an observer's on a connection of its own, so that
-//! a lost control-plane node costs at most one of them.
+//! The Kubernetes API requests that a run makes apart from its probes. Except for observers, each request uses a new
+//! connection, so a lost control-plane node fails at most one.
 
 mod error;
 
@@ -25,40 +25,41 @@ use crate::clients::kubernetes::VERIFICATION;
 use crate::config::layout::API_PORT;
 use regent_load::{Answer, Endpoint, Metadata, Object, get, send};
 
-/// A `ConfigMap` that the load's namespace has from the beginning.
+/// The name of a `ConfigMap` that exists in the load's namespace from the start.
 pub(super) const ANCHOR: &str = "anchor";
 
-/// The label of a load's namespace that says whose it is.
+/// The label that names the command which created a load's namespace.
 const OWNER: &str = "regent-load";
 
 /// The label of the workload's pods.
 const WORKLOAD: &str = "regent-verify";
 
-/// The image of the workload's pods: the one that every node has.
+/// The image of the workload's pods, which every node has.
 const PAUSE: &str = "registry.k8s.io/pause:3.10.1";
 
 /// The page size of the final read: what kubectl uses.
 const PAGE: u32 = 500;
 
-/// The cluster has this long to answer the final quorum read: writes are back within seconds after a fault.
+/// The deadline of the final quorum read. Writes normally resume within seconds of a fault.
 const FINAL_READ: Duration = Duration::from_secs(60);
 
-/// The least timeout of a request that creates an object. By default the API server waits 10 s for an admission webhook, and only then names it.
+/// The least timeout of a request that creates an object. By default the API server waits 10 s for an admission
+/// webhook, and only then names it.
 const CREATE_TIMEOUT: Duration = Duration::from_secs(12);
 
 /// How often [`Api::await_pods`] lists the events.
 const EVENT_POLL: Duration = Duration::from_secs(1);
 
-/// What the namespace of a load is called that begins now. Another one may begin within the same second.
+/// Returns the namespace for a load that starts now. It has microseconds, because two loads may start in one second.
 pub(super) fn namespace(clock: &Clock) -> String {
     format!("{VERIFICATION}{}", clock.wall().as_microsecond())
 }
 
-/// The API behind an endpoint. Cheap to clone.
+/// A client for the API at one endpoint. Cheap to clone.
 #[derive(Debug, Clone)]
 pub(super) struct Api {
     endpoint: Endpoint,
-    patience: Duration,
+    timeout: Duration,
 }
 
 #[derive(Deserialize)]
@@ -68,14 +69,14 @@ struct Page {
 }
 
 impl Api {
-    /// Every request is given up after `patience`.
-    pub(super) fn new(endpoint: Endpoint, patience: Duration) -> Self {
-        Self { endpoint, patience }
+    /// Creates a client whose requests fail after `timeout`.
+    pub(super) fn new(endpoint: Endpoint, timeout: Duration) -> Self {
+        Self { endpoint, timeout }
     }
 
-    /// The same for an observer, [on one connection](Endpoint::keeping).
+    /// Returns a client for an observer, which [reuses its connection](Endpoint::keeping).
     pub(super) fn keeping(&self) -> Self {
-        Self::new(self.endpoint.keeping(), self.patience)
+        Self::new(self.endpoint.keeping(), self.timeout)
     }
 
     /// Lists the nodes.
@@ -84,7 +85,7 @@ impl Api {
         Ok(list.items)
     }
 
-    /// Returns where each API server answers, as they say themselves.
+    /// Returns the API servers' addresses from the `kubernetes` EndpointSlice.
     pub(super) async fn servers(&self) -> Result<Vec<SocketAddr>, ApiError> {
         let path = "/apis/discovery.k8s.io/v1/namespaces/default/endpointslices?fieldSelector=metadata.name%3Dkubernetes";
         let list: List<EndpointSlice> = self.list("list the API servers", path).await?;
@@ -115,7 +116,7 @@ impl Api {
             .items
             .into_iter()
             .filter_map(|lease| Some((lease.metadata.name?, lease.spec?.holder_identity?)));
-        // `m2_8f6c…`: the node and a number of the process.
+        // The identity is `m2_8f6c…`: the node's name and a process's ID.
         let node = |holder: String| holder.split('_').next().unwrap_or_default().to_owned();
         Ok(held.map(|(lease, holder)| (lease, node(holder))).collect())
     }
@@ -134,7 +135,7 @@ impl Api {
             .await
     }
 
-    /// Lists the pods of the workload. The clients inside are in the same namespace, and stay where they are.
+    /// Lists the workload's pods, without the probe pods in the same namespace.
     pub(super) async fn workload(&self, namespace: &str) -> Result<Vec<Pod>, ApiError> {
         let path = format!("/api/v1/namespaces/{namespace}/pods?labelSelector=app%3D{WORKLOAD}");
         self.pods_at(&path).await
@@ -172,7 +173,7 @@ impl Api {
         version.ok_or_else(|| ApiError::new("read the anchor's resource version", Outcome::Body))
     }
 
-    /// Removes the load's namespace and everything in it; Kubernetes goes on with that by itself.
+    /// Deletes the load's namespace, without waiting until Kubernetes has removed its content.
     pub(super) async fn remove_namespace(&self, namespace: &str) -> Result<(), ApiError> {
         let path = format!("/api/v1/namespaces/{namespace}");
         let request = send(&self.endpoint, Method::DELETE, &path, json!({}));
@@ -181,7 +182,7 @@ impl Api {
         Ok(())
     }
 
-    /// Removes every namespace that an owner has made.
+    /// Deletes every namespace with this owner label.
     pub(super) async fn remove_namespaces_of(&self, owner: &str) -> Result<(), ApiError> {
         let path = format!("/api/v1/namespaces?labelSelector={OWNER}%3D{owner}");
         let left: List<Namespace> = self
@@ -193,7 +194,7 @@ impl Api {
         Ok(())
     }
 
-    /// Makes the workload: pods that do nothing, spread over the workers.
+    /// Creates the workload: idle pods spread over the workers.
     pub(super) async fn make_workload(
         &self,
         namespace: &str,
@@ -205,7 +206,7 @@ impl Api {
         Ok(())
     }
 
-    /// Makes a Service; returns its address.
+    /// Creates a Service, and returns its cluster IP.
     pub(super) async fn make_service(
         &self,
         namespace: &str,
@@ -217,7 +218,7 @@ impl Api {
         address.ok_or_else(|| ApiError::new("read the Service's cluster IP", Outcome::Body))
     }
 
-    /// Makes a DaemonSet.
+    /// Creates a DaemonSet.
     pub(super) async fn make_daemon_set(
         &self,
         namespace: &str,
@@ -228,8 +229,9 @@ impl Api {
         Ok(())
     }
 
-    /// Runs `wait`, which waits for the pods of a controller. The API server rejects those pods to the controller and not to regent, so this
-    /// watches the `FailedCreate` events. A denial ends the wait at once; any other such event explains a wait that failed.
+    /// Runs `wait`, which waits for the pods of a controller. The API server rejects those pods to the controller and
+    /// not to regent, so this watches the `FailedCreate` events. A denial ends the wait at once; any other such event
+    /// explains a wait that failed.
     pub(super) async fn await_pods<E: From<ApiError>>(
         &self,
         namespace: &str,
@@ -262,7 +264,7 @@ impl Api {
         events.iter().filter_map(ApiError::of_event).collect()
     }
 
-    /// Reads everything that the load has stored, through etcd's quorum: no resource version is asked for.
+    /// Reads back every write. Without a resource version, the list goes through etcd's quorum.
     pub(super) async fn stored(&self, namespace: &str) -> Result<Vec<Stored>, ApiError> {
         let what = "read back the writes";
         let mut stored = Vec::new();
@@ -288,15 +290,15 @@ impl Api {
         }
     }
 
-    /// The same as soon as the cluster lets it, for a minute at most; a wish to stop makes this try the last.
+    /// Retries [`Self::stored`] for up to a minute. After an interrupt, the current attempt is the last.
     pub(super) async fn stored_at_last(
         &self,
         namespace: &str,
         interrupt: &CancellationToken,
     ) -> Result<Vec<Stored>, ApiError> {
         let end = Instant::now() + FINAL_READ;
-        // Larger than any single answer so far.
-        let api = Self::new(self.endpoint.clone(), 5 * self.patience);
+        // The response is larger than any other in the run.
+        let api = Self::new(self.endpoint.clone(), 5 * self.timeout);
         loop {
             match api.stored(namespace).await {
                 Err(_) if Instant::now() <= end && !interrupt.is_cancelled() => {
@@ -307,7 +309,7 @@ impl Api {
         }
     }
 
-    /// Whether the API server says that it is ready.
+    /// Whether `/readyz` succeeds.
     pub(super) async fn ready(&self) -> bool {
         let request = get(&self.endpoint, "/readyz");
         self.bounded("get /readyz", &[200], request).await.is_ok()
@@ -318,7 +320,8 @@ impl Api {
         parsed(what, &self.bounded(what, &[200], request).await?)
     }
 
-    /// Creates an object with the user's labels, and returns it as stored. `namespace` is empty for a cluster-scoped object.
+    /// Creates an object with the user's labels, and returns it as stored. `namespace` is empty for a cluster-scoped
+    /// object.
     async fn create<T: DeserializeOwned>(
         &self,
         path: &str,
@@ -337,7 +340,7 @@ impl Api {
             path,
             self.endpoint.labelled(body),
         );
-        let api = Self::new(self.endpoint.clone(), self.patience.max(CREATE_TIMEOUT));
+        let api = Self::new(self.endpoint.clone(), self.timeout.max(CREATE_TIMEOUT));
         parsed(&what, &api.bounded(&what, &[201], request).await?)
     }
 
@@ -347,7 +350,7 @@ impl Api {
         expected: &[u16],
         request: impl Future<Output = Result<Answer, Outcome>>,
     ) -> Result<Answer, ApiError> {
-        match tokio::time::timeout(self.patience, request).await {
+        match tokio::time::timeout(self.timeout, request).await {
             Err(_) => Err(ApiError::new(what, Outcome::Timeout)),
             Ok(Err(outcome)) => Err(ApiError::new(what, outcome)),
             Ok(Ok(answer)) if expected.contains(&answer.status.as_u16()) => Ok(answer),
@@ -391,7 +394,7 @@ fn workload(replicas: u32) -> Value {
 mod tests {
     use super::*;
 
-    /// As of two that a script begins side by side: the second was refused.
+    /// A script may start two loads at the same time.
     #[test]
     fn loads_of_one_second_have_namespaces_of_their_own() {
         let begin = || {

@@ -1,4 +1,4 @@
-//! How a kubeadm cluster would get over the loss of a node, as its API shows it. Whoever made it.
+//! The checks of `regent doctor --cluster`: would any kubeadm cluster survive the loss of a node, judging by its API?
 
 mod keys;
 mod left;
@@ -16,46 +16,46 @@ use crate::certificate::end_of_der;
 use crate::clients::kubernetes::{Kubernetes, KubernetesError, NodeStatus, PodStatus};
 use crate::infra::host_checks::{Finding, State, doubtful, finding, fine, missing};
 
-/// What the API shows of it.
+/// The cluster's state, as its API shows it.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct Seen {
     /// Every node.
     pub nodes: Vec<NodeStatus>,
-    /// Whether kubeadm's configuration is there.
+    /// Whether ConfigMap kubeadm-config exists.
     pub by_kubeadm: bool,
-    /// Its `controlPlaneEndpoint`.
+    /// kubeadm's `controlPlaneEndpoint`.
     pub endpoint: Option<String>,
-    /// The control-plane nodes whose API servers the `kubernetes` Service has.
+    /// The control-plane nodes whose API servers are endpoints of the `kubernetes` Service.
     pub serving: BTreeSet<String>,
-    /// The pods of etcd; none where it is elsewhere.
+    /// The etcd pods; empty with external etcd.
     pub members: Vec<PodStatus>,
-    /// Where further members were, which etcd counts and which have no pod; none where its log could not be read.
+    /// The addresses of etcd members that have no pod; None if etcd's log could not be read.
     pub left: Option<BTreeSet<String>>,
     /// The pods of CoreDNS.
     pub dns: Vec<PodStatus>,
     /// The flags of an API server, and of a controller manager.
     pub flags: Vec<String>,
-    /// The certificates that new connections were shown, one after the other; none where nobody answered.
+    /// The server certificate of each new connection, in order; None for a connection without a response.
     pub shown: Vec<Option<Vec<u8>>>,
-    /// How many others were shown one that does not prove whose it is: most often it has ended.
+    /// The number of further connections that failed TLS verification, usually because of an expired certificate.
     pub unproven: usize,
-    /// When the first of them ends: each API server has its own.
+    /// The earliest expiry of those certificates. Each API server has its own.
     pub certified_until: Option<Timestamp>,
-    /// Whether the keys are there by which control-plane nodes join; none where its user may not look.
+    /// Whether Secret kubeadm-certs, which joining control-plane nodes need, exists; None if the user may not read it.
     pub uploaded: Option<bool>,
 }
 
-/// So many new connections tell whom a load balancer leads them to, two seconds of them.
+/// The number of connections, spread over 2 s, that show how the load balancer distributes clients.
 const CONNECTIONS: u32 = 20;
 
-/// Who has said nothing by then is not there.
-const ANSWER: Duration = Duration::from_secs(5);
+/// The timeout of each connection.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Which API server answers each can be told by its certificate. How many met one that proves nothing comes second.
+/// Returns each connection's certificate, which identifies its API server, and the number of TLS failures.
 async fn shown(endpoint: &Endpoint) -> (Vec<Option<Vec<u8>>>, usize) {
     let connections = (0..CONNECTIONS).map(async |turn| {
         sleep(Duration::from_millis(100) * turn).await;
-        let shown = timeout(ANSWER, certificate(endpoint)).await;
+        let shown = timeout(CONNECT_TIMEOUT, certificate(endpoint)).await;
         shown.unwrap_or(Err(Outcome::Timeout))
     });
     let mut all = join_all(connections).await;
@@ -65,13 +65,14 @@ async fn shown(endpoint: &Endpoint) -> (Vec<Option<Vec<u8>>>, usize) {
     (all.collect(), unproven)
 }
 
-/// When the first of these certificates ends.
-fn first_end(shown: &[Option<Vec<u8>>]) -> Option<Timestamp> {
+/// The earliest expiry of these certificates.
+fn first_expiry(shown: &[Option<Vec<u8>>]) -> Option<Timestamp> {
     let shown = shown.iter().flatten();
     shown.filter_map(|shown| end_of_der(shown)).min()
 }
 
-/// Nodes with the addresses of their API servers, where they have one: on a machine in several networks its kubelet may name another one.
+/// Gives each node its API server's advertise address, if it has one. On a host in several networks the kubelet may
+/// report another.
 fn located(
     mut nodes: Vec<NodeStatus>,
     api_servers: &BTreeMap<String, Vec<String>>,
@@ -86,10 +87,10 @@ fn located(
     nodes
 }
 
-/// Looks at a cluster, and waits for a member of etcd that has only just started; changes nothing.
+/// Observes a cluster without changing it. Waits for an etcd member that has just started.
 ///
 /// # Errors
-/// When the API does not answer, or does not show its user what is in `kube-system`.
+/// The API does not respond, or the user may not read `kube-system`.
 pub async fn look(kubernetes: &Kubernetes, endpoint: &Endpoint) -> Result<Seen, KubernetesError> {
     let members = starting::members(kubernetes).await?;
     let (nodes, founded, servers, dns, api_servers, controllers) = futures::try_join!(
@@ -107,7 +108,7 @@ pub async fn look(kubernetes: &Kubernetes, endpoint: &Endpoint) -> Result<Seen, 
     };
     let serving = nodes.iter().filter(serves);
     let serving = serving.map(|node| node.name.clone()).collect();
-    let left = left::look(kubernetes, &nodes, &members).await;
+    let left = left::observe(kubernetes, &nodes, &members).await;
     let (shown, unproven) = shown(endpoint).await;
     let lacks = "ConfigMap kube-system/kubeadm-config".to_owned();
     let one_of_each = [api_servers, controllers]
@@ -122,14 +123,14 @@ pub async fn look(kubernetes: &Kubernetes, endpoint: &Endpoint) -> Result<Seen, 
         left,
         dns,
         flags: one_of_each.flatten().collect(),
-        certified_until: first_end(&shown),
+        certified_until: first_expiry(&shown),
         shown,
         unproven,
         uploaded: kubernetes.has_uploaded_keys().await.ok(),
     })
 }
 
-/// What each part means when a node is lost, and what to do about it.
+/// Returns a finding for each component: what the loss of a node would mean, and how to fix that.
 pub fn examine(seen: &Seen, now: Timestamp) -> Vec<Finding> {
     let parts = [
         ("control plane", control_plane(seen)),
@@ -213,7 +214,7 @@ fn endpoint(seen: &Seen) -> State {
     }
 }
 
-/// Whether what is in front of the API servers leads to all of them, and to none that is gone.
+/// Checks that the load balancer uses every API server, and no dead one.
 fn connections(seen: &Seen) -> State {
     let mut answered: BTreeMap<&[u8], usize> = BTreeMap::new();
     for certificate in seen.shown.iter().flatten() {
@@ -249,12 +250,12 @@ fn etcd(seen: &Seen) -> State {
             false => fine("external, so it cannot be checked through the API"),
         };
     }
-    let sick = seen.members.iter().filter(|member| !member.ready);
-    let sick: Vec<_> = sick.map(|member| member.name.as_str()).collect();
+    let unready = seen.members.iter().filter(|member| !member.ready);
+    let unready: Vec<_> = unready.map(|member| member.name.as_str()).collect();
     let (all, needed) = (seen.members.len(), seen.members.len() / 2 + 1);
-    let well = all - sick.len();
+    let ready = all - unready.len();
     if let Some(left) = seen.left.as_ref().filter(|left| !left.is_empty()) {
-        return left::count(left, all, well);
+        return left::count(left, all, ready);
     }
     let unless = match seen.left {
         Some(_) => "",
@@ -262,7 +263,7 @@ fn etcd(seen: &Seen) -> State {
             ", unless etcd still lists a member that has no pod (not checked: run `etcdctl member list`)"
         }
     };
-    match (sick.is_empty(), well > needed) {
+    match (unready.is_empty(), ready > needed) {
         (true, _) if all > 2 => fine(format!(
             "{all} members, of which {} can fail{unless}",
             all - needed
@@ -276,8 +277,8 @@ fn etcd(seen: &Seen) -> State {
         ),
         (false, spare) => missing(
             format!(
-                "{} is not ready; ready members: {well}, quorum: {needed}{}",
-                sick.join(", "),
+                "{} is not ready; ready members: {ready}, quorum: {needed}{}",
+                unready.join(", "),
                 if spare {
                     ""
                 } else {
@@ -317,7 +318,7 @@ fn nodes(seen: &Seen) -> State {
     }
 }
 
-/// What a flag says, in seconds.
+/// A flag's value in seconds.
 fn seconds(seen: &Seen, flag: &str) -> Option<i64> {
     let mut flags = seen.flags.iter();
     let value = flags.find_map(|word| word.strip_prefix(flag)?.strip_prefix('='))?;
@@ -325,9 +326,9 @@ fn seconds(seen: &Seen, flag: &str) -> Option<i64> {
     parsed.or_else(|| Some(value.parse::<SignedDuration>().ok()?.as_secs()))
 }
 
-/// How long the pods of a node that is lost are missed: until it is NotReady, and until they are given up. What says nothing has Kubernetes'
-/// defaults.
-fn missed_for(seen: &Seen) -> i64 {
+/// The seconds until a lost node's pods are evicted: the grace period plus the toleration. Missing flags have
+/// Kubernetes' defaults.
+fn eviction_seconds(seen: &Seen) -> i64 {
     seconds(seen, "--node-monitor-grace-period").unwrap_or(50)
         + seconds(seen, "--default-unreachable-toleration-seconds").unwrap_or(300)
 }
@@ -344,7 +345,7 @@ fn dns(seen: &Seen) -> State {
         (Some(only), None) if seen.nodes.len() > 1 => missing(
             format!(
                 "every CoreDNS pod is on {only}: if that node fails, DNS is down for {} s",
-                missed_for(seen)
+                eviction_seconds(seen)
             ),
             "`regent up` spreads them when a control-plane node joins (step `settle`), if there are several replicas that may \
              run on any node; manually: run `kubectl rollout restart deployment coredns -n kube-system`, and add a pod \
@@ -355,13 +356,13 @@ fn dns(seen: &Seen) -> State {
     }
 }
 
-/// Longer than that is longer than most would wait for.
-const PATIENCE: i64 = 120;
+/// The longest acceptable time until pods are rescheduled, in seconds.
+const MAX_RESCHEDULE_SECONDS: i64 = 120;
 
 fn lost_workers(seen: &Seen) -> State {
-    let missed = missed_for(seen);
+    let missed = eviction_seconds(seen);
     let what = format!("pods of a failed worker are rescheduled after {missed} s");
-    match missed > PATIENCE {
+    match missed > MAX_RESCHEDULE_SECONDS {
         true => doubtful(
             what,
             "lower `--node-monitor-grace-period` on the controller manager and `--default-unreachable-toleration-seconds` on the API server",

@@ -1,5 +1,5 @@
-//! What a load balancer that is not regent's does about an API server that fails. regent reads no log of it, so new connections tell: pure, from
-//! their samples.
+//! Infers from the new-connection samples how an external load balancer handles a failed API server. regent cannot read
+//! its log.
 
 use std::fmt;
 use std::time::Duration;
@@ -12,36 +12,39 @@ use super::outage::Window;
 use super::sample::{SLOW, Sample};
 use super::subject::LOAD_BALANCER;
 
-/// The end of a fault, in which it shows whether it has noticed. At least 25 connections are made then, of which one of three servers gets 8.
+/// The last part of a fault, which shows whether the load balancer has noticed. It has at least 25 connections, so one
+/// of three servers gets 8.
 const LATE: Duration = Duration::from_secs(5);
 
-/// Fewer bad ones than this say nothing of it: a busy machine has some.
+/// The fewest bad connections that mean something; a busy host causes a few.
 const MANY: usize = 3;
 
-/// A load balancer that checks has noticed by then: haproxy's three checks, two seconds apart, may each wait for five.
-const PATIENCE: Duration = Duration::from_secs(20);
+/// The time in which a health check must detect the failure: haproxy's three checks, 2 s apart, may each wait 5 s.
+const DETECTION_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// What became of new connections through somebody else's load balancer while a fault lasted.
+/// The outcome of new connections through an external load balancer during a fault.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub struct Balancing {
-    /// How many were begun.
+    /// The number of connections started.
     pub connections: usize,
-    /// How many of them failed or were slow within a second.
+    /// The number that failed or took over a second.
     pub bad: usize,
-    /// From the fault until the last of those was begun; none if there were hardly any, or if they went on to the end.
+    /// From the fault to the start of the last bad connection; None if there were very few, or they continued to the
+    /// end.
     pub noticed_ms: Option<f64>,
-    /// Whether its health check uses TLS. Only one that stands still for long enough tells: its port goes on taking connections.
+    /// Whether the health check uses TLS. Only an API server that is frozen for long enough shows that, because its
+    /// port still accepts connections.
     pub by_tls: Option<bool>,
 }
 
-/// Reads it off the new connections of a fault to a node. None where the load balancer is regent's own, or where nobody served in the end, to whom
-/// it could have led them.
+/// Evaluates the new connections during a node fault. None with regent's own load balancer, or if no API server was
+/// serving at the end.
 pub(super) fn balancing(run: &RunRecord, new: &[Sample]) -> Option<Balancing> {
     run.subject.versions.get(LOAD_BALANCER)?;
     run.fault.node.as_ref()?;
     let (from, to) = (run.phases.fault?, run.phases.heal.unwrap_or(run.phases.end));
-    // The last ones may be answered in time by whoever comes back.
+    // Leave out the last second: the healed node may answer those connections in time.
     let begun =
         |one: &&Sample| Window { from, to }.contains(one.start) && to.since(one.start) > SLOW;
     let (bad, good): (Vec<&Sample>, Vec<_>) = new.iter().filter(begun).partition(|one| one.bad());
@@ -51,7 +54,7 @@ pub(super) fn balancing(run: &RunRecord, new: &[Sample]) -> Option<Balancing> {
     let goes_on = late.len() >= MANY;
     let last = early.iter().map(|one| one.start).max();
     let noticed = last.filter(|_| !goes_on && early.len() >= MANY);
-    let tells = noticed.is_some() || (goes_on && to.since(from) >= PATIENCE);
+    let tells = noticed.is_some() || (goes_on && to.since(from) >= DETECTION_TIMEOUT);
     Some(Balancing {
         connections: bad.len() + good.len(),
         bad: bad.len(),
@@ -85,7 +88,7 @@ mod tests {
     use crate::verify::judge::judge;
     use crate::verify::sample::{Outcome, Probe};
 
-    /// What is said of the good run, whose fault lasts for 30 s, if one of so many new connections fails for so many seconds.
+    /// Describes the good run (a 30 s fault) if one in `one_of` new connections fails for `seconds`.
     fn said(one_of: usize, seconds: u64, stills_api_server: bool) -> Option<String> {
         let mut evidence = evidence();
         evidence.run.fault.stills_api_server = stills_api_server;

@@ -1,4 +1,4 @@
-//! Whether a cluster has become worse: what several runs measured against what earlier ones did.
+//! Detects regressions by comparing the measurements of several runs with a saved baseline.
 
 mod calibration;
 
@@ -34,109 +34,109 @@ enum Schema {
     V1,
 }
 
-/// How often a cluster that has not changed may be called worse: in one comparison of a hundred, however many figures are
-/// compared. Of forty comparisons with one baseline, which may itself have been lucky, more than two alarm in two cases of a hundred;
-/// with twice this share that would be seven.
+/// The accepted rate of false alarms per comparison, however many measurements it covers. With one baseline, which may
+/// itself be lucky, 40 comparisons raise more than two alarms in 2 % of cases; at twice this rate, in 7 %.
 const FALSE_ALARMS: f64 = 0.01;
 
-/// How many times as long a machine may take for the same work as another one, for figures of both to be compared. What is near its
-/// limits becomes slower out of proportion, and a much faster machine hides what has become worse.
+/// The largest ratio between the speeds of two hosts whose measurements can be compared. An overloaded host slows down
+/// out of proportion, and a much faster one hides regressions.
 const OTHER_MACHINE: f64 = 1.5;
 
-/// How long a machine that is not as it was for the baseline may take to become so again. A virtual one's speed changes with what its host does.
+/// How long to wait for a host to return to the speed that it had for the baseline. A VM's speed varies with the load
+/// on its hypervisor.
 pub const SETTLING: Duration = Duration::from_secs(120);
 
-/// Of so many calibrations in a row the median shows that it has: a lucky one comes on a busy machine too.
+/// The number of consecutive calibrations whose median must match the baseline. A busy host also has single fast ones.
 const SETTLED: usize = 5;
 
-/// What several runs of one scenario measured, as it is kept in a file.
+/// The measurements of several runs of one scenario, as stored in a baseline file.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
 pub struct Baseline {
     schema: Schema,
-    /// What was done: the fault, with its amount and its length where they are not the usual ones, and its target.
+    /// The fault and its target, with its amount and duration if they are not the defaults.
     scenario: String,
-    /// How often clients asked, per second: a gap is seen as long as they pause. None in earlier files.
+    /// The request rate per second, which sets the smallest measurable gap. None in older files.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rate_hz: Option<u32>,
-    /// How long the nodes' machine took for a [fixed piece of work](calibration_ms), as the median of all runs. None in earlier files, and
-    /// where the nodes were not on this machine.
+    /// The median time that the nodes' host took for a [fixed workload](calibration_ms). None in older files, and if
+    /// the nodes ran on other hosts.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     calibration_ms: Option<f64>,
-    /// Every figure that has a budget: of each run its milliseconds, null where it never came to an end.
+    /// For each budget, every run's measurement in milliseconds; null if it did not end.
     figures: BTreeMap<Budget, Vec<Option<f64>>>,
 }
 
-/// Why a baseline is of no use.
+/// Why a baseline cannot be used.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum BaselineError {
-    /// It cannot be read or written.
+    /// The file cannot be read or written.
     #[error("cannot access the baseline {path}")]
     File {
-        /// Where it is.
+        /// The path.
         path: Utf8PathBuf,
-        /// Why.
+        /// The cause.
         #[source]
         source: io::Error,
     },
-    /// It is something else.
+    /// The file is not a baseline in a known format.
     #[error("{path} is not a baseline that this version of regent can read")]
     Format {
-        /// Where it is.
+        /// The path.
         path: Utf8PathBuf,
-        /// Why.
+        /// The cause.
         #[source]
         source: serde_json::Error,
     },
-    /// Something else was done then.
+    /// The baseline is for another scenario.
     #[error("the baseline was recorded for `{before}`, but this run is `{now}`")]
     Scenario {
-        /// What the baseline is of.
+        /// The baseline's scenario.
         before: String,
-        /// What is to be compared with it.
+        /// The current scenario.
         now: String,
     },
-    /// So few runs cannot show anything.
+    /// There are too few runs for a statistically significant result.
     #[error(
         "{now} runs cannot show a regression against a baseline of {before}: use `--times {least}` or more"
     )]
     TooFew {
-        /// How many the baseline has.
+        /// The number of runs in the baseline.
         before: usize,
-        /// How many were to be compared with them.
+        /// The number of runs requested.
         now: usize,
-        /// How many are needed.
+        /// The number of runs needed.
         least: usize,
     },
-    /// This machine is another one, or has other things to do.
+    /// This host is much slower or faster than the baseline's.
     #[error(
-        "the CPU calibration takes {now_ms:.1} ms on this host and took {before_ms:.1} ms for the baseline, too different to compare: record a new baseline on this host"
+        "the CPU calibration takes {now_ms:.1} ms on this host and took {before_ms:.1} ms for the baseline, so the results cannot be compared"
     )]
     Machine {
-        /// How long it took then.
+        /// The baseline's calibration.
         before_ms: f64,
-        /// How long it takes now.
+        /// The current calibration.
         now_ms: f64,
     },
 }
 
-/// A figure that is worse than it was.
+/// A measurement that is significantly worse than in the baseline.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub struct Regression {
-    /// Which.
+    /// The measurement.
     pub figure: Budget,
-    /// The median of the baseline in milliseconds; none if it mostly never came to an end.
+    /// The baseline's median in milliseconds; None if it did not end in most runs.
     pub before_ms: Option<f64>,
     /// The median now.
     pub now_ms: Option<f64>,
-    /// How often figures that have not changed differ by as much.
+    /// The p-value: the probability of such a difference on an unchanged cluster.
     pub chance: f64,
 }
 
 impl Baseline {
-    /// Takes what `verdicts` measured, and the calibrations beside them; runs that showed nothing are left out.
+    /// Builds a baseline from verdicts and calibrations. Void runs are left out.
     pub fn of(scenario: String, verdicts: &[Verdict], calibrations: &[f64]) -> Self {
         let mut figures: BTreeMap<Budget, Vec<Option<f64>>> = BTreeMap::new();
         let shows = || verdicts.iter().filter(|one| one.verdict != Ruling::Void);
@@ -153,7 +153,7 @@ impl Baseline {
         }
     }
 
-    /// Writes it, whole or not at all.
+    /// Writes the baseline atomically.
     pub fn write(&self, path: &Utf8Path) -> Result<(), BaselineError> {
         let file = |source| BaselineError::File {
             path: path.to_owned(),
@@ -163,7 +163,7 @@ impl Baseline {
         write_atomically(path, text.as_bytes()).map_err(|error| file(io::Error::other(error)))
     }
 
-    /// Reads one that `runs` runs of `scenario` are to be compared with.
+    /// Reads a baseline, and checks that `runs` runs of `scenario` can be compared with it.
     pub fn read(path: &Utf8Path, scenario: &str, runs: usize) -> Result<Self, BaselineError> {
         let text = std::fs::read_to_string(path).map_err(|source| BaselineError::File {
             path: path.to_owned(),
@@ -175,7 +175,7 @@ impl Baseline {
                 path: path.to_owned(),
                 source: error.into(),
             })?;
-        // Earlier ones do not name the usual component.
+        // Older files do not name the default component.
         let earlier = scenario.replacen(" kubelet", "", 1);
         if found.scenario != scenario && found.scenario != earlier {
             return Err(BaselineError::Scenario {
@@ -185,7 +185,7 @@ impl Baseline {
         }
         let before = found.figures.values().map(Vec::len).max().unwrap_or(0);
         let shows = |runs: &usize| chance_of_all_worse(before, *runs) <= found.threshold();
-        // Against a single run it takes two hundred for each figure, and there are a dozen.
+        // A baseline of one run needs 200 runs for each of about a dozen measurements.
         match (1..4000).find(shows) {
             Some(least) if least <= runs => Ok(found),
             Some(least) => Err(BaselineError::TooFew {
@@ -200,15 +200,15 @@ impl Baseline {
         }
     }
 
-    /// The chance below which any figure is no accident, whatever the others are.
+    /// The p-value below which any measurement is significant, regardless of the others.
     fn threshold(&self) -> f64 {
         let weights = self.figures.keys().map(|figure| self.weight(*figure));
         FALSE_ALARMS / weights.sum::<f64>().max(1.0)
     }
 
-    /// A figure's part of the false alarms. The outage of writes has as much as all others together: nearly everything that is worse in a control
-    /// plane shows there, and etcd's random election timeout spreads it by half a second. With equal parts ten real runs missed elections that
-    /// took half a second longer.
+    /// A measurement's share of the false alarm rate. The write outage weighs as much as all others together: nearly
+    /// every control plane regression shows there, and etcd's random election timeout spreads it by 0.5 s. With equal
+    /// weights, ten real runs missed elections that took 0.5 s longer.
     fn weight(&self, figure: Budget) -> f64 {
         match figure {
             Budget::WriteOutage => self.figures.len().saturating_sub(1).max(1) as f64,
@@ -216,11 +216,11 @@ impl Baseline {
         }
     }
 
-    /// Returns how many times as long as for the baseline this machine takes for the same work, by `calibrations`; 1 if it is no
-    /// slower, or if that is not known.
+    /// Returns the factor by which this host is slower than the baseline's, according to `calibrations`. It is 1 if the
+    /// host is not slower or a calibration is missing.
     ///
     /// # Errors
-    /// When it is so much slower or faster that nothing can be compared.
+    /// The hosts' speeds differ too much for a comparison.
     pub fn slower(&self, calibrations: &[f64]) -> Result<f64, BaselineError> {
         let now = median(calibrations.iter().copied());
         let Some((before_ms, now_ms)) = self.calibration_ms.zip(now) else {
@@ -233,21 +233,23 @@ impl Baseline {
         }
     }
 
-    /// Returns the calibration that counts for the next run, of those that were `taken` for it in the time `waited`; none if it takes another.
-    /// That is the first, unless it is of [another machine](Self::slower). Then the machine has [`SETTLING`] to be as it was.
+    /// Chooses the next run's calibration from those `taken` in the time `waited`; None if another is needed. The first
+    /// one counts unless it [differs too much](Self::slower). The host then has [`SETTLING`] to return to its old
+    /// speed.
     pub fn settled(&self, taken: &[f64], waited: Duration) -> Option<f64> {
         let latest = &taken[taken.len().saturating_sub(SETTLED)..];
         let as_before = matches!(latest.len(), 1 | SETTLED) && self.slower(latest).is_ok();
         median(latest.iter().copied()).filter(|_| as_before || waited >= SETTLING)
     }
 
-    /// Returns what is worse in `now`, the most striking first, where the machine is so many times [slower](Self::slower).
+    /// Returns the regressions in `now`, most significant first, on a host that is [slower](Self::slower) by this
+    /// factor.
     ///
-    /// Every figure counts as so much shorter. That is the most that the machine can explain, since timers, which make up most of an
-    /// outage, take as long on any machine.
+    /// Every measurement is divided by the factor. That is the most that the host can explain, because timers, which
+    /// make up most of an outage, take the same time on any host.
     ///
-    /// Each figure is compared by its ranks (Wilcoxon, Mann and Whitney): no distribution is assumed, and one run that went astray
-    /// weighs no more than any other. Since many figures are compared, each has to be the more striking (Holm, with weights).
+    /// Each measurement gets a rank-sum test (Wilcoxon-Mann-Whitney), which assumes no distribution and gives an
+    /// outlier no extra weight. A weighted Holm correction accounts for the number of tests.
     pub fn worse(&self, now: &Self, slower: f64) -> Vec<Regression> {
         let both = self.figures.iter().filter_map(|(figure, before)| {
             let (before, now) = (lengths(before), lengths(now.figures.get(figure)?));
@@ -272,7 +274,7 @@ impl Baseline {
     }
 }
 
-/// Returns the comparison in words, a line for each figure that is worse, and one where the machine was so many times slower.
+/// Formats a comparison: one line for each regression, and one if the host was slower.
 pub fn compared(worse: &[Regression], slower: f64) -> String {
     let mut text = match worse {
         [] => "no worse than the baseline\n".to_owned(),
@@ -299,13 +301,13 @@ pub fn compared(worse: &[Regression], slower: f64) -> String {
     text
 }
 
-/// What never came to an end is longer than everything.
+/// Maps a measurement that did not end to infinity.
 fn lengths(measured: &[Option<f64>]) -> Vec<f64> {
     let length = |ms: &Option<f64>| ms.unwrap_or(f64::INFINITY);
     measured.iter().map(length).collect()
 }
 
-/// The middle of some figures, or between the two in the middle; none if there are none, or if it never came to an end.
+/// The median; None if there are no values or it is infinite.
 fn median(figures: impl IntoIterator<Item = f64>) -> Option<f64> {
     let mut sorted: Vec<f64> = figures.into_iter().collect();
     sorted.sort_by(f64::total_cmp);
@@ -314,26 +316,26 @@ fn median(figures: impl IntoIterator<Item = f64>) -> Option<f64> {
     Some(median).filter(|median| median.is_finite())
 }
 
-/// How often a random choice of as many figures as `now` has would be as long as they are, by the sum of their places among all.
+/// The exact p-value of the rank-sum test that `now` is longer than `before`.
 fn chance(before: &[f64], now: &[f64]) -> f64 {
     let all = [before, now].concat();
-    // The longest has the first place, 0; equal ones share the last of theirs.
+    // The longest has rank 0. Ties share the last of their ranks.
     let place = |figure: &f64| all.iter().filter(|other| *other >= figure).count() - 1;
     let places: Vec<usize> = all.iter().map(place).collect();
     let seen = places[before.len()..].iter().sum();
     ways_up_to(&places, now.len(), seen) * chance_of_all_worse(before.len(), now.len())
 }
 
-/// The same if each of `now` runs were longer than each of `before`: one of all ways to choose so many.
+/// The p-value if each of `now` runs is longer than each of `before` runs: one over the binomial coefficient.
 fn chance_of_all_worse(before: usize, now: usize) -> f64 {
     (1..=now).fold(1.0, |chance, run| {
         chance * run as f64 / (before + run) as f64
     })
 }
 
-/// In how many ways `count` of `places` can be chosen so that their sum is at most `most`.
+/// Counts the ways to choose `count` of `places` with a sum of at most `most`.
 fn ways_up_to(places: &[usize], count: usize, most: usize) -> f64 {
-    // How many ways there are to choose so many (first index) with this sum (second).
+    // Indexed by the number chosen, then by their sum.
     let mut ways = vec![vec![0.0_f64; most + 1]; count + 1];
     ways[0][0] = 1.0;
     for place in places {

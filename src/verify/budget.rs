@@ -1,4 +1,4 @@
-//! What a run may cost.
+//! Budgets: the limits on a run's measurements.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,10 +11,10 @@ use super::in_cluster_probes::Dependency;
 use super::sample::Probe;
 use crate::config::{Budgets, Limit};
 
-/// What is said of an outage that never ended: `never` would read as if there had been none.
+/// The wording for an outage that did not end. `never` would read as if there had been no outage.
 pub(super) const ENDLESS: &str = "no end";
 
-/// A figure that has a limit.
+/// A measurement that has a limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Budget {
@@ -28,13 +28,13 @@ pub enum Budget {
     WriteOutage,
     /// Longest gap of the watch.
     WatchGap,
-    /// The longest that a single request hung, whatever its neighbours did.
+    /// The longest duration of a single request.
     HangingRequests,
-    /// The longest that a client inside the cluster got no good answer of the cluster's DNS.
+    /// The longest time in which a probe pod got no good response from the cluster's DNS.
     ClusterDnsSilence,
-    /// The same of the `kubernetes` Service.
+    /// The longest time in which a probe pod got no good response from the `kubernetes` Service.
     KubernetesServiceSilence,
-    /// The same of a Service with pods on every node.
+    /// The longest time in which a probe pod got no good response from a Service with pods on every node.
     PodServiceSilence,
     /// From the loss of a worker until its pods are Ready elsewhere.
     PodsElsewhere,
@@ -56,7 +56,7 @@ impl Budget {
         }
     }
 
-    /// Returns the budget of something that pods depend on.
+    /// Returns the budget of a dependency of pods.
     pub fn inside(of: Dependency) -> Self {
         match of {
             Dependency::ClusterDns => Self::ClusterDnsSilence,
@@ -65,7 +65,7 @@ impl Budget {
         }
     }
 
-    /// Returns what it limits, for people.
+    /// Returns the measurement's name in messages and reports.
     pub fn title(self) -> &'static str {
         match self {
             Self::NewConnectionOutage => "outage of new connections",
@@ -93,7 +93,7 @@ impl Budget {
         }
     }
 
-    /// Returns what to say of it where it never came to an end.
+    /// Returns the wording for a measurement that did not end.
     pub(super) fn endless(self) -> &'static str {
         match self {
             Self::PodsElsewhere | Self::NodeReady | Self::NodeServing => "never",
@@ -130,29 +130,28 @@ pub(super) fn limits(budgets: &Budgets) -> BTreeMap<Budget, u64> {
     ])
 }
 
-/// Returns the limits of a run, in milliseconds: its budgets, but for what nobody can keep. Where a fault leaves half-open
-/// connections, a client that has nothing to send is told by nobody that its peer is gone: a watch, or a request of which every byte
-/// was received. It waits until its own patience ends, and then it needs a new connection.
+/// Returns a run's limits in milliseconds. If the fault leaves half-open connections, two budgets are raised, because
+/// no cluster could meet them. A client with nothing to send (a watch, or a fully received request) never learns that
+/// its peer is gone. It waits for its own timeout and then reconnects.
 pub(super) fn limits_of_run(run: &RunRecord) -> BTreeMap<Budget, u64> {
     let mut limits = run.budgets_ms.clone();
     if run.fault.half_open {
         let connects = limits.get(&Budget::NewConnectionOutage).copied();
-        let patience = u64::from(run.load.timeout_ms) + connects.unwrap_or_default();
+        let timeout = u64::from(run.load.timeout_ms) + connects.unwrap_or_default();
         for budget in [Budget::WatchGap, Budget::HangingRequests] {
             let limit = limits.entry(budget).or_default();
-            *limit = patience.max(*limit);
+            *limit = timeout.max(*limit);
         }
     }
     limits
 }
 
-/// What watches and clients inside notice where nothing is to be noticed at all: a watch's next event and a pod's next answer
-/// come when they come.
+/// The least limit for watches and probe pods. Their responses arrive at intervals even if nothing is disrupted.
 const UNNOTICED: Duration = Duration::from_secs(2);
 
-/// Returns the limits of a command that no kind of client may be without the cluster for longer than `budget`, in
-/// milliseconds. A single request may hang as long as with a fault: one did for 7.01 s, about etcd's request timeout, on a busy
-/// machine. Why is not known; perhaps a write on its way to a leader that handed on its office.
+/// Returns the limits, in milliseconds, for a command that may cause an outage of at most `budget`. A single request
+/// may hang as long as in a fault: on a busy host one took 7.01 s, about etcd's request timeout. The cause is unknown;
+/// it may have been a write sent to a leader that was transferring leadership.
 pub(super) fn limits_of_operation(budgets: &Budgets, budget: Duration) -> BTreeMap<Budget, u64> {
     let ms = |limit: Duration| u64::try_from(limit.as_millis()).unwrap_or(u64::MAX);
     let outages = [
@@ -178,17 +177,17 @@ pub(super) fn limits_of_operation(budgets: &Budgets, budget: Duration) -> BTreeM
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub struct BudgetCheck {
-    /// Which figure.
+    /// The measurement.
     pub budget: Budget,
     /// Its limit.
     pub limit_ms: u64,
-    /// What was measured; none if it never came to an end.
+    /// The measured time; None if it did not end.
     pub measured_ms: Option<f64>,
-    /// Whether the limit was held.
+    /// Whether the measurement is within the limit.
     pub held: bool,
 }
 
-/// Compares a measured figure with its limit; none if it has no limit.
+/// Compares a measurement with its limit; None if it has no limit.
 pub(super) fn check(
     limits: &BTreeMap<Budget, u64>,
     budget: Budget,

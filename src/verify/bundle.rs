@@ -1,5 +1,5 @@
-//! What to look at after a run that did not pass: logs and states from every node that answers, bounded in size and
-//! time, without secrets.
+//! Collects logs and state from every reachable node after a run that did not pass. Size and time are bounded, and
+//! secrets are redacted.
 
 use std::time::Duration;
 
@@ -12,15 +12,15 @@ use crate::infra::node::{Node, script_file};
 use crate::infra::site::Site;
 use crate::plan::{NodePlan, NodeRole};
 
-/// For one command on one node. A dead node costs this once, and all nodes are asked at the same time.
-const PATIENCE: Duration = Duration::from_secs(15);
+/// The timeout of one command. Nodes are queried in parallel, and a dead node costs this once.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// The largest file. A journal of a run has some hundred kilobytes.
+/// The size limit of each file. A run's journal has a few hundred kilobytes.
 const LARGEST: usize = 4 << 20;
 
 const JOURNAL: &str = "journalctl --no-pager --output=short-precise --lines=5000";
 
-/// Fills `OUT/bundle/`, a directory for each node. A node that does not answer gets a file that says so.
+/// Fills `OUT/bundle/` with a directory for each node. An unreachable node gets `silent.txt`.
 pub(super) async fn collect(site: &Site, etcd: &Etcd, out: &Utf8Path) -> Result<(), EvidenceError> {
     let bundle = out.join("bundle");
     let asked = site.plan.nodes.iter().filter_map(|planned| {
@@ -86,7 +86,12 @@ fn commands(node: &NodePlan) -> Vec<(&'static str, String)> {
 
 async fn fetch(node: &Node, script: &str) -> Option<String> {
     let script = format!("{{ {script}\n}} 2>&1 | tail -c {LARGEST}");
-    let text = node.script(script).deadline(PATIENCE).run().await.ok()?;
+    let text = node
+        .script(script)
+        .deadline(REQUEST_TIMEOUT)
+        .run()
+        .await
+        .ok()?;
     Some(redact(&text))
 }
 
@@ -97,8 +102,8 @@ fn make_directory(path: &Utf8Path) -> Result<(), EvidenceError> {
     })
 }
 
-/// Blots out what looks like a secret: bootstrap tokens (`abcdef.0123456789abcdef`), certificate keys (64 hexadecimal
-/// digits that no digest's name precedes), service account tokens, and private keys.
+/// Redacts likely secrets: bootstrap tokens (`abcdef.0123456789abcdef`), certificate keys (64 hexadecimal digits
+/// without a digest prefix), service account tokens and private keys.
 fn redact(text: &str) -> String {
     let mut clean = String::with_capacity(text.len());
     let mut key = false;
@@ -151,7 +156,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn secrets_are_blotted_out_and_the_rest_stays() {
+    fn secrets_are_redacted_and_the_rest_stays() {
         let key = "0123456789abcdef".repeat(4);
         let text = format!(
             "kubeadm join --token abcdef.0123456789abcdef --certificate-key {key}\n\

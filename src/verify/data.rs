@@ -1,5 +1,5 @@
-//! What etcd itself holds at the end of a run: what a quorum says, and what each member has of it. The API server answers
-//! a list from its watch cache, which proves nothing about etcd.
+//! Reads the written keys directly from etcd at the end of a run: from the quorum, and from each member. The API server
+//! serves lists from its watch cache, which proves nothing about etcd.
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -13,26 +13,26 @@ use super::history::Kept;
 use crate::clients::etcd::{self, Client, Consistency, EtcdError};
 use crate::name::NodeName;
 
-/// A member that was away has what the others have within seconds; a busy machine may take ten times as long.
+/// A returning member catches up within seconds; a busy host may take ten times as long.
 const CATCH_UP: Duration = Duration::from_secs(30);
 
-/// A page of keys with their values takes milliseconds.
-const PATIENCE: Duration = Duration::from_secs(5);
+/// The request timeout. A page of keys normally takes milliseconds.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Between two attempts.
+/// The interval between attempts.
 const PAUSE: Duration = Duration::from_millis(500);
 
-/// Keys a page: about a megabyte.
+/// Keys per page: about a megabyte.
 const PAGE: u64 = 1000;
 
-/// Reads what a quorum has of the namespace's `ConfigMaps`, then what each member but `without` has at the same revision.
-/// Returns what could be read, and what could not.
+/// Reads the namespace's `ConfigMaps` from the quorum, then from each member not in `without` at the same revision.
+/// Returns the data and the errors.
 pub(super) async fn read(
     etcd: &Etcd,
     namespace: &str,
     without: &[&NodeName],
 ) -> (Vec<Kept>, Vec<String>) {
-    let client = etcd.client.patient(PATIENCE);
+    let client = etcd.client.patient(REQUEST_TIMEOUT);
     let maps = format!("{}/configmaps/{namespace}", etcd.prefix);
     let living: Vec<_> = etcd
         .addresses
@@ -87,7 +87,7 @@ pub(super) async fn read(
     (kept, trouble)
 }
 
-/// Tries until it succeeds, or says at the end why not.
+/// Retries until [`CATCH_UP`] is over, and then returns the last error.
 async fn attempt<T, F: Future<Output = Result<T, String>>>(
     ask: impl Fn() -> F,
 ) -> Result<T, String> {

@@ -1,4 +1,4 @@
-//! Why a run came to no verdict.
+//! Errors that end a run without a verdict.
 
 use camino::Utf8PathBuf;
 use regent_load::ProbesError;
@@ -10,11 +10,11 @@ use super::kubeconfig::KubeconfigError;
 use crate::infra::provider::ProviderError;
 use crate::reconcile::ReconcileError;
 
-/// Why a run came to no verdict at all.
+/// Why a run produced no verdict.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum VerifyError {
-    /// The evidence could not be kept.
+    /// The evidence could not be saved.
     #[error("cannot save the evidence")]
     Evidence(#[from] EvidenceError),
     /// The kubeconfig could not be read.
@@ -22,17 +22,17 @@ pub enum VerifyError {
     Kubeconfig {
         /// The file.
         path: Utf8PathBuf,
-        /// Why.
+        /// The cause.
         #[source]
         source: std::io::Error,
     },
-    /// The control plane endpoint cannot be spoken to.
+    /// The kubeconfig gives no usable control plane endpoint.
     #[error("cannot connect to the control plane endpoint")]
     Endpoint(#[from] KubeconfigError),
     /// No control-plane node is a member of the cluster.
     #[error("cannot find a control-plane node to query")]
     Recipe(#[from] ReconcileError),
-    /// The domains' changes cannot be watched.
+    /// The nodes' lifecycle events cannot be watched.
     #[error("cannot watch the nodes' lifecycle events")]
     Provider(#[from] ProviderError),
     /// etcd cannot be observed.
@@ -44,7 +44,7 @@ pub enum VerifyError {
     /// The JUnit file could not be written.
     #[error("cannot write junit.xml")]
     Junit(#[from] crate::xml::XmlError),
-    /// The API did not do what the load needs.
+    /// An API request that the load needs failed.
     #[error(transparent)]
     Api(#[from] ApiError),
     /// A command could not be run.

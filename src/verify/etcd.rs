@@ -1,5 +1,4 @@
-//! etcd's members, asked directly and all at once through their JSON gateway, so that the loss of any of them leaves
-//! the others' answers.
+//! Queries all etcd members in parallel through their JSON gateway, so that losing one does not hide the others.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -12,38 +11,38 @@ use crate::infra::node::{Node, NodeError};
 use crate::name::NodeName;
 use crate::plan::Plan;
 
-/// A member that has not answered by then does not: the healthy ones take milliseconds, and the next question follows.
-const PATIENCE: Duration = Duration::from_millis(1000);
+/// The request timeout. Healthy members respond in milliseconds, and the next poll follows soon.
+const REQUEST_TIMEOUT: Duration = Duration::from_millis(1000);
 
-/// Why etcd cannot be asked.
+/// Why etcd cannot be queried.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum EtcdError {
     /// The client certificate could not be fetched from a control-plane node.
     #[error("cannot fetch etcd's client certificate")]
     Certificate(#[from] NodeError),
-    /// The client certificate is of no use.
+    /// The client certificate is unusable.
     #[error("cannot use etcd's client certificate")]
     Client(#[from] etcd::EtcdError),
 }
 
-/// The members by their nodes.
+/// A client for the etcd members, by node name.
 #[derive(Debug, Clone)]
 pub(super) struct Etcd {
     pub(super) client: etcd::Client,
     pub(super) addresses: BTreeMap<NodeName, SocketAddr>,
-    /// What the API servers' keys begin with.
+    /// The prefix of the API servers' keys.
     pub(super) prefix: String,
 }
 
-/// What the members say together.
+/// The status of every member; None for one that did not respond.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(super) struct View {
     pub(super) members: BTreeMap<NodeName, Option<MemberStatus>>,
 }
 
 impl Etcd {
-    /// Fetches what its API server shows etcd from `node`, a control-plane node. It stays in memory.
+    /// Fetches the API server's etcd client certificate from a control-plane node, and keeps it only in memory.
     pub(super) async fn connect(plan: &Plan, node: &Node) -> Result<Self, EtcdError> {
         let [authority, certificate, key] = Identity::FILES;
         let identity = Identity {
@@ -52,18 +51,18 @@ impl Etcd {
             key: node.read(key).await?,
         };
         Ok(Self {
-            client: etcd::Client::new(&identity, PATIENCE)?,
+            client: etcd::Client::new(&identity, REQUEST_TIMEOUT)?,
             addresses: plan.members().into_iter().collect(),
             prefix: plan.etcd_prefix().to_owned(),
         })
     }
 
-    /// Asks a member; one that does not answer in time says nothing.
+    /// Returns a member's status; None if it does not respond in time.
     pub(super) async fn status(&self, node: &NodeName) -> Option<MemberStatus> {
         self.client.status(*self.addresses.get(node)?).await.ok()
     }
 
-    /// Asks every member.
+    /// Returns the status of every member.
     pub(super) async fn view(&self) -> View {
         let asked = self.addresses.keys();
         let asked = asked.map(|node| async { (node.clone(), self.status(node).await) });
@@ -72,7 +71,7 @@ impl Etcd {
         }
     }
 
-    /// The same for an observer, [on one connection](etcd::Client::keeping) to each member.
+    /// Returns a client for an observer, which [reuses its connection](etcd::Client::keeping) to each member.
     pub(super) fn keeping(&self) -> Self {
         Self {
             client: self.client.keeping(),
@@ -80,8 +79,8 @@ impl Etcd {
         }
     }
 
-    /// The names of the members that vote, in order, as a quorum of them agrees now; none without an answer. The member that has answered `last` is asked,
-    /// or else all are.
+    /// Returns the sorted names of the voting members from a linearizable read; None without a response. Asks the
+    /// member that responded `last`, or else all members.
     pub(super) async fn voters(&self, last: &mut Option<NodeName>) -> Option<Vec<String>> {
         let only = last.take();
         let asked = self
@@ -110,7 +109,7 @@ impl View {
         terms.max().unwrap_or(0)
     }
 
-    /// Returns the node that leads in the newest term, as far as its members agree on one that is known.
+    /// Returns the leader of the newest term, if a member names one and that leader responded.
     pub(super) fn leader(&self) -> Option<&NodeName> {
         let term = self.term();
         let leader = self
@@ -128,7 +127,7 @@ impl View {
 mod tests {
     use super::*;
 
-    /// Member, leader and term of a member that answers.
+    /// The ID, leader and term that a member reports.
     type Said = Option<(u64, u64, u64)>;
 
     fn view(members: &[(&str, Said)]) -> View {
@@ -161,7 +160,7 @@ mod tests {
             ("m3", Some((3, 3, 6))),
         ]);
         assert_eq!((split.leader().unwrap().as_str(), split.term()), ("m3", 6));
-        // The old leader is dead, nobody is elected yet, or it is one that did not answer.
+        // The old leader is dead, and either no new one is elected yet or it did not respond.
         assert_eq!(
             view(&[("m1", Some((1, 0, 6))), ("m2", None)]).leader(),
             None

@@ -38,23 +38,22 @@ const EVENTS: &str = "events.jsonl";
 const HISTORY: &str = "history.jsonl";
 const INSIDE: &str = "inside.jsonl";
 
-/// What was recorded.
+/// The recording of one run.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Evidence {
-    /// What was done, when, and under which conditions: `run.json`.
+    /// The fault, the timing and the conditions: `run.json`.
     pub run: RunRecord,
     /// Every sample: `samples.jsonl`.
     pub samples: Vec<Sample>,
-    /// Everything that was seen to happen: `events.jsonl`.
+    /// Every observed event: `events.jsonl`.
     pub events: Vec<Observation>,
-    /// Every write and what became of it: `history.jsonl`.
+    /// Every write and its outcome: `history.jsonl`.
     pub history: History,
-    /// What clients inside the cluster asked, but for the one on the node that was hit: `inside.jsonl`.
+    /// The requests of the probe pods, except on nodes that were hit: `inside.jsonl`.
     pub inside: Vec<Question>,
 }
 
-/// What `run.json` holds: the record, and the SHA-256 of each of the other files, so that files of different runs are not
-/// taken for one.
+/// The content of `run.json`: the record, and each other file's SHA-256, which detects files from another run.
 #[derive(Serialize, Deserialize)]
 struct RunFile {
     run: RunRecord,
@@ -68,28 +67,28 @@ pub enum EvidenceError {
     /// A file or directory could not be written.
     #[error("cannot write {path}")]
     Write {
-        /// Which.
+        /// The path.
         path: Utf8PathBuf,
-        /// Why.
+        /// The cause.
         #[source]
         source: io::Error,
     },
     /// A file could not be read.
     #[error("cannot read {path}")]
     Read {
-        /// Which.
+        /// The path.
         path: Utf8PathBuf,
-        /// Why.
+        /// The cause.
         #[source]
         source: io::Error,
     },
-    /// A file is of another run, or was changed.
+    /// A file is from another run, or was modified.
     #[error("{path} does not belong to run.json: it is from another run, or was modified")]
     Foreign {
-        /// Which.
+        /// The path.
         path: Utf8PathBuf,
     },
-    /// It is in the format of another regent, and would be judged by rules that it was not recorded for.
+    /// The evidence is from another version of regent, and this version's rules may not apply to it.
     #[error("{path} has the format `{found}`, but this version of regent reads `{RUN_SCHEMA}`")]
     Schema {
         /// `run.json`.
@@ -97,14 +96,14 @@ pub enum EvidenceError {
         /// Its format.
         found: String,
     },
-    /// A file is not what regent writes.
+    /// A file is malformed.
     #[error("{path}:{line} is not in an evidence format that this version of regent can read")]
     Format {
-        /// Which file.
+        /// The path.
         path: Utf8PathBuf,
-        /// Which line, from 1.
+        /// The line number, from 1.
         line: usize,
-        /// Why.
+        /// The cause.
         #[source]
         source: serde_json::Error,
     },
@@ -133,7 +132,7 @@ impl Evidence {
         Ok(())
     }
 
-    /// Reads what [`Evidence::write`] wrote, if all of it is of one run.
+    /// Reads the files that [`Evidence::write`] wrote, and checks that they belong to one run.
     pub fn read(directory: &Utf8Path) -> Result<Self, EvidenceError> {
         let path = directory.join("run.json");
         let text = read_file(&path)?;
@@ -170,7 +169,7 @@ impl Evidence {
     }
 }
 
-/// Writes a file of the evidence whole or not at all.
+/// Writes an evidence file atomically.
 pub(super) fn write_file(
     directory: &Utf8Path,
     name: &str,
@@ -188,7 +187,7 @@ fn read_file(path: &Utf8Path) -> Result<String, EvidenceError> {
     })
 }
 
-/// Writes JSON for people, with a line break at its end.
+/// Returns indented JSON with a final newline.
 pub(super) fn pretty<T: Serialize>(value: &T) -> String {
     // The evidence's types have string keys and finite numbers only, so this cannot fail.
     serde_json::to_string_pretty(value).unwrap_or_default() + "\n"

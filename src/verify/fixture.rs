@@ -1,5 +1,5 @@
-//! Evidence as a good run leaves it, made up, for tests: the etcd leader m2 of three loses power after 10 s, is
-//! started after 30 s more and is back 20 s later.
+//! Synthetic evidence of a good run: m2, the leader of three etcd members, loses power after 10 s, is started 30 s
+//! later, and serves again after another 20 s.
 
 mod registers;
 
@@ -29,7 +29,7 @@ const READY: Moment = Moment(58 * S);
 const SERVING: Moment = Moment(60 * S);
 const END: Moment = Moment(65 * S);
 
-/// Made once: a hundred tests change a copy.
+/// Built once; a hundred tests change a copy.
 static GOOD: LazyLock<Evidence> = LazyLock::new(|| {
     let samples = samples();
     let history = history(&samples);
@@ -46,8 +46,8 @@ pub(super) fn evidence() -> Evidence {
     GOOD.clone()
 }
 
-/// What pods on the nodes that are not hit ask, ten times a second. A third of the connections to the API go to the dead
-/// server until its lease ends, and a fifth of those to pods until its node is NotReady.
+/// The requests of the pods on nodes that are not hit, ten per second. A third of those to the API go to the dead
+/// server until its lease expires. A fifth of those to pods go to the dead node until it is NotReady.
 fn inside() -> Vec<Question> {
     let mut asked = Vec::new();
     for turn in 0..END.0 / (100 * MS) {
@@ -158,7 +158,7 @@ fn run() -> RunRecord {
     }
 }
 
-/// How long after its start a sample of a probe that begins `after` microseconds after the fault ends, and how.
+/// The duration and outcome of a request that starts `after` microseconds after the fault.
 fn fate_of(probe: Probe, turn: u64, after: i64) -> (u64, Outcome) {
     let usual = match probe {
         Probe::NewConnection => 6,
@@ -169,12 +169,12 @@ fn fate_of(probe: Probe, turn: u64, after: i64) -> (u64, Outcome) {
     let usual = usual * MS + turn * 7919 % (3 * MS);
     let hanging = (-5_000..1_500_000).contains(&after);
     match probe {
-        // A third of the new connections meet the dead node; haproxy turns them to another after 0.6 s.
+        // A third of the new connections go to the dead node; haproxy redispatches them after 0.6 s.
         Probe::NewConnection if hanging && turn.is_multiple_of(3) => (610 * MS, Outcome::Good),
         Probe::NewConnection if hanging && turn % 9 == 1 => (1_050 * MS, Outcome::Good),
-        // The one connection went to another node.
+        // The reused connection goes to another node.
         Probe::ReusedConnection => (usual, Outcome::Good),
-        // No leader for 1.2 s, and what went to the dead node hangs until haproxy drops it.
+        // There is no leader for 1.2 s, and requests to the dead node hang until haproxy drops them.
         _ if (0..1_200_000).contains(&after) && turn.is_multiple_of(3) => {
             (u64::try_from(1_600_000 - after).unwrap(), Outcome::Closed)
         }
@@ -199,7 +199,7 @@ fn samples() -> Vec<Sample> {
                 start,
                 end: Moment(start.0 + took),
                 outcome,
-                // m2 has what hangs.
+                // The requests that hang go to m2.
                 server: Some([1, 2, 0][turn as usize % 3]),
             });
         }
@@ -240,7 +240,7 @@ fn history(samples: &[Sample]) -> History {
             Outcome::Good => (Fate::Acknowledged(version(turn)), version(turn)),
             other => (Fate::Indeterminate(other.to_string()), version(turn)),
         };
-        // Every other one of the open writes was stored after all.
+        // Every other indeterminate write is stored.
         if matches!(fate, Fate::Acknowledged(_)) || turn % 2 == 0 {
             for (watch, ms) in [("m1", 1), ("m2", 2), ("m3", 1)] {
                 history.deliveries.push(Delivery {

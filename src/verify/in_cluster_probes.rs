@@ -1,4 +1,4 @@
-//! Clients inside the cluster: what a pod sees of the things that every workload depends on.
+//! Probe pods: measure from inside the cluster the services that every workload depends on.
 
 mod clients;
 
@@ -16,21 +16,22 @@ use crate::name::NodeName;
 
 pub(super) use clients::{Clients, ClientsError, GIVEN_UP};
 
-/// Between two questions of a kind, at most. While an API server is lost every third connection to the `kubernetes` Service fails, by
-/// chance: then twelve in a row are a silence of 3 s, the strictest budget, in one run of 3000; with 400 ms between them seven were, in
-/// one of 20.
-const SELDOM: Duration = Duration::from_millis(250);
+/// The longest interval between two requests to a dependency. While one API server of three is lost, a random third of
+/// the connections to the `kubernetes` Service fail. At this interval, twelve failures in a row reach the strictest
+/// budget of 3 s in one run of 3000. At 400 ms, seven did in one run of 20.
+const MAX_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Between two questions of a kind: two turns of the probes outside, usually a thirtieth of the strictest budget.
+/// The interval between two requests to a dependency: twice that of the external probes, by default a thirtieth of the
+/// strictest budget.
 pub(super) fn every(load: Load) -> Duration {
-    SELDOM.min(2 * load.period())
+    MAX_INTERVAL.min(2 * load.period())
 }
 
-/// What a pod depends on.
+/// A service that pods depend on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Dependency {
-    /// The cluster's DNS: a Service's name, over UDP, without a second try.
+    /// The cluster's DNS: a lookup of a Service's name over UDP, without retries.
     ClusterDns,
     /// The `kubernetes` Service: the API servers as pods reach them.
     KubernetesService,
@@ -39,10 +40,10 @@ pub enum Dependency {
 }
 
 impl Dependency {
-    /// Every one.
+    /// Every dependency.
     pub const ALL: [Self; 3] = [Self::ClusterDns, Self::KubernetesService, Self::PodService];
 
-    /// Its name in the clients' output and in the evidence.
+    /// Its name in the probe pods' logs and in the evidence.
     fn word(self) -> &'static str {
         match self {
             Self::ClusterDns => "cluster-dns",
@@ -51,7 +52,7 @@ impl Dependency {
         }
     }
 
-    /// Its name, for people.
+    /// Its name in messages and reports.
     pub fn title(self) -> &'static str {
         match self {
             Self::ClusterDns => "cluster DNS",
@@ -67,18 +68,18 @@ impl fmt::Display for Dependency {
     }
 }
 
-/// A question that a pod asked.
+/// One request of a probe pod.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
 pub struct Question {
     /// The node that the pod is on.
     pub node: NodeName,
-    /// What was asked.
+    /// The dependency.
     pub of: Dependency,
-    /// When.
+    /// The start of the request.
     #[serde(rename = "start_us")]
     pub start: Moment,
-    /// When it was answered or given up.
+    /// The time of the response or timeout.
     #[serde(rename = "end_us")]
     pub end: Moment,
     /// `good`, or why not: `timeout`, `refused`, `unreachable`, `closed`, `http503`, `rcode2`…
@@ -86,14 +87,14 @@ pub struct Question {
 }
 
 impl Question {
-    /// Whether it was answered well, and within a second.
+    /// Whether the request succeeded within a second.
     pub fn good(&self) -> bool {
         self.outcome == "good" && self.end.since(self.start) <= SLOW
     }
 }
 
-/// Reads what a pod's log holds: lines of the runtime's log format, `TIME stdout F TEXT`. `ahead_us` is how far the clock
-/// of the node is ahead of the run's, in microseconds. What is no answer of a client is left out.
+/// Parses a probe pod's log in the runtime's format, `TIME stdout F TEXT`, and skips other lines. `ahead_us` is how far
+/// the node's clock is ahead of the run's, in microseconds.
 fn questions(log: &str, node: &NodeName, clock: &Clock, ahead_us: i64) -> Vec<Question> {
     let read = |line: &str| {
         let (_, text) = line.split_once(" stdout F ")?;
@@ -116,9 +117,9 @@ fn questions(log: &str, node: &NodeName, clock: &Clock, ahead_us: i64) -> Vec<Qu
     found
 }
 
-/// Whether it is known how every question went that was begun before `end`. Clients ask `every` so often, whatever becomes of the questions before:
-/// one that still hangs leaves a gap, until it is given up.
-pub(super) fn all_told(asked: &[Question], end: Moment, every: Duration) -> bool {
+/// Whether every request that started before `end` has been logged. Pods send one `every` interval without waiting for
+/// earlier ones, so a hanging request leaves a gap in the log until it times out.
+pub(super) fn all_logged(asked: &[Question], end: Moment, every: Duration) -> bool {
     let mut lanes: BTreeMap<(&NodeName, Dependency), Vec<Moment>> = BTreeMap::new();
     for asked in asked {
         let lane = lanes.entry((&asked.node, asked.of)).or_default();
@@ -175,7 +176,7 @@ mod tests {
         );
     }
 
-    /// Of a client that asks ten times a second one question, or none, is not told yet.
+    /// A pod sends ten requests per second, and at most one is missing from its log.
     #[test]
     fn a_question_that_hangs_leaves_a_gap() {
         let (end, every) = (Moment(60_000_000), Duration::from_millis(100));
@@ -188,11 +189,11 @@ mod tests {
                 end: Moment(turn * 100_000 + 40_000),
                 outcome: "good".to_owned(),
             });
-            all_told(&asked.collect::<Vec<_>>(), end, every)
+            all_logged(&asked.collect::<Vec<_>>(), end, every)
         };
         assert!(told(None));
         assert!(!told(Some(598)) && !told(Some(551)));
-        // That was given up long ago: its client had lost its turn.
+        // This request would have timed out long ago, so the pod must have skipped it.
         assert!(told(Some(500)));
     }
 }

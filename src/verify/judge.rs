@@ -1,4 +1,4 @@
-//! From evidence to a verdict: a pure function.
+//! The judge: a pure function from evidence to a verdict.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -17,23 +17,25 @@ use super::sample::{Probe, Sample};
 use super::two_members::two_members;
 use super::verdict::{InsideReport, ProbeReport, Ruling, Verdict};
 
-/// The format of `verdict.json`. The number goes up when a field changes its meaning or goes away.
+/// The format of `verdict.json`. Increase the number when a field changes its meaning or is removed.
 const SCHEMA: &str = "regent/verdict/v1";
 
-/// A cluster with more bad samples than this share before the fault was sick before: what is measured afterwards would
-/// not be the fault's doing.
-pub(super) const SICK_SHARE: f64 = 0.02;
+/// The share of bad samples before the fault above which the cluster counts as unhealthy. Later measurements could then
+/// not be attributed to the fault.
+pub(super) const UNHEALTHY_SHARE: f64 = 0.02;
 
-/// Whether so many bad samples of so many say that the cluster was sick. One alone is chance, also on a busy machine, which is asked less often.
-pub(super) fn sick(bad: usize, of: usize) -> bool {
-    bad > 1 && bad as f64 > SICK_SHARE * of as f64
+/// Whether `bad` of `of` samples mean that the cluster was unhealthy. A single bad sample never does, even at the low
+/// request rate of a busy host.
+pub(super) fn is_unhealthy(bad: usize, of: usize) -> bool {
+    bad > 1 && bad as f64 > UNHEALTHY_SHARE * of as f64
 }
 
-/// With fewer samples than this share of the schedule the load was too low to say anything.
+/// The share of scheduled requests that must start. Below it, the load was too low to prove anything.
 const LOAD_SHARE: f64 = 0.9;
 
-/// Of a run of a minute six seconds: more than any budget allows for.
-const STOLEN: f64 = 0.1;
+/// The share of stolen CPU time above which a failure is void. It is 6 s in a one-minute run, more than any budget
+/// allows.
+const MAX_STOLEN_SHARE: f64 = 0.1;
 
 /// Judges a run by its evidence alone.
 pub fn judge(evidence: &Evidence) -> Verdict {
@@ -59,17 +61,18 @@ pub fn judge(evidence: &Evidence) -> Verdict {
     let missed = [
         missed_budgets(evidence, &ledger, &budgets, &views),
         inside::too_many(run, &inside),
-        inside::not_as_before(evidence),
+        inside::not_recovered(evidence),
         elsewhere,
     ]
     .concat();
-    // Data that is gone is gone, however the run went. Everything else counts only in a run that shows something, also that a watch has lost its place.
-    let is_gone = !broken_promises(&ledger, &watch.in_place(), &registers).is_empty();
-    let (verdict, reasons) = if is_gone || (void.is_empty() && !broken.is_empty()) {
+    // Lost data fails any run, even a void one. Every other violation, including an expired watch, counts only in a
+    // valid run.
+    let is_data_lost = !broken_promises(&ledger, &watch.in_place(), &registers).is_empty();
+    let (verdict, reasons) = if is_data_lost || (void.is_empty() && !broken.is_empty()) {
         (Ruling::Fail, [broken, void, missed].concat())
     } else if !void.is_empty() {
         (Ruling::Void, void)
-    } else if !missed.is_empty() && run.tester.stolen_share > STOLEN {
+    } else if !missed.is_empty() && run.tester.stolen_share > MAX_STOLEN_SHARE {
         let stolen_share = run.tester.stolen_share;
         (
             Ruling::Void,
@@ -120,7 +123,8 @@ pub fn judge(evidence: &Evidence) -> Verdict {
     }
 }
 
-/// The failure that a run would be if a busy host were no excuse; none where it is void for another reason, or is not void.
+/// Turns a verdict that is void only because of a busy host into the failure that it would otherwise be. None for any
+/// other verdict.
 pub(super) fn without_excuse(verdict: &Verdict) -> Option<Verdict> {
     (verdict.kinds().next()? == ReasonKind::BusyHost).then(|| Verdict {
         verdict: Ruling::Fail,
@@ -130,7 +134,7 @@ pub(super) fn without_excuse(verdict: &Verdict) -> Option<Verdict> {
     })
 }
 
-/// The samples of each probe; those of the watch follow from the writes.
+/// Groups the samples by probe. The watch's samples are derived from the writes.
 fn lanes(samples: &[Sample], history: &History, end: Moment) -> BTreeMap<Probe, Vec<Sample>> {
     let mut lanes: BTreeMap<Probe, Vec<Sample>> = BTreeMap::new();
     for sample in samples {
@@ -140,7 +144,7 @@ fn lanes(samples: &[Sample], history: &History, end: Moment) -> BTreeMap<Probe, 
     lanes
 }
 
-/// What each kind of client went through while something lasted, and how long it was without the cluster; none if that did not end.
+/// Returns each probe's report and outage during a command or observation period. The outage is None if it did not end.
 pub(super) fn went_through(
     samples: &[Sample],
     history: &History,
@@ -194,7 +198,7 @@ fn budget_checks(
         .collect()
 }
 
-/// Says what contradicts the cluster's promises about data.
+/// Returns every violation of the cluster's guarantees about data.
 pub(super) fn broken_promises(
     ledger: &Ledger,
     watch: &WatchReport,
@@ -270,7 +274,7 @@ pub(super) fn undecided(registers: &RegistersReport) -> impl Iterator<Item = Rea
     names.map(|name| Reason::Void(Void::RegisterUndecided(name)))
 }
 
-/// Says which budgets were not held, and what else is missing for a pass.
+/// Returns the exceeded budgets, and everything else that prevents a pass.
 fn missed_budgets(
     evidence: &Evidence,
     ledger: &Ledger,
@@ -295,7 +299,7 @@ fn missed_budgets(
     }
     reasons.extend(failed(&evidence.run).map(Reason::Recorded));
     reasons.extend(evidence.run.trouble.iter().cloned().map(Reason::Recorded));
-    reasons.extend(not_as_before(&evidence.run));
+    reasons.extend(not_recovered(&evidence.run));
     reasons
 }
 
@@ -309,7 +313,7 @@ pub(super) use inside::{counted, over, without};
 pub use reason::ReasonKind;
 pub(super) use reason::texts;
 use reason::{Reason, Violation, Void};
-use surroundings::{bystanders, failed, not_as_before};
+use surroundings::{bystanders, failed, not_recovered};
 use view::View;
 use void::void_reasons;
 

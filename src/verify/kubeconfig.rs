@@ -1,4 +1,4 @@
-//! The administrator's kubeconfig, as far as the load needs it.
+//! Reads the parts of the admin kubeconfig that the load needs.
 
 use std::net::SocketAddr;
 
@@ -13,30 +13,30 @@ use crate::config::yaml;
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum KubeconfigError {
-    /// It is not one.
+    /// The file is not a valid kubeconfig.
     #[error("cannot parse the kubeconfig")]
     Yaml(#[source] yaml::Error),
-    /// It lacks something.
+    /// A required entry is missing.
     #[error("the kubeconfig must have a {0}")]
     Missing(&'static str),
-    /// Something in it is not base64.
+    /// A value is not valid base64.
     #[error("the kubeconfig's {what} is not base64")]
     Base64 {
-        /// What.
+        /// The value's name.
         what: &'static str,
-        /// Why.
+        /// The cause.
         #[source]
         source: base64::DecodeError,
     },
     /// Its server is not the plan's control plane endpoint.
     #[error("the kubeconfig's server is {found}, but the control plane endpoint is {planned}")]
     Elsewhere {
-        /// What the kubeconfig says.
+        /// The kubeconfig's server.
         found: String,
-        /// What the plan says.
+        /// The planned endpoint.
         planned: SocketAddr,
     },
-    /// Its certificates and key make no client.
+    /// The certificates or the key are unusable.
     #[error(transparent)]
     Endpoint(#[from] EndpointError),
 }

@@ -1,4 +1,4 @@
-//! Whether the cluster kept its word: pure checks over a history.
+//! Checks the history for lost, altered and misordered writes, and for wrong watch events.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,34 +8,34 @@ use super::clock::Moment;
 use super::history::{Delivery, Fate, History, How, Stored, Write};
 use super::sample::{Outcome, Probe, Sample};
 
-/// The ledger of writes against the quorum read after healing.
+/// The run's writes, compared with the quorum read after healing.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub struct Ledger {
-    /// How many writes were begun.
+    /// The number of writes started.
     pub writes: u64,
-    /// How many were acknowledged.
+    /// The number of acknowledged writes.
     pub acknowledged: u64,
-    /// How many were refused or never sent.
+    /// The number of writes that were rejected or never sent.
     pub rejected: u64,
-    /// How many may or may not have been stored.
+    /// The number of writes with an unknown outcome.
     pub indeterminate: u64,
-    /// How many of these the quorum read showed. They are allowed to be there, and allowed not to be.
+    /// The number of indeterminate writes that the quorum read returned. Either outcome is allowed.
     pub indeterminate_stored: u64,
-    /// Whether the quorum read could be done.
+    /// Whether the quorum read succeeded.
     pub read: bool,
-    /// How many acknowledged writes it did not show.
+    /// The number of acknowledged writes that the quorum read did not return.
     pub lost: u64,
-    /// Their names.
+    /// The names of the lost writes.
     pub lost_names: Vec<String>,
-    /// Acknowledged writes that it showed with another content or resource version.
+    /// Acknowledged writes that were read back with another content or resource version.
     pub altered: Vec<String>,
-    /// Rejected writes that it showed.
+    /// Rejected writes that were read back.
     pub resurrected: Vec<String>,
     /// Acknowledged writes whose resource version is not above that of a write acknowledged before they began.
     pub misordered: Vec<String>,
-    /// By etcd member (`quorum` for what a quorum of them agreed on): acknowledged writes that it does not have as they were
-    /// acknowledged, rejected ones that it has, and whatever it has otherwise than the quorum at the same revision.
+    /// The wrong keys by etcd member, or `quorum` for the linearizable read: acknowledged writes that are missing or
+    /// have another revision, rejected writes that exist, and keys that differ from the quorum at the same revision.
     pub in_etcd: BTreeMap<String, Vec<String>>,
     /// Whether etcd itself was read.
     pub etcd_read: bool,
@@ -44,7 +44,7 @@ pub struct Ledger {
 }
 
 impl Ledger {
-    /// Whether the quorum read was done, of the API and of etcd itself, and nothing contradicts it.
+    /// Whether both the API and etcd were read, and no check found a violation.
     pub fn sound(&self) -> bool {
         self.read
             && self.etcd_read
@@ -105,7 +105,7 @@ pub fn ledger(history: &History, samples: &[Sample]) -> Ledger {
     ledger
 }
 
-/// Compares what etcd itself held with what was answered, and each member with the quorum.
+/// Compares etcd's keys with the API's responses, and each member with the quorum.
 fn in_etcd(history: &History) -> BTreeMap<String, Vec<String>> {
     let quorum = history.kept.iter().find(|kept| kept.member.is_none());
     let mut found = BTreeMap::new();
@@ -164,29 +164,28 @@ fn misordered(writes: &[Write]) -> Vec<String> {
     found
 }
 
-/// What the watches delivered, against the acknowledged writes.
+/// The watches' events, compared with the acknowledged writes.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub struct WatchReport {
-    /// How many writes every one of them delivered.
+    /// The number of writes that every watch delivered.
     pub delivered: u64,
-    /// How often a connection of theirs ended and was made again.
+    /// The number of times that a watch reconnected.
     pub reconnections: u64,
-    /// How many writes came only by listing anew, because the API server no longer knew the watcher's place.
+    /// The number of writes that arrived only through a new list, because the watch's resource version had expired.
     pub relisted: u64,
-    /// Acknowledged writes that one of them never delivered, and stored ones that nobody had acknowledged.
+    /// Acknowledged writes, and stored indeterminate writes, that a watch never delivered.
     pub missed: Vec<String>,
-    /// Writes that one of them delivered more than once.
+    /// Writes that a watch delivered more than once.
     pub duplicated: Vec<String>,
-    /// Writes that one of them delivered after one with a higher resource version.
+    /// Writes that a watch delivered after one with a higher resource version.
     pub disordered: Vec<String>,
-    /// Writes that one of them delivered with another content or resource version than acknowledged or stored, or as changed
-    /// or deleted.
+    /// Writes that a watch delivered with the wrong content or resource version, or as modified or deleted.
     pub altered: Vec<String>,
-    /// Writes that nobody had acknowledged, which one of them delivered, and which are not stored any more.
+    /// Indeterminate writes that a watch delivered, but that are no longer stored.
     #[serde(default)]
     pub lost: Vec<String>,
-    /// Rejected writes that one of them delivered.
+    /// Rejected writes that a watch delivered.
     pub resurrected: Vec<String>,
 }
 
@@ -202,7 +201,8 @@ impl WatchReport {
             && self.resurrected.is_empty()
     }
 
-    /// The same, had no watch lost its place. API servers that start anew know none from before: a client lists, and has lost nothing.
+    /// Returns the report without expired watches. A restarted API server knows no earlier resource version; the client
+    /// lists again and loses nothing.
     pub(super) fn in_place(&self) -> Self {
         Self {
             relisted: 0,
@@ -239,7 +239,7 @@ pub fn watch(history: &History) -> WatchReport {
         });
     }
     report.delivered = everywhere.map_or(0, |all| all.len() as u64);
-    // What several watches did wrong is told once.
+    // Report a write once, even if several watches got it wrong.
     let WatchReport {
         missed,
         duplicated,
@@ -256,20 +256,21 @@ pub fn watch(history: &History) -> WatchReport {
     report
 }
 
-/// The names of the watches that were begun.
+/// The names of the watches that started.
 fn watches(history: &History) -> impl Iterator<Item = &str> {
     let begun = history.covered.iter().filter(|covered| covered.watched);
     begun.map(|covered| covered.server.as_str())
 }
 
-/// Whether nobody took a watch up again when its connection had ended for the last time.
+/// Whether a watch was never resumed after its last interruption.
 fn is_cut_off(history: &History, watch: &str) -> bool {
     let mut ends = history.interruptions.iter();
     let last = ends.rfind(|end| end.watch == watch);
     last.is_some_and(|end| end.resumed.is_none())
 }
 
-/// Enters into the report what one watch delivered; the writes that it did. One that `ends_early` had no API server any more.
+/// Adds one watch's violations to the report, and returns the writes that it delivered. A watch that `ends_early` had
+/// no API server left.
 fn delivered<'a>(
     deliveries: impl Iterator<Item = &'a Delivery>,
     writes: &BTreeMap<&str, &Write>,
@@ -305,8 +306,7 @@ fn delivered<'a>(
             report.resurrected.push(name());
         }
     }
-    // What nobody acknowledged and yet was stored has to come too. Only the watch's end excuses it: such a write may be
-    // stored after everything else, when nobody listens any more.
+    // A stored indeterminate write must be delivered too, unless it was stored after the watch's last event.
     let due = |write: &Write| match write.fate {
         Fate::Acknowledged(version) => !ends_early || version < highest,
         Fate::Rejected(_) => false,
@@ -321,7 +321,7 @@ fn delivered<'a>(
     seen
 }
 
-/// `kept` is the resource version at which it is stored.
+/// Whether an event matches its write. `kept` is the stored resource version.
 fn faithful(write: &Write, delivery: &Delivery, kept: Option<&u64>) -> bool {
     let version = match write.fate {
         Fate::Acknowledged(version) => version == delivery.version,
@@ -332,8 +332,8 @@ fn faithful(write: &Write, delivery: &Delivery, kept: Option<&u64>) -> bool {
         && matches!(delivery.how, How::Added | How::Relisted)
 }
 
-/// Returns the watch's samples: one for each acknowledged write, from its acknowledgement to its delivery by the last watch
-/// that delivered it. A delivery that overtook the acknowledgement took no time; one that some watch never made is closed
+/// Returns the watch's samples: one for each acknowledged write, from its acknowledgement until the last watch
+/// delivered it. A delivery before the acknowledgement takes no time. If a watch never delivered it, the sample fails
 /// at `ended`.
 pub fn watch_samples(history: &History, ended: Moment) -> Vec<Sample> {
     let begun: BTreeSet<&str> = watches(history).collect();

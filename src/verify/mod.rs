@@ -1,8 +1,8 @@
-//! Faults under load: probes, write ledger, history checker, budgets, reports.
+//! Faults under load: probes, the write ledger, the linearizability check, budgets and reports.
 //!
-//! [`run`] does a [`Scenario`] to a [`crate::infra::site::Site`] and leaves its [`Evidence`] in a directory; [`judge`] turns
-//! evidence into a [`Verdict`] and is pure, so [`evaluate`] comes to the same verdict from the files at any later
-//! time. What is measured and how it is defined stands in `docs/failure-model.md`, the files in `docs/reference/evidence.md`.
+//! [`run`] applies a [`Scenario`] to a [`crate::infra::site::Site`] and writes its [`Evidence`] to a directory.
+//! [`judge`] is a pure function from evidence to a [`Verdict`], so [`evaluate`] reaches the same verdict from the files
+//! later. `docs/failure-model.md` defines the measurements, and `docs/reference/evidence.md` the files.
 
 mod api;
 pub mod availability;

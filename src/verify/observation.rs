@@ -1,4 +1,4 @@
-//! What was seen to happen around a fault, on the same time axis as the samples.
+//! Cluster events during a run, on the same time axis as the samples.
 
 use std::fmt;
 
@@ -9,72 +9,72 @@ use super::clock::Moment;
 /// The stored `change` of a node that a command recreated.
 pub(super) const RECREATED: &str = "made anew";
 
-/// Something that was seen.
+/// An event and its time.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
 pub struct Observation {
-    /// When it was seen, or stamped by who saw it.
+    /// When regent observed the event, or the timestamp from its source.
     #[serde(rename = "at_us")]
     pub at: Moment,
-    /// How much earlier it may really have been, in milliseconds: the pause between two looks; 0 for what was told
-    /// or stamped as it happened.
+    /// How much earlier the event may have happened, in milliseconds. This is the polling interval, or 0 for an event
+    /// with an exact time.
     pub blur_ms: u32,
-    /// What it was.
+    /// The event.
     pub what: Occurrence,
 }
 
-/// What can be seen.
+/// The kinds of event.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "event", rename_all = "snake_case", deny_unknown_fields)]
 pub enum Occurrence {
-    /// A part of the run began.
+    /// A phase of the run started.
     Phase {
-        /// Which.
+        /// The phase.
         phase: Phase,
     },
-    /// A domain changed, as libvirt told. What a command did to the nodes of servers is seen when it has ended.
+    /// libvirt reported a domain change. Changes that a command makes to nodes on servers are recorded when it ends.
     Domain {
         /// The node.
         node: String,
-        /// libvirt's word for the change, or `made anew`.
+        /// libvirt's name for the change, or `made anew` for a recreated node.
         change: String,
         /// Whether the domain runs now.
         running: bool,
     },
-    /// The load balancer thinks otherwise of a server, or failed to check it.
+    /// The load balancer changed a server's state, or a health check failed.
     Server {
         /// The server's name in its configuration.
         server: String,
-        /// What it thinks now.
+        /// The new state.
         state: ServerState,
-        /// Why, in its own words.
+        /// The load balancer's own message.
         reason: String,
     },
-    /// Another load balancer has taken the control plane endpoint's address.
+    /// A load balancer took over the virtual IP.
     VirtualIp {
         /// Its node.
         node: String,
     },
-    /// The etcd members agree on another leader or term; no leader while there is none.
+    /// etcd's leader or term changed. There is no leader during an election.
     Leader {
         /// The node of the leader.
         node: Option<String>,
         /// The raft term.
         term: u64,
     },
-    /// An etcd member began or ceased to answer.
+    /// An etcd member started or stopped responding.
     Member {
         /// Its node.
         node: String,
-        /// Whether it answers.
+        /// Whether it responds.
         answers: bool,
     },
-    /// etcd has other voting members, as a quorum of them says.
+    /// etcd's voting members changed, according to a quorum.
     Voters {
         /// Their nodes, in order.
         nodes: Vec<String>,
     },
-    /// A lease has another holder.
+    /// A lease changed its holder.
     Lease {
         /// Its name in `kube-system`.
         lease: String,
@@ -88,45 +88,45 @@ pub enum Occurrence {
         /// `True`, `False` or `Unknown`.
         ready: String,
     },
-    /// regent began to work on a node, or was done with it, as an annotation of its Node says.
+    /// regent started or finished work on a node, according to an annotation on the Node.
     Work {
         /// The node.
         node: String,
-        /// Whether it works on it now.
+        /// Whether the work is in progress.
         under_way: bool,
     },
-    /// A pod of the verification's workload came, changed or went.
+    /// A test pod was created, changed or deleted.
     Pod {
         /// Its name.
         pod: String,
-        /// The node that it is bound to; empty before.
+        /// Its node; empty until it is scheduled.
         node: String,
-        /// What it is now.
+        /// Its new state.
         state: PodState,
     },
 }
 
-/// A part of a run.
+/// A phase of a run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Phase {
     /// Load without a fault.
     Baseline,
-    /// The command begins that the fault is to strike.
+    /// The command that runs during the fault starts.
     Command,
     /// The fault.
     Fault,
-    /// The fault is being undone.
+    /// The fault is being reverted.
     Heal,
     /// The node is back.
     Settle,
-    /// The command that was run has ended.
+    /// The command has ended.
     Ended,
-    /// The load has ended, the data is checked.
+    /// The load has ended, and the data is being checked.
     Check,
 }
 
-/// What the load balancer thinks of a server.
+/// A server's state in the load balancer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ServerState {
@@ -134,11 +134,11 @@ pub enum ServerState {
     Up,
     /// It still gets connections, but a check failed.
     Failing,
-    /// It gets none.
+    /// It gets no connections.
     Down,
 }
 
-/// What a pod is.
+/// A pod's state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum PodState {
@@ -148,12 +148,12 @@ pub enum PodState {
     Ready,
     /// Being deleted.
     Leaving,
-    /// Gone.
+    /// Deleted.
     Gone,
 }
 
 impl Occurrence {
-    /// Returns the word for its kind that [`crate::event::Event::Observed`] carries.
+    /// Returns the event's subject for [`crate::event::Event::Observed`].
     pub fn subject(&self) -> &'static str {
         match self {
             Self::Phase { .. } => "fault",

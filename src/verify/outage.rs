@@ -1,4 +1,4 @@
-//! How long a service was away, and how fast it was: pure functions over samples.
+//! Computes outages and latencies from samples.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::clock::{Moment, millis};
 use super::sample::Sample;
 
-/// A stretch of a run's time axis.
+/// A period on a run's time axis.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Window {
     /// Its first moment.
@@ -33,18 +33,17 @@ impl Window {
 pub struct Outage {
     /// From the start of the first bad sample to the end of the first good one after the last bad one.
     pub window: Window,
-    /// False if no good sample came after the last bad one; then `window` ends with the observation.
+    /// False if no good sample followed the last bad one; `window` then ends with the recording.
     pub over: bool,
-    /// When the last of the bad samples was answered or given up. A request that was caught in the outage may hang on
-    /// long after the service is back.
+    /// When the last bad sample ended. A request caught in the outage may hang long after the service is back.
     pub cleared: Moment,
 }
 
 /// Returns the outage of one probe within `window`, which begins with the fault (or with its healing).
 ///
-/// From the start of the first bad sample to the end of the first good sample after the last bad one. Samples are in
-/// the order in which they began: the outage is the time in which it was bad luck to begin. One that was already in
-/// flight as the window began belongs to it, and counts from there.
+/// It lasts from the start of the first bad sample to the end of the first good sample after the last bad one. Samples
+/// are ordered by their start, so this is the period in which a new request could fail. A request in flight at the
+/// start of the window counts from there.
 pub fn outage(samples: &[Sample], window: Window) -> Option<Outage> {
     if window.length().is_zero() {
         return None;
@@ -65,7 +64,7 @@ pub fn outage(samples: &[Sample], window: Window) -> Option<Outage> {
     Some(Outage {
         window: Window {
             from: first.max(window.from),
-            // One that was given up as the window began may have been the only one.
+            // The only bad sample may have ended exactly at the start of the window.
             to: good.map_or(observed, |sample| sample.end).max(window.from),
         },
         over: good.is_some(),
@@ -105,8 +104,8 @@ pub(super) fn longest_between(mut ends: Vec<Moment>, window: Window) -> Window {
     longest
 }
 
-/// Returns the longest that any sample hung, good or bad, that was not answered before `window`. One that was in flight
-/// as the window began counts from there.
+/// Returns the longest duration of any sample, good or bad, that overlaps `window`. A request in flight at the start of
+/// the window counts from there.
 pub fn longest_hang<'a>(
     samples: impl IntoIterator<Item = &'a Sample>,
     window: Window,
@@ -118,7 +117,7 @@ pub fn longest_hang<'a>(
         .max()
 }
 
-/// Returns the longest stretch of `within` in which no sample was begun: the tester stood still.
+/// Returns the longest period of `within` in which no sample started, which shows a stall of the load generator.
 pub fn longest_pause(samples: &[Sample], within: Window) -> Window {
     let mut starts: Vec<Moment> = samples.iter().map(|sample| sample.start).collect();
     starts.retain(|start| within.contains(*start));
@@ -130,19 +129,19 @@ pub fn longest_pause(samples: &[Sample], within: Window) -> Window {
     pauses.max_by_key(|pause| pause.length()).unwrap_or(within)
 }
 
-/// How long samples took, in milliseconds.
+/// The latency of samples in milliseconds.
 #[derive(Debug, Clone, Copy, PartialEq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub struct Latency {
-    /// Half of the samples took at most this.
+    /// The median.
     pub p50_ms: f64,
-    /// 99 of 100 samples took at most this.
+    /// The 99th percentile.
     pub p99_ms: f64,
-    /// The longest took this.
+    /// The maximum.
     pub max_ms: f64,
 }
 
-/// Returns the latency of all samples, good and bad: each ran on its own, so none hides another.
+/// Returns the latency of all samples, good and bad. Samples run independently, so a slow one delays no other.
 pub fn latency<'a>(samples: impl IntoIterator<Item = &'a Sample>) -> Latency {
     let (p50_ms, p99_ms, max_ms) = quantiles(samples.into_iter().map(Sample::latency));
     Latency {
@@ -152,18 +151,18 @@ pub fn latency<'a>(samples: impl IntoIterator<Item = &'a Sample>) -> Latency {
     }
 }
 
-/// How late samples started, in milliseconds. A late start is this machine's fault, not the cluster's: it blurs what
-/// is measured by as much.
+/// How late samples started, in milliseconds. Late starts are caused by this host, not the cluster, and blur the
+/// measurements by as much.
 #[derive(Debug, Clone, Copy, PartialEq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub struct Lateness {
-    /// Half of the samples started at most this late.
+    /// The median.
     pub p50_ms: f64,
-    /// 99 of 100 samples started at most this late.
+    /// The 99th percentile.
     pub p99_ms: f64,
-    /// The latest started this late.
+    /// The maximum.
     pub max_ms: f64,
-    /// How many started over 50 ms late: later than the next one's turn at 20 Hz.
+    /// The number of samples that started over 50 ms late, which is one interval at 20 Hz.
     pub over50_ms: u64,
 }
 

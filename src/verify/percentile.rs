@@ -1,31 +1,32 @@
-//! Percentiles of a few runs, and how far they can be trusted.
+//! Percentiles of a few runs, with confidence intervals.
 
 use serde::{Deserialize, Serialize};
 
-/// What lies beyond each end of an interval of 95 %.
+/// The probability in each tail of a 95 % interval.
 const BEYOND: f64 = 0.025;
 
-/// A percentile of several runs, with the interval in which it lies by 95 % (bootstrap).
+/// A percentile of several runs, with its 95 % bootstrap confidence interval.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub struct Percentile {
-    /// As it was measured, in milliseconds.
+    /// The measured value in milliseconds.
     pub ms: f64,
-    /// The interval's lower end; none where no run was shorter, so that nobody knows how far down it goes.
+    /// The interval's lower bound; None if no run was shorter, so that the bound is unknown.
     pub low_ms: Option<f64>,
-    /// Its upper end; none where no run was longer.
+    /// The interval's upper bound; None if no run was longer.
     pub high_ms: Option<f64>,
 }
 
-/// Returns what so many of a hundred figures are at most, of sorted ones. None where none is longer: then it may be anything above.
+/// Returns a percentile of sorted values. None if it would be the maximum, because the true value could be any higher
+/// one.
 pub(super) fn percentile(sorted: &[f64], percent: usize) -> Option<Percentile> {
     let count = sorted.len();
     let rank = (count * percent).div_ceil(100);
     if rank >= count {
         return None;
     }
-    // Who draws as many figures again from these, each time any of them, has another percentile. It is at most the one at `place` where
-    // `rank` of them or more come from there or before. So no figure has to be drawn, and the same runs always say the same.
+    // A resample's percentile is at most the value at `place` if `rank` or more draws come from there or before. That
+    // probability is binomial, so no random draws are needed and the result is deterministic.
     let share = |place: &usize| share_of_draws(count, *place as f64 / count as f64, rank);
     let end = |wanted: f64| (1..count).find(|place| share(place) >= wanted);
     let figure = |place: usize| sorted.get(place - 1).copied();
@@ -36,7 +37,7 @@ pub(super) fn percentile(sorted: &[f64], percent: usize) -> Option<Percentile> {
     })
 }
 
-/// The chance that of `draws`, of which each succeeds with `chance`, at least `least` do (binomial). By logarithms, since there may be many.
+/// The probability of at least `least` successes in `draws` trials. Uses logarithms, because there may be many trials.
 fn share_of_draws(draws: usize, chance: f64, least: usize) -> f64 {
     let mut share = draws as f64 * (1.0 - chance).ln();
     let mut sum = 0.0;
@@ -66,7 +67,7 @@ mod tests {
         assert_eq!(of(1, 50), None);
         assert_eq!(of(3, 50), Some((2.0, None, None)));
         assert_eq!(of(10, 50), Some((5.0, Some(2.0), Some(8.0))));
-        // What one of twenty exceeds is seen once in twenty, and how far it goes is not.
+        // Twenty runs give a P95, but no upper bound for it.
         assert_eq!(of(19, 95), None);
         assert_eq!(of(20, 95), Some((19.0, Some(16.0), None)));
         assert_eq!(of(99, 99), None);
@@ -74,7 +75,7 @@ mod tests {
         assert_eq!(of(100, 95), Some((95.0, Some(89.0), Some(98.0))));
     }
 
-    /// The interval is what drawing the runs again and again would come to.
+    /// The interval equals the limit of repeated resampling.
     #[test]
     fn the_interval_is_the_bootstraps() {
         let near = |a: f64, b: f64| (a - b).abs() < 1e-9;

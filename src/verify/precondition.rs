@@ -1,5 +1,5 @@
-//! What must hold before a fault, and again after its revert: every health check of the cluster, and that its nodes have the files that `up` has
-//! written.
+//! The conditions before a fault and after its revert: every health check passes, and the nodes' generated files are
+//! unmodified.
 
 use std::future::Future;
 use std::time::Duration;
@@ -12,38 +12,40 @@ use crate::infra::site::Site;
 use crate::name::NodeName;
 use crate::reconcile::{self, Check};
 
-/// Between two looks. One asks every node, so it is not for free.
+/// The interval between checks. Each one queries every node.
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// Waits until every health check holds, at most for `patience`, and returns what was missing at the last look, also which nodes have other files than
-/// those of the site's plan: nobody waits for these, since only `up` mends them. What is missing is said once for each change.
-pub async fn await_preconditions(site: &Site, patience: Duration) -> Vec<String> {
-    let say = |missing: &[String]| {
+/// Waits up to `timeout` until every health check passes, and warns whenever the set of failing checks changes. Returns
+/// the checks that failed last, and the nodes whose generated files differ from the plan. It does not wait for those
+/// files, because only `up` restores them.
+pub async fn await_preconditions(site: &Site, timeout: Duration) -> Vec<String> {
+    let warn = |missing: &[String]| {
         site.events.warn(format!(
             "waiting until the cluster is healthy: {}",
             missing.join("; ")
         ));
     };
-    until_nothing_is_missing(|| look(site), say, patience, PAUSE).await
+    until_nothing_is_missing(|| observe(site), warn, timeout, PAUSE).await
 }
 
-/// What is missing and may come by itself, and what does not.
+/// The failing checks, which may recover by themselves, and the modified nodes, which do not.
 type Missing = (Vec<String>, Vec<String>);
 
-/// Looks, and returns what keeps a run from showing anything now.
-pub(super) async fn sick(site: &Site) -> Vec<String> {
-    let (missing, changed) = look(site).await;
+/// Checks once, and returns everything that would make a run void.
+pub(super) async fn failing(site: &Site) -> Vec<String> {
+    let (missing, changed) = observe(site).await;
     [missing, changed].concat()
 }
 
-async fn look(site: &Site) -> Missing {
+async fn observe(site: &Site) -> Missing {
     match Kubernetes::connect(&site.kubeconfig()).await {
         Ok(kubernetes) => missing(reconcile::health(site, &kubernetes).await),
         Err(error) => (vec![format!("API: {}", chain(&error))], Vec::new()),
     }
 }
 
-/// Says which health checks do not hold, and which nodes are not what the evidence says of them: its hashes are of what was planned.
+/// Describes the failing health checks and the nodes with modified files. The evidence records the hashes of the
+/// planned files.
 fn missing((checks, changed): (Vec<Check>, Vec<NodeName>)) -> Missing {
     let missing = checks
         .into_iter()
@@ -54,21 +56,21 @@ fn missing((checks, changed): (Vec<Check>, Vec<NodeName>)) -> Missing {
     (missing.collect(), changed.collect())
 }
 
-/// Looks until nothing is missing or `patience` is over. A look that does not end in time is no look.
+/// Checks until nothing fails or `timeout` is over. A check that does not finish in time is ignored.
 async fn until_nothing_is_missing<F: Future<Output = Missing>>(
-    look: impl Fn() -> F,
-    say: impl Fn(&[String]),
-    patience: Duration,
+    observe: impl Fn() -> F,
+    warn: impl Fn(&[String]),
+    timeout: Duration,
     pause: Duration,
 ) -> Vec<String> {
-    let end = Instant::now() + patience;
+    let end = Instant::now() + timeout;
     let mut last = Vec::new();
     loop {
-        let Ok((missing, changed)) = timeout_at(end, look()).await else {
-            // Never seen whole counts as never healthy.
+        let Ok((missing, changed)) = timeout_at(end, observe()).await else {
+            // A cluster whose checks never finished does not count as healthy.
             if last.is_empty() {
                 last.push(format!(
-                    "the health checks did not finish within {patience:?}"
+                    "the health checks did not finish within {timeout:?}"
                 ));
             }
             return last;
@@ -78,7 +80,7 @@ async fn until_nothing_is_missing<F: Future<Output = Missing>>(
         }
         let missing = [missing, changed].concat();
         if missing != last {
-            say(&missing);
+            warn(&missing);
         }
         last = missing;
         if Instant::now() + pause >= end {
@@ -94,18 +96,18 @@ mod tests {
 
     use super::*;
 
-    /// What each look finds, what was said, and what was missing at the end.
-    async fn waited(looks: &[&[&str]], patience: Duration) -> (Vec<String>, Vec<String>) {
+    /// Feeds in these check results. Returns what still fails at the end, and the warnings.
+    async fn waited(results: &[&[&str]], timeout: Duration) -> (Vec<String>, Vec<String>) {
         let turn = Cell::new(0);
         let said = RefCell::new(Vec::new());
-        let look = || {
-            let found = looks[turn.get().min(looks.len() - 1)];
+        let observe = || {
+            let found = results[turn.get().min(results.len() - 1)];
             turn.set(turn.get() + 1);
             async { (found.iter().map(ToString::to_string).collect(), Vec::new()) }
         };
-        let say = |missing: &[String]| said.borrow_mut().push(missing.join("; "));
+        let warn = |missing: &[String]| said.borrow_mut().push(missing.join("; "));
         let pause = Duration::from_millis(2);
-        let missing = until_nothing_is_missing(look, say, patience, pause).await;
+        let missing = until_nothing_is_missing(observe, warn, timeout, pause).await;
         (missing, said.into_inner())
     }
 
@@ -113,20 +115,20 @@ mod tests {
     async fn case_times() {
         let (long, short) = (Duration::from_secs(60), Duration::from_secs(1));
         let moving = "DNS: coredns 1 of 2";
-        // Healthy: no wait, and nothing is said.
+        // A healthy cluster causes no wait and no warning.
         assert_eq!(waited(&[&[]], long).await, (vec![], vec![]));
-        // The first fault's pods are still moving: it waits and says so, once.
+        // The previous fault's pods are still moving: wait, and warn once.
         let (missing, said) = waited(&[&[moving], &[moving], &[moving], &[]], long).await;
         assert!(missing.is_empty());
         assert_eq!(said, [moving]);
-        // The wait ends, and what is missing is known.
+        // After the timeout, the failing checks are returned.
         let (missing, said) =
             waited(&[&[moving, "nodes: w1 is not Ready"], &[moving]], short).await;
         assert_eq!(missing, [moving]);
         assert_eq!(said.len(), 2);
     }
 
-    /// Both keep a run from showing anything, and only one of them comes by itself.
+    /// Both make a run void, but only a failing check can recover by itself.
     #[tokio::test]
     async fn a_node_with_other_files_is_missing_as_much_as_a_check() {
         let check = |name, missing: Option<&str>| Check {
@@ -138,19 +140,19 @@ mod tests {
         let files = "generated files on lb1 were modified: run `regent up` to restore them";
         assert_eq!(told.0, ["DNS: coredns 1 of 2"]);
         assert_eq!(told.1, [files]);
-        let look = || async { (Vec::new(), told.1.clone()) };
+        let observe = || async { (Vec::new(), told.1.clone()) };
         let long = Duration::from_secs(60);
         assert_eq!(
-            until_nothing_is_missing(look, |_| {}, long, long).await,
+            until_nothing_is_missing(observe, |_| {}, long, long).await,
             [files]
         );
     }
 
     #[tokio::test]
-    async fn a_look_that_hangs_is_given_up() {
-        let look = std::future::pending::<Missing>;
+    async fn a_check_that_hangs_times_out() {
+        let observe = std::future::pending::<Missing>;
         let missing =
-            until_nothing_is_missing(look, |_| {}, Duration::from_millis(20), PAUSE).await;
+            until_nothing_is_missing(observe, |_| {}, Duration::from_millis(20), PAUSE).await;
         assert_eq!(missing, ["the health checks did not finish within 20ms"]);
     }
 }

@@ -1,5 +1,5 @@
-//! Any cluster under the load of a verification: what its clients go through while somebody does something to it. Nothing of it has to be
-//! regent's.
+//! `regent probe`: puts the verification load on any cluster, and measures what clients experience during a period or a
+//! command.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -25,23 +25,23 @@ use super::sample::Probe;
 use super::verdict::ProbeReport;
 use crate::event::Events;
 
-/// As in a run.
-const PATIENCE: Duration = Duration::from_secs(3);
+/// The request timeout, the same as in a run.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// What is watched.
+/// The period to measure.
 #[derive(Debug)]
 pub enum Watched {
-    /// A time in which somebody else does something, or nobody.
+    /// A fixed time, in which the user may disrupt the cluster.
     Time(Duration),
-    /// A command.
+    /// The duration of a command.
     Operation(Operation),
 }
 
-/// API servers keep every object in memory: this many do no harm.
+/// The cap on writes. API servers keep every object in memory, and this many do no harm.
 const MOST_WRITES: u64 = 36_000;
 
 impl Watched {
-    /// Clients ask the less often the longer it takes, and often enough to see what is longer than the budget.
+    /// Lowers the request rate for long periods, but keeps it high enough to detect an outage longer than the budget.
     fn load(&self, budget: Option<Duration>) -> Load {
         let usual = Load::default();
         let seconds = match self {
@@ -58,34 +58,33 @@ impl Watched {
     }
 }
 
-/// What clients went through.
+/// The results of [`probe`].
 #[derive(Debug, Clone, PartialEq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub struct Probed {
-    /// What was not as it should be: promises about data that were broken, budgets that were not held, a command that failed.
+    /// The problems found: data violations, exceeded budgets and a failed command.
     pub reasons: Vec<String>,
-    /// For how long it was watched.
+    /// The length of the measurement.
     pub seconds: f64,
     /// The command, if there was one.
     pub operation: Option<OperationRecord>,
-    /// What each kind of client saw.
+    /// Each probe's measurements.
     pub probes: BTreeMap<Probe, ProbeReport>,
-    /// For how long each kind was without the cluster, in milliseconds, as a budget counts it: also while some were served and others not.
-    /// None where that did not end.
+    /// Each probe's outage in milliseconds as a budget counts it, including partial failure. None if it did not end.
     pub outages_ms: BTreeMap<Probe, Option<f64>>,
-    /// What became of the writes, as the API shows it; etcd itself is not asked.
+    /// The outcome of the writes according to the API. etcd is not read directly.
     pub ledger: Ledger,
     /// What the watches delivered.
     pub watch: WatchReport,
-    /// What several clients at once were answered by the same objects.
+    /// The result of the linearizability check.
     pub registers: RegistersReport,
 }
 
-/// Has five kinds of clients use a cluster's API, in a namespace that is removed afterwards, until the time is over, the command has ended, or
-/// `interrupt` is cancelled. `budget` is how long any of them may be without the cluster.
+/// Runs the five probes against a cluster's API until the time is over, the command ends, or `interrupt` is cancelled.
+/// They use a temporary namespace. `budget` is the longest allowed outage.
 ///
 /// # Errors
-/// When the cluster does not let its user make a namespace.
+/// The user may not create a namespace.
 pub async fn probe(
     endpoint: &Endpoint,
     watched: &Watched,
@@ -94,7 +93,7 @@ pub async fn probe(
     interrupt: &CancellationToken,
 ) -> Result<Probed, VerifyError> {
     let clock = Clock::start();
-    let api = Api::new(endpoint.clone(), PATIENCE);
+    let api = Api::new(endpoint.clone(), REQUEST_TIMEOUT);
     let namespace = namespace(&clock);
     api.make_namespace(&namespace, "probe").await?;
     let probed = async {
@@ -122,7 +121,7 @@ pub async fn probe(
             }
             Watched::Operation(operation) => {
                 let ended = operation.run(events.clone(), interrupt).await;
-                // What it set off may show only now.
+                // The command's effects may appear after it exits.
                 tokio::select! {
                     () = tokio::time::sleep(AROUND) => {}
                     () = interrupt.cancelled() => {}
@@ -131,25 +130,27 @@ pub async fn probe(
             }
         };
         let recording = probes.stop().await?;
-        // Who ended the time early wants to know all the same.
+        // Check the writes even after an interrupt.
         let never = CancellationToken::new();
         let stored = api.stored_at_last(&namespace, &never).await;
         Ok(Probed::of(recording, stored.ok(), operation, budget))
     };
     let probed = probed.await;
-    // Where the API is gone it stays, and has a name that says what it was for.
+    // If the API is down the namespace stays. Its name shows its purpose.
     if let Err(error) = api.remove_namespace(&namespace).await {
         events.warn(format!("namespace {namespace} was left behind: {error}"));
     }
     probed
 }
 
-/// The API servers behind the endpoint, as far as they can be told apart from here; else it stands for all.
+/// The API servers that this host can reach directly, or else the endpoint as a single server.
 async fn servers(api: &Api, endpoint: &Endpoint) -> Vec<Server> {
     let addresses = api.servers().await.unwrap_or_default().into_iter();
     let answers = join_all(addresses.map(async |address| {
         let name = address.ip().to_string();
-        let ready = Api::new(endpoint.at(address), PATIENCE).ready().await;
+        let ready = Api::new(endpoint.at(address), REQUEST_TIMEOUT)
+            .ready()
+            .await;
         ready.then_some(Server { name, address })
     }));
     let mut found: Vec<_> = answers.await.into_iter().flatten().collect();
@@ -225,7 +226,7 @@ mod tests {
     use crate::verify::sample::Outcome;
     use crate::verify::summary;
 
-    /// What a good run recorded, through the eyes of somebody who only watches.
+    /// Evaluates the good run as [`probe`] would.
     fn seen(change: impl FnOnce(&mut Evidence), budget: u64) -> Probed {
         let mut evidence = evidence();
         change(&mut evidence);
@@ -254,7 +255,7 @@ mod tests {
             "longest gap of the watch: 1.25 s, the budget is 0.5 s",
         ];
         assert_eq!(seen(|_| {}, 500).reasons, missed);
-        // Whatever the budget is, what was acknowledged has to be there.
+        // A lost write is a reason under any budget.
         let lose =
             |evidence: &mut Evidence| drop(evidence.history.stored.as_mut().unwrap().remove(7));
         let lost = seen(lose, 5000).reasons;
@@ -270,7 +271,7 @@ mod tests {
         assert!(unread[0].contains("no write is verified"), "{unread:?}");
     }
 
-    /// Every other read fails for ten seconds, and none waits long for the next good one.
+    /// Every other read fails for ten seconds, so no gap between good reads is long.
     #[test]
     fn an_outage_has_the_same_length_in_text_and_json() {
         let partly = seen(

@@ -1,4 +1,4 @@
-//! How long the cluster took to notice and to mend: pure functions over observations.
+//! Computes the cluster's detection and recovery times from the observations.
 
 use std::collections::BTreeMap;
 
@@ -9,36 +9,35 @@ use super::evidence::RunRecord;
 use super::observation::{Observation, Occurrence, PodState, ServerState};
 use crate::name::NodeName;
 
-/// How long the cluster took, in milliseconds from the fault (from healing for `node_ready_ms` and
-/// `node_serving_ms`). None for what was not
-/// seen.
+/// The cluster's reaction times in milliseconds from the fault, or from the start of healing for `node_ready_ms` and
+/// `node_serving_ms`. None for an event that was not observed.
 #[derive(Debug, Clone, Copy, PartialEq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub struct Recovery {
-    /// The load balancer took the node's server out.
+    /// The load balancer marked the node's API server down.
     pub server_down_ms: Option<f64>,
-    /// Another load balancer had the endpoint's address.
+    /// Another load balancer took over the virtual IP.
     #[serde(default)]
     pub endpoint_ms: Option<f64>,
-    /// The etcd members had another leader.
+    /// etcd elected another leader.
     pub leader_ms: Option<f64>,
-    /// Every lease that the node held was held by another.
+    /// Every lease that the node held had moved to another node.
     pub leases_ms: Option<f64>,
     /// The node was no longer Ready.
     pub not_ready_ms: Option<f64>,
     /// Every pod of the workload on the node was being deleted.
     pub evicted_ms: Option<f64>,
-    /// As many pods of the workload as there should be were Ready on other nodes.
+    /// The workload's full number of pods was Ready on other nodes.
     pub pods_elsewhere_ms: Option<f64>,
     /// The node was Ready again after it was started.
     pub node_ready_ms: Option<f64>,
-    /// It served again: its API server, its etcd member, its load balancer.
+    /// The node's API server, etcd member or load balancer served again.
     #[serde(default)]
     pub node_serving_ms: Option<f64>,
 }
 
 impl Recovery {
-    /// Returns what was seen, in words, each with its milliseconds.
+    /// Returns the name and time of each observed event. The names are also values in a series' JSON.
     pub(super) fn seen(&self) -> impl Iterator<Item = (&'static str, f64)> {
         let times = [
             ("load balancer took it out", self.server_down_ms),
@@ -56,7 +55,8 @@ impl Recovery {
     }
 }
 
-/// Reads the cluster's reactions off the observations. Those after healing do not count, except for the node's return.
+/// Derives the reaction times from the observations. Events after healing starts are ignored, except for the node's
+/// return.
 pub fn recovery(run: &RunRecord, events: &[Observation]) -> Recovery {
     let (Some(fault), Some(node)) = (run.phases.fault, run.fault.node.as_ref()) else {
         return Recovery::default();
@@ -72,7 +72,7 @@ pub fn recovery(run: &RunRecord, events: &[Observation]) -> Recovery {
         let found = after.iter().find(|event| wanted(&event.what))?;
         Some(from_fault(found.at))
     };
-    // One that is late to answer leads on.
+    // A leader that only responds late keeps its term, so require a newer term.
     let elected = events.iter().filter(|event| event.at < fault);
     let elected = elected.filter_map(|event| match event.what {
         Occurrence::Leader { term, .. } => Some(term),
@@ -137,7 +137,7 @@ fn leases_moved(
     moved.into_values().max()
 }
 
-/// Whether pods of the workload are on a node, after all that was seen.
+/// Whether the node has a Ready pod of the workload, according to the latest observations.
 pub(super) fn hosts_pods(events: &[Observation], node: &NodeName) -> bool {
     let mut now = BTreeMap::new();
     for event in events {
@@ -149,7 +149,7 @@ pub(super) fn hosts_pods(events: &[Observation], node: &NodeName) -> bool {
     there.any(|(on, state)| on == node.as_str() && *state == PodState::Ready)
 }
 
-/// The workload's pods as they are at a moment.
+/// The state of the workload's pods at one moment.
 struct Pods<'a> {
     lost: &'a str,
     replicas: u32,

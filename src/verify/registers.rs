@@ -1,4 +1,4 @@
-//! Whether what the registers answered has an order, and lists of them agree with it: pure checks over the history of a run.
+//! Checks that the calls to each register are linearizable, and that lists of the registers are consistent.
 
 mod lists;
 
@@ -11,38 +11,38 @@ use serde::{Deserialize, Serialize};
 use super::clock::Moment;
 use super::history::{Answer, Ask, Call, History};
 
-/// A run asks a register some hundred times and needs a few steps for each; this many take a second in an optimised build.
-const PATIENCE: u64 = 1_000_000;
+/// The search limit, about a second in an optimised build. A run calls a register a few hundred times, and each call
+/// takes a few steps.
+const MAX_STEPS: u64 = 1_000_000;
 
-/// With so many calls without an answer a step counts twice, with twice as many three times, and so on: it goes through them, and remembers which of
-/// them have happened.
+/// Each multiple of this many indeterminate calls adds one to the cost of a step, which must scan and track them.
 const HEAVY: u64 = 16;
 
-/// What the calls to the registers show.
+/// The result of checking the registers.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub struct RegistersReport {
-    /// How many calls there were.
+    /// The number of calls.
     pub calls: u64,
-    /// Of how many nobody knows whether they happened.
+    /// The number of calls with an unknown outcome.
     pub indeterminate: u64,
-    /// By register whose answers no order explains: a few of its calls that contradict one another.
+    /// For each register that is not linearizable, a few calls that contradict each other.
     pub contradictions: BTreeMap<String, Vec<Call>>,
-    /// Registers of which it was not found out.
+    /// The registers whose check reached the search limit.
     pub undecided: Vec<String>,
-    /// How many lists of all registers there were.
+    /// The number of lists of all registers.
     #[serde(default)]
     pub lists: u64,
-    /// Those that show no single moment.
+    /// The lists that are not a consistent snapshot.
     #[serde(default)]
     pub mixed: Vec<String>,
-    /// Those of the newest state that show an older one than was known before they began.
+    /// The lists of the latest state that returned an older revision than a client already knew.
     #[serde(default)]
     pub behind: Vec<String>,
 }
 
 impl RegistersReport {
-    /// Whether every register's answers have an order, and every list agrees with it.
+    /// Whether every register is linearizable and every list is consistent.
     pub fn sound(&self) -> bool {
         self.contradictions.is_empty()
             && self.undecided.is_empty()
@@ -51,7 +51,7 @@ impl RegistersReport {
     }
 }
 
-/// Checks every register for itself, and the lists of all of them.
+/// Checks each register separately, and the lists of all registers.
 pub fn registers(history: &History) -> RegistersReport {
     let calls = &history.calls;
     let mut report = RegistersReport {
@@ -77,19 +77,19 @@ pub fn registers(history: &History) -> RegistersReport {
     report
 }
 
-/// Looks for an order that explains the calls. Who got no answer need not have done anything: an order without some of these calls is one of all, and
-/// there is far less to try.
+/// Searches for a linearization. An indeterminate call may have had no effect, so an order without some of them is
+/// valid for all calls. Trying those subsets first is far cheaper.
 fn order(own: &[Call]) -> Finding {
     let seen = without_unseen(own);
     let is_kept = |call: &&Call| !is_open(call) || call.ask != Ask::Delete;
     let fewest: Vec<Call> = seen.iter().filter(is_kept).cloned().collect();
     let mut parts = vec![fewest.as_slice(), seen.as_slice(), own];
-    // Each has all calls of the one before: where it has no more it is the same.
+    // Each set contains the previous one, so sets of equal length are equal.
     parts.dedup_by_key(|calls| calls.len());
     let mut found = Finding::Undecided;
     for calls in parts {
-        let patience = PATIENCE / (1 + count_open(calls) / HEAVY);
-        found = linearize::<Register>(None, &operations(calls), patience);
+        let max_steps = MAX_STEPS / (1 + count_open(calls) / HEAVY);
+        found = linearize::<Register>(None, &operations(calls), max_steps);
         if matches!(found, Finding::Order(_)) {
             break;
         }
@@ -97,17 +97,17 @@ fn order(own: &[Call]) -> Finding {
     found
 }
 
-/// Whether nobody knows if it happened.
+/// Whether the call's outcome is unknown.
 fn is_open(call: &Call) -> bool {
     matches!(call.answer, Answer::Indeterminate(_))
 }
 
-/// Of how many nobody knows that.
+/// The number of calls with an unknown outcome.
 fn count_open(calls: &[Call]) -> u64 {
     calls.iter().filter(|call| is_open(call)).count() as u64
 }
 
-/// Leaves out what got no answer and would have stored a value that nobody has seen: it need not have happened.
+/// Drops indeterminate calls whose value no client saw; they may have had no effect.
 fn without_unseen(calls: &[Call]) -> Vec<Call> {
     let seen = calls.iter().flat_map(|call| {
         let held = match call.answer {
@@ -129,7 +129,7 @@ fn without_unseen(calls: &[Call]) -> Vec<Call> {
     calls.iter().filter(counts).cloned().collect()
 }
 
-/// Whether a call says anything: not if it was refused for a reason of its own, nor if it was a question without an answer.
+/// Whether a call constrains the order. Rejected calls and unanswered reads do not.
 fn matters(call: &Call) -> bool {
     match call.answer {
         Answer::Rejected(_) => false,
@@ -154,8 +154,8 @@ impl Model for Register {
     type State = Option<u64>;
     type Call = (Ask, Answer);
 
-    /// A conflict, or an object that is not there to be deleted, may be the work of the same call: a layer below repeats a request
-    /// whose answer it did not get, and the second one finds what the first one did.
+    /// A conflict, or a delete that finds nothing, may be caused by the call itself: a lower layer retries a request
+    /// whose response was lost, and the retry sees the first attempt's effect.
     fn step(state: &Option<u64>, (ask, answer): &(Ask, Answer)) -> Option<Option<u64>> {
         let held = *state;
         match (*ask, answer) {
@@ -177,16 +177,16 @@ impl Model for Register {
     }
 }
 
-/// Makes a contradiction small: it ends with the answer that cannot be explained, begins as late as it may, and has no call that it does
-/// not need.
+/// Minimizes a contradiction: it ends with the unexplained response, starts as late as possible, and has no needless
+/// call.
 ///
-/// That takes many searches, of which each may take long: there are so many steps for all of them.
+/// This takes many searches, which share one step limit.
 fn smallest(calls: Vec<Call>) -> Vec<Call> {
-    let left = Cell::new(PATIENCE);
+    let left = Cell::new(MAX_STEPS);
     let contradicts = |calls: &[Call], anywhere| contradicts(calls, anywhere, &left);
     let mut ends: Vec<Moment> = calls.iter().map(|call| call.end).collect();
     ends.sort_unstable();
-    // What contradicts itself goes on to do so.
+    // Every extension of a contradictory prefix is contradictory.
     let first = ends.partition_point(|end| !contradicts(&until(&calls, *end), false));
     let mut calls = ends
         .get(first)
@@ -204,7 +204,7 @@ fn smallest(calls: Vec<Call>) -> Vec<Call> {
 
     loop {
         let before = calls.len();
-        // The last one first: a swap names what a write before it wrote.
+        // Go backwards: a swap refers to the value of an earlier write.
         for place in (0..before).rev() {
             let mut fewer = calls.clone();
             let left_out = fewer.remove(place);
@@ -218,7 +218,7 @@ fn smallest(calls: Vec<Call>) -> Vec<Call> {
     }
 }
 
-/// Whether a call did nothing that one of the others saw. Without it these have an order if they had one with it.
+/// Whether no other call saw this call's effect. Removing it then keeps a linearizable history linearizable.
 fn unseen(call: &Call, others: &[Call]) -> bool {
     let named = |value: u64| others.iter().flat_map(values).any(|other| other == value);
     let absence =
@@ -226,7 +226,7 @@ fn unseen(call: &Call, others: &[Call]) -> bool {
     match call.ask {
         Ask::Read => true,
         Ask::Delete => !others.iter().any(absence),
-        // The others need what it made; that a conflict is its own work is rare.
+        // Other calls need the object that it created; a conflict is rarely caused by the call itself.
         Ask::Create(value) => call.answer == Answer::Conflict && !named(value),
         Ask::Write(value) | Ask::Swap { to: value, .. } => !named(value),
     }
@@ -244,29 +244,30 @@ fn until(calls: &[Call], end: Moment) -> Vec<Call> {
     known.filter(matters).collect()
 }
 
-/// Whether every call that was answered at all had begun after `moment` or had been answered before.
+/// Whether no completed call is in flight at `moment`.
 fn quiet(calls: &[Call], moment: Moment) -> bool {
     let mut answered = calls.iter().filter(|call| !is_open(call));
     answered.all(|call| call.start >= moment || call.end < moment)
 }
 
-/// What began after `start`, and what may have happened after it.
+/// The calls that started from `start` on, and all indeterminate calls.
 fn from(calls: &[Call], start: Moment) -> Vec<Call> {
     let later = |call: &&Call| call.start >= start || is_open(call);
     calls.iter().filter(later).cloned().collect()
 }
 
-/// Whether no order explains the calls. With `anywhere`, whatever the register held before.
+/// Whether the calls are not linearizable. With `anywhere`, that must hold for every initial value.
 fn contradicts(calls: &[Call], anywhere: bool, left: &Cell<u64>) -> bool {
     let mut before = BTreeSet::from([None]);
     if anywhere {
-        // Any value that nobody names stands for all of them.
+        // Zero stands for every value that no call mentions.
         before.insert(Some(0));
         before.extend(calls.iter().flat_map(values).map(Some));
     }
     let operations = operations(calls);
-    // No search tells how many steps it took; one that is not given up took a small part. A sound history takes a few for each call.
-    let each = (PATIENCE / 100).max(30 * calls.len() as u64);
+    // A search does not report its steps, so only one that hits its limit is charged. A valid history takes a few steps
+    // per call.
+    let each = (MAX_STEPS / 100).max(30 * calls.len() as u64);
     before.into_iter().all(|held| {
         let found = linearize::<Register>(held, &operations, left.get().min(each));
         if found == Finding::Undecided {

@@ -1,4 +1,4 @@
-//! A run: healthy, load, fault, heal, checks, verdict.
+//! One run: health checks, load, fault, healing, data checks and verdict.
 
 mod baseline;
 mod disruption;
@@ -41,14 +41,14 @@ use crate::plan::Plan;
 use crate::reconcile;
 use regent_load::{Endpoint, Load, Probes, ProbesError, Recording};
 
-/// A request of the observers and checks. Longer than any outage that a budget allows, and far below a run's phases.
-const PATIENCE: Duration = Duration::from_secs(3);
+/// The request timeout of observers and checks. It exceeds any outage budget, and is far shorter than a run's phases.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// After the revert everything that held before has to hold again within this: a worker's pods have moved by then, and
-/// controllers and kubelets have reported since.
-const AS_BEFORE: Duration = Duration::from_secs(60);
+/// The time after the revert until every health check must pass again. By then a worker's pods have moved, and
+/// controllers and kubelets have reported.
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Returns the usual name of a run, and of its directory: `20261122T202500Z-demo-power-cut-etcd-leader`.
+/// Returns the default name of a run and its directory, such as `20261122T202500Z-demo-power-cut-etcd-leader`.
 pub fn run_name(at: Timestamp, plan: &Plan, scenario: &Scenario) -> String {
     let at = at
         .to_zoned(TimeZone::UTC)
@@ -62,12 +62,12 @@ pub fn evaluate(directory: &Utf8Path) -> Result<Verdict, EvidenceError> {
     Ok(judge(&Evidence::read(directory)?))
 }
 
-/// Does `scenario` to the cluster, while the command `during` is under way if there is one, and leaves the evidence in the directory `out`, which is
-/// made; its name becomes the run's. Call it on the lab's runtime. Progress goes to the site's events.
+/// Runs `scenario` on the cluster, optionally while the command `during` is running. Creates the directory `out` for
+/// the evidence; its name becomes the run's name. Call it on the lab's runtime. Progress goes to the site's events.
 ///
-/// A cluster that is sick before is left alone: the verdict is then `void`. A fault that was injected is healed before
-/// this returns (unless the scenario says otherwise); a caller that drops the future heals the node itself. A site whose
-/// `interrupt` is cancelled ends the run early: the fault is healed, the evidence is what there is, the verdict `void`.
+/// An unhealthy cluster gets no fault, and the verdict `void`. An injected fault is healed before this returns, unless
+/// the scenario says otherwise; a caller that drops the future must heal the node itself. Cancelling the site's
+/// `interrupt` ends the run early: the fault is healed, the evidence so far is written, and the verdict is `void`.
 pub async fn run(
     site: &Site,
     scenario: &Scenario,
@@ -80,12 +80,12 @@ pub async fn run(
     run.complete(out).await
 }
 
-/// The load before a command and after it.
+/// The duration of the load before and after a command.
 pub(super) const AROUND: Duration = Duration::from_secs(10);
 
-/// Runs a command under load, and judges what it cost the cluster's clients, as [`run`] does with a fault: `budget` is how long
-/// any kind of client may be without the cluster; zero: no request may fail. The command may change the cluster; what
-/// holds afterwards is compared with what the lab's record says then.
+/// Runs a command under load and judges its effect on clients, as [`run`] does for a fault. `budget` is the longest
+/// allowed outage; zero means that no request may fail. The command may change the cluster: the final health checks use
+/// the lab's record as it is afterwards.
 ///
 /// # Errors
 /// As for [`run`].
@@ -122,15 +122,15 @@ enum StageError {
     Clients(#[from] ClientsError),
 }
 
-/// What the cluster held in the end.
+/// The data read from the cluster at the end of a run.
 #[derive(Default)]
-struct Held {
+struct FinalData {
     stored: Option<Vec<Stored>>,
     kept: Vec<Kept>,
     inside: Vec<Question>,
 }
 
-/// A run under way.
+/// A run in progress.
 struct Run<'a> {
     site: &'a Site,
     scenario: &'a Scenario,
@@ -140,13 +140,13 @@ struct Run<'a> {
     etcd: Etcd,
     namespace: String,
     record: RunRecord,
-    /// The command that takes the fault's place.
+    /// The command that runs instead of a fault.
     operation: Option<&'a Operation>,
-    /// The command that the fault is to strike.
+    /// The command that runs while the fault is injected.
     during: Option<&'a Operation>,
-    /// What its nodes were booted as before a command, where they are servers.
+    /// Identifies the boot of each node on a server before a command.
     boots: left::Boots,
-    /// The cluster as a command has left it.
+    /// The cluster, reopened after a command.
     left: Option<Site>,
 }
 
@@ -173,7 +173,7 @@ impl<'a> Run<'a> {
             site,
             scenario,
             recorder,
-            api: Api::new(endpoint.clone(), PATIENCE),
+            api: Api::new(endpoint.clone(), REQUEST_TIMEOUT),
             endpoint,
             etcd,
             namespace: namespace(&clock),
@@ -185,10 +185,14 @@ impl<'a> Run<'a> {
         })
     }
 
-    /// Everything up to the final read, at a rate that is `lowered` where more has turned out to be too much. Returns what the load did, with the final read.
-    async fn perform(&mut self, lowered_hz: Option<u32>) -> Result<(Recording, Held), VerifyError> {
+    /// Runs every step up to the final read. `lowered_hz` is the request rate of a retry after the host was overloaded.
+    /// Returns the recording and the final data.
+    async fn perform(
+        &mut self,
+        lowered_hz: Option<u32>,
+    ) -> Result<(Recording, FinalData), VerifyError> {
         let began = self.step("check");
-        self.record.sick = precondition::sick(self.site).await;
+        self.record.sick = precondition::failing(self.site).await;
         self.record.subject = subject(self.site, &self.api, &self.etcd).await;
         self.fit(lowered_hz).await;
         let staged = self.stage().await;
@@ -197,24 +201,24 @@ impl<'a> Run<'a> {
         }
         self.done("check", began);
         let Some(from) = staged.ok().filter(|_| self.record.sick.is_empty()) else {
-            return Ok((Recording::default(), Held::default()));
+            return Ok((Recording::default(), FinalData::default()));
         };
 
         let observers = Observers::start(self.watched().await?, &self.recorder).await;
         self.note_servers().await;
         let probes = self.load(from).await?;
         self.phase(Phase::Baseline);
-        let (began, before) = (Instant::now(), pace::processors());
+        let (began, before) = (Instant::now(), pace::cpu_times());
         let served = self.baseline(&probes).await;
         self.done("baseline", began);
 
         match served {
-            // Nothing was done to the cluster yet, and nothing will be.
+            // Interrupted before the fault: inject nothing.
             _ if self.site.interrupt.is_cancelled() => {}
-            Err(NoBaseline::Sick(bad)) => self.record.sick.push(bad),
-            Err(NoBaseline::TooMuch(rate_hz)) => {
+            Err(NoBaseline::Unhealthy(bad)) => self.record.sick.push(bad),
+            Err(NoBaseline::Overloaded(rate_hz)) => {
                 drop((probes, observers));
-                self.begin_anew().await;
+                self.restart_load().await;
                 return Box::pin(self.perform(Some(rate_hz))).await;
             }
             Ok(()) => self.inject().await,
@@ -240,15 +244,15 @@ impl<'a> Run<'a> {
         }
     }
 
-    /// Ends the load, which began with the processors' times at `before`, and reads what the cluster holds.
+    /// Stops the load and reads the cluster's data. `before` holds the CPU times at the start of the load.
     async fn conclude(
         &mut self,
         probes: Probes,
         observers: Observers,
-        before: Option<pace::Processors>,
-    ) -> Result<(Recording, Held), VerifyError> {
+        before: Option<pace::CpuTimes>,
+    ) -> Result<(Recording, FinalData), VerifyError> {
         if self.site.interrupt.is_cancelled() {
-            // The verdict is void, and the evidence what there is.
+            // The verdict is void, and the evidence so far is kept.
             self.record.void("the run was interrupted");
         }
 
@@ -258,7 +262,7 @@ impl<'a> Run<'a> {
         self.check_clock();
         self.record.phases.load = recording.began;
         self.record.phases.end = recording.ended;
-        let taken = before.zip(pace::processors());
+        let taken = before.zip(pace::cpu_times());
         self.record.tester = Tester {
             cpu_share: recording.cpu_share,
             stolen_share: taken.map_or(0.0, |(before, after)| before.stolen_until(after)),
@@ -268,7 +272,7 @@ impl<'a> Run<'a> {
         let kept = self.kept().await;
         if self.record.phases.fault.is_some() && self.scenario.heal {
             let site = self.left.as_ref().unwrap_or(self.site);
-            let after = precondition::await_preconditions(site, AS_BEFORE).await;
+            let after = precondition::await_preconditions(site, RECOVERY_TIMEOUT).await;
             self.record.after = Some(after);
         }
         drop(observers);
@@ -276,7 +280,7 @@ impl<'a> Run<'a> {
         self.done("judge", began);
         Ok((
             recording,
-            Held {
+            FinalData {
                 stored,
                 kept,
                 inside,
@@ -284,12 +288,12 @@ impl<'a> Run<'a> {
         ))
     }
 
-    /// Forgets the load until now, which was before any fault.
-    async fn begin_anew(&mut self) {
-        // What stays, the next stage removes.
+    /// Discards the load so far, before any fault, so that the run can start again.
+    async fn restart_load(&mut self) {
+        // If this fails, the next `stage` removes the namespace.
         let _ = self.api.remove_namespace(&self.namespace).await;
-        // What is still missing then, the next check says.
-        precondition::await_preconditions(self.site, AS_BEFORE).await;
+        // The next health check reports anything that still fails.
+        precondition::await_preconditions(self.site, RECOVERY_TIMEOUT).await;
         let clock = Clock::start();
         self.recorder = Recorder::new(clock, self.site.events.clone());
         self.namespace = namespace(&clock);
@@ -299,7 +303,7 @@ impl<'a> Run<'a> {
         };
     }
 
-    /// Waits, unless somebody wants the run to end early.
+    /// Sleeps until the time is over or the run is interrupted.
     async fn pause(&self, time: Duration) {
         tokio::select! {
             () = tokio::time::sleep(time) => {}
@@ -328,7 +332,7 @@ impl<'a> Run<'a> {
     }
 }
 
-/// The record of a run of which nothing is known yet.
+/// The initial record of a run.
 fn blank_record(site: &Site, scenario: &Scenario, clock: Clock, out: &Utf8Path) -> RunRecord {
     RunRecord {
         schema: RUN_SCHEMA.to_owned(),

@@ -1,4 +1,4 @@
-//! Several runs in a row, summed up: a pure function over their verdicts.
+//! Statistics over several runs of one scenario, computed from their verdicts.
 
 use std::fmt::Write;
 
@@ -13,40 +13,40 @@ use super::verdict::{Ruling, Verdict};
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub struct Series {
-    /// How many runs there were.
+    /// The number of runs.
     pub runs: usize,
-    /// How many of them passed.
+    /// The number of runs that passed.
     pub passed: usize,
-    /// How many of them showed nothing; they have no part in the figures.
+    /// The number of void runs, which are left out of the statistics.
     pub void: usize,
-    /// Every figure that some run has, in the order of the report.
+    /// Every measurement that at least one run has, in report order.
     pub figures: Vec<Figure>,
 }
 
-/// A figure over several runs.
+/// One measurement over several runs.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub struct Figure {
-    /// What was measured.
+    /// The measurement's name.
     pub what: String,
-    /// How many runs have it.
+    /// The number of runs that have it.
     pub runs: usize,
-    /// In how many runs it never came to an end.
+    /// The number of runs in which it did not end.
     pub never: usize,
-    /// The smallest, in milliseconds; none where it never came to an end in any run.
+    /// The minimum in milliseconds; None if it did not end in any run.
     pub min_ms: Option<f64>,
-    /// Half of the others had at most this. As for the two below: none where there are too few runs to tell.
+    /// The median of the runs in which it ended. Each percentile is None if there are too few runs.
     pub p50: Option<Percentile>,
-    /// 95 of 100 of the others had at most this.
+    /// The 95th percentile.
     pub p95: Option<Percentile>,
-    /// 99 of 100 of the others had at most this.
+    /// The 99th percentile.
     pub p99: Option<Percentile>,
-    /// The largest.
+    /// The maximum in milliseconds.
     pub max_ms: Option<f64>,
 }
 
-/// Whether a series of so many runs goes on after these. One that only proves ends at the first that is no pass. One that `measures` needs
-/// them all, good or bad, and those that show nothing once more: one for every four that were asked for.
+/// Whether a series of `times` runs continues after `verdicts`. By default it stops at the first run that does not
+/// pass. A series that `measures` continues after failures, and repeats up to one void run for every four requested.
 pub fn goes_on(verdicts: &[Verdict], times: usize, measures: bool) -> bool {
     let count = |ruling| verdicts.iter().filter(|v| v.verdict == ruling).count();
     let void = count(Ruling::Void);
@@ -56,30 +56,30 @@ pub fn goes_on(verdicts: &[Verdict], times: usize, measures: bool) -> bool {
     }
 }
 
-/// Of so many runs that are measured one may be [unlucky](is_unlucky).
+/// One in this many measured runs may be [unlucky](is_unlucky).
 const UNLUCKY: usize = 5;
 
-/// Whether the runs of a series that measures are good enough to go by its figures: all that show something have passed, but for one in five that was
-/// unlucky. Else a gate of ten runs would fail a cluster that has not changed in up to a quarter of all cases.
+/// Whether a measuring series is acceptable: every valid run passed, except that one in five may narrowly exceed a
+/// budget. Without that allowance, a gate of ten runs would fail an unchanged cluster up to a quarter of the time.
 pub fn is_bearable(verdicts: &[Verdict]) -> bool {
     let shown = || verdicts.iter().filter(|one| one.verdict != Ruling::Void);
     let failed = || shown().filter(|one| one.verdict == Ruling::Fail);
     failed().all(is_unlucky) && failed().count() <= shown().count().div_ceil(UNLUCKY)
 }
 
-/// Whether nothing is wrong with a run but that it took longer than budgets allow, and at most twice as long. So it is where two members of etcd stand
-/// for election at the same moment, and there has to be another one: in 3 of 105 runs on one cluster, in none of 140 on another.
+/// Whether a run failed only by exceeding budgets, by at most a factor of two. That happens when two etcd members split
+/// the vote and need a second election: in 3 of 105 runs on one cluster, and in none of 140 on another.
 fn is_unlucky(verdict: &Verdict) -> bool {
     let missed = || verdict.budgets.iter().filter(|one| !one.held);
     let is_near = |one: &BudgetCheck| {
         one.measured_ms
             .is_some_and(|ms| ms <= 2.0 * one.limit_ms as f64)
     };
-    // Each of them is a reason.
+    // Each exceeded budget is one reason.
     missed().count() == verdict.reasons.len() && missed().all(is_near)
 }
 
-/// Sums up the verdicts of several runs.
+/// Computes the statistics of several runs.
 pub fn series(verdicts: &[Verdict]) -> Series {
     let count = |ruling| verdicts.iter().filter(|v| v.verdict == ruling).count();
     let mut found: Vec<(String, Vec<f64>, usize)> = Vec::new();
@@ -91,7 +91,7 @@ pub fn series(verdicts: &[Verdict]) -> Series {
             found.len() - 1
         });
         let Some((_, values, never)) = found.get_mut(place) else {
-            continue; // The place was found, or made, just before.
+            continue; // The entry was found or added just above.
         };
         match measured {
             Some(ms) => values.push(ms),
@@ -123,7 +123,7 @@ fn figure(what: String, mut values: Vec<f64>, never: usize) -> Figure {
     }
 }
 
-/// Returns a run's figures; none for what never came to an end. What was not seen at all is left out.
+/// Returns a run's measurements, with None for those that did not end. Events that were not observed are left out.
 pub(super) fn figures(verdict: &Verdict) -> Vec<(String, Option<f64>)> {
     let mut found = Vec::new();
     for (probe, report) in &verdict.probes {
@@ -139,7 +139,7 @@ pub(super) fn figures(verdict: &Verdict) -> Vec<(String, Option<f64>)> {
 }
 
 impl Series {
-    /// Returns it as a table for a terminal.
+    /// Formats the series as a table for a terminal.
     pub fn text(&self) -> String {
         type Column = (&'static str, fn(&Figure) -> Option<Percentile>);
         let mut text = format!("{} of {} runs passed", self.passed, self.runs);
@@ -216,7 +216,7 @@ mod tests {
     use crate::verify::fixture::evidence;
     use crate::verify::{Probe, judge};
 
-    /// A run whose writes were out for this long.
+    /// A run with this write outage.
     fn run(write_outage_ms: f64) -> Verdict {
         let mut verdict = judge(&evidence());
         let writes = verdict.probes.get_mut(&Probe::Write).unwrap();
@@ -249,7 +249,7 @@ mod tests {
         assert!(head.ends_with("P50       max"), "{head}");
     }
 
-    /// One that measures is not ended by what it is there to find, nor by a machine that stalled.
+    /// Neither a failure nor a stalled host ends a measuring series.
     #[test]
     fn a_series_that_measures_goes_on() {
         use Ruling::{Fail, Pass, Void};
@@ -275,7 +275,8 @@ mod tests {
         }
     }
 
-    /// Three of 25 gates failed on a cluster that had not changed, each for one election that had to be held again.
+    /// A repeated etcd election must not fail a gate: without the allowance, 3 of 25 gates failed on an unchanged
+    /// cluster.
     #[test]
     fn a_few_runs_may_be_a_little_over_their_budgets() {
         let late = |times: Option<f64>| {

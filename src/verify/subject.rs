@@ -1,4 +1,4 @@
-//! What was under test: versions and hashes.
+//! Collects the versions and hashes of the cluster under test.
 
 use std::collections::BTreeMap;
 
@@ -8,17 +8,17 @@ use super::evidence::Subject;
 use crate::infra::site::Site;
 use crate::sha256::Sha256;
 
-/// Among the versions, what ran the processors of virtual machines.
+/// The key in `versions` for the accelerator of virtual machines.
 pub(super) const ACCELERATOR: &str = "accelerator";
 
-/// Among the versions, how clients came to the cluster, where that was not by themselves.
+/// The key in `versions` for how the probes connected, if not directly.
 pub(super) const CLIENTS: &str = "clients";
 
-/// Among the versions, that the load balancer is not regent's, where that is so.
+/// The key in `versions` that marks an external load balancer.
 pub(super) const LOAD_BALANCER: &str = "loadBalancer";
 
-/// Asks the running cluster for its versions, and hashes everything that regent generated for it. What does not
-/// answer is left out: an incomplete list is better than no run.
+/// Queries the cluster's versions, and hashes every generated file. Components that do not respond are left out, so
+/// that the run can continue.
 pub(super) async fn subject(site: &Site, api: &Api, etcd: &Etcd) -> Subject {
     let mut versions = BTreeMap::from([
         ("regent".to_owned(), env!("CARGO_PKG_VERSION").to_owned()),

@@ -1,4 +1,4 @@
-//! A verdict in words, for a terminal.
+//! Formats a verdict for a terminal.
 
 use std::collections::BTreeMap;
 use std::fmt::{Display, Write};
@@ -52,13 +52,13 @@ pub fn headline(verdict: &Verdict) -> String {
     format!("{word} {words}: {outages}, {data}{emulated}")
 }
 
-/// Whether the nodes' processors were emulated, so that no time in the verdict is that of a real machine.
+/// Whether the nodes' CPUs were emulated, so that the verdict's times do not apply to real hardware.
 pub(super) fn is_emulated(verdict: &Verdict) -> bool {
     let accelerator = verdict.subject.versions.get(ACCELERATOR);
     accelerator.is_some_and(|accelerator| *accelerator == Accelerator::Emulated.to_string())
 }
 
-/// With the processors busier than this, 3 of 20 runs of a sound cluster missed a budget.
+/// Above this CPU use, 3 of 20 runs of a healthy cluster exceeded a budget.
 const SATURATED: f64 = 0.9;
 
 const SATURATED_NOTE: &str = "  note: this host's CPUs were saturated, which lengthens all times but cannot explain lost data\n";
@@ -121,7 +121,7 @@ pub fn summary(verdict: &Verdict) -> String {
     if may_be_overloaded(verdict) {
         text.push_str(SATURATED_NOTE);
     }
-    probes_seen(&mut text, &verdict.probes, |probe, _| {
+    probe_table(&mut text, &verdict.probes, |probe, _| {
         verdict.outage_ms(probe)
     });
     if !verdict.inside.is_empty() {
@@ -150,7 +150,7 @@ pub fn summary(verdict: &Verdict) -> String {
     text
 }
 
-/// The share of questions without a good answer, with its node where the other figures are another one's.
+/// Formats the share of bad requests, with its node if that differs from the node of the other columns.
 pub(super) fn unanswered(report: &InsideReport) -> String {
     let share = format!("{:.0} %", report.unanswered_share * 100.0);
     match &report.unanswered_on {
@@ -161,12 +161,12 @@ pub(super) fn unanswered(report: &InsideReport) -> String {
     }
 }
 
-/// How long an outage was; none where it did not end.
+/// The length of the outage; None if it did not end.
 fn outage(report: &ProbeReport) -> Option<f64> {
     report.recovered.then_some(report.outage_ms)
 }
 
-fn probes_seen(
+fn probe_table(
     text: &mut String,
     probes: &BTreeMap<Probe, ProbeReport>,
     outage: impl Fn(Probe, &ProbeReport) -> Option<f64>,
@@ -203,14 +203,14 @@ fn probes_seen(
     }
 }
 
-/// Returns what clients of any cluster went through, as a short text.
+/// Formats the results of `regent probe`.
 pub fn went_through(probed: &Probed) -> String {
     let mut text = String::new();
     for reason in &probed.reasons {
         let _ = writeln!(text, "{reason}");
     }
-    // As a budget counts it, and the JSON: also while some were served and others not.
-    probes_seen(&mut text, &probed.probes, |probe, report| match probe {
+    // Include partial failure, as the budget and the JSON do.
+    probe_table(&mut text, &probed.probes, |probe, report| match probe {
         Probe::Watch => outage(report),
         _ => probed.outages_ms.get(&probe).copied().flatten(),
     });
@@ -221,7 +221,7 @@ pub fn went_through(probed: &Probed) -> String {
     text
 }
 
-/// What became of the data, one line each.
+/// Returns one line for each data check.
 fn data_facts(ledger: &Ledger, watch: &WatchReport, registers: &RegistersReport) -> Vec<String> {
     let afterwards = match ledger.read {
         true => format!(
@@ -266,7 +266,7 @@ fn data_facts(ledger: &Ledger, watch: &WatchReport, registers: &RegistersReport)
     lines
 }
 
-/// Returns what else was found, one line each.
+/// Returns the remaining findings, one line each.
 pub(super) fn facts(verdict: &Verdict) -> Vec<String> {
     let recovery = &verdict.recovery;
     let operation = verdict.operation.as_ref();
@@ -282,7 +282,7 @@ pub(super) fn facts(verdict: &Verdict) -> Vec<String> {
         })
         .into_iter()
         .collect();
-    lines.extend(struck(&verdict.during));
+    lines.extend(concurrent_command(&verdict.during));
     lines.extend(data_facts(
         &verdict.ledger,
         &verdict.watch,
@@ -324,8 +324,8 @@ pub(super) fn facts(verdict: &Verdict) -> Vec<String> {
     lines
 }
 
-/// What became of the command that was under way as the fault struck; none without one.
-fn struck(during: &[OperationRecord]) -> Option<String> {
+/// Describes the result of the command that ran during the fault; None without one.
+fn concurrent_command(during: &[OperationRecord]) -> Option<String> {
     let (first, again) = during.split_first()?;
     Some(match first.failure() {
         None => format!("`{}` succeeded despite the fault", in_brief(&first.command)),
@@ -334,7 +334,7 @@ fn struck(during: &[OperationRecord]) -> Option<String> {
     })
 }
 
-/// Returns the ruling's word for people.
+/// Returns the result as it is printed.
 pub(super) fn word(ruling: Ruling) -> &'static str {
     match ruling {
         Ruling::Pass => "PASS",

@@ -1,5 +1,5 @@
-//! The time in which etcd has two voting members: on the way from one to three, or back. Every write needs both then, and the loss of
-//! either ends them all. Pure, from observations and samples.
+//! Measures the period in which etcd has two voting members, between one and three. Every write then needs both, and
+//! losing either loses the quorum.
 
 use std::time::Duration;
 
@@ -11,18 +11,18 @@ use super::observation::{Observation, Occurrence};
 use super::outage::{Latency, Window, latency};
 use super::sample::Sample;
 
-/// How long etcd had two voting members, on its way to another number, and how writes fared meanwhile.
+/// How long etcd had two voting members during a membership change, and the write latency in that time.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub struct TwoMembers {
-    /// How long, in all.
+    /// The total time.
     pub length_ms: f64,
-    /// How long the writes took that were begun then.
+    /// The latency of the writes that started in that time.
     pub writes: Latency,
 }
 
-/// Reads it off what was seen of etcd's voting members from the beginning of a fault or command on. None where they were never two, or
-/// never anything else.
+/// Derives it from the voting members observed since the fault or command started. None if etcd never had two, or
+/// always had two.
 pub(super) fn two_members(
     events: &[Observation],
     writes: &[Sample],
@@ -61,7 +61,7 @@ mod tests {
     use crate::verify::fixture::{FAULT, evidence};
     use crate::verify::judge::judge;
 
-    /// The good run, in which etcd is seen to have so many voting members so many seconds after the fault.
+    /// The good run, with these numbers of voting members at these seconds after the fault.
     fn seen(voters: &[(i64, usize)]) -> Option<TwoMembers> {
         let mut evidence = evidence();
         for (second, count) in voters {
@@ -77,11 +77,11 @@ mod tests {
     }
 
     #[test]
-    fn only_a_passage_counts() {
+    fn only_a_membership_change_counts() {
         assert_eq!(seen(&[]), None);
         assert_eq!(seen(&[(-5, 3)]), None);
         assert_eq!(seen(&[(-5, 2)]), None);
-        // What was before the fault was not its doing.
+        // Changes before the fault do not count.
         assert_eq!(seen(&[(-9, 2), (-5, 3)]), None);
         let there = seen(&[(-5, 1), (10, 2), (22, 3)]).unwrap();
         assert!((there.length_ms - 12_000.0).abs() < 1e-9, "{there:?}");

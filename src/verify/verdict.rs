@@ -1,4 +1,4 @@
-//! What a run's evidence amounts to.
+//! The verdict: a run's result and its measurements.
 
 use std::collections::BTreeMap;
 
@@ -21,27 +21,28 @@ use super::two_members::TwoMembers;
 use crate::name::{ClusterName, NodeName};
 use regent_load::Load;
 
-/// How a run ended.
+/// A run's result.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Ruling {
-    /// The fault bit, the load was high enough, every budget held, and nothing acknowledged is missing.
+    /// The fault took effect under enough load, every budget was met, and no acknowledged write was lost.
     Pass,
     /// A budget or an invariant was broken.
     Fail,
-    /// The run shows nothing: the fault did not bite, the load was too low, or the cluster was sick before.
+    /// The run proves nothing: the fault did not take effect, the load was too low, or the cluster was already
+    /// unhealthy.
     Void,
 }
 
-/// A run's verdict, with what it rests on. Its JSON form is `verdict.json`, described in `docs/reference/evidence.md`.
+/// A run's result and the measurements behind it. Its JSON form is `verdict.json`; see `docs/reference/evidence.md`.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub struct Verdict {
     /// `regent/verdict/v1`.
     pub schema: String,
-    /// How the run ended.
+    /// The run's result.
     pub verdict: Ruling,
-    /// Why, where it is not a pass: one sentence each, the weightiest first.
+    /// Why the run did not pass: one sentence each, most important first.
     pub reasons: Vec<String>,
     /// The category of each reason, in the same order. Empty in verdicts of release 0.1.0.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -52,39 +53,39 @@ pub struct Verdict {
     pub cluster: ClusterName,
     /// When the run began.
     pub started: Timestamp,
-    /// What was done.
+    /// The fault or command.
     pub fault: FaultRecord,
-    /// The command that was run, if that is what was done.
+    /// The command that ran instead of a fault.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub operation: Option<OperationRecord>,
-    /// The command that was under way as the fault struck, and once more if it did not end well then.
+    /// The command that ran during the fault and, if it failed, its second attempt.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub during: Vec<OperationRecord>,
-    /// What shows that it bit.
+    /// The checks that the fault took effect.
     pub proofs: Vec<Proof>,
-    /// When the parts of the run began.
+    /// The start of each phase.
     pub phases: Phases,
     /// The load.
     pub load: Load,
-    /// What the measuring itself cost.
+    /// The CPU use of the host and the probes.
     pub tester: Tester,
-    /// What the clients saw.
+    /// Each probe's measurements.
     pub probes: BTreeMap<Probe, ProbeReport>,
-    /// How long all of them together waited for answers, from the fault until healing, or from a command's beginning; none if neither began.
+    /// The waiting times of all probes, from the fault until healing or from a command's start. None without either.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub answers: Option<Answers>,
-    /// What clients inside the cluster went through, on the node that had the worst of it.
+    /// The probe pods' measurements on the worst affected node.
     pub inside: BTreeMap<Dependency, InsideReport>,
-    /// What became of the writes.
+    /// The outcome of the writes.
     pub ledger: Ledger,
     /// What the watch delivered.
     pub watch: WatchReport,
-    /// What several clients at once were answered by the same objects.
+    /// The result of the linearizability check.
     #[serde(default)]
     pub registers: RegistersReport,
-    /// How long the cluster took to notice and to mend.
+    /// The cluster's detection and recovery times.
     pub recovery: Recovery,
-    /// What a load balancer that is not regent's did about it.
+    /// The reaction of an external load balancer.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub balancing: Option<Balancing>,
     /// The time in which every write needed both of two etcd members, if there was one.
@@ -92,9 +93,9 @@ pub struct Verdict {
     pub two_members: Option<TwoMembers>,
     /// The budgets that apply to this fault.
     pub budgets: Vec<BudgetCheck>,
-    /// Everything that was seen to happen.
+    /// Every observed event.
     pub events: Vec<Observation>,
-    /// What was under test.
+    /// The versions and hashes of the cluster under test.
     pub subject: Subject,
 }
 
@@ -114,8 +115,8 @@ impl Verdict {
             .count()
     }
 
-    /// How long one kind of client was without the cluster, in milliseconds; none if that did not end. That is the outage of the fault, or what broke
-    /// the budget, which may have come after the revert.
+    /// A probe's outage in milliseconds; None if it did not end. If the probe exceeded its budget, this is the time that
+    /// exceeded it, which may have come after the revert.
     pub(super) fn outage_ms(&self, probe: Probe) -> Option<f64> {
         let mut missed = self.budgets.iter().filter(|check| !check.held);
         if let Some(missed) = missed.find(|check| check.budget == Budget::of(probe)) {
@@ -126,69 +127,68 @@ impl Verdict {
     }
 }
 
-/// What one kind of client saw.
+/// The measurements of one probe.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub struct ProbeReport {
-    /// How many samples were begun.
+    /// The number of requests started.
     pub samples: u64,
-    /// How many of them failed.
+    /// The number of requests that failed.
     pub failed: u64,
-    /// How many of them succeeded after more than a second.
+    /// The number of requests that succeeded after more than a second.
     pub slow: u64,
     /// From the first bad sample after the fault to the first good one after the last bad one, until healing.
     pub outage_ms: f64,
-    /// False if no good sample came any more.
+    /// False if no good sample followed the last bad one.
     pub recovered: bool,
-    /// From the fault until the last of the outage's bad samples was answered or given up; 0 without an outage. Longer
-    /// than the outage where requests hang on that were caught in it.
+    /// From the fault until the outage's last bad request ended; 0 without an outage. It exceeds the outage if requests
+    /// caught in it kept hanging.
     pub cleared_ms: f64,
     /// The longest time without a completed good sample, from the fault until healing.
     pub longest_gap_ms: f64,
-    /// When that began, from the fault.
+    /// The start of the longest gap, from the fault.
     pub longest_gap_at_ms: f64,
-    /// Half of the samples from the fault on took at most this.
+    /// The median latency from the fault on.
     pub p50_ms: f64,
-    /// 99 of 100 samples from the fault on took at most this.
+    /// The 99th percentile of the latency from the fault on.
     pub p99_ms: f64,
-    /// The longest from the fault on took this.
+    /// The maximum latency from the fault on.
     pub max_ms: f64,
-    /// How the samples that did not succeed ended: `connect`, `tls`, `closed`, `timeout`, `http503`…
+    /// The number of failures by outcome: `connect`, `tls`, `closed`, `timeout`, `http503`…
     pub failures: BTreeMap<String, u64>,
     /// The latency before the fault.
     pub baseline: Latency,
-    /// The same as above from healing on.
+    /// The measurements from the start of healing.
     pub healing: Option<HealingReport>,
-    /// How late the samples started: this machine's share in the figures.
+    /// How late the requests started, which is this host's share in the measurements.
     pub late_starts: Lateness,
 }
 
-/// What a client inside the cluster saw of one thing that it depends on.
+/// The probe pods' measurements of one dependency.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub struct InsideReport {
-    /// The node that had the worst of it.
+    /// The node with the longest gap.
     pub node: NodeName,
-    /// How many questions were asked there.
+    /// The number of requests from that node.
     pub questions: u64,
-    /// How many of them had no good answer, or one after more than a second.
+    /// The number of those requests that failed or took over a second.
     pub failed: u64,
-    /// The longest time without a good answer, from the fault on.
+    /// The longest time without a good response, from the fault on.
     pub silence_ms: f64,
-    /// When that began, from the fault.
+    /// The start of that gap, from the fault.
     pub silence_at_ms: f64,
-    /// The share of questions that had no good answer, on whichever node and in whichever half minute of the fault or the command
-    /// it was highest.
+    /// The highest share of bad requests on any node in any 30 s of the fault or command.
     pub unanswered_share: f64,
-    /// Which node that is.
+    /// The node with that share.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unanswered_on: Option<NodeName>,
-    /// False if no good answer came any more on some node.
+    /// False if the pod on some node did not recover.
     pub recovered: bool,
 }
 
 impl InsideReport {
-    /// The worse of two nodes, figure by figure.
+    /// Combines two nodes' reports, taking the worse of each measurement.
     pub(super) fn worse(self, other: Self) -> Self {
         let (share, on) = match other.unanswered_share > self.unanswered_share {
             true => (other.unanswered_share, other.unanswered_on.clone()),
@@ -209,7 +209,7 @@ impl InsideReport {
     }
 }
 
-/// What one kind of client saw while the node came back.
+/// The measurements of one probe during healing.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub struct HealingReport {

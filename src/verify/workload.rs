@@ -1,4 +1,4 @@
-//! The pods whose move is measured when a worker is lost.
+//! The test pods whose rescheduling is measured when a worker is lost.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,22 +10,22 @@ use super::observation::PodState;
 use crate::name::NodeName;
 use crate::plan::Plan;
 
-/// Pods that do nothing start in 2 to 4 s; a busy machine may take ten times as long.
-const PATIENCE: Duration = Duration::from_secs(60);
+/// Idle pods start in 2 to 4 s; a busy host may take ten times as long.
+const START_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Why there are no pods to lose.
+/// Why the workload could not be started.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub(super) enum WorkloadError {
-    /// The API refused.
+    /// An API request failed.
     #[error(transparent)]
     Api(#[from] super::api::ApiError),
     /// The pods did not become Ready.
-    #[error("only {ready} of {wanted} test pods were Ready after {} s", PATIENCE.as_secs())]
+    #[error("only {ready} of {wanted} test pods were Ready after {} s", START_TIMEOUT.as_secs())]
     NotReady {
-        /// How many were, when last seen.
+        /// The number of Ready pods at the last check.
         ready: usize,
-        /// How many were wanted.
+        /// The number of replicas.
         wanted: u32,
     },
 }
@@ -36,7 +36,7 @@ pub(super) fn replicas(plan: &Plan) -> u32 {
     3 * u32::try_from(plan.workers().count()).unwrap_or(1).max(1)
 }
 
-/// Makes the workload and waits until all of it is Ready.
+/// Creates the workload, and waits until every pod is Ready.
 pub(super) async fn make(api: &Api, namespace: &str, replicas: u32) -> Result<(), WorkloadError> {
     api.make_workload(namespace, replicas).await?;
     api.await_pods(namespace, await_ready(api, namespace, replicas))
@@ -56,7 +56,7 @@ async fn await_ready(api: &Api, namespace: &str, replicas: u32) -> Result<(), Wo
             }
         }
     };
-    let waited = tokio::time::timeout(PATIENCE, all_ready).await;
+    let waited = tokio::time::timeout(START_TIMEOUT, all_ready).await;
     waited.map_err(|_| WorkloadError::NotReady {
         ready,
         wanted: replicas,
@@ -75,7 +75,7 @@ pub(super) async fn busiest(api: &Api, namespace: &str, plan: &Plan) -> Option<N
     workers.into_iter().find(|name| pods(name) == most).cloned()
 }
 
-/// Returns what a pod is.
+/// Returns a pod's state.
 pub(super) fn state(pod: &Pod) -> PodState {
     let conditions = pod.status.as_ref().and_then(|s| s.conditions.as_ref());
     let mut conditions = conditions.into_iter().flatten();
@@ -88,7 +88,7 @@ pub(super) fn state(pod: &Pod) -> PodState {
     }
 }
 
-/// Returns the node that a pod is bound to; empty before it is.
+/// Returns a pod's node; empty until it is scheduled.
 pub(super) fn node(pod: &Pod) -> &str {
     let node = pod.spec.as_ref().and_then(|spec| spec.node_name.as_deref());
     node.unwrap_or_default()

@@ -65,7 +65,8 @@ impl ApiError {
         }
     }
 
-    /// A controller's `FailedCreate` event. None for the failure that is normal in a new namespace: its ServiceAccount does not exist yet.
+    /// A controller's `FailedCreate` event. None for the failure that is normal in a new namespace: its ServiceAccount
+    /// does not exist yet.
     pub(super) fn of_event(event: &Event) -> Option<Self> {
         let message = event.message.as_deref()?;
         if message.contains("error looking up service account") {

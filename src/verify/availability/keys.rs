@@ -1,11 +1,11 @@
-//! Certificates that end, and the keys that a control-plane node needs to join.
+//! Checks certificate expiry, and the keys that a control-plane node needs to join.
 
 use jiff::{SignedDuration, Timestamp};
 
 use super::Seen;
 use crate::infra::host_checks::{State, doubtful, fine, missing};
 
-/// kubeadm's are good for a year, and are renewed by an upgrade or by hand.
+/// The warning period before expiry. kubeadm's certificates last a year, and are renewed by an upgrade or manually.
 const SOON: SignedDuration = SignedDuration::from_hours(30 * 24);
 
 const RENEW: &str = "run `regent up` (step `renew certificates`, or `restore` if files are missing too); manually: run \
@@ -36,7 +36,7 @@ pub(super) fn certificates(seen: &Seen, now: Timestamp) -> State {
     }
 }
 
-/// kubeadm removes them after two hours, as it should; but whoever has lost a node must know.
+/// kubeadm deletes the Secret after two hours by design. An operator who replaces a node must know that.
 pub(super) fn uploaded(seen: &Seen) -> State {
     fine(match seen.uploaded {
         None => "not checked: this user may not read Secrets",

@@ -1,25 +1,25 @@
-//! Members that etcd counts and that have no pod: somebody has taken their machines away, and not them.
+//! Finds etcd members without a pod: their servers were removed, but the members were not.
 
 use std::collections::BTreeSet;
 
 use crate::clients::kubernetes::{Kubernetes, NodeStatus, PodStatus};
 use crate::infra::host_checks::{State, missing};
 
-/// For so many seconds etcd's log is read: every 5 s it complains of a member that does not answer.
-const COMPLAINED: i64 = 12;
+/// The seconds of etcd's log to read. etcd logs an unreachable member every 5 s.
+const LOG_SECONDS: i64 = 12;
 
-/// Where they were, by the log of a member that is well; none where that cannot be read.
-pub(super) async fn look(
+/// Returns the addresses of such members from a healthy member's log; None if no log can be read.
+pub(super) async fn observe(
     kubernetes: &Kubernetes,
     nodes: &[NodeStatus],
     members: &[PodStatus],
 ) -> Option<BTreeSet<String>> {
-    let well = members.iter().find(|member| member.ready)?;
-    let log = kubernetes.recent_log("kube-system", &well.name, COMPLAINED);
+    let ready = members.iter().find(|member| member.ready)?;
+    let log = kubernetes.recent_log("kube-system", &ready.name, LOG_SECONDS);
     Some(named(&log.await.ok()?, nodes, members))
 }
 
-/// The addresses of members that etcd's log complains of, but for those that have a pod.
+/// The addresses of the unreachable members in etcd's log, except those that have a pod.
 pub(super) fn named(log: &str, nodes: &[NodeStatus], members: &[PodStatus]) -> BTreeSet<String> {
     let on = members.iter().filter_map(|member| member.node.as_ref());
     let on: BTreeSet<_> = on.collect();
@@ -32,18 +32,18 @@ pub(super) fn named(log: &str, nodes: &[NodeStatus], members: &[PodStatus]) -> B
     left.map(|(address, _)| address.to_owned()).collect()
 }
 
-/// What they mean beside so many members that have a pod, of which some are well.
-pub(super) fn count(left: &BTreeSet<String>, members: usize, well: usize) -> State {
+/// Describes their effect on the quorum, given the number of members with a pod and the number of healthy ones.
+pub(super) fn count(left: &BTreeSet<String>, members: usize, ready: usize) -> State {
     let all = members + left.len();
     let needed = all / 2 + 1;
-    let lost = match well.saturating_sub(needed) {
+    let lost = match ready.saturating_sub(needed) {
         0 => "none".to_owned(),
         some => some.to_string(),
     };
     let at: Vec<_> = left.iter().map(String::as_str).collect();
     missing(
         format!(
-            "etcd still lists a member at {}, which has no pod: quorum is {needed} of {all}, and {well} are ready, of which {lost} can fail",
+            "etcd still lists a member at {}, which has no pod: quorum is {needed} of {all}, and {ready} are ready, of which {lost} can fail",
             at.join(", ")
         ),
         "delete its Node if it still has one, then run `regent up` (step `forget member`); manually: `etcdctl member remove` with the ID from `etcdctl member list`",

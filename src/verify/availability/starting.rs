@@ -1,4 +1,4 @@
-//! Members of etcd that have only just started, as right after a node has joined: they are no defect.
+//! Waits for etcd members that have just started, for example after a join, so that they are not reported as defects.
 
 use std::time::{Duration, Instant};
 
@@ -6,11 +6,11 @@ use tokio::time::sleep;
 
 use crate::clients::kubernetes::{Kubernetes, KubernetesError, NodeStatus, PodStatus};
 
-/// kubelet asks a member of etcd 10 s after the start of either, and then every 10 s, whether it has begun (kubeadm's `StartupProbe`). Until then it
-/// is not ready, however well it is.
+/// The kubelet first runs etcd's startup probe 10 s after either starts, and then every 10 s. Until then even a healthy
+/// member is not ready.
 const PROBED: Duration = Duration::from_secs(25);
 
-/// The pods of etcd, once kubelets have had their time to find them ready.
+/// Returns the etcd pods, after the kubelets have had time to probe them.
 pub(super) async fn members(kubernetes: &Kubernetes) -> Result<Vec<PodStatus>, KubernetesError> {
     let began = Instant::now();
     loop {
@@ -22,7 +22,7 @@ pub(super) async fn members(kubernetes: &Kubernetes) -> Result<Vec<PodStatus>, K
     }
 }
 
-/// Whether a member is not ready whose kubelet may yet say otherwise.
+/// Whether a member is not ready on a Ready node, whose kubelet may still report it ready.
 pub(super) fn may_be_starting(members: &[PodStatus], nodes: &[NodeStatus]) -> bool {
     let reports = |member: &PodStatus| {
         let mut nodes = nodes.iter();

@@ -28,7 +28,7 @@ fn pod(name: &str, node: &str) -> PodStatus {
     }
 }
 
-/// As regent makes it.
+/// A cluster as regent creates it.
 fn good() -> Seen {
     let masters = ["m1", "m2", "m3"];
     let nodes = masters.map(|name| node(name, true)).into_iter();
@@ -53,7 +53,7 @@ fn good() -> Seen {
     }
 }
 
-/// What is not as it should be, by its subject.
+/// Returns the subject and text of each finding that is not fine.
 fn wrong(change: impl FnOnce(&mut Seen)) -> Vec<(String, String)> {
     let mut seen = good();
     change(&mut seen);
@@ -69,7 +69,7 @@ fn wrong(change: impl FnOnce(&mut Seen)) -> Vec<(String, String)> {
     wrong.collect()
 }
 
-/// Right after `up` the member of the node that had joined last was called a defect.
+/// Right after `up`, the member that joined last must not be reported as a defect.
 #[test]
 fn a_member_is_waited_for_while_its_kubelet_reports() {
     let mut seen = good();
@@ -178,9 +178,9 @@ fn each_defect_is_named_with_what_it_means() {
     }
 }
 
-/// A member whose node is gone has no pod, and counts for etcd's quorum all the same.
+/// A member whose node was removed has no pod, but still counts for etcd's quorum.
 #[test]
-fn what_was_not_looked_at_is_said() {
+fn an_unchecked_member_list_is_reported() {
     let seen = Seen {
         left: None,
         ..good()
@@ -190,7 +190,7 @@ fn what_was_not_looked_at_is_said() {
     assert!(matches!(&etcd.unwrap().state, State::Fine { what } if what.contains("not checked")));
 }
 
-/// One that reboots has its pod all the while.
+/// A member that is rebooting keeps its pod.
 #[test]
 fn etcd_s_log_names_members_without_a_pod() {
     let Seen { nodes, members, .. } = good();
@@ -207,7 +207,7 @@ fn etcd_s_log_names_members_without_a_pod() {
     assert_eq!(left, ["192.0.2.9".to_owned()].into());
 }
 
-/// The guide's older way, and what a tutorial leaves.
+/// External etcd, and the single control-plane node of a typical tutorial.
 #[test]
 fn etcd_may_be_elsewhere_and_one_node_has_everything() {
     let external = wrong(|seen| {
@@ -229,7 +229,7 @@ fn etcd_may_be_elsewhere_and_one_node_has_everything() {
     assert_eq!(subjects, ["control plane", "endpoint", "etcd"]);
 }
 
-/// As with Vagrant, where kubelets name the network that leads out.
+/// With Vagrant, for example, kubelets report the address of the NAT network.
 #[test]
 fn an_api_server_is_where_it_says() {
     let flags = ["kube-apiserver", "--advertise-address=192.168.56.10"];
@@ -239,15 +239,15 @@ fn an_api_server_is_where_it_says() {
     assert_eq!(nodes[1], node("w1", false));
 }
 
-/// Somebody has renewed that of one node, and the other answers later.
+/// One node's certificate was renewed, and the node with the old one responds later.
 #[test]
-fn the_certificate_that_ends_first_counts() {
+fn the_certificate_that_expires_first_counts() {
     let authority = Authority::new();
     let shown = |year| {
         let leaf = authority.leaf(Vec::new(), Some(date(year, 1, 2)));
         Some(leaf.certificate.der().to_vec())
     };
-    let end = first_end(&[shown(2028), None, shown(2027), shown(2028)]);
+    let end = first_expiry(&[shown(2028), None, shown(2027), shown(2028)]);
     assert_eq!(end, Some("2027-01-02T00:00:00Z".parse().unwrap()));
-    assert_eq!(first_end(&[None]), None);
+    assert_eq!(first_expiry(&[None]), None);
 }

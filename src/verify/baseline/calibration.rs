@@ -1,4 +1,4 @@
-//! How fast this machine is, measured beside the runs: a slower machine is no worse cluster.
+//! Measures this host's speed between runs, so that a slower host is not reported as a regression.
 
 use std::hint::black_box;
 use std::time::Instant;
@@ -9,13 +9,13 @@ use crate::verify::clock::millis;
 /// How many bytes are copied and hashed each time.
 const BYTES: usize = 16 << 20;
 
-/// How often. All of it takes a good quarter of a second, and a second on a processor without instructions for SHA-256.
+/// The number of repetitions. Together they take about 0.25 s, or 1 s on a CPU without SHA-256 instructions.
 const TIMES: usize = 16;
 
-/// Returns how long this machine takes for a fixed piece of work of processor and memory, in milliseconds.
+/// Returns how long this host takes for a fixed CPU and memory workload, in milliseconds.
 ///
-/// The fastest time counts: a cluster at rest has the processors now and then, and must not excuse itself by that. The disk has no
-/// part in it: what it takes to sync changes tenfold within half a minute, and would excuse anything.
+/// The fastest repetition counts, so that the idle cluster's own CPU use cannot excuse a regression. The disk is left
+/// out: its sync time varies tenfold within half a minute, and would excuse anything.
 pub fn calibration_ms() -> f64 {
     let content = vec![1_u8; BYTES];
     let time = |_| {

@@ -4,13 +4,13 @@ use std::sync::LazyLock;
 use super::*;
 use crate::verify::fixture::evidence;
 
-/// How long clients were without writes as the node of etcd's leader was lost, in milliseconds: twelve runs on two cores, with four
-/// versions of Kubernetes.
+/// The write outage in milliseconds after losing the etcd leader's node: twelve runs on two cores, with four Kubernetes
+/// versions.
 const RECORDED: [f64; 12] = [
     970.0, 1110.0, 1210.0, 1220.0, 1310.0, 1350.0, 1430.0, 1460.0, 1476.0, 1550.0, 1810.0, 1849.0,
 ];
 
-/// Numbers that look like chance and are the same in every run: Knuth's multiplier for 64 bits.
+/// A deterministic random generator, with Knuth's 64-bit multiplier.
 struct Noise(u64);
 
 impl Noise {
@@ -21,7 +21,7 @@ impl Noise {
         (self.0 >> 11) as f64 / (1_u64 << 53) as f64
     }
 
-    /// As one that was recorded, and up to a pause between two samples longer; in whole milliseconds, which a file keeps exactly.
+    /// A recorded outage plus up to one sample interval, in whole milliseconds so that a file stores it exactly.
     fn outage(&mut self) -> f64 {
         let place = self.even() * RECORDED.len() as f64;
         RECORDED[place as usize] + (50.0 * self.even()).round()
@@ -35,7 +35,7 @@ const FIGURES: [Budget; 4] = [
     Budget::NodeReady,
 ];
 
-/// So many runs of a cluster whose writes are out for `more` milliseconds longer.
+/// Simulates `count` runs whose write outage is `more` milliseconds longer.
 fn runs(noise: &mut Noise, count: usize, more: f64) -> Baseline {
     let figures = FIGURES.map(|figure| {
         let more = if figure == Budget::WriteOutage {
@@ -55,7 +55,7 @@ fn runs(noise: &mut Noise, count: usize, more: f64) -> Baseline {
     }
 }
 
-/// One baseline for all forty: if it was lucky, each of them shows that.
+/// All forty comparisons use one baseline, so a lucky baseline would affect each of them.
 #[test]
 fn a_cluster_that_has_not_changed_is_seldom_called_worse() {
     let mut noise = Noise(1);
@@ -65,7 +65,7 @@ fn a_cluster_that_has_not_changed_is_seldom_called_worse() {
     assert!(alarms <= 2, "{alarms} of 40");
 }
 
-/// These of 140 real runs, which followed each other for 84 minutes on two cores while nothing was changed (2026-12-26).
+/// Selects from 140 consecutive real runs of an unchanged cluster (84 minutes on two cores, 2026-12-26).
 fn real(runs: &[usize], writes: impl Fn(f64) -> f64) -> Baseline {
     static ALL: LazyLock<Baseline> =
         LazyLock::new(|| serde_json::from_str(include_str!("unchanged.json")).unwrap());
@@ -83,14 +83,14 @@ fn real(runs: &[usize], writes: impl Fn(f64) -> f64) -> Baseline {
     real
 }
 
-/// Of every three of them after the first twenty: for ten minutes the machine was a third slower.
+/// One calibration for every three runs after the first twenty. For ten minutes the host was a third slower.
 const CALIBRATIONS: [f64; 40] = [
     12.4, 12.7, 13.0, 13.4, 13.2, 11.7, 12.0, 13.1, 13.7, 13.2, 13.6, 16.7, 14.6, 17.3, 15.5, 17.0,
     15.5, 11.5, 12.3, 11.6, 12.5, 11.8, 11.9, 12.6, 13.6, 12.6, 12.6, 12.9, 12.9, 12.7, 13.0, 12.9,
     12.2, 12.7, 14.0, 13.2, 12.6, 13.0, 13.2, 13.7,
 ];
 
-/// In their order, so that what drifts shows.
+/// The runs stay in order, so that drift shows.
 #[test]
 fn real_runs_of_an_unchanged_cluster_are_seldom_called_worse() {
     let all: Vec<usize> = (0..140).collect();
@@ -109,7 +109,7 @@ fn real_runs_of_an_unchanged_cluster_are_seldom_called_worse() {
     assert_eq!(alarms(10, false), 2);
 }
 
-/// How often of 40 times ten real runs are found to have worse writes than thirty others, where these are changed so.
+/// Counts in how many of 40 trials ten real runs, changed by `writes`, show a regression against thirty others.
 fn found(writes: fn(f64) -> f64) -> usize {
     let mut noise = Noise(7);
     let mut gate = || {
@@ -128,14 +128,14 @@ fn half_a_second_more_is_found_in_ten_runs() {
     assert!(found >= 38, "{found} of 40");
 }
 
-/// Longer elections also spread outages more. With equal weights 70 of 100 were found.
+/// Longer elections also widen the spread of outages. Equal weights detect only 70 of 100.
 #[test]
 fn slower_elections_are_found_in_ten_real_runs() {
     let found = found(|ms| ms * 4.0 / 3.0);
     assert!(found >= 33, "{found} of 40");
 }
 
-/// Whichever three of eight runs came after a change that changed nothing, a chance comes as often as it says, and no oftener.
+/// For every choice of three runs out of eight, a p-value occurs no more often than it claims.
 #[test]
 fn no_chance_is_understated() {
     let runs = [0.0, 0.0, 0.0, 300.0, 300.0, 700.0, 900.0, f64::INFINITY];
@@ -163,7 +163,7 @@ fn figures_are_compared_by_their_ranks() {
     assert!(near(chance(&[1.0, 2.0], &[3.0, 4.0]), 1.0 / 6.0));
     assert!(near(chance(&[3.0, 4.0], &[1.0, 2.0]), 1.0));
     assert!(near(chance(&[1.0, 1.0], &[1.0, 1.0]), 1.0));
-    // What never ended is the longest.
+    // An outage that did not end ranks as the longest.
     let [some, never] = [[Some(2.0), None], [None, None]].map(|measured| lengths(&measured));
     assert!(near(chance(&[1.0, 9.0], &some), 1.0 / 3.0));
     assert!(near(chance(&[1.0, 9.0], &never), 1.0 / 6.0));
@@ -172,7 +172,7 @@ fn figures_are_compared_by_their_ranks() {
     assert_eq!((median(never), median([])), (None, None));
 }
 
-/// Writes are out for 1.95 s instead of 1.40 s.
+/// The write outage is 1.95 s instead of 1.40 s.
 #[test]
 fn what_a_slower_machine_explains_is_not_the_clusters() {
     let mut noise = Noise(5);
@@ -185,7 +185,7 @@ fn what_a_slower_machine_explains_is_not_the_clusters() {
         let slower = before.slower(calibrations).unwrap();
         (slower, before.worse(&now, slower).len())
     };
-    // A faster one explains nothing, and nobody knows of one that was not measured.
+    // A faster host excuses nothing, and neither does one without a calibration.
     assert_eq!(worse(&[15.0]), (1.0, 1));
     assert_eq!(worse(&[]), (1.0, 1));
     assert_eq!(now.slower(&[90.0]).unwrap(), 1.0);
@@ -198,9 +198,9 @@ fn what_a_slower_machine_explains_is_not_the_clusters() {
     }
 }
 
-/// A single calibration, a quarter of a second, ended a gate before its first run.
+/// One slow calibration, which takes a quarter of a second, must not end a gate before its first run.
 #[test]
-fn a_machine_has_time_to_be_as_it_was() {
+fn a_host_has_time_to_settle() {
     let before = Baseline {
         calibration_ms: Some(20.0),
         ..runs(&mut Noise(5), 30, 0.0)

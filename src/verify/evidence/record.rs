@@ -1,4 +1,4 @@
-//! What `run.json` says of a run: what was done to which cluster, when, and how far that went.
+//! The record in `run.json`: the cluster, the fault, the timing and how far the run got.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,7 +14,7 @@ use crate::verify::sample::SLOW;
 use crate::verify::scenario::Scenario;
 use regent_load::Load;
 
-/// What was done, when, and under which conditions.
+/// A run's fault, timing and conditions.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
 pub struct RunRecord {
@@ -26,44 +26,44 @@ pub struct RunRecord {
     pub cluster: ClusterName,
     /// The wall-clock time of the epoch of every moment in the evidence.
     pub started: Timestamp,
-    /// What was done.
+    /// The fault or command.
     pub fault: FaultRecord,
     /// The load.
     pub load: Load,
-    /// The command that was run, if that is what was done.
+    /// The command that ran instead of a fault.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub operation: Option<OperationRecord>,
-    /// The command that was under way as the fault struck: how it ended, and, if that was not well, how it ended when it was run again after the
-    /// fault.
+    /// The result of the command that ran during the fault and, if it failed, of its second attempt after the fault.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub during: Vec<OperationRecord>,
-    /// When the parts of the run began.
+    /// The start of each phase.
     pub phases: Phases,
-    /// What was wrong with the cluster before the fault. Not empty: the run is void.
+    /// The health checks that failed before the fault. Any entry makes the run void.
     pub sick: Vec<String>,
-    /// What shows that the fault bit. One that does not hold, or none at all: the run is void.
+    /// The checks that the fault took effect. The run is void if one fails or there are none.
     pub proofs: Vec<Proof>,
-    /// What happened to the cluster between fault and revert, or to its nodes, that the fault did not do; also an interrupt,
-    /// or that this machine's clock was set. Not empty: the run is void.
+    /// Interference from the fault on: changes to the cluster that the fault did not cause, an interrupt, or a clock
+    /// jump on this host. Any entry makes the run void.
     pub violations: Vec<String>,
-    /// What went wrong otherwise: what kept the fault from being injected, a node that did not come back, a final read that failed.
+    /// Other errors: a fault that could not be injected, a node that did not return, or a failed final read.
     pub trouble: Vec<String>,
-    /// Which preconditions did not hold again at the end; none if nobody looked, since the fault was left in place.
+    /// The health checks that failed at the end; None if they did not run because the fault was left in place.
     pub after: Option<Vec<String>>,
-    /// The pods whose move is measured when a worker is lost.
+    /// The test pods whose rescheduling is measured when a worker is lost.
     pub workload: Option<Workload>,
-    /// The nodes that have a client inside the cluster.
+    /// The nodes that have a probe pod.
     pub inside: Vec<NodeName>,
-    /// What the measuring itself cost.
+    /// The CPU use of the host and the probes.
     pub tester: Tester,
-    /// What the run may cost, in milliseconds.
+    /// The budgets in milliseconds.
     pub budgets_ms: BTreeMap<Budget, u64>,
-    /// What was under test.
+    /// The versions and hashes of the cluster under test.
     pub subject: Subject,
 }
 
 impl RunRecord {
-    /// Notes why the run shows nothing, such as that somebody ended it early: from the fault on that makes it void, and before it there is none.
+    /// Records a reason that makes the run void, such as an interrupt. Before the fault it is stored as the reason why
+    /// none was injected.
     pub(in crate::verify) fn void(&mut self, why: impl Into<String>) {
         let told = match self.phases.fault {
             Some(_) => &mut self.violations,
@@ -72,7 +72,8 @@ impl RunRecord {
         told.push(why.into());
     }
 
-    /// Notes what a scenario does to whom. With `nothing_moves` no pod of the test is there, and the run says nothing of how pods move.
+    /// Records the chosen fault and its targets. `nothing_moves` means that the target has no test pod, so rescheduling
+    /// is not measured.
     pub(in crate::verify) fn choose(
         &mut self,
         fault: FaultRecord,
@@ -85,13 +86,13 @@ impl RunRecord {
             let unseen = "no test pod ran on the node, so rescheduling was not measured";
             self.fault.weaken(unseen);
         }
-        // A lost worker is held until its pods are elsewhere, whatever was asked for.
+        // A lost worker is held until its pods have moved, whatever hold was requested.
         if self.workload.is_none() {
             self.fault.words.push_str(&scenario.length());
         }
     }
 
-    /// When what was done was over: the command's end, or the fault's healing.
+    /// The end of the disruption: the command's exit, or the start of healing.
     pub(in crate::verify) fn over(&self) -> Moment {
         let over = match self.operation {
             Some(_) => self.phases.applied,
@@ -100,8 +101,8 @@ impl RunRecord {
         over.unwrap_or(self.phases.end)
     }
 
-    /// The nodes that what was done is about, of which nothing is promised meanwhile: the one that a fault hit, and those whose
-    /// domains a command started or ended.
+    /// The nodes that are exempt from availability checks: the fault's targets, and nodes that a command started or
+    /// stopped.
     pub(in crate::verify) fn hit(&self, events: &[Observation]) -> BTreeSet<NodeName> {
         let from = match self.operation {
             Some(_) => self.phases.fault,
@@ -117,34 +118,34 @@ impl RunRecord {
     }
 }
 
-/// What was done.
+/// The fault or command of a run.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
 pub struct FaultRecord {
     /// `power-cut`, `kill`, `stop`, `pause`, `restart`…; `during` for a command.
     pub kind: String,
-    /// The target as it was asked for.
+    /// The target as requested.
     pub target: String,
-    /// The node that it was, the first of several.
+    /// The node that was hit, or the first of several.
     pub node: Option<NodeName>,
-    /// The others, at the same moment.
+    /// The other nodes that were hit at the same time.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub others: Vec<NodeName>,
     /// The fault in words: `etcd leader m2 lost power`.
     pub words: String,
-    /// Where the fault is weaker with this driver than its name says.
+    /// The limitations of this run, such as a fault that is weaker with this driver than its name suggests.
     pub weakness: Option<String>,
-    /// Whether it leaves half-open connections: clients were connected to the node itself, which had the endpoint's address and
-    /// ended without a word.
+    /// Whether the fault leaves half-open connections: the node held the endpoint's address, and stopped without
+    /// closing them.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub half_open: bool,
-    /// Whether an API server stands still, on a node that goes on.
+    /// Whether an API server is frozen on a node that keeps running.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub stills_api_server: bool,
 }
 
 impl FaultRecord {
-    /// What a scenario does, in words, to no node as far as is known.
+    /// The record of a scenario before its target is resolved.
     pub(in crate::verify) fn of(scenario: &Scenario, words: String) -> Self {
         Self {
             kind: scenario.kind().to_owned(),
@@ -158,7 +159,7 @@ impl FaultRecord {
         }
     }
 
-    /// Adds something that a run with it does not show.
+    /// Adds a limitation of the run.
     pub(in crate::verify) fn weaken(&mut self, how: &str) {
         self.weakness = Some(match &self.weakness {
             Some(known) => format!("{known}; {how}"),
@@ -166,27 +167,27 @@ impl FaultRecord {
         });
     }
 
-    /// Whom it hit.
+    /// The nodes that were hit.
     pub fn hit(&self) -> impl Iterator<Item = &NodeName> {
         self.node.iter().chain(&self.others)
     }
 }
 
-/// When the parts of a run began.
+/// The start of each phase of a run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Phases {
-    /// The load began to flow.
+    /// The load started.
     #[serde(rename = "load_us")]
     pub load: Moment,
-    /// The baseline began: from here on clients were served well, as far as the wait for that went. None: with the load.
+    /// The baseline started: the last period of the wait for stable probes. None if it started with the load.
     #[serde(
         rename = "baseline_us",
         default,
         skip_serializing_if = "Option::is_none"
     )]
     pub baseline: Option<Moment>,
-    /// The command began that was under way as the fault struck; none without one.
+    /// The command that runs during the fault started; None without one.
     #[serde(
         rename = "command_us",
         default,
@@ -199,22 +200,22 @@ pub struct Phases {
     /// The fault was applied in full.
     #[serde(rename = "applied_us")]
     pub applied: Option<Moment>,
-    /// Just before the fault was undone; none if it was not.
+    /// Just before the fault was reverted; None if it was not.
     #[serde(rename = "heal_us")]
     pub heal: Option<Moment>,
     /// The node was Ready again.
     #[serde(rename = "ready_us")]
     pub ready: Option<Moment>,
-    /// All that the node is there for worked again. None in evidence from before it was told from `ready`.
+    /// All of the node's services worked again. None in older evidence, which has only `ready`.
     #[serde(rename = "serving_us", default)]
     pub serving: Option<Moment>,
-    /// The last sample was begun before this.
+    /// The load ended: every sample started before this.
     #[serde(rename = "end_us")]
     pub end: Moment,
 }
 
 impl Phases {
-    /// Returns the moment from which reports count: the fault, or without one the load's beginning.
+    /// Returns time zero of reports: the fault, or the start of the load if there is none.
     pub(in crate::verify) fn origin(&self) -> Moment {
         self.fault.unwrap_or(self.load)
     }
@@ -224,52 +225,52 @@ impl Phases {
         self.baseline.unwrap_or(self.load)
     }
 
-    /// Returns whether something that lasted from `start` to `end` belongs to the baseline, which ends with the fault, or with the beginning of a
-    /// command that it was to strike. What hung for a second before that is bad whatever came of it, and belongs there too.
+    /// Whether a request from `start` to `end` belongs to the baseline, which ends at the fault or at the start of a
+    /// concurrent command. A request that had already hung for a second by then is bad in any case, and belongs to it.
     pub(in crate::verify) fn in_baseline(&self, start: Moment, end: Moment) -> bool {
         let known = end.min(start.after(SLOW));
         start >= self.from() && known < self.command.or(self.fault).unwrap_or(self.end)
     }
 }
 
-/// Something that shows, or fails to show, that the fault bit.
+/// One check that the fault took effect.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Proof {
-    /// What was looked at.
+    /// The statement that was checked.
     pub what: String,
-    /// Whether it shows that the fault bit.
+    /// Whether the statement was true.
     pub holds: bool,
 }
 
-/// The pods whose move is measured when a worker is lost.
+/// The test pods whose rescheduling is measured when a worker is lost.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Workload {
-    /// How many there are to be.
+    /// The number of replicas.
     pub replicas: u32,
 }
 
-/// What the measuring itself cost.
+/// The CPU use of the host and the probes.
 #[derive(Debug, Clone, Copy, PartialEq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
 pub struct Tester {
-    /// Processor time of the probes' thread over the run's time; 0.05 is 5 % of one core.
+    /// The CPU time of the probes' thread over the run's duration; 0.05 is 5 % of one core.
     pub cpu_share: f64,
-    /// The share of this machine's processors that its host gave to others since the baseline began.
+    /// The share of this host's CPU time that the hypervisor withheld since the baseline started.
     #[serde(default)]
     pub stolen_share: f64,
-    /// The share of them that was busy meanwhile: a lab's nodes, the probes, and whatever else runs. Near 1 requests wait for a processor.
-    /// None where that was not measured.
+    /// The share of CPU time that was busy, including a lab's nodes, the probes and other processes. Near 1, requests
+    /// wait for a CPU. None if it was not measured.
     #[serde(default)]
     pub busy_share: Option<f64>,
 }
 
-/// What was under test: names, versions, hashes.
+/// The versions and hashes of the cluster under test.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
 pub struct Subject {
-    /// Versions: regent, kubernetes, and what the nodes say of themselves.
+    /// The versions of regent and Kubernetes, and those that the nodes report.
     pub versions: BTreeMap<String, String>,
     /// SHA-256 of every file that regent generated, by `NODE:PATH`, and the store path of what the nodes boot.
     pub hashes: BTreeMap<String, String>,
@@ -280,9 +281,9 @@ mod tests {
     use super::*;
     use crate::verify::fixture::evidence;
 
-    /// The one says nothing of the other.
+    /// Both limitations are reported.
     #[test]
-    fn a_worker_without_pods_is_told_beside_a_weakness() {
+    fn a_worker_without_pods_adds_to_the_weakness() {
         let mut run = evidence().run;
         run.workload = Some(Workload { replicas: 2 });
         run.choose(run.fault.clone(), &Scenario::default(), true);

@@ -1,4 +1,5 @@
-//! The pods that ask: made before the load, read over SSH after it. What is tested is not what tells.
+//! Creates the probe pods before the load, and reads their logs afterwards. It reads over SSH, so that the results do
+//! not depend on the API under test.
 
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
@@ -19,23 +20,22 @@ use crate::reconcile::{self, ReconcileError};
 use crate::verify::api::{Api, ApiError};
 use crate::verify::clock::Clock;
 
-/// The image of the clients, which every node of regent's has (`images/go/probe`).
+/// The probe image (`images/go/probe`), which every node with regent's image has.
 const IMAGE: &str = "regent.internal/probe:1";
 
-/// The label of the clients.
+/// The label of the probe pods.
 const LABEL: &str = "regent-inside";
 
-/// What the cluster's DNS is asked for, in its domain.
+/// The name that the DNS probe resolves, without the cluster domain.
 const NAME: &str = "kubernetes.default.svc";
 
-/// A question that hangs longer than any budget says nothing more.
+/// The timeout of a pod's request, which exceeds every budget.
 pub(in crate::verify) const GIVEN_UP: Duration = Duration::from_secs(5);
 
-/// Pods that do nothing start in 2 to 4 s, and a Service's rules follow within 2 s; a busy machine may take ten times as
-/// long.
-const PATIENCE: Duration = Duration::from_secs(60);
+/// Idle pods start in 2 to 4 s, and a Service's rules follow within 2 s; a busy host may take ten times as long.
+const START_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// So many good answers in a row show that a client has begun.
+/// The number of consecutive good responses that show that a probe pod works.
 const SETTLED: usize = 5;
 
 /// Prints one of the three parts below of a probe pod's log.
@@ -50,53 +50,53 @@ const NEXT: &str = "next";
 /// The whole log.
 const ALL: &str = "all";
 
-/// Why there are no clients inside.
+/// Why the probe pods could not be started or read.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub(in crate::verify) enum ClientsError {
-    /// The API refused.
+    /// An API request failed.
     #[error(transparent)]
     Api(#[from] ApiError),
-    /// A node that somebody else has set up did not take their image.
+    /// The image could not be imported on an adopted node.
     #[error(transparent)]
     Image(#[from] Box<ReconcileError>),
-    /// A client did not get good answers.
-    #[error("requests from the probe pod on {node} did not succeed within {} s: {last}", PATIENCE.as_secs())]
+    /// A probe pod did not get good responses.
+    #[error("requests from the probe pod on {node} did not succeed within {} s: {last}", START_TIMEOUT.as_secs())]
     NotGood {
         /// Its node.
         node: NodeName,
-        /// What was missing at the last look.
+        /// The problem at the last check.
         last: String,
     },
-    /// What a client has seen could not be read.
+    /// A probe pod's log could not be read.
     #[error("cannot read the log of the probe pod on {node}")]
     Unread {
         /// Its node.
         node: NodeName,
-        /// Why.
+        /// The cause.
         source: NodeError,
     },
 }
 
-/// One client on every node that runs pods.
+/// The probe pods: one on every node that runs pods.
 pub(in crate::verify) struct Clients<'a> {
     site: &'a Site,
     namespace: &'a str,
 }
 
 impl<'a> Clients<'a> {
-    /// The clients of a run.
+    /// The probe pods of a run.
     pub(in crate::verify) fn of(site: &'a Site, namespace: &'a str) -> Self {
         Self { site, namespace }
     }
 
-    /// The nodes that have one.
+    /// The nodes that have a probe pod.
     pub(in crate::verify) fn nodes(&self) -> impl Iterator<Item = &'a NodeName> {
         let planned = self.site.plan.nodes.iter();
         planned.filter(|node| node.joins()).map(|node| &node.name)
     }
 
-    /// Makes them, and waits until each gets good answers to everything.
+    /// Creates the pods, and waits until each gets good responses from every dependency.
     pub(in crate::verify) async fn start(&self, api: &Api, load: Load) -> Result<(), ClientsError> {
         let nodes = self.site.plan.nodes.iter();
         for node in nodes.filter(|node| !node.kind().has_regent_image()) {
@@ -113,14 +113,15 @@ impl<'a> Clients<'a> {
         api.await_pods(self.namespace, all_served).await
     }
 
-    /// Waits until the clients on nodes that are back get good answers again, wherever their pods come from; says which do not.
+    /// Waits until the probe pods on the returned nodes, old or recreated, get good responses. Returns the errors of
+    /// those that do not.
     pub(in crate::verify) async fn again(&self, back: &[NodeName]) -> Vec<ClientsError> {
         let there = self.nodes().filter(|node| back.contains(node));
         let served = join_all(there.map(|node| self.served(node, NEXT))).await;
         served.into_iter().filter_map(Result::err).collect()
     }
 
-    /// Waits until a client gets good answers to everything, by what is `shown` of its logs.
+    /// Waits until the `shown` part of a pod's log has good responses from every dependency.
     async fn served(&self, node: &NodeName, shown: &str) -> Result<(), ClientsError> {
         let mut last = "no output yet".to_owned();
         let good = async {
@@ -129,20 +130,21 @@ impl<'a> Clients<'a> {
                 tokio::time::sleep(Duration::from_millis(300)).await;
             }
         };
-        let waited = tokio::time::timeout(PATIENCE, good).await;
+        let waited = tokio::time::timeout(START_TIMEOUT, good).await;
         waited.map_err(|_| ClientsError::NotGood {
             node: node.clone(),
             last,
         })
     }
 
-    /// Whether a client's last answers are good; what is missing otherwise.
+    /// Checks that a pod's latest responses are good.
     async fn answered(&self, node: &NodeName, shown: &str) -> Result<(), String> {
         let log = self.log(node, shown).await;
         settled(&log.map_err(|error| error.to_string())?, node)
     }
 
-    /// Reads what the clients saw, but for those on the nodes of `hit`; what could not be read is told beside it.
+    /// Reads the requests of all pods except those on the nodes in `hit`. Also returns an error for each unreadable
+    /// log.
     pub(in crate::verify) async fn read(
         &self,
         hit: &BTreeSet<NodeName>,
@@ -177,10 +179,10 @@ impl<'a> Clients<'a> {
         };
         let directory = format!("/var/log/pods/{}_{LABEL}", self.namespace);
         let script = PROBE_LOG.with([directory.as_str(), shown]);
-        session.script(script).deadline(PATIENCE).run().await
+        session.script(script).deadline(START_TIMEOUT).run().await
     }
 
-    /// How far a node's clock is ahead of this machine's, in microseconds. That of a container here is the same one.
+    /// How far a node's clock is ahead of this host's, in microseconds. Local containers share the host's clock.
     async fn ahead(&self, node: &NodeName) -> Result<i64, NodeError> {
         let session: Option<&Node> = self.site.node(node);
         let same = Capabilities::of(&self.site.plan).local_containers;
@@ -195,12 +197,12 @@ impl<'a> Clients<'a> {
     }
 }
 
-/// Whether the last answers in a client's log are good; what is missing otherwise.
+/// Checks that the latest responses in a pod's log are good.
 fn settled(log: &str, node: &NodeName) -> Result<(), String> {
     let clock = Clock::start();
-    // All of it is older than this clock, before which there is no time: each answer is put as long after its epoch as it is after 1970.
+    // The log is older than this clock, which has no negative times. Shift it so that 1970 maps to the clock's epoch.
     let mut asked = questions(log, node, &clock, -clock.wall().as_microsecond());
-    // One of three that hangs is seen only among the answers of those that were asked long after it.
+    // Sort by end: a request that hangs appears only among those that started much later.
     asked.sort_by_key(|asked| asked.end);
     for of in Dependency::ALL {
         let last = asked.iter().rev().filter(|asked| asked.of == of);
@@ -216,8 +218,8 @@ fn settled(log: &str, node: &NodeName) -> Result<(), String> {
     Ok(())
 }
 
-/// An address of the cluster's Services, counted from the first of their range: kubeadm gives the first to the API and the
-/// tenth to DNS.
+/// An address of the cluster's Services, counted from the first of their range: kubeadm gives the first to the API and
+/// the tenth to DNS.
 fn service_address(range: Ipv4Net, number: u32) -> Ipv4Addr {
     Ipv4Addr::from_bits(range.network().to_bits().saturating_add(number))
 }
@@ -231,7 +233,7 @@ fn service() -> Value {
     })
 }
 
-/// One on every node, which stays there while that is drained (`kubectl drain --ignore-daemonsets`).
+/// The DaemonSet of probe pods, which stay during a drain (`kubectl drain --ignore-daemonsets`).
 fn clients(plan: &Plan, service: Ipv4Addr, load: Load) -> Value {
     let range = plan.network.service_subnet;
     let arguments = [
@@ -249,14 +251,15 @@ fn clients(plan: &Plan, service: Ipv4Addr, load: Load) -> Value {
         "metadata": {"name": LABEL},
         "spec": {"selector": {"matchLabels": labels}, "template": {"metadata": {"labels": labels}, "spec": {
             "terminationGracePeriodSeconds": 0,
-            // It stays where it is, whatever becomes of its node.
+            // Never evict the pod, whatever happens to its node.
             "tolerations": [{"operator": "Exists"}],
             "containers": [{
                 "name": "probe",
                 "image": IMAGE,
                 "imagePullPolicy": "Never",
                 "args": arguments,
-                // Without a request it has a hundredth of what a component of the cluster has, and on a busy node it misses its turns.
+                // Without a CPU request the pod gets a hundredth of a cluster component's share, and skips requests on
+                // a busy node.
                 "resources": {"requests": {"cpu": "100m"}},
             }],
         }}},
@@ -272,7 +275,7 @@ mod tests {
     use crate::config::ClusterSpec;
     use crate::plan::derive::{self, ReferencedFiles};
 
-    /// A node that is back has everything in its logs that its client was answered before.
+    /// The log on a node that has returned still has the responses from before the fault.
     #[test]
     fn what_was_answered_before_shows_nothing() {
         let pods = tempfile::tempdir().unwrap();
@@ -300,9 +303,9 @@ mod tests {
         );
     }
 
-    /// Whoever looks does so when all of it is over.
+    /// The log is read after every request in it has ended.
     #[test]
-    fn who_gets_late_answers_is_not_served() {
+    fn late_responses_do_not_count_as_settled() {
         let begun = Clock::start().wall().as_microsecond() - 10_000_000;
         let line = |of: Dependency, after_us: i64, took_us: i64, outcome: &str| {
             let at = (begun + after_us) * 1000;
@@ -319,7 +322,7 @@ mod tests {
         assert_eq!(late, "cluster DNS: good after 4.0 s");
         let few = told(&good(2000, 4)).unwrap_err();
         assert_eq!(few, "cluster DNS: 4 of 5 responses");
-        // Begun long before the others, and given up among them.
+        // This request started long before the others, and timed out among them.
         let hung = line(Dependency::PodService, -4_700_000, 5_000_000, "timeout");
         let hung = told(&(good(2000, 5) + &hung)).unwrap_err();
         assert_eq!(hung, "pod to Service: timeout after 5.0 s");

@@ -1,10 +1,10 @@
-//! What clients inside the cluster went through, on nodes that were not hit.
+//! Judges the requests of the probe pods on nodes that the fault did not hit.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::reason::{BadPodRequests, Reason, Void};
-use super::{LOAD_SHARE, sick};
+use super::{LOAD_SHARE, is_unhealthy};
 use crate::name::NodeName;
 use crate::verify::clock::{Moment, millis};
 use crate::verify::evidence::{Evidence, RunRecord};
@@ -13,27 +13,28 @@ use crate::verify::observation::{Occurrence, Phase};
 use crate::verify::outage::{Window, longest_between};
 use crate::verify::verdict::InsideReport;
 
-/// For so long the share of questions counts that nobody answered well: a half minute.
-const AFTERWARDS: Duration = Duration::from_secs(30);
+/// The length of the window in which the share of bad requests is measured.
+const SHARE_WINDOW: Duration = Duration::from_secs(30);
 
-/// A client that has said nothing for so long at the end has stopped: its last questions may hang.
-const LAST_WORD: Duration = Duration::from_secs(8);
+/// A probe pod without a good response for this long before the end has not recovered. Its last requests may still
+/// hang.
+const RECOVERY_WINDOW: Duration = Duration::from_secs(8);
 
-/// The share of questions that may go without a good answer where nothing is missing: a busy machine that has just started a node is slow
-/// here and there. Of five pods behind a Service one that is dead is twice as much.
-const FEW: f64 = 0.1;
+/// The share of bad requests allowed on a complete cluster: a busy host that has just started a node is occasionally
+/// slow. One dead pod out of five behind a Service causes twice this share.
+const TOLERATED_SHARE: f64 = 0.1;
 
-/// How many of a half minute's questions may go without a good answer. DNS is asked of the pod
-/// beside it, so next to none. Behind a Service a dead backend keeps its share until it is taken out: an API server until
-/// its lease ends (15 s), a pod until its node is NotReady; with two backends that is every other question.
+/// The share of requests in 30 s that may fail or be slow. DNS goes to a nearby pod, so almost none may. A dead Service
+/// backend keeps its share until it is removed: an API server until its lease expires (15 s), a pod until its node is
+/// NotReady. With two backends that is every other request.
 fn allowed(of: Dependency) -> f64 {
     match of {
-        Dependency::ClusterDns => FEW,
+        Dependency::ClusterDns => TOLERATED_SHARE,
         Dependency::KubernetesService | Dependency::PodService => 0.6,
     }
 }
 
-/// Sums up each dependency, by the node that had the worst of it.
+/// Returns each dependency's report for the worst affected node.
 pub(super) fn reports(evidence: &Evidence) -> BTreeMap<Dependency, InsideReport> {
     let lanes = lanes(evidence);
     let of = |of: Dependency| {
@@ -44,7 +45,7 @@ pub(super) fn reports(evidence: &Evidence) -> BTreeMap<Dependency, InsideReport>
     Dependency::ALL.into_iter().filter_map(of).collect()
 }
 
-/// The questions of nodes that were not hit, from the load's beginning on.
+/// Groups the requests sent under load by node and dependency, without the nodes that were hit.
 fn lanes(evidence: &Evidence) -> BTreeMap<(&NodeName, Dependency), Vec<&Question>> {
     let run = &evidence.run;
     let mut lanes: BTreeMap<_, Vec<_>> = BTreeMap::new();
@@ -62,7 +63,7 @@ fn lanes(evidence: &Evidence) -> BTreeMap<(&NodeName, Dependency), Vec<&Question
     lanes
 }
 
-/// The nodes with a client that the fault did not hit.
+/// The nodes that have a probe pod and that the fault did not hit.
 fn spared(evidence: &Evidence) -> BTreeSet<&NodeName> {
     let hit = evidence.run.hit(&evidence.events);
     let nodes = evidence.run.inside.iter();
@@ -83,7 +84,7 @@ fn report(node: &NodeName, asked: &[&Question], run: &RunRecord) -> InsideReport
             to: phases.end,
         },
     );
-    // The questions of the last second may still be on their way.
+    // Requests of the last second may still be in flight.
     let last = answered.max().unwrap_or_default();
     InsideReport {
         node: node.clone(),
@@ -93,31 +94,30 @@ fn report(node: &NodeName, asked: &[&Question], run: &RunRecord) -> InsideReport
         silence_at_ms: silence.from.millis_from(from),
         unanswered_share: unanswered_share(asked, run),
         unanswered_on: Some(node.clone()),
-        recovered: phases.end.since(last) < LAST_WORD,
+        recovered: phases.end.since(last) < RECOVERY_WINDOW,
     }
 }
 
-/// The share of questions that had no good answer, in the half minute of the fault or the command in which it was highest: either may have
-/// its effect late.
+/// The highest share of bad requests in any 30 s of the fault or command. Either may take effect late.
 fn unanswered_share(asked: &[&Question], run: &RunRecord) -> f64 {
     let from = run.phases.fault.unwrap_or(run.phases.end);
     let mut asked = asked.to_vec();
-    // They were told in the order of their answers.
+    // The log lists requests in the order of their responses.
     asked.sort_by_key(|asked| asked.start);
     let share = |from: Moment| {
         let before = |moment| asked.partition_point(|asked| asked.start < moment);
-        let within = &asked[before(from)..before(from.after(AFTERWARDS))];
+        let within = &asked[before(from)..before(from.after(SHARE_WINDOW))];
         let bad = within.iter().filter(|asked| !asked.good()).count();
         bad as f64 / within.len().max(1) as f64
     };
-    // While a node comes back the machine is busy.
+    // Leave out healing: the host is busy while a node boots.
     let to = run.phases.heal.unwrap_or(run.phases.end);
-    let last = to.since(from).saturating_sub(AFTERWARDS);
+    let last = to.since(from).saturating_sub(SHARE_WINDOW);
     let each_second = (0..=last.as_secs()).map(|second| from.after(Duration::from_secs(second)));
     each_second.map(share).fold(0.0, f64::max)
 }
 
-/// Which questions [`InsideReport::unanswered_share`] is of, in words.
+/// Names the period that [`InsideReport::unanswered_share`] covers.
 pub(in crate::verify) fn counted(of_command: bool) -> &'static str {
     match of_command {
         true => "the worst 30 s of the command",
@@ -125,14 +125,14 @@ pub(in crate::verify) fn counted(of_command: bool) -> &'static str {
     }
 }
 
-/// What its budget limits: the longest time in which a client got no good answer; none if there came none any more.
+/// The measurement that the budget limits: the longest time without a good response. None if the pod did not recover.
 pub(super) fn cost(report: &InsideReport) -> Option<Duration> {
     report
         .recovered
         .then(|| Duration::from_secs_f64(report.silence_ms / 1e3))
 }
 
-/// Those of which too many questions went without a good answer.
+/// The dependencies with too high a share of bad requests.
 fn unanswered(
     reports: &BTreeMap<Dependency, InsideReport>,
 ) -> impl Iterator<Item = (&Dependency, &InsideReport)> {
@@ -140,18 +140,18 @@ fn unanswered(
     each.filter(|(of, report)| report.unanswered_share > allowed(**of))
 }
 
-/// How many dependencies too many questions went without a good answer of.
+/// The number of dependencies with too high a share of bad requests.
 pub(in crate::verify) fn over(reports: &BTreeMap<Dependency, InsideReport>) -> usize {
     unanswered(reports).count()
 }
 
-/// How long a client went without one of them in all: their share of the half minute that they are counted in.
+/// Expresses the worst excessive share of bad requests as a part of the 30 s window.
 pub(in crate::verify) fn without(reports: &BTreeMap<Dependency, InsideReport>) -> Duration {
     let shares = unanswered(reports).map(|(_, report)| report.unanswered_share);
-    AFTERWARDS.mul_f64(shares.fold(0.0, f64::max))
+    SHARE_WINDOW.mul_f64(shares.fold(0.0, f64::max))
 }
 
-/// Says where too many questions went without a good answer, however they were spread.
+/// Returns a reason for each dependency with too high a share of bad requests, however they were spread.
 pub(super) fn too_many(
     run: &RunRecord,
     reports: &BTreeMap<Dependency, InsideReport>,
@@ -172,13 +172,14 @@ pub(super) fn too_many(
         .collect()
 }
 
-/// Says which pods are served worse than before once the node is back: what it took out of the Services is in them again, and answers.
-pub(super) fn not_as_before(evidence: &Evidence) -> Vec<Reason> {
+/// Returns the probe pods whose requests still fail after the node is back. Its Service backends must have rejoined and
+/// must respond.
+pub(super) fn not_recovered(evidence: &Evidence) -> Vec<Reason> {
     let back = Occurrence::Phase {
         phase: Phase::Settle,
     };
     let back = evidence.events.iter().find(|event| event.what == back);
-    // Of a node that did not come back that is said already.
+    // A node that did not come back has its own reason.
     let Some(back) = back.filter(|_| evidence.run.phases.serving.is_some()) else {
         return Vec::new();
     };
@@ -188,7 +189,7 @@ pub(super) fn not_as_before(evidence: &Evidence) -> Vec<Reason> {
             since().filter(|asked| !asked.good()).count(),
             since().count(),
         );
-        (bad as f64 > FEW * all as f64).then(|| {
+        (bad as f64 > TOLERATED_SHARE * all as f64).then(|| {
             let node = node.clone();
             Reason::PodsNotRecovered(BadPodRequests { of, node, bad, all })
         })
@@ -196,8 +197,8 @@ pub(super) fn not_as_before(evidence: &Evidence) -> Vec<Reason> {
     lanes(evidence).into_iter().filter_map(worse).collect()
 }
 
-/// Says what is left in the dark where every node with a client was hit at once, or made anew by a command, as by an upgrade: what they saw went
-/// with their nodes. Clients outside tell of it all the same.
+/// Notes that the effect on pods is unknown if every node with a probe pod was hit at once, or recreated by a command
+/// such as an upgrade. The logs were lost with the nodes. The external probes still measure the run.
 pub(super) fn unseen(evidence: &Evidence) -> Option<String> {
     let run = &evidence.run;
     let what = match run.fault.hit().count() {
@@ -210,7 +211,7 @@ pub(super) fn unseen(evidence: &Evidence) -> Option<String> {
     })
 }
 
-/// Says why the clients inside show nothing: there are none, they stopped, or were sick before.
+/// Returns why the probe pods prove nothing: there were none, they stopped, or they failed before the fault.
 pub(super) fn void(evidence: &Evidence) -> Vec<Void> {
     let run = &evidence.run;
     let lanes = lanes(evidence);
@@ -224,13 +225,13 @@ pub(super) fn void(evidence: &Evidence) -> Vec<Void> {
             .filter(|asked| run.phases.in_baseline(asked.start, asked.end));
         let before: Vec<_> = before.collect();
         let bad = before.iter().filter(|asked| !asked.good()).count();
-        if sick(bad, before.len()) {
+        if is_unhealthy(bad, before.len()) {
             let (node, all) = (node.clone(), before.len());
             reasons.push(Void::BadPodBaseline(BadPodRequests { of, node, bad, all }));
         }
         let watched = run.phases.end.since(run.phases.load);
         let wanted =
-            watched.saturating_sub(LAST_WORD).as_secs_f64() / every(run.load).as_secs_f64();
+            watched.saturating_sub(RECOVERY_WINDOW).as_secs_f64() / every(run.load).as_secs_f64();
         if before.is_empty() || (asked.len() as f64) < LOAD_SHARE * wanted {
             reasons.push(Void::ProbePodStopped {
                 of,

@@ -1,5 +1,5 @@
-//! Sabotage: for each promise a good run in which exactly that is broken, and what the verdict must say. A check without
-//! its sabotage does not count. Runs of real clusters broken on purpose are in `vmtests/`.
+//! Sabotage tests: each breaks exactly one guarantee in a good run, and checks the verdict. Every check needs one.
+//! `vmtests/` has the sabotage of real clusters.
 
 use std::sync::LazyLock;
 
@@ -19,13 +19,13 @@ mod pods;
 
 const S: u64 = 1_000_000;
 
-/// What is broken, how the verdict must come out, and what it must say.
+/// The name, the change to the evidence, the expected result, and a part of the expected reason.
 type Sabotage = (&'static str, fn(&mut Evidence), Ruling, &'static str);
 
-/// The run that every sabotage begins with; judged once, since all begin with the same.
+/// The verdict of the unchanged run, computed once.
 static GOOD: LazyLock<Verdict> = LazyLock::new(|| judge(&evidence()));
 
-/// Does each sabotage to a run that is good without it.
+/// Applies each sabotage to the good run.
 fn each(table: &[Sabotage]) {
     assert_eq!((GOOD.verdict, &GOOD.reasons), (Ruling::Pass, &Vec::new()));
     for (name, spoil, ruling, reason) in table {
@@ -39,7 +39,7 @@ fn each(table: &[Sabotage]) {
     }
 }
 
-/// What another regent recorded is not judged by rules that it was not made for.
+/// Evidence in another format must not be judged by this version's rules.
 #[test]
 fn evidence_of_another_format_is_refused() {
     let directory = tempfile::tempdir().unwrap();
@@ -72,7 +72,7 @@ fn samples(
     }
 }
 
-/// Lets each so-many-th request of a probe fail.
+/// Fails one in `each` requests of a probe.
 fn fail_each(evidence: &mut Evidence, probe: Probe, each: usize, when: (Moment, u64, u64)) {
     samples(evidence, probe, when, |number, sample| {
         if number % each == 0 {
@@ -156,7 +156,7 @@ fn case_partial() {
             "outage of reads",
         ),
     ]);
-    // What the boot of a node costs a small machine is no outage.
+    // Scattered failures while a node boots on a small host are not an outage.
     let mut evidence = evidence();
     fail_each(&mut evidence, Probe::Read, 40, (HEAL, 0, 20_000));
     fail_each(&mut evidence, Probe::Write, 2, (HEAL, 6_000, 8_000));
@@ -164,7 +164,7 @@ fn case_partial() {
     assert_eq!(verdict.verdict, Ruling::Pass, "{:?}", verdict.reasons);
 }
 
-/// What a machine without its processors could not do is nobody's fault; data that it lost is.
+/// Stolen CPU time excuses an exceeded budget, but not lost data.
 #[test]
 fn a_machine_whose_host_is_busy_shows_nothing_but_lost_data() {
     let slow = |stolen| {
@@ -208,7 +208,7 @@ fn case_stall() {
         Ruling::Void,
         "the load generator stalled: no request (writes) started for 3.0",
     )]);
-    // Even a shorter stop is not hidden: a request waits from its turn on.
+    // A shorter stall shows too: latency counts from the scheduled start.
     let mut sample = evidence().samples[0];
     sample.scheduled = FAULT;
     sample.start = Moment(FAULT.0 + 3 * S);
@@ -220,7 +220,7 @@ fn case_stall() {
 #[test]
 fn case_hang() {
     each(&[(
-        "two clients on kept connections hang until they give up, and nobody else does",
+        "two clients on kept connections hang until their timeout, and no others do",
         |evidence| {
             samples(
                 evidence,
@@ -266,7 +266,7 @@ fn case_hang() {
             "no reused connection on the API server of m1, m2",
         ),
         (
-            "nobody looked where connections ended",
+            "the API servers of the connections are unknown",
             |evidence| evidence.history.covered.clear(),
             Ruling::Void,
             "does not say which API servers had clients",
@@ -284,7 +284,7 @@ fn case_write_hang() {
         });
         judge(&evidence)
     };
-    // What etcd's request timeout makes of a write that was handed to the lost leader.
+    // A write that was sent to the lost leader hangs until etcd's request timeout.
     let caught = hanging(7.3);
     assert_eq!(caught.verdict, Ruling::Pass, "{:?}", caught.reasons);
     let figure = |verdict: &Verdict| {
@@ -311,7 +311,7 @@ fn case_after() {
             "the cluster did not recover: load balancer: lb1 does not use m2",
         ),
         (
-            "nobody looked",
+            "no health check at the end",
             |evidence| evidence.run.after = None,
             Ruling::Fail,
             "health was not checked",
@@ -332,7 +332,7 @@ fn case_after() {
 }
 
 #[test]
-fn runs_that_show_nothing() {
+fn void_runs() {
     each(&[
         (
             "node revived in the hold",
@@ -350,7 +350,7 @@ fn runs_that_show_nothing() {
             "the fault did not last: m2 was Ready again 25.0 s after the fault",
         ),
         (
-            "a look in the hold saw the fault reverted before its time",
+            "a check in the hold saw the fault reverted before its time",
             |evidence| {
                 let seen = "the fault did not last: m2 runs or answers again".to_owned();
                 evidence.run.violations.push(seen);

@@ -1,5 +1,5 @@
-//! What a run's surroundings say: whether anybody else had a hand in it, what became of the nodes that were not hit,
-//! and whether the evidence is of one run.
+//! Checks the conditions around a run: outside interference, the nodes that were not hit, and whether the evidence
+//! belongs to one run.
 
 use std::collections::BTreeSet;
 
@@ -9,12 +9,12 @@ use crate::verify::history::Covered;
 use crate::verify::observation::{Observation, Occurrence};
 use crate::verify::outage::Window;
 
-/// Faults after which the domain of the node must not run until they are reverted.
+/// Faults after which the node's domain must stay off until the revert.
 const ENDS_DOMAIN: [&str; 4] = ["power-cut", "kill", "stop", "pause"];
 
-/// Says what changed the cluster's nodes besides the fault: the node that was hit was started before its time, or
-/// another one was stopped or started.
-pub(super) fn meddling(evidence: &Evidence) -> Vec<Void> {
+/// Returns changes that the fault did not cause: the target started before the revert, or another node stopped or
+/// started.
+pub(super) fn interference(evidence: &Evidence) -> Vec<Void> {
     let run = &evidence.run;
     let (Some(fault), Some(_)) = (run.phases.fault, run.fault.node.as_ref()) else {
         return Vec::new();
@@ -25,16 +25,16 @@ pub(super) fn meddling(evidence: &Evidence) -> Vec<Void> {
         to: run.phases.heal.unwrap_or(run.phases.end),
     };
     let stays_off = ENDS_DOMAIN.contains(&run.fault.kind.as_str());
-    // One that was reset is back by itself, and one that loses packets is there now and then.
+    // A reset node returns by itself, and a node with packet loss is reachable at times.
     let stays_away = stays_off || run.fault.kind == "link-down";
     let load = Window {
         from: run.phases.load,
         to: run.phases.end,
     };
     let mut reasons = Vec::new();
-    // A node that lives without its link has to become Ready again only after the revert.
+    // A running node without its link must not become Ready before the revert.
     let mut lost = BTreeSet::new();
-    // A command starts and ends nodes as it likes, and brings back whom it finds dead.
+    // A command may start and stop any node, and may restart one that it finds dead.
     let left_alone = |event: &&Observation| run.phases.command.is_none_or(|begun| event.at < begun);
     for event in evidence.events.iter().filter(left_alone) {
         let (at, held) = (Offset(event.at.millis_from(fault)), hold.contains(event.at));
@@ -45,7 +45,7 @@ pub(super) fn meddling(evidence: &Evidence) -> Vec<Void> {
                 running,
             } => {
                 let own = is_hit(node);
-                // The word `shutdown` comes before an end that is meant.
+                // libvirt reports `shutdown`, with the domain still running, before an intended stop.
                 let revived = *running && change != "shutdown";
                 if own && revived && stays_off && held {
                     let (node, change) = (node.clone(), change.clone());
@@ -72,8 +72,8 @@ pub(super) fn meddling(evidence: &Evidence) -> Vec<Void> {
     reasons
 }
 
-/// Whether the run's command worked on a node when this was seen of it, and was not done with it before it was Ready again. A fault alone works on
-/// nobody.
+/// Whether the run's command was working on `node` at event number `seen`, and continued until the node was Ready
+/// again. Always false for a run without a command.
 fn is_worked_on(evidence: &Evidence, seen: usize, node: &str) -> bool {
     let run = &evidence.run;
     let by_command = run.operation.is_some() || run.phases.command.is_some();
@@ -94,7 +94,8 @@ fn is_worked_on(evidence: &Evidence, seen: usize, node: &str) -> bool {
         && after.iter().find_map(returns) == Some(true)
 }
 
-/// Says which nodes that were not hit did not stay Ready. Who has just joined need not be yet, nor who is upgraded where he is.
+/// Returns the nodes that were not hit but did not stay Ready. Nodes that are joining or being upgraded in place are
+/// exempt.
 pub(super) fn bystanders(evidence: &Evidence) -> Vec<Reason> {
     let run = &evidence.run;
     let Some(fault) = run.phases.fault else {
@@ -107,7 +108,7 @@ pub(super) fn bystanders(evidence: &Evidence) -> Vec<Reason> {
         let Occurrence::Node { node, ready } = &event.what else {
             continue;
         };
-        // Its kubelet says itself that it is not ready yet.
+        // A joining node's kubelet itself reports that it is not Ready yet.
         let joins = seen.insert(node) && event.at >= fault && ready == "False";
         let bystander = !hit.iter().any(|hit| hit.as_str() == node) && ready != "True" && !joins;
         let suffers = bystander && !is_worked_on(evidence, place, node);
@@ -122,7 +123,7 @@ pub(super) fn bystanders(evidence: &Evidence) -> Vec<Reason> {
     reasons
 }
 
-/// Says which API servers had no load: what became of their clients was not seen.
+/// Returns the API servers that had no load, so that the effect on their clients was not measured.
 pub(super) fn uncovered(evidence: &Evidence) -> Vec<Void> {
     let covered = &evidence.history.covered;
     if covered.is_empty() {
@@ -141,12 +142,12 @@ pub(super) fn uncovered(evidence: &Evidence) -> Vec<Void> {
     found.into_iter().flatten().collect()
 }
 
-/// Says what was wrong with the command that was run; of one that was under way as the fault struck, what still was after the fault.
+/// Returns the failure of the run's command. For a command that ran during the fault, only its last attempt counts.
 pub(super) fn failed(run: &RunRecord) -> Option<String> {
     run.operation.as_ref().or(run.during.last())?.failure()
 }
 
-/// Says whether the history is of another run: every write carries the name of the run that made it.
+/// Detects a history from another run: every write contains the name of its run.
 pub(super) fn foreign(evidence: &Evidence) -> Option<Void> {
     let own = &evidence.run.name;
     let of_run = |content: &str| {
@@ -165,8 +166,8 @@ pub(super) fn foreign(evidence: &Evidence) -> Option<Void> {
     })
 }
 
-/// Says which preconditions did not hold again after the revert.
-pub(super) fn not_as_before(run: &RunRecord) -> Vec<Reason> {
+/// Returns the health checks that failed after the revert.
+pub(super) fn not_recovered(run: &RunRecord) -> Vec<Reason> {
     match &run.after {
         Some(missing) => missing.iter().cloned().map(Reason::NotRecovered).collect(),
         None if run.phases.heal.is_some() || run.operation.is_some() => {

@@ -29,11 +29,11 @@ fn a_good_run_passes() {
         (Ruling::Pass, &Vec::new())
     );
     assert!(verdict.budgets.iter().all(|check| check.held));
-    // One for each probe, one for the longest of all requests, three inside, and two for the node's return; no pods were to move.
+    // Five probes, the longest request, three dependencies of pods, and two for the node's return. No pods had to move.
     assert_eq!(verdict.budgets.len(), 11);
 }
 
-/// Nobody asked after it whether it would have been followed by a good one. That there was an outage before, which is over, says nothing else.
+/// No request follows the last one to show a recovery. An earlier outage that has ended does not change that.
 #[test]
 fn a_slow_request_at_the_very_end_is_no_outage() {
     let slow = |last: usize, failing: u64| {
@@ -62,9 +62,9 @@ fn a_slow_request_at_the_very_end_is_no_outage() {
     }
 }
 
-/// The call that cannot be explained is the last of them.
+/// The reason lists every call, because the unexplained one is the last.
 #[test]
-fn a_contradiction_is_told_whole() {
+fn a_contradiction_lists_every_call() {
     let calls = evidence().history.calls[..5].to_vec();
     let said: Vec<_> = calls.iter().map(ToString::to_string).collect();
     let registers = RegistersReport {
@@ -129,7 +129,7 @@ fn a_gap_while_healing_counts_on_its_own() {
 }
 
 #[test]
-fn a_fault_that_did_not_bite_makes_the_run_void() {
+fn a_fault_without_effect_makes_the_run_void() {
     let verdict = judged(|evidence| evidence.run.proofs[1].holds = false);
     expect(
         &verdict,
@@ -144,7 +144,7 @@ fn a_fault_that_did_not_bite_makes_the_run_void() {
 }
 
 #[test]
-fn a_cluster_that_was_sick_before_makes_the_run_void() {
+fn an_unhealthy_cluster_makes_the_run_void() {
     let verdict = judged(|evidence| evidence.run.sick.push("nodes: not ready: w2".to_owned()));
     expect(
         &verdict,
@@ -163,7 +163,7 @@ fn a_cluster_that_was_sick_before_makes_the_run_void() {
     );
 }
 
-/// Somebody who ends a run early is no illness of the cluster.
+/// An interrupt is not reported as an unhealthy cluster.
 #[test]
 fn an_interrupted_run_says_so_and_nothing_else_first() {
     for fault in [None, Some(FAULT)] {
@@ -195,9 +195,9 @@ fn a_busy_cluster_may_calm_down_before_the_baseline() {
     expect(&baseline(4), Ruling::Void, said);
 }
 
-/// Nothing had failed by then, and the fault is not why they hung.
+/// The requests had not failed by the time of the fault, but the fault did not make them hang.
 #[test]
-fn requests_that_hung_before_the_fault_are_sickness() {
+fn requests_that_hung_before_the_fault_make_the_run_void() {
     let hanging = |from: u64, to: u64| {
         judged(|evidence| {
             let since = Moment(from * 1000)..Moment(to * 1000);
@@ -209,9 +209,9 @@ fn requests_that_hung_before_the_fault_are_sickness() {
             evidence.run.phases.baseline = Some(Moment(5_000_000));
         })
     };
-    let sick = "the cluster was unhealthy before the fault: 27 of 100 requests (reads) failed or were slow";
-    expect(&hanging(5000, 9000), Ruling::Void, sick);
-    // Of what began in the last second the fault may be the cause.
+    let unhealthy = "the cluster was unhealthy before the fault: 27 of 100 requests (reads) failed or were slow";
+    expect(&hanging(5000, 9000), Ruling::Void, unhealthy);
+    // The fault may explain requests that started in the last second.
     let caught = hanging(9000, 10_000);
     assert_ne!(caught.verdict, Ruling::Void, "{:?}", caught.reasons);
 }
@@ -337,7 +337,7 @@ fn damaged_evidence_is_named() {
         error.contains("events.jsonl does not belong to run.json"),
         "{error}"
     );
-    // Even where somebody has written the hash anew.
+    // Malformed content is detected even if its hash was updated.
     let run = std::fs::read_to_string(path.join("run.json")).unwrap();
     let mut run: serde_json::Value = serde_json::from_str(&run).unwrap();
     run["files"]["events.jsonl"] = crate::verify::subject::digest("{}\n").into();

@@ -1,4 +1,4 @@
-//! What one kind of client saw, before and after the fault.
+//! The measurements of one probe, before and after the fault.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,21 +11,21 @@ use crate::verify::outage::{
 use crate::verify::sample::{Probe, Sample};
 use crate::verify::verdict::{HealingReport, ProbeReport};
 
-/// One probe's samples, seen through the run's phases.
+/// One probe's samples, divided by the run's phases.
 pub(super) struct View<'a> {
     pub(super) probe: Probe,
     samples: &'a [Sample],
     phases: Phases,
     fault: Window,
     healing: Option<Window>,
-    /// Whether what happened lasts as long as the window, as a command does. From its first to its last effect is then no
-    /// outage; the longest time without a good answer is.
+    /// Whether the disruption spans the whole window, as a command does. The outage is then the longest time without a
+    /// good response, and not the time from the first to the last bad request.
     lasting: bool,
 }
 
 impl<'a> View<'a> {
     pub(super) fn new(probe: Probe, samples: &'a [Sample], phases: Phases, lasting: bool) -> Self {
-        // Without a fault there is nothing to see after it: the whole window is empty.
+        // Without a fault the window is empty.
         let from = phases.fault.unwrap_or(phases.end);
         let to = phases.heal.unwrap_or(phases.end);
         let healing = phases.heal.map(|from| Window {
@@ -42,24 +42,23 @@ impl<'a> View<'a> {
         }
     }
 
-    /// Returns the figure that the probe's budget limits; none if it never ended.
+    /// Returns the measurement that the probe's budget limits; None if the outage did not end.
     ///
-    /// That is the outage of the fault (of the watch: its longest gap). While the node comes back it is the longest gap
-    /// for every probe: a machine that is busy with booting makes slow samples here and there, and the time from the
-    /// first to the last of them is no outage.
+    /// During the fault that is the outage, or for the watch its longest gap. During healing it is the longest gap for
+    /// every probe: a host that boots a node makes scattered requests slow, and the span between them is not an outage.
     pub(super) fn cost(&self) -> Option<Duration> {
-        self.whole()
+        self.total()
             .zip(self.partial())
-            .map(|(whole, partial)| whole.max(partial))
+            .map(|(total, partial)| total.max(partial))
     }
 
-    /// Whether some requests were answered meanwhile, and nobody was served only for a shorter time.
+    /// Whether the cost comes from a partial failure that lasted longer than the total outage.
     pub(super) fn is_partial(&self) -> bool {
-        self.cost() > self.whole()
+        self.cost() > self.total()
     }
 
-    /// How long nobody was served.
-    fn whole(&self) -> Option<Duration> {
+    /// The length of the total outage.
+    fn total(&self) -> Option<Duration> {
         let ends = |window| self.recovers(outage(self.samples, window));
         if !ends(self.fault) || !self.healing.is_none_or(ends) {
             return None;
@@ -73,29 +72,30 @@ impl<'a> View<'a> {
         Some(fault.max(healing))
     }
 
-    /// Whether clients were served again. Where a single request at the very end is all that came after the last good one, nobody asked again.
+    /// Whether the probe recovered. A single bad request at the very end does not count against it, because no request
+    /// followed.
     fn recovers(&self, outage: Option<Outage>) -> bool {
-        let is_last_word = || {
+        let is_last_request = || {
             let good = self.samples.iter().filter(|sample| !sample.bad());
             let last = good.map(|sample| sample.start).max();
             let since = self.samples.iter();
             since.filter(|sample| Some(sample.start) > last).count() <= 1
         };
-        outage.is_none_or(|outage| outage.over || is_last_word())
+        outage.is_none_or(|outage| outage.over || is_last_request())
     }
 
-    /// For how long some were served, and others not.
+    /// The length of the partial failure, in which only some requests succeeded.
     fn partial(&self) -> Option<Duration> {
         let busy = self.healing.or(self.lasting.then_some(self.fault));
         match busy.and_then(|window| degraded(self.samples, window)) {
-            // The watch's samples come in bursts, after each of its interruptions.
+            // The watch's samples arrive in bursts, after each interruption.
             _ if self.probe == Probe::Watch => Some(Duration::ZERO),
             None => Some(Duration::ZERO),
             Some(found) => found.over.then_some(found.length),
         }
     }
 
-    /// How long the clients were without the cluster.
+    /// The length of the outage during the fault.
     fn outage(&self) -> Duration {
         match outage(self.samples, self.fault) {
             Some(_) if self.lasting => longest_gap(self.samples, self.fault).length(),
@@ -112,13 +112,13 @@ impl<'a> View<'a> {
                 .filter(move |sample| sample.start >= from)
         };
         let mut after = latency(since(self.fault.from));
-        // One that was caught in flight hangs with the others.
+        // Include a request that was in flight at the fault.
         let to = self.samples.iter().map(|sample| sample.start).max();
-        let whole = Window {
+        let total = Window {
             from: self.fault.from,
             to: to.unwrap_or_default().after(Duration::from_micros(1)),
         };
-        let hang = longest_hang(self.samples, whole).unwrap_or_default();
+        let hang = longest_hang(self.samples, total).unwrap_or_default();
         after.max_ms = after.max_ms.max(millis(hang));
         let baseline = self
             .samples

@@ -1,31 +1,30 @@
-//! Why a run shows nothing.
+//! The checks that make a run void.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::reason::{Offset, Reason, Void};
-use super::surroundings::{foreign, meddling, uncovered};
-use super::{LOAD_SHARE, inside, sick};
+use super::surroundings::{foreign, interference, uncovered};
+use super::{LOAD_SHARE, inside, is_unhealthy};
 use crate::verify::clock::Moment;
 use crate::verify::evidence::{Evidence, Phases};
 use crate::verify::outage::{Window, longest_pause};
 use crate::verify::sample::{Probe, Sample};
 use regent_load::Load;
 
-/// More samples than this share that start later than [`TOO_LATE`] blur every figure: the load was too low.
+/// The share of requests that may start later than [`TOO_LATE`]. More would blur every measurement.
 const LATE_SHARE: f64 = 0.1;
 
-/// With fewer samples a second an outage is seen only roughly: a fifth of a second is a tenth of the strictest default
-/// budget.
+/// The lowest rate that resolves an outage well enough: 0.2 s is a tenth of the strictest default budget.
 const LOWEST_RATE: u32 = 5;
 
-/// Without a sample begun for longer, the tester itself stood still. Twenty turns are missed then at the usual rate.
+/// A longer pause between two requests means that the load generator stalled. At the default rate it skips 20 requests.
 const STALLED: Duration = Duration::from_secs(1);
 
-/// A quarter of a second is an eighth of the strictest default budget.
+/// An eighth of the strictest default budget.
 const TOO_LATE: Duration = Duration::from_millis(250);
 
-/// Says why the run shows nothing.
+/// Returns the reasons why the run is void.
 pub(super) fn void_reasons(
     evidence: &Evidence,
     lanes: &BTreeMap<Probe, Vec<Sample>>,
@@ -39,7 +38,7 @@ pub(super) fn void_reasons(
         return reasons;
     };
     reasons.extend(run.violations.iter().cloned().map(Reason::Recorded));
-    let mut void = meddling(evidence);
+    let mut void = interference(evidence);
     void.extend(foreign(evidence));
     void.extend(inside::void(evidence));
     void.extend(uncovered(evidence));
@@ -63,7 +62,7 @@ pub(super) fn void_reasons(
             .collect();
         let bad = before.iter().filter(|sample| sample.bad()).count();
         let all = before.len();
-        if sick(bad, all) {
+        if is_unhealthy(bad, all) {
             void.push(Void::BadBaseline { probe, bad, all });
         }
         if before.is_empty() {
@@ -78,7 +77,7 @@ pub(super) fn void_reasons(
     reasons
 }
 
-/// A tester that stood still saw nothing, and what it sees afterwards is not as others saw it.
+/// Detects a stalled load generator. It observed nothing during the stall, and distorted times afterwards.
 pub(super) fn stalled(
     probe: Probe,
     samples: &[Sample],

@@ -116,7 +116,7 @@ fn every_write_is_entered_once() {
 }
 
 #[test]
-fn a_broken_word_is_found() {
+fn lost_altered_and_resurrected_writes_are_found() {
     let writes = vec![
         acknowledged(1),
         acknowledged(2),
@@ -193,7 +193,7 @@ fn a_read_that_misses_an_acknowledged_write_is_stale() {
     let found = ledger(&history(vec![], &[], &[]), &[sample]);
     assert_eq!(found.stale_reads, 1);
     assert!(!found.sound());
-    // Another answer is no word about the write, and other probes do not ask for one.
+    // Other errors say nothing about the write, and other probes do not read writes.
     let unavailable = Sample {
         outcome: Outcome::Status(503),
         ..sample
@@ -227,7 +227,7 @@ fn a_member_is_compared_with_the_quorum_at_the_same_revision() {
     assert!(found.etcd_read);
     case.kept[1].revision = 8;
     assert!(ledger(&case, &[]).in_etcd.is_empty());
-    // Without a quorum's word etcd was not read.
+    // etcd counts as read only if the quorum read succeeded.
     case.kept.remove(0);
     let found = ledger(&case, &[]);
     assert!(found.in_etcd.is_empty() && !found.etcd_read);
@@ -277,7 +277,7 @@ fn every_watch_has_to_deliver_everything() {
         .extend([second(1, 900_000), second(2, 900_001), second(3, 900_002)]);
     let found = watch(&case);
     assert!(found.sound() && found.delivered == 3, "{found:?}");
-    // Its clients waited as long as those of the last.
+    // The sample ends with the slowest watch.
     let samples = watch_samples(&case, Moment(5_000_000));
     assert_eq!(samples[0].end, Moment(900_000));
     case.deliveries.push(second(3, 900_003));
@@ -311,7 +311,7 @@ fn a_watch_has_to_deliver_what_is_stored_unless_it_ended_before() {
     }
 }
 
-/// There is nobody left to deliver it.
+/// No API server is left to deliver the later writes.
 #[test]
 fn a_watch_that_no_api_server_takes_up_again_owes_nothing_later() {
     let missed = |ends: &[(&str, Option<u64>)], read: bool, delivered: &[u64]| {
@@ -343,7 +343,7 @@ fn a_watch_that_no_api_server_takes_up_again_owes_nothing_later() {
     }
 }
 
-/// Nobody had acknowledged it; whoever watched has acted on it.
+/// The write was never acknowledged, but a watcher may have acted on it.
 #[test]
 fn what_a_watch_has_delivered_stays_stored() {
     let open = |number| write(number, Fate::Indeterminate("timeout".to_owned()));
@@ -351,7 +351,7 @@ fn what_a_watch_has_delivered_stays_stored() {
         (&[1, 2, 3][..], &[][..]),
         (&[2, 3], &[1]),
         (&[1, 2], &[]), // delivered after the last read
-        (&[], &[]),     // nobody could read
+        (&[], &[]),     // the final read failed
     ] {
         let case = history(vec![open(1), acknowledged(2), open(3)], &[1, 2, 3], kept);
         assert_eq!(watch(&case).lost, names(lost), "{kept:?}");

@@ -25,9 +25,9 @@ type Body = BoxBody<Bytes, Infallible>;
 
 /// How the server behaves.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(crate) enum Mood {
+pub(crate) enum Mode {
     #[default]
-    Well,
+    Healthy,
     /// Accepts connections and requests, answers nothing.
     Silent,
     /// Answers every request with this status and does nothing.
@@ -38,9 +38,9 @@ pub(crate) enum Mood {
     Forgets,
     /// Ends every connection, old and new.
     Closes,
-    /// Has forgotten the past: watches from before end in 410.
+    /// Has compacted its history: old watches end with 410.
     Gone,
-    /// Has taken over the address as the first request comes: connections from before end when something is asked on them.
+    /// Takes over the address at the first request: earlier connections are closed when they are next used.
     TakesOver,
     /// An admission policy denies `ConfigMaps` and pods without an `owner` label.
     RequiresOwner,
@@ -53,7 +53,7 @@ pub(crate) const DENIED: &str =
 pub(crate) struct Fake {
     pub(crate) address: SocketAddr,
     pub(crate) kubeconfig: String,
-    mood: watch::Sender<Mood>,
+    mode: watch::Sender<Mode>,
     store: Arc<Mutex<Store>>,
     _server: AbortOnDropHandle<()>,
     _turn: tokio::sync::SemaphorePermit<'static>,
@@ -64,13 +64,13 @@ static TURN: tokio::sync::Semaphore = tokio::sync::Semaphore::const_new(3);
 
 #[derive(Default)]
 struct Store {
-    /// How many connections were made.
+    /// The number of connections accepted.
     connections: usize,
-    /// How many of them before the first request.
+    /// The number of connections before the first request.
     early: Option<usize>,
     version: u64,
     objects: Vec<(u64, Value)>,
-    /// What a watch delivers, by version.
+    /// The watch events, by resource version.
     events: Vec<(u64, Value)>,
 }
 
@@ -85,24 +85,24 @@ impl Fake {
         let client = authority.leaf(vec![admin], None);
         let kubeconfig = authority.kubeconfig(&address.to_string(), &client);
         let acceptor = authority.acceptor(&server, true);
-        let (mood, moods) = watch::channel(Mood::Well);
+        let (mode, modes) = watch::channel(Mode::Healthy);
         let store = Arc::new(Mutex::new(Store {
             version: 100,
             ..Store::default()
         }));
-        let server = tokio::spawn(serve(listener, acceptor, moods, Arc::clone(&store)));
+        let server = tokio::spawn(serve(listener, acceptor, modes, Arc::clone(&store)));
         Self {
             address,
             kubeconfig,
-            mood,
+            mode,
             store,
             _server: AbortOnDropHandle::new(server),
             _turn: turn,
         }
     }
 
-    pub(crate) fn set(&self, mood: Mood) {
-        self.mood.send_replace(mood);
+    pub(crate) fn set(&self, mode: Mode) {
+        self.mode.send_replace(mode);
     }
 
     pub(crate) fn connections(&self) -> usize {
@@ -144,7 +144,7 @@ impl Fake {
 async fn serve(
     listener: TcpListener,
     acceptor: TlsAcceptor,
-    moods: watch::Receiver<Mood>,
+    modes: watch::Receiver<Mode>,
     store: Arc<Mutex<Store>>,
 ) {
     let mut connections = tokio::task::JoinSet::new();
@@ -152,9 +152,9 @@ async fn serve(
         let number = store.lock().unwrap().connections;
         store.lock().unwrap().connections += 1;
         let (acceptor, store) = (acceptor.clone(), Arc::clone(&store));
-        let mut moods = moods.clone();
+        let mut modes = modes.clone();
         connections.spawn(async move {
-            let state = moods.clone();
+            let state = modes.clone();
             let work = async move {
                 let Ok(tls) = acceptor.accept(tcp).await else {
                     return;
@@ -168,7 +168,7 @@ async fn serve(
             };
             tokio::select! {
                 () = work => {}
-                _ = moods.wait_for(|mood| *mood == Mood::Closes) => {}
+                _ = modes.wait_for(|mode| *mode == Mode::Closes) => {}
             }
         });
     }
@@ -177,32 +177,32 @@ async fn serve(
 async fn answer(
     request: Request<Incoming>,
     connection: usize,
-    mut moods: watch::Receiver<Mood>,
+    mut modes: watch::Receiver<Mode>,
     store: Arc<Mutex<Store>>,
 ) -> Result<Response<Body>, &'static str> {
-    let mood = *moods.borrow();
+    let mode = *modes.borrow();
     let (method, uri) = (request.method().clone(), request.uri().clone());
     let sent = request.into_body().collect().await.unwrap().to_bytes();
     let query = uri.query().unwrap_or_default();
     let watching = query.contains("watch=1");
-    Ok(match mood {
-        Mood::Silent => {
-            let _ = moods.wait_for(|mood| *mood == Mood::Closes).await;
+    Ok(match mode {
+        Mode::Silent => {
+            let _ = modes.wait_for(|mode| *mode == Mode::Closes).await;
             status(503)
         }
-        Mood::TakesOver if connection < early(&store) => return Err("no such connection"),
-        Mood::Status(code) => status(code),
-        Mood::RequiresOwner if lacks_owner(&sent) => {
+        Mode::TakesOver if connection < early(&store) => return Err("no such connection"),
+        Mode::Status(code) => status(code),
+        Mode::RequiresOwner if lacks_owner(&sent) => {
             reply(422, json!({"kind": "Status", "message": DENIED}))
         }
-        Mood::RequiresOwner if uri.path().ends_with("/events") => reply(200, denied_pods()),
-        Mood::Gone if watching => status(410),
+        Mode::RequiresOwner if uri.path().ends_with("/events") => reply(200, denied_pods()),
+        Mode::Gone if watching => status(410),
         _ if uri.path() == "/readyz" => status(200),
         _ if watching => {
             let from = query
                 .split('&')
                 .find_map(|p| p.strip_prefix("resourceVersion="));
-            watch_from(from.unwrap().parse().unwrap(), moods, store)
+            watch_from(from.unwrap().parse().unwrap(), modes, store)
         }
         _ if method == Method::PUT || method == Method::DELETE => {
             let name = uri.path().rsplit('/').next().unwrap();
@@ -211,18 +211,18 @@ async fn answer(
         }
         _ if method == Method::POST => {
             let object: Value = serde_json::from_slice(&sent).unwrap();
-            match mood {
+            match mode {
                 _ if find(&store.lock().unwrap(), &object["metadata"]["name"]).is_some() => {
                     status(409)
                 }
-                Mood::Forgets => {
+                Mode::Forgets => {
                     let mut store = store.lock().unwrap();
                     store.version += 1;
                     reply(201, versioned(object, store.version))
                 }
                 _ => {
                     let object = create(&store, object);
-                    let code = if mood == Mood::StoresButFails {
+                    let code = if mode == Mode::StoresButFails {
                         500
                     } else {
                         201
@@ -270,7 +270,7 @@ fn find(store: &Store, name: &Value) -> Option<usize> {
     objects.position(|(_, object)| object["metadata"]["name"] == *name)
 }
 
-/// Puts `object` in the place of the one with that name, or deletes it.
+/// Replaces the named object with `object`, or deletes it.
 fn change(store: &Mutex<Store>, name: &str, object: Option<Value>) -> Response<Body> {
     let mut locked = store.lock().unwrap();
     let Some(place) = find(&locked, &json!(name)) else {
@@ -318,13 +318,13 @@ fn list(store: &Store) -> Value {
     json!({"metadata": {"resourceVersion": store.version.to_string()}, "items": items})
 }
 
-/// Streams what is newer than `from`, looking every 5 ms.
-fn watch_from(from: u64, moods: watch::Receiver<Mood>, store: Arc<Mutex<Store>>) -> Response<Body> {
+/// Streams the events after `from`, polling every 5 ms.
+fn watch_from(from: u64, modes: watch::Receiver<Mode>, store: Arc<Mutex<Store>>) -> Response<Body> {
     let events = futures::stream::unfold(from, move |mut seen| {
-        let (moods, store) = (moods.clone(), Arc::clone(&store));
+        let (modes, store) = (modes.clone(), Arc::clone(&store));
         async move {
             loop {
-                if *moods.borrow() == Mood::Gone {
+                if *modes.borrow() == Mode::Gone {
                     let gone = json!({"type": "ERROR", "object": {"code": 410}});
                     return Some((gone.to_string() + "\n", seen));
                 }
@@ -333,7 +333,7 @@ fn watch_from(from: u64, moods: watch::Receiver<Mood>, store: Arc<Mutex<Store>>)
                     let mut events = store.events.iter();
                     events.find(|(version, _)| *version > seen).cloned()
                 };
-                if let Some((version, event)) = next.filter(|_| *moods.borrow() != Mood::Silent) {
+                if let Some((version, event)) = next.filter(|_| *modes.borrow() != Mode::Silent) {
                     seen = version;
                     return Some((event.to_string() + "\n", seen));
                 }

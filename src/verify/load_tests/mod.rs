@@ -10,19 +10,19 @@ use regent_load::{
 };
 use rustix::process::{Resource, getrlimit};
 
-use self::fake::{Fake, Mood};
+use self::fake::{Fake, Mode};
 use super::kubeconfig;
 use super::ledger::{ledger, watch};
 use super::registers::registers;
 
-/// Half the usual rate, so that a busy machine keeps up in a debug build.
+/// Half the default rate, so that a debug build keeps up on a busy host.
 const LOAD: Load = Load {
     rate_hz: 10,
     timeout_ms: 10_000,
 };
 
-/// Clients that give up sooner, where a test waits for that.
-const IMPATIENT: Load = Load {
+/// A shorter timeout, for tests that wait for it.
+const SHORT_TIMEOUT: Load = Load {
     timeout_ms: 3000,
     ..LOAD
 };
@@ -72,7 +72,7 @@ fn counts(probes: &Probes) -> (u64, u64) {
     counts.values().fold((0, 0), sum)
 }
 
-/// A server that is well, and a load that has begun to flow.
+/// A healthy server under a running load.
 async fn under_load() -> (Fake, Probes) {
     let fake = Fake::start().await;
     let probes = start(&fake).await;
@@ -155,11 +155,11 @@ async fn a_healthy_server_gives_good_samples_of_every_kind() {
 #[tokio::test]
 async fn samples_begin_on_their_schedule_while_earlier_ones_hang() {
     let fake = Fake::start().await;
-    let probes = start_with(&fake, IMPATIENT).await;
+    let probes = start_with(&fake, SHORT_TIMEOUT).await;
     good(&probes, 20).await;
-    fake.set(Mood::Silent);
+    fake.set(Mode::Silent);
     bad(&probes, 20).await;
-    fake.set(Mood::Well);
+    fake.set(Mode::Healthy);
     good(&probes, 20).await;
     let recording = probes.stop().await.unwrap();
     for probe in [
@@ -181,10 +181,10 @@ async fn samples_begin_on_their_schedule_while_earlier_ones_hang() {
         assert!(found.contains(&Outcome::Timeout), "{probe:?}: {found:?}");
         assert_eq!(found.last(), Some(&Outcome::Good), "{probe:?}");
     }
-    // Who has a request is known before it is answered.
+    // A request's server is recorded even without a response.
     let mut hung = recording.samples.iter();
     assert!(hung.any(|one| one.outcome == Outcome::Timeout && one.server == Some(0)));
-    // Nobody knows what became of the writes that hung.
+    // The writes that hung are indeterminate.
     let silent = recording
         .history
         .writes
@@ -201,10 +201,10 @@ async fn samples_begin_on_their_schedule_while_earlier_ones_hang() {
 #[tokio::test]
 async fn connections_that_end_are_made_again_and_the_watch_goes_on_where_it_was() {
     let (fake, probes) = under_load().await;
-    fake.set(Mood::Closes);
+    fake.set(Mode::Closes);
     // Enough that some of the new connections end before their handshake, also on a busy machine.
     bad(&probes, 80).await;
-    fake.set(Mood::Well);
+    fake.set(Mode::Healthy);
     good(&probes, 60).await;
     let recording = probes.stop().await.unwrap();
     let new = outcomes(&recording, Probe::NewConnection);
@@ -222,11 +222,12 @@ async fn connections_that_end_are_made_again_and_the_watch_goes_on_where_it_was(
     assert!(ledger(&history, &recording.samples).sound());
 }
 
-/// A new one came between any two of them: six took eleven samples, 2.2 s at five a second, however soon the cluster was back.
+/// Dead connections must be found in one round. Alternating with new ones, six would take eleven samples: 2.2 s at five
+/// per second, however fast the cluster recovers.
 #[tokio::test]
 async fn connections_that_ended_unnoticed_are_found_out_in_one_round() {
     let fake = Fake::start().await;
-    fake.set(Mood::TakesOver);
+    fake.set(Mode::TakesOver);
     let probes = start(&fake).await;
     good(&probes, 40).await;
     let recording = probes.stop().await.unwrap();
@@ -238,11 +239,11 @@ async fn connections_that_ended_unnoticed_are_found_out_in_one_round() {
 #[tokio::test]
 async fn a_server_error_leaves_a_write_open_and_a_refusal_settles_it() {
     let (fake, probes) = under_load().await;
-    fake.set(Mood::StoresButFails);
+    fake.set(Mode::StoresButFails);
     bad(&probes, 5).await;
-    fake.set(Mood::Status(403));
+    fake.set(Mode::Status(403));
     bad(&probes, 5).await;
-    fake.set(Mood::Well);
+    fake.set(Mode::Healthy);
     good(&probes, 20).await;
     let recording = probes.stop().await.unwrap();
     let found = ledger(&history(&fake, &recording), &recording.samples);
@@ -254,10 +255,10 @@ async fn a_server_error_leaves_a_write_open_and_a_refusal_settles_it() {
 #[tokio::test]
 async fn a_server_that_forgets_is_caught() {
     let fake = Fake::start().await;
-    // What never comes is waited for as long as an answer.
-    let probes = start_with(&fake, IMPATIENT).await;
+    // The probes wait one request timeout for events that never arrive.
+    let probes = start_with(&fake, SHORT_TIMEOUT).await;
     good(&probes, 20).await;
-    fake.set(Mood::Forgets);
+    fake.set(Mode::Forgets);
     bad(&probes, 5).await; // linearizable reads that find nothing
     let recording = probes.stop().await.unwrap();
     let history = history(&fake, &recording);
@@ -267,11 +268,11 @@ async fn a_server_that_forgets_is_caught() {
 }
 
 #[tokio::test]
-async fn a_watch_that_lost_its_place_lists_anew_and_says_so() {
+async fn an_expired_watch_lists_again_and_reports_it() {
     let (fake, probes) = under_load().await;
-    fake.set(Mood::Gone);
+    fake.set(Mode::Gone);
     good(&probes, 40).await;
-    fake.set(Mood::Well);
+    fake.set(Mode::Healthy);
     good(&probes, 20).await;
     let recording = probes.stop().await.unwrap();
     assert_eq!(recording.history.interruptions[0].why, "410 Gone");
@@ -305,7 +306,7 @@ async fn nothing_secret_is_shown() {
     );
 }
 
-/// 800 requests that hang, behind `ssh` three descriptors each, left none for whoever was to revert the fault.
+/// 800 hanging requests, with three descriptors each behind `ssh`, must leave descriptors for reverting the fault.
 #[tokio::test]
 async fn clients_that_hang_leave_room_for_others() {
     let (_fake, probes) = under_load().await;
@@ -315,7 +316,7 @@ async fn clients_that_hang_leave_room_for_others() {
     probes.stop().await.unwrap();
 }
 
-/// The same of a usual shell, which only another process can have without the other tests.
+/// Repeats that test with a shell's default limit, in a separate process so that other tests are unaffected.
 #[test]
 fn case_room_of_a_usual_shell() {
     let test = "verify::load_tests::clients_that_hang_leave_room_for_others";
@@ -329,15 +330,15 @@ fn case_room_of_a_usual_shell() {
     assert!(said.contains("1 passed"), "{said}");
 }
 
-/// An observer that stayed with a sick API server would see nothing any more.
+/// An observer that stayed connected to an unhealthy API server would see nothing.
 #[tokio::test]
-async fn a_connection_is_kept_while_it_answers_well() {
+async fn a_connection_is_reused_while_requests_succeed() {
     let fake = Fake::start().await;
     let each = kubeconfig::endpoint(&fake.kubeconfig, fake.address).unwrap();
     let keeping = each.keeping();
-    // New connections for three questions.
+    // Counts the new connections for three requests.
     for (endpoint, status, wanted) in [(&each, 200, 3), (&keeping, 200, 1), (&keeping, 500, 2)] {
-        fake.set(Mood::Status(status));
+        fake.set(Mode::Status(status));
         let before = fake.connections();
         for _ in 0..3 {
             let answer = regent_load::get(endpoint, "/readyz").await.unwrap();

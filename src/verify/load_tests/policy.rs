@@ -6,7 +6,7 @@ use regent_load::Endpoint;
 use serde_json::json;
 use tokio_util::sync::CancellationToken;
 
-use super::fake::{DENIED, Fake, Mood};
+use super::fake::{DENIED, Fake, Mode};
 use crate::event::{Events, chain};
 use crate::verify::api::{Api, ApiError};
 use crate::verify::fixture::evidence;
@@ -14,7 +14,7 @@ use crate::verify::{History, Probed, VerifyError, Watched, judge, kubeconfig, pr
 
 async fn with_policy() -> (Fake, Endpoint) {
     let fake = Fake::start().await;
-    fake.set(Mood::RequiresOwner);
+    fake.set(Mode::RequiresOwner);
     let endpoint = kubeconfig::endpoint(&fake.kubeconfig, fake.address).unwrap();
     (fake, endpoint)
 }

@@ -1,5 +1,4 @@
-//! The load balancer's own account: haproxy's log of its health checks, and keepalived's of who has the endpoint's address, as the
-//! journal stamped them.
+//! Reads a load balancer's journal: haproxy's health checks, and keepalived's virtual IP changes.
 
 use std::time::Duration;
 
@@ -10,14 +9,14 @@ use super::recorder::Recorder;
 use crate::infra::node::Node;
 use crate::verify::observation::{Occurrence, ServerState};
 
-/// Between two looks. The journal's stamps are exact, however late they are read.
+/// The polling interval. The journal's timestamps are exact, however late they are read.
 const PAUSE: Duration = Duration::from_secs(2);
 
-/// A look takes some tens of milliseconds; a load balancer that is down gives none, and the next look catches up.
-const PATIENCE: Duration = Duration::from_secs(5);
+/// A poll takes tens of milliseconds. If the load balancer is down, a later poll catches up.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Reads the journal of one load balancer from `since` on, again and again, until it is dropped. For a load balancer
-/// that shares this machine's clock (a container) the stamps are exact; `offset` corrects those of one that does not.
+/// Polls one load balancer's journal from `since` on, until it is dropped. A container shares this host's clock; for
+/// other nodes, `offset` corrects the timestamps.
 pub(super) struct Journal {
     node: Node,
     recorder: Recorder,
@@ -32,7 +31,7 @@ struct Entry {
     cursor: String,
     #[serde(rename = "__REALTIME_TIMESTAMP")]
     micros: String,
-    /// Not a string if it is not UTF-8; such a line is none of theirs.
+    /// Not a string if it is not UTF-8, which is never true of haproxy's or keepalived's lines.
     #[serde(rename = "MESSAGE")]
     message: serde_json::Value,
 }
@@ -52,12 +51,12 @@ impl Journal {
 
     pub(super) async fn run(mut self) {
         loop {
-            self.look().await;
+            self.poll().await;
             tokio::time::sleep(PAUSE).await;
         }
     }
 
-    async fn look(&mut self) {
+    async fn poll(&mut self) {
         let from = match &self.cursor {
             Some(cursor) => format!("--after-cursor={cursor}"),
             None => format!("--since=@{}", self.since.as_second()),
@@ -72,7 +71,13 @@ impl Journal {
             "--no-pager",
             &from,
         ];
-        let Ok(text) = self.node.command(argv).deadline(PATIENCE).run().await else {
+        let Ok(text) = self
+            .node
+            .command(argv)
+            .deadline(REQUEST_TIMEOUT)
+            .run()
+            .await
+        else {
             return;
         };
         for line in text.lines() {
@@ -99,14 +104,14 @@ impl Journal {
     }
 }
 
-/// Measures how far the node's clock is ahead of this machine's, by the quickest of three questions.
+/// Measures how far the node's clock is ahead of this host's, using the fastest of three round trips.
 async fn offset(node: &Node) -> Option<jiff::SignedDuration> {
     let mut best: Option<(Duration, jiff::SignedDuration)> = None;
     for _ in 0..3 {
         let (asked, before) = (std::time::Instant::now(), Timestamp::now());
         let answer = node
             .command(["date", "+%s%N"])
-            .deadline(PATIENCE)
+            .deadline(REQUEST_TIMEOUT)
             .run()
             .await
             .ok()?;
@@ -117,7 +122,7 @@ async fn offset(node: &Node) -> Option<jiff::SignedDuration> {
             best = Some((took, theirs.duration_since(middle)));
         }
     }
-    // Nearer than the question took, it is the same clock.
+    // An offset below the round-trip time means the same clock.
     let (took, offset) = best?;
     let same = offset.unsigned_abs() < took;
     Some(if same {
@@ -136,7 +141,7 @@ fn parse(node: &str, message: &str) -> Option<Occurrence> {
         let node = node.to_owned();
         return Some(Occurrence::VirtualIp { node });
     }
-    // haproxy's own warnings say the same once more.
+    // haproxy's warnings repeat the same information.
     if message.starts_with('[') {
         return None;
     }

@@ -1,4 +1,4 @@
-//! Which of etcd's members answer, and who leads them.
+//! Observes which etcd members respond, and which is the leader.
 
 use std::future::Future;
 use std::time::Duration;
@@ -13,8 +13,8 @@ use crate::verify::clock::Moment;
 use crate::verify::etcd::View;
 use crate::verify::observation::Occurrence;
 
-/// Notes `view`, and from then on what changes in it. Each member is asked by itself, once per `pause`: with looks that waited for the lost one,
-/// a leader that served after 1.5 s was told after 3.2 s.
+/// Records `view` and every later change. Polls each member independently once per `pause`: a poll that waits for the
+/// lost member reports a leader elected after 1.5 s only after 3.2 s.
 pub(super) async fn watch<F>(
     mut view: View,
     pause: Duration,
@@ -34,7 +34,7 @@ pub(super) async fn watch<F>(
             }
         }
         let (node, term) = (view.leader().map(ToString::to_string), view.term());
-        // With no answer at all there is nothing to say about a leader.
+        // If no member responds, the leader is unknown.
         if term > 0 && leading.news("", &(node.clone(), term)) {
             recorder.note(at, at.since(since), Occurrence::Leader { node, term });
         }
@@ -48,14 +48,14 @@ pub(super) async fn watch<F>(
 
     let begun = clock.now();
     note(&view, begun);
-    let mut looks = FuturesUnordered::new();
+    let mut polls = FuturesUnordered::new();
     for node in view.members.keys() {
-        looks.push(again(node.clone(), begun));
+        polls.push(again(node.clone(), begun));
     }
-    while let Some((status, node, last, asked)) = looks.next().await {
+    while let Some((status, node, last, asked)) = polls.next().await {
         view.members.insert(node.clone(), status);
         note(&view, last);
-        looks.push(again(node, asked));
+        polls.push(again(node, asked));
     }
 }
 

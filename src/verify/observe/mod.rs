@@ -1,4 +1,4 @@
-//! What happens around a fault, seen from several sides at once and noted on the run's time axis.
+//! Observers that record cluster events from several sources on the run's time axis.
 
 mod balancer;
 mod members;

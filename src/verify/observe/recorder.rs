@@ -1,4 +1,4 @@
-//! Where observations go: into the evidence, and live to whoever watches.
+//! Stores observations for the evidence, and emits them as progress events.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -8,10 +8,10 @@ use crate::event::{Event, Events};
 use crate::verify::clock::{Clock, Moment};
 use crate::verify::observation::{Observation, Occurrence};
 
-/// More observations than this are not kept: a run has a few hundred, a flapping cluster must not fill the memory.
+/// The cap on stored observations, so that a flapping cluster cannot exhaust memory. A run has a few hundred.
 const MOST: usize = 10_000;
 
-/// Collects observations from every side. Cheap to clone.
+/// Collects the observations of all observers. Cheap to clone.
 #[derive(Clone)]
 pub(in crate::verify) struct Recorder {
     pub(in crate::verify) clock: Clock,
@@ -28,7 +28,7 @@ impl Recorder {
         }
     }
 
-    /// Notes something that happened at most `blur` before `at`.
+    /// Records an event that happened at most `blur` before `at`.
     pub(in crate::verify) fn note(&self, at: Moment, blur: Duration, what: Occurrence) {
         self.events.emit(Event::Observed {
             subject: what.subject().to_owned(),
@@ -44,12 +44,12 @@ impl Recorder {
         }
     }
 
-    /// Notes something that happens now.
+    /// Records an event that happens now.
     pub(in crate::verify) fn now(&self, what: Occurrence) {
         self.note(self.clock.now(), Duration::ZERO, what);
     }
 
-    /// Returns everything that was noted, in the order of time.
+    /// Returns every observation in time order.
     pub(in crate::verify) fn all(&self) -> Vec<Observation> {
         let mut all = self
             .seen
@@ -61,7 +61,7 @@ impl Recorder {
     }
 }
 
-/// What was last seen of each thing, so that only changes are noted.
+/// The last observed value of each key, so that only changes are recorded.
 pub(super) struct Known<V>(BTreeMap<String, V>);
 
 impl<V: PartialEq + Clone> Known<V> {
@@ -69,7 +69,7 @@ impl<V: PartialEq + Clone> Known<V> {
         Self(BTreeMap::new())
     }
 
-    /// Whether `value` is news about `key`.
+    /// Stores `value`, and returns whether it differs from the last one.
     pub(super) fn news(&mut self, key: &str, value: &V) -> bool {
         if self.0.get(key) == Some(value) {
             return false;

@@ -1,4 +1,4 @@
-//! The tasks that look.
+//! The observer tasks.
 
 use std::collections::BTreeSet;
 use std::future::Future;
@@ -20,19 +20,19 @@ use crate::verify::etcd::Etcd;
 use crate::verify::observation::{Occurrence, PodState};
 use crate::verify::workload;
 
-/// Between two looks at etcd, nodes, leases and pods. Twice a second costs the cluster little and is finer than what
-/// is looked at: elections take a second, leases 15 s.
+/// The polling interval for etcd, nodes, leases and pods. It costs the cluster little, and is shorter than an election
+/// (1 s) or a lease (15 s).
 const PAUSE: Duration = Duration::from_millis(500);
 
-/// The leases that say who acts.
+/// The leader election leases.
 const LEASES: [&str; 2] = ["kube-scheduler", "kube-controller-manager"];
 
-/// Tasks that look until they are dropped.
+/// The observer tasks, which run until they are dropped.
 pub(in crate::verify) struct Observers {
     _tasks: JoinSet<()>,
 }
 
-/// What is looked at.
+/// The sources to observe.
 pub(in crate::verify) struct Watched {
     pub(in crate::verify) domains: Receiver<DomainChange>,
     pub(in crate::verify) balancers: Vec<Node>,
@@ -43,7 +43,8 @@ pub(in crate::verify) struct Watched {
 }
 
 impl Observers {
-    /// Begins to look. Each keeps its connections: a new one for every look would be sixteen handshakes a second, three times those of the lowest load.
+    /// Starts the observers. Each reuses its connections: reconnecting for every poll would cost 16 handshakes per
+    /// second, three times those of the lowest load.
     pub(in crate::verify) async fn start(watched: Watched, recorder: &Recorder) -> Self {
         let mut tasks = JoinSet::new();
         tasks.spawn(domains(watched.domains, recorder.clone()));
@@ -97,21 +98,21 @@ async fn etcd(etcd: Etcd, recorder: Recorder) {
     members::watch(etcd.view().await, PAUSE, ask, recorder).await;
 }
 
-/// Something that can be looked at again and again.
-trait Look: Send {
-    /// Returns what changed since the last look; none if nothing could be seen.
-    fn look(&mut self) -> impl Future<Output = Option<Vec<Occurrence>>> + Send;
+/// A source that can be polled.
+trait Poll: Send {
+    /// Returns the changes since the last poll; None if this poll failed.
+    fn poll(&mut self) -> impl Future<Output = Option<Vec<Occurrence>>> + Send;
 }
 
-/// Looks twice a second. What changed happened after the last look that saw something.
-async fn watch(mut subject: impl Look, recorder: Recorder) {
+/// Polls twice a second. A change happened at some time since the last successful poll.
+async fn watch(mut subject: impl Poll, recorder: Recorder) {
     let mut ticks = tokio::time::interval(PAUSE);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     let mut last = recorder.clock.now();
     loop {
         ticks.tick().await;
         let asked = recorder.clock.now();
-        if let Some(news) = subject.look().await {
+        if let Some(news) = subject.poll().await {
             let at = recorder.clock.now();
             for what in news {
                 recorder.note(at, at.since(last), what);
@@ -127,8 +128,8 @@ struct Voters {
     known: Known<Vec<String>>,
 }
 
-impl Look for Voters {
-    async fn look(&mut self) -> Option<Vec<Occurrence>> {
+impl Poll for Voters {
+    async fn poll(&mut self) -> Option<Vec<Occurrence>> {
         let nodes = self.etcd.voters(&mut self.asked).await?;
         let news = self.known.news("", &nodes);
         Some(Vec::from_iter(news.then_some(Occurrence::Voters { nodes })))
@@ -137,14 +138,14 @@ impl Look for Voters {
 
 struct Nodes(Api, Seen);
 
-impl Look for Nodes {
-    async fn look(&mut self) -> Option<Vec<Occurrence>> {
+impl Poll for Nodes {
+    async fn poll(&mut self) -> Option<Vec<Occurrence>> {
         let nodes = self.0.nodes().await.ok()?;
         Some(nodes.iter().flat_map(|node| self.1.news(node)).collect())
     }
 }
 
-/// What was last seen of Nodes: whether they are Ready, and on which regent works.
+/// The last observed state of the Nodes: their Ready condition, and whether regent is working on them.
 struct Seen {
     ready: Known<String>,
     worked_on: BTreeSet<String>,
@@ -158,7 +159,7 @@ impl Seen {
         }
     }
 
-    /// Returns what has changed of a Node. Work begins before a node is not Ready for it, and ends when it is Ready again.
+    /// Returns a Node's changes. The start of work is ordered before NotReady, and its end after Ready.
     fn news(&mut self, node: &ApiNode) -> Vec<Occurrence> {
         let name = node.metadata.name.clone().unwrap_or_default();
         let (ready, under_way) = (ready(node).to_owned(), Leaving::of(node).is_some());
@@ -190,8 +191,8 @@ pub(in crate::verify) fn ready(node: &ApiNode) -> &str {
 
 struct Leases(Api, Known<String>);
 
-impl Look for Leases {
-    async fn look(&mut self) -> Option<Vec<Occurrence>> {
+impl Poll for Leases {
+    async fn poll(&mut self) -> Option<Vec<Occurrence>> {
         let mut held = self.0.leases().await.ok()?;
         let mut news = Vec::new();
         for lease in LEASES {
@@ -213,8 +214,8 @@ struct Pods {
     known: Known<(String, PodState)>,
 }
 
-impl Look for Pods {
-    async fn look(&mut self) -> Option<Vec<Occurrence>> {
+impl Poll for Pods {
+    async fn poll(&mut self) -> Option<Vec<Occurrence>> {
         let pods = self.api.workload(&self.namespace).await.ok()?;
         let mut news = Vec::new();
         let mut present = Vec::new();

@@ -1,4 +1,4 @@
-//! How long clients wait for answers, also those whose requests fail.
+//! Computes how long clients wait for a successful response, including retries after a failure.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,20 +9,20 @@ use super::Window;
 use crate::verify::clock::{Moment, millis};
 use crate::verify::sample::{Outcome, Probe, Sample};
 
-/// How long requests waited for an answer, in milliseconds.
+/// The time until a successful response, in milliseconds.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub struct Answers {
-    /// Half of them waited at most this.
+    /// The median.
     pub p50_ms: f64,
-    /// 95 of 100 waited at most this.
+    /// The 95th percentile.
     pub p95_ms: f64,
 }
 
-/// Returns how long the requests of all probes waited whose turn was within `window`; none where there were none.
+/// Returns the waiting times of all requests scheduled within `window`; None if there were none.
 ///
-/// One that failed waits on until another of its probe is answered that began afterwards, or until nobody asks any more: who needs an answer asks
-/// again. So whoever is refused at once is not taken for one who is served fast.
+/// A failed request waits until a later request of its probe succeeds, or until the recording ends, as a client that
+/// retries would. An immediate rejection therefore does not count as a fast response.
 pub fn answers(samples: &[Sample], window: Window) -> Option<Answers> {
     let mut lanes: BTreeMap<Probe, Vec<&Sample>> = BTreeMap::new();
     for sample in samples {
@@ -41,7 +41,7 @@ pub fn answers(samples: &[Sample], window: Window) -> Option<Answers> {
     })
 }
 
-/// How long each of one probe's requests waited whose turn was within `window`.
+/// The waiting time of each of one probe's requests scheduled within `window`.
 fn waits(lane: &[&Sample], window: Window) -> Vec<Duration> {
     let good = lane.iter().filter(|sample| sample.outcome == Outcome::Good);
     let mut answered: Vec<(Moment, Moment)> =
@@ -50,7 +50,7 @@ fn waits(lane: &[&Sample], window: Window) -> Vec<Duration> {
     let last = lane.iter().map(|sample| sample.end).max();
     let last = last.unwrap_or_default();
     let mut first = last;
-    // Beside each beginning stands from now on when somebody was answered who began then or later.
+    // Replace each end by the earliest end of any request that started then or later.
     for (_, end) in answered.iter_mut().rev() {
         first = first.min(*end);
         *end = first;

@@ -6,31 +6,30 @@ use super::Window;
 use crate::verify::clock::Moment;
 use crate::verify::sample::Sample;
 
-/// A stretch of this length is looked at at once: long enough for a share of 20 samples a second to mean something.
+/// The length of the sliding window: long enough for a meaningful share at 20 samples per second.
 const SPAN: Duration = Duration::from_secs(5);
 
-/// With more bad samples than this share of a stretch, the service is not back. A hundred samples lie in five seconds,
-/// and the boot of a node on a busy machine makes some slow ones here and there.
+/// Above this share of bad samples in a window, the service is degraded. A window has 100 samples, and a node that
+/// boots on a busy host makes a few of them slow.
 const SHARE: f64 = 0.05;
 
-/// Clients that ask less often take longer for as many: of 25 samples two slow ones would be too many.
+/// The fewest samples in a window, which lengthens it at low rates. Of 25 samples, two slow ones would be too many.
 const ENOUGH: usize = 100;
 
-/// Whether it is over is seen in the last second, in which a single bad sample is chance.
+/// The final period that shows whether the failure is over. A single bad sample in it is ignored.
 const TAIL: Duration = Duration::from_secs(1);
 
 /// A service that answers some requests and not others.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Degraded {
-    /// For how long altogether, from the first bad sample of a stretch that is not clean to the first good one after
-    /// its last; coming back counts again.
+    /// The total length of all degraded periods, each from its first bad sample to the first good one after its last.
     pub length: Duration,
-    /// False if the window's last second was not clean either.
+    /// False if the last second was still degraded.
     pub over: bool,
 }
 
-/// Returns for how long within `window` more than one in twenty requests failed: every stretch of five seconds, or of
-/// a hundred samples, is looked at that begins with a sample.
+/// Returns how long within `window` more than one in twenty requests failed. It slides a window of five seconds, or at
+/// least 100 samples, over every sample.
 pub fn degraded(samples: &[Sample], window: Window) -> Option<Degraded> {
     let mut inside: Vec<Sample> = samples
         .iter()
@@ -74,7 +73,7 @@ pub fn degraded(samples: &[Sample], window: Window) -> Option<Degraded> {
     })
 }
 
-/// Returns from when to when it was bad luck to begin: from the first bad sample to the first good one after the last.
+/// Returns the starts of the first bad sample, and of the first good one after the last bad one.
 fn bounds(stretch: &[Sample], rest: &[Sample], to: Moment) -> (Moment, Moment) {
     let first = stretch.iter().find(|sample| sample.bad());
     let last = stretch.iter().rposition(Sample::bad).unwrap_or(0);

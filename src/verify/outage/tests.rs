@@ -27,7 +27,7 @@ const GOOD: Outcome = Outcome::Good;
 fn no_bad_sample_is_no_outage() {
     let samples = [sample(0, 10, GOOD), sample(1000, 1000, GOOD)];
     assert_eq!(outage(&samples, window(500, 5000)), None);
-    // Nor is there one where nothing happened, whatever was in flight.
+    // An empty window has no outage, whatever was in flight.
     let samples = [sample(0, 10, Outcome::Closed)];
     assert_eq!(outage(&samples, window(5, 5)), None);
 }
@@ -53,7 +53,7 @@ fn a_sample_in_flight_as_the_fault_strikes_counts_from_the_fault() {
     let samples = [sample(900, 800, Outcome::Timeout), sample(1800, 10, GOOD)];
     let found = outage(&samples, window(1000, 5000)).unwrap();
     assert_eq!(found.window, window(1000, 1810));
-    // The service had never gone for those who began afterwards.
+    // Requests that started later all succeeded.
     let samples = [sample(900, 800, Outcome::Timeout), sample(950, 10, GOOD)];
     let found = outage(&samples, window(1000, 5000)).unwrap();
     assert_eq!(found.window, window(1000, 1000));
@@ -87,7 +87,7 @@ fn the_longest_gap_spans_the_edges() {
     assert_eq!(longest_gap(&samples, window(1000, 3000)), window(900, 4010));
     // Nothing completes at all: the window itself is the gap.
     assert_eq!(longest_gap(&[], window(1000, 3000)), window(1000, 3000));
-    // Of two that are as long, the first.
+    // The first of two equal gaps wins.
     let samples = [sample(1990, 10, GOOD)];
     assert_eq!(
         longest_gap(&samples, window(1000, 3000)),
@@ -105,9 +105,9 @@ fn quantiles_are_in_milliseconds() {
     assert_eq!(latency(&[]), Latency::default());
 }
 
-/// Who is refused at once is not served fast: the wait goes on until somebody is answered who asked later.
+/// A rejected request waits until a later one succeeds.
 #[test]
-fn who_fails_waits_until_another_one_is_answered() {
+fn a_failed_request_waits_for_the_next_success() {
     let refused = |start| sample(start, 1, Outcome::Connect);
     let mut other_probe = sample(1010, 1, GOOD);
     (other_probe.probe, other_probe.scheduled) = (Probe::Read, Moment(0));
@@ -160,7 +160,7 @@ fn what_touches_an_edge_of_the_window() {
         let found = longest_hang(&samples[..1], window(1000, 5000));
         assert_eq!(found.is_some(), own, "hang of {start}+{took}");
     }
-    // A good one that began together with the last bad one did not come after it.
+    // A good sample that started together with the last bad one does not end the outage.
     let samples = [
         sample(1000, 10, Outcome::Closed),
         sample(1000, 20, GOOD),
@@ -196,7 +196,7 @@ fn the_longest_pause_is_between_two_starts_or_at_an_edge() {
     }
 }
 
-/// Twenty samples a second, of which those fail that begin in one of these stretches.
+/// Twenty samples per second; those that start in one of these periods fail.
 fn failing(until: u64, stretches: &[(u64, u64)]) -> Vec<Sample> {
     let begun = (0..until).step_by(50);
     let one = |start| match stretches
@@ -265,7 +265,7 @@ fn partial_failure_is_more_than_one_in_twenty_of_any_five_seconds() {
         let samples = failing(until, stretches);
         assert_eq!(degraded(&samples, window(0, until)), expected, "{what}");
     }
-    // Two a second: two of ten are chance, six of a hundred are not.
+    // At two per second, two bad samples of ten are tolerated, and six of a hundred are not.
     let seldom = |bad: &[usize]| {
         let mut samples: Vec<_> = (0..200).map(|turn| sample(turn * 500, 10, GOOD)).collect();
         for turn in bad {
@@ -302,7 +302,7 @@ fn samples() -> impl Strategy<Value = Vec<Sample>> {
     })
 }
 
-/// Walks through the samples in the order in which they began, with the definition's words as they stand.
+/// Applies the definition literally to the samples in start order.
 fn outage_by_brute_force(samples: &[Sample], window: Window) -> Option<(u64, u64)> {
     let ms = |moment: Moment| moment.0 / 1000;
     let mut ordered = samples.to_vec();
@@ -314,7 +314,7 @@ fn outage_by_brute_force(samples: &[Sample], window: Window) -> Option<(u64, u64
             from.get_or_insert(sample.start.max(window.from));
             over = false;
         } else if !sample.bad() && from.is_some() && !over {
-            // Two that began together are not one after the other.
+            // Samples with the same start have no order.
             let together = |other: &Sample| own(other) && other.start == sample.start;
             if !ordered.iter().any(together) {
                 (to, over) = (ms(sample.end), true);

@@ -1,15 +1,15 @@
-//! Whether each list of the registers shows them as they were at one moment, and none an earlier one than was known before. In which order
-//! etcd was changed is what the watches told.
+//! Checks that each list of the registers is a consistent snapshot and is not stale. The watch events give the order of
+//! changes in etcd.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::verify::clock::Moment;
 use crate::verify::history::{Fate, History, How, Listing};
 
-/// By the revision of each change of a register: what it held from then on; none if it was deleted.
+/// A register's content after each change, by revision; None after a deletion.
 type Changes<'h> = BTreeMap<u64, Option<&'h str>>;
 
-/// Returns the lists that do not show each of the registers as the newest change up to the list's revision had left it.
+/// Returns the lists in which a register differs from its latest change at the list's revision.
 pub(super) fn mixed(history: &History, registers: &BTreeSet<&str>) -> Vec<String> {
     let mut changes: BTreeMap<&str, Changes> = BTreeMap::new();
     for delivery in &history.deliveries {
@@ -27,7 +27,7 @@ pub(super) fn mixed(history: &History, registers: &BTreeSet<&str>) -> Vec<String
     wrong.map(ToString::to_string).collect()
 }
 
-/// Returns the lists of the newest state that show an older one than a client had been told before they began.
+/// Returns the lists of the latest state whose revision is older than one that a client saw before they started.
 pub(super) fn behind(history: &History) -> Vec<String> {
     let writes = history.writes.iter();
     let writes = writes.filter_map(|write| match write.fate {
@@ -51,7 +51,8 @@ pub(super) fn behind(history: &History) -> Vec<String> {
     wrong.map(ToString::to_string).collect()
 }
 
-/// Returns the revision up to which a watch has told every change, without a new connection between: after one it may have lost its place.
+/// Returns the revision up to which one watch delivered every change without reconnecting. After a reconnection it may
+/// have missed some.
 fn told(history: &History) -> u64 {
     let begun = history.covered.iter().filter(|covered| covered.watched);
     let told = begun.filter_map(|covered| {
@@ -64,7 +65,7 @@ fn told(history: &History) -> u64 {
     told.max().unwrap_or(0)
 }
 
-/// Whether a list shows a register as it was at the list's revision. Unless its changes are `whole`, there may be one that nobody was told of.
+/// Whether a list has a register's state at the list's revision. Unless `whole`, the watches may have missed a change.
 fn agrees(list: &Listing, name: &str, changes: Option<&Changes>, whole: bool) -> bool {
     let shown = list.shown.iter().find(|shown| shown.name == name);
     let newest = changes.and_then(|own| own.range(..=list.revision).next_back());

@@ -1,7 +1,7 @@
 use super::*;
 use crate::verify::history::{Covered, Delivery, Fate, How, Interruption, Listing, Stored, Write};
 
-/// Calls to one register: when each began and was answered, what was asked and answered.
+/// Builds calls to one register from their start, end, request and response.
 fn calls(table: &[(u64, u64, Ask, Answer)]) -> Vec<Call> {
     let call = |(start, end, ask, answer): &(u64, u64, Ask, Answer)| Call {
         register: "r-0".to_owned(),
@@ -25,9 +25,9 @@ fn open() -> Answer {
     Answer::Indeterminate("timeout".to_owned())
 }
 
-/// As after minutes without a quorum: what hung then stays open for good, and each may have happened at any time since.
+/// Minutes without a quorum leave many indeterminate calls, and each may have taken effect at any later time.
 #[test]
-fn many_open_calls_are_no_riddle() {
+fn many_indeterminate_calls_stay_decidable() {
     let mut history = vec![(0, 1, Ask::Create(1), Answer::Done)];
     for turn in 0..60 {
         history.push((10 + turn, 11 + turn, Ask::Write(100 + turn), open()));
@@ -46,9 +46,10 @@ fn many_open_calls_are_no_riddle() {
     );
 }
 
-/// So it is with deletions, none of which has a value that somebody could have seen. Turns of three calls at once do not say which was the first.
+/// Indeterminate deletions have no value by which to rule them out. Rounds of three concurrent calls leave the order
+/// open.
 #[test]
-fn many_open_deletions_are_no_riddle() {
+fn many_indeterminate_deletions_stay_decidable() {
     let mut history = vec![(0, 1, Ask::Create(1), Answer::Done)];
     history.extend((0..100).map(|turn| (10 + turn, 11 + turn, Ask::Delete, open())));
     for turn in 0..20 {
@@ -92,7 +93,7 @@ fn answers_that_have_an_order() {
             ],
         ),
         (
-            "so may what was deleted, which somebody saw",
+            "so may what was deleted, which a client saw",
             vec![
                 (0, 1, Ask::Create(1), Answer::Done),
                 (2, 3, Ask::Delete, open()),
@@ -160,7 +161,7 @@ fn answers_without_an_order() {
             ],
         ),
         (
-            "a value that nobody wrote",
+            "a value that was never written",
             vec![
                 (0, 1, Ask::Create(1), Answer::Done),
                 (2, 3, Ask::Read, Answer::Holds(u64::MAX)),
@@ -186,7 +187,7 @@ fn answers_without_an_order() {
     }
 }
 
-/// One read of a long history is answered from a minute ago: two calls are left of it, since nothing that one saw was gone for the other.
+/// One read in a long history is stale. Two calls are enough to show the contradiction.
 #[test]
 fn a_contradiction_is_told_in_few_calls() {
     let turns = 1..=200_u64;
@@ -227,9 +228,9 @@ fn a_contradiction_is_told_in_few_calls() {
     );
 }
 
-/// Of three calls at once only the one is left that a later answer contradicts.
+/// Of three concurrent calls, only the one that a later response contradicts remains.
 #[test]
-fn what_nobody_saw_is_left_out() {
+fn unobserved_calls_are_left_out() {
     let report = judged(&[
         (0, 1, Ask::Create(1), Answer::Done),
         (10, 19, Ask::Write(2), Answer::Done),
@@ -241,7 +242,8 @@ fn what_nobody_saw_is_left_out() {
     assert_eq!(told.collect::<Vec<_>>(), [Ask::Write(2), Ask::Read]);
 }
 
-/// A history may only be cut where no answered call is under way: else what was cut off might have happened after what is left.
+/// A history may be cut only where no completed call is in flight. Otherwise the removed part could have happened after
+/// the rest.
 #[test]
 fn a_history_is_quiet_between_its_calls() {
     let calls = calls(&[
@@ -253,7 +255,8 @@ fn a_history_is_quiet_between_its_calls() {
     assert_eq!(moments.collect::<Vec<_>>(), [0, 1, 10, 11]);
 }
 
-/// Two registers as a watch saw them up to revision 40: `r-0` was made at 10, written at 20 and deleted at 30, `r-1` made at 15.
+/// Two registers as a watch saw them up to revision 40: `r-0` created at 10, written at 20 and deleted at 30; `r-1`
+/// created at 15.
 fn watched() -> History {
     let told = |at, how, name: &str, version, content: &str| Delivery {
         watch: "m1".to_owned(),
@@ -303,15 +306,15 @@ fn a_list_shows_one_moment() {
         (12, vec![a], true),
         (25, vec![b, x], true),
         (30, vec![x], true),
-        // One is older than the other, from the future, gone too early or too late.
+        // A register is too old, too new, or deleted too early or too late.
         (25, vec![a, x], false),
         (12, vec![a, x], false),
         (25, vec![x], false),
         (30, vec![b, x], false),
-        // Nobody wrote that.
+        // No client wrote this value.
         (25, vec![("r-0", 20, "c"), x], false),
         (25, vec![("r-0", 22, "c"), x], false),
-        // What the watch had no time to tell may be so, but not what it contradicts.
+        // Changes after the watch's last event are allowed, but contradictions are not.
         (50, vec![("r-0", 45, "c")], true),
         (50, vec![("r-0", 55, "c"), x], false),
         (50, vec![b, x], false),
@@ -321,7 +324,7 @@ fn a_list_shows_one_moment() {
         let found = lists::mixed(&history, &BTreeSet::from(["r-0", "r-1"]));
         assert_eq!(found.is_empty(), right, "{found:?}");
     }
-    // A watch that had to begin anew may have missed a deletion.
+    // A watch that reconnected may have missed a deletion.
     let mut history = watched();
     history.interruptions = vec![Interruption {
         watch: "m1".to_owned(),
@@ -335,7 +338,7 @@ fn a_list_shows_one_moment() {
     assert_eq!(found, [""; 0]);
 }
 
-/// The list begins when a watch had told of revision 20.
+/// The list starts after a watch delivered revision 20.
 #[test]
 fn a_list_of_the_newest_state_is_no_older_than_what_was_known() {
     for (revision, newest, right) in [(20, true, true), (19, true, false), (19, false, true)] {
@@ -347,7 +350,7 @@ fn a_list_of_the_newest_state_is_no_older_than_what_was_known() {
         let found = lists::behind(&history);
         assert_eq!(found.is_empty(), right, "{found:?}");
     }
-    // So it is with what another list had shown, and with a write that was acknowledged.
+    // An earlier list and an acknowledged write also count as known revisions.
     let mut history = watched();
     let earlier = Listing {
         start: Moment(210),

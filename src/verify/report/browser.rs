@@ -1,4 +1,4 @@
-//! The page in a real browser, which is led as its debugger does it: JSON, with a zero byte behind every message.
+//! Tests the report in Chromium through the DevTools protocol: JSON messages, each followed by a zero byte.
 
 use std::fs::{self, File};
 use std::io::{BufRead as _, BufReader, Write as _};
@@ -14,14 +14,15 @@ use crate::skipped;
 use crate::verify::fixture::evidence;
 use crate::verify::judge::judge;
 
-/// The debugger's pipes are 3 and 4. Other tests measure time, so the browser stands back; one that hangs is ended.
+/// DevTools uses descriptors 3 and 4. The browser runs at low priority, because other tests measure time, and is killed
+/// if it hangs.
 const START: &str = "exec nice timeout 120 chromium \"$@\" 3<&0 4>&1 </dev/null >&2";
 
-/// A window, as large as a drawing of the page.
+/// The window size, which fits one drawing.
 const WIDTH: u32 = 1160;
 const HEIGHT: u32 = 600;
 
-/// Leaves of the page one drawing without its letters, which every machine has others of.
+/// Reduces the page to one drawing without text, because fonts differ between hosts.
 const BARE: &str = "{
     const drawing = document.querySelector('#closeup svg');
     for (const letters of drawing.querySelectorAll('text')) letters.remove();
@@ -29,7 +30,7 @@ const BARE: &str = "{
     document.body.style = 'margin: 0; padding: 0; max-width: none';
 }";
 
-/// Makes of a picture the mean colours of its parts, line by line.
+/// Converts a screenshot to the mean colours of its tiles, row by row.
 const COLOURS: &str = "async (png, wide, high) => {
     const image = new Image();
     image.src = 'data:image/png;base64,' + png;
@@ -49,7 +50,7 @@ const COLOURS: &str = "async (png, wide, high) => {
     return lines.join('\\n');
 }";
 
-/// What is wider than the window and cannot be scrolled by itself.
+/// Lists the elements that are wider than the window and have no scroll container.
 const TOO_WIDE: &str = "{
     for (const part of document.querySelectorAll('details')) part.open = true;
     const wide = document.documentElement.clientWidth;
@@ -58,13 +59,13 @@ const TOO_WIDE: &str = "{
         .map(part => part.outerHTML.slice(0, 100))
 }";
 
-/// The clients whose lanes are there, and the seconds below them.
+/// Lists the visible probe lanes and the axis labels.
 const SHOWN: &str = "[
     [...document.querySelectorAll('#run [data-client]')].filter(lane => lane.getBoundingClientRect().height).map(lane => lane.dataset.client),
     [...document.querySelectorAll('#run .axis text')].map(mark => mark.textContent),
 ]";
 
-/// The API servers whose samples are there, by their places.
+/// Lists the indexes of the API servers whose samples are visible.
 const SERVERS: &str = "{
     const shown = [...document.querySelectorAll('#run [data-server]')].filter(part => part.getBoundingClientRect().width);
     [...new Set(shown.map(part => part.dataset.server))]
@@ -73,14 +74,14 @@ const SERVERS: &str = "{
 struct Browser {
     process: Child,
     answers: BufReader<ChildStdout>,
-    /// Which page is spoken to; null for the browser itself.
+    /// The DevTools session of the page; null for the browser itself.
     session: Value,
     asked: u64,
     files: TempDir,
 }
 
 impl Browser {
-    /// Starts one that can show the page of a good run. Where there is none, the test is skipped, but not in CI.
+    /// Starts a browser for the good run's report. Without Chromium the test is skipped, except in CI.
     fn start() -> Option<Self> {
         if crate::program::find("chromium").is_none() {
             let lacking = "needs Chromium, which `sudo ./setup` installs";
@@ -122,7 +123,7 @@ impl Browser {
         Some(browser)
     }
 
-    /// Returns what the browser says next.
+    /// Reads the next message.
     fn hear(&mut self) -> Value {
         let mut message = Vec::new();
         self.answers.read_until(0, &mut message).unwrap();
@@ -133,7 +134,7 @@ impl Browser {
         serde_json::from_slice(&message).unwrap()
     }
 
-    /// Has the browser do something; returns what came of it.
+    /// Calls a DevTools method, and returns its result.
     fn tell(&mut self, method: &str, params: Value) -> Value {
         self.asked += 1;
         let mut message = json!({"id": self.asked, "method": method, "params": params});
@@ -141,7 +142,7 @@ impl Browser {
             message["sessionId"] = self.session.clone();
         }
         let pipe = self.process.stdin.as_mut().unwrap();
-        // If it is gone, there is no answer.
+        // If the browser has exited, reading the response fails.
         let _ = pipe.write_all(format!("{message}\0").as_bytes());
         loop {
             let mut answer = self.hear();
@@ -152,14 +153,14 @@ impl Browser {
         }
     }
 
-    /// Shows the page in a window so wide, in a light or dark `scheme`, as the end of its address says.
+    /// Loads the report at this width, in a light or dark `scheme`, with `view` as the URL fragment.
     fn show(&mut self, width: u32, scheme: &str, view: &str) {
         let window =
             json!({"width": width, "height": HEIGHT, "deviceScaleFactor": 1, "mobile": false});
         self.tell("Emulation.setDeviceMetricsOverride", window);
         let scheme = json!({"name": "prefers-color-scheme", "value": scheme});
         self.tell("Emulation.setEmulatedMedia", json!({"features": [scheme]}));
-        // With a number of its own, or a page that is there already would not be loaded.
+        // A unique query makes the browser reload the page.
         let (files, turn) = (self.files.path().display(), self.asked);
         let address = format!("file://{files}/report.html?{turn}#{view}");
         let page = self.tell("Page.navigate", json!({"url": address}))["loaderId"].take();
@@ -171,7 +172,7 @@ impl Browser {
         }
     }
 
-    /// Returns what a script has to say.
+    /// Evaluates a script, and returns its value.
     fn ask(&mut self, script: &str) -> Value {
         let script = json!({"expression": script, "awaitPromise": true, "returnByValue": true});
         let mut answer = self.tell("Runtime.evaluate", script);
@@ -187,13 +188,13 @@ impl Browser {
 }
 
 impl Drop for Browser {
-    /// It ends when nobody speaks to it any more.
+    /// The browser exits when its input is closed.
     fn drop(&mut self) {
         let _ = self.process.wait();
     }
 }
 
-/// Colours that differ by no more than what another version of the browser makes of an edge.
+/// Accepts the small colour differences that browser versions cause at edges.
 struct Alike;
 
 impl Comparator for Alike {
@@ -247,7 +248,7 @@ fn nothing_is_wider_than_a_phone() {
     assert_eq!(browser.ask(TOO_WIDE), json!([]));
 }
 
-/// `just bless` stores the pictures as they are now.
+/// `just bless` updates the snapshots.
 #[test]
 fn the_drawing_looks_as_it_did() {
     let Some(mut browser) = Browser::start() else {

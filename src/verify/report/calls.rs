@@ -1,4 +1,4 @@
-//! Calls to a register that no order explains, as a drawing: a line for each client, a bar for each call.
+//! Draws register calls that are not linearizable: a row for each client, and a bar for each call.
 
 use std::collections::BTreeSet;
 use std::fmt::Write;
@@ -6,15 +6,15 @@ use std::fmt::Write;
 use crate::verify::clock::Moment;
 use crate::verify::history::{Answer, Call};
 
-/// Where the bars begin; the clients' names stand left of them.
+/// The left edge of the bars; client names are to its left.
 const LEFT: usize = 70;
-/// From one moment to the next.
+/// The distance between two consecutive moments.
 const STEP: usize = 26;
-/// From one client to the next.
+/// The height of a client's row.
 const ROW: usize = 24;
 
-/// Draws calls, numbered as they stand here. Which of them ended before another began is all that counts, so moments stand side by side, and not as
-/// far apart as they were. The call without an explanation, whose answer came last, is marked.
+/// Draws the calls, numbered in the given order. Only the order of starts and ends matters, so they are evenly spaced.
+/// The unexplained call, whose response came last, is marked.
 pub(super) fn draw(calls: &[Call]) -> String {
     let open = |call: &Call| matches!(call.answer, Answer::Indeterminate(_));
     let clients: BTreeSet<u32> = calls.iter().map(|call| call.client).collect();
@@ -40,7 +40,7 @@ pub(super) fn draw(calls: &[Call]) -> String {
             .enumerate()
             .filter(|(_, call)| call.client == *client);
         for (place, call) in own {
-            // Nobody knows when a call without an answer happened, or whether it did.
+            // An indeterminate call may take effect at any later time, or never.
             let (class, end) = match open(call) {
                 true => ("doubt", wide),
                 false if Some(call.end) == last => ("down", x(call.end)),
@@ -69,7 +69,7 @@ mod tests {
     use super::*;
     use crate::verify::history::Ask;
 
-    /// A read of what was replaced before: clients 0 and 1 are answered one after the other, and nobody ever told client 2.
+    /// A stale read: clients 0 and 1 get their responses in turn, and client 2 gets none.
     #[test]
     fn the_answer_that_came_last_is_marked() {
         let call = |client, start, end, ask, answer| Call {

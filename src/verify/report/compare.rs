@@ -1,4 +1,4 @@
-//! Two runs side by side: a pure function over their verdicts.
+//! Compares the verdicts of two runs.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
@@ -20,31 +20,31 @@ const TEMPLATE: &str = include_str!("compare.html");
 #[derive(Debug, Clone, PartialEq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub struct Comparison {
-    /// Their names, and how they ended, in one line each.
+    /// Each run's name and headline.
     pub runs: [String; 2],
-    /// Every figure that one of them has, in the order of the report.
+    /// Every measurement that either run has, in report order.
     pub figures: Vec<Beside>,
-    /// What was not the same, fault, versions and hashes: of each its name and what it was in either run.
+    /// The differences in fault, versions and hashes.
     pub differences: Vec<Difference>,
 }
 
-/// A figure of two runs.
+/// One measurement of two runs.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub struct Beside {
-    /// What was measured.
+    /// The measurement's name.
     pub what: String,
-    /// In milliseconds: none where it was not seen, and infinite, which JSON has not either, where it never came to an end.
+    /// The values in milliseconds: None if not observed, and infinite if it did not end. JSON shows both as null.
     pub ms: [Option<f64>; 2],
 }
 
-/// Something in which two runs differ.
+/// A property in which two runs differ.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub struct Difference {
-    /// What it is.
+    /// The property's name.
     pub what: String,
-    /// What it was in either run; none where it was not there.
+    /// Its value in each run; None if the run lacks it.
     pub was: [Option<String>; 2],
 }
 
@@ -77,7 +77,8 @@ pub fn compare(runs: [&Verdict; 2]) -> Comparison {
     }
 }
 
-/// Compares two matrices, such as of clusters with other tunings: each cell of which not the same came. Each has the name that it is shown by.
+/// Compares two named matrices, for example of clusters with different tuning, and returns the cells whose results
+/// differ.
 pub fn compare_matrices(matrices: [(&str, &Matrix); 2]) -> Comparison {
     let came = matrices.map(|(_, matrix)| {
         let cells = matrix.cells.iter();
@@ -92,7 +93,7 @@ pub fn compare_matrices(matrices: [(&str, &Matrix); 2]) -> Comparison {
     }
 }
 
-/// What was done to whom, and under which load. Two commands may begin with the same words.
+/// The run's cluster, fault or command, and load. It has the full command, because two may start with the same words.
 fn conditions(run: &Verdict) -> BTreeMap<String, String> {
     let done = match &run.operation {
         Some(operation) => ("command", operation.command.clone()),
@@ -124,7 +125,7 @@ fn shown(ms: Option<f64>) -> String {
 }
 
 impl Comparison {
-    /// Returns it as text for a terminal.
+    /// Formats the comparison for a terminal.
     pub fn text(&self) -> String {
         let mut text = String::new();
         for run in &self.runs {
@@ -152,10 +153,10 @@ impl Comparison {
         text
     }
 
-    /// Returns it as a page that needs nothing else.
+    /// Formats the comparison as a self-contained HTML page.
     ///
     /// # Errors
-    /// When the template is wrong.
+    /// The template cannot be rendered.
     pub fn page(&self) -> Result<String, minijinja::Error> {
         let figures = self.figures.iter();
         let figures =
@@ -207,7 +208,7 @@ mod tests {
         );
     }
 
-    /// What outlasts a short one costs clients less.
+    /// A shorter hold can shorten the outage, so it counts as a difference.
     #[test]
     fn how_long_a_fault_was_held_is_told() {
         let [usual, short] = [30, 12].map(|seconds| {

@@ -1,4 +1,4 @@
-//! A verdict, or a matrix, as JUnit XML, which every CI system shows.
+//! Formats a verdict or a matrix as JUnit XML, for CI systems.
 
 use serde::Serialize;
 
@@ -49,8 +49,8 @@ struct Message {
     message: String,
 }
 
-/// One case for the run as a whole, and one for each budget, the ledger, the watch and the registers. Those of a void run are
-/// skipped; the run itself then fails, so that a void run does not turn a pipeline green.
+/// Returns one test case for the run, and one each for the budgets, the ledger, the watch and the registers. In a void
+/// run the first fails, so that the pipeline does not turn green, and the others are skipped.
 pub(super) fn junit(verdict: &Verdict) -> Result<String, XmlError> {
     let void = verdict.verdict == Ruling::Void;
     let seconds = |ms: f64| format!("{:.3}", ms / 1e3);
@@ -113,8 +113,8 @@ pub(super) fn junit(verdict: &Verdict) -> Result<String, XmlError> {
     document(suite)
 }
 
-/// One case for each cell of a matrix, which fails if the cluster did worse than is expected. A run that shows nothing fails too; what cannot be
-/// done, or was not yet, is skipped.
+/// Returns one test case for each cell of a matrix. A cell fails if it is worse than expected or void. It is skipped if
+/// it does not apply to the cluster or has not run yet.
 pub(in crate::verify) fn of_matrix(matrix: &Matrix) -> Result<String, XmlError> {
     let case = |cell: &Cell| {
         let said = match cell.reasons() {

@@ -1,4 +1,4 @@
-//! The swim lanes of the timeline: pure, from evidence.
+//! Derives the timeline's lanes from the evidence.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,25 +18,25 @@ pub(super) struct Lane {
 pub(super) enum Content {
     /// One mark for each sample.
     Samples(Vec<Sample>),
-    /// States, one after the other.
+    /// A sequence of states.
     States(Vec<State>),
 }
 
-/// A stretch in which something was so.
+/// A period in which an object had one state.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct State {
     pub(super) from: Moment,
     pub(super) to: Moment,
-    pub(super) look: Look,
-    /// Written into the stretch where it has room.
+    pub(super) colour: Colour,
+    /// Drawn inside the bar if it fits.
     pub(super) label: String,
-    /// Shown by a pointer.
+    /// The tooltip.
     pub(super) title: String,
 }
 
-/// How a state looks.
+/// The colour of a state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Look {
+pub(super) enum Colour {
     Good,
     Doubtful,
     Bad,
@@ -44,7 +44,7 @@ pub(super) enum Look {
     Plain(usize),
 }
 
-/// Returns every lane that has something to show: clients, load balancer, etcd, leases, nodes, domains, pods.
+/// Returns the lanes: probes, load balancer, etcd, leases, nodes, domains and pods.
 pub(super) fn lanes(evidence: &Evidence) -> Vec<Lane> {
     let mut lanes: Vec<Lane> = Probe::ALL
         .into_iter()
@@ -82,7 +82,7 @@ fn samples(evidence: &Evidence, probe: Probe) -> Lane {
     }
 }
 
-/// What pods on all nodes that were not hit went through, one upon the other.
+/// One lane with the requests of the probe pods on all nodes that were not hit.
 fn inside(evidence: &Evidence, of: Dependency) -> Lane {
     let asked = evidence.inside.iter().filter(|asked| asked.of == of);
     let samples = asked.map(|asked| Sample {
@@ -103,22 +103,25 @@ fn inside(evidence: &Evidence, of: Dependency) -> Lane {
     }
 }
 
-/// What an observation says about one thing: the lane's label, and how the thing is from then on.
-struct News {
+/// A state change: the lane's label and the new state.
+struct StateChange {
     lane: String,
-    look: Look,
+    colour: Colour,
     label: String,
 }
 
-/// Makes a lane of states for every thing that `read` finds news about. A state lasts until the next news.
-fn by_key(evidence: &Evidence, read: impl Fn(&Evidence, &Occurrence) -> Option<News>) -> Vec<Lane> {
+/// Builds a lane for every object whose changes `read` extracts. A state lasts until the next change.
+fn by_key(
+    evidence: &Evidence,
+    read: impl Fn(&Evidence, &Occurrence) -> Option<StateChange>,
+) -> Vec<Lane> {
     let end = evidence.run.phases.end;
     let mut lanes: BTreeMap<String, Vec<State>> = BTreeMap::new();
     for event in &evidence.events {
-        let Some(news) = read(evidence, &event.what) else {
+        let Some(change) = read(evidence, &event.what) else {
             continue;
         };
-        let states = lanes.entry(news.lane).or_default();
+        let states = lanes.entry(change.lane).or_default();
         if let Some(last) = states.last_mut() {
             last.to = event.at;
         }
@@ -130,8 +133,8 @@ fn by_key(evidence: &Evidence, read: impl Fn(&Evidence, &Occurrence) -> Option<N
         states.push(State {
             from: event.at,
             to: end.max(event.at),
-            look: news.look,
-            label: news.label,
+            colour: change.colour,
+            label: change.label,
             title: format!("{at:+.2} s{blur}: {}", event.what),
         });
     }
@@ -142,96 +145,96 @@ fn by_key(evidence: &Evidence, read: impl Fn(&Evidence, &Occurrence) -> Option<N
     lanes.into_iter().map(lane).collect()
 }
 
-fn server(_: &Evidence, what: &Occurrence) -> Option<News> {
+fn server(_: &Evidence, what: &Occurrence) -> Option<StateChange> {
     let Occurrence::Server { server, state, .. } = what else {
         return None;
     };
-    let (look, label) = match state {
-        ServerState::Up => (Look::Good, "up"),
-        ServerState::Failing => (Look::Doubtful, "failing"),
-        ServerState::Down => (Look::Bad, "down"),
+    let (colour, label) = match state {
+        ServerState::Up => (Colour::Good, "up"),
+        ServerState::Failing => (Colour::Doubtful, "failing"),
+        ServerState::Down => (Colour::Bad, "down"),
     };
-    Some(News {
+    Some(StateChange {
         lane: format!("LB server {server}"),
-        look,
+        colour,
         label: label.to_owned(),
     })
 }
 
-fn holder(evidence: &Evidence, what: &Occurrence) -> Option<News> {
+fn holder(evidence: &Evidence, what: &Occurrence) -> Option<StateChange> {
     let Occurrence::VirtualIp { node } = what else {
         return None;
     };
-    Some(News {
+    Some(StateChange {
         lane: "virtual IP".to_owned(),
-        look: colour(evidence, node),
+        colour: node_colour(evidence, node),
         label: node.clone(),
     })
 }
 
-fn leader(evidence: &Evidence, what: &Occurrence) -> Option<News> {
+fn leader(evidence: &Evidence, what: &Occurrence) -> Option<StateChange> {
     let Occurrence::Leader { node, term } = what else {
         return None;
     };
-    Some(News {
+    Some(StateChange {
         lane: "etcd leader".to_owned(),
-        look: node
+        colour: node
             .as_ref()
-            .map_or(Look::Bad, |node| colour(evidence, node)),
+            .map_or(Colour::Bad, |node| node_colour(evidence, node)),
         label: format!("{} · term {term}", node.as_deref().unwrap_or("none")),
     })
 }
 
-fn voters(_: &Evidence, what: &Occurrence) -> Option<News> {
+fn voters(_: &Evidence, what: &Occurrence) -> Option<StateChange> {
     let Occurrence::Voters { nodes } = what else {
         return None;
     };
-    // The loss of either is then the loss of all.
-    let look = match nodes.len() {
-        2 => Look::Doubtful,
-        _ => Look::Good,
+    // With two members, losing either loses the quorum.
+    let colour = match nodes.len() {
+        2 => Colour::Doubtful,
+        _ => Colour::Good,
     };
-    Some(News {
+    Some(StateChange {
         lane: "etcd members".to_owned(),
-        look,
+        colour,
         label: nodes.join(" "),
     })
 }
 
-/// Only lanes in which something changed.
+/// Keeps only the lanes with more than one state.
 fn changing(mut lanes: Vec<Lane>) -> Vec<Lane> {
     lanes.retain(|lane| matches!(&lane.content, Content::States(states) if states.len() > 1));
     lanes
 }
 
-fn lease(evidence: &Evidence, what: &Occurrence) -> Option<News> {
+fn lease(evidence: &Evidence, what: &Occurrence) -> Option<StateChange> {
     let Occurrence::Lease { lease, holder } = what else {
         return None;
     };
-    Some(News {
+    Some(StateChange {
         lane: format!("lease {}", lease.trim_start_matches("kube-")),
-        look: colour(evidence, holder),
+        colour: node_colour(evidence, holder),
         label: holder.clone(),
     })
 }
 
-fn node(_: &Evidence, what: &Occurrence) -> Option<News> {
+fn node(_: &Evidence, what: &Occurrence) -> Option<StateChange> {
     let Occurrence::Node { node, ready } = what else {
         return None;
     };
-    let (look, label) = if ready == "True" {
-        (Look::Good, "Ready")
+    let (colour, label) = if ready == "True" {
+        (Colour::Good, "Ready")
     } else {
-        (Look::Bad, "NotReady")
+        (Colour::Bad, "NotReady")
     };
-    Some(News {
+    Some(StateChange {
         lane: format!("node {node}"),
-        look,
+        colour,
         label: label.to_owned(),
     })
 }
 
-fn domain(_: &Evidence, what: &Occurrence) -> Option<News> {
+fn domain(_: &Evidence, what: &Occurrence) -> Option<StateChange> {
     let Occurrence::Domain {
         node,
         change,
@@ -240,15 +243,15 @@ fn domain(_: &Evidence, what: &Occurrence) -> Option<News> {
     else {
         return None;
     };
-    Some(News {
+    Some(StateChange {
         lane: format!("domain {node}"),
-        look: if *running { Look::Good } else { Look::Bad },
+        colour: if *running { Colour::Good } else { Colour::Bad },
         label: change.clone(),
     })
 }
 
-/// Gives every node a colour of its own, the same in every lane.
-fn colour(evidence: &Evidence, node: &str) -> Look {
+/// Gives each node its own colour, the same in every lane.
+fn node_colour(evidence: &Evidence, node: &str) -> Colour {
     let mut nodes = BTreeSet::new();
     for event in &evidence.events {
         match &event.what {
@@ -262,7 +265,7 @@ fn colour(evidence: &Evidence, node: &str) -> Look {
             _ => {}
         }
     }
-    Look::Plain(nodes.iter().position(|name| *name == node).unwrap_or(0))
+    Colour::Plain(nodes.iter().position(|name| *name == node).unwrap_or(0))
 }
 
 /// One lane with the number of Ready pods of the workload.
@@ -285,10 +288,10 @@ fn pods(evidence: &Evidence) -> Option<Lane> {
         states.push(State {
             from: event.at,
             to: evidence.run.phases.end.max(event.at),
-            look: if ready >= wanted {
-                Look::Good
+            colour: if ready >= wanted {
+                Colour::Good
             } else {
-                Look::Doubtful
+                Colour::Doubtful
             },
             label: format!("{ready} of {wanted}"),
             title: event.what.to_string(),

@@ -1,4 +1,4 @@
-//! Evidence for people and for other tools: a page with a timeline, and JUnit.
+//! Reports on a run: an HTML page with a timeline, and JUnit XML.
 
 mod calls;
 mod compare;

@@ -1,4 +1,4 @@
-//! The report: one page that needs nothing else.
+//! The HTML report: one self-contained page.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -25,20 +25,20 @@ use crate::verify::verdict::Verdict;
 
 const TEMPLATE: &str = include_str!("report.html");
 
-/// Filters and stretches what is there without it, too.
+/// Adds filtering and zooming. The page is complete without it.
 const SCRIPT: &str = include_str!("report.js");
 
-/// What every page looks like.
+/// The style sheet of every page.
 const STYLE: &str = include_str!("style.css");
 
 /// The close-up shows this much before the fault, and at least this much after it.
 const BEFORE: Duration = Duration::from_secs(1);
 const AFTER: Duration = Duration::from_secs(5);
 
-/// So many bad samples of each kind of client are listed: a browser shows some ten thousands.
+/// The most bad samples listed for each probe. Browsers cope with some tens of thousands of rows.
 const LISTED: usize = 2000;
 
-/// Writes `junit.xml`, `timeline.svg`, `report.html` and `verdict.json`, by which a run is known to have a report.
+/// Writes `junit.xml`, `timeline.svg`, `report.html` and, last, `verdict.json`, which marks the report as complete.
 pub(in crate::verify) fn write(
     evidence: &Evidence,
     verdict: &Verdict,
@@ -48,18 +48,18 @@ pub(in crate::verify) fn write(
     write_file(
         out,
         "timeline.svg",
-        &draw(&lanes(evidence), &evidence.run, whole(evidence)),
+        &draw(&lanes(evidence), &evidence.run, full_run(evidence)),
     )?;
     write_file(out, "report.html", &page(evidence, verdict)?)?;
     write_file(out, "verdict.json", &pretty(verdict))?;
     Ok(())
 }
 
-/// Returns the page.
+/// Renders the HTML report.
 pub(super) fn page(evidence: &Evidence, verdict: &Verdict) -> Result<String, minijinja::Error> {
     let lanes = lanes(evidence);
     let phases = evidence.run.phases;
-    let timeline = draw(&lanes, &evidence.run, whole(evidence));
+    let timeline = draw(&lanes, &evidence.run, full_run(evidence));
     let closeup = closeup(evidence, verdict).map(|window| draw(&lanes, &evidence.run, window));
     let origin = phases.origin();
     let events: Vec<Value> = evidence
@@ -112,7 +112,7 @@ pub(super) fn page(evidence: &Evidence, verdict: &Verdict) -> Result<String, min
     fill_in(TEMPLATE, words)
 }
 
-/// Returns the page that a template and its words make; what others have said in them is escaped.
+/// Renders an HTML template, and escapes its values.
 pub(in crate::verify) fn fill_in(template: &str, words: Value) -> Result<String, minijinja::Error> {
     let mut environment = Environment::new();
     environment.set_undefined_behavior(minijinja::UndefinedBehavior::Strict);
@@ -124,14 +124,14 @@ pub(in crate::verify) fn fill_in(template: &str, words: Value) -> Result<String,
     environment.get_template("page.html")?.render(words)
 }
 
-/// The kinds of clients, as their lanes are called.
+/// The labels of the probes' lanes.
 fn clients(lanes: &[Lane]) -> Vec<String> {
     let asking = |lane: &&Lane| matches!(lane.content, Content::Samples(_));
     let lanes = lanes.iter().filter(asking);
     lanes.map(|lane| lane.label.clone()).collect()
 }
 
-/// The API servers whose samples can be told apart, by their places; none where nobody saw which server had a request.
+/// The API servers that samples name, by index. Empty if no sample records its server.
 fn servers(evidence: &Evidence) -> BTreeMap<usize, &str> {
     let places = evidence.samples.iter().filter_map(|sample| sample.server);
     let named = places.filter_map(|place| {
@@ -168,15 +168,15 @@ fn budgets(verdict: &Verdict) -> Vec<Value> {
     .collect()
 }
 
-/// The command that was run, or was under way as the fault struck; none where headings have all of it.
+/// The full text of the run's command; None if the headline already shows all of it.
 fn command(verdict: &Verdict) -> Option<&str> {
     let record = verdict.operation.as_ref().or(verdict.during.first())?;
     let command = record.command.as_str();
     (in_brief(command) != command).then_some(command)
 }
 
-/// The samples that the timeline has bars for, which tell no more than their place to whoever has no pointer; and how many there are, as not
-/// all are listed.
+/// Lists the failed and slow requests, for readers who cannot hover over the timeline. Also returns their total,
+/// because the list is capped.
 fn bad(lanes: &[Lane], origin: Moment, servers: &BTreeMap<usize, &str>) -> (Vec<Value>, usize) {
     let (mut listed, mut all) = (Vec::new(), 0);
     for lane in lanes {
@@ -221,7 +221,7 @@ fn contradictions(verdict: &Verdict) -> Vec<Value> {
         .collect()
 }
 
-fn whole(evidence: &Evidence) -> Window {
+fn full_run(evidence: &Evidence) -> Window {
     let phases = evidence.run.phases;
     Window {
         from: phases.load,
@@ -229,7 +229,7 @@ fn whole(evidence: &Evidence) -> Window {
     }
 }
 
-/// The seconds around the fault, in which everything happens; none where that is nearly the whole run.
+/// The seconds around the fault; None if they cover most of the run.
 fn closeup(evidence: &Evidence, verdict: &Verdict) -> Option<Window> {
     let phases = evidence.run.phases;
     let mut fault = phases.fault?;
@@ -237,7 +237,7 @@ fn closeup(evidence: &Evidence, verdict: &Verdict) -> Option<Window> {
     let worst = probes.max_by(|one, other| one.outage_ms.total_cmp(&other.outage_ms));
     let longest = worst.map_or(0.0, |report| report.outage_ms);
     if let Some(report) = worst.filter(|_| evidence.run.operation.is_some()) {
-        // A command may take its time before anybody notices.
+        // A command may run for a while before it affects clients.
         let late = report.longest_gap_at_ms.max(0.0);
         fault = fault.after(Duration::from_secs_f64(late / 1e3));
     }

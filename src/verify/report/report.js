@@ -1,9 +1,9 @@
 "use strict";
-// What a reader may choose: some clients and API servers, and a span of time in each drawing. The page's address has it, so that a view can be kept and sent.
+// Filters by probe and API server, and zooms each drawing. The URL fragment stores the view, so it can be shared.
 
-// What a key does to the span: how much longer it gets, and how much of it to go on.
+// For each key: the factor for the visible span, and the share of the span to scroll by.
 const KEYS = { "+": [0.5, 0], "=": [0.5, 0], "-": [2, 0], ArrowLeft: [1, -0.25], ArrowRight: [1, 0.25], 0: [Infinity, 0] };
-// So many times a drawing is stretched at most: it was made to half a pixel.
+// The highest zoom factor. The drawing has a resolution of half a pixel.
 const MOST = 16;
 
 const choice = document.getElementById("choice");
@@ -29,7 +29,7 @@ function timeline(part) {
   }
 
   function draw() {
-    // Lanes take the place of those that are hidden.
+    // Move lanes up to close the gaps of hidden ones.
     let up = 0;
     for (const lane of svg.querySelectorAll("[data-high]")) {
       lane.setAttribute("transform", `translate(0 ${-up})`);
@@ -71,7 +71,7 @@ function timeline(part) {
   }
   part.addEventListener("click", event => event.target.value && go(event.target.value));
   part.addEventListener("keydown", event => {
-    // What changes nothing here, as an arrow where all is shown, is left to the browser.
+    // Leave keys without an effect, such as an arrow at full view, to the browser.
     if (event.key in KEYS && !event.ctrlKey && !event.altKey && !event.metaKey && go(event.key)) event.preventDefault();
   });
 

@@ -1,4 +1,4 @@
-//! All runs of a directory, on one page.
+//! The page that lists all runs in a directory.
 
 use std::io;
 
@@ -15,8 +15,8 @@ use crate::verify::{Cell, Matrix};
 
 const TEMPLATE: &str = include_str!("runs.html");
 
-/// What a directory that somebody has renamed may have in its name, and a link takes for something else.
-const MISTAKEN: &AsciiSet = &CONTROLS
+/// Characters that a renamed directory may contain, and that must be escaped in a link.
+const ESCAPED_IN_LINKS: &AsciiSet = &CONTROLS
     .add(b' ')
     .add(b'#')
     .add(b'%')
@@ -30,11 +30,11 @@ const MISTAKEN: &AsciiSet = &CONTROLS
 /// When the directory cannot be read.
 pub(super) fn runs(directory: &Utf8Path) -> io::Result<String> {
     let mut names = Vec::new();
-    // regent gives no name that is not text.
+    // Skip names that are not UTF-8; regent creates none.
     for entry in directory.read_dir_utf8()?.flatten() {
         names.push(entry.file_name().to_owned());
     }
-    // Each begins with its time.
+    // Each name starts with the run's time.
     names.sort_by(|one, other| other.cmp(one));
     let runs = names.iter().filter_map(|name| run(directory, name));
     let runs: Vec<_> = runs.collect();
@@ -42,19 +42,19 @@ pub(super) fn runs(directory: &Utf8Path) -> io::Result<String> {
     fill_in(TEMPLATE, words).map_err(io::Error::other)
 }
 
-/// What is to be said of a run, or of a matrix of them; none of any other directory.
+/// The row of a run or matrix; None for any other directory.
 fn run(directory: &Utf8Path, name: &str) -> Option<Value> {
     let at = directory.join(name);
-    let link = utf8_percent_encode(name, MISTAKEN);
+    let link = utf8_percent_encode(name, ESCAPED_IN_LINKS);
     if at.join("matrix.json").exists() {
         let (class, told) = match Matrix::begun(&at) {
             Ok(matrix) if matrix.is_fine() => ("pass", matrix.headline()),
-            // What went worse than expected did so whatever is still to be done.
+            // An unfinished matrix is void, unless a cell is already worse than expected.
             Ok(matrix) if matrix.cells.iter().all(is_fine_or_open) => ("void", matrix.headline()),
             Ok(matrix) => ("fail", matrix.headline()),
             Err(error) => ("void", chain(&error)),
         };
-        // Earlier ones have a table only.
+        // Older matrices have only the Markdown table.
         let drawn = at.join("matrix.html").exists();
         let page = format!("{link}/matrix.{}", if drawn { "html" } else { "md" });
         return Some(context! { class, word => "MATRIX", name, page, told });

@@ -1,4 +1,4 @@
-//! The reports of a directory for a browser on this machine.
+//! Serves a directory of reports to a browser on this host.
 
 use std::convert::Infallible;
 use std::io::{self, ErrorKind};
@@ -16,7 +16,7 @@ use super::runs::runs;
 
 const TEXT: &str = "text/plain; charset=utf-8";
 
-/// Answers browsers with the list of all runs below a directory, and with the files of each, until it is dropped.
+/// Serves the list of runs in a directory, and their files, until it is dropped.
 ///
 /// # Errors
 /// When no more connections can be accepted.
@@ -28,7 +28,7 @@ pub async fn serve(listener: TcpListener, directory: Utf8PathBuf) -> io::Result<
             let service = service_fn(|request: Request<Incoming>| {
                 std::future::ready(Ok::<_, Infallible>(answer(&directory, &request)))
             });
-            // A browser that goes away is no error.
+            // A browser that disconnects is not an error.
             let _ = hyper::server::conn::http1::Builder::new()
                 .serve_connection(TokioIo::new(stream), service)
                 .await;
@@ -38,7 +38,7 @@ pub async fn serve(listener: TcpListener, directory: Utf8PathBuf) -> io::Result<
 
 fn answer<B>(directory: &Utf8Path, request: &Request<B>) -> Response<Full<Bytes>> {
     let (status, kind, body) = match request.method() {
-        _ if !is_meant(request) => (
+        _ if !is_for_localhost(request) => (
             StatusCode::FORBIDDEN,
             TEXT,
             b"the Host header must be localhost or 127.0.0.1\n".to_vec(),
@@ -64,8 +64,8 @@ fn answer<B>(directory: &Utf8Path, request: &Request<B>) -> Response<Full<Bytes>
     response
 }
 
-/// Whether a browser means this machine, and was not led here by a page of somebody's whose name he has pointed at it.
-fn is_meant<B>(request: &Request<B>) -> bool {
+/// Whether the Host header names this host. Rejecting other names prevents DNS rebinding.
+fn is_for_localhost<B>(request: &Request<B>) -> bool {
     let host = request
         .headers()
         .get(HOST)
@@ -74,7 +74,7 @@ fn is_meant<B>(request: &Request<B>) -> bool {
     matches!(name, Some("localhost" | "127.0.0.1"))
 }
 
-/// What is at a path, and its type.
+/// Returns the content type and content at a path.
 fn file(directory: &Utf8Path, path: &str) -> io::Result<(&'static str, Vec<u8>)> {
     let path = percent_encoding::percent_decode_str(path).decode_utf8_lossy();
     let path = path.trim_start_matches('/');

@@ -1,4 +1,4 @@
-//! How long answers took before, during and after the fault: a small drawing for each kind of client. Pure, from the timeline's lanes.
+//! Draws each probe's latency histograms before, during and after the fault.
 
 use std::fmt::Write;
 
@@ -8,23 +8,23 @@ use crate::verify::evidence::RunRecord;
 use crate::verify::outage::{Window, latency};
 use crate::verify::sample::Sample;
 
-/// So many columns for a time and the one ten times as long.
-const OF_TENFOLD: usize = 8;
-/// From 1 ms to 10 s, the patience of a client.
-const COLUMNS: usize = 4 * OF_TENFOLD;
+/// The number of columns for each power of ten.
+const PER_DECADE: usize = 8;
+/// The columns cover 1 ms to 10 s, the client timeout.
+const COLUMNS: usize = 4 * PER_DECADE;
 /// Width of a column.
 const WIDE: usize = 5;
 /// Height of the drawing.
 const HIGH: f64 = 36.0;
 
-/// The samples of one kind, in one part of the run.
+/// The histogram of one probe in one part of the run.
 pub(super) struct Spread {
     pub(super) drawing: String,
-    /// 99 of 100 took at most this.
+    /// The 99th percentile.
     pub(super) p99_ms: f64,
 }
 
-/// The parts of a run: before the fault or command, while it lasts, afterwards; none if nothing was done.
+/// The periods before, during and after the fault or command; None if there was neither.
 fn parts(run: &RunRecord) -> Option<[Window; 3]> {
     let phases = run.phases;
     let fault = phases.fault?;
@@ -65,7 +65,7 @@ fn spread(samples: &[&Sample]) -> Option<Spread> {
     let bars = |counts: &[u32]| {
         let mut path = String::new();
         for (place, count) in counts.iter().enumerate().filter(|(_, count)| **count > 0) {
-            // One among thousands is what is looked for, so it has to show.
+            // Keep a single outlier among thousands visible.
             let high = (f64::from(*count) / f64::from(*most) * HIGH).max(2.0);
             let _ = write!(path, "M{} {HIGH}v-{high:.1}", place * WIDE + WIDE / 2);
         }
@@ -73,7 +73,7 @@ fn spread(samples: &[&Sample]) -> Option<Spread> {
     };
     let wide = COLUMNS * WIDE;
     let mut grid = String::new();
-    for place in (0..=COLUMNS).step_by(OF_TENFOLD) {
+    for place in (0..=COLUMNS).step_by(PER_DECADE) {
         let _ = write!(grid, "M{} 0V{HIGH}", place * WIDE);
     }
     let drawing = format!(
@@ -87,7 +87,7 @@ fn spread(samples: &[&Sample]) -> Option<Spread> {
 }
 
 fn column(ms: f64) -> usize {
-    let place = ms.max(1.0).log10() * OF_TENFOLD as f64;
+    let place = ms.max(1.0).log10() * PER_DECADE as f64;
     (place as usize).min(COLUMNS - 1)
 }
 

@@ -1,11 +1,11 @@
-//! The timeline as SVG, written by hand: no script, no fonts of its own, light and dark, readable on paper. What the page's script needs
-//! to stretch its time and to hide a lane is in `data-` attributes.
+//! Draws the timeline as SVG without scripts or fonts, for light and dark screens and for paper. `data-` attributes
+//! carry what the page's script needs to zoom and to hide lanes.
 
 use std::collections::BTreeSet;
 use std::fmt::Write;
 use std::time::Duration;
 
-use super::lanes::{Content, Lane, Look, State};
+use super::lanes::{Colour, Content, Lane, State};
 use super::share::intervals;
 use crate::verify::clock::Moment;
 use crate::verify::evidence::RunRecord;
@@ -14,13 +14,13 @@ use crate::verify::sample::Sample;
 
 /// Width of the drawing; the page scales it.
 const WIDTH: f64 = 1160.0;
-/// Where the lanes begin; their labels stand left of it.
+/// The left edge of the lanes; labels are to its left.
 const LEFT: f64 = 190.0;
-/// Where they end.
+/// The right edge of the lanes.
 const RIGHT: f64 = WIDTH - 20.0;
 /// Room for the legend and the phase names above the lanes.
 const TOP: f64 = 50.0;
-/// Room for the time axis below them.
+/// Room for the time axis below the lanes.
 const BOTTOM: f64 = 26.0;
 /// Height of a lane of samples and of one of states.
 const TALL: f64 = 30.0;
@@ -29,12 +29,12 @@ const FLAT: f64 = 18.0;
 const MARK: f64 = 3.0;
 /// Height of a column in which every request failed or was slow.
 const FULL: f64 = TALL - MARK - 1.0;
-/// Between two lanes.
+/// The space between two lanes.
 const GAP: f64 = 5.0;
-/// A character of a label is about this wide.
+/// The approximate width of a character in a label.
 const CHARACTER: f64 = 6.2;
 
-/// With a background of its own: behind a drawing that is opened by itself browsers are white, also where all else is dark.
+/// Sets a background, because browsers show a standalone SVG on white even in dark mode.
 const STYLE: &str = "
 .t{font:11px system-ui,sans-serif;fill:#1f2328}.s{fill:#656d76}.e{text-anchor:end}.m{text-anchor:middle}
 svg{background:#fff}.b{fill:#f6f8fa}.g{stroke:#d0d7de;stroke-width:1}.f{fill:#cf222e;fill-opacity:.09}.h{fill:#0969da;fill-opacity:.09}
@@ -46,7 +46,7 @@ svg{background:#fff}.b{fill:#f6f8fa}.g{stroke:#d0d7de;stroke-width:1}.f{fill:#cf
 .p0{fill:#0a4d8c}.p1{fill:#5a3a8c}.p2{fill:#7a3d0c}.p3{fill:#0f5d55}.p4{fill:#7d2457}}
 @media print{.t{fill:#000}}";
 
-/// Draws the lanes within `window`. Times are seconds from the fault, or without one from the load's beginning.
+/// Draws the lanes within `window`. Times are seconds from the fault, or from the start of the load if there is none.
 pub(super) fn draw(lanes: &[Lane], run: &RunRecord, window: Window) -> String {
     let heights: f64 = lanes.iter().map(|lane| height(lane) + GAP).sum();
     let mut drawing = Drawing {
@@ -92,7 +92,7 @@ struct Drawing {
 }
 
 impl Drawing {
-    /// Returns the place of a moment, to a tenth of a pixel, within the lanes.
+    /// Returns a moment's x coordinate, clamped to the lanes and rounded to a tenth of a pixel.
     fn x(&self, moment: Moment) -> f64 {
         let share =
             moment.since(self.window.from).as_secs_f64() / self.window.length().as_secs_f64();
@@ -123,7 +123,7 @@ impl Drawing {
 
     fn axis(&mut self) {
         let step = step(self.window.length().as_secs_f64());
-        // What is rounded up to zero would be called `-0 s`.
+        // Subtracting from zero avoids the label `-0 s`.
         let first = 0.0 - (self.origin.millis_from(self.window.from) / 1e3 / step).floor() * step;
         let last = self.window.to.millis_from(self.origin) / 1e3;
         let (bottom, label) = (self.bottom, self.bottom + 16.0);
@@ -202,7 +202,7 @@ impl Drawing {
         self.text.push_str("</g>\n");
     }
 
-    /// Those that each API server had are together.
+    /// Draws the samples in one group for each API server.
     fn samples(&mut self, samples: &[Sample], top: f64) {
         let servers: BTreeSet<_> = samples.iter().map(|sample| sample.server).collect();
         for server in servers {
@@ -215,7 +215,7 @@ impl Drawing {
         }
     }
 
-    /// Thin lines, the higher the longer they took (1 ms to 1 s, logarithmic).
+    /// Draws successful requests as thin lines whose height is the latency (1 ms to 1 s, logarithmic).
     fn good<'a>(&mut self, samples: impl Iterator<Item = &'a Sample>, top: f64) {
         let base = top + TALL;
         let mut path = String::new();
@@ -272,7 +272,7 @@ impl Drawing {
             }
             let x = self.x(sample.start);
             let class = if sample.slow() { "slow" } else { "bad" };
-            // Who is without the API for ten minutes has ten thousands of them, which no browser could show.
+            // Skip marks that would overlap: a ten-minute outage has tens of thousands, too many for a browser.
             let looks = Some((class, half(x)));
             if looks == before {
                 continue;
@@ -294,14 +294,14 @@ impl Drawing {
         }
         let (x, end) = (self.x(state.from), self.x(state.to));
         let width = round((end - x).max(1.0));
-        let class = match state.look {
-            Look::Good => "good".to_owned(),
-            Look::Doubtful => "doubt".to_owned(),
-            Look::Bad => "down".to_owned(),
-            Look::Plain(number) => format!("p{}", number % 5),
+        let class = match state.colour {
+            Colour::Good => "good".to_owned(),
+            Colour::Doubtful => "doubt".to_owned(),
+            Colour::Bad => "down".to_owned(),
+            Colour::Plain(number) => format!("p{}", number % 5),
         };
         let (title, label) = (escape(&state.title), escape(&state.label));
-        // It may have room when time is stretched.
+        // A hidden label may fit after zooming in.
         let shown = match state.label.chars().count() as f64 * CHARACTER + 6.0 <= width {
             true => "",
             false => " display=\"none\"",
@@ -324,7 +324,7 @@ fn round(value: f64) -> f64 {
     (value * 10.0).round() / 10.0
 }
 
-/// Half a pixel is as fine as it shows.
+/// Rounds to half a pixel, the finest visible difference.
 fn half(value: f64) -> f64 {
     (value * 2.0).round() / 2.0
 }

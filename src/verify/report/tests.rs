@@ -26,7 +26,7 @@ pub(in crate::verify) fn snapshot(name: &str, text: &str) {
     settings.bind(|| insta::assert_snapshot!(name, text));
 }
 
-/// The good run with a write outage over budget and a write that is gone.
+/// The good run, with a write outage over budget and a lost write.
 fn failed() -> Evidence {
     let mut evidence = evidence();
     evidence
@@ -65,7 +65,7 @@ fn junit_of_every_ruling() {
 }
 
 #[test]
-fn words_for_a_terminal() {
+fn terminal_output() {
     snapshot("brief-pass.txt", &brief(&judge(&evidence())));
     snapshot("brief-fail.txt", &brief(&judge(&failed())));
     snapshot("summary-pass.txt", &summary(&judge(&evidence())));
@@ -77,7 +77,7 @@ fn words_for_a_terminal() {
 }
 
 #[test]
-fn what_others_said_is_escaped() {
+fn text_from_the_cluster_is_escaped_in_html() {
     let mut evidence = evidence();
     evidence
         .run
@@ -93,7 +93,7 @@ fn what_others_said_is_escaped() {
     assert!(html.contains("&lt;b&gt;&amp;"));
 }
 
-/// What a page says of a run is true of that run.
+/// The page's explanations match the kind of run and its request rate.
 #[test]
 fn a_command_on_a_busy_machine_is_described_as_such() {
     let mut evidence = evidence();
@@ -134,7 +134,7 @@ fn a_script_stands_below_the_heading() {
     assert!(html.contains(&format!("<pre>{script}</pre>")), "{html}");
 }
 
-/// The drawing and the list have the same second for an event.
+/// The drawing and the list give an event the same time.
 #[test]
 fn without_a_fault_time_begins_with_the_load() {
     let mut evidence = evidence();
@@ -158,7 +158,7 @@ fn an_axis_has_a_plain_zero() {
     assert!(drawn.contains(">0 s<"), "{drawn}");
 }
 
-/// Half an hour without the API, on every node: no browser shows a bar and a line for each of so many samples.
+/// A browser cannot show a mark and a row for each sample of a 30-minute outage.
 #[test]
 fn a_page_stays_small_however_long_an_outage_is() {
     let mut evidence = evidence();
@@ -184,7 +184,7 @@ fn a_page_stays_small_however_long_an_outage_is() {
     assert_eq!(html.matches("timeout<td>10000.0 ms").count(), 2000 - 11);
 }
 
-/// Whoever lists runs leads to the pages of those that have a verdict.
+/// The list of runs links to the page of every run that has a verdict.
 #[test]
 fn a_run_has_its_page_before_its_verdict() {
     let scratch = tempfile::tempdir().unwrap();
@@ -195,7 +195,7 @@ fn a_run_has_its_page_before_its_verdict() {
     assert!(out.join("junit.xml").exists() && !out.join("verdict.json").exists());
 }
 
-/// Who reads `r-0: client 1 at …` wants to see it.
+/// The report draws the calls that a reason lists.
 #[test]
 fn a_contradiction_is_drawn() {
     let mut evidence = evidence();
@@ -223,9 +223,9 @@ fn the_report_needs_nothing_else() {
     assert_eq!(html.matches("<script").count(), 1);
 }
 
-/// One node had the longest silence of DNS, another one the most questions without an answer.
+/// One node had the longest DNS gap, and another the highest share of bad requests.
 #[test]
-fn figures_of_two_nodes_are_not_taken_for_one_s() {
+fn measurements_of_two_nodes_name_both() {
     let mut evidence = evidence();
     for asked in &mut evidence.inside {
         let turn = asked.start.0.saturating_sub(FAULT.0) / 100_000;
@@ -272,7 +272,7 @@ fn emulated_times_are_called_so() {
 }
 
 #[test]
-fn a_saturated_machine_is_told_beside_the_reasons() {
+fn a_saturated_host_is_noted_with_the_reasons() {
     for (mut run, busy, told) in [
         (failed(), 0.99, true),
         (failed(), 0.6, false),

@@ -1,4 +1,4 @@
-//! The load before a fault: until clients are served well, within bounds.
+//! The baseline phase: runs the load before the fault until requests succeed, up to a deadline.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -8,50 +8,50 @@ use regent_load::Probes;
 use super::{Run, pace};
 use crate::verify::clock::Moment;
 use crate::verify::in_cluster_probes::Question;
-use crate::verify::judge::SICK_SHARE;
+use crate::verify::judge::UNHEALTHY_SHARE;
 
-/// A cluster that has just changed is busy for a while, more so where all nodes share two processors. Who is not served well
-/// after this long is not waited for.
-const BUSY: Duration = Duration::from_secs(60);
+/// How long to wait for a stable baseline. A cluster is busy for a while after a change, especially if all nodes share
+/// two CPUs.
+const STABILIZE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// With more bad answers than this share a cluster is not worth a fault. With fewer the verdict decides.
+/// Above this share of bad responses no fault is injected. Below it, the judge decides.
 const TOO_BAD: f64 = 0.1;
 
-/// How many good and bad answers each kind of client got.
+/// The number of good and bad responses of each probe.
 type Served = BTreeMap<String, (u64, u64)>;
 
 /// Why there is no baseline.
 pub(super) enum NoBaseline {
-    /// These clients are served badly.
-    Sick(String),
-    /// This machine does not carry the load; it may at this rate.
-    TooMuch(u32),
+    /// Describes the probes with too many bad responses.
+    Unhealthy(String),
+    /// The host is overloaded; retry at this rate.
+    Overloaded(u32),
 }
 
 impl Run<'_> {
-    /// Lets the load flow until all clients have been served well for as long as the scenario's baseline lasts. That time is the
-    /// baseline; the verdict judges it once more, with every sample.
+    /// Runs the load until every probe has been stable for the scenario's baseline duration. The judge checks that
+    /// period again, with every sample.
     pub(super) async fn baseline(&mut self, probes: &Probes) -> Result<(), NoBaseline> {
-        let patience = Instant::now() + BUSY;
+        let deadline = Instant::now() + STABILIZE_TIMEOUT;
         loop {
             let (from, before) = (self.recorder.clock.now(), outside(probes));
             self.record.phases.baseline = Some(from);
-            let processors = pace::processors();
+            let cpu_times = pace::cpu_times();
             self.pause(self.scenario.baseline).await;
             if self.site.interrupt.is_cancelled() {
                 return Ok(());
             }
-            if let Some(rate_hz) = self.too_much(processors) {
-                return Err(NoBaseline::TooMuch(rate_hz));
+            if let Some(rate_hz) = self.rate_if_overloaded(cpu_times) {
+                return Err(NoBaseline::Overloaded(rate_hz));
             }
             let mut served = since(&before, outside(probes));
             served.extend(inside(&self.asked_so_far().await, from));
-            // What is bad until the fault comes on top.
-            match badly(&served, SICK_SHARE / 2.0) {
+            // Half the share leaves room for bad samples between now and the fault.
+            match unstable_probes(&served, UNHEALTHY_SHARE / 2.0) {
                 None => return Ok(()),
-                Some(_) if Instant::now() >= patience => {
-                    return badly(&served, TOO_BAD)
-                        .map(NoBaseline::Sick)
+                Some(_) if Instant::now() >= deadline => {
+                    return unstable_probes(&served, TOO_BAD)
+                        .map(NoBaseline::Unhealthy)
                         .map_or(Ok(()), Err);
                 }
                 Some(bad) => {
@@ -70,7 +70,7 @@ fn outside(probes: &Probes) -> Served {
         .collect()
 }
 
-/// What has come on top of `before`.
+/// The counts added since `before`.
 fn since(before: &Served, mut now: Served) -> Served {
     for (client, (good, bad)) in &mut now {
         let (good_before, bad_before) = before.get(client).copied().unwrap_or_default();
@@ -94,8 +94,8 @@ fn inside(asked: &[Question], from: Moment) -> Served {
     served
 }
 
-/// Names the clients that got no answer, or more than this share of bad ones.
-fn badly(served: &Served, share: f64) -> Option<String> {
+/// Describes the probes without a good response, or with more than this share of bad ones.
+fn unstable_probes(served: &Served, share: f64) -> Option<String> {
     let bad = served.iter().filter(|(_, (good, bad))| {
         let all = (good + bad) as f64;
         *good == 0 || *bad as f64 > share * all
@@ -127,13 +127,13 @@ mod tests {
         let before = served(&[("reads", 100, 90)]);
         let now = since(&before, served(&[("reads", 296, 94)]));
         assert_eq!(now, served(&[("reads", 196, 4)]));
-        assert_eq!(badly(&now, SICK_SHARE), None);
+        assert_eq!(unstable_probes(&now, UNHEALTHY_SHARE), None);
     }
 
     #[test]
-    fn who_is_served_badly_is_named() {
+    fn unstable_probes_are_named() {
         let clients = [("reads", 195, 5), ("watch", 0, 0), ("writes", 200, 0)];
-        let said = badly(&served(&clients), SICK_SHARE).unwrap();
+        let said = unstable_probes(&served(&clients), UNHEALTHY_SHARE).unwrap();
         assert_eq!(
             said,
             "5 of 200 requests (reads) failed or were slow; 0 of 0 requests (watch) failed or were slow"

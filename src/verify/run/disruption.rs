@@ -1,4 +1,4 @@
-//! What happens to the cluster: a fault with its hold and its healing, or a command.
+//! The disruption: a fault with its hold and healing, or a command.
 
 use std::time::{Duration, Instant};
 
@@ -15,12 +15,12 @@ use crate::verify::observation::{Occurrence, Phase, RECREATED};
 use crate::verify::operation::{Operation, in_brief};
 use crate::verify::recovery::{hosts_pods, recovery};
 
-/// Between two looks whether a fault lasts: each costs the machine under load a command or two.
-const LOOK: Duration = Duration::from_secs(5);
+/// The interval between checks that the fault is still in effect. Each costs the loaded host one or two commands.
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 impl Run<'_> {
-    /// The fault, its hold, its healing, and around them the command that it is to strike. What goes wrong here stands in the record: the run goes
-    /// on to its checks.
+    /// Injects, holds and heals the fault, inside the concurrent command if there is one. Errors go into the record,
+    /// and the run continues to its checks.
     pub(super) async fn inject(&mut self) {
         if self.operation.is_some() || self.during.is_some() {
             self.boots = left::boots(self.site).await;
@@ -43,7 +43,7 @@ impl Run<'_> {
         let began = self.step(self.what());
         match injector.choose(self.scenario).await {
             Ok(chosen) => {
-                // Somebody may have closed the worker before: then nothing has to move.
+                // The worker may have been cordoned before, so that no pod has to move.
                 let empty = |node| !hosts_pods(&self.recorder.all(), node);
                 let nothing_moves = self.record.workload.is_some() && chosen.hit().any(empty);
                 self.record.choose(chosen, self.scenario, nothing_moves);
@@ -55,7 +55,7 @@ impl Run<'_> {
             }
             Err(error) => {
                 self.record.trouble.push(chain(&error));
-                return self.come_to_end(under_way).await;
+                return self.await_command(under_way).await;
             }
         }
         self.phase(Phase::Fault);
@@ -72,7 +72,7 @@ impl Run<'_> {
             Err(error) => self.record.trouble.push(chain(&error)),
         }
         if let Some(under_way) = &under_way {
-            under_way.is_struck();
+            under_way.fault_injected();
         }
         self.done("fault", began);
 
@@ -81,7 +81,7 @@ impl Run<'_> {
             let began = self.step("hold");
             let from = self.recorder.clock.instant(fault);
             let ended = self.hold(&injector, &hit, from).await;
-            // A command may bring back whom it finds dead.
+            // A command may restart a node that it finds dead.
             if under_way.is_none() {
                 self.record.violations.extend(ended);
             }
@@ -108,14 +108,14 @@ impl Run<'_> {
             self.record.trouble.extend(trouble);
             self.done("heal", began);
         }
-        self.come_to_end(under_way).await;
+        self.await_command(under_way).await;
         if heals {
             self.phase(Phase::Settle);
             self.pause(self.scenario.settle).await;
         }
     }
 
-    /// The step in which it happens.
+    /// The name of the step.
     fn what(&self) -> &'static str {
         match self.operation {
             Some(_) => "command",
@@ -123,7 +123,7 @@ impl Run<'_> {
         }
     }
 
-    /// The command, and the load after it.
+    /// Runs the command, and keeps the load running after it.
     async fn operate(&mut self, operation: &Operation, began: Instant) {
         let lent = match self.site.lab.lend() {
             Ok(lent) => lent,
@@ -149,15 +149,15 @@ impl Run<'_> {
             }
         }
         self.done(self.what(), began);
-        self.look_at_what_is_left().await;
+        self.reopen_cluster().await;
         self.pause(self.scenario.settle).await;
     }
 
-    /// Opens the cluster again, as a command that has ended has left it.
-    pub(super) async fn look_at_what_is_left(&mut self) {
+    /// Reopens the cluster after a command, which may have changed it.
+    pub(super) async fn reopen_cluster(&mut self) {
         match left::open(self.site).await {
             Ok((site, etcd)) => {
-                self.note_made_anew(&site).await;
+                self.record_recreated_nodes(&site).await;
                 (self.left, self.etcd) = (Some(site), etcd);
             }
             Err(error) => self.record.trouble.push(chain(&error)),
@@ -165,8 +165,8 @@ impl Run<'_> {
         self.phase(Phase::Ended);
     }
 
-    /// Notes which nodes of servers the command has made anew, begun or ended: nobody told of that meanwhile.
-    async fn note_made_anew(&self, site: &Site) {
+    /// Records which nodes on servers the command recreated, added or removed. Servers send no lifecycle events.
+    async fn record_recreated_nodes(&self, site: &Site) {
         let after = left::boots(site).await;
         let at = self.recorder.clock.now();
         let phases = &self.record.phases;
@@ -182,35 +182,35 @@ impl Run<'_> {
         }
     }
 
-    /// Holds the fault, and looks whether it lasts; says what ended it. What has ended is not held any longer: the run shows nothing.
+    /// Holds the fault, and checks that it stays in effect. If it ends early, returns why at once: the run is void.
     async fn hold(&self, injector: &Injector<'_>, hit: &[NodeName], from: Instant) -> Vec<String> {
-        let look = async |at_last| {
+        let check = async |at_last| {
             let each = hit
                 .iter()
                 .map(|node| injector.lasts(self.scenario, node, at_last));
             let ended = join_all(each).await.into_iter().filter_map(Result::err);
             ended.collect::<Vec<_>>()
         };
-        let looks = async {
+        let checks = async {
             loop {
-                tokio::time::sleep(LOOK).await;
-                let ended = look(false).await;
+                tokio::time::sleep(CHECK_INTERVAL).await;
+                let ended = check(false).await;
                 if !ended.is_empty() {
                     return ended;
                 }
             }
         };
         tokio::select! {
-            ended = looks => return ended,
+            ended = checks => return ended,
             () = self.held(from) => {}
         }
         match self.site.interrupt.is_cancelled() {
             true => Vec::new(),
-            false => look(true).await,
+            false => check(true).await,
         }
     }
 
-    /// Waits until the hold is over; that of a lost worker is when its pods are Ready elsewhere.
+    /// Waits until the hold is over. For a lost worker, that is when its pods are Ready elsewhere.
     async fn held(&self, from: Instant) {
         let end = from + self.longest_hold();
         loop {
@@ -227,7 +227,7 @@ impl Run<'_> {
         }
     }
 
-    /// The hold, at most: for a lost worker half as long again as its pods may take, to see by how much they miss it.
+    /// The longest hold. For a lost worker it is 1.5 times the rescheduling budget, to show by how much pods exceed it.
     pub(super) fn longest_hold(&self) -> Duration {
         match self.record.workload {
             Some(_) => self.site.plan.budgets.pods_elsewhere.0 * 3 / 2,

@@ -1,4 +1,4 @@
-//! A command that is under way as the fault strikes: begun before it, waited for after it.
+//! A command that runs during the fault: started before the fault, and awaited after it.
 
 use std::io;
 use std::time::{Duration, Instant};
@@ -13,23 +13,23 @@ use crate::verify::evidence::Proof;
 use crate::verify::observation::Phase;
 use crate::verify::operation::{Ended, Operation, in_brief};
 
-/// How long a command has before the fault, from its cue where it has one: a regent that was begun is at work on the cluster by then.
+/// The time from the command's start, or its cue, to the fault. By then a regent command is working on the cluster.
 const HEAD_START: Duration = Duration::from_secs(1);
 
-/// A command that was begun.
-pub(super) struct UnderWay {
+/// A running command.
+pub(super) struct RunningCommand {
     operation: Operation,
-    /// Cancelled as soon as the fault is in force.
+    /// Cancelled once the fault is in effect.
     struck: CancellationToken,
-    /// How it ended, and when.
+    /// The command's result and end time.
     ended: AbortOnDropHandle<io::Result<(Ended, Instant)>>,
-    /// It may change the cluster.
+    /// Lets the command change the cluster.
     _lent: Lent,
 }
 
-impl UnderWay {
-    /// Says that the fault is in force.
-    pub(super) fn is_struck(&self) {
+impl RunningCommand {
+    /// Signals that the fault is in effect.
+    pub(super) fn fault_injected(&self) {
         self.struck.cancel();
     }
 
@@ -39,8 +39,8 @@ impl UnderWay {
 }
 
 impl Run<'_> {
-    /// Begins the command that the fault is to strike. None where that cannot be, or it fails without a fault: the record says why.
-    pub(super) async fn begin(&mut self, operation: &Operation) -> Option<UnderWay> {
+    /// Starts the command. Returns None, with the reason in the record, if it cannot start or ends before the fault.
+    pub(super) async fn begin(&mut self, operation: &Operation) -> Option<RunningCommand> {
         let lent = match self.site.lab.lend() {
             Ok(lent) => lent,
             Err(error) => {
@@ -52,13 +52,13 @@ impl Run<'_> {
         self.record.phases.command = Some(self.recorder.clock.now());
         let struck = CancellationToken::new();
         let (events, cued) = listening(operation.cue.clone(), self.site.events.clone());
-        let ended = until_struck(
+        let ended = repeat_until_fault(
             operation.clone(),
             events,
             self.site.interrupt.clone(),
             struck.clone(),
         );
-        let mut under_way = UnderWay {
+        let mut under_way = RunningCommand {
             operation: operation.clone(),
             struck,
             ended: AbortOnDropHandle::new(tokio::spawn(ended)),
@@ -79,19 +79,19 @@ impl Run<'_> {
         None
     }
 
-    /// Waits until the command has ended, if there is one. Where it failed it is run again, now that the fault is over: how that ends counts.
-    pub(super) async fn come_to_end(&mut self, under_way: Option<UnderWay>) {
+    /// Waits for the command, if there is one. If it failed, runs it again without the fault; that result counts.
+    pub(super) async fn await_command(&mut self, under_way: Option<RunningCommand>) {
         let Some(mut under_way) = under_way else {
             return;
         };
         let began = self.step("command");
-        under_way.is_struck();
+        under_way.fault_injected();
         match under_way.end().await {
             Ok((ended, at)) => self.ended(&under_way.operation, ended, at).await,
             Err(error) => self.record.trouble.push(not_run(&error)),
         }
         drop(under_way);
-        self.look_at_what_is_left().await;
+        self.reopen_cluster().await;
         self.done("command", began);
     }
 
@@ -128,7 +128,7 @@ fn too_early(operation: &Operation) -> String {
     format!("the command exited too early: it must keep running for 1 s after it prints `{cue}`")
 }
 
-/// Passes on what a command says; the token is cancelled as soon as that has the cue in it, and without one at once.
+/// Forwards a command's output. The token is cancelled when the output contains the cue, or at once if there is no cue.
 fn listening(cue: Option<String>, events: Events) -> (Events, CancellationToken) {
     let cued = CancellationToken::new();
     let Some(cue) = cue else {
@@ -145,9 +145,9 @@ fn listening(cue: Option<String>, events: Events) -> (Events, CancellationToken)
     (listening, cued)
 }
 
-/// Runs a command to its end, over and over until the fault is in force: what takes a second would be over before. A failure ends it at once, and
-/// one with a cue is run once: it might never say it.
-async fn until_struck(
+/// Repeats a command until the fault is in effect, because a short one would finish too early. A failure ends the loop.
+/// A command with a cue runs only once, because it might never print the cue.
+async fn repeat_until_fault(
     operation: Operation,
     events: Events,
     interrupt: CancellationToken,
@@ -168,11 +168,11 @@ mod tests {
     async fn ran(command: &str, struck: &CancellationToken) -> Ended {
         let operation = Operation::prepare(command, &[], Duration::from_secs(60)).unwrap();
         let never = CancellationToken::new();
-        let ended = until_struck(operation, Events::none(), never, struck.clone());
+        let ended = repeat_until_fault(operation, Events::none(), never, struck.clone());
         ended.await.unwrap().0
     }
 
-    /// One that is over before the fault begins anew.
+    /// A command that finishes before the fault is started again.
     #[tokio::test]
     async fn a_short_command_is_under_way_until_the_fault_strikes() {
         let directory = tempfile::tempdir().unwrap();
@@ -190,7 +190,7 @@ mod tests {
         assert!(turns.starts_with("xxx"), "{turns}");
     }
 
-    /// Whether it says its cue or not, it is not begun anew.
+    /// A command with a cue runs once, whether or not it prints the cue.
     #[tokio::test]
     async fn a_cue_is_heard_in_what_the_command_says() {
         for (command, is_heard) in [("echo 'm2: join …' >&2", true), ("echo unchanged", false)] {
@@ -199,7 +199,7 @@ mod tests {
             let (events, cued) = listening(operation.cue.clone(), Events::none());
             assert!(!cued.is_cancelled());
             let never = CancellationToken::new;
-            let ended = until_struck(operation, events, never(), never()).await;
+            let ended = repeat_until_fault(operation, events, never(), never()).await;
             assert_eq!(ended.unwrap().0.record.status, Some(0));
             assert_eq!(cued.is_cancelled(), is_heard, "{command}");
         }
@@ -207,7 +207,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_command_that_fails_is_not_begun_anew() {
+    async fn a_command_that_fails_is_not_restarted() {
         let ended = ran("exit 3", &CancellationToken::new()).await;
         assert_eq!(ended.record.status, Some(3));
     }

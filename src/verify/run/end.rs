@@ -1,4 +1,4 @@
-//! What the cluster has in the end, and the verdict.
+//! The end of a run: the final reads and the verdict.
 
 use std::time::Duration;
 
@@ -6,7 +6,7 @@ use camino::Utf8Path;
 use jiff::Timestamp;
 use regent_load::Recording;
 
-use super::{Held, Run};
+use super::{FinalData, Run};
 use crate::event::chain;
 use crate::verify::clock::Moment;
 use crate::verify::error::VerifyError;
@@ -16,29 +16,29 @@ use crate::verify::judge::judge;
 use crate::verify::verdict::{Ruling, Verdict};
 use crate::verify::{bundle, data, report};
 
-/// An eighth of the strictest default budget.
-const STEP: Duration = Duration::from_millis(250);
+/// The largest tolerated clock jump: an eighth of the strictest default budget.
+const MAX_CLOCK_JUMP: Duration = Duration::from_millis(250);
 
 impl Run<'_> {
-    /// From the first check to the verdict. Nothing of it stays in the cluster, whatever becomes of it.
+    /// Performs the whole run, and removes its namespace whatever the outcome.
     pub(super) async fn complete(mut self, out: &Utf8Path) -> Result<Verdict, VerifyError> {
         let performed = self.perform(None).await;
         let (api, namespace) = (self.api.clone(), self.namespace.clone());
         let judged = async { self.finish(performed?, out).await }.await;
-        // Its pods would be a load on whatever comes next. Where the API is gone they stay until then.
+        // Leftover pods would load the next run. If the API is down, that run removes them.
         let _ = api.remove_namespace(&namespace).await;
         judged
     }
 
-    /// Notes if this machine's clock, by which pods' answers are placed, was set since the run began.
+    /// Voids the run if this host's wall clock jumped. The times of the pods' requests depend on it.
     pub(super) fn check_clock(&mut self) {
         let clock = self.recorder.clock;
-        if let Some(why) = clock_was_set(clock.now(), clock.at_wall(Timestamp::now())) {
+        if let Some(why) = clock_jump(clock.now(), clock.at_wall(Timestamp::now())) {
             self.record.void(why);
         }
     }
 
-    /// Reads everything that was written through etcd's quorum, as soon as the cluster lets it.
+    /// Reads back every write through etcd's quorum, as soon as the cluster responds.
     pub(super) async fn final_read(&mut self) -> Option<Vec<Stored>> {
         let interrupt = &self.site.interrupt;
         let read = self.api.stored_at_last(&self.namespace, interrupt).await;
@@ -46,7 +46,7 @@ impl Run<'_> {
             .ok()
     }
 
-    /// Reads what etcd itself holds, of every member that is not to be away.
+    /// Reads the data directly from every etcd member, except those on nodes that were left unhealed.
     pub(super) async fn kept(&mut self) -> Vec<Kept> {
         let is_away = self.record.phases.fault.is_some() && !self.scenario.heal;
         let away: Vec<_> = self.record.fault.hit().filter(|_| is_away).collect();
@@ -55,10 +55,10 @@ impl Run<'_> {
         kept
     }
 
-    /// Judges and writes everything; behind a run that did not pass also what nodes say.
+    /// Judges the run and writes its files. If it did not pass, also collects the nodes' logs.
     async fn finish(
         self,
-        (recording, held): (Recording, Held),
+        (recording, held): (Recording, FinalData),
         out: &Utf8Path,
     ) -> Result<Verdict, VerifyError> {
         let evidence = Evidence {
@@ -79,18 +79,18 @@ impl Run<'_> {
         if verdict.verdict != Ruling::Pass
             && let Err(error) = bundle::collect(site, &self.etcd, out).await
         {
-            // The verdict stands without it.
+            // The verdict does not depend on the bundle.
             self.site.events.warn(chain(&error));
         }
         Ok(verdict)
     }
 }
 
-/// Says by how much the clock on the wall was set, by what it says now and by the run's own.
-fn clock_was_set(now: Moment, wall: Moment) -> Option<String> {
+/// Describes a clock jump, given the current time by the run's monotonic clock and by the wall clock.
+fn clock_jump(now: Moment, wall: Moment) -> Option<String> {
     let apart = now.since(wall).max(wall.since(now));
     let by = wall.millis_from(now) / 1e3;
-    (apart > STEP).then(|| {
+    (apart > MAX_CLOCK_JUMP).then(|| {
         format!(
             "this host's clock jumped by {by:+.2} s, so the timing of the pods' requests is unknown"
         )
@@ -103,7 +103,7 @@ mod tests {
 
     #[test]
     fn a_clock_that_is_set_spoils_a_run() {
-        let told = |wall_ms: u64| clock_was_set(Moment(60_000_000), Moment(wall_ms * 1000));
+        let told = |wall_ms: u64| clock_jump(Moment(60_000_000), Moment(wall_ms * 1000));
         for right in [59_750, 60_000, 60_250] {
             assert_eq!(told(right), None, "{right}");
         }

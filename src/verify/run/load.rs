@@ -1,4 +1,4 @@
-//! What clients do, outside and inside, and who watches.
+//! Sets up a run's probes, probe pods and observers.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use regent_load::{Order, Probes, ProbesError, Server};
 
-use super::pace::{self, ReferencedFiles};
+use super::pace::{self, ExtraWork};
 use super::{Run, StageError};
 use crate::config::Endpoint;
 use crate::config::layout::API_PORT;
@@ -17,26 +17,27 @@ use crate::plan::{NodePlan, NodeRole, Plan};
 use crate::reconcile;
 use crate::verify::api::ANCHOR;
 use crate::verify::evidence::Workload;
-use crate::verify::in_cluster_probes::{Clients, GIVEN_UP, Question, all_told, every};
+use crate::verify::in_cluster_probes::{Clients, GIVEN_UP, Question, all_logged, every};
 use crate::verify::observation::{Occurrence, ServerState};
 use crate::verify::observe::Watched;
 use crate::verify::scenario::{Fault, Scenario, Target};
 use crate::verify::workload;
 
-/// What may come on top of the scenario's own times before the load ends by itself: a busy cluster, proofs and a node's return.
+/// Added to the scenario's times before the load stops by itself. It covers a busy cluster, the proofs and a node's
+/// return.
 const SLACK: Duration = Duration::from_secs(360);
 
-/// Whose namespaces runs of `verify` are.
+/// The owner label of the namespaces that `verify` creates.
 const OWNER: &str = "verify";
 
 impl Run<'_> {
-    /// Has clients ask as often as the scenario says, or as it was `lowered`, or no more often than this machine carries.
+    /// Sets the request rate: the scenario's, else `lowered_hz`, else the highest that this host can sustain.
     pub(super) async fn fit(&mut self, lowered_hz: Option<u32>) {
         if let Some(rate_hz) = self.scenario.rate_hz.or(lowered_hz) {
             self.record.load.rate_hz = rate_hz;
             return;
         }
-        let (load, busy) = pace::fitting(self.beside()).await;
+        let (load, busy) = pace::fitting(self.extra_work()).await;
         if load != self.record.load {
             self.site.events.warn(format!(
                 "this host's CPUs are {:.0} % busy before the load: each probe sends {} requests per second instead of {}",
@@ -48,21 +49,22 @@ impl Run<'_> {
         }
     }
 
-    fn beside(&self) -> ReferencedFiles {
+    fn extra_work(&self) -> ExtraWork {
         match self.operation.or(self.during) {
-            None => ReferencedFiles::Nothing,
-            Some(_) if self.site.plan.control_plane().count() == 1 => ReferencedFiles::Growth,
-            Some(_) => ReferencedFiles::Command,
+            None => ExtraWork::Nothing,
+            Some(_) if self.site.plan.control_plane().count() == 1 => ExtraWork::Growth,
+            Some(_) => ExtraWork::Command,
         }
     }
 
-    /// Returns a lower rate where this machine has not carried the load since `before`. One that the scenario names stays.
-    pub(super) fn too_much(&self, before: Option<pace::Processors>) -> Option<u32> {
+    /// Returns a lower rate if the load has overloaded this host since `before`. A rate set by the scenario is never
+    /// lowered.
+    pub(super) fn rate_if_overloaded(&self, before: Option<pace::CpuTimes>) -> Option<u32> {
         let (busy, rate_hz) = (
-            before?.busy_until(pace::processors()?),
+            before?.busy_until(pace::cpu_times()?),
             self.record.load.rate_hz,
         );
-        let lower = pace::lower(rate_hz, busy, self.beside())
+        let lower = pace::lower(rate_hz, busy, self.extra_work())
             .filter(|_| self.scenario.rate_hz.is_none())?;
         self.site.events.warn(format!(
             "this host's CPUs are {:.0} % busy under the load: restarting it with {lower} requests per second instead of {rate_hz}",
@@ -71,9 +73,9 @@ impl Run<'_> {
         Some(lower)
     }
 
-    /// Makes what the load needs; returns the resource version from which its watch begins.
+    /// Creates the load's objects. Returns the resource version at which its watches start.
     pub(super) async fn stage(&mut self) -> Result<u64, StageError> {
-        // What a run that was killed has left goes on asking. Whoever has lent the lab is at work in one of them.
+        // Remove the probe pods of killed runs, unless another run has lent us the lab and is using its namespace.
         if !self.site.lab.paths().lock_below().exists() {
             self.api.remove_namespaces_of(OWNER).await?;
         }
@@ -90,14 +92,14 @@ impl Run<'_> {
         Ok(from)
     }
 
-    /// What the clients inside have seen until now, as far as it can be read.
+    /// The probe pods' requests so far, from the logs that can be read.
     pub(super) async fn asked_so_far(&self) -> Vec<Question> {
         let clients = Clients::of(self.site, &self.namespace);
         let (asked, _) = clients.read(&BTreeSet::new(), &self.recorder.clock).await;
         asked
     }
 
-    /// Waits until the clients inside on nodes that are back are served, too; says which are not.
+    /// Waits until the probe pods on the returned nodes get good responses; returns the errors of those that do not.
     pub(super) async fn served_again(&self, back: &[NodeName]) -> Vec<String> {
         let clients = Clients::of(self.site, &self.namespace);
         tokio::select! {
@@ -106,15 +108,15 @@ impl Run<'_> {
         }
     }
 
-    /// What the clients inside saw. They go with the load's namespace.
+    /// Reads the probe pods' requests. Their logs are deleted with the load's namespace.
     pub(super) async fn inside(&mut self) -> Vec<Question> {
         let clients = Clients::of(self.site, &self.namespace);
         let hit = self.record.hit(&self.recorder.all());
         let (clock, end) = (self.recorder.clock, self.record.phases.end);
         let (mut asked, mut unread) = clients.read(&hit, &clock).await;
         let is_back = self.record.phases.serving.is_some();
-        if is_back && !all_told(&asked, end, every(self.record.load)) {
-            // What was asked last tells only when it is given up how it went.
+        if is_back && !all_logged(&asked, end, every(self.record.load)) {
+            // A request that hangs is logged only when it times out.
             let told = clock.instant(end) + GIVEN_UP;
             self.pause(told.saturating_duration_since(Instant::now()))
                 .await;
@@ -166,8 +168,8 @@ impl Run<'_> {
         })
     }
 
-    /// Notes who has the endpoint's address and which servers are up before anything happens; from then on the load balancers'
-    /// journals tell.
+    /// Records the initial holder of the virtual IP and the servers that are up. Later changes come from the load
+    /// balancers' journals.
     pub(super) async fn note_servers(&self) {
         for node in reconcile::endpoint_holders(self.site).await {
             let node = node.to_string();
@@ -207,7 +209,7 @@ impl Run<'_> {
     }
 }
 
-/// The API servers that clients are led to: without an endpoint that is the one whose address everybody has.
+/// The API servers that clients reach. Without a load balancer that is only the one at the endpoint's address.
 fn servers(plan: &Plan) -> Vec<Server> {
     let is_led_to = |node: &&NodePlan| {
         plan.endpoint == Endpoint::LoadBalancer || node.address == plan.network.endpoint
@@ -219,11 +221,11 @@ fn servers(plan: &Plan) -> Vec<Server> {
     servers.collect()
 }
 
-/// How long the load may last, of which the fault is held for `hold` at most and a command takes up to `command`.
+/// The longest duration of the load, if the fault is held for at most `hold` and a command takes at most `command`.
 fn longest(scenario: &Scenario, hold: Duration, command: Duration) -> Duration {
-    // Where no pod turns out to be on a lost worker, nothing moves, and the fault is held as long as was asked for.
+    // If the lost worker has no test pod, the fault is held for the scenario's own time.
     let hold = hold.max(scenario.hold);
-    // The command may take its time twice: as the fault strikes, and again.
+    // The command may run twice: during the fault, and again after it.
     scenario.baseline + hold + 2 * command + scenario.settle + SLACK
 }
 
@@ -232,7 +234,7 @@ mod tests {
     use super::*;
     use crate::plan::derive::tests::planned;
 
-    /// As of a cluster that is adopted to get a load balancer: the load may not wait for clients on the others.
+    /// In an adopted cluster without a load balancer, the load must not wait for clients on the other API servers.
     #[test]
     fn behind_one_server_s_address_there_is_no_other() {
         let names = |plan: &Plan| -> Vec<_> {
@@ -254,7 +256,7 @@ mod tests {
             let [hold, command] = [hold, command].map(Duration::from_secs);
             (longest(&scenario, hold, command) - SLACK).as_secs()
         };
-        // The pods of a lost worker may move for a minute, or not be there.
+        // A lost worker's pods may take a minute to move, or may not exist.
         assert_eq!(lasts(60, 0), 10 + 600 + 5);
         assert_eq!(lasts(900, 0), 10 + 900 + 5);
         assert_eq!(lasts(60, 30), 10 + 600 + 2 * 30 + 5);

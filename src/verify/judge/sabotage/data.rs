@@ -1,4 +1,4 @@
-//! Promises about data.
+//! Sabotage of the guarantees about data.
 
 use super::*;
 use crate::verify::history::{Answer, Ask, How};
@@ -149,7 +149,7 @@ fn case_rollback() {
             "m3's etcd member could not be read",
         ),
         (
-            "nobody read etcd",
+            "etcd was not read",
             |evidence| evidence.history.kept.clear(),
             Ruling::Fail,
             "etcd was not read directly",
@@ -167,7 +167,7 @@ fn case_watch() {
             "stored writes that the watch never delivered: 1",
         ),
         (
-            "event of a write that nobody acknowledged dropped",
+            "event of an unacknowledged write dropped",
             |evidence| {
                 let history = &mut evidence.history;
                 let stored = history.stored.as_ref().unwrap();
@@ -182,7 +182,7 @@ fn case_watch() {
             "stored writes that the watch never delivered: 1",
         ),
         (
-            "a write that nobody acknowledged was delivered, and is gone from etcd",
+            "an unacknowledged write was delivered, and is gone from etcd",
             |evidence| {
                 let history = &mut evidence.history;
                 let stored = history.stored.as_mut().unwrap();

@@ -1,10 +1,10 @@
-//! Runs whose fault strikes while a command is under way.
+//! Sabotage of runs that inject a fault during a command.
 
 use super::*;
 use crate::verify::OperationRecord;
 use crate::verify::summary::summary;
 
-/// A run in which `regent replace w2` was begun a second before the fault, and ended so, each time that it was run.
+/// A run in which `regent replace w2` started a second before the fault, with the exit status of each attempt.
 fn replaces(evidence: &mut Evidence, statuses: &[i32]) {
     let record = |status: &i32| OperationRecord {
         command: "regent replace w2".to_owned(),
@@ -18,8 +18,8 @@ fn replaces(evidence: &mut Evidence, statuses: &[i32]) {
     saw(evidence, FAULT.0 + 10 * S, node("w2", "Unknown"));
 }
 
-/// What a command does to other nodes is its business, also that it brings back the one that was hit; and what it costs before the fault is no
-/// sickness.
+/// A command may change other nodes and restart the target. Failures that it causes before the fault do not make the
+/// cluster unhealthy.
 #[test]
 fn a_command_may_change_the_cluster_as_the_fault_strikes() {
     let mut evidence = evidence();

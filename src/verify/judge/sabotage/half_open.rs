@@ -1,8 +1,8 @@
-//! Clients whose peer is gone without a word, and what is forgiven for it.
+//! Sabotage of runs with half-open connections, and the allowances for them.
 
 use super::*;
 
-/// Has every watch hear nothing for so long after the fault.
+/// Delays every watch event until `seconds` after the fault.
 fn silence(evidence: &mut Evidence, seconds: u64) {
     let silent = FAULT..FAULT.after(Duration::from_secs(seconds));
     for delivery in &mut evidence.history.deliveries {
@@ -12,7 +12,7 @@ fn silence(evidence: &mut Evidence, seconds: u64) {
     }
 }
 
-/// Has a request whose last byte had arrived wait for so long.
+/// Makes a fully sent request hang for `seconds`.
 fn hang(evidence: &mut Evidence, seconds: u64) {
     samples(evidence, Probe::Write, (FAULT, 200, 260), |_, sample| {
         sample.end = sample.start.after(Duration::from_secs(seconds));
@@ -20,7 +20,8 @@ fn hang(evidence: &mut Evidence, seconds: u64) {
     });
 }
 
-/// What nobody can tell a client is forgiven where its peer was lost, up to its own patience, and nothing else is; and nowhere else.
+/// Only a fault that leaves half-open connections allows watches and requests to hang, and only until the client
+/// timeout.
 #[test]
 fn case_half_open() {
     let mut lost = evidence();
@@ -48,7 +49,7 @@ fn case_half_open() {
             "longest hanging request: 10.",
         ),
         (
-            "watches are silent for longer than their patience",
+            "watches are silent for longer than their timeout",
             |evidence| {
                 evidence.run.fault.half_open = true;
                 silence(evidence, 13);
@@ -57,7 +58,7 @@ fn case_half_open() {
             "longest gap of the watch: 13.",
         ),
         (
-            "nobody takes the address",
+            "no node takes over the address",
             |evidence| {
                 evidence.run.fault.half_open = true;
                 fail_each(evidence, Probe::NewConnection, 1, (FAULT, 0, 10_000));

@@ -1,4 +1,4 @@
-//! Runs whose fault is a command.
+//! Sabotage of runs that judge a command instead of a fault.
 
 use super::*;
 use crate::config::{Budgets, Tuning};
@@ -9,7 +9,7 @@ fn limits(budget: Duration) -> BTreeMap<Budget, u64> {
     limits_of_operation(&Budgets::of(Tuning::Fast), budget)
 }
 
-/// A run in which `regent up` replaces m2; clients lose what they lose in the good run with a fault.
+/// A run in which `regent up` replaces m2, with the same outages as the good run.
 fn replaced(evidence: &mut Evidence) {
     let run = &mut evidence.run;
     run.fault.kind = "during".to_owned();
@@ -116,7 +116,7 @@ fn a_command_that_costs_too_much_fails() {
             "the cluster did not recover: etcd: no quorum",
         ),
         (
-            "nobody looked afterwards",
+            "no health check afterwards",
             |evidence| {
                 replaced(evidence);
                 evidence.run.after = None;
@@ -155,7 +155,7 @@ fn a_command_that_costs_too_much_fails() {
     ]);
 }
 
-/// Has w1 upgraded where it is, which takes 4 s: no machine ends. It is Ready again at this second, if ever.
+/// Upgrades w1 in place, which takes 4 s and stops no domain. It is Ready again at second `back`, if ever.
 fn upgraded(evidence: &mut Evidence, back: Option<u64>) {
     let work = |under_way| Occurrence::Work {
         node: "w1".to_owned(),
@@ -172,7 +172,7 @@ fn upgraded(evidence: &mut Evidence, back: Option<u64>) {
 }
 
 #[test]
-fn who_is_upgraded_where_he_is_is_no_bystander_until_he_should_be_back() {
+fn a_node_is_no_bystander_during_its_in_place_upgrade() {
     let mut good = evidence();
     replaced(&mut good);
     upgraded(&mut good, Some(14));
@@ -199,7 +199,7 @@ fn who_is_upgraded_where_he_is_is_no_bystander_until_he_should_be_back() {
             suffered,
         ),
         (
-            "somebody works on a node while a fault is judged",
+            "regent works on a node while a fault is judged",
             |evidence| upgraded(evidence, Some(14)),
             Ruling::Fail,
             suffered,
@@ -207,9 +207,10 @@ fn who_is_upgraded_where_he_is_is_no_bystander_until_he_should_be_back() {
     ]);
 }
 
-/// An upgrade makes every node anew: what pods on them saw is gone, and the verdict says so. Of a fault that would be no verdict.
+/// An upgrade recreates every node and loses the probe pods' logs. The verdict notes that; for a fault it would be
+/// void.
 #[test]
-fn a_command_that_makes_every_node_anew_is_judged_by_clients_outside() {
+fn a_command_that_recreates_every_node_is_judged_by_external_probes() {
     let mut evidence = evidence();
     replaced(&mut evidence);
     for node in evidence.run.inside.clone() {
@@ -233,7 +234,7 @@ fn a_command_that_makes_every_node_anew_is_judged_by_clients_outside() {
     assert_eq!(verdict.verdict, Ruling::Void, "{:?}", verdict.reasons);
 }
 
-/// Two requests that fail half a minute apart are two short outages, and none of half a minute.
+/// Two failures half a minute apart are two short outages, not one long one.
 #[test]
 fn a_long_command_is_no_long_outage() {
     let mut evidence = evidence();

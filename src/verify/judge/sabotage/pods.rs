@@ -1,8 +1,8 @@
-//! What pods depend on.
+//! Sabotage of the services that pods depend on.
 
 use super::*;
 
-/// Changes what pods on a node, or with `None` on every one, were answered from so many milliseconds after the fault on.
+/// Changes the pods' requests in a period after the fault, on one node or, with `None`, on all.
 fn inside(
     evidence: &mut Evidence,
     on: Option<&str>,
@@ -26,7 +26,7 @@ fn unanswered(asked: &mut Question) {
     "timeout".clone_into(&mut asked.outcome);
 }
 
-/// What pods went through decides as much as what clients outside did.
+/// The probe pods decide the verdict as much as the external probes.
 #[test]
 fn what_pods_depend_on_is_part_of_the_claim() {
     each(&[
@@ -121,7 +121,7 @@ fn what_pods_depend_on_is_part_of_the_claim() {
             "the cluster did not recover: 10 of 50 requests (pod to Service) from w2 failed or were slow",
         ),
         (
-            "DNS was sick before",
+            "DNS failed before the fault",
             |evidence| {
                 for asked in &mut evidence.inside {
                     if asked.of == Dependency::ClusterDns && asked.start.0 < S {
@@ -143,7 +143,7 @@ fn what_pods_depend_on_is_part_of_the_claim() {
             "the probe pod on w1 stopped",
         ),
         (
-            "nobody asked",
+            "no probe pods",
             |evidence| evidence.run.inside.clear(),
             Ruling::Void,
             "no probe pod",
@@ -163,7 +163,7 @@ fn every_tenth(number: usize, asked: &mut Question) {
     }
 }
 
-/// Drops so many of the questions of one client, spread over the run.
+/// Drops this many of one pod's requests, spread over the run.
 fn thin_out(evidence: &mut Evidence, drop: usize) {
     let mut number = 0;
     evidence.inside.retain(|asked| {
@@ -173,7 +173,7 @@ fn thin_out(evidence: &mut Evidence, drop: usize) {
     });
 }
 
-/// From so many microseconds before the end on, DNS on one node is silent.
+/// DNS on one node stops responding this many microseconds before the end.
 fn silent_at_the_end(evidence: &mut Evidence, us: u64) {
     let from = Moment(evidence.run.phases.end.0 - us);
     for asked in &mut evidence.inside {
@@ -187,21 +187,21 @@ fn silent_at_the_end(evidence: &mut Evidence, us: u64) {
     }
 }
 
-fn sick_before(evidence: &mut Evidence, number: u64) {
+fn fail_before(evidence: &mut Evidence, number: u64) {
     for asked in &mut evidence.inside {
         if asked.of == Dependency::ClusterDns && asked.start.0 < number * 100_000 {
             "rcode2".clone_into(&mut asked.outcome);
         }
     }
-    // One that ended with the fault is not of before.
+    // A request that ends exactly at the fault is not in the baseline.
     let mut last = evidence.inside[0].clone();
     (last.start, last.end) = (Moment(FAULT.0 - 50_000), FAULT);
     "timeout".clone_into(&mut last.outcome);
     evidence.inside.push(last);
 }
 
-/// So many of the 40 questions of a baseline of 4 s had no good answer.
-fn sick_in_a_short_baseline(evidence: &mut Evidence, number: u64) {
+/// Fails this many of the 40 requests in a baseline of 4 s.
+fn fail_in_a_short_baseline(evidence: &mut Evidence, number: u64) {
     let from = Moment(FAULT.0 - 4 * S);
     evidence.run.phases.baseline = Some(from);
     for asked in &mut evidence.inside {
@@ -212,10 +212,10 @@ fn sick_in_a_short_baseline(evidence: &mut Evidence, number: u64) {
     }
 }
 
-/// What pods go through, and how it is done to a good run.
+/// A name, and a change to the good run that must still pass.
 type Allowed = (&'static str, fn(&mut Evidence));
 
-/// Where the limits of what pods may go through lie.
+/// Tests the exact thresholds for pods.
 #[test]
 fn what_pods_may_go_through() {
     const DNS: Dependency = Dependency::ClusterDns;
@@ -227,23 +227,23 @@ fn what_pods_may_go_through() {
             inside(evidence, Some("w2"), DNS, (50_000, 55_000), every_tenth);
         }),
         ("two of a hundred before", |evidence| {
-            sick_before(evidence, 2);
+            fail_before(evidence, 2);
         }),
         ("a single one of forty before", |evidence| {
-            sick_in_a_short_baseline(evidence, 1);
+            fail_in_a_short_baseline(evidence, 1);
         }),
         ("nine tenths of 570 were asked", |evidence| {
             thin_out(evidence, 650 - 513);
         }),
-        ("sick before the load", |evidence| {
+        ("failures before the load", |evidence| {
             evidence.run.phases.load = Moment(S);
-            sick_before(evidence, 10);
+            fail_before(evidence, 10);
         }),
-        ("sick before the baseline", |evidence| {
+        ("failures before the baseline", |evidence| {
             evidence.run.phases.baseline = Some(Moment(S));
-            sick_before(evidence, 10);
+            fail_before(evidence, 10);
         }),
-        ("sick after the end", |evidence| {
+        ("failures after the end", |evidence| {
             let mut last = evidence.inside[0].clone();
             last.start = evidence.run.phases.end;
             unanswered(&mut last);
@@ -260,7 +260,7 @@ fn what_pods_may_go_through() {
             "{name}: {:?}",
             verdict.reasons
         );
-        // Of the node that is reported, what was asked under load.
+        // The report counts the named node's requests under load.
         let report = &verdict.inside[&DNS];
         let phases = evidence.run.phases;
         let asked = evidence.inside.iter().filter(|asked| {
@@ -294,13 +294,13 @@ fn what_pods_may_go_through() {
         ),
         (
             "three of a hundred before",
-            |evidence| sick_before(evidence, 3),
+            |evidence| fail_before(evidence, 3),
             Ruling::Void,
             "3 of 100 requests (cluster DNS) from m1 failed or were slow",
         ),
         (
             "two of forty before",
-            |evidence| sick_in_a_short_baseline(evidence, 2),
+            |evidence| fail_in_a_short_baseline(evidence, 2),
             Ruling::Void,
             "2 of 40 requests (cluster DNS) from m1 failed or were slow",
         ),

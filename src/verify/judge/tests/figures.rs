@@ -1,4 +1,4 @@
-//! The figures themselves, where a limit would not tell a wrong one.
+//! Tests of the exact measurements, where a budget would not reveal a wrong value.
 
 use super::*;
 use crate::verify::outage::Latency;
@@ -15,7 +15,7 @@ fn the_figures_of_the_good_run() {
         measured.collect::<Vec<_>>(),
         [
             (Budget::NewConnectionOutage, 957.2),
-            // The time between two answers while the node came back: there was no outage.
+            // There was no outage: this is the interval between two responses during healing.
             (Budget::ReusedConnectionOutage, 52.0),
             (Budget::ReadOutage, 1223.9),
             (Budget::WriteOutage, 1211.4),
@@ -31,7 +31,7 @@ fn the_figures_of_the_good_run() {
     let answers = verdict.answers.unwrap();
     assert_eq!((answers.p50_ms, answers.p95_ms), (5.9, 9.5));
     assert_eq!(verdict.watch.reconnections, 1);
-    // Every third question of 15 of 30 seconds. The first of two nodes that had it as bad is named.
+    // Every third request for 15 of 30 seconds. Of two equally affected nodes, the first is named.
     assert_eq!(
         verdict.inside[&Dependency::KubernetesService],
         InsideReport {
@@ -60,7 +60,7 @@ fn what_a_probe_saw() {
     };
     let samples = [
         sample(8000, 10, Outcome::Good),
-        // Answered as the fault struck: no longer of before.
+        // Ends exactly at the fault, so it is not in the baseline.
         sample(9000, 1000, Outcome::Good),
         // Caught in flight.
         sample(9500, 3000, Outcome::Timeout),
@@ -81,7 +81,7 @@ fn what_a_probe_saw() {
         end: ms(60_000),
     };
     let found = View::new(Probe::Read, &samples, phases, false).report();
-    // Of the four from the fault on.
+    // Over the four samples from the fault on.
     assert!((found.p99_ms - 1500.0).abs() < 1.0, "{found:?}");
     let expected = ProbeReport {
         samples: 7,

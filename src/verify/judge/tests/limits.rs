@@ -1,4 +1,4 @@
-//! Where a limit lies, to the sample.
+//! Tests of the exact thresholds.
 
 use super::*;
 use crate::verify::judge::void::{low_load, stalled};
@@ -9,7 +9,7 @@ const LOAD: Load = Load {
     timeout_ms: 10_000,
 };
 
-/// Five seconds, in which a hundred samples have their turns.
+/// Five seconds, with a hundred scheduled samples.
 const PHASES: Phases = Phases {
     load: Moment(0),
     baseline: None,
@@ -22,7 +22,7 @@ const PHASES: Phases = Phases {
     end: Moment(5_000_000),
 };
 
-/// A sample that had its turn and began at these microseconds.
+/// A sample that was scheduled and started at these microseconds.
 fn begun(scheduled: u64, start: u64) -> Sample {
     Sample {
         probe: Probe::Read,
@@ -57,7 +57,7 @@ fn nine_tenths_of_the_load_are_enough_and_a_tenth_of_it_may_be_late() {
         low("11 of 100 requests (reads) started over 250 ms late")
     );
     assert_eq!(told(100, 100, 250_000), None);
-    // What had its turn at the end is not of the run.
+    // A sample scheduled exactly at the end does not count.
     let mut samples: Vec<_> = (0..89)
         .map(|turn| begun(turn * 50_000, turn * 50_000))
         .collect();
@@ -66,7 +66,7 @@ fn nine_tenths_of_the_load_are_enough_and_a_tenth_of_it_may_be_late() {
 }
 
 #[test]
-fn a_tester_that_began_nothing_for_over_a_second_stood_still() {
+fn a_pause_of_over_a_second_is_a_stall() {
     let told = |pause: u64| {
         let after = (500_000 + pause..5_000_000).step_by(500_000);
         let starts = [0, 500_000].into_iter().chain(after);
@@ -97,7 +97,7 @@ fn five_samples_a_second_are_enough() {
 
 #[test]
 fn one_bad_sample_in_fifty_before_the_fault_is_forgiven() {
-    // There are 200 before it.
+    // There are 200 samples before the fault.
     let bad = |number: usize| {
         judged(|evidence| {
             let own = evidence.samples.iter_mut();
@@ -105,7 +105,7 @@ fn one_bad_sample_in_fifty_before_the_fault_is_forgiven() {
             for sample in own.take(number) {
                 sample.outcome = Outcome::Timeout;
             }
-            // One that ended with the fault is not of before.
+            // A sample that ends exactly at the fault is not in the baseline.
             let mut last = evidence.samples[4 * 199];
             (last.end, last.outcome) = (FAULT, Outcome::Timeout);
             evidence.samples.insert(4 * 199, last);
@@ -122,7 +122,7 @@ fn one_bad_sample_in_fifty_before_the_fault_is_forgiven() {
 
 #[test]
 fn a_watch_that_comes_back_is_measured_by_its_longest_gap() {
-    // Twice silent for 3 s while the node comes back: then all of it arrives at once, late.
+    // Two gaps of 3 s during healing; after each, the delayed events arrive at once.
     let silent = [5, 12].map(|s| {
         let from = HEAL.after(Duration::from_secs(s));
         from..from.after(Duration::from_secs(3))

@@ -1,9 +1,9 @@
-//! What is told of the nodes, event by event.
+//! Tests of the reasons that node events produce.
 
 use super::*;
-use crate::verify::judge::surroundings::meddling;
+use crate::verify::judge::surroundings::interference;
 
-/// The good run, with nothing seen but these: milliseconds from the fault, and what.
+/// The good run with only these events, at milliseconds from the fault.
 fn seen(events: &[(i64, Occurrence)]) -> Evidence {
     let mut evidence = evidence();
     let at = |ms: i64| Moment(FAULT.0.saturating_add_signed(ms * 1000));
@@ -36,22 +36,22 @@ fn a_fault_lasts_until_it_is_reverted() {
     let told = |kind: &str, events: &[(i64, Occurrence)]| {
         let mut evidence = seen(events);
         kind.clone_into(&mut evidence.run.fault.kind);
-        texts(&meddling(&evidence))
+        texts(&interference(&evidence))
     };
     let not_last = |what: &str| {
         vec![format!(
             "the fault did not last: m2 {what} after the fault, before regent reverted it"
         )]
     };
-    // A node without power stays without, until it is given back.
+    // A node without power must stay off until the revert.
     for (kind, ms, what, expected) in [
         ("power-cut", 40, domain("m2", "started", true), "0.0 s"),
         ("pause", 12_000, domain("m2", "started", true), "12.0 s"),
         ("power-cut", 30_000, domain("m2", "started", true), ""),
-        // What ends, and what is about to end, is not revived.
+        // Stopping and shutting down are not restarts.
         ("power-cut", 12_000, domain("m2", "stopped", false), ""),
         ("power-cut", 12_000, domain("m2", "shutdown", true), ""),
-        // A restart means to start it again, and a cut link leaves it running.
+        // A restart is meant to start the node, and a cut link leaves it running.
         ("restart", 12_000, domain("m2", "started", true), ""),
         ("link-down", 12_000, domain("m2", "started", true), ""),
     ] {
@@ -62,7 +62,7 @@ fn a_fault_lasts_until_it_is_reverted() {
         };
         assert_eq!(told(kind, &[(ms, what)]), expected, "{case}");
     }
-    // A node without its link stays NotReady from when that is noticed.
+    // Once NotReady, a node without its link must stay NotReady.
     for (first, second, expected) in [
         (
             (10_000, ready("m2", "Unknown")),
@@ -79,7 +79,7 @@ fn a_fault_lasts_until_it_is_reverted() {
             (25_000, ready("m2", "True")),
             "",
         ),
-        // Not the fault's doing.
+        // NotReady before the fault.
         (
             (-1000, ready("m2", "Unknown")),
             (25_000, ready("m2", "True")),
@@ -104,7 +104,7 @@ fn a_fault_lasts_until_it_is_reverted() {
         };
         assert_eq!(told("link-down", &[first, second]), expected, "{case}");
     }
-    // Who was reset is back by itself, which is no sign of anything.
+    // A reset node returns by itself.
     let back = [
         (12_000, ready("m2", "False")),
         (20_000, ready("m2", "True")),
@@ -113,13 +113,16 @@ fn a_fault_lasts_until_it_is_reverted() {
     assert_eq!(told("power-cut", &back).len(), 1);
 }
 
-/// Of several that were hit at once each is judged by itself, and none is a bystander.
+/// Each of several targets is checked separately, and none is a bystander.
 #[test]
 fn several_may_be_hit_at_once() {
     let told = |events: &[(i64, Occurrence)]| {
         let mut evidence = seen(events);
         evidence.run.fault.others = vec!["m3".parse().unwrap()];
-        (texts(&meddling(&evidence)), texts(&bystanders(&evidence)))
+        (
+            texts(&interference(&evidence)),
+            texts(&bystanders(&evidence)),
+        )
     };
     let off = |node, ms| (ms, domain(node, "destroyed", false));
     let lost = |node, ms| (ms, ready(node, "Unknown"));
@@ -134,15 +137,18 @@ fn several_may_be_hit_at_once() {
         (12_000, domain("m3", "started", true)),
         (20_000, ready("m3", "True")),
     ];
-    let (meddled, _) = told(&[&both[..], &[revived, back]].concat());
-    assert_eq!(meddled.len(), 2, "{meddled:?}");
-    assert!(meddled.iter().all(|why| why.contains("m3")), "{meddled:?}");
+    let (interfered, _) = told(&[&both[..], &[revived, back]].concat());
+    assert_eq!(interfered.len(), 2, "{interfered:?}");
+    assert!(
+        interfered.iter().all(|why| why.contains("m3")),
+        "{interfered:?}"
+    );
     let (_, stood_by) = told(&[&both[..], &[lost("m1", 9000)]].concat());
     assert!(stood_by[0].starts_with("m1 was not hit"), "{stood_by:?}");
 }
 
 #[test]
-fn nobody_else_changes_a_node_while_the_load_flows() {
+fn a_change_to_another_node_is_interference() {
     for (ms, what, expected) in [
         (
             12_000,
@@ -160,7 +166,7 @@ fn nobody_else_changes_a_node_while_the_load_flows() {
             "" => Vec::new(),
             what => vec![format!("something else changed the cluster: {what}")],
         };
-        assert_eq!(texts(&meddling(&seen(&[(ms, what)]))), expected);
+        assert_eq!(texts(&interference(&seen(&[(ms, what)]))), expected);
     }
 }
 
@@ -192,7 +198,7 @@ fn a_fault_that_is_left_in_place_is_judged_by_what_was_seen() {
     };
     let verdict = left(|_| {});
     assert_eq!(verdict.verdict, Ruling::Pass, "{:?}", verdict.reasons);
-    // Nobody waits for the node.
+    // The node's return has no budget.
     let mut budgets = verdict.budgets.iter();
     assert!(budgets.all(|check| ![Budget::NodeReady, Budget::NodeServing].contains(&check.budget)));
     let verdict = left(|evidence| {
@@ -211,9 +217,10 @@ fn a_fault_of_no_node_waits_for_none() {
     assert!(budgets.all(|check| ![Budget::NodeReady, Budget::NodeServing].contains(&check.budget)));
 }
 
-/// As when the host of a lab is lost. Where one node was to be hit, and has the only client, the run was to show something else.
+/// Hitting every node, as when a lab's host is lost, is valid. Hitting the only node with a probe pod makes the run
+/// void.
 #[test]
-fn who_hits_every_node_at_once_is_told_that_pods_were_not_seen() {
+fn hitting_every_node_notes_that_pods_were_not_measured() {
     let mut all = evidence();
     let hit = all.run.fault.node.clone().unwrap();
     let others = all.run.inside.iter().filter(|node| **node != hit);
