@@ -22,7 +22,10 @@ pub fn somebody_s_load_balancer_is_examined(image: &NodeImage) -> Seen {
     let (addresses, _) = servers.addresses();
     super::is_adopted(&servers, &addresses[0])?;
     let told = examined(&servers)?;
-    expect(told.contains("20 new ones, by API server: 10, 10"), told)?;
+    expect(
+        told.contains("20 new connections, per API server: 10, 10"),
+        told,
+    )?;
 
     let by_tls = while_one_suffers(&servers, "component-pause")?;
     let noticed = by_tls["noticed_ms"].as_f64();

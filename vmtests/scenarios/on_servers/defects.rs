@@ -27,7 +27,7 @@ struct Defect {
 
 const TWO: Defect = Defect {
     by: "",
-    named: "2 nodes survive no more losses than 1",
+    named: "2 control-plane nodes tolerate no more failures than 1",
     step: "join control plane",
 };
 
@@ -36,13 +36,13 @@ const CROWDED: Defect = Defect {
         kubectl --namespace kube-system rollout restart deployment/coredns
         kubectl --namespace kube-system rollout status deployment/coredns --timeout 60s
         kubectl uncordon server2",
-    named: "every CoreDNS is on server1",
+    named: "every CoreDNS pod is on server1",
     step: "settle",
 };
 
 const NO_KEYS: Defect = Defect {
     by: "kubectl --namespace kube-system delete secret kubeadm-certs",
-    named: "kubeadm-certs is gone",
+    named: "kubeadm-certs does not exist",
     step: "join control plane",
 };
 
@@ -56,10 +56,7 @@ impl Defect {
     /// It is made real on the second server, adopted, named, and gone when a third node has joined.
     fn is_mended(&self, image: &NodeImage) -> Seen {
         let servers = adopted_after(image, self.by)?;
-        names(
-            &servers,
-            &[self.named, &format!("by its step `{}`", self.step)],
-        )?;
+        names(&servers, &[self.named, &format!("step `{}`", self.step)])?;
         let (took, done) = a_third_joins(&servers)?;
         expect(done.contains(self.step), done)?;
         let mended = examined(&servers)?;
@@ -149,7 +146,7 @@ pub fn somebody_s_coredns_are_autoscaled(image: &NodeImage) -> Seen {
     let (took, _) = a_third_joins(&servers)?;
     let (now, mended) = (numbers()?, examined(&servers)?);
     expect(now == before, format!("{before}, not {now}"))?;
-    let crowded = "every CoreDNS is on";
+    let crowded = "every CoreDNS pod is on";
     expect(!mended.contains(crowded), mended)?;
     servers.on(0, &format!("{AS_ADMIN}\n{SHRINKS}"))?;
     names(&servers, &[crowded])?;
@@ -197,13 +194,13 @@ pub fn a_bad_state_is_named_and_mended(image: &NodeImage) -> Seen {
     let lacking = refuses(servers.command(&["adopt", "--ssh", second])?, FAILED)?;
     expect(lacking.contains("no /etc/kubernetes/admin.conf"), lacking)?;
     regent(&["adopt", "--ssh", first])?;
-    let left = format!("it counts a member at {third}");
+    let left = format!("etcd still lists a member at {third}");
     let told = names(
         &servers,
         &[
             TWO.named,
             CROWDED.named,
-            "met an API server whose certificate has ended",
+            "reached an API server whose certificate has expired",
             &left,
             NO_ADMIN.named,
             "server1 lacks scheduler.conf, kubelet.conf",
@@ -213,7 +210,7 @@ pub fn a_bad_state_is_named_and_mended(image: &NodeImage) -> Seen {
 
     let (took, done) = a_third_joins(&servers)?;
     for step in ["restore", "forget member", "join control plane", "settle"] {
-        let as_told = told.contains(&format!("by its step `{step}`")) && done.contains(step);
+        let as_told = told.contains(&format!("step `{step}`")) && done.contains(step);
         expect(as_told, format!("`{step}` in both {told} and {done}"))?;
     }
     let mended = examined(&servers)?;
@@ -258,7 +255,7 @@ pub fn somebody_s_certificates_have_all_ended(image: &NodeImage) -> Seen {
         &servers,
         &[
             "certificates on server1 have expired",
-            "by its step `renew certificates`",
+            "step `renew certificates`",
         ],
     )?;
     expect(
@@ -294,8 +291,8 @@ pub fn somebody_s_member_has_no_node(image: &NodeImage) -> Seen {
     let lives = refuses(servers.command(&["up"])?, FAILED)?;
     expect(lives.contains("its member of etcd still listens"), lives)?;
     servers.lose(2)?;
-    let left = format!("it counts a member at {}", addresses[2]);
-    names(&servers, &[&left, "by its step `forget member`"])?;
+    let left = format!("etcd still lists a member at {}", addresses[2]);
+    names(&servers, &[&left, "step `forget member`"])?;
     let up = finish(servers.command(&["up"])?)?;
     let is_gone = up.status.success() && said(&up).contains("server3: forget member");
     expect(is_gone, said(&up))?;
