@@ -1,5 +1,5 @@
-# etcd apart from the control plane: three nodes of its own, which have nothing else to do, and two control-plane nodes, of which
-# either can be lost: both have the cluster's keys. Settled for the cluster's life.
+# External etcd on three dedicated nodes, with two control-plane nodes. Either control-plane node can be lost,
+# because both have the cluster's keys. The etcd topology cannot be changed after the cluster is created.
 apiVersion: regent/v1
 name: apart
 etcd:

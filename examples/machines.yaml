@@ -1,5 +1,5 @@
-# The default cluster on virtual machines, also where the processor runs no guests: then it is emulated, and three
-# control-plane nodes are too slow to join on two cores. `driver: auto`, the default, would take containers there.
+# The default cluster on virtual machines. Without hardware virtualisation the CPU is emulated, and two cores are too
+# slow for three control-plane nodes to join. The default, `driver: auto`, uses containers on such a host.
 apiVersion: regent/v1
 name: machines
 hypervisor:

@@ -1,10 +1,11 @@
-# A highly available cluster on servers that exist, with Debian or Ubuntu on them. regent logs in by ssh, as root or as somebody who has
-# sudo without a password, and puts a node on each, in a container that has the server's own address. `regent doctor --ssh` looks at them first;
-# `regent down` leaves them as they were.
+# A highly available cluster on existing Debian or Ubuntu servers. regent logs in by SSH, as root or as a user with
+# passwordless sudo. It runs one node on each server, in a container that uses the server's address.
+# Run `regent doctor --ssh` to check the servers first. `regent down` returns them to their previous state.
 apiVersion: regent/v1
 name: servers
 
-# Where root's ~/.ssh/config does not say it. A machine may have its own: {address: 192.0.2.11, host: a.example.org, port: 2222}.
+# SSH settings, if root's ~/.ssh/config lacks them. A machine can override them:
+# {address: 192.0.2.11, host: a.example.org, port: 2222}.
 # ssh: {key: keys/prod, jump: ops@bastion.example.org}
 
 controlPlane:
@@ -13,11 +14,11 @@ controlPlane:
 workers:
   machines: [admin@192.0.2.21, admin@192.0.2.22]
 
-# haproxy and keepalived run beside the API servers; one of them has this address, which must be free.
+# haproxy and keepalived run on the control-plane nodes. The address is their virtual IP, and must be unused.
 loadBalancer:
   on: controlPlane
   address: 192.0.2.10
 
-# The servers' own network: they reach one another without a router.
+# The servers' network. They must reach each other without a router.
 network:
   cidr: 192.0.2.0/24

@@ -1,5 +1,5 @@
-# The smallest cluster that runs pods: one control-plane node and one worker. It survives no loss of its only
-# control-plane node; take ha.yaml for that.
+# The smallest cluster that runs pods, with one control-plane node and one worker. It does not survive the loss of
+# the control-plane node. Use ha.yaml for that.
 apiVersion: regent/v1
 name: small
 controlPlane:

@@ -1,4 +1,4 @@
-//! Certificates, known by what they are and not by how their files are written.
+//! Parses and compares X.509 certificates, independently of their PEM formatting.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -16,21 +16,21 @@ use x509_parser::pem::Pem;
 
 use crate::sha256::Sha256;
 
-/// The SHA-256 (in hexadecimal) of the first certificate of a PEM text; none where there is none. What stands around it is of no
-/// importance: a newline that an editor has added makes no other certificate. A CA that came in the place of another one has that of the
-/// cluster's first as its subject's serial number (`regent rotate ca`): it is of the same cluster.
+/// Returns the SHA-256 of the first certificate in a PEM text, in hexadecimal. Text around the certificate is ignored.
+/// A CA from `regent rotate ca` carries the original CA's fingerprint as its subject's serial number, and returns that,
+/// so the cluster keeps its identity.
 pub(crate) fn fingerprint(pem: &[u8]) -> Option<String> {
     let certificate = CertificateDer::pem_slice_iter(pem).next()?.ok()?;
     Some(first_of(&certificate).unwrap_or_else(|| Sha256::of(&certificate).to_string()))
 }
 
-/// Whether the first certificates of two PEM texts are one.
+/// Whether two PEM texts start with the same certificate.
 pub(crate) fn is_same(one: &[u8], other: &[u8]) -> bool {
     let first = |pem| CertificateDer::pem_slice_iter(pem).next()?.ok();
     first(one).is_some_and(|one| first(other) == Some(one))
 }
 
-/// Whether a private key (PEM) is that of the first certificate of a PEM text. The certificate alone proves nothing of who has it.
+/// Whether a PEM private key matches the first certificate in a PEM text. A certificate alone does not prove ownership.
 pub(crate) fn is_key_of(key: &[u8], certificate: &[u8]) -> bool {
     let public = || {
         let key = any_supported_type(&PrivateKeyDer::from_pem_slice(key).ok()?).ok()?;
@@ -102,21 +102,28 @@ fn first_of(der: &[u8]) -> Option<String> {
     digits(first).then(|| first.to_owned())
 }
 
-/// The names and addresses that the first certificate of a PEM text is for.
+/// Returns the subject alternative names of the first certificate in a PEM text.
 pub(crate) fn names(pem: &[u8]) -> BTreeSet<String> {
     let block = x509_parser::pem::parse_x509_pem(pem).ok();
     let names = block.and_then(|(_, block)| names_of(&block.parse_x509().ok()?));
     names.unwrap_or_default()
 }
 
-/// Those that a certificate is for, if it says.
+/// Returns a certificate's subject alternative names, if it has any.
 pub(crate) fn names_of(certificate: &X509Certificate<'_>) -> Option<BTreeSet<String>> {
     let names = certificate.subject_alternative_name().ok()??;
-    Some(names.value.general_names.iter().filter_map(spelt).collect())
+    Some(
+        names
+            .value
+            .general_names
+            .iter()
+            .filter_map(format_name)
+            .collect(),
+    )
 }
 
-/// A name of a certificate as a user writes it.
-fn spelt(name: &GeneralName<'_>) -> Option<String> {
+/// Formats a subject alternative name as a user writes it.
+fn format_name(name: &GeneralName<'_>) -> Option<String> {
     match name {
         GeneralName::DNSName(name) => Some((*name).to_owned()),
         GeneralName::IPAddress(bytes) => {
@@ -128,13 +135,13 @@ fn spelt(name: &GeneralName<'_>) -> Option<String> {
     }
 }
 
-/// When the first certificate of a PEM text ends; none where there is none.
+/// Returns the expiry time of the first certificate in a PEM text.
 pub(crate) fn end(pem: &[u8]) -> Option<Timestamp> {
     let (_, block) = x509_parser::pem::parse_x509_pem(pem).ok()?;
     end_of_der(&block.contents)
 }
 
-/// When a certificate (DER) ends.
+/// Returns the expiry time of a DER certificate.
 pub(crate) fn end_of_der(der: &[u8]) -> Option<Timestamp> {
     let (_, certificate) = x509_parser::parse_x509_certificate(der).ok()?;
     Timestamp::from_second(certificate.validity().not_after.timestamp()).ok()
@@ -179,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn a_certificate_is_the_same_however_its_file_is_written() {
+    fn pem_formatting_does_not_change_the_fingerprint() {
         let pem = Authority::new().pem();
         let own = fingerprint(pem.as_bytes());
         assert_eq!(own.as_ref().map(String::len), Some(64));

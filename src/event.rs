@@ -1,4 +1,4 @@
-//! The one language between what works and what shows: terminal, JSON lines, reports.
+//! Progress events. Operations emit them, and the terminal, JSON output and reports display them.
 
 use std::error::Error;
 use std::sync::Arc;
@@ -8,7 +8,7 @@ use serde::Serialize;
 
 use crate::name::NodeName;
 
-/// Something that happened. Secrets never stand in an event.
+/// A progress event. Events never contain secrets.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 #[serde(
     tag = "event",
@@ -26,17 +26,17 @@ pub enum Event {
     BuildFinished {
         /// The derivation's name.
         derivation: String,
-        /// How long it took.
+        /// The duration.
         #[serde(serialize_with = "seconds", rename = "seconds")]
         elapsed: Duration,
     },
     /// Bytes or parts of a long operation that are done.
     Progress {
-        /// What is in progress; the same text from the first report to the last.
+        /// The operation's label. It is the same in every report.
         what: String,
-        /// How much is done.
+        /// The completed amount.
         done: u64,
-        /// How much there is, in the same unit as `done`.
+        /// The total amount, in the same unit as `done`.
         total: u64,
     },
     /// A step began.
@@ -46,13 +46,13 @@ pub enum Event {
         /// The node it works on; none for a step of the whole cluster.
         node: Option<NodeName>,
     },
-    /// A step ended well.
+    /// A step succeeded.
     StepFinished {
         /// The step's name.
         step: String,
         /// The node it worked on.
         node: Option<NodeName>,
-        /// How long it took.
+        /// The duration.
         #[serde(serialize_with = "seconds", rename = "seconds")]
         elapsed: Duration,
     },
@@ -67,22 +67,22 @@ pub enum Event {
     Domain {
         /// The node.
         node: NodeName,
-        /// libvirt's word for it: `started`, `stopped`, `suspended`, `resumed`…
+        /// libvirt's name for the change: `started`, `stopped`, `suspended`, `resumed`…
         change: String,
     },
-    /// Something during a verification: a fault injected or healed, a leader elected, a server marked down…
+    /// An observation during a verification, such as an injected fault, a leader election or a server marked down.
     Observed {
-        /// What kind of thing, such as `fault`, `etcd`, `loadBalancer`, `lease`, `node`.
+        /// The category, such as `fault`, `etcd`, `loadBalancer`, `lease` or `node`.
         subject: String,
-        /// What happened, in one line.
+        /// The observation, in one line.
         what: String,
     },
-    /// Something the user should know and need not act on.
+    /// Information that needs no action.
     Note {
         /// One line.
         text: String,
     },
-    /// Something the user should look at.
+    /// A problem that the user should review.
     Warning {
         /// One line.
         text: String,
@@ -96,13 +96,13 @@ pub fn chain(error: &dyn Error) -> String {
     causes.join(": ")
 }
 
-/// Leaves out what a terminal would take for a command. Nodes have their say in many a text, and somebody may have taken one over.
+/// Removes terminal control sequences. Many messages contain output from nodes, which may be compromised.
 pub fn plain(text: &str) -> String {
     let mut plain = String::with_capacity(text.len());
     let mut rest = text.chars();
     while let Some(c) = rest.next() {
         match c {
-            // ESC [ parameters letter: a colour, a movement. ESC letter: others.
+            // `ESC [ parameters letter` sets a colour or moves the cursor. Other sequences are `ESC letter`.
             '\u{1b}' => {
                 if rest.next() == Some('[') {
                     rest.by_ref().find(|c| ('@'..='~').contains(c));
@@ -125,7 +125,7 @@ pub fn mebibytes(bytes: u64) -> String {
     format!("{:.1} MiB", bytes as f64 / f64::from(1u32 << 20))
 }
 
-/// Where events go. Cheap to clone; callable from any thread.
+/// A sink for events. It is cheap to clone, and callable from any thread.
 #[derive(Clone)]
 pub struct Events(Arc<dyn Fn(Event) + Send + Sync>);
 

@@ -1,4 +1,4 @@
-//! Files of ours: written whole or not at all, and a damaged one is an error that names it, never an empty value.
+//! Reads and writes regent's state files. Writes are atomic, and a damaged file is an error, never an empty value.
 
 pub(crate) mod format;
 
@@ -12,32 +12,32 @@ use serde::de::DeserializeOwned;
 
 use self::format::{Format, FormatError};
 
-/// Why a file of ours could not be read.
+/// An error in reading a state file.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ReadError {
-    /// The system did not give it.
-    #[error("reading {path}")]
+    /// An I/O error.
+    #[error("cannot read {path}")]
     Io {
         /// The file.
         path: Utf8PathBuf,
-        /// Why.
+        /// The cause.
         source: io::Error,
     },
-    /// It is there and does not say what it should: cut short, or changed by another hand.
+    /// The file is truncated or was edited incorrectly.
     #[error("{path} is damaged: {why}")]
     Damaged {
         /// The file.
         path: Utf8PathBuf,
-        /// What is wrong, in the parser's words.
+        /// The parser's message.
         why: String,
     },
-    /// A later regent wrote it.
-    #[error("{path} has version {found}, and this regent knows none after {known}")]
+    /// A newer version of regent wrote the file.
+    #[error("{path} has format version {found}, but this regent supports only up to {known}")]
     Later {
         /// The file.
         path: Utf8PathBuf,
-        /// What it says.
+        /// The file's format version.
         found: u64,
         /// The version that this regent writes.
         known: u32,
@@ -53,21 +53,21 @@ impl ReadError {
     }
 }
 
-/// A file with a lock (flock(2)) on it, which ends when this is dropped.
+/// A file that is locked with flock(2) until this value is dropped.
 ///
-/// Closing the file would not do: a process that another thread is just beginning has a copy of it until its program runs, and with it
-/// the lock.
+/// Closing the file is not enough: a child that another thread is spawning holds a copy of the descriptor, and so the
+/// lock, until it calls exec.
 #[derive(Debug)]
 pub(crate) struct Locked(pub(crate) File);
 
 impl Drop for Locked {
     fn drop(&mut self) {
-        // Closing it is what remains.
+        // If unlocking fails, closing the file releases the lock.
         let _ = self.0.unlock();
     }
 }
 
-/// Reads a file of ours that holds JSON; none if there is no such file.
+/// Reads a JSON state file. Returns `None` if it does not exist.
 pub(crate) fn read_json<T: DeserializeOwned>(path: &Utf8Path) -> Result<Option<T>, ReadError> {
     let Some(text) = read(path)? else {
         return Ok(None);
@@ -113,16 +113,16 @@ fn damaged(path: &Utf8Path) -> impl FnOnce(serde_json::Error) -> ReadError {
     }
 }
 
-/// How the name of a file begins that is not written whole yet, or never was: a kill or a power cut leaves it.
+/// The name prefix of a partly written file. A kill or a power cut can leave one behind.
 pub(crate) const PARTIAL: &str = ".regent-";
 
-/// Writes a value as JSON, as [`write_whole`] does, readable by us only.
+/// Writes a value as JSON with [`write_whole`], readable only by its owner.
 pub(crate) fn write_json<T: Serialize>(path: &Utf8Path, value: &T) -> io::Result<()> {
     write_whole(path, &serde_json::to_vec_pretty(value)?, 0o600)
 }
 
-/// Writes a file so that it is there whole or not at all, even when the machine stops: under another name beside it,
-/// synced, renamed over it, and the directory synced. Its mode does not depend on the umask.
+/// Writes a file atomically and durably: writes and syncs a temporary file, renames it, and syncs the directory. The
+/// mode ignores the umask.
 pub(crate) fn write_whole(path: &Utf8Path, content: &[u8], mode: u32) -> io::Result<()> {
     let directory = directory(path);
     let mut file = tempfile::Builder::new()
@@ -137,20 +137,20 @@ pub(crate) fn write_whole(path: &Utf8Path, content: &[u8], mode: u32) -> io::Res
     File::open(directory)?.sync_all()
 }
 
-/// Where [`write_whole`] may write what a user wants in `path`: symbolic links are followed, and what is there and is no regular file is an
-/// error. Renamed over, a device would be gone for the whole machine.
+/// Resolves a user's output path for [`write_whole`]. Follows symlinks, and refuses anything but a regular file,
+/// because a rename would replace a device for the whole host.
 pub(crate) fn writable(path: &Utf8Path) -> io::Result<Utf8PathBuf> {
     let directory = directory(path);
     if !directory.is_dir() {
         return Err(io::Error::other(format!(
-            "there is no directory {directory}"
+            "the directory {directory} does not exist"
         )));
     }
-    // It follows links that name no path, too: `/dev/stdout` may lead to a pipe.
+    // This also follows links without a path: `/dev/stdout` may lead to a pipe.
     match fs::metadata(path) {
-        Ok(there) if !there.is_file() => Err(io::Error::other("it is no regular file")),
+        Ok(there) if !there.is_file() => Err(io::Error::other("it is not a regular file")),
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
-        _ if path.as_str().is_empty() => Err(io::Error::other("it has no name")),
+        _ if path.as_str().is_empty() => Err(io::Error::other("the path is empty")),
         _ if path.is_symlink() => writable(&directory.join(path.read_link_utf8()?)),
         _ => Ok(path.to_owned()),
     }
@@ -162,13 +162,12 @@ fn directory(path: &Utf8Path) -> &Utf8Path {
     parent.unwrap_or(Utf8Path::new("."))
 }
 
-/// Removes a directory with all that is in it: at every moment it is whole or gone. Half of one would count as the whole to whoever
-/// comes after a kill. That it is gone already is fine. Where somebody has put a symbolic link in its place, it goes with what that leads to; a
-/// disk that is mounted there stays, empty.
+/// Removes a directory atomically, so that a kill never leaves half of it. A missing directory is fine. If the path is
+/// a symlink, its target is removed too. If it is a mount point, it is only emptied.
 pub(crate) fn remove_directory(path: &Utf8Path) -> io::Result<()> {
     if path.is_symlink() {
         let target = match path.canonicalize_utf8() {
-            // Killed just before the link went.
+            // An earlier removal was killed just before it deleted the link.
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 directory(path).join(path.read_link_utf8()?)
             }
@@ -189,7 +188,7 @@ pub(crate) fn remove_directory(path: &Utf8Path) -> io::Result<()> {
     }
 }
 
-/// Removes what a removal of this directory has left that was killed.
+/// Removes the leftovers of an interrupted removal of this directory.
 pub(crate) fn remove_remains(path: &Utf8Path) -> io::Result<()> {
     match fs::remove_dir_all(remains(path)) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
@@ -201,7 +200,7 @@ fn remains(path: &Utf8Path) -> Utf8PathBuf {
     format!("{path}.removed").into()
 }
 
-/// Where a key of `ssh`'s is from anywhere, that is named in `directory`. A `~` is left to `ssh`.
+/// Makes an SSH key path absolute, relative to `directory`. A leading `~` is left for `ssh` to expand.
 pub(crate) fn key_path(directory: &Utf8Path, key: &Utf8Path) -> Utf8PathBuf {
     let path = directory.join(key);
     match key.as_str().starts_with('~') {
@@ -221,7 +220,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_directory_is_whole_or_gone_and_what_a_kill_left_goes_with_it() {
+    fn directory_removal_is_atomic_and_cleans_up_leftovers() {
         let scratch = tempfile::tempdir().unwrap();
         let scratch = Utf8Path::from_path(scratch.path()).unwrap();
         let path = scratch.join("m1");
@@ -233,13 +232,13 @@ mod tests {
         remove_directory(&path).unwrap();
     }
 
-    /// Only the link went, and what it led to stayed on the other disk.
+    /// Removing only the link would leave the data on the other disk.
     #[test]
     fn a_directory_goes_with_the_link_to_it() {
         let scratch = tempfile::tempdir().unwrap();
         let scratch = Utf8Path::from_path(scratch.path()).unwrap();
         let (link, target) = (scratch.join("m1"), scratch.join("disk"));
-        // Whole, and as a kill leaves it.
+        // Both an intact directory and the leftovers of a kill.
         for left in [target.clone(), remains(&target)] {
             fs::create_dir_all(left.join("var")).unwrap();
             symlink("disk", &link).unwrap();
@@ -261,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_cut_short_or_of_a_later_version_is_an_error_that_names_the_file() {
+    fn truncated_or_newer_files_give_an_error_with_the_path() {
         let scratch = tempfile::tempdir().unwrap();
         let path = Utf8Path::from_path(scratch.path()).unwrap().join("x.json");
         assert_eq!(read_versioned::<Known>(&path, &FORMAT).unwrap(), None);
@@ -294,9 +293,9 @@ mod tests {
         assert!(error.to_string().contains("version"), "{error}");
     }
 
-    /// Another regent was said to use the store when a test beside this one had begun a program.
+    /// A child that another thread is spawning must not keep the lock alive.
     #[test]
-    fn a_lock_ends_although_a_process_that_begins_has_its_file() {
+    fn lock_is_released_despite_a_spawning_child() {
         let scratch = tempfile::tempdir().unwrap();
         let file = File::create(scratch.path().join("lock")).unwrap();
         file.try_lock().unwrap();
@@ -320,9 +319,9 @@ mod tests {
         assert_eq!(fs::read_dir(scratch.path()).unwrap().count(), 1);
     }
 
-    /// `regent backup --out /dev/null` made a file of the device, and of `/dev/stdout` too.
+    /// `regent backup --out /dev/null` must not replace the device, nor `/dev/stdout`.
     #[test]
-    fn what_a_user_names_is_not_replaced_by_a_file() {
+    fn devices_and_symlinks_are_not_replaced() {
         let scratch = tempfile::tempdir().unwrap();
         let scratch = Utf8Path::from_path(scratch.path()).unwrap();
         let socket = scratch.join("socket");
@@ -340,7 +339,7 @@ mod tests {
         fs::create_dir(scratch.join("kept")).unwrap();
         let (link, file) = (scratch.join("link"), scratch.join("kept/today"));
         symlink("kept/today", &link).unwrap();
-        // At first the link leads to nothing.
+        // The link dangles at first.
         for content in ["a", "bc"] {
             write_whole(&writable(&link).unwrap(), content.as_bytes(), 0o600).unwrap();
             assert!(link.is_symlink() && !file.is_symlink());

@@ -1,5 +1,5 @@
-//! Names that reach libvirt, a shell, a file system or XML. Each type has one door
-//! (`FromStr`/`TryFrom<String>`), so whoever holds one need not check it again.
+//! Validated names that are safe in libvirt, shells, file systems and XML. Each type is created only through `FromStr`
+//! or `TryFrom<String>`, so callers need not check it again.
 
 use std::fmt;
 
@@ -7,14 +7,14 @@ use serde::{Deserialize, Serialize};
 
 use crate::sha256::{Sha256, hex};
 
-/// Why a string is not a name.
+/// The error for an invalid name.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum NameError {
     /// The string is empty or longer than the kind of name allows.
-    #[error("`{name}` has {length} characters, a {kind} name has 1 to {max}")]
+    #[error("`{name}` has {length} characters, but a {kind} name must have 1 to {max}")]
     Length {
-        /// What was given.
+        /// The invalid name.
         name: String,
         /// Its length in characters.
         length: usize,
@@ -25,25 +25,25 @@ pub enum NameError {
     },
     /// The string has a character outside `[a-z0-9-]`, or begins or ends with `-`, or begins with a digit.
     #[error(
-        "`{name}` is not a {kind} name: lower-case letters, digits and `-`, beginning with a letter, not ending with `-`"
+        "`{name}` is not a {kind} name: use lower-case letters, digits and `-`, beginning with a letter, not ending with `-`"
     )]
     Characters {
-        /// What was given.
+        /// The invalid name.
         name: String,
         /// `cluster` or `node`.
         kind: &'static str,
     },
-    /// The string is no host name.
+    /// The string is not a host name.
     #[error(
-        "`{0}` is not a node name: a host name of lower-case letters, digits, `-` and `.`, each part beginning and ending with a letter or digit"
+        "`{0}` is not a node name: use a host name of lower-case letters, digits, `-` and `.`, each part beginning and ending with a letter or digit"
     )]
     Host(String),
-    /// The string is not what identifies a lab.
-    #[error("`{0}` does not identify a lab: that takes 32 hexadecimal digits")]
+    /// The string is not a lab ID.
+    #[error("`{0}` is not a lab ID: expected 32 hexadecimal digits")]
     Identifier(String),
 }
 
-/// The pattern of names, but for their length.
+/// The pattern of names, without the length limit.
 pub(crate) const PATTERN: &str = "^[a-z]([a-z0-9-]*[a-z0-9])?$";
 
 fn short(name: String, kind: &'static str, max: usize) -> Result<String, NameError> {
@@ -59,7 +59,7 @@ fn short(name: String, kind: &'static str, max: usize) -> Result<String, NameErr
     Ok(name)
 }
 
-/// A host name, as kubelets take it for that of their Node (RFC 1123).
+/// Validates a host name, which kubelets use as the Node name (RFC 1123).
 fn host(name: String, kind: &'static str, max: usize) -> Result<String, NameError> {
     let name = short(name, kind, max)?;
     let part = |part: &str| {
@@ -87,7 +87,7 @@ fn label(name: String, kind: &'static str, max: usize) -> Result<String, NameErr
     Ok(name)
 }
 
-/// What was checked is written, read and shown as the text that it is.
+/// Implements parsing, display and serialization of a validated name as plain text.
 macro_rules! as_text {
     ($type:ident) => {
         impl std::str::FromStr for $type {
@@ -121,7 +121,7 @@ macro_rules! name_type {
         pub struct $type(String);
 
         impl $type {
-            /// The most characters that it has.
+            /// The maximum length, in characters.
             pub const MAX_LENGTH: usize = $max;
 
             /// Returns the name as text.
@@ -151,10 +151,10 @@ name_type!(
 );
 
 impl ClusterName {
-    /// What the name of a cluster's twin ends with, and no other.
+    /// The suffix that is reserved for the names of twins.
     pub(crate) const TWIN: &str = "-twin";
 
-    /// Returns what the cluster's twin is called: `demo-twin`. For a long name a hash stands for its end.
+    /// Returns the name of the cluster's twin: `demo-twin`. The end of a long name is replaced by a hash.
     #[must_use]
     pub fn twin(&self) -> Self {
         const HASH: usize = 4;
@@ -171,7 +171,7 @@ impl ClusterName {
 }
 
 name_type!(
-    /// The name of a node within its cluster, such as `m1`, `w2` or `lb1`, or what somebody else has called it. Also its host name.
+    /// The name and host name of a node, such as `m1`, `w2`, `lb1` or an adopted node's own name.
     NodeName,
     "node",
     63,
@@ -186,8 +186,8 @@ name_type!(
     label
 );
 
-/// What tells one lab from every other, also from a later one of the same name: 128 random bits, in hexadecimal.
-/// Domains and networks carry it in their metadata.
+/// A lab's ID: 128 random bits in hexadecimal, which distinguish it even from a later lab of the same name. Domains and
+/// networks carry it in their metadata.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct LabId(String);
@@ -196,17 +196,17 @@ impl LabId {
     /// The digits of an identifier.
     const DIGITS: usize = 32;
 
-    /// Draws one from a source of randomness.
+    /// Generates an ID from a source of random bytes.
     ///
     /// # Errors
-    /// When the source gives none.
+    /// When the source cannot be read.
     pub fn draw(random: &mut impl std::io::Read) -> std::io::Result<Self> {
         let mut bytes = [0; Self::DIGITS / 2];
         random.read_exact(&mut bytes)?;
         Ok(Self(hex(&bytes)))
     }
 
-    /// What stands for one in documents that are shown before there is a lab.
+    /// Returns a placeholder for documents that are displayed before the lab exists.
     pub fn placeholder() -> Self {
         Self("0".repeat(Self::DIGITS))
     }
@@ -237,17 +237,18 @@ impl fmt::Debug for LabId {
 }
 
 impl NodeName {
-    /// Whether regent calls a node of its own so: `m1`, `w1`, `lb1`, `e1`…
+    /// Whether this is a name that regent generates: `m1`, `w1`, `lb1`, `e1`…
     pub fn is_regents(&self) -> bool {
         self.is_one_of(&["m", "w", "lb", "e"])
     }
 
-    /// Whether regent calls its workers and load balancers so, which have neither etcd's data nor the cluster's keys.
+    /// Whether this names one of regent's workers or load balancers, which hold neither etcd data nor the cluster's
+    /// keys.
     pub(crate) fn has_no_data(&self) -> bool {
         self.is_one_of(&["w", "lb"])
     }
 
-    /// Whether it is one of these with a number.
+    /// Whether the name is one of these prefixes followed by a number.
     fn is_one_of(&self, prefixes: &[&str]) -> bool {
         let number = self.0.trim_start_matches(|c: char| c.is_ascii_lowercase());
         let prefix = self.0.strip_suffix(number).unwrap_or_default();
@@ -261,7 +262,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_twin_s_name_is_one() {
+    fn twin_names_are_valid() {
         for (name, twin) in [
             ("demo", "demo-twin"),
             ("production-east", "production-east-twin"),
@@ -285,7 +286,7 @@ mod tests {
     }
 
     #[test]
-    fn names_have_one_door() {
+    fn names_are_validated() {
         for good in ["a", "demo", "m1", "a-b-c", "abcdefghijklmnopqrst"] {
             assert_eq!(good.parse::<ClusterName>().unwrap().as_str(), good);
         }

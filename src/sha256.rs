@@ -1,4 +1,4 @@
-//! SHA-256, as a value and as a stream; hexadecimal digits.
+//! SHA-256 digests of values and streams, and hexadecimal encoding.
 
 use std::fmt;
 use std::io;
@@ -12,9 +12,9 @@ use serde::{Deserialize, Serialize};
 #[serde(try_from = "String", into = "String")]
 pub struct Sha256([u8; 32]);
 
-/// Why a string is not a SHA-256 digest.
+/// The error for an invalid SHA-256 digest.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("`{0}` is not a sha256 digest: 64 lower-case hexadecimal digits")]
+#[error("`{0}` is not a sha256 digest: expected 64 lower-case hexadecimal digits")]
 pub struct Sha256Error(String);
 
 /// Returns bytes as lower-case hexadecimal digits.
@@ -45,7 +45,7 @@ impl Sha256 {
     }
 }
 
-/// The digest as a value; it is of [`SHA256`], and so of 32 bytes.
+/// Converts a [`SHA256`] digest, which always has 32 bytes.
 fn value(digest: &Digest) -> Sha256 {
     let mut bytes = [0; 32];
     bytes.copy_from_slice(digest.as_ref());
@@ -110,7 +110,7 @@ pub struct Sha256Writer<W> {
 }
 
 impl<W: io::Write> Sha256Writer<W> {
-    /// Begins with nothing written.
+    /// Wraps a writer.
     pub fn new(inner: W) -> Self {
         Self {
             inner,

@@ -1,8 +1,9 @@
-//! Tests that cannot show anything on this machine. They say so past the harness, which keeps to itself what a test prints that passes.
+//! Reports tests that cannot run on this host. The message bypasses the harness, which hides the output of passing
+//! tests.
 
 use std::io::Write as _;
 
-/// Whether a test that needs root is skipped: nobody else makes namespaces and mounts.
+/// Reports a skip and returns true unless the test runs as root, which namespaces and mounts require.
 pub(crate) fn without_root() -> bool {
     let skipped = !rustix::process::geteuid().is_root();
     if skipped {
@@ -11,7 +12,7 @@ pub(crate) fn without_root() -> bool {
     skipped
 }
 
-/// Says that the test of this thread is skipped.
+/// Reports that the current test is skipped.
 pub(crate) fn because(why: &str) {
     let thread = std::thread::current();
     let test = thread.name().unwrap_or("a test");

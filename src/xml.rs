@@ -1,17 +1,17 @@
-//! The one door to XML: quick-xml's serde with fixed options.
+//! Reads and writes XML with quick-xml's serde support and fixed options.
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-/// Why a value did not become XML, or the other way.
+/// An error in reading or writing XML.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum XmlError {
     /// The value has no XML form.
-    #[error("writing XML")]
+    #[error("cannot write XML")]
     Write(#[from] quick_xml::SeError),
     /// The text is not the XML that was expected.
-    #[error("reading XML")]
+    #[error("cannot parse XML")]
     Read(#[from] quick_xml::DeError),
 }
 

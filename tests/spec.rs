@@ -1,4 +1,4 @@
-//! `cluster.yaml` as its users meet it: good files, bad files with what is said about each, schema and reference.
+//! Tests `cluster.yaml` as users see it: valid files, the diagnostics of invalid files, the schema and the reference.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -29,7 +29,7 @@ fn in_snapshots(test: impl FnOnce()) {
     settings.bind(test);
 }
 
-/// One golden text for every file of mistakes.
+/// Each invalid file has a snapshot of its diagnostics.
 #[test]
 fn every_bad_file_is_explained() {
     in_snapshots(|| {
@@ -52,7 +52,7 @@ fn every_bad_file_is_explained() {
 }
 
 #[test]
-fn every_good_file_is_accepted_in_silence() {
+fn every_good_file_is_accepted_without_warnings() {
     glob!("fixtures/good/*.yaml", |path| {
         let loaded = config::load(&read(path), "cluster.yaml", &MACHINE)
             .unwrap_or_else(|error| panic!("{error}"));
@@ -74,13 +74,12 @@ fn the_examples_are_good() {
 }
 
 #[test]
-fn the_template_says_the_defaults() {
+fn the_template_has_the_defaults() {
     let loaded = config::load(config::TEMPLATE, "cluster.yaml", &MACHINE).unwrap();
     assert_eq!(loaded.spec, ClusterSpec::new("demo".parse().unwrap()));
 }
 
-/// Every key of the schema stands in the template, and nothing else does: so the reader knows the same keys as the
-/// schema, since it accepts the template.
+/// The template has exactly the keys of the schema. The reader accepts the template, so it knows the same keys.
 #[test]
 fn the_template_mentions_every_key() {
     let schema = config::json_schema();
@@ -101,14 +100,12 @@ fn the_template_mentions_every_key() {
         .map(|(key, _)| key.to_owned())
         .filter(|key| !key.contains([' ', '.']))
         .collect();
-    // Words that begin a comment and are no keys.
-    mentioned.retain(|word| !matches!(word.as_str(), "fast" | "private"));
     keys.sort();
     mentioned.sort();
     assert_eq!(mentioned, keys);
 }
 
-/// The values of a document, sections taken apart: `workers.count` and what is there.
+/// Flattens a document into key paths such as `workers.count` and their values.
 fn values(document: &Value) -> BTreeMap<String, Value> {
     let sections = config::json_schema();
     let mut found = BTreeMap::new();
@@ -147,7 +144,7 @@ fn read_as(document: &Value) -> BTreeMap<String, Value> {
 
 /// A key that is given alone changes the value of that name in the spec, and nothing else.
 #[test]
-fn every_key_has_a_place_of_its_own() {
+fn every_key_sets_only_its_own_value() {
     let least = json!({"apiVersion": "regent/v1", "name": "demo"});
     let by_default = read_as(&least);
     let others: Value =
@@ -212,9 +209,9 @@ fn every_key_has_a_place_of_its_own() {
     assert_eq!(others.into_keys().collect::<Vec<_>>(), keys);
 }
 
-/// What the reference says of `kubeadm-docs` is what a file has that asks for it; a budget that is given stays.
+/// The documented `kubeadm-docs` budgets are that tuning's defaults, and an explicit budget overrides them.
 #[test]
-fn the_budgets_that_are_not_given_are_the_tuning_s() {
+fn budget_defaults_follow_the_tuning() {
     let page = config::reference_markdown();
     let (_, stock) = page
         .split_once("With `tuning: kubeadm-docs` the defaults are ")
@@ -238,7 +235,7 @@ fn the_budgets_that_are_not_given_are_the_tuning_s() {
     }
 }
 
-/// `just schema` writes both files anew: it runs this test with `REGENT_BLESS=1`.
+/// `just schema` regenerates both files by running this test with `REGENT_BLESS=1`.
 #[test]
 fn schema_and_reference_are_committed() {
     let schema = serde_json::to_string_pretty(&config::json_schema()).unwrap() + "\n";
@@ -258,10 +255,10 @@ fn schema_and_reference_are_committed() {
     }
 }
 
-/// YAML takes such words for numbers and booleans, and an editor marked them as wrong; so it did sections in which all is a comment, as in the
-/// template.
+/// The schema must accept unquoted numbers and booleans, and sections with only comments as in the template. Otherwise
+/// editors mark valid files as wrong.
 #[test]
-fn the_schema_takes_what_regent_takes() {
+fn the_schema_accepts_what_regent_accepts() {
     let text =
         "apiVersion: regent/v1\nname: demo\nkubernetes: 1.36\nworkers: {labels: {spare: true}}\n";
     config::load(text, "cluster.yaml", &MACHINE).unwrap();
@@ -282,7 +279,7 @@ fn the_schema_takes_what_regent_takes() {
 }
 
 #[test]
-fn diagnostics_speak_json() {
+fn diagnostics_serialize_as_json() {
     let error = config::load(
         "apiVersion: regent/v1\nname: demo\nworkers: {count: two}\n",
         "a.yaml",

@@ -1,4 +1,4 @@
-//! What holds for every `cluster.yaml`, right or wrong.
+//! Properties that hold for every `cluster.yaml`, valid or not.
 
 use std::net::Ipv4Addr;
 use std::time::Duration;
@@ -15,7 +15,7 @@ const ANY_MACHINE: Machine = Machine {
     available_memory: None,
 };
 
-/// Whatever is said about a text, it can be shown, and points into the text.
+/// Checks that every diagnostic renders and points into the text.
 fn check(text: &str) -> Result<(), TestCaseError> {
     let machine = Machine {
         available_memory: Some(Memory::gib(1).0),
@@ -189,7 +189,7 @@ proptest! {
         check(&text)?;
     }
 
-    /// One slip of the keyboard in a right file.
+    /// One typo in a valid file.
     #[test]
     fn any_damage_can_be_explained(at in any::<prop::sample::Index>(), gone in 0..20usize, new in "[\\PC\n\t]{0,3}") {
         let chars: Vec<_> = config::TEMPLATE.chars().collect();

@@ -9,9 +9,9 @@ use serde_json::{Value, json};
 
 use super::diagnostic::ValueError;
 use super::quantity::{SECOND, duration_pattern, nanoseconds};
-use super::rule::{Rule, Spelling, serde_as_spelt};
+use super::rule::{Rule, Spelling, serde_as_text};
 
-/// Whom backups are encrypted to: the public half of an age key (X25519).
+/// The age public key (X25519) that backups are encrypted to.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Recipient(String);
 
@@ -23,12 +23,12 @@ impl fmt::Display for Recipient {
 
 impl FromStr for Recipient {
     type Err = ValueError;
-    /// Takes what age takes: Bech32 of 32 bytes with the prefix `age` (age-encryption.org/v1). A letter that is wrong shows
-    /// here, and not when the first backup is due.
+    /// Accepts what age accepts: Bech32 of 32 bytes with the prefix `age` (age-encryption.org/v1). A typo fails here,
+    /// before the first backup is due.
     fn from_str(text: &str) -> Result<Self, ValueError> {
-        let hint = "`age-keygen -o KEY` (Debian's package `age`) makes a key and prints its recipient, `age1…`; KEY is needed to read a backup";
+        let hint = "`age-keygen -o KEY` (Debian package `age`) creates a key and prints its recipient, `age1…`; keep KEY to restore backups";
         if text.to_ascii_uppercase().starts_with("AGE-SECRET-KEY") {
-            let error = ValueError::new("this is the secret half of an age key");
+            let error = ValueError::new("this is an age private key, not a recipient");
             return Err(error.hint("write its recipient, `age1…`: `age-keygen -y KEY` prints it"));
         }
         let decoded = bech32::decode(text).ok();
@@ -49,27 +49,28 @@ impl Spelling for Recipient {
     }
 }
 
-serde_as_spelt!(Recipient, "an age recipient");
+serde_as_text!(Recipient, "an age recipient");
 
-/// How often something happens, rounded up to whole seconds; written as a Go duration that may also have days: `30m`, `1.5h`, `1d`.
+/// An interval, rounded up to whole seconds. It is written as a Go duration that may also use days: `30m`, `1.5h`,
+/// `1d`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Period(u64);
 
-/// In seconds.
+/// One day, in seconds.
 const DAY: u64 = 24 * 3600;
 
 impl Period {
-    /// Every so many hours.
+    /// Creates an interval of `hours` hours.
     pub(super) const fn hours(hours: u64) -> Self {
         Self(hours * 3600)
     }
 
-    /// How long it is.
+    /// Returns the interval's length.
     pub const fn duration(self) -> Duration {
         Duration::from_secs(self.0)
     }
 
-    /// More seldom than monthly is no schedule.
+    /// The longest interval: one month.
     const MAX: u64 = 31 * DAY;
 }
 
@@ -105,15 +106,16 @@ impl Spelling for Period {
     }
 }
 
-serde_as_spelt!(Period, "how often something happens");
+serde_as_text!(Period, "an interval");
 
 /// A recipient.
 pub(super) fn recipient() -> Rule<Option<Recipient>> {
     Rule::scalar(Recipient::schema(), |scalar| scalar.text.parse().map(Some))
 }
 
-/// What a backup is of, or what is no disk: nodes have `/tmp` in memory, and `/var/lock` and `/var/run` in `/run`.
-const NO_PLACE: [&str; 9] = [
+/// Directories that cannot hold backups: the data being backed up, and memory file systems. Nodes have `/tmp` in
+/// memory, and `/var/lock` and `/var/run` in `/run`.
+const FORBIDDEN_DIRECTORIES: [&str; 9] = [
     "/dev",
     "/etc/kubernetes",
     "/proc",
@@ -125,7 +127,7 @@ const NO_PLACE: [&str; 9] = [
     "/var/run",
 ];
 
-/// A directory on nodes for backups: absolute, and of names that a shell and systemd take as they are.
+/// A backup directory on nodes: an absolute path that needs no quoting in a shell or a systemd unit.
 pub(super) fn on_nodes(example: &'static str) -> Rule<Utf8PathBuf> {
     let schema =
         json!({"type": "string", "pattern": "^(/[A-Za-z0-9._-]+)+$", "examples": [example]});
@@ -142,16 +144,20 @@ pub(super) fn on_nodes(example: &'static str) -> Rule<Utf8PathBuf> {
             .iter()
             .all(|part| matches!(part, Utf8Component::Normal(part) if plain(part)));
         let place: Utf8PathBuf = path.components().collect();
-        if let Some(taken) = NO_PLACE.iter().find(|taken| place.starts_with(taken)) {
+        if let Some(taken) = FORBIDDEN_DIRECTORIES
+            .iter()
+            .find(|taken| place.starts_with(taken))
+        {
             return Err(
-                ValueError::new(format!("no backup can be kept in `{taken}`"))
-                    .hint(format!("take a directory of its own, such as `{example}`")),
+                ValueError::new(format!("backups cannot be stored in `{taken}`")).hint(format!(
+                    "use a dedicated directory on disk, such as `{example}`"
+                )),
             );
         }
         match absolute && !names.is_empty() && all {
             true => Ok(place),
             false => Err(ValueError::new(format!(
-                "`{}` is not a directory on a node",
+                "`{}` is not a valid directory for backups",
                 scalar.text
             ))
             .hint(format!(
@@ -166,7 +172,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn recipients_are_checked_to_the_letter() {
+    fn recipients_are_validated_with_their_checksum() {
         let good = "age1ql3z7hjy54pw3hyww5ayyfg7zqgvc7w3j2elw8zmrj2kg5sfn9aqmcac8p";
         assert_eq!(good.parse::<Recipient>().unwrap().to_string(), good);
         for bad in [
@@ -188,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn backups_are_kept_where_they_outlive_a_power_cut() {
+    fn backups_must_be_on_persistent_storage() {
         let loaded = |to: &str| {
             let key = "age1ql3z7hjy54pw3hyww5ayyfg7zqgvc7w3j2elw8zmrj2kg5sfn9aqmcac8p";
             let file = format!(
@@ -204,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn periods_read_back() {
+    fn periods_round_trip() {
         for text in ["1m", "30m", "6h", "1d", "31d", "90m"] {
             assert_eq!(text.parse::<Period>().unwrap().to_string(), text);
         }

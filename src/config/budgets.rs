@@ -1,4 +1,4 @@
-//! What a verification may cost.
+//! The `budgets` section: limits on what `regent verify` measures.
 
 use serde::Deserialize;
 
@@ -8,16 +8,18 @@ use super::section::{Key, Section, section};
 use super::units::Limit;
 
 section! {
-    /// What a verification may cost before its verdict is `fail`. Outage and longest gap are defined in
-    /// `docs/failure-model.md`.
+    /// Limits for `regent verify`: exceeding one makes the verdict `fail`. `docs/failure-model.md` defines outage and
+    /// longest gap.
     ///
-    /// The defaults are the tuning's. `fast`: what regent promises of its settings. `kubeadm-docs`: generous, since
-    /// stock settings promise nothing; pods leave a lost node after five minutes of toleration and 40 to 50 s of grace.
-    /// A write that a follower had handed to a lost leader hangs for etcd's request timeout, measured 7.3 to 8.6 s
-    /// after the fault; a client that gives up after the usual 10 s was left alone.
+    /// The defaults depend on the tuning. Those of `fast` are what regent promises for its own settings. Those of
+    /// `kubeadm-docs` are generous: with default timers, pods leave a lost node after a toleration of five minutes and
+    /// a grace period of 40 to 50 s.
     ///
-    /// An API server may start for 30 s longer than its node: it reads the 146 default roles and bindings one after the other, and
-    /// gives up after that time (`pkg/registry/rbac/rest/storage_rbac.go`).
+    /// A write that a follower forwarded to a lost leader hangs until etcd's request timeout, measured at 7.3 to 8.6 s
+    /// after the fault. A request that hangs until a client's usual 10 s timeout got no answer at all.
+    ///
+    /// An API server can take 30 s longer to start than its node: it reads the 146 default roles and bindings one by
+    /// one, and gives up after that time (`pkg/registry/rbac/rest/storage_rbac.go`).
     #[derive(Copy, Deserialize)]
     Budgets::of(tuning: Tuning) {
         /// Outage of new TLS connections.
@@ -28,26 +30,26 @@ section! {
         read_outage "readOutage": Limit = by(tuning, 3, 20), word();
         /// Outage of writes.
         write_outage "writeOutage": Limit = by(tuning, 3, 20), word();
-        /// Longest silence of the watch.
+        /// Longest gap between the events of a watch.
         watch_gap "watchGap": Limit = by(tuning, 5, 30), word();
-        /// The longest that any single request may hang, whatever its neighbours do.
+        /// Longest time that any single request may hang, even if other requests succeed.
         hanging_requests "hangingRequests": Limit = by(tuning, 9, 15), word();
-        /// Longest that a pod on a node that was not hit got no good answer of the cluster's DNS.
+        /// Longest gap between successful cluster DNS lookups, from a pod on an unaffected node.
         cluster_dns_silence "clusterDnsSilence": Limit = by(tuning, 3, 5), word();
-        /// The same of the `kubernetes` Service.
+        /// Longest gap between successful requests to the `kubernetes` Service, from such a pod.
         kubernetes_service_silence "kubernetesServiceSilence": Limit = by(tuning, 3, 10), word();
-        /// The same of a Service with pods on every node.
+        /// Longest gap between successful requests to a Service with pods on every node, from such a pod.
         pod_service_silence "podServiceSilence": Limit = by(tuning, 3, 10), word();
-        /// From the loss of a worker until its pods are Ready elsewhere.
+        /// Time from the loss of a worker until its pods are Ready on other nodes.
         pods_elsewhere "podsElsewhere": Limit = by(tuning, 40, 360), word();
-        /// From the start of a killed node until it is Ready.
+        /// Time from the restart of a killed node until it is Ready.
         node_ready "nodeReady": Limit = by(tuning, 30, 60), word();
-        /// From the start of a killed node until its API server, its etcd member and its load balancer serve.
+        /// Time from the restart of a killed node until its API server, etcd member and load balancer serve requests.
         node_serving "nodeServing": Limit = by(tuning, 60, 90), word();
     }
 }
 
-/// The seconds of a limit with each tuning.
+/// Selects the default for a tuning, in seconds.
 fn by(tuning: Tuning, fast: u64, kubeadm_docs: u64) -> Limit {
     Limit::seconds(match tuning {
         Tuning::Fast => fast,
@@ -56,7 +58,7 @@ fn by(tuning: Tuning, fast: u64, kubeadm_docs: u64) -> Limit {
 }
 
 impl Budgets {
-    /// Each limit by its key, in order.
+    /// Returns each key with its limit, in declaration order.
     pub(crate) fn limits(self) -> impl Iterator<Item = (&'static str, String)> {
         let values = serde_json::to_value(self).unwrap_or_default();
         let text = move |key: &Key| values[key.name].as_str().unwrap_or_default().to_owned();

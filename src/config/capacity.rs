@@ -1,11 +1,11 @@
-//! The rules of memory: what the nodes may use against what the machine has.
+//! Checks the nodes' memory against the host's.
 
 use super::diagnostic::{Mark, ValueError};
 use super::reader::Positions;
 use super::{ClusterSpec, Memory};
 
-/// What a control-plane node, a worker, a load balancer and a node of an external etcd use at least with nothing to do: the
-/// default cluster (3, 2, 1) was measured at 2 GB in all, divided here by estimate.
+/// The idle memory use of a control-plane node, a worker, a load balancer and an etcd node. The default cluster (3, 2,
+/// 1) was measured at 2 GB in total; the split is an estimate.
 const IDLE_USE: [Memory; 4] = [
     Memory::mib(500),
     Memory::mib(200),
@@ -13,12 +13,12 @@ const IDLE_USE: [Memory; 4] = [
     Memory::mib(150),
 ];
 
-/// How far the nodes' limits may exceed the machine's memory before it is worth a warning. Limits are ceilings: the
-/// default cluster uses a fifth of its own.
+/// The factor by which the nodes' limits may exceed the host's memory without a warning. The default cluster uses a
+/// fifth of its limits.
 const OVERCOMMIT: u64 = 2;
 
-/// No node may have more memory than the machine, and the machine must have what the idle nodes use. Limits that
-/// exceed the machine's memory by far are worth a warning.
+/// Refuses a node that is larger than the host, and a cluster that does not fit even when idle. Warns about heavy
+/// overcommitment.
 pub(super) fn check(spec: &ClusterSpec, at: &Positions, available: Memory) -> Vec<Mark> {
     let (masters, workers, balancers) = (&spec.control_plane, &spec.workers, &spec.load_balancer);
     let etcd = spec.etcd.external.memory;
@@ -42,7 +42,7 @@ pub(super) fn check(spec: &ClusterSpec, at: &Positions, available: Memory) -> Ve
     let marks: Vec<_> = too_large
         .filter_map(|(role, _, memory)| {
             let path = format!("{role}.memory");
-            let error = ValueError::new(format!("{path}: {memory} is more than this machine has"));
+            let error = ValueError::new(format!("{path}: {memory} is more than this host has"));
             Some(
                 error
                     .hint(format!("{} are available", rounded(available)))
@@ -61,11 +61,13 @@ pub(super) fn check(spec: &ClusterSpec, at: &Positions, available: Memory) -> Ve
         )
     };
     let (idle, limits) = (sum(IDLE_USE), sum(roles.map(|(.., memory)| memory)));
-    together(at, idle, limits, available).into_iter().collect()
+    check_total(at, idle, limits, available)
+        .into_iter()
+        .collect()
 }
 
-/// Judges all nodes together, at the first value that says how many or how large they are.
-fn together(at: &Positions, idle: Memory, limits: Memory, available: Memory) -> Option<Mark> {
+/// Checks the total of all nodes, and reports at the first key that sets a count or a size.
+fn check_total(at: &Positions, idle: Memory, limits: Memory, available: Memory) -> Option<Mark> {
     let places = [
         "controlPlane.count",
         "workers.count",
@@ -77,10 +79,10 @@ fn together(at: &Positions, idle: Memory, limits: Memory, available: Memory) -> 
     let has = rounded(available);
     if idle > available {
         let error = ValueError::new(format!(
-            "the machine has too little memory for the cluster: {has} available"
+            "this host has too little memory for the cluster: {has} available"
         ));
         let hint = format!(
-            "the nodes use {} with nothing to do: take fewer nodes, or free some memory",
+            "the idle nodes need {}: use fewer nodes, or free some memory",
             rounded(idle)
         );
         return Some(error.hint(hint).at(span));
@@ -88,15 +90,15 @@ fn together(at: &Positions, idle: Memory, limits: Memory, available: Memory) -> 
     if limits.0 > available.0.saturating_mul(OVERCOMMIT) {
         let limits = rounded(limits);
         let error = ValueError::new(format!(
-            "the nodes may use up to {limits} together, {has} are available"
+            "the nodes may use up to {limits} in total, but only {has} are available"
         ));
-        let hint = "that works while most of them are idle; else give them less memory, or take fewer nodes";
+        let hint = "this works while most nodes are idle; otherwise give them less memory, or use fewer nodes";
         return Some(error.hint(hint).at(span).warning());
     }
     None
 }
 
-/// An amount in words: GiB with one decimal.
+/// Formats an amount as GiB with one decimal.
 fn rounded(memory: Memory) -> String {
     format!("{:.1} GiB", memory.0 as f64 / f64::from(1 << 30))
 }

@@ -1,4 +1,4 @@
-//! Values of `cluster.yaml` that are a choice among words.
+//! The enumerated values of `cluster.yaml`.
 
 use std::fmt;
 use std::str::FromStr;
@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use super::diagnostic::ValueError;
 use super::remote::{self, RemoteUri};
-use super::rule::{Spelling, serde_as_spelt};
+use super::rule::{Spelling, serde_as_text};
 use super::suggest::{closest, list};
 
 /// Defines the words of an enum: `Display`, `FromStr`, serde's traits and the schema from one table.
@@ -38,7 +38,7 @@ macro_rules! words {
             }
         }
 
-        serde_as_spelt!($type, $what);
+        serde_as_text!($type, $what);
     };
 }
 
@@ -63,7 +63,7 @@ pub enum ApiVersion {
 
 words!(ApiVersion, "a version of this file's format", "regent/v1" => Self::V1);
 
-/// How fast a dead node is noticed, everywhere where that is set.
+/// The failure detection timers of all components.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
 pub enum Tuning {
     /// `fast`: regent's settings, measured; see `docs/failure-model.md`.
@@ -75,22 +75,22 @@ pub enum Tuning {
 
 words!(Tuning, "a tuning", "fast" => Self::Fast, "kubeadm-docs" => Self::KubeadmDocs);
 
-/// What nodes and clients reach the API servers by.
+/// The kind of control plane endpoint.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
 pub enum Endpoint {
-    /// `loadBalancer`: a virtual IP that a load balancer has, which stays as nodes come and go.
+    /// `loadBalancer`: a load balancer's virtual IP, which stays the same as nodes come and go.
     #[default]
     LoadBalancer,
-    /// `none`: one control-plane node's own, as with `kubeadm init` without `controlPlaneEndpoint`.
+    /// `none`: the address of one control-plane node, as with `kubeadm init` without `controlPlaneEndpoint`.
     None,
 }
 
 words!(Endpoint, "an endpoint", "loadBalancer" => Self::LoadBalancer, "none" => Self::None);
 
-/// On which nodes haproxy and keepalived run.
+/// The nodes on which haproxy and keepalived run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
 pub enum BalancerNodes {
-    /// `ownNodes`: on nodes that have nothing else.
+    /// `ownNodes`: on dedicated nodes.
     #[default]
     Own,
     /// `controlPlane`: on every control-plane node.
@@ -99,26 +99,26 @@ pub enum BalancerNodes {
 
 words!(BalancerNodes, "a place for load balancers", "ownNodes" => Self::Own, "controlPlane" => Self::ControlPlane);
 
-/// What gives pods their network.
+/// The CNI plugin.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
 pub enum PodNetwork {
-    /// `bridge`: regent, by a bridge on every node and routes between them.
+    /// `bridge`: regent sets up a bridge on every node and routes between the nodes.
     #[default]
     Bridge,
-    /// `none`: what the cluster itself runs.
+    /// `none`: the cluster runs its own plugin.
     None,
 }
 
-words!(PodNetwork, "a way to connect pods", "bridge" => Self::Bridge, "none" => Self::None);
+words!(PodNetwork, "a supported CNI setting", "bridge" => Self::Bridge, "none" => Self::None);
 
 impl PodNetwork {
-    /// Whether it is regent's.
+    /// Whether regent sets up the pod network.
     pub fn is_bridge(&self) -> bool {
         *self == Self::Bridge
     }
 }
 
-/// Whether regent may do something to a cluster that somebody else has made.
+/// Whether regent may perform a kind of change on an adopted cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Consent {
     /// `allowed`
@@ -128,16 +128,16 @@ pub enum Consent {
     Refused,
 }
 
-words!(Consent, "a word for whether it may be", "allowed" => Self::Allowed, "refused" => Self::Refused);
+words!(Consent, "a valid setting", "allowed" => Self::Allowed, "refused" => Self::Refused);
 
 impl Consent {
-    /// Whether it may.
+    /// Whether the change is allowed.
     pub fn is_allowed(&self) -> bool {
         *self == Self::Allowed
     }
 }
 
-/// How further control-plane nodes get the cluster's certificates.
+/// How joining control-plane nodes get the cluster's certificates.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum CertificateMode {
     /// `kubeadm init --upload-certs`, and a key minted for each join.
@@ -146,52 +146,52 @@ pub enum CertificateMode {
     Copy,
 }
 
-words!(CertificateMode, "a way to share certificates", "upload" => Self::Upload, "copy" => Self::Copy);
+words!(CertificateMode, "a certificate distribution mode", "upload" => Self::Upload, "copy" => Self::Copy);
 
-/// What Secrets are encrypted with in etcd.
+/// The provider that encrypts Secrets in etcd.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
 pub enum SecretsCipher {
-    /// `none`: whoever reads etcd's data, or a copy of it, reads them.
+    /// `none`: Secrets are readable in etcd's data and in any copy of it.
     #[default]
     None,
     /// `secretbox`: XSalsa20 and Poly1305.
     Secretbox,
-    /// `aescbc`: AES-CBC, which says nothing of what was changed.
+    /// `aescbc`: AES-CBC, which does not detect tampering.
     Aescbc,
 }
 
 words!(
-    SecretsCipher, "a way to encrypt Secrets",
+    SecretsCipher, "an encryption provider",
     "none" => Self::None,
     "secretbox" => Self::Secretbox,
     "aescbc" => Self::Aescbc,
 );
 
 impl SecretsCipher {
-    /// Whether they are not encrypted.
+    /// Whether Secrets are unencrypted.
     pub fn is_none(&self) -> bool {
         *self == Self::None
     }
 }
 
-/// How a cluster that runs comes to another version of Kubernetes.
+/// How a running cluster is upgraded to another Kubernetes version.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
 pub enum UpgradeStrategy {
-    /// `replace`: every node is made anew.
+    /// `replace`: every node is recreated.
     #[default]
     Replace,
-    /// `in-place`: nodes stay, and kubeadm upgrades what it made on them.
+    /// `in-place`: kubeadm upgrades the existing nodes.
     InPlace,
 }
 
-words!(UpgradeStrategy, "a way to another version", "replace" => Self::Replace, "in-place" => Self::InPlace);
+words!(UpgradeStrategy, "an upgrade strategy", "replace" => Self::Replace, "in-place" => Self::InPlace);
 
-/// The wish for a driver.
+/// The value of `hypervisor.driver`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum DriverChoice {
     /// qemu where hardware virtualisation runs a guest, else lxc.
     Auto,
-    /// This one.
+    /// A specific driver.
     Fixed(Driver),
 }
 
@@ -213,18 +213,18 @@ pub enum Driver {
 
 words!(Driver, "a driver", "qemu" => Self::Qemu, "lxc" => Self::Lxc);
 
-/// A driver and why it was taken. Printed, and part of the evidence.
+/// The selected driver and the reason. It is printed and stored in the evidence.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct DriverDecision {
     /// The driver.
     pub driver: Driver,
-    /// Why, as a clause: `cluster.yaml asks for it`.
+    /// The reason, as a clause: `cluster.yaml asks for it`.
     pub reason: String,
 }
 
 impl DriverChoice {
-    /// Decides. `machine` says what is best on this machine; it is asked only where the file leaves it open.
+    /// Selects the driver. Calls `machine` for this host's best driver only if the file leaves the choice open.
     pub fn resolve(
         self,
         connect: &Connect,
@@ -238,8 +238,8 @@ impl DriverChoice {
             (Self::Auto, Some(driver)) => DriverDecision {
                 driver,
                 reason: match connect {
-                    Connect::Machines => "as always on machines that exist".to_owned(),
-                    _ => format!("the libvirt at {connect} runs nothing else"),
+                    Connect::Machines => "nodes on servers are always containers".to_owned(),
+                    _ => format!("libvirt at {connect} supports no other driver"),
                 },
             },
             (Self::Auto, None) => machine(),
@@ -247,21 +247,21 @@ impl DriverChoice {
     }
 }
 
-/// Which libvirt.
+/// The libvirt daemon that runs the nodes, if any.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Connect {
-    /// A daemon of the lab's own.
+    /// A private daemon for the lab.
     Private,
-    /// An existing daemon of this machine, by URI.
+    /// An existing daemon on this host, by URI.
     Uri(String),
-    /// One of another host.
+    /// A daemon on another host.
     Remote(RemoteUri),
-    /// None: nodes are on machines that exist, each reached by SSH.
+    /// No libvirt: the nodes run on existing servers, reached by SSH.
     Machines,
 }
 
 impl Connect {
-    /// The kind of nodes that there are; none for a libvirt of the lab's own, which runs what is wanted.
+    /// Returns the driver that this connection implies. A private daemon supports both, and returns `None`.
     pub fn driver(&self) -> Option<Driver> {
         match self {
             Self::Private => None,
@@ -318,19 +318,21 @@ impl FromStr for Connect {
                 LOCAL,
             ),
             "lxc" | "qemu" => (
-                format!("`{text}` is not the system's {scheme} driver"),
+                format!("`{text}` is not the system URI of the {scheme} driver"),
                 LOCAL,
             ),
             _ if scheme.starts_with("lxc+") => (
-                "containers are made of files of their host, so it must be this machine".to_owned(),
+                "containers use their host's files, so they cannot run on a remote host".to_owned(),
                 other,
             ),
             _ if scheme.starts_with("qemu+") => (
-                format!("`{scheme}` does not reach nodes: they are reached by SSH"),
+                format!(
+                    "`{scheme}` is not supported: regent reaches a remote host and its nodes by SSH"
+                ),
                 other,
             ),
             _ => (
-                format!("`{scheme}` is not a driver that regent knows"),
+                format!("`{scheme}` is not a supported libvirt driver"),
                 LOCAL,
             ),
         };
@@ -338,10 +340,10 @@ impl FromStr for Connect {
     }
 }
 
-/// How it is written that there is no libvirt; a file says so by naming machines.
+/// The serialized form of [`Connect::Machines`]. `cluster.yaml` selects it by listing machines.
 const MACHINES: &str = "machines";
 
-/// What may be written where there is no thought of another host.
+/// The hint for an invalid local URI.
 const LOCAL: &str = "write `private`, `lxc:///system` or `qemu:///system`";
 
 impl Spelling for Connect {
@@ -358,14 +360,14 @@ impl Spelling for Connect {
     }
 }
 
-serde_as_spelt!(Connect, "a libvirt");
+serde_as_text!(Connect, "a libvirt connection");
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn auto_asks_the_machine_only_where_the_file_leaves_it_open() {
+    fn auto_probes_the_host_only_if_the_file_leaves_the_driver_open() {
         let machine = || DriverDecision {
             driver: Driver::Qemu,
             reason: "the machine".to_owned(),
@@ -390,7 +392,7 @@ mod tests {
     }
 
     #[test]
-    fn words_are_read_back() {
+    fn choices_round_trip() {
         let text = serde_json::to_string(&Driver::Qemu).unwrap();
         assert_eq!(serde_json::from_str::<Driver>(&text).unwrap(), Driver::Qemu);
         serde_json::from_str::<Driver>("\"kvm\"").unwrap_err();

@@ -1,4 +1,4 @@
-//! Mistakes in `cluster.yaml`: where they stand, what is wrong, what would be right.
+//! Errors and warnings about `cluster.yaml`, each with a position, a message and a hint.
 
 use std::fmt;
 use std::ops::Range;
@@ -6,7 +6,7 @@ use std::ops::Range;
 use annotate_snippets::{AnnotationKind, Level, Renderer, Snippet};
 use serde::Serialize;
 
-/// What is wrong with a value, before its place in the file is known.
+/// An error in a value, without a position in the file.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
 pub struct ValueError {
@@ -27,7 +27,7 @@ impl ValueError {
         self
     }
 
-    /// The message, and what would be right.
+    /// Returns the message followed by the hint.
     pub fn in_full(&self) -> String {
         match &self.hint {
             Some(hint) => format!("{}: {hint}", self.message),
@@ -52,17 +52,17 @@ impl ValueError {
     }
 }
 
-/// How bad it is.
+/// The severity of a diagnostic.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Severity {
     /// The file cannot be used.
     Error,
-    /// The file can be used; the user should look at it.
+    /// The file can be used, but the user should review it.
     Warning,
 }
 
-/// A [`ValueError`] with its place in bytes.
+/// A [`ValueError`] with its byte range.
 #[derive(Debug)]
 pub(super) struct Mark {
     severity: Severity,
@@ -79,24 +79,24 @@ impl Mark {
         self
     }
 
-    /// Puts words beside the marked text.
+    /// Adds a label to the marked text.
     pub(super) fn label(mut self, label: impl Into<String>) -> Self {
         self.label = Some(label.into());
         self
     }
 
-    /// Marks another place, with words.
+    /// Marks a second position, with a label.
     pub(super) fn related(mut self, span: Range<usize>, label: impl Into<String>) -> Self {
         self.related = Some((span, label.into()));
         self
     }
 }
 
-/// One mistake or warning. Displays as one line, `FILE:LINE:COLUMN: error: MESSAGE`.
+/// One error or warning. Displays as one line, `FILE:LINE:COLUMN: error: MESSAGE`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Diagnostic {
-    /// How bad it is.
+    /// Error or warning.
     pub severity: Severity,
     /// The file's name, as it was given.
     pub file: String,
@@ -104,9 +104,9 @@ pub struct Diagnostic {
     pub line: usize,
     /// Column in characters, from 1.
     pub column: usize,
-    /// What is wrong, in one line.
+    /// The problem, in one line.
     pub message: String,
-    /// What would be right, if that can be said.
+    /// How to fix the problem, if known.
     pub hint: Option<String>,
     /// The marked bytes; always within the text.
     #[serde(skip)]
@@ -134,7 +134,7 @@ impl fmt::Display for Diagnostic {
     }
 }
 
-/// What is to be said about one file, in the order of the file. Displays with snippets and hints, without colour.
+/// All diagnostics of one file, in file order. Displays with snippets and hints, without colour.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Diagnostics {
     file: String,
@@ -157,12 +157,12 @@ impl Diagnostics {
         }
     }
 
-    /// One mistake in the same file, and nothing else.
+    /// Returns diagnostics for the same file that contain only `mark`.
     pub(super) fn only(&self, mark: Mark) -> Self {
         Self::new(&self.file, &self.text, vec![mark])
     }
 
-    /// The same, its hints as `change` has them.
+    /// Rewrites every hint with `change`.
     pub(crate) fn with_hints(mut self, change: impl Fn(&str) -> String) -> Self {
         for item in &mut self.items {
             item.hint = item.hint.as_deref().map(&change);
@@ -170,7 +170,7 @@ impl Diagnostics {
         self
     }
 
-    /// Whether there is nothing to say.
+    /// Whether there are no diagnostics.
     pub fn is_empty(&self) -> bool {
         self.items.is_empty()
     }
@@ -180,7 +180,7 @@ impl Diagnostics {
         self.items.iter()
     }
 
-    /// How many of them are errors.
+    /// Counts the errors.
     pub fn errors(&self) -> usize {
         self.iter()
             .filter(|item| item.severity == Severity::Error)
@@ -226,7 +226,7 @@ impl Diagnostics {
     }
 }
 
-/// The text with the secret halves of age keys blacked out; everything else stands where it stood.
+/// Masks age private keys without changing any byte offset.
 fn without_secrets(text: &str) -> String {
     const MARK: &str = "AGE-SECRET-KEY-";
     let mut parts = text.split(MARK);
@@ -278,7 +278,7 @@ fn resolve(mark: Mark, file: &str, text: &str) -> Diagnostic {
     }
 }
 
-/// Messages quote what stands in the file; a control character in it must not reach a terminal.
+/// Escapes control characters. Messages quote the file, and must not pass those to a terminal.
 fn printable(text: &str) -> String {
     let mut shown = String::with_capacity(text.len());
     for c in text.chars() {
@@ -291,8 +291,8 @@ fn printable(text: &str) -> String {
     shown
 }
 
-/// Cuts a span to its first line and to whole characters of the text: a snippet that marks a whole section says less
-/// than one that marks its beginning.
+/// Clips a span to its first line and to character boundaries. Marking the start of a section is clearer than marking
+/// all of it.
 fn clip(span: Range<usize>, text: &str) -> Range<usize> {
     let start = text.floor_char_boundary(span.start);
     let end = text.floor_char_boundary(span.end).max(start);

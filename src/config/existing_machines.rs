@@ -1,4 +1,4 @@
-//! Machines that exist and become nodes: how they are written, and the rules between them and the rest of the file.
+//! Existing servers in `cluster.yaml`, and the rules between them and the other keys.
 
 mod machine;
 
@@ -14,19 +14,19 @@ use super::diagnostic::{Mark, ValueError};
 use super::layout::API_PORT;
 use super::lists::san;
 use super::reader::Positions;
-use super::rule::{Rule, serde_as_spelt};
+use super::rule::{Rule, serde_as_text};
 use super::types::{MAX_CONTROL_PLANE, MAX_WORKERS};
 use super::{BalancerNodes, ClusterSpec, Connect, Endpoint};
 
 pub(super) use machine::{MACHINE, adopted, machines};
 pub use machine::{MachineAddress, MachineSpec};
 
-/// What a cluster calls its control plane endpoint, written `HOST[:PORT]`: a name or an address, and a port.
+/// The name of the control plane endpoint: `HOST[:PORT]`.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct EndpointName {
-    /// As it stands in certificates.
+    /// The host name or address, as it appears in certificates.
     pub host: String,
-    /// Where the load balancer listens.
+    /// The load balancer's port.
     pub port: u16,
 }
 
@@ -49,21 +49,22 @@ impl FromStr for EndpointName {
                 host: host.to_owned(),
                 port,
             }),
-            None => Err(ValueError::new(format!("`{text}` is no host with a port"))
-                .hint("write it as kubeadm has it: `api.example.org:6443`")),
+            None => Err(ValueError::new(format!("`{text}` is not a valid `HOST[:PORT]`"))
+                .hint("use the value of kubeadm's `controlPlaneEndpoint`, such as `api.example.org:6443`")),
         }
     }
 }
 
-serde_as_spelt!(EndpointName, "a host with a port");
+serde_as_text!(EndpointName, "a host with a port");
 
-/// What the cluster calls a load balancer that is there already.
+/// The name of an external load balancer.
 pub(super) fn endpoint_name() -> Rule<Option<EndpointName>> {
     let schema = json!({"type": "string", "examples": ["api.example.org:6443"]});
     Rule::scalar(schema, |scalar| scalar.text.parse().map(Some))
 }
 
-/// How many nodes a role has that is given machines: as many, else what there is by default. [`check`] refuses more than there may be.
+/// Returns a role's node count: the number of its machines, or `default` if it has none. [`check`] enforces the
+/// maximum.
 pub(super) fn counted(machines: usize, default: u8) -> u8 {
     match machines {
         0 => default,
@@ -77,7 +78,7 @@ pub(super) fn address<T: From<Ipv4Addr>>() -> Rule<T> {
     Rule::scalar(schema, |scalar| match scalar.text.parse() {
         Ok(address) => Ok(T::from(address)),
         Err(_) => Err(
-            ValueError::new(format!("`{}` is no IPv4 address", scalar.text))
+            ValueError::new(format!("`{}` is not an IPv4 address", scalar.text))
                 .hint("such as `192.0.2.10`"),
         ),
     })
@@ -89,14 +90,14 @@ const EXTERNAL: &str = "loadBalancer.external";
 const NAME: &str = "loadBalancer.name";
 
 impl ClusterSpec {
-    /// Whether the nodes are on machines that exist.
+    /// Whether the nodes run on existing servers.
     pub fn on_machines(&self) -> bool {
         self.roles()
             .iter()
             .any(|(_, machines, _)| !machines.is_empty())
     }
 
-    /// What runs the nodes.
+    /// Returns the provider of the nodes: servers or a libvirt daemon.
     pub fn connect(&self) -> Connect {
         match self.on_machines() {
             true => Connect::Machines,
@@ -104,7 +105,7 @@ impl ClusterSpec {
         }
     }
 
-    /// The roles that can be given machines: section, machines, and how many nodes there are.
+    /// Returns the section name, machines and node count of each role that can run on servers.
     fn roles(&self) -> [(&'static str, Vec<&MachineSpec>, u8); 3] {
         let (balancer, control_plane, workers) =
             (&self.load_balancer, &self.control_plane, &self.workers);
@@ -132,7 +133,7 @@ impl ClusterSpec {
     }
 }
 
-/// Either every node is on a machine that exists or none, each on its own, and all in one network.
+/// Checks that either all nodes or none are on servers, with one node per server and all servers in one network.
 pub(super) fn check(spec: &ClusterSpec, at: &Positions) -> Vec<Mark> {
     let roles = spec.roles();
     if roles
@@ -142,23 +143,24 @@ pub(super) fn check(spec: &ClusterSpec, at: &Positions) -> Vec<Mark> {
         return Vec::new();
     }
     if !spec.on_machines() {
-        return without(spec, at).into_iter().collect();
+        return server_keys_without_servers(spec, at).into_iter().collect();
     }
     let balanced = spec.control_plane.endpoint == Endpoint::LoadBalancer;
     if let (true, Some(span), None) = (balanced, at.of(NAME), at.of(EXTERNAL)) {
-        let error =
-            ValueError::new("only a load balancer that is there already has a name of its own");
+        let error = ValueError::new("`loadBalancer.name` requires an external load balancer");
         return vec![
             error
-                .hint(format!("take that out, or say where it is: `{EXTERNAL}`"))
+                .hint(format!(
+                    "remove it, or set `{EXTERNAL}` to the load balancer's address"
+                ))
                 .at(span),
         ];
     }
-    let both = own_beside_external(spec, at);
+    let both = external_conflicts(spec, at);
     if !both.is_empty() {
         return both;
     }
-    let mut marks = settled(spec, at);
+    let mut marks = inapplicable_keys(spec, at);
     for (role, machines, count) in roles {
         let most = match role {
             "controlPlane" => MAX_CONTROL_PLANE,
@@ -167,23 +169,27 @@ pub(super) fn check(spec: &ClusterSpec, at: &Positions) -> Vec<Mark> {
         };
         if machines.len() > usize::from(most) {
             let message = format!(
-                "{role} has {} machines, and at most {most} nodes",
+                "{role} lists {} machines, but the maximum is {most}",
                 machines.len()
             );
             let span = named(at, role).unwrap_or_default();
-            marks.push(ValueError::new(message).hint("name fewer").at(span));
+            marks.push(
+                ValueError::new(message)
+                    .hint("remove some machines")
+                    .at(span),
+            );
         } else if machines.len() != usize::from(count) {
-            marks.push(missing(at, role, machines.len(), count));
+            marks.push(count_mismatch(at, role, machines.len(), count));
         }
     }
-    marks.extend(places(spec, at));
+    marks.extend(check_addresses(spec, at));
     marks
 }
 
-/// What is only for machines, without any.
-fn without(spec: &ClusterSpec, at: &Positions) -> Option<Mark> {
-    let none = "no machine is named";
-    let hint = "name them: `controlPlane: {machines: [root@192.0.2.11]}`, and so for every role";
+/// Refuses keys that apply only to servers in a file that lists none.
+fn server_keys_without_servers(spec: &ClusterSpec, at: &Positions) -> Option<Mark> {
+    let none = "this key applies only to servers, but the file lists no machines";
+    let hint = "list them for every role, such as `controlPlane: {machines: [root@192.0.2.11]}`";
     let span = match spec.hypervisor.connect {
         Connect::Machines => at.of("hypervisor.connect"),
         _ if !spec.ssh.is_empty() => at.of("ssh"),
@@ -192,8 +198,8 @@ fn without(spec: &ClusterSpec, at: &Positions) -> Option<Mark> {
     Some(ValueError::new(none).hint(hint).at(span?))
 }
 
-/// What is of load balancers that regent makes, or of a cluster that needs none, beside one that is there already.
-fn own_beside_external(spec: &ClusterSpec, at: &Positions) -> Vec<Mark> {
+/// Refuses keys that conflict with `loadBalancer.external`.
+fn external_conflicts(spec: &ClusterSpec, at: &Positions) -> Vec<Mark> {
     let Some(external) = at.of(EXTERNAL) else {
         return Vec::new();
     };
@@ -201,28 +207,28 @@ fn own_beside_external(spec: &ClusterSpec, at: &Positions) -> Vec<Mark> {
     let needless =
         (spec.control_plane.endpoint == Endpoint::None).then(|| "controlPlane.endpoint".to_owned());
     let found = own.into_iter().chain(needless).filter_map(|key| {
-        let error = ValueError::new(format!(
-            "`{key}` does not go with a load balancer that is there already"
-        ));
-        Some(error.hint("take one of the two out").at(at.of(&key)?))
+        let error = ValueError::new(format!("`{key}` conflicts with an external load balancer"));
+        Some(error.hint("remove one of the two").at(at.of(&key)?))
     });
     found
-        .map(|mark| mark.related(external.clone(), "it is there already"))
+        .map(|mark| mark.related(external.clone(), "the external load balancer"))
         .collect()
 }
 
-/// What a machine that exists has already, or cannot have yet.
-fn settled(spec: &ClusterSpec, at: &Positions) -> Vec<Mark> {
+/// Refuses keys that do not apply to servers, and requires `network.cidr`.
+fn inapplicable_keys(spec: &ClusterSpec, at: &Positions) -> Vec<Mark> {
     let sizes = ["controlPlane", "workers", "loadBalancer"].into_iter();
     let sizes = sizes.flat_map(|role| ["memory", "cpus"].map(|key| format!("{role}.{key}")));
     let hypervisor = ["driver", "connect"].map(|key| format!("hypervisor.{key}"));
     let given = sizes.chain(hypervisor).filter_map(|path| {
-        let error = ValueError::new(format!("{path}: a machine that exists has its own"));
-        Some(error.hint("take that out").at(at.of(&path)?))
+        let error = ValueError::new(format!(
+            "{path}: this key does not apply to existing servers"
+        ));
+        Some(error.hint("remove it").at(at.of(&path)?))
     });
     let external = at.of("etcd.external.count").map(|span| {
-        ValueError::new("on machines that exist etcd has no nodes of its own yet")
-            .hint("take that out: every control-plane node then has a member")
+        ValueError::new("dedicated etcd nodes are not supported on servers yet")
+            .hint("remove it to run stacked etcd on the control-plane nodes")
             .at(span)
     });
     let network = at.of(CIDR).is_none().then(|| {
@@ -230,12 +236,13 @@ fn settled(spec: &ClusterSpec, at: &Positions) -> Vec<Mark> {
             let span = named(at, role)?;
             (!machines.is_empty()).then_some(span)
         });
-        let error = ValueError::new(format!("`{CIDR}` is missing: the network of the machines"));
-        Some(error.hint("such as `network: {cidr: 192.0.2.0/24}`; they reach one another without a router").at(span?))
+        let error = ValueError::new(format!("`{CIDR}` is missing: set it to the servers' network"));
+        Some(error.hint("such as `network: {cidr: 192.0.2.0/24}`; the servers must reach each other without a router").at(span?))
     });
     let labels = at.of("loadBalancer.machines.labels").map(|span| {
-        let error = ValueError::new("a load balancer is no Node, and has no labels");
-        error.hint("take them out").at(span)
+        let error =
+            ValueError::new("a load balancer is not a Kubernetes Node, so it cannot have labels");
+        error.hint("remove the labels").at(span)
     });
     given
         .chain(external)
@@ -244,14 +251,14 @@ fn settled(spec: &ClusterSpec, at: &Positions) -> Vec<Mark> {
         .collect()
 }
 
-/// Where the machines of a role are named.
+/// Returns the position of a role's machines.
 fn named(at: &Positions, role: &str) -> Option<Range<usize>> {
     ["machines", "adopted"]
         .iter()
         .find_map(|key| at.of(&format!("{role}.{key}")))
 }
 
-fn missing(at: &Positions, role: &str, machines: usize, count: u8) -> Mark {
+fn count_mismatch(at: &Positions, role: &str, machines: usize, count: u8) -> Mark {
     let places = [
         format!("{role}.machines"),
         format!("{role}.count"),
@@ -262,11 +269,11 @@ fn missing(at: &Positions, role: &str, machines: usize, count: u8) -> Mark {
         "loadBalancer.machines".to_owned(),
     ];
     let span = places.iter().find_map(|path| at.of(path));
-    let message = format!("{role} has {count} nodes, and {machines} machines are named for them");
-    let name = format!("name as many in `{role}: {{machines: […]}}`");
+    let message = format!("{role} has {count} nodes, but lists {machines} machines");
+    let name = format!("list one machine per node in `{role}: {{machines: […]}}`");
     let hint = match role {
-        "loadBalancer" => format!("{name}, or have `loadBalancer: {{on: controlPlane}}`"),
-        // It has one at least.
+        "loadBalancer" => format!("{name}, or write `loadBalancer: {{on: controlPlane}}`"),
+        // The control plane needs at least one node.
         "controlPlane" if machines == 0 => name,
         _ => format!("{name}, or write `count: {machines}` there"),
     };
@@ -275,8 +282,8 @@ fn missing(at: &Positions, role: &str, machines: usize, count: u8) -> Mark {
         .at(span.unwrap_or_default())
 }
 
-/// Nodes of regent's own are called `m1`, `w1`, `lb1`, `e1` and so on.
-fn taken_name(spec: &ClusterSpec, at: &Positions) -> Option<Mark> {
+/// Refuses duplicate node names, and adopted nodes with names that regent reserves: `m1`, `w1`, `lb1`, `e1` and so on.
+fn reserved_name(spec: &ClusterSpec, at: &Positions) -> Option<Mark> {
     let roles = [
         ("controlPlane", &spec.control_plane.adopted),
         ("workers", &spec.workers.adopted),
@@ -284,21 +291,22 @@ fn taken_name(spec: &ClusterSpec, at: &Positions) -> Option<Mark> {
     let [(_, masters), (workers, others)] = roles;
     if let Some(name) = masters.keys().find(|name| others.contains_key(name)) {
         let error = ValueError::new(format!("two nodes have the name {name}"));
-        let hint = "write each as `kubectl get nodes` has it";
+        let hint = "use the names that `kubectl get nodes` shows";
         return Some(error.hint(hint).at(at.of(&format!("{workers}.adopted"))?));
     }
     roles.into_iter().find_map(|(role, adopted)| {
         let name = adopted.keys().find(|name| name.is_regents())?;
-        let error = ValueError::new(format!("regent calls a node of its own {name}"));
-        let hint =
-            "a Node cannot be renamed: have it join anew under another host name, then adopt it";
+        let error = ValueError::new(format!(
+            "the name {name} is reserved for nodes that regent creates"
+        ));
+        let hint = "a Node cannot be renamed: rejoin it under another host name, then adopt it";
         Some(error.hint(hint).at(at.of(&format!("{role}.adopted"))?))
     })
 }
 
-/// Every machine is one node, and in the network; so is the endpoint, which is nobody's own address.
-fn places(spec: &ClusterSpec, at: &Positions) -> Vec<Mark> {
-    let mut marks = Vec::from_iter(taken_name(spec, at));
+/// Checks that all addresses are distinct and in the network, including the endpoint's.
+fn check_addresses(spec: &ClusterSpec, at: &Positions) -> Vec<Mark> {
+    let mut marks = Vec::from_iter(reserved_name(spec, at));
     let mut taken = BTreeSet::new();
     let cidr = spec.network.cidr;
     let known = at.of(CIDR).is_some() && !at.is_wrong(CIDR);
@@ -308,13 +316,17 @@ fn places(spec: &ClusterSpec, at: &Positions) -> Vec<Mark> {
         };
         for MachineSpec { address, .. } in machines {
             if !taken.insert(*address) {
-                let error = ValueError::new(format!("{address} is named twice"));
-                marks.push(error.hint("a machine is one node").at(span.clone()));
+                let error = ValueError::new(format!("{address} is listed twice"));
+                marks.push(
+                    error
+                        .hint("each server can run only one node")
+                        .at(span.clone()),
+                );
             } else if known && !cidr.contains(address) {
                 let error = ValueError::new(format!("{address} is not in {CIDR} {cidr}"));
                 marks.push(
                     error
-                        .hint("all machines are in one network")
+                        .hint("all servers must be in one network")
                         .at(span.clone()),
                 );
             }
@@ -325,8 +337,8 @@ fn places(spec: &ClusterSpec, at: &Positions) -> Vec<Mark> {
     }
     if let (Some(external), Some(span)) = (spec.load_balancer.external, at.of(EXTERNAL)) {
         if taken.contains(&external) {
-            let error = ValueError::new(format!("{external} is a machine's own address"));
-            let hint = "clients need a load balancer that outlives each node";
+            let error = ValueError::new(format!("{external} is the address of a node"));
+            let hint = "use the address of a load balancer that survives the loss of any node";
             marks.push(error.hint(hint).at(span));
         }
         return marks;
@@ -340,29 +352,29 @@ fn places(spec: &ClusterSpec, at: &Positions) -> Vec<Mark> {
         spec.control_plane.machines.is_empty(),
         at.of(place),
     ) {
-        let none = "no control-plane node is regent's own, and so none is a load balancer";
-        let hint = "name a machine for one: `controlPlane: {machines: [root@192.0.2.12]}`";
+        let none = "all control-plane nodes are adopted, and regent runs no load balancer on adopted nodes";
+        let hint = "add a server for a new control-plane node: `controlPlane: {machines: [root@192.0.2.12]}`";
         marks.push(ValueError::new(none).hint(hint).at(span));
     }
     let (problem, hint, span) = match spec.load_balancer.address {
         None => (
-            format!("`{ENDPOINT}` is missing: where the API servers are reached"),
-            "a free address of the machines' network, which a load balancer takes",
+            format!("`{ENDPOINT}` is missing: the control plane endpoint needs a virtual IP"),
+            "set it to an unused address in the servers' network",
             at.of(place).or_else(|| named(at, "controlPlane")),
         ),
         Some(address) if taken.contains(&address) => (
-            format!("{address} is a machine's own address"),
-            "take a free one of the same network: it moves between load balancers",
+            format!("{address} is the address of a node"),
+            "use an unused address in the same network: the virtual IP moves between load balancers",
             at.of(ENDPOINT),
         ),
         Some(address) if known && !cidr.contains(&address) => (
             format!("{address} is not in {CIDR} {cidr}"),
-            "take a free address of the machines' network",
+            "use an unused address in the servers' network",
             at.of(ENDPOINT),
         ),
         Some(address) if known && [cidr.network(), cidr.broadcast()].contains(&address) => (
-            format!("{address} is no machine's in {CIDR} {cidr}, but the network's own"),
-            "take a free address between the first and the last",
+            format!("{address} is the network or broadcast address of {CIDR} {cidr}"),
+            "use an unused address between the first and the last",
             at.of(ENDPOINT),
         ),
         Some(_) => return marks,

@@ -1,4 +1,4 @@
-//! Values of the section `etcd.external`, and the rules between them.
+//! The values of `etcd.external`, and the rules between them.
 
 use std::fmt;
 use std::net::{Ipv4Addr, SocketAddrV4};
@@ -10,10 +10,10 @@ use serde_json::{Value, json};
 use super::diagnostic::{Mark, ValueError};
 use super::lists::words;
 use super::reader::Positions;
-use super::rule::{Rule, Spelling, serde_as_spelt};
+use super::rule::{Rule, Spelling, serde_as_text};
 use super::{ClusterSpec, Endpoint};
 
-/// Where a member of an etcd that exists answers clients; written `https://ADDRESS:PORT`.
+/// The client URL of a member of an existing etcd: `https://ADDRESS:PORT`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct EtcdEndpoint(pub SocketAddrV4);
 
@@ -27,22 +27,24 @@ impl FromStr for EtcdEndpoint {
     type Err = ValueError;
     fn from_str(text: &str) -> Result<Self, ValueError> {
         let wrong = |hint: &str| {
-            let error = ValueError::new(format!("`{text}` is not where an etcd answers"));
+            let error = ValueError::new(format!("`{text}` is not a valid etcd endpoint"));
             Err(error.hint(hint))
         };
         let Some(rest) = text.strip_prefix("https://") else {
-            return wrong("it begins with `https://`: API servers prove to etcd who they are");
+            return wrong(
+                "start it with `https://`: API servers authenticate to etcd with a client certificate",
+            );
         };
         let rest = rest.strip_suffix('/').unwrap_or(rest);
         if let Ok(address) = rest.parse::<Ipv4Addr>() {
             return wrong(&format!(
-                "add the port, such as `https://{address}:2379`, etcd's own"
+                "add the port, such as `https://{address}:2379` (etcd's default)"
             ));
         }
         match rest.parse() {
             Ok(address) => Ok(Self(address)),
             Err(_) => wrong(
-                "write an IPv4 address and a port, such as `https://192.0.2.7:2379`: nodes know no names but each other's",
+                "write an IPv4 address and a port, such as `https://192.0.2.7:2379`: nodes can resolve only node names",
             ),
         }
     }
@@ -54,9 +56,9 @@ impl Spelling for EtcdEndpoint {
     }
 }
 
-serde_as_spelt!(EtcdEndpoint, "where an etcd answers");
+serde_as_text!(EtcdEndpoint, "an etcd endpoint");
 
-/// How many members etcd has on nodes of its own. An even number survives no more losses than the odd one below it.
+/// The number of dedicated etcd nodes. An even number tolerates no more failures than the odd number below it.
 pub(super) fn members() -> Rule<Option<u8>> {
     const COUNTS: [u8; 4] = [1, 3, 5, 7];
     let schema = json!({"minimum": 1, "maximum": 7, "enum": [1, 3, 5, 7, "1", "3", "5", "7"]});
@@ -65,28 +67,28 @@ pub(super) fn members() -> Rule<Option<u8>> {
         match count.filter(|count| COUNTS.contains(count)) {
             Some(count) => Ok(Some(count)),
             None => Err(ValueError::new(format!(
-                "`{}` is no number of members for an etcd of its own",
+                "`{}` is not a valid number of etcd members",
                 scalar.text
             ))
-            .hint("write 1, 3, 5 or 7: it works while more than half of them do")),
+            .hint("write 1, 3, 5 or 7: etcd needs a majority of its members")),
         }
     })
 }
 
-/// Where the members of an etcd that exists answer.
+/// The client URLs of an existing etcd.
 pub(super) fn endpoints() -> Rule<Vec<EtcdEndpoint>> {
     let mut rule = words(str::parse, "[https://192.0.2.7:2379]");
     rule.what.schema["items"] = EtcdEndpoint::schema();
     rule
 }
 
-/// A file with a certificate or a key, relative to the cluster's.
+/// The path of a certificate or key, relative to `cluster.yaml`.
 pub(super) fn credential(example: &'static str) -> Rule<Option<Utf8PathBuf>> {
     let schema = json!({"type": "string", "minLength": 1, "examples": [example]});
     Rule::scalar(schema, move |scalar| {
         let text = scalar.text;
         match text.is_empty() || text.contains(char::is_control) || text.contains("-----BEGIN") {
-            true => Err(ValueError::new("this is not a file's path").hint(format!(
+            true => Err(ValueError::new("this is not a file path").hint(format!(
                 "write a path relative to this file, such as `{example}`"
             ))),
             false => Ok(Some(text.into())),
@@ -96,9 +98,9 @@ pub(super) fn credential(example: &'static str) -> Rule<Option<Utf8PathBuf>> {
 
 const SECTION: &str = "etcd.external";
 
-/// Etcd is on nodes of its own or exists, not both; either way some other wishes have no meaning.
+/// Checks that the section describes one kind of external etcd, and refuses keys that do not apply to external etcd.
 pub(super) fn check(spec: &ClusterSpec, at: &Positions) -> Vec<Mark> {
-    let found = one_way(spec, at);
+    let found = check_one_kind(spec, at);
     if !found.is_empty() || spec.etcd.is_stacked() {
         return found;
     }
@@ -106,20 +108,20 @@ pub(super) fn check(spec: &ClusterSpec, at: &Positions) -> Vec<Mark> {
         (
             spec.control_plane.endpoint == Endpoint::None,
             "controlPlane.endpoint",
-            "a control-plane node whose etcd is external needs a load balancer before it",
-            "take `endpoint: none` out",
+            "external etcd requires a load balancer in front of the control plane",
+            "remove `endpoint: none`",
         ),
         (
             spec.backup.recipient.is_some(),
             "backup.recipient",
-            "backups are made where etcd is stacked, and here it is external",
-            "save it with `etcdctl snapshot save`, and /etc/kubernetes/pki of a control-plane node; or take `etcd.external` out",
+            "regent can back up only stacked etcd, but this etcd is external",
+            "use `etcdctl snapshot save` and copy /etc/kubernetes/pki from a control-plane node, or remove `etcd.external`",
         ),
         (
             !spec.etcd.external.endpoints.is_empty() && !spec.kubeadm.extra_args.etcd.is_empty(),
             "kubeadm.extraArgs",
-            "an etcd that exists has flags of its own",
-            "take those of `etcd` out",
+            "regent cannot set the flags of an existing etcd",
+            "remove `kubeadm.extraArgs.etcd`",
         ),
     ];
     let refused = refusals.into_iter().filter(|(holds, ..)| *holds);
@@ -134,8 +136,8 @@ pub(super) fn check(spec: &ClusterSpec, at: &Positions) -> Vec<Mark> {
         .collect()
 }
 
-/// Whether the section says one thing, and all of it.
-fn one_way(spec: &ClusterSpec, at: &Positions) -> Vec<Mark> {
+/// Checks that the section fully describes either dedicated nodes or an existing etcd.
+fn check_one_kind(spec: &ClusterSpec, at: &Positions) -> Vec<Mark> {
     let external = &spec.etcd.external;
     let given = |key: &str| at.of(&format!("{SECTION}.{key}"));
     let wrong = ["count", "endpoints", "caFile", "certFile", "keyFile"]
@@ -149,17 +151,18 @@ fn one_way(spec: &ClusterSpec, at: &Positions) -> Vec<Mark> {
         ["count", "memory", "cpus"].into_iter().find_map(given),
         ["endpoints"].into_iter().chain(files).find_map(given),
     );
-    let hint = "write `count: 3` for nodes of its own, or `endpoints`, `caFile`, `certFile` and `keyFile` for one that exists";
+    let hint = "write `count: 3` for dedicated nodes, or `endpoints`, `caFile`, `certFile` and `keyFile` for an existing etcd";
     let error = match (of_nodes, of_existing) {
         (Some(nodes), Some(existing)) => {
-            let error =
-                ValueError::new("an external etcd has nodes of its own or exists, not both");
-            let mark = error.hint("take one of the two out").at(existing);
-            return vec![mark.related(nodes, "this is of nodes of its own")];
+            let error = ValueError::new(
+                "`etcd.external` describes both dedicated nodes and an existing etcd",
+            );
+            let mark = error.hint("remove one of the two").at(existing);
+            return vec![mark.related(nodes, "this key is for dedicated nodes")];
         }
         (Some(_), None) if external.count.is_some() => return Vec::new(),
         (None, Some(_)) => {
-            // Servers of a cluster that somebody has made have them, and hand them on.
+            // In an existing cluster the control-plane nodes have these files, and joining nodes copy them.
             let (servers, named) = (&spec.control_plane, files.into_iter().find_map(given));
             let needed =
                 named.is_some() || (servers.adopted.is_empty() && servers.machines.is_empty());
@@ -169,15 +172,15 @@ fn one_way(spec: &ClusterSpec, at: &Positions) -> Vec<Mark> {
             let missing: Vec<_> = missing.filter(|key| given(key).is_none()).collect();
             match missing.as_slice() {
                 [] if external.endpoints.is_empty() => {
-                    ValueError::new("an etcd that exists answers somewhere")
+                    ValueError::new("an existing etcd needs at least one endpoint")
                         .hint("such as `endpoints: [https://192.0.2.7:2379]`")
                 }
                 [] => return Vec::new(),
                 missing => ValueError::new(format!(
-                    "an etcd that exists also needs `{}`",
+                    "an existing etcd also needs `{}`",
                     missing.join("`, `")
                 ))
-                .hint("API servers show it a certificate, and know it by its CA"),
+                .hint("API servers authenticate with the client certificate, and verify etcd with the CA certificate"),
             }
         }
         _ => ValueError::new("`etcd.external` does not say where etcd is").hint(hint),
@@ -190,7 +193,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn endpoints_read_back_and_prove_who_they_are() {
+    fn endpoints_round_trip_and_require_https() {
         for text in ["https://192.0.2.7:2379", "https://10.0.0.1:12379"] {
             assert_eq!(text.parse::<EtcdEndpoint>().unwrap().to_string(), text);
         }

@@ -1,4 +1,4 @@
-//! Flags of Kubernetes' components, beyond what regent decides.
+//! `kubeadm.extraArgs`: the user's extra flags for Kubernetes components.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -11,7 +11,7 @@ use super::lists::{
     entries, fields, pairs_schema, read_items, read_pairs, required, scalar_schema, text, twice,
 };
 use super::reader::{Positions, is_null};
-use super::rule::{Rule, Wrong};
+use super::rule::{Rule, ValueErrors};
 use super::{ClusterSpec, Tuning};
 use crate::config::yaml::{Node, Value};
 
@@ -19,26 +19,26 @@ use crate::config::yaml::{Node, Value};
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
 pub struct ExtraArgs {
-    /// Of the API server.
+    /// Flags of the API server.
     pub api_server: BTreeMap<String, String>,
-    /// Of the controller manager.
+    /// Flags of the controller manager.
     pub controller_manager: BTreeMap<String, String>,
-    /// Of the scheduler.
+    /// Flags of the scheduler.
     pub scheduler: BTreeMap<String, String>,
-    /// Of etcd.
+    /// Flags of etcd.
     pub etcd: BTreeMap<String, String>,
-    /// Of every node's kubelet.
+    /// Flags of every kubelet.
     pub kubelet: BTreeMap<String, String>,
 }
 
-/// The API server's flag that names the file with the keys for Secrets.
+/// The API server flag that names the encryption configuration.
 pub const SECRETS_FLAG: &str = "encryption-provider-config";
 
-/// The one that has it read that file again.
+/// The API server flag that reloads the encryption configuration when it changes.
 pub const RELOAD_FLAG: &str = "encryption-provider-config-automatic-reload";
 
 impl ExtraArgs {
-    /// The file of the keys for Secrets, where that is the owner's and not regent's.
+    /// Returns the path of an encryption configuration that the user manages.
     pub fn own_key(&self) -> Option<&str> {
         self.api_server.get(SECRETS_FLAG).map(String::as_str)
     }
@@ -48,7 +48,7 @@ impl ExtraArgs {
         *self == Self::default()
     }
 
-    /// Of each component the key, the program, and the flags.
+    /// Returns each component's key, binary name and flags.
     pub(crate) fn components(
         &self,
     ) -> [(&'static str, &'static str, &BTreeMap<String, String>); 5] {
@@ -85,29 +85,29 @@ impl fmt::Display for ExtraArgs {
 struct Component {
     /// Its key.
     name: &'static str,
-    /// Whose flags they are, for the schema.
+    /// Its description in the schema.
     doc: &'static str,
-    /// Where they are kept.
+    /// Selects its flags in [`ExtraArgs`].
     of: fn(&mut ExtraArgs) -> &mut BTreeMap<String, String>,
-    /// Flags that regent sets itself, or that the cluster would not come up with.
-    ours: &'static [&'static str],
-    /// Where else those are set.
+    /// Flags that regent sets itself, or that would keep the cluster from starting.
+    reserved: &'static [&'static str],
+    /// The reason why the user cannot set those flags.
     why: &'static str,
 }
 
-/// Whether a component's flag is one that regent sets itself, or that the cluster would not come up with.
+/// Whether a flag is reserved: regent sets it itself, or it would keep the cluster from starting.
 pub(crate) fn is_settled(component: &str, flag: &str) -> bool {
     let mut components = COMPONENTS.iter();
     let component = components.find(|known| known.name == component);
-    component.is_some_and(|component| component.ours.contains(&flag))
+    component.is_some_and(|component| component.reserved.contains(&flag))
 }
 
 const COMPONENTS: [Component; 5] = [
     Component {
         name: "apiServer",
-        doc: "Of the API server.",
+        doc: "Flags of the API server.",
         of: |args| &mut args.api_server,
-        ours: &[
+        reserved: &[
             "advertise-address",
             "anonymous-auth",
             "bind-address",
@@ -118,32 +118,32 @@ const COMPONENTS: [Component; 5] = [
             "tls-cert-file",
             "tls-private-key-file",
         ],
-        why: "regent's recipe and its load balancer depend on it",
+        why: "regent and its load balancer depend on it",
     },
     Component {
         name: "controllerManager",
-        doc: "Of the controller manager.",
+        doc: "Flags of the controller manager.",
         of: |args| &mut args.controller_manager,
-        ours: &[
+        reserved: &[
             "allocate-node-cidrs",
             "cluster-cidr",
             "kubeconfig",
             "service-cluster-ip-range",
         ],
-        why: "`network` decides it, or kubeadm",
+        why: "the `network` section or kubeadm sets it",
     },
     Component {
         name: "scheduler",
-        doc: "Of the scheduler.",
+        doc: "Flags of the scheduler.",
         of: |args| &mut args.scheduler,
-        ours: &["kubeconfig"],
-        why: "kubeadm decides it",
+        reserved: &["kubeconfig"],
+        why: "kubeadm sets it",
     },
     Component {
         name: "etcd",
-        doc: "Of etcd.",
+        doc: "Flags of etcd.",
         of: |args| &mut args.etcd,
-        ours: &[
+        reserved: &[
             "advertise-client-urls",
             "cert-file",
             "config-file",
@@ -159,13 +159,13 @@ const COMPONENTS: [Component; 5] = [
             "name",
             "wal-dir",
         ],
-        why: "kubeadm decides it, or regent finds etcd and its data by it",
+        why: "kubeadm sets it, or regent relies on it to find etcd and its data",
     },
     Component {
         name: "kubelet",
-        doc: "Of every node's kubelet.",
+        doc: "Flags of every kubelet.",
         of: |args| &mut args.kubelet,
-        ours: &[
+        reserved: &[
             "bootstrap-kubeconfig",
             "config",
             "container-runtime-endpoint",
@@ -176,13 +176,13 @@ const COMPONENTS: [Component; 5] = [
             "register-node",
             "register-with-taints",
         ],
-        why: "regent decides it; labels and taints have keys of their own",
+        why: "regent sets it; for labels and taints, use the `labels` and `taints` keys",
     },
 ];
 
 impl Component {
     /// Reads its flags from a map, or from the list of `name` and `value` that kubeadm's v1beta4 configuration has.
-    fn read(&self, node: &Node) -> Result<BTreeMap<String, String>, Wrong> {
+    fn read(&self, node: &Node) -> Result<BTreeMap<String, String>, ValueErrors> {
         const EXAMPLE: &str = "[{name: v, value: 2}]";
         if !matches!(node.value, Value::Sequence(_)) {
             return read_pairs(node, |flag, value| self.check(flag, value));
@@ -190,7 +190,7 @@ impl Component {
         let mut flags = BTreeMap::new();
         read_items(node, EXAMPLE, |item| {
             let Value::Mapping(entries) = &item.value else {
-                let error = ValueError::new("every item has a `name` and a `value`");
+                let error = ValueError::new("each item needs a `name` and a `value`");
                 return Err(error.hint(format!("such as `{EXAMPLE}`")));
             };
             let [flag, value] = fields(entries, ["name", "value"])?;
@@ -202,27 +202,27 @@ impl Component {
         Ok(flags)
     }
 
-    /// Whether a flag is one, and the user's to set, and arrives with this value.
+    /// Checks that a flag is well-formed and not reserved, and that its value reaches the component intact.
     fn check(&self, flag: &str, value: &str) -> Result<(), ValueError> {
         let is_flag = flag.starts_with(|c: char| c.is_ascii_lowercase())
             && flag
                 .bytes()
                 .all(|b| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'-');
         if !is_flag {
-            let error = ValueError::new(format!("`{flag}` is no flag"));
-            return Err(error.hint(
-                "as the component takes it, without the leading `--`, such as `feature-gates`",
-            ));
+            let error = ValueError::new(format!("`{flag}` is not a valid flag name"));
+            return Err(
+                error.hint("write the name without the leading `--`, such as `feature-gates`")
+            );
         }
-        if self.ours.contains(&flag) {
+        if self.reserved.contains(&flag) {
             let why = self.why;
             return Err(ValueError::new(format!("`{flag}` cannot be set: {why}")));
         }
-        // kubeadm writes all of kubelet's into one variable, which systemd takes apart.
+        // kubeadm writes all kubelet flags into one variable, which systemd splits into words.
         let splits = |c: char| c.is_whitespace() || matches!(c, '"' | '\'' | '\\');
         if self.name == "kubelet" && value.contains(splits) {
             let error = ValueError::new(format!(
-                "`{flag}` cannot have a blank, a quote or a backslash: kubelet would not get it whole"
+                "the value of `{flag}` cannot contain a space, a quote or a backslash: systemd would split or alter it"
             ));
             return Err(error.hint("such as `cpu=100m,memory=200Mi`"));
         }
@@ -238,17 +238,17 @@ const TIMERS: [&str; 4] = [
     "node-monitor-period",
 ];
 
-/// Refuses the flags that another key of this file sets, and a key for Secrets that nobody would bring to a node.
+/// Refuses flags that another key controls, and an encryption configuration that nothing would put on the nodes.
 pub(super) fn check(spec: &ClusterSpec, at: &Positions) -> Vec<Mark> {
     let why_not = |flag: &str| {
         let is_of_key = [SECRETS_FLAG, RELOAD_FLAG].contains(&flag);
         if TIMERS.contains(&flag) && spec.load_balancer.tuning == Tuning::Fast {
-            Some("`loadBalancer.tuning` decides it, unless that is `kubeadm-docs`")
+            Some("`loadBalancer.tuning` sets it, unless the tuning is `kubeadm-docs`")
         } else if is_of_key && !spec.encryption.secrets.is_none() {
-            Some("`encryption.secrets` decides it")
+            Some("`encryption.secrets` sets it")
         } else if is_of_key && (!spec.on_machines() || spec.network.cni.is_bridge()) {
             Some(
-                "only a cluster that was adopted has a key of its own; others have `encryption.secrets`",
+                "only an adopted cluster can use its own encryption configuration; use `encryption.secrets`",
             )
         } else {
             None
@@ -290,24 +290,27 @@ pub(super) fn extra_args() -> Rule<ExtraArgs> {
     Rule::new(schema, read_extra_args)
 }
 
-fn read_extra_args(node: &Node) -> Result<ExtraArgs, Wrong> {
+fn read_extra_args(node: &Node) -> Result<ExtraArgs, ValueErrors> {
     let (mut args, mut wrong) = (ExtraArgs::default(), Vec::new());
     let mut seen = BTreeSet::new();
     for (key, flags) in entries(node)? {
         let name = text(key).unwrap_or_default();
         let Some(component) = COMPONENTS.iter().find(|known| known.name == name) else {
-            let error = ValueError::new(format!("`{name}` is no component of kubeadm's"));
+            let error = ValueError::new(format!("`{name}` is not a kubeadm component"));
             let known = COMPONENTS
                 .map(|known| format!("`{}`", known.name))
                 .join(", ");
-            wrong.push((error.hint(format!("they are {known}")), key.span.clone()));
+            wrong.push((
+                error.hint(format!("the components are {known}")),
+                key.span.clone(),
+            ));
             continue;
         };
         if !seen.insert(name) {
             wrong.push((twice(name), key.span.clone()));
             continue;
         }
-        // Whoever has commented all of them out.
+        // The user may have commented out all flags.
         if is_null(&flags.value) {
             continue;
         }

@@ -84,8 +84,8 @@ pub(super) fn check_syntax(key: &str, value: &str) -> Result<(), ValueError> {
         .map_or((None, key), |(prefix, name)| (Some(prefix), name));
     qualified(name, key)?;
     if prefix.is_some_and(|prefix| !is_host_name(prefix)) {
-        return Err(ValueError::new(format!("`{key}` is no label"))
-            .hint("what stands before the `/` is a domain, such as `example.com/disk`"));
+        return Err(ValueError::new(format!("`{key}` is not a valid label"))
+            .hint("the prefix before `/` must be a DNS domain, such as `example.com/disk`"));
     }
     match value {
         "" => Ok(()),
@@ -102,8 +102,8 @@ fn qualified(name: &str, shown: &str) -> Result<(), ValueError> {
     let inner = |b: u8| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'_' | b'.');
     match name.len() <= 63 && ends(name) && name.bytes().all(inner) {
         true => Ok(()),
-        false => Err(ValueError::new(format!("`{shown}` is no label"))
-            .hint("letters, digits, `-`, `_` and `.`, at most 63, beginning and ending with a letter or digit")),
+        false => Err(ValueError::new(format!("`{shown}` is not a valid label"))
+            .hint("use at most 63 letters, digits, `-`, `_` and `.`, beginning and ending with a letter or digit")),
     }
 }
 

@@ -1,4 +1,4 @@
-//! Values of `cluster.yaml` that are lists or maps of words, each item reported at its place.
+//! Rules for the lists and maps of `cluster.yaml`. Each invalid item is reported at its own position.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -10,16 +10,16 @@ use serde_json::json;
 use super::diagnostic::ValueError;
 use super::labels::check_syntax;
 use super::reader::is_null;
-use super::rule::{Rule, Scalar, Wrong};
+use super::rule::{Rule, Scalar, ValueErrors};
 use super::suggest::list;
 use crate::config::yaml::{Node, Value};
 
-/// Archives of images.
+/// A list of image archives.
 pub(super) fn archives() -> Rule<Vec<Utf8PathBuf>> {
     words(archive, "[app.tar]")
 }
 
-/// Names and addresses for a certificate.
+/// A list of subject alternative names.
 pub(super) fn sans() -> Rule<Vec<String>> {
     words(san, "[api.example.com]")
 }
@@ -46,17 +46,17 @@ pub(super) fn taints() -> Rule<Vec<Taint>> {
     })
 }
 
-/// The schema of a map of words to words. What YAML takes for a number or a boolean is a word here.
+/// The schema of a string map. YAML numbers and booleans count as strings.
 pub(super) fn pairs_schema() -> serde_json::Value {
     json!({"type": "object", "additionalProperties": scalar_schema()})
 }
 
-/// The schema of a word, quoted or not.
+/// The schema of a scalar, quoted or not.
 pub(super) fn scalar_schema() -> serde_json::Value {
     json!({"type": ["string", "number", "boolean"]})
 }
 
-/// A list of which each item is a word that `parse` takes.
+/// A list of scalars, each read by `parse`.
 pub(super) fn words<T: 'static>(
     parse: fn(&str) -> Result<T, ValueError>,
     example: &'static str,
@@ -64,7 +64,7 @@ pub(super) fn words<T: 'static>(
     Rule::new(words_schema(example), move |node| {
         read_items(node, example, |item| match &item.value {
             Value::Scalar { .. } => parse(text(item)?),
-            _ => Err(ValueError::new("every item is a single word").hint(such_as(example))),
+            _ => Err(ValueError::new("each item must be a single value").hint(such_as(example))),
         })
     })
 }
@@ -77,12 +77,12 @@ fn such_as(example: &str) -> String {
     format!("such as `{example}`")
 }
 
-/// Reads a list, and reports each wrong item at its place.
+/// Reads a list, and reports each invalid item at its position.
 pub(super) fn read_items<T>(
     node: &Node,
     example: &str,
     mut read: impl FnMut(&Node) -> Result<T, ValueError>,
-) -> Result<Vec<T>, Wrong> {
+) -> Result<Vec<T>, ValueErrors> {
     let Value::Sequence(items) = &node.value else {
         let error = ValueError::new("must be a list").hint(such_as(example));
         return Err(vec![(error, node.span.clone())]);
@@ -101,11 +101,11 @@ pub(super) fn read_items<T>(
     }
 }
 
-/// Reads a map of words to words.
+/// Reads a string map.
 pub(super) fn read_pairs(
     node: &Node,
     check: impl Fn(&str, &str) -> Result<(), ValueError>,
-) -> Result<BTreeMap<String, String>, Wrong> {
+) -> Result<BTreeMap<String, String>, ValueErrors> {
     let (mut found, mut wrong) = (BTreeMap::new(), Vec::new());
     for (key, value) in entries(node)? {
         let read = text(key).and_then(|key| Ok((key, text(value)?)));
@@ -149,13 +149,13 @@ pub(super) fn required<'t>(field: Option<&'t str>, name: &str) -> Result<&'t str
     field.ok_or_else(|| ValueError::new(format!("`{name}` is missing")))
 }
 
-/// What is wrong with the second of two equal keys.
+/// The error for a duplicate key.
 pub(super) fn twice(key: &str) -> ValueError {
     ValueError::new(format!("`{key}` is given twice")).hint("keep one of the two")
 }
 
-/// The pairs of a map.
-pub(super) fn entries(node: &Node) -> Result<&[(Node, Node)], Wrong> {
+/// Returns the entries of a map.
+pub(super) fn entries(node: &Node) -> Result<&[(Node, Node)], ValueErrors> {
     match &node.value {
         Value::Mapping(entries) => Ok(entries),
         _ => {
@@ -165,29 +165,32 @@ pub(super) fn entries(node: &Node) -> Result<&[(Node, Node)], Wrong> {
     }
 }
 
-/// A single word.
+/// Returns the text of a scalar.
 pub(super) fn text(node: &Node) -> Result<&str, ValueError> {
     match &node.value {
         value if is_null(value) => {
-            Err(ValueError::new("has no value").hint("write one; an empty one is `\"\"`"))
+            Err(ValueError::new("has no value").hint("add a value; an empty string is `\"\"`"))
         }
         Value::Scalar { text, .. } if text.contains(char::is_control) => {
             Err(ValueError::new("has control characters"))
         }
         Value::Scalar { text, .. } => Ok(text),
-        _ => Err(ValueError::new("must be a single word").hint("put all of it into quotes")),
+        _ => Err(ValueError::new("must be a single value").hint("put the whole value in quotes")),
     }
 }
 
 /// An archive's path, relative to the file.
 fn archive(text: &str) -> Result<Utf8PathBuf, ValueError> {
     if text.contains("://") {
-        return Err(ValueError::new(format!("`{text}` is no file"))
-            .hint("save the image into an archive beside this file: docker save IMAGE > app.tar"));
+        return Err(
+            ValueError::new(format!("`{text}` is a URL, not a file")).hint(
+                "save the image to an archive next to this file: `docker save IMAGE > app.tar`",
+            ),
+        );
     }
     match text.is_empty() {
         false => Ok(text.into()),
-        true => Err(ValueError::new("this is no file").hint("such as `app.tar`")),
+        true => Err(ValueError::new("the path is empty").hint("such as `app.tar`")),
     }
 }
 
@@ -197,19 +200,21 @@ pub(super) fn san(text: &str) -> Result<String, ValueError> {
     match text.parse::<std::net::IpAddr>().is_ok() || is_host_name(name) {
         true => Ok(text.to_owned()),
         false => Err(
-            ValueError::new(format!("`{text}` is neither a host name nor an address"))
+            ValueError::new(format!("`{text}` is neither a host name nor an IP address"))
                 .hint("such as `api.example.com` or `203.0.113.7`, without scheme and port"),
         ),
     }
 }
 
-/// A domain of DNS.
+/// A DNS domain.
 pub(super) fn domain() -> Rule<Option<String>> {
     let schema = json!({ "type": "string", "examples": ["k8s.example.org"] });
     Rule::scalar(schema, |Scalar { text, .. }| match is_host_name(text) {
         true => Ok(Some(text.to_owned())),
-        false => Err(ValueError::new(format!("`{text}` is no domain"))
-            .hint("such as `k8s.example.org`, in lower case and without a dot at its end")),
+        false => Err(
+            ValueError::new(format!("`{text}` is not a valid DNS domain"))
+                .hint("such as `k8s.example.org`, in lower case and without a trailing dot"),
+        ),
     })
 }
 
@@ -251,7 +256,7 @@ impl fmt::Display for Taint {
 
 const EFFECTS: [&str; 3] = ["NoSchedule", "PreferNoSchedule", "NoExecute"];
 
-/// Reads a taint as kubectl takes it, or as a Node and kubeadm's configuration have it.
+/// Reads a taint in kubectl's syntax, or as the map that Nodes and kubeadm's configuration use.
 fn read_taint(item: &Node) -> Result<Taint, ValueError> {
     let Value::Mapping(entries) = &item.value else {
         return taint(text(item)?);
@@ -264,7 +269,7 @@ fn read_taint(item: &Node) -> Result<Taint, ValueError> {
 /// Reads `key=value:Effect` or `key:Effect`.
 fn taint(text: &str) -> Result<Taint, ValueError> {
     let wrong = || {
-        ValueError::new(format!("`{text}` is no taint"))
+        ValueError::new(format!("`{text}` is not a valid taint"))
             .hint("such as `dedicated=batch:NoSchedule`; effects are NoSchedule, PreferNoSchedule, NoExecute")
     };
     let (what, effect) = text.rsplit_once(':').ok_or_else(wrong)?;
@@ -291,7 +296,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_and_taints_are_kubernetes_own() {
+    fn names_and_taints_follow_kubernetes_syntax() {
         for good in [
             "api.example.com",
             "*.example.com",

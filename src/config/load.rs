@@ -1,4 +1,4 @@
-//! From the text of `cluster.yaml` to a [`ClusterSpec`], or to everything that is wrong with it.
+//! Parses and validates the text of `cluster.yaml` into a [`ClusterSpec`].
 
 use std::collections::BTreeMap;
 
@@ -8,24 +8,24 @@ use super::section::Section;
 use super::{ClusterSpec, Machine, rules};
 use crate::config::yaml;
 
-/// The largest file that is read, in bytes. The default one, with comments, has 3 KiB.
+/// The maximum file size, in bytes. The commented default file has about 6 KiB.
 pub const MAX_BYTES: usize = 1 << 20;
 
-/// Values that take the place of a file's own, by the paths of their keys: `workers.count`.
+/// Values that override the file's, by key path: `workers.count`.
 pub type Overrides = BTreeMap<String, String>;
 
 /// A valid file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Loaded {
-    /// What it says.
+    /// The file's values, with defaults filled in.
     pub spec: ClusterSpec,
-    /// What the user should look at all the same.
+    /// Warnings about the file.
     pub warnings: Diagnostics,
     positions: Positions,
 }
 
 impl Loaded {
-    /// What turns out to be wrong with the value of a key, such as `manifests`, once somebody looks beyond the file.
+    /// Creates an error at a key's position, for a problem found outside the file, such as unreadable `manifests`.
     pub fn wrong(&self, key: &str, message: impl Into<String>, hint: &str) -> Diagnostics {
         let at = self.positions.of(key).unwrap_or_default();
         let error = ValueError::new(message).hint(hint).about(key);
@@ -33,10 +33,10 @@ impl Loaded {
     }
 }
 
-/// The text of `cluster.yaml`, or where it stops being one.
+/// Decodes `cluster.yaml` as UTF-8.
 ///
 /// # Errors
-/// When it is not UTF-8.
+/// Reports the position of the first invalid byte.
 pub fn text(bytes: Vec<u8>, file_name: &str) -> Result<String, Diagnostics> {
     String::from_utf8(bytes).map_err(|error| {
         let at = error.utf8_error().valid_up_to();
@@ -49,13 +49,13 @@ pub fn text(bytes: Vec<u8>, file_name: &str) -> Result<String, Diagnostics> {
     })
 }
 
-/// Reads and checks `cluster.yaml`. `file_name` is for messages only; nothing outside `text` is read. Fails with every
-/// error and warning that the file deserves; only text that is not YAML ends at its first mistake.
+/// Parses and validates `cluster.yaml`, without I/O. `file_name` appears only in messages. Fails with all errors and
+/// warnings, except that a YAML syntax error stops at the first one.
 pub fn load(text: &str, file_name: &str, machine: &Machine) -> Result<Loaded, Diagnostics> {
     load_with(text, file_name, machine, &Overrides::new())
 }
 
-/// The same as if the file said these things otherwise. What is wrong with them is marked at its beginning.
+/// Like [`load`], with overrides. Errors in an override are reported at the start of the file.
 pub fn load_with(
     text: &str,
     file_name: &str,
@@ -87,8 +87,8 @@ fn read(
     let mut node = match yaml::parse(text) {
         Ok(Some(node)) => node,
         Ok(None) => {
-            let error = ValueError::new("the file says nothing")
-                .hint("`regent init` writes a file to begin with");
+            let error =
+                ValueError::new("the file is empty").hint("`regent init` writes an example file");
             return (None, vec![error.at(0..0)]);
         }
         Err(error) => {
@@ -105,16 +105,16 @@ fn read(
     let Some(section) = reader.root(&node) else {
         return (None, reader.marks);
     };
-    // What is wrong or absent has its default.
-    let mut spec = nothing();
+    // Invalid and absent keys keep their defaults.
+    let mut spec = default_spec();
     spec.read(&mut reader, &section);
     let mut marks = reader.marks;
     marks.extend(rules::check(&spec, &reader.positions, machine));
     (Some((spec, reader.positions)), marks)
 }
 
-/// What a file has that says nothing.
-pub(super) fn nothing() -> ClusterSpec {
+/// Returns a spec with only defaults.
+pub(super) fn default_spec() -> ClusterSpec {
     #[expect(clippy::expect_used, reason = "a literal that is a name")]
     ClusterSpec::new("unnamed".parse().expect("a name"))
 }

@@ -1,15 +1,15 @@
-//! What a wish must fit into. Validation gets it as an argument, so that it stays pure.
+//! The host's resources. Validation takes them as an argument, so that it stays pure.
 
-/// What is known of the machine that will run the nodes.
+/// The resources of the host that will run the nodes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Machine {
-    /// Memory in bytes that new processes can have without swapping. If none, memory is not checked: on another
-    /// machine, or when the cluster runs already and uses its share.
+    /// The bytes that new processes can use without swapping. `None` skips the memory check, for a remote host or for a
+    /// cluster that is already running.
     pub available_memory: Option<u64>,
 }
 
 impl Machine {
-    /// Looks at this machine (`/proc/meminfo`). What cannot be read is not known.
+    /// Reads this host's `/proc/meminfo`. Unreadable values are `None`.
     pub fn observe() -> Self {
         std::fs::read_to_string("/proc/meminfo")
             .map_or_else(|_| Self::default(), |text| Self::from_meminfo(&text))

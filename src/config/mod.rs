@@ -1,7 +1,7 @@
-//! The user's wish: the types of `cluster.yaml`, their defaults, and the rules between them.
+//! The types of `cluster.yaml`, their defaults and their validation.
 //!
-//! [`load`] turns the file's text into a [`ClusterSpec`], or into [`Diagnostics`]: everything that is wrong with it, each
-//! with its place, a snippet and a hint.
+//! [`load`] turns the file's text into a [`ClusterSpec`], or into [`Diagnostics`] that list every error with its
+//! position, a snippet and a hint.
 
 mod backup;
 mod budgets;

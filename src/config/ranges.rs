@@ -1,4 +1,4 @@
-//! The rules of address ranges: not reserved, apart from each other, and with room for every node.
+//! Validates the address ranges: they must not be reserved or overlap, and must have room for every node.
 
 use std::net::Ipv4Addr;
 
@@ -15,7 +15,7 @@ const PODS: &str = "network.podSubnet";
 const SERVICES: &str = "network.serviceSubnet";
 const WORKERS: &str = "workers.count";
 
-/// Ranges that no network of a cluster may touch (RFC 6890).
+/// Ranges that a cluster's networks must not overlap (RFC 6890).
 const RESERVED: [(Ipv4Net, &str); 5] = [
     (
         Ipv4Net::new_assert(Ipv4Addr::new(0, 0, 0, 0), 8),
@@ -57,16 +57,16 @@ pub(super) fn check(spec: &ClusterSpec, at: &Positions) -> Vec<Mark> {
             marks.extend(overlapping(at, (path, range), (other_path, other)));
         }
     }
-    let is_sound = |paths: &[&str]| !paths.iter().any(|path| at.is_wrong(path));
-    // Nodes whose machines are misspelt are on machines all the same, which have addresses of their own.
+    let all_valid = |paths: &[&str]| !paths.iter().any(|path| at.is_wrong(path));
+    // Nodes on servers use the servers' addresses, even if the list of servers has an error.
     let machines = ["controlPlane.machines", "controlPlane.adopted"];
-    if is_sound(&[CIDR, WORKERS]) && is_sound(&machines) && !spec.on_machines() {
+    if all_valid(&[CIDR, WORKERS]) && all_valid(&machines) && !spec.on_machines() {
         marks.extend(node_room(spec, at));
     }
-    if is_sound(&[PODS, WORKERS, "controlPlane.count"]) {
+    if all_valid(&[PODS, WORKERS, "controlPlane.count"]) {
         marks.extend(pod_room(spec, at));
     }
-    if is_sound(&[SERVICES]) {
+    if all_valid(&[SERVICES]) {
         marks.extend(service_size(spec, at));
     }
     marks
@@ -77,7 +77,7 @@ fn reserved(at: &Positions, path: &str, range: &Ipv4Net) -> Option<Mark> {
         .iter()
         .find(|(reserved, _)| overlap(reserved, range))?;
     let error = ValueError::new(format!("{path}: {range} overlaps {reserved} ({use_})"));
-    let hint = "take a private range, such as `10.0.0.0/16` or `192.168.0.0/24`";
+    let hint = "use a private range, such as `10.0.0.0/16` or `192.168.0.0/24`";
     Some(error.hint(hint).at(at.of(path)?))
 }
 
@@ -89,10 +89,11 @@ fn overlapping(at: &Positions, one: (&str, &Ipv4Net), other: (&str, &Ipv4Net)) -
     let error = ValueError::new(format!(
         "{path} {range} overlaps {other_path} {other_range}"
     ));
-    let default = |path| format!("{path} has its default; move this range, or set that one too");
+    let default =
+        |path| format!("{path} is at its default; change this range, or set that one too");
     match (at.of(path), at.of(other_path)) {
         (Some(span), Some(other)) => {
-            let mark = error.hint("move one of the two").at(span);
+            let mark = error.hint("change one of the two ranges").at(span);
             Some(mark.related(other, "the other range"))
         }
         (Some(span), None) => Some(error.hint(default(other_path)).at(span)),
@@ -108,7 +109,7 @@ fn overlap(a: &Ipv4Net, b: &Ipv4Net) -> bool {
 fn node_room(spec: &ClusterSpec, at: &Positions) -> Option<Mark> {
     let cidr = spec.network.cidr;
     let last = match u32::from(spec.workers.count) {
-        // The place of the last control-plane node that there may be.
+        // The position of the last possible control-plane node.
         0 => FIRST_CONTROL_PLANE_HOST + u32::from(MAX_CONTROL_PLANE) - 1,
         workers => FIRST_WORKER_HOST + workers - 1,
     };
@@ -118,11 +119,10 @@ fn node_room(spec: &ClusterSpec, at: &Positions) -> Option<Mark> {
     }
     let error = ValueError::new(format!("{CIDR}: {cidr} has no room for {}", nodes(spec)));
     let hint = format!(
-        "control-plane nodes have the addresses from {FIRST_CONTROL_PLANE_HOST}, workers from {FIRST_WORKER_HOST}: \
-         take a /{} or larger",
+        "control-plane addresses start at {FIRST_CONTROL_PLANE_HOST} and worker addresses at {FIRST_WORKER_HOST}: use a /{} or larger",
         prefix(32, needed)
     );
-    Some(beside_workers(error.hint(hint).at(at.of(CIDR)?), at))
+    Some(with_worker_count(error.hint(hint).at(at.of(CIDR)?), at))
 }
 
 /// The pod range must have a /24 for the last node.
@@ -135,7 +135,7 @@ fn pod_room(spec: &ClusterSpec, at: &Positions) -> Option<Mark> {
         ));
         return Some(
             error
-                .hint("take a /8 or smaller; /16 is usual")
+                .hint("use a /8 or smaller; /16 is usual")
                 .at(at.of(PODS)?),
         );
     }
@@ -147,7 +147,7 @@ fn pod_room(spec: &ClusterSpec, at: &Positions) -> Option<Mark> {
         {
             return None;
         }
-        // Other plugins may share the range out by themselves, but kubeadm wants one /24.
+        // Other CNI plugins may divide the range themselves, but kubeadm requires at least one /24.
         let error = ValueError::new(format!("{PODS}: {range} is smaller than a /24"));
         let small = (blocks(24, range) == 0).then_some(error)?;
         return Some(small.hint("/16 is usual").at(at.of(PODS)?));
@@ -160,31 +160,31 @@ fn pod_room(spec: &ClusterSpec, at: &Positions) -> Option<Mark> {
         return None;
     }
     let error = ValueError::new(format!(
-        "{PODS}: {range} has no /24 for each of {}",
+        "{PODS}: {range} is too small for {}: each node needs a /24",
         nodes(spec)
     ));
     let hint = format!(
-        "control-plane nodes have the first {FIRST_WORKER_SUBNET}, workers those behind: take a /{} or larger",
+        "the first {FIRST_WORKER_SUBNET} subnets are reserved for control-plane nodes: use a /{} or larger",
         prefix(24, needed)
     );
-    Some(beside_workers(error.hint(hint).at(at.of(PODS)?), at))
+    Some(with_worker_count(error.hint(hint).at(at.of(PODS)?), at))
 }
 
-/// Kubernetes takes no service range larger than /12; smaller than /24 leaves no room for services.
+/// Kubernetes refuses a Service range larger than /12. One smaller than /24 has too few addresses.
 fn service_size(spec: &ClusterSpec, at: &Positions) -> Option<Mark> {
     let range = spec.network.service_subnet;
     let (size, hint) = match range.prefix_len() {
-        ..12 => ("large", "Kubernetes takes a /12 or smaller"),
+        ..12 => ("large", "Kubernetes requires a /12 or smaller"),
         12..=24 => return None,
-        _ => ("small", "take a /24 or larger"),
+        _ => ("small", "use a /24 or larger"),
     };
     let error = ValueError::new(format!("{SERVICES}: {range} is too {size}"));
     Some(error.hint(hint).at(at.of(SERVICES)?))
 }
 
-fn beside_workers(mark: Mark, at: &Positions) -> Mark {
+fn with_worker_count(mark: Mark, at: &Positions) -> Mark {
     match at.of(WORKERS) {
-        Some(workers) => mark.related(workers, "as many workers as this"),
+        Some(workers) => mark.related(workers, "the number of workers"),
         None => mark,
     }
 }
@@ -192,12 +192,12 @@ fn beside_workers(mark: Mark, at: &Positions) -> Mark {
 fn nodes(spec: &ClusterSpec) -> String {
     match spec.workers.count {
         0 => "the control-plane nodes".to_owned(),
-        1 => "1 worker beside the control plane".to_owned(),
-        workers => format!("{workers} workers beside the control plane"),
+        1 => "1 worker and the control plane".to_owned(),
+        workers => format!("{workers} workers and the control plane"),
     }
 }
 
-/// How many blocks of the prefix length `unit` are in `range`; 0 if it is smaller than one.
+/// Counts the subnets of prefix length `unit` in `range`: 0 if the range is smaller than one.
 fn blocks(unit: u8, range: Ipv4Net) -> u64 {
     unit.checked_sub(range.prefix_len())
         .map_or(0, |bits| 1 << bits)

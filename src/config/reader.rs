@@ -1,5 +1,5 @@
-//! Reads values out of a YAML tree and goes on after a mistake: a wrong value is reported and its default kept, a
-//! misspelt key is reported and read as what it was meant to be, so that one look finds every mistake.
+//! Reads values from a YAML tree and continues after errors, so that one pass reports all of them. An invalid value is
+//! reported and keeps its default. A misspelt key is reported and read as the key that it resembles.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -11,23 +11,23 @@ use super::suggest::{closest, list};
 use super::types::{ROOT, sections};
 use crate::config::yaml::{Node, RETYPE_SPACE, Value};
 
-/// What the file has of a section, by key; empty if it does not have the section.
+/// The entries of one section, by key. Empty if the file omits the section.
 #[derive(Debug)]
 pub(super) struct Entries<'t> {
     name: String,
     found: BTreeMap<&'static str, (&'t Node, &'t Node)>,
 }
 
-/// What has been found so far.
+/// The errors and positions collected so far.
 #[derive(Debug, Default)]
 pub(super) struct Reader {
-    /// Where the first key stands, in bytes: the place of what is missing.
+    /// The byte offset of the first key. Missing keys are reported there.
     start: usize,
     pub(super) marks: Vec<Mark>,
     pub(super) positions: Positions,
 }
 
-/// Where values stand, by path: `name`, `network.cidr`.
+/// The position of each value, by path: `name`, `network.cidr`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Positions {
     given: BTreeMap<String, Range<usize>>,
@@ -35,13 +35,13 @@ pub(super) struct Positions {
 }
 
 impl Positions {
-    /// Where the value stands; none if it is a default.
+    /// Returns the value's position, or `None` if the file omits it.
     pub(super) fn of(&self, path: &str) -> Option<Range<usize>> {
         self.given.get(path).cloned()
     }
 
-    /// Whether the value was reported as wrong, so that what stands in the spec is not the user's wish. So is a
-    /// `count` where the machines are that it would count.
+    /// Whether the value was reported as invalid, so that the spec holds a default instead. A `count` is also invalid
+    /// if its list of machines is.
     pub(super) fn is_wrong(&self, path: &str) -> bool {
         let counted = path.strip_suffix(".count").is_some_and(|role| {
             let mut lists = ["machines", "adopted"].iter();
@@ -60,15 +60,15 @@ impl Reader {
                 Some(self.entries(String::new(), ROOT.keys(), entries))
             }
             _ => {
-                let error = ValueError::new("the file is not a list of `key: value` lines")
-                    .hint("`regent init` writes a file to begin with");
+                let error = ValueError::new("the file is not a YAML mapping of `key: value` lines")
+                    .hint("`regent init` writes an example file");
                 self.marks.push(error.at(node.span.clone()));
                 None
             }
         }
     }
 
-    /// Reads a key into `target`, if the file has it and it is right.
+    /// Reads a key into `target`, if it is present and valid.
     pub(super) fn read<T>(
         &mut self,
         section: &Entries<'_>,
@@ -96,7 +96,7 @@ impl Reader {
         }
     }
 
-    /// Reads an item of the key at `path` that has keys of its own, in the place of what `item` has by default.
+    /// Reads a list item that has nested keys. `item` holds the defaults.
     pub(super) fn item<S: Section>(&mut self, path: &str, node: &Node, mut item: S) -> S {
         let outer = std::mem::replace(&mut self.start, node.span.start);
         let entries = self.open(path.to_owned(), S::KEYS, Some((node, node)));
@@ -105,7 +105,7 @@ impl Reader {
         item
     }
 
-    /// What was read of an item of the key at `path`; what is wrong with it is marked there.
+    /// Returns a parsed item of the key at `path`, or reports its error at `node`.
     pub(super) fn or_mark<T>(
         &mut self,
         path: &str,
@@ -129,7 +129,7 @@ impl Reader {
         match entry.map(|(_, node)| (&node.value, &node.span)) {
             Some((Value::Mapping(entries), _)) => return self.entries(name, keys, entries),
             Some((value, span)) if !is_null(value) => {
-                let error = ValueError::new(format!("`{name}` is a section, with keys of its own"));
+                let error = ValueError::new(format!("`{name}` must be a section with nested keys"));
                 self.marks.push(error.hint(the_keys(keys)).at(span.clone()));
                 let wrong = keys.iter().map(|key| path(&name, key.name));
                 self.positions.wrong.extend(wrong);
@@ -145,7 +145,7 @@ impl Reader {
         let (result, span) = match is_null(&node.value) {
             true => {
                 let error = ValueError::new("has no value")
-                    .hint("write one; a key that has a default may also be left out");
+                    .hint("add a value, or remove the key if it has a default");
                 (Err(vec![(error, key.span.clone())]), &key.span)
             }
             false => (read(self, path, node), &node.span),
@@ -177,7 +177,7 @@ impl Reader {
         let mut unknown = Vec::new();
         for (key, value) in entries {
             let Value::Scalar { text, .. } = &key.value else {
-                let error = ValueError::new("a key must be a word").hint(the_keys(keys));
+                let error = ValueError::new("a key must be a string").hint(the_keys(keys));
                 self.marks.push(error.at(key.span.clone()));
                 continue;
             };
@@ -212,7 +212,7 @@ impl Reader {
             } else if let Some(place) = belongs_elsewhere(text) {
                 error = error.hint(place);
             } else if !listed {
-                // Once is enough.
+                // List the keys only once.
                 error = error.hint(the_keys(keys));
                 listed = true;
             }
@@ -230,7 +230,7 @@ fn the_keys(keys: &[Key]) -> String {
     format!("the keys here are {names}")
 }
 
-/// For a key that is right in another place, as after wrong indentation: that place.
+/// Returns a hint if the key is valid in another section, as happens with wrong indentation.
 fn belongs_elsewhere(key: &str) -> Option<String> {
     let sections = sections();
     let places = sections
@@ -258,7 +258,7 @@ pub(super) fn path(section: &str, key: &str) -> String {
     }
 }
 
-/// Whether it says nothing (YAML 1.2, core schema).
+/// Whether the value is null (YAML 1.2, core schema).
 pub(super) fn is_null(value: &Value) -> bool {
     let Value::Scalar { text, plain: true } = value else {
         return false;

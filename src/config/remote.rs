@@ -1,4 +1,4 @@
-//! A libvirt on another host, by its URI. Conservative: what is accepted here reaches `ssh` as it is.
+//! The URI of libvirt on another host. Parsing is strict, because accepted values reach `ssh` unchanged.
 
 use std::fmt;
 use std::net::Ipv6Addr;
@@ -19,14 +19,14 @@ pub struct RemoteUri {
     query: Vec<(Key, String)>,
 }
 
-/// A parameter of libvirt's URIs that regent knows to honour.
+/// A supported parameter of libvirt URIs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Key {
-    /// The program that stands in for `ssh`.
+    /// The binary to run instead of `ssh`.
     Command,
     /// The private key.
     Keyfile,
-    /// libvirt's socket there.
+    /// The path of libvirt's socket on the remote host.
     Socket,
 }
 
@@ -36,42 +36,42 @@ const KEYS: [(&str, Key); 3] = [
     ("socket", Key::Socket),
 ];
 
-/// Where the socket is that a system's libvirt takes every kind of connection at.
+/// The default read-write socket of the system's libvirt daemon.
 const SOCKET: &str = "/run/libvirt/libvirt-sock";
 
-/// How such a URI begins.
+/// The URI scheme.
 pub(super) const SCHEME: &str = "qemu+ssh";
 
-/// The pattern of all that is accepted, for editors.
+/// The JSON Schema pattern of accepted URIs.
 pub(super) const PATTERN: &str = r"qemu\+ssh://([A-Za-z0-9_][A-Za-z0-9_.-]*@)?([A-Za-z0-9][A-Za-z0-9._-]*|\[[0-9A-Fa-f:.]+\])(:[0-9]{1,5})?/system(\?[!-~]+)?";
 
 impl RemoteUri {
-    /// Who logs in there; none where SSH's configuration says.
+    /// Returns the login user, or `None` to use the SSH configuration.
     pub fn user(&self) -> Option<&str> {
         self.user.as_deref()
     }
 
-    /// The host, as SSH takes it: a name of its configuration, a host name or an address.
+    /// Returns the host: an SSH alias, a host name or an address.
     pub fn host(&self) -> &str {
         &self.host
     }
 
-    /// SSH's port there; none where its configuration says.
+    /// Returns the SSH port, or `None` to use the SSH configuration.
     pub fn port(&self) -> Option<u16> {
         self.port
     }
 
-    /// The private key; none where SSH's configuration or an agent has it.
+    /// Returns the identity file, or `None` to use the SSH configuration or agent.
     pub fn keyfile(&self) -> Option<&Utf8Path> {
         self.get(Key::Keyfile).map(Utf8Path::new)
     }
 
-    /// The program that stands in for `ssh`.
+    /// Returns the binary to run instead of `ssh`.
     pub fn command(&self) -> Option<&Utf8Path> {
         self.get(Key::Command).map(Utf8Path::new)
     }
 
-    /// libvirt's socket there.
+    /// Returns the path of libvirt's socket on the remote host.
     pub fn socket(&self) -> &Utf8Path {
         Utf8Path::new(self.get(Key::Socket).unwrap_or(SOCKET))
     }
@@ -105,7 +105,7 @@ impl FromStr for RemoteUri {
         let rest = text
             .strip_prefix(SCHEME)
             .and_then(|rest| rest.strip_prefix("://"))
-            .ok_or_else(|| ValueError::new(format!("`{text}` is no libvirt on another host")))?;
+            .ok_or_else(|| ValueError::new(format!("`{text}` is not a remote libvirt URI")))?;
         let (rest, query) = rest.split_once('?').unwrap_or((rest, ""));
         let (authority, path) = match rest.find('/') {
             Some(slash) => rest.split_at(slash),
@@ -118,7 +118,7 @@ impl FromStr for RemoteUri {
         let (host, port) = parse_place(place)?;
         if path != "/system" {
             let wanted = format!("{SCHEME}://{authority}/system");
-            let message = format!("`{path}` is not the system's libvirt there");
+            let message = format!("the URI path must be `/system`, not `{path}`");
             return Err(ValueError::new(message).hint(format!("write `{wanted}`")));
         }
         Ok(Self {
@@ -136,9 +136,9 @@ pub(super) fn parse_user(user: &str) -> Result<String, ValueError> {
         return Ok(user.to_owned());
     }
     let message = match user.contains(':') {
-        // Not repeated: it would stand in a log.
-        true => "there is a password before the host's name".to_owned(),
-        false => format!("`{user}` is not a user's name"),
+        // The error omits the password, to keep it out of logs.
+        true => "passwords are not supported before the host name".to_owned(),
+        false => format!("`{user}` is not a valid user name"),
     };
     Err(ValueError::new(message).hint("SSH logs in with a key: write `root@` before the host"))
 }
@@ -147,8 +147,8 @@ pub(super) fn parse_user(user: &str) -> Result<String, ValueError> {
 pub(super) fn parse_place(place: &str) -> Result<(String, Option<u16>), ValueError> {
     let no_host = || {
         let message = match place {
-            "" => "no host is named".to_owned(),
-            place => format!("`{place}` is not a host's name"),
+            "" => "the host is missing".to_owned(),
+            place => format!("`{place}` is not a valid host name"),
         };
         ValueError::new(message).hint(format!("write `{SCHEME}://root@HOST/system`"))
     };
@@ -187,12 +187,12 @@ fn parse_query(query: &str) -> Result<Vec<(Key, String)>, ValueError> {
         let (name, value) = part.split_once('=').unwrap_or((part, ""));
         let key = parse_key(name)?;
         if known.iter().any(|(other, _)| *other == key) {
-            return Err(ValueError::new(format!("`{name}` stands there twice")));
+            return Err(ValueError::new(format!("`{name}` is given twice")));
         }
         let plain = |byte: u8| byte.is_ascii_alphanumeric() || b"/._+@=,~-".contains(&byte);
         if !value.starts_with('/') || !value.bytes().all(plain) {
             return Err(
-                ValueError::new(format!("`{value}` does not do as `{name}`"))
+                ValueError::new(format!("`{value}` is not a valid value for `{name}`"))
                     .hint("write an absolute path of letters, digits and `/._+@=,~-`"),
             );
         }
@@ -206,18 +206,20 @@ fn parse_key(name: &str) -> Result<Key, ValueError> {
         return Ok(*key);
     }
     if name == "no_verify" {
-        return Err(ValueError::new("a host's key is always checked")
-            .hint("log in there once with `ssh` and look at the key, which it then remembers"));
+        return Err(ValueError::new(
+            "`no_verify` is not supported: regent always checks the host key",
+        )
+        .hint("log in once with `ssh`, and check and accept the host key"));
     }
     let names = KEYS.iter().map(|(name, _)| *name);
     let hint = match closest(name, names.clone()) {
         Some(name) => format!("did you mean `{name}`?"),
         None => format!("write {}", list(names, "or")),
     };
-    Err(ValueError::new(format!("`{name}` is not a parameter that regent knows")).hint(hint))
+    Err(ValueError::new(format!("`{name}` is not a supported parameter")).hint(hint))
 }
 
-/// Whether it is a word that no program takes for an option: `first` says how it may begin.
+/// Whether `text` is a plain word that cannot be mistaken for an option. `first` checks its first byte.
 fn is_word(text: &str, first: impl Fn(u8) -> bool) -> bool {
     text.bytes().next().is_some_and(first)
         && text
@@ -230,7 +232,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_uri_is_taken_apart() {
+    fn parses_every_part_of_a_uri() {
         let text =
             "qemu+ssh://root@host-1.lab:2222/system?keyfile=/root/.ssh/lab&command=/usr/bin/ssh";
         let uri: RemoteUri = text.parse().unwrap();
@@ -254,7 +256,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_that_ssh_or_a_shell_could_misread_passes() {
+    fn refuses_what_ssh_or_a_shell_could_misread() {
         for text in [
             "qemu+ssh:///system",
             "qemu+ssh://host",

@@ -1,4 +1,4 @@
-//! Rules: what values a key takes. A rule reads them, and says in the JSON Schema what they are.
+//! Rules for the values of keys. A rule parses a value and describes it in the JSON Schema.
 
 use std::ops::{Range, RangeInclusive};
 use std::str::FromStr;
@@ -16,55 +16,58 @@ use super::units::{Limit, Memory};
 use crate::config::yaml::{self, Node};
 use crate::name::{self, ClusterName, NameError};
 
-/// What is wrong, and where.
-pub(super) type Wrong = Vec<(ValueError, Range<usize>)>;
+/// Errors with their byte ranges.
+pub(super) type ValueErrors = Vec<(ValueError, Range<usize>)>;
 
-/// What values a key takes.
+/// The values that a key accepts.
 pub(super) struct Rule<T> {
-    /// What it says of them.
-    pub(super) what: What,
-    /// How they are read.
+    /// Describes the values.
+    pub(super) what: Description,
+    /// Parses a value.
     pub(super) read: Read<T>,
 }
 
-/// What a rule says of its values without seeing one.
+/// The description of a rule's values.
 #[derive(Debug, Default)]
-pub(super) struct What {
+pub(super) struct Description {
     /// Their JSON Schema.
     pub(super) schema: Value,
-    /// A limit that JSON Schema cannot say, for the end of the key's description.
+    /// A limit that JSON Schema cannot express. It is appended to the key's description.
     pub(super) limit: Option<String>,
     /// The keys, if the value is a section.
     pub(super) keys: &'static [Key],
-    /// Why the file must have the key, as a hint.
+    /// For a required key, the hint to show if it is missing.
     pub(super) required: Option<&'static str>,
 }
 
-/// Reads a value from what stands at its key, whose path it is told.
-pub(super) type Reading<T> = Box<dyn Fn(&mut Reader, &str, &Node) -> Result<T, Wrong>>;
+/// Parses the YAML node of the key at the given path.
+pub(super) type Reading<T> = Box<dyn Fn(&mut Reader, &str, &Node) -> Result<T, ValueErrors>>;
 
-/// How values are read.
+/// The way in which a value is parsed.
 pub(super) enum Read<T> {
-    /// At once.
+    /// As a single value.
     Value(Reading<T>),
     /// Key by key.
     Section(fn(&mut T, &mut Reader, &Entries<'_>)),
 }
 
 impl<T> Rule<T> {
-    /// A value that `read` takes from what stands at the key.
-    pub(super) fn new(schema: Value, read: impl Fn(&Node) -> Result<T, Wrong> + 'static) -> Self {
+    /// Creates a rule that parses the key's YAML node with `read`.
+    pub(super) fn new(
+        schema: Value,
+        read: impl Fn(&Node) -> Result<T, ValueErrors> + 'static,
+    ) -> Self {
         Self::items(schema, move |_, _, node| read(node))
     }
 
-    /// The same of a value whose items may have keys of their own, which the reader reads.
+    /// Creates a rule for a value whose items can have nested keys.
     pub(super) fn items(
         schema: Value,
-        read: impl Fn(&mut Reader, &str, &Node) -> Result<T, Wrong> + 'static,
+        read: impl Fn(&mut Reader, &str, &Node) -> Result<T, ValueErrors> + 'static,
     ) -> Self {
-        let what = What {
+        let what = Description {
             schema,
-            ..What::default()
+            ..Description::default()
         };
         Self {
             what,
@@ -94,28 +97,28 @@ impl<T> Rule<T> {
         })
     }
 
-    /// The same of a key that the file must have.
+    /// Makes the key required.
     pub(super) fn required(mut self, hint: &'static str) -> Self {
         self.what.required = Some(hint);
         self
     }
 }
 
-/// A single value as it is written.
+/// A scalar as written in the file.
 #[derive(Clone, Copy)]
 pub(super) struct Scalar<'t> {
     /// Its text, escapes resolved.
     pub(super) text: &'t str,
-    /// Whether it stands without quotes.
+    /// Whether it is unquoted.
     plain: bool,
 }
 
-/// A section with keys of its own. One that says nothing has its defaults.
+/// A section with nested keys. An empty section keeps its defaults.
 pub(super) fn nested<S: Section>() -> Rule<S> {
-    let what = What {
+    let what = Description {
         schema: json!({"type": ["object", "null"], "additionalProperties": false}),
         keys: S::KEYS,
-        ..What::default()
+        ..Description::default()
     };
     Rule {
         what,
@@ -123,14 +126,14 @@ pub(super) fn nested<S: Section>() -> Rule<S> {
     }
 }
 
-/// A value that is written as one word.
+/// A type that is written as one scalar.
 pub(super) trait Spelling: FromStr<Err = ValueError> {
-    /// The JSON Schema of the words.
+    /// Returns the JSON Schema of the accepted spellings.
     fn schema() -> Value;
 }
 
-/// Every document has the type as it is spelt in the file.
-macro_rules! serde_as_spelt {
+/// Implements serde's traits with the spelling that `cluster.yaml` uses.
+macro_rules! serde_as_text {
     ($type:ident, $what:literal) => {
         impl serde::Serialize for $type {
             fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
@@ -153,14 +156,14 @@ macro_rules! serde_as_spelt {
         }
     };
 }
-pub(super) use serde_as_spelt;
+pub(super) use serde_as_text;
 
-/// A word of the type.
+/// A scalar that parses as `T`.
 pub(super) fn word<T: Spelling>() -> Rule<T> {
     Rule::scalar(T::schema(), |scalar| scalar.text.parse())
 }
 
-/// An amount of memory that is not less.
+/// An amount of memory of at least `least`.
 pub(super) fn at_least(least: Memory) -> Rule<Memory> {
     let mut rule = Rule::scalar(Memory::schema(), move |scalar| {
         let memory: Memory = scalar.text.parse()?;
@@ -169,7 +172,7 @@ pub(super) fn at_least(least: Memory) -> Rule<Memory> {
                 same if same == scalar.text => same,
                 amount => format!("{} ({amount})", scalar.text),
             };
-            let error = ValueError::new(format!("{amount} is too little for such a node"));
+            let error = ValueError::new(format!("{amount} is too little memory for this role"));
             return Err(error.hint(format!("write at least `{least}`")));
         }
         Ok(memory)
@@ -259,13 +262,13 @@ pub(super) fn cluster_name() -> Rule<ClusterName> {
     Rule::scalar(schema, |Scalar { text, plain }| {
         if plain && matches!(text, "true" | "false") {
             let error = ValueError::new(format!("`{text}` is a boolean, not a name"));
-            return Err(error.hint("put it into quotes if that is the name"));
+            return Err(error.hint("put it in quotes if that is the name"));
         }
         if text.ends_with(ClusterName::TWIN) {
             let error =
-                ValueError::new(format!("`{text}` is what the twin of a cluster is called"));
+                ValueError::new(format!("`{text}` has a suffix that is reserved for twins"));
             return Err(error.hint(
-                "take a name with another end; `regent --twin` finds a twin by its cluster's file",
+                "choose another name; `regent --twin` selects a twin through its cluster's file",
             ));
         }
         text.parse().map_err(|error: NameError| {
@@ -275,9 +278,9 @@ pub(super) fn cluster_name() -> Rule<ClusterName> {
             let similar = similar.trim_matches('-');
             let hint = match similar.parse::<ClusterName>() {
                 Ok(similar) if text.is_ascii() => {
-                    format!("host names are made of it: `{similar}` would do")
+                    format!("the name is used in host names; try `{similar}`")
                 }
-                _ => "host names are made of it: `demo`, `ha-1`".to_owned(),
+                _ => "the name is used in host names; try `demo` or `ha-1`".to_owned(),
             };
             ValueError::new(error.to_string()).hint(hint)
         })
@@ -318,7 +321,7 @@ fn parse_range(text: &str) -> Result<Ipv4Net, ValueError> {
     Ok(range)
 }
 
-/// A directory of its own beside the file, of what `of` says.
+/// A directory next to `cluster.yaml`. `of` names its contents in messages.
 pub(super) fn directory(of: &'static str) -> Rule<Option<Utf8PathBuf>> {
     let schema = json!({"type": "string", "minLength": 1, "examples": [of]});
     Rule::scalar(schema, move |scalar| {
@@ -328,18 +331,18 @@ pub(super) fn directory(of: &'static str) -> Rule<Option<Utf8PathBuf>> {
 
 fn parse_directory(text: &str, of: &str) -> Result<Utf8PathBuf, ValueError> {
     if text.is_empty() || text.contains(char::is_control) {
-        return Err(ValueError::new("this is not a directory's path")
+        return Err(ValueError::new("this is not a directory path")
             .hint("write a path relative to this file"));
     }
     if text.contains("://") || text.starts_with("git@") {
         return Err(ValueError::new(format!("a URL is not a directory of {of}"))
-            .hint("fetch them into a directory beside this file, and name that"));
+            .hint("download them into a directory next to this file, and write its path"));
     }
     let mut parts = Utf8Path::new(text).components();
     if parts.all(|part| part == Utf8Component::CurDir) {
-        let error = ValueError::new("this is the directory of the cluster's file itself");
+        let error = ValueError::new("this is the directory that contains the cluster file");
         return Err(error.hint(format!(
-            "give {of} a directory of their own, such as `{of}`"
+            "put the {of} in a separate directory, such as `{of}`"
         )));
     }
     Ok(text.into())

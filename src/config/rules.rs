@@ -1,4 +1,4 @@
-//! The rules between values: what each value alone allows, but not together, or not on this machine.
+//! Validation across keys, and against the host's resources.
 
 use super::diagnostic::{Mark, ValueError};
 use super::reader::Positions;
@@ -10,7 +10,7 @@ use super::{
 
 const COUNT: &str = "controlPlane.count";
 
-/// Checks everything that takes more than one value. Values that were reported already are not looked at.
+/// Checks every rule that involves several values. Skips values that were already reported as invalid.
 pub(super) fn check(spec: &ClusterSpec, at: &Positions, machine: &Machine) -> Vec<Mark> {
     let mut marks = Vec::new();
     marks.extend(quorum(spec, at));
@@ -24,7 +24,7 @@ pub(super) fn check(spec: &ClusterSpec, at: &Positions, machine: &Machine) -> Ve
     marks.extend(flags::check(spec, at));
     marks.extend(ranges::check(spec, at));
     marks.extend(existing_machines::check(spec, at));
-    // Others' memory is not this machine's.
+    // This host's memory says nothing about a remote host or servers.
     if let Some(available) = machine.available_memory
         && spec.hypervisor.connect.remote().is_none()
         && !spec.on_machines()
@@ -34,16 +34,17 @@ pub(super) fn check(spec: &ClusterSpec, at: &Positions, machine: &Machine) -> Ve
     marks
 }
 
-/// Nobody joins where `regent adopt` has found that he would not be as the others, until the user says that he may.
+/// Refuses new nodes while the file has `joining: refused`.
 fn joining(spec: &ClusterSpec, at: &Positions) -> Option<Mark> {
     let nodes = usize::from(spec.control_plane.count) + usize::from(spec.workers.count);
     let adopted = spec.control_plane.adopted.len() + spec.workers.adopted.len();
     if spec.joining.is_allowed() || nodes <= adopted {
         return None;
     }
-    let error =
-        ValueError::new("no node may join, and the file has others than those below `adopted`");
-    let hint = "they would lack what `regent adopt` has named at the top of the file; take this line out if they may";
+    let error = ValueError::new(
+        "joining is refused, but the file has nodes that are not listed under `adopted`",
+    );
+    let hint = "new nodes would lack what `regent adopt` lists at the top of the file; remove this line to let them join";
     Some(error.hint(hint).at(at.of("joining")?))
 }
 
@@ -54,23 +55,25 @@ fn quorum(spec: &ClusterSpec, at: &Positions) -> Option<Mark> {
     }
     let quorum = count / 2 + 1;
     let losses = match count - quorum {
-        0 => "no loss".to_owned(),
-        1 => "1 loss".to_owned(),
-        losses => format!("{losses} losses"),
+        0 => "no failure".to_owned(),
+        1 => "1 failure".to_owned(),
+        losses => format!("{losses} failures"),
     };
     let message = format!(
-        "{count} control-plane nodes survive {losses}: etcd needs a quorum of {quorum} of {count}"
+        "{count} control-plane nodes tolerate {losses}: etcd needs a quorum of {quorum} of {count}"
     );
     let (fewer, more) = (count - 1, count + 1);
-    let hint = format!("take {fewer} for as many losses, or {more} for one more");
-    // Machines that are named are counted.
+    let hint =
+        format!("use {fewer} for the same tolerance, or {more} to tolerate one more failure");
+    // The count can come from a list of machines.
     let span = ["count", "machines", "adopted"]
         .iter()
         .find_map(|key| at.of(&format!("controlPlane.{key}")))?;
     Some(ValueError::new(message).hint(hint).at(span).warning())
 }
 
-/// Who joins would be lost with the node whose own address is the endpoint. What somebody else has made so is taken as it is.
+/// Refuses new control-plane nodes without a load balancer: they would be unreachable once the endpoint's node is lost.
+/// An adopted cluster that already has this layout is accepted.
 fn endpoint(spec: &ClusterSpec, at: &Positions) -> Option<Mark> {
     let ControlPlaneSpec {
         count,
@@ -84,37 +87,35 @@ fn endpoint(spec: &ClusterSpec, at: &Positions) -> Option<Mark> {
     }
     let hint = match (adopted.is_empty(), machines.is_empty()) {
         (true, _) => {
-            "take `endpoint: none` out: `regent up` then gives a running cluster its load balancer, in place; \
-             or write `count: 1`"
+            "remove `endpoint: none`, and `regent up` adds a load balancer to the running cluster in place; or write `count: 1`"
         }
         (false, false) => {
-            "take `endpoint: none` out, and say where load balancers are to be: `loadBalancer: {on: controlPlane, address: FREE-ADDRESS}`; \
-             `regent up` then has the cluster know them, in place, before others join"
+            "remove `endpoint: none` and add `loadBalancer: {on: controlPlane, address: FREE-ADDRESS}`; `regent up` then switches the cluster to the load balancers in place, before new nodes join"
         }
-        (false, true) => return whose_address(spec, at),
+        (false, true) => return endpoint_node_address(spec, at),
     };
-    let message = format!("{count} control-plane nodes need an endpoint that is none of theirs");
+    let message = format!("{count} control-plane nodes need a load balancer as their endpoint");
     let span = at.of("controlPlane.endpoint")?;
     Some(ValueError::new(message).hint(hint).at(span))
 }
 
-/// Of several nodes that somebody else has set up any may have the address that all know.
-fn whose_address(spec: &ClusterSpec, at: &Positions) -> Option<Mark> {
+/// With several adopted control-plane nodes, checks that `loadBalancer.address` selects one of them.
+fn endpoint_node_address(spec: &ClusterSpec, at: &Positions) -> Option<Mark> {
     const ADDRESS: &str = "loadBalancer.address";
     let address = spec.load_balancer.address;
     let mut adopted = spec.control_plane.adopted.values();
     if at.is_wrong(ADDRESS) || adopted.any(|machine| Some(machine.address) == address) {
         return None;
     }
-    let message =
-        format!("`{ADDRESS}` does not say which control-plane node has the endpoint's address");
-    let hint = "write the address that the cluster's kubeconfigs have, which is one of `adopted`; or take `endpoint: none` out and name a load \
-                balancer, and `regent up` has the cluster know that instead, in place";
+    let message = format!(
+        "`{ADDRESS}` must be the address of the control-plane node that serves as the endpoint"
+    );
+    let hint = "write the adopted node's address that the cluster's kubeconfigs use; or remove `endpoint: none` and configure a load balancer, and `regent up` switches the cluster to it in place";
     let span = at.of(ADDRESS).or_else(|| at.of("controlPlane.endpoint"))?;
     Some(ValueError::new(message).hint(hint).at(span))
 }
 
-/// By a node's own name clients go to that node, wherever the load balancer is.
+/// Refuses a node's name or address as the name of an external load balancer: clients would bypass the load balancer.
 fn endpoint_name(spec: &ClusterSpec, at: &Positions) -> Option<Mark> {
     spec.load_balancer.external?;
     let host = &spec.load_balancer.name.as_ref()?.host;
@@ -122,13 +123,13 @@ fn endpoint_name(spec: &ClusterSpec, at: &Positions) -> Option<Mark> {
     adopted.find(|(node, machine)| {
         node.as_str() == host.as_str() || machine.address.to_string() == *host
     })?;
-    let message = format!("by {host} everybody comes to one node, and not to the load balancer");
-    let hint = "take `name` out: the cluster then knows the load balancer by its address";
+    let message = format!("{host} points to one node, not to the load balancer");
+    let hint = "remove `name`, so that the cluster uses the load balancer's address";
     let span = at.of("loadBalancer.name")?;
     Some(ValueError::new(message).hint(hint).at(span))
 }
 
-/// Load balancers on the control plane have no nodes of their own, and are there for an endpoint.
+/// With `on: controlPlane`, refuses the keys of dedicated nodes and `endpoint: none`.
 fn balancers(spec: &ClusterSpec, at: &Positions) -> Vec<Mark> {
     let on = at.of("loadBalancer.on");
     let Some(on) = on.filter(|_| spec.load_balancer.on == BalancerNodes::ControlPlane) else {
@@ -139,35 +140,35 @@ fn balancers(spec: &ClusterSpec, at: &Positions) -> Vec<Mark> {
     let (keys, spans): (Vec<_>, Vec<_>) = sizes.unzip();
     let size = spans.first().map(|span| {
         let keys = list(keys.into_iter(), "or");
-        let message = format!("load balancers on the control plane have no {keys} of their own");
-        let hint = "take that out: every control-plane node is a load balancer, of its own size";
+        let message = format!("load balancers on the control plane cannot have their own {keys}");
+        let hint = "remove it: every control-plane node runs a load balancer";
         ValueError::new(message).hint(hint).at(span.clone())
     });
     let endpoint = at.of("controlPlane.endpoint");
     let endpoint = endpoint.filter(|_| spec.control_plane.endpoint == Endpoint::None);
     let endpoint = endpoint.map(|span| {
-        let message = "load balancers are there for an endpoint that is no node's own";
-        let hint = "take `endpoint: none` out, or `on: controlPlane`";
+        let message = "`endpoint: none` means that the cluster has no load balancer";
+        let hint = "remove `endpoint: none` or `on: controlPlane`";
         ValueError::new(message).hint(hint).at(span)
     });
     let marks = [size, endpoint].into_iter().flatten();
-    let marks = marks.map(|mark| mark.related(on.clone(), "they are on the control plane"));
+    let marks = marks.map(|mark| mark.related(on.clone(), "load balancers are placed here"));
     marks.collect()
 }
 
-/// A schedule without a recipient is no backup.
+/// Refuses backup settings without a recipient.
 fn backup(spec: &ClusterSpec, at: &Positions) -> Option<Mark> {
     if spec.backup.recipient.is_some() || at.of("backup.recipient").is_some() {
         return None;
     }
     let keys = ["every", "keep", "to"].map(|key| at.of(&format!("backup.{key}")));
     let span = keys.into_iter().flatten().next()?;
-    let message = "backups are encrypted, and nobody is named who may read them";
-    let hint = "`age-keygen -o KEY` (Debian's package `age`) prints a recipient; write it as `recipient: age1…`";
+    let message = "backups are encrypted, so they need `backup.recipient`";
+    let hint = "`age-keygen -o KEY` (Debian package `age`) prints a recipient; write it as `recipient: age1…`";
     Some(ValueError::new(message).hint(hint).at(span))
 }
 
-/// A libvirt that runs already runs one kind of nodes.
+/// Checks that the driver matches the libvirt URI.
 fn driver(spec: &ClusterSpec, at: &Positions) -> Option<Mark> {
     let hypervisor = &spec.hypervisor;
     let (DriverChoice::Fixed(wanted), Some(runs)) =
@@ -180,9 +181,9 @@ fn driver(spec: &ClusterSpec, at: &Positions) -> Option<Mark> {
     }
     let connect = &hypervisor.connect;
     let message =
-        format!("hypervisor.driver is `{wanted}`, and the libvirt at {connect} runs `{runs}`");
+        format!("hypervisor.driver is `{wanted}`, but libvirt at {connect} runs `{runs}`");
     let hint =
-        format!("write `driver: {runs}`, or connect to `{wanted}:///system` or a `private` one");
+        format!("write `driver: {runs}`, or set `connect` to `{wanted}:///system` or `private`");
     Some(
         ValueError::new(message)
             .hint(hint)

@@ -1,4 +1,4 @@
-//! The JSON Schema of `cluster.yaml`, and the reference that is made of it.
+//! Generates the JSON Schema and the Markdown reference of `cluster.yaml`.
 
 use std::fmt::Write;
 
@@ -9,24 +9,24 @@ use super::section::Key;
 use super::types::{ROOT, sections};
 use super::{BackupSpec, Budgets, EtcdSpec, Tuning, load};
 
-/// A commented `cluster.yaml` that says every default; `regent init` writes it.
+/// A commented `cluster.yaml` with every default. `regent init` writes it.
 pub const TEMPLATE: &str = include_str!("../../examples/ha.yaml");
 
-/// Returns the JSON Schema (2020-12) of `cluster.yaml`, for editors. It knows each value alone, not the rules between
+/// Returns the JSON Schema (2020-12) of `cluster.yaml`, for editors. It validates single values, not the rules between
 /// them.
 pub fn json_schema() -> Value {
     let mut schema = ROOT.schema(defaults().ok().as_ref());
     schema["$schema"] = "https://json-schema.org/draft/2020-12/schema".into();
     schema["title"] = "cluster.yaml".into();
     schema["$defs"]["machine"] = MACHINE.schema(None);
-    // An empty file is no cluster.
+    // Unlike a section, the top level cannot be null.
     schema["type"] = "object".into();
     schema
 }
 
-/// What there is if the file says nothing, also in the sections that a spec then leaves out.
+/// Returns all defaults, including the sections that a serialized spec omits.
 fn defaults() -> serde_json::Result<Value> {
-    let mut defaults = serde_json::to_value(load::nothing())?;
+    let mut defaults = serde_json::to_value(load::default_spec())?;
     defaults["etcd"] = serde_json::to_value(EtcdSpec::defaults())?;
     defaults["backup"] = serde_json::to_value(BackupSpec::defaults())?;
     Ok(defaults)
@@ -38,7 +38,7 @@ pub fn reference_markdown() -> String {
     let mut page = String::from(
         "# cluster.yaml\n\n\
          <!-- Generated from the types in src/config by `just schema`; a test compares. -->\n\n\
-         Only `apiVersion` and `name` must be given. Unknown and repeated keys are errors. For editors there is a\n\
+         Only `apiVersion` and `name` are required. Unknown and repeated keys are errors. For editors there is a\n\
          [JSON Schema](cluster.schema.json); `regent schema` prints it, and `regent init` writes a commented file.\n",
     );
     for (path, section) in sections() {
@@ -116,7 +116,7 @@ fn default(section: &Value, key: &str) -> String {
         .as_array()
         .is_some_and(|keys| keys.iter().any(|other| other == key));
     match &section["properties"][key]["default"] {
-        _ if required => "must be given".to_owned(),
+        _ if required => "required".to_owned(),
         Value::String(text) => format!("`{text}`"),
         Value::Number(number) => format!("`{number}`"),
         _ => "none".to_owned(),

@@ -1,21 +1,21 @@
-//! Sections of `cluster.yaml`. Each is declared once, by [`section!`]: its keys, and of each the meaning, the type, the
-//! default and the rule.
+//! The [`section!`] macro, which declares a section of `cluster.yaml` once: the description, type, default and rule of
+//! each key.
 
 use serde_json::{Map, Value, json};
 
 use super::reader::{Entries, Reader};
-use super::rule::What;
+use super::rule::Description;
 
-/// Declares a section: the public struct, how it is read, and what [`Key`]s it has.
+/// Declares a section: its public struct, its reader and its [`Key`]s.
 ///
-/// A key is `field "key": Type = default, rule;`, and is the field's name in camel case. The doc comment is also its
-/// description in the JSON Schema and in `docs/cluster-yaml.md`, and the [`Rule`](super::rule::Rule) reads it. After the
-/// rule there may be:
-/// - `omit "function"`: for a value of which the function says true, the serialized spec and the schema name none;
-/// - `from |spec| value`: the default is this, made of what was read for the keys above it.
+/// A key is `field "key": Type = default, rule;`, where the key is the field's name in camel case. The doc comment is
+/// also the description in the JSON Schema and in `docs/cluster-yaml.md`. The [`Rule`](super::rule::Rule) reads the
+/// value. Two options may follow the rule:
+/// - `omit "function"`: the serialized spec and the schema omit a value for which the function returns true;
+/// - `from |spec| value`: computes the default from the keys that are declared earlier.
 ///
-/// `Section::function(argument: Type)` before the keys names the function that gives a section of which the file says
-/// nothing; the defaults are made of the argument, if there is one.
+/// `Section::function(argument: Type)` before the keys names the constructor of the defaults. The defaults may use the
+/// argument.
 macro_rules! section {
     (
         $(#[doc = $about:literal])+
@@ -42,7 +42,7 @@ macro_rules! section {
         }
 
         impl $Section {
-            /// What there is if the file says nothing of it.
+            /// Returns the section's defaults.
             pub fn $new($($given: $Given)?) -> Self {
                 Self { $($field: $default),+ }
             }
@@ -80,7 +80,7 @@ macro_rules! section {
 }
 pub(super) use section;
 
-/// What [`section!`] makes of a section.
+/// A section of `cluster.yaml`, implemented by [`section!`].
 pub(super) trait Section {
     /// Its doc comment, by lines.
     const ABOUT: &'static [&'static str];
@@ -88,28 +88,28 @@ pub(super) trait Section {
     /// Its keys, in the order of the reference.
     const KEYS: &'static [Key];
 
-    /// Puts what the file says in the place of the defaults.
+    /// Replaces the defaults with the file's values.
     fn read(&mut self, reader: &mut Reader, section: &Entries<'_>);
 }
 
-/// What is known of a key without a file.
+/// The declaration of a key.
 #[derive(Debug)]
 pub(super) struct Key {
     /// Its name in the file.
     pub(super) name: &'static str,
     /// Its doc comment, by lines.
     pub(super) doc: &'static [&'static str],
-    /// What its rule says of its values.
-    pub(super) what: fn() -> What,
+    /// Describes the values that its rule accepts.
+    pub(super) what: fn() -> Description,
 }
 
 impl Key {
-    /// The keys below it; none if it is no section.
+    /// Returns the nested keys, or none if this key is not a section.
     pub(super) fn keys(&self) -> &'static [Self] {
         (self.what)().keys
     }
 
-    /// Its JSON Schema. `default` is its value in a spec that has only defaults; none if the spec then says none.
+    /// Returns the key's JSON Schema. `default` is its value in a default spec, if that spec has one.
     pub(super) fn schema(&self, default: Option<&Value>) -> Value {
         let what = (self.what)();
         let mut schema = what.schema;
@@ -119,7 +119,7 @@ impl Key {
             description = format!("{}, {limit}.", description.trim_end_matches('.'));
         }
         schema["description"] = description.into();
-        // What a section has by default stands at its keys.
+        // A section's defaults appear on its keys.
         if let (Some(default), None, []) = (default, what.required, what.keys) {
             schema["default"] = default.clone();
         }

@@ -1,4 +1,4 @@
-//! How `ssh` gets to a machine that exists. What the file does not say of that, the user's configuration of `ssh` does.
+//! SSH settings for servers. Anything that `cluster.yaml` leaves unset comes from the user's SSH configuration.
 
 use std::fmt;
 use std::net::Ipv6Addr;
@@ -9,31 +9,32 @@ use serde_json::json;
 
 use super::diagnostic::ValueError;
 use super::remote::{self, parse_place};
-use super::rule::{Rule, serde_as_spelt};
+use super::rule::{Rule, serde_as_text};
 use super::section::section;
 
 section! {
-    /// How regent logs in to machines that exist.
+    /// SSH settings for existing servers.
     #[derive(Default)]
     SshSpec::defaults() {
-        /// root, or somebody who has `sudo` without a password.
+        /// The login user: root, or a user with passwordless `sudo`.
         user "user": Option<String> = None, user(), omit "Option::is_none";
-        /// The port of their SSH servers.
+        /// The SSH port.
         port "port": Option<u16> = None, port(), omit "Option::is_none";
-        /// A private key, relative to the file; jump hosts are shown it too. Without one `ssh` takes its agent's, or its usual ones.
+        /// The SSH identity file for servers and jump hosts, relative to this file. By default `ssh` uses its agent and
+        /// its default keys.
         key "key": Option<Utf8PathBuf> = None, key(), omit "Option::is_none";
-        /// Jump hosts, as `ProxyJump` has them: `[USER@]HOST[:PORT]`, several with commas between them, or `none`.
+        /// Jump hosts in `ProxyJump` syntax: a comma-separated list of `[USER@]HOST[:PORT]`, or `none`.
         jump "jump": Option<Jump> = None, jump(), omit "Option::is_none";
     }
 }
 
 impl SshSpec {
-    /// Whether it says nothing.
+    /// Whether no value is set.
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
     }
 
-    /// What it says, and else what `other` does.
+    /// Fills unset values from `other`.
     pub fn or(self, other: &Self) -> Self {
         Self {
             user: self.user.or_else(|| other.user.clone()),
@@ -43,7 +44,7 @@ impl SshSpec {
         }
     }
 
-    /// What all of these say alike, but for the user, who is as short beside each address.
+    /// Returns the settings that all share. The user is left out, because `USER@ADDRESS` is just as short.
     pub fn shared_by<'a>(all: impl IntoIterator<Item = &'a Self>) -> Self {
         let shared = all.into_iter().cloned().reduce(|one, other| Self {
             user: None,
@@ -58,17 +59,17 @@ impl SshSpec {
     }
 }
 
-/// Whom `ssh` logs in to, and how. Written `[USER@]HOST[:PORT]`, which leaves key and jump hosts out.
+/// An SSH destination. Its text form is `[USER@]HOST[:PORT]`, without the key and jump hosts.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Destination {
-    /// A name or an address; never anything that a shell or `ssh` would take for more than a word.
+    /// A host name or address, validated so that neither a shell nor `ssh` can misread it.
     pub host: String,
-    /// All else.
+    /// The other SSH settings.
     pub ssh: SshSpec,
 }
 
 impl Destination {
-    /// The same, with what `other` says where it says nothing itself.
+    /// Fills unset settings from `other`.
     pub fn or(&self, other: &SshSpec) -> Self {
         Self {
             host: self.host.clone(),
@@ -131,30 +132,30 @@ impl fmt::Display for Jump {
 impl FromStr for Jump {
     type Err = ValueError;
     fn from_str(text: &str) -> Result<Self, ValueError> {
-        // Each is a command within the next one's, and quoted once more for it.
+        // Each hop nests a command in the next one, which adds a level of quoting.
         const MOST: usize = 4;
         let hosts = text.split(',').filter(|_| text != "none");
         let hosts = hosts.map(|host| host.trim().parse());
         let hosts: Vec<_> = hosts.collect::<Result<_, _>>()?;
         if hosts.len() > MOST {
-            let error = ValueError::new(format!("these are more than {MOST} jump hosts"));
-            return Err(error.hint("`ProxyJump` in ~/.ssh/config takes any number"));
+            let error = ValueError::new(format!("at most {MOST} jump hosts are supported"));
+            return Err(error.hint("use `ProxyJump` in ~/.ssh/config for a longer chain"));
         }
         Ok(Self(hosts))
     }
 }
 
-serde_as_spelt!(Jump, "a list of jump hosts");
+serde_as_text!(Jump, "a list of jump hosts");
 
-/// One of a directory has its domain in the name: `me@example.org`.
+/// Parses a user name. A directory user's name includes a domain: `me@example.org`.
 fn parse_user(text: &str) -> Result<String, ValueError> {
-    // Of a password no part is repeated.
+    // Do not split a password, so that no part of it reaches the error.
     let parts = text.splitn(if text.contains(':') { 1 } else { 2 }, '@');
     let parts: Result<Vec<_>, _> = parts.map(remote::parse_user).collect();
     Ok(parts?.join("@"))
 }
 
-/// A word that may be left out.
+/// An optional scalar.
 fn optional<T: 'static>(
     example: &str,
     parse: fn(&str) -> Result<T, ValueError>,
@@ -166,9 +167,9 @@ fn optional<T: 'static>(
 pub(super) fn host() -> Rule<Option<String>> {
     optional("server1.example.org", |text| match text.parse() {
         Ok(Destination { host, ssh }) if ssh.is_empty() => Ok(host),
-        // Not repeated: it may have a password.
-        _ => Err(ValueError::new("this is not a host's name or address")
-            .hint("`user` and `port` are keys of their own")),
+        // The error omits the text, which may contain a password.
+        _ => Err(ValueError::new("this is not a host name or IP address")
+            .hint("set `user` and `port` as separate keys")),
     })
 }
 
@@ -190,8 +191,8 @@ pub(super) fn port() -> Rule<Option<u16>> {
 pub(super) fn key() -> Rule<Option<Utf8PathBuf>> {
     optional("keys/prod", |text| {
         match text.is_empty() || text.starts_with("-----") || text.contains(char::is_control) {
-            true => Err(ValueError::new("this is not a file's path")
-                .hint("name the file that has the key, relative to this one")),
+            true => Err(ValueError::new("this is not a file path")
+                .hint("write the path of the key file, relative to this file")),
             false => Ok(text.into()),
         }
     })
@@ -206,7 +207,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn jump_hosts_are_written_as_ssh_has_them_and_are_nothing_but_words() {
+    fn jump_hosts_use_ssh_syntax_and_refuse_shell_characters() {
         for text in [
             "none",
             "gate",

@@ -1,6 +1,6 @@
-//! "Did you mean …?"
+//! "Did you mean …?" suggestions for unknown keys and values.
 
-/// Other tools' words for what `cluster.yaml` has a word of its own for.
+/// Other tools' names for keys of `cluster.yaml`.
 const SYNONYMS: &[(&str, &str)] = &[
     ("cp", "controlPlane"),
     ("masters", "controlPlane"),
@@ -27,14 +27,14 @@ const SYNONYMS: &[(&str, &str)] = &[
     ("certs", "certificates"),
 ];
 
-/// The most differences between words that still look like the same word: typing errors are one or two.
+/// The maximum edit distance of a suggestion. Typos differ by one or two edits.
 const MAX_DISTANCE: usize = 2;
 
-/// The shortest beginning of a word that stands for the word.
+/// The shortest prefix that matches a candidate.
 const MIN_PREFIX: usize = 3;
 
-/// The candidate that `word` probably meant: the same but for case, `-` and `_`; another tool's word for it; its
-/// beginning; or a typing error or two away, fewer than half of its letters.
+/// Returns the candidate that `word` probably means. It may differ in case, `-` and `_`, be a synonym, start with
+/// `word`, or differ by up to two edits that affect less than half of its letters.
 pub(super) fn closest<'c>(
     word: &str,
     candidates: impl Iterator<Item = &'c str>,

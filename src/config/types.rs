@@ -1,4 +1,4 @@
-//! The sections of `cluster.yaml`: what a valid file says. A new key is one more declaration here.
+//! The sections and keys of `cluster.yaml`. To add a key, add one declaration here.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
@@ -29,10 +29,10 @@ use super::units::{Limit, Memory};
 use super::version::KubernetesVersion;
 use crate::name::{ClusterName, NodeName};
 
-/// The most control-plane nodes: etcd advises against more than 7, and 9 addresses are kept for them.
+/// The maximum number of control-plane nodes. etcd advises at most 7; the address layout reserves 9.
 pub(super) const MAX_CONTROL_PLANE: u8 = 9;
 
-/// The most workers: as many addresses a /24 has for them.
+/// The maximum number of workers: the addresses that are left for them in a /24.
 pub(super) const MAX_WORKERS: u8 = 224;
 
 section! {
@@ -41,63 +41,68 @@ section! {
         /// The version of the file's format.
         api_version "apiVersion": ApiVersion = ApiVersion::V1,
             word().required("begin the file with `apiVersion: regent/v1`");
-        /// The cluster's name, and the lab's: lower-case letters, digits and `-`, at most 20 characters.
+        /// The name of the cluster and its lab: at most 20 lower-case letters, digits and `-`.
         name "name": ClusterName = name, cluster_name().required("name the cluster, such as `name: demo`");
         /// The Kubernetes version of every node.
         kubernetes "kubernetes": KubernetesVersion = KubernetesVersion::default(), word();
-        /// How a cluster that runs comes to another version.
+        /// How `regent up` upgrades a running cluster.
         upgrade "upgrade": UpgradeSpec = UpgradeSpec::defaults(), nested();
-        /// How long the drain of one node may take in all: a Go duration, a day at most. Without it each pod gets its own termination grace
-        /// period plus three minutes. Changing it recreates no node.
+        /// The timeout for draining one node: a Go duration of at most 24h. By default each pod gets its termination
+        /// grace period plus three minutes. Changing it recreates no node.
         drain_timeout "drainTimeout": Option<Limit> = None, timeout(), omit "Option::is_none";
-        /// `refused`: the file may have no node but those below `adopted`. `regent adopt` writes it where nodes that join would lack something
-        /// that the others have, and a comment that says what.
+        /// With `refused`, the file may list only `adopted` nodes. `regent adopt` sets this, and explains it in a
+        /// comment, if new nodes would lack something that the existing nodes have.
         joining "joining": Consent = Consent::default(), word(), omit "Consent::is_allowed";
-        /// `refused`: the file only describes the cluster, and every command that would change something there ends at once. `regent adopt` writes it
-        /// where a cluster is otherwise than regent takes for granted, and a comment that says how.
+        /// With `refused`, the cluster is read-only: every command that would change it fails at once. `regent adopt`
+        /// sets this, and explains it in a comment, if the cluster has a setup that regent does not support.
         changes "changes": Consent = Consent::default(), word(), omit "Consent::is_allowed";
-        /// How regent logs in to machines that exist, unless a machine says otherwise. What neither says is as root's `~/.ssh/config` has it.
+        /// Default SSH settings for all servers. Each machine can override them. Unset values come from root's
+        /// `~/.ssh/config`.
         ssh "ssh": SshSpec = SshSpec::defaults(), nested(), omit "SshSpec::is_empty";
-        /// Control-plane nodes: API server, controller manager, scheduler and, where etcd is stacked, a member of it each.
+        /// Control-plane nodes. Each runs an API server, a controller manager, a scheduler and, with stacked etcd, an
+        /// etcd member.
         control_plane "controlPlane": ControlPlaneSpec = ControlPlaneSpec::defaults(), nested();
-        /// Where etcd is. By default it is stacked: a member on every control-plane node.
+        /// The etcd topology. The default is stacked: one member on each control-plane node.
         etcd "etcd": EtcdSpec = EtcdSpec::defaults(), nested(), omit "EtcdSpec::is_stacked";
-        /// Workers: only pods.
+        /// Worker nodes.
         workers "workers": WorkerSpec = WorkerSpec::defaults(), nested();
         /// The layer-4 load balancers in front of the API servers.
         load_balancer "loadBalancer": LoadBalancerSpec = LoadBalancerSpec::defaults(), nested();
-        /// Address ranges; they may not overlap.
+        /// Address ranges, DNS and the CNI plugin.
         network "network": NetworkSpec = NetworkSpec::defaults(), nested();
-        /// What runs the nodes.
+        /// The hypervisor that runs a lab's nodes.
         hypervisor "hypervisor": HypervisorSpec = HypervisorSpec::defaults(), nested();
-        /// How further control-plane nodes get the cluster's certificates.
+        /// How joining control-plane nodes get the cluster's certificates: `upload` uses `kubeadm init --upload-certs`,
+        /// and `copy` copies them from node to node.
         certificates "certificates": CertificateMode = CertificateMode::Upload, word();
-        /// Encryption of what etcd keeps. A cluster that runs can begin with it, and not end.
+        /// Encryption at rest. You can enable it on a running cluster, but you cannot disable it again.
         encryption "encryption": EncryptionSpec = EncryptionSpec::defaults(), nested();
-        /// What kubeadm is told besides. Where it changes, nodes that run what it is for are made anew, one after the other.
+        /// Extra kubeadm settings. A change recreates the affected nodes, one at a time.
         kubeadm "kubeadm": KubeadmSpec = KubeadmSpec::defaults(), nested();
-        /// Archives of container images that every node has, relative to the file: OCI layouts or `docker save`, as tar files.
-        /// New ones, and new nodes, are loaded by `up`.
+        /// Image archives to load on every node: tar files from `docker save` or with an OCI layout, relative to this
+        /// file. `regent up` loads new archives, and loads all of them on new nodes.
         images "images": Vec<Utf8PathBuf> = Vec::new(), archives(), omit "Vec::is_empty";
-        /// Directory of manifests to apply last, relative to the file; files in name order. What was deleted of them comes back with the next `up`; what a file made stays when the file goes. None by default.
+        /// A directory of manifests, relative to this file. `regent up` applies them last, in name order, and recreates
+        /// objects that were deleted. Removing a manifest does not delete its objects.
         manifests "manifests": Option<Utf8PathBuf> = None, directory("manifests"), omit "Option::is_none";
-        /// Backups of etcd and of the cluster's keys, encrypted.
+        /// Encrypted backups of etcd and the cluster's keys.
         backup "backup": BackupSpec = BackupSpec::defaults(), nested(), omit "BackupSpec::is_none";
         /// Settings of `regent verify`. They apply at once, without `regent up`.
         verify "verify": VerifySpec = VerifySpec::defaults(), nested(), omit "VerifySpec::is_default";
-        /// What a verification may cost before its verdict is `fail`; Go durations such as `500ms`, `1.5s` or `1m30s`, a day at most.
-        /// The defaults here are those of `tuning: fast`.
+        /// Limits for `regent verify`: exceeding one makes the verdict `fail`. Each is a Go duration of at most 24h,
+        /// such as `500ms`, `1.5s` or `1m30s`. The defaults shown are those of `tuning: fast`.
         budgets "budgets": Budgets = Budgets::of(Tuning::default()), nested(),
             from |spec| Budgets::of(spec.load_balancer.tuning);
     }
 }
 
 section! {
-    /// How a cluster that runs comes to another version of Kubernetes.
+    /// How `regent up` upgrades a running cluster to another Kubernetes version.
     UpgradeSpec::defaults() {
-        /// `replace`: every node is made anew, one after the other, so that containerd and Debian come with it, and the way back is open
-        /// until the last one; to 1.37 until the last control-plane node. `in-place`: nodes stay, with their disks and their etcd members, and kubeadm upgrades them, one after the
-        /// other; also the way of a single control-plane node, and of adopted ones.
+        /// `replace` recreates the nodes one at a time, which also updates containerd and Debian. You can roll back
+        /// until the last node is replaced; for an upgrade to 1.37, until the last control-plane node is. `in-place`
+        /// runs `kubeadm upgrade` on one node at a time and keeps disks and etcd members. Use it for a single
+        /// control-plane node and for adopted nodes.
         strategy "strategy": UpgradeStrategy = UpgradeStrategy::default(), word();
     }
 }
@@ -105,43 +110,48 @@ section! {
 section! {
     /// Control-plane nodes.
     ControlPlaneSpec::defaults() {
-        /// Machines that exist, each `[USER@]ADDRESS[:PORT]` or a map with the keys of a machine, in the order of the nodes' names: `m1` is the first. regent reaches them by `ssh`,
-        /// as root or as somebody who has `sudo` without a password, and puts a node on each. Then every node is on one, of whichever role.
+        /// Existing servers to install the nodes on, in order: the first becomes `m1`. Each is `[USER@]ADDRESS[:PORT]`
+        /// or a map with the keys of a machine. regent logs in by SSH, as root or as a user with passwordless `sudo`.
+        /// If one role uses servers, all roles must.
         machines "machines": Vec<MachineSpec> = Vec::new(), machines(), omit "Vec::is_empty";
-        /// Nodes that somebody else has set up, as `regent adopt` writes them: by their names in the cluster, each with its machine. None is
-        /// made anew.
+        /// Existing nodes that regent did not create, as a map from Node name to machine. `regent adopt` writes this.
+        /// regent never recreates these nodes.
         adopted "adopted": BTreeMap<NodeName, MachineSpec> = BTreeMap::new(), adopted(), omit "BTreeMap::is_empty";
-        /// How many; as many as machines are named, where there are any. An even number survives no more losses than the odd number below it.
+        /// The number of nodes. With `machines` or `adopted`, it is the number of their entries. An even number
+        /// tolerates no more failures than the odd number below it.
         count "count": u8 = 3, whole(1..=MAX_CONTROL_PLANE), from |spec| counted(spec.machines.len() + spec.adopted.len(), spec.count);
-        /// What nodes and clients reach the API servers by: `loadBalancer`, or `none`, the address of the only control-plane
-        /// node, as plain `kubeadm init` has it, without a load balancer. Of several that somebody else has set up it is the one that
-        /// `loadBalancer.address` names. Without `none` `up` later gives a running cluster its load balancer, and further
-        /// control-plane nodes, in place.
+        /// The control plane endpoint. `loadBalancer` puts a load balancer in front of the API servers. `none` uses the
+        /// address of the only control-plane node, like plain `kubeadm init`; with several adopted nodes,
+        /// `loadBalancer.address` selects the node. If you remove `none` later, `regent up` adds the load balancer and
+        /// more control-plane nodes in place.
         endpoint "endpoint": Endpoint = Endpoint::default(), word();
-        /// Memory of each: a Kubernetes quantity, rounded up to whole MiB.
+        /// Memory per node: a Kubernetes quantity, rounded up to whole MiB.
         // kubeadm refuses less (`ControlPlaneMem`).
         memory "memory": Memory = Memory::gib(2), at_least(Memory::mib(1700));
-        /// CPUs of each: a whole number, also as a Kubernetes quantity such as `2000m`.
-        // Two are kubeadm's own limit (`ControlPlaneNumCPU`).
+        /// CPUs per node: a whole number, or a Kubernetes quantity such as `2000m`.
+        // kubeadm requires two (`ControlPlaneNumCPU`).
         cpus "cpus": u8 = 2, cpus(2..=64);
-        /// Labels of their Nodes. Those that a kubelet may not set, such as `node-role.kubernetes.io/worker`, are set through the API after the join.
+        /// Node labels. Labels that a kubelet may not set, such as `node-role.kubernetes.io/worker`, are set through
+        /// the API after the node joins.
         labels "labels": BTreeMap<String, String> = BTreeMap::new(), node_labels(), omit "BTreeMap::is_empty";
-        /// Taints of their Nodes, in addition to kubeadm's control-plane taint: `key=value:Effect`, or a map with `key`, `value` and `effect`.
+        /// Node taints, in addition to kubeadm's control-plane taint. Each is `key=value:Effect`, or a map with `key`,
+        /// `value` and `effect`.
         taints "taints": Vec<Taint> = Vec::new(), taints(), omit "Vec::is_empty";
     }
 }
 
 section! {
-    /// Where etcd is.
+    /// The etcd topology.
     EtcdSpec::defaults() {
-        /// Apart from the control-plane nodes: `count` nodes of its own, which regent makes; or the `endpoints` of an etcd that exists,
-        /// with the files that API servers are known to it by. There regent only looks. Settled for a cluster's life.
+        /// Runs etcd outside the control-plane nodes. Set `count` for dedicated nodes that regent creates. Set
+        /// `endpoints` and the client certificate files for an existing etcd, which regent only observes. Cannot be
+        /// changed after the cluster is created.
         external "external": ExternalEtcdSpec = ExternalEtcdSpec::defaults(), nested();
     }
 }
 
 impl EtcdSpec {
-    /// Whether every control-plane node has a member.
+    /// Whether every control-plane node runs an etcd member.
     pub fn is_stacked(&self) -> bool {
         self.external.count.is_none() && self.external.endpoints.is_empty()
     }
@@ -150,44 +160,46 @@ impl EtcdSpec {
 section! {
     /// An external etcd.
     ExternalEtcdSpec::defaults() {
-        /// How many nodes: 1, 3, 5 or 7.
+        /// The number of dedicated etcd nodes: 1, 3, 5 or 7.
         count "count": Option<u8> = None, members(), omit "Option::is_none";
-        /// Memory of each: a Kubernetes quantity, rounded up to whole MiB.
-        // etcd, kubelet and containerd; etcd's own database is in the page cache.
+        /// Memory per node: a Kubernetes quantity, rounded up to whole MiB.
+        // Enough for etcd, the kubelet and containerd. etcd's database is in the page cache.
         memory "memory": Memory = Memory::gib(1), at_least(Memory::mib(512));
-        /// CPUs of each: a whole number, also as a Kubernetes quantity such as `2000m`.
+        /// CPUs per node: a whole number, or a Kubernetes quantity such as `2000m`.
         cpus "cpus": u8 = 2, cpus(1..=64);
-        /// Where the members of an etcd that exists answer clients. Nodes must reach these addresses.
+        /// The client URLs of an existing etcd. The nodes must be able to reach them.
         endpoints "endpoints": Vec<EtcdEndpoint> = Vec::new(), endpoints(), omit "Vec::is_empty";
-        /// The certificate of its CA, relative to the file. A cluster that runs on servers needs none of these three: its control-plane nodes have them.
+        /// The CA certificate of the existing etcd, relative to this file. A running cluster on servers needs none of
+        /// the three files, because its control-plane nodes have them.
         ca_file "caFile": Option<Utf8PathBuf> = None, credential("etcd/ca.crt"), omit "Option::is_none";
-        /// The certificate of a client of it, relative to the file.
+        /// A client certificate for the existing etcd, relative to this file.
         cert_file "certFile": Option<Utf8PathBuf> = None, credential("etcd/client.crt"), omit "Option::is_none";
-        /// The key of that certificate, relative to the file.
+        /// The private key of the client certificate, relative to this file.
         key_file "keyFile": Option<Utf8PathBuf> = None, credential("etcd/client.key"), omit "Option::is_none";
     }
 }
 
 section! {
-    /// Workers.
+    /// Worker nodes.
     WorkerSpec::defaults() {
-        /// Machines that exist, as those of the control plane; `w1` is the first.
+        /// Existing servers, in the format of `controlPlane.machines`. The first becomes `w1`.
         machines "machines": Vec<MachineSpec> = Vec::new(), machines(), omit "Vec::is_empty";
-        /// Nodes that somebody else has set up, as those of the control plane.
+        /// Existing nodes that regent did not create, in the format of `controlPlane.adopted`.
         adopted "adopted": BTreeMap<NodeName, MachineSpec> = BTreeMap::new(), adopted(), omit "BTreeMap::is_empty";
-        /// How many; as many as `network` has room for, or as machines are named.
-        // As many as a /24 has addresses for.
+        /// The number of workers. The ranges in `network` must have room for them. With `machines` or `adopted`, it is
+        /// the number of their entries.
         count "count": u8 = 2, whole(0..=MAX_WORKERS), from |spec| counted(spec.machines.len() + spec.adopted.len(), spec.count);
-        /// Memory of each: a Kubernetes quantity, rounded up to whole MiB.
-        // kubelet, containerd and the cluster's own pods, with room for a few more.
+        /// Memory per node: a Kubernetes quantity, rounded up to whole MiB.
+        // Enough for the kubelet, containerd, the system pods and a few more.
         memory "memory": Memory = Memory::gib(2), at_least(Memory::mib(512));
-        /// CPUs of each: a whole number, also as a Kubernetes quantity such as `2000m`.
+        /// CPUs per node: a whole number, or a Kubernetes quantity such as `2000m`.
         cpus "cpus": u8 = 2, cpus(1..=64);
-        /// How many of them are drained and made anew at once, for another version of Kubernetes or another size.
+        /// The number of workers that are drained and recreated at the same time during an upgrade or a resize.
         max_unavailable "maxUnavailable": u8 = 1, whole(1..=MAX_WORKERS);
-        /// Labels of their Nodes. Those that a kubelet may not set, such as `node-role.kubernetes.io/worker`, are set through the API after the join.
+        /// Node labels. Labels that a kubelet may not set, such as `node-role.kubernetes.io/worker`, are set through
+        /// the API after the node joins.
         labels "labels": BTreeMap<String, String> = BTreeMap::new(), node_labels(), omit "BTreeMap::is_empty";
-        /// Taints of their Nodes: `key=value:Effect`, or a map with `key`, `value` and `effect`.
+        /// Node taints. Each is `key=value:Effect`, or a map with `key`, `value` and `effect`.
         taints "taints": Vec<Taint> = Vec::new(), taints(), omit "Vec::is_empty";
     }
 }
@@ -195,63 +207,67 @@ section! {
 section! {
     /// The load balancers.
     LoadBalancerSpec::defaults() {
-        /// Where haproxy and keepalived run: `ownNodes`, on nodes that have nothing else, or `controlPlane`, on every control-plane
-        /// node, so that no further ones are needed; `count`, `memory` and `cpus` are of `ownNodes`. Settled for a cluster's life.
+        /// Where haproxy and keepalived run: on dedicated nodes (`ownNodes`) or on every control-plane node
+        /// (`controlPlane`). `count`, `memory` and `cpus` apply only to `ownNodes`. Cannot be changed after the cluster
+        /// is created.
         on "on": BalancerNodes = BalancerNodes::default(), word();
-        /// The address of a load balancer that is there already and leads port 6443, or that of `name`, on to port 6443 of every control-plane
-        /// node, on layer 4. Only where nodes are on machines that exist, and instead of all other keys here but `name` and `tuning`.
+        /// The address of an external layer-4 load balancer. It must forward port 6443, or the port in `name`, to port
+        /// 6443 of every control-plane node. Only for clusters on servers. It replaces all other keys of this section
+        /// except `name` and `tuning`.
         external "external": Option<Ipv4Addr> = None, address(), omit "Option::is_none";
-        /// What the cluster calls `external`, or with `endpoint: none` the node's address, where that is not the address with port 6443: a name
-        /// that every machine knows, and the port, as `controlPlaneEndpoint` of kubeadm's configuration has them.
+        /// kubeadm's `controlPlaneEndpoint`, as `HOST[:PORT]`, if it is not the address with port 6443. It names the
+        /// `external` load balancer or, with `endpoint: none`, the node. Every server must be able to resolve it.
         name "name": Option<EndpointName> = None, endpoint_name(), omit "Option::is_none";
-        /// Machines that exist, as those of the control plane; `lb1` is the first.
+        /// Existing servers, in the format of `controlPlane.machines`. The first becomes `lb1`.
         machines "machines": Vec<MachineSpec> = Vec::new(), machines(), omit "Vec::is_empty";
-        /// How many; as many as `machines`, where there are any. While the only one is gone nothing reaches the API; of two, one takes the
-        /// other's place within a second. A running cluster gets a second one, or gives it up, without its clients noticing.
+        /// The number of load balancer nodes. With `machines`, it is the number of its entries. A single load balancer
+        /// is a single point of failure; with two, failover takes less than a second. You can add or remove the second
+        /// one without interrupting clients.
         count "count": u8 = 1, whole(1..=2), from |spec| counted(spec.machines.len(), spec.count);
-        /// The control plane endpoint's address where nodes are on machines that exist: a free one of their network, which a load balancer
-        /// takes. With `endpoint: none` it is that of one of several control-plane nodes. In a lab it is the 10th of `network.cidr`.
+        /// The virtual IP of the control plane endpoint on servers: an unused address in their network. With `endpoint:
+        /// none` and several control-plane nodes, the address of one of them. A lab uses the 10th address of
+        /// `network.cidr`.
         address "address": Option<Ipv4Addr> = None, address(), omit "Option::is_none";
-        /// Memory of each: a Kubernetes quantity, rounded up to whole MiB.
-        // haproxy and an SSH server, with room.
+        /// Memory per node: a Kubernetes quantity, rounded up to whole MiB.
+        // Enough for haproxy and an SSH server, with a margin.
         memory "memory": Memory = Memory::mib(256), at_least(Memory::mib(128));
-        /// CPUs of each: a whole number, also as a Kubernetes quantity such as `2000m`.
+        /// CPUs per node: a whole number, or a Kubernetes quantity such as `2000m`.
         cpus "cpus": u8 = 1, cpus(1..=64);
-        /// How fast a dead node is noticed, everywhere where that is set. `fast`: regent's settings, measured.
-        /// `kubeadm-docs`: the sample of kubeadm's high availability guide, and stock Kubernetes timers.
+        /// The failure detection timers of all components. `fast` uses regent's measured settings. `kubeadm-docs` uses
+        /// the example in kubeadm's high availability guide and the default Kubernetes timers.
         tuning "tuning": Tuning = Tuning::default(), word();
     }
 }
 
 section! {
-    /// Address ranges; they never overlap.
+    /// Address ranges, DNS and the CNI plugin. The three ranges must not overlap.
     NetworkSpec::defaults() {
-        /// The nodes' network. Its first address is the gateway, the 10th the control plane endpoint; nodes of an external etcd have
-        /// the addresses from 2, load balancers from 11, control-plane nodes from 21, workers from 31.
+        /// The node network. In a lab, address 1 is the gateway and address 10 the control plane endpoint. External
+        /// etcd nodes start at 2, load balancers at 11, control-plane nodes at 21 and workers at 31.
         // The range for benchmarks (RFC 2544), which no real network uses.
         cidr "cidr": Ipv4Net = range([198, 18, 0, 0], 24), ipv4_range();
-        /// Pods; each node gets a /24 of it, control-plane nodes from the first, workers from the 17th.
+        /// The pod range. Each node gets a /24: control-plane nodes start at the first one, and workers at the 17th.
         pod_subnet "podSubnet": Ipv4Net = range([10, 244, 0, 0], 16), ipv4_range();
-        /// Services; /12 to /24.
+        /// The Service range, from /12 to /24.
         service_subnet "serviceSubnet": Ipv4Net = range([10, 96, 0, 0], 12), ipv4_range();
-        /// The domain of Services' names; `cluster.local` by default. Settled for a cluster's life.
+        /// The cluster's DNS domain, `cluster.local` by default. Cannot be changed after the cluster is created.
         dns_domain "dnsDomain": Option<String> = None, domain(), omit "Option::is_none";
-        /// What gives pods their network: `bridge`, a bridge on every node and routes between them, or `none`: what the cluster itself runs, such
-        /// as Flannel, Calico or Cilium, from `manifests`, or already there. Settled for a cluster's life.
+        /// The CNI plugin. `bridge` sets up a bridge on every node and routes between the nodes. With `none`, the
+        /// cluster runs its own plugin, such as Flannel, Calico or Cilium, which is already installed or comes from
+        /// `manifests`. Cannot be changed after the cluster is created.
         cni "cni": PodNetwork = PodNetwork::default(), word();
-        /// Further names and addresses in the API servers' certificates.
+        /// Extra host names and IP addresses for the API server certificates.
         extra_sans "extraSans": Vec<String> = Vec::new(), sans(), omit "Vec::is_empty";
     }
 }
 
 impl ClusterSpec {
-    /// How many nodes an external etcd has of its own: none where it is stacked, or exists.
+    /// The number of dedicated etcd nodes: 0 if etcd is stacked or already exists.
     pub fn etcd_nodes(&self) -> u8 {
         self.etcd.external.count.unwrap_or(0)
     }
 
-    /// How many nodes load balancers have of their own: none where they are on the control plane or somebody else's, or where there is no
-    /// endpoint but a node's own.
+    /// The number of dedicated load balancer nodes: 0 with `on: controlPlane`, `external` or `endpoint: none`.
     pub fn load_balancer_nodes(&self) -> u8 {
         let balancer = &self.load_balancer;
         match (self.control_plane.endpoint, balancer.on, balancer.external) {
@@ -266,57 +282,61 @@ fn range(address: [u8; 4], prefix: u8) -> Ipv4Net {
 }
 
 section! {
-    /// What runs the nodes.
+    /// The hypervisor that runs a lab's nodes.
     HypervisorSpec::defaults() {
-        /// Which kind of node: `lxc` for system containers, `qemu` for virtual machines, `auto` for virtual machines
-        /// where the processor really runs them, which is tried once, and else containers. With `qemu` a machine that cannot
-        /// is emulated: ten times slower or worse, and no cluster of several control-plane nodes on two cores.
+        /// The kind of lab node: `lxc` for system containers, `qemu` for virtual machines. `auto` tests once whether
+        /// hardware virtualisation works, and uses `qemu` if it does. Without hardware virtualisation `qemu` emulates
+        /// the CPU, which is at least ten times slower: two cores cannot run several control-plane nodes then.
         driver "driver": DriverChoice = DriverChoice::Auto, word();
-        /// Which libvirt: `private` for a daemon of the lab's own, or the URI of one that runs already, `lxc:///system` or
-        /// `qemu:///system`. The latter must run QEMU as root (`user` in its qemu.conf): a lab's files are root's alone.
-        /// `qemu+ssh://root@HOST/system` is the same on another host: `[USER@]HOST[:PORT]` as `ssh` takes it, then `keyfile`,
-        /// `command` and `socket` as in libvirt's URIs. The user must be root there.
+        /// The libvirt daemon. `private` starts one for the lab. `lxc:///system` and `qemu:///system` use the host's
+        /// daemon, which must run QEMU as root (`user` in qemu.conf) because only root can read a lab's files.
+        /// `qemu+ssh://[USER@]HOST[:PORT]/system` uses the daemon of another host, where the user must be root. That
+        /// URI accepts libvirt's parameters `keyfile`, `command` and `socket`.
         connect "connect": Connect = Connect::Private, word();
     }
 }
 
 section! {
-    /// Encryption of what etcd keeps.
+    /// Encryption at rest.
     EncryptionSpec::defaults() {
-        /// Secrets, with a key that only the control-plane nodes and backups have: `secretbox`, or `aescbc`, which Kubernetes advises against.
+        /// The provider that encrypts Secrets in etcd: `secretbox`, or `aescbc`, which Kubernetes advises against. Only
+        /// the control-plane nodes and backups have the key.
         secrets "secrets": SecretsCipher = SecretsCipher::default(), word();
     }
 }
 
 section! {
-    /// What kubeadm is told besides.
+    /// Extra kubeadm settings.
     KubeadmSpec::defaults() {
-        /// Flags of `apiServer`, `controllerManager`, `scheduler`, `etcd` and `kubelet`, without the leading `--`: each a map, or kubeadm's list of `name` and `value`.
-        /// What regent depends on is refused, and what a component does not know.
+        /// Extra flags for `apiServer`, `controllerManager`, `scheduler`, `etcd` and `kubelet`, without the leading
+        /// `--`. Each is a map, or kubeadm's list of `name` and `value`. regent refuses flags that it depends on, and
+        /// flags that the component does not know.
         extra_args "extraArgs": ExtraArgs = ExtraArgs::default(), extra_args(), omit "ExtraArgs::is_empty";
-        /// Directory of kubeadm's patches, relative to the file: files named `TARGET[SUFFIX][+TYPE].yaml` or `.json`, as `kubeadm
-        /// init` takes them. They change what kubeadm writes on every node. None by default.
+        /// A directory of kubeadm patches, relative to this file. Files are named `TARGET[SUFFIX][+TYPE].yaml` or
+        /// `.json`, as for `kubeadm init --patches`. The patches apply on every node.
         patches "patches": Option<Utf8PathBuf> = None, directory("patches"), omit "Option::is_none";
     }
 }
 
 section! {
-    /// Backups of etcd and of the cluster's keys, encrypted.
+    /// Encrypted backups of etcd and the cluster's keys.
     BackupSpec::defaults() {
-        /// Whom they are encrypted to: an age recipient, as `age-keygen` (Debian's package `age`) prints it. Without one there are none.
+        /// The age public key that backups are encrypted to, as printed by `age-keygen` (Debian package `age`). Setting
+        /// it enables backups.
         recipient "recipient": Option<Recipient> = None, recipient(), omit "Option::is_none";
-        /// How often a control-plane node makes one: the first whose etcd answers. It needs no regent for that.
+        /// The interval between backups. The first control-plane node whose etcd responds takes the backup, without
+        /// needing regent.
         every "every": Period = Period::hours(6), word();
-        /// How many of them each control-plane node keeps.
+        /// The number of backups that each control-plane node keeps.
         keep "keep": u8 = 14, whole(1..=u8::MAX);
-        /// Their directory on the control-plane nodes. It is on the node's own disk; a server's mounts are not seen there.
-        /// `regent backup --out FILE` brings one elsewhere.
+        /// The backup directory on the control-plane nodes. It is on the node's own disk, and the node cannot see a
+        /// server's mounts. Run `regent backup --out FILE` to store a backup elsewhere.
         to "to": Utf8PathBuf = "/var/lib/regent/backups".into(), on_nodes("/var/lib/regent/backups");
     }
 }
 
 impl BackupSpec {
-    /// Whether there are no backups. What else is said of them is refused then.
+    /// Whether backups are disabled. Validation then refuses the other keys of the section.
     fn is_none(&self) -> bool {
         self.recipient.is_none()
     }
@@ -337,14 +357,14 @@ impl VerifySpec {
     }
 }
 
-/// The top level, as if it were a section of a key without name.
+/// The top level of the file, as a section with an empty name.
 pub(super) static ROOT: Key = Key {
     name: "",
     doc: ClusterSpec::ABOUT,
     what: || nested::<ClusterSpec>().what,
 };
 
-/// The top level and every section below it, by their paths.
+/// Returns the top level and every section, each with its path.
 pub(super) fn sections() -> Vec<(String, &'static Key)> {
     let mut all = vec![(String::new(), &ROOT)];
     let mut next = 0;

@@ -1,4 +1,4 @@
-//! Values with a spelling of their own: amounts of memory, durations.
+//! Amounts of memory and durations, with their units.
 
 use std::fmt;
 use std::str::FromStr;
@@ -10,7 +10,7 @@ use super::diagnostic::ValueError;
 use super::quantity::{
     Decimal, DurationError, duration_pattern, nanoseconds, quantity_pattern, split_quantity,
 };
-use super::rule::{Spelling, serde_as_spelt};
+use super::rule::{Spelling, serde_as_text};
 
 /// An amount of memory in bytes; written as a Kubernetes quantity (`2Gi`, `1.5Gi`, `4G`) or as `2GiB`, and rounded up to whole MiB.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -53,7 +53,7 @@ impl Memory {
 }
 
 impl fmt::Display for Memory {
-    /// As it is written in the file, `2GiB` or `1536MiB`; what is not whole MiB, the file cannot say and is rounded down.
+    /// Formats as `2GiB` or `1536MiB`, rounded down to whole MiB.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.0 >> 20 {
             mib if mib > 0 && mib % 1024 == 0 => write!(f, "{}GiB", mib >> 10),
@@ -62,8 +62,8 @@ impl fmt::Display for Memory {
     }
 }
 
-/// For who writes more than any machine has.
-const SOME: &str = "a node has some GiB";
+/// The hint for an impossibly large amount.
+const TOO_LARGE_HINT: &str = "a node usually needs a few GiB";
 
 impl FromStr for Memory {
     type Err = ValueError;
@@ -77,7 +77,7 @@ impl FromStr for Memory {
         };
         let misspelt = |message: String| {
             let hint = Self::meant(amount, unit).map(|meant| format!("write `{meant}`"));
-            ValueError::new(message).hint(hint.unwrap_or_else(|| SOME.to_owned()))
+            ValueError::new(message).hint(hint.unwrap_or_else(|| TOO_LARGE_HINT.to_owned()))
         };
         let suffix = unit.strip_suffix('B').filter(|rest| rest.ends_with('i'));
         let Some(bytes) = amount.with_suffix(suffix.unwrap_or(unit)) else {
@@ -87,7 +87,8 @@ impl FromStr for Memory {
             ("", 1..0x10_0000) => Err(misspelt(format!("`{text}` has no unit, so it means bytes"))),
             ("m", 1..0x10_0000) => Err(misspelt(format!("`{text}` means thousandths of a byte"))),
             _ => Self::of_bytes(bytes).ok_or_else(|| {
-                ValueError::new(format!("`{text}` is more than any machine has")).hint(SOME)
+                ValueError::new(format!("`{text}` is more than any machine has"))
+                    .hint(TOO_LARGE_HINT)
             }),
         }
     }
@@ -100,24 +101,24 @@ impl Spelling for Memory {
     }
 }
 
-serde_as_spelt!(Memory, "an amount of memory");
+serde_as_text!(Memory, "an amount of memory");
 
-/// How long something may take; written as a Go duration (`500ms`, `1.5s`, `1m30s`) and rounded up to whole milliseconds.
+/// A time limit, written as a Go duration (`500ms`, `1.5s`, `1m30s`) and rounded up to whole milliseconds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Limit(pub Duration);
 
 impl Limit {
-    /// The longest that a file may say. Longer than any wait in the program.
+    /// The longest accepted limit. It exceeds every wait in regent.
     const MAX: Self = Self::seconds(24 * 3600);
 
-    /// So many seconds.
+    /// Creates a limit of `seconds` seconds.
     pub const fn seconds(seconds: u64) -> Self {
         Self(Duration::from_secs(seconds))
     }
 }
 
 impl fmt::Display for Limit {
-    /// As it is written in the file; finer than a millisecond is dropped.
+    /// Formats as a Go duration, rounded down to whole milliseconds.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.0.as_millis() {
             ms if ms % 1000 != 0 => write!(f, "{ms}ms"),
@@ -157,7 +158,7 @@ impl Spelling for Limit {
     }
 }
 
-serde_as_spelt!(Limit, "a duration");
+serde_as_text!(Limit, "a duration");
 
 #[cfg(test)]
 mod tests {
@@ -185,9 +186,9 @@ mod tests {
         }
     }
 
-    /// Bytes were taken for MiB, and so were KiB; TiB for GiB.
+    /// A hint must keep the magnitude that the user wrote, and must itself be valid.
     #[test]
-    fn what_a_hint_says_is_as_much_and_is_taken() {
+    fn memory_hints_keep_the_amount_and_are_valid() {
         for (text, meant) in [
             ("2", Memory::gib(2)),
             ("2048", Memory::gib(2)),
@@ -204,7 +205,7 @@ mod tests {
         }
         for text in ["99999999999Ti", "99999999999G", "18446744073709551615"] {
             let said = text.parse::<Memory>().unwrap_err().in_full();
-            assert!(said.ends_with(SOME), "{said}");
+            assert!(said.ends_with(TOO_LARGE_HINT), "{said}");
         }
     }
 
@@ -217,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn durations_read_back() {
+    fn durations_round_trip() {
         for text in ["0s", "1ms", "500ms", "2s", "90s", "1m", "90m", "24h"] {
             assert_eq!(text.parse::<Limit>().unwrap().to_string(), text);
         }

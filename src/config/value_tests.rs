@@ -92,7 +92,7 @@ fn cpus_are_a_quantity_of_whole_cpus() {
 }
 
 #[test]
-fn durations_are_go_s() {
+fn durations_follow_go_syntax() {
     for (text, ms) in [
         ("0", 0),
         ("+.5s", 500),
@@ -136,7 +136,7 @@ fn drain_timeout_reaches_the_plan_and_is_no_difference() {
 }
 
 #[test]
-fn taints_and_flags_can_be_copied_from_kubeadm_s_configuration() {
+fn taints_and_flags_accept_kubeadm_syntax() {
     let copied = spec(
         r#"
 workers:

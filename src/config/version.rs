@@ -17,14 +17,14 @@ use super::suggest::list;
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Versions {
-    /// The one of a file that names none.
+    /// The version to use if `cluster.yaml` names none.
     pub default: KubernetesVersion,
-    /// What kubeadm of each asks for besides, by name: etcd, CoreDNS, pause.
+    /// The versions of etcd, CoreDNS and pause that each Kubernetes version's kubeadm expects.
     pub built: BTreeMap<KubernetesVersion, BTreeMap<String, String>>,
 }
 
 impl Versions {
-    /// Those that this regent was compiled with.
+    /// Returns the versions that are compiled into this binary.
     #[expect(
         clippy::expect_used,
         reason = "compiled in, and read by every test of a version"
@@ -38,7 +38,7 @@ impl Versions {
     }
 }
 
-/// The file's own text, with a version a line.
+/// Formats the list as `images/versions.json`, with one version per line.
 impl fmt::Display for Versions {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
@@ -83,7 +83,7 @@ impl fmt::Display for KubernetesVersion {
 
 impl FromStr for KubernetesVersion {
     type Err = ValueError;
-    /// Takes a full version or a minor one, of which it is the newest that regent builds; with or without a `v`.
+    /// Accepts a full version, or a minor version for its newest supported patch. The `v` is optional.
     fn from_str(text: &str) -> Result<Self, ValueError> {
         let wished = text.strip_prefix('v').unwrap_or(text);
         let mut newest_first = Versions::known().built.keys().rev();
@@ -107,8 +107,8 @@ impl FromStr for KubernetesVersion {
 }
 
 impl KubernetesVersion {
-    /// Whether a cluster of this version can become one of another: of a later patch, or of the next minor version. None is skipped, and
-    /// there is no way back (<https://kubernetes.io/releases/version-skew-policy/>).
+    /// Whether a cluster can upgrade from this version to `next`: a later patch, or the next minor version. Skipping
+    /// and downgrading are not supported (<https://kubernetes.io/releases/version-skew-policy/>).
     pub fn leads_to(self, next: Self) -> bool {
         match next.minor.checked_sub(self.minor) {
             Some(0) => self.major == next.major && self.patch <= next.patch,
@@ -117,7 +117,7 @@ impl KubernetesVersion {
         }
     }
 
-    /// Reads any whole version, `1.35.4` or `v1.35.4`, whether regent builds it or not.
+    /// Parses any full version, `1.35.4` or `v1.35.4`, even an unsupported one.
     pub fn any(text: &str) -> Option<Self> {
         let numbers = text.strip_prefix('v').unwrap_or(text).split('.');
         let numbers: Option<Vec<u16>> = numbers.map(|part| part.parse().ok()).collect();
@@ -131,12 +131,12 @@ impl KubernetesVersion {
         }
     }
 
-    /// As kubeadm, kubelets and images' names have it: `v1.35.4`.
+    /// Returns the version as kubeadm, kubelets and image tags write it: `v1.35.4`.
     pub fn tag(&self) -> String {
         format!("v{self}")
     }
 
-    /// How it is written: `1.35.4`, and `1.35` for the newest of them.
+    /// Returns the accepted spellings: `1.35.4`, and `1.35` for the newest patch.
     fn spellings(&self) -> impl Iterator<Item = String> {
         [self.to_string(), format!("{}.{}", self.major, self.minor)].into_iter()
     }
@@ -149,7 +149,7 @@ impl Serialize for KubernetesVersion {
 }
 
 impl<'de> Deserialize<'de> for KubernetesVersion {
-    /// Takes any version: what runs may be one that a later regent no longer builds.
+    /// Accepts any version: a cluster may run one that a later regent no longer builds.
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let text = String::deserialize(deserializer)?;
         Self::any(&text).ok_or_else(|| D::Error::custom(format_args!("`{text}` is not a version")))
@@ -160,7 +160,7 @@ impl Spelling for KubernetesVersion {
     fn schema() -> Value {
         let built = Versions::known().built.keys();
         let versions: BTreeSet<_> = built.flat_map(Self::spellings).collect();
-        // Without quotes YAML takes `1.35` for one.
+        // YAML reads an unquoted `1.35` as a number.
         let numbers = versions.iter().filter_map(|word| word.parse::<f64>().ok());
         let numbers = numbers.map(Value::from);
         let words = versions.iter().map(|word| Value::from(word.as_str()));
@@ -174,7 +174,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_minor_version_is_skipped_and_none_comes_again() {
+    fn upgrades_neither_skip_a_minor_version_nor_downgrade() {
         let version = |minor, patch| KubernetesVersion {
             major: 1,
             minor,
@@ -194,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn the_list_of_versions_is_written_as_it_stands() {
+    fn versions_json_round_trips() {
         let text = include_str!("../../images/versions.json");
         assert_eq!(Versions::known().to_string(), text);
     }

@@ -1,7 +1,7 @@
-//! YAML in and out: the only user of serde-saphyr.
+//! Reads and writes YAML.
 //!
-//! What is written here is read by others with YAML 1.1 rules (kubeadm, kubelet), where an unquoted `12:30:45` or
-//! `on` is not a string: every string that any reader could take for something else is quoted.
+//! kubeadm and the kubelet read the output with YAML 1.1 rules, where an unquoted `12:30:45` or `on` is not a string.
+//! The writer therefore quotes every ambiguous string.
 
 mod documents;
 mod tree;
@@ -24,7 +24,7 @@ const MAX_NODES: usize = 10_000;
 /// key is hard to read and to search.
 const NEVER_FOLD: usize = 1 << 20;
 
-/// Why YAML could not be read or written.
+/// An error in reading or writing YAML.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
@@ -36,15 +36,14 @@ pub enum Error {
     Read(#[source] Box<dyn std::error::Error + Send + Sync>),
 }
 
-/// Writes `value` as one YAML document in block style that ends with a line break. Fields stand in the order in which
-/// `value` serialises them.
+/// Writes `value` as one block-style YAML document with a final line break. Fields keep their serialization order.
 pub fn to_string<T: Serialize>(value: &T) -> Result<String, Error> {
     let options = serde_saphyr::ser_options! { folded_wrap_chars: NEVER_FOLD };
     serde_saphyr::to_string_with_options(value, options)
         .map_err(|error| Error::Write(Box::new(error)))
 }
 
-/// Writes a mapping whose keys stand in this order, without those that have no value.
+/// Writes a mapping with keys in the given order, and omits keys without a value.
 pub fn sections<T: Serialize>(sections: &[(&str, Option<T>)]) -> Result<String, Error> {
     let there = sections.iter().filter(|(_, value)| value.is_some());
     there
@@ -64,8 +63,8 @@ pub fn join<S: AsRef<str>>(documents: impl IntoIterator<Item = S>) -> String {
     stream
 }
 
-/// Reads one YAML document of a known type: duplicate keys are errors, only `true` and `false` are booleans, and the
-/// number of nodes is bounded. An error names the place, and repeats none of the lines there: they may hold a key.
+/// Reads one YAML document strictly: duplicate keys are errors, only `true` and `false` are booleans, and the number of
+/// nodes is bounded. Errors give a position but no snippet, because the text may contain a private key.
 pub fn from_str<T: DeserializeOwned>(text: &str) -> Result<T, Error> {
     serde_saphyr::from_str_with_options(text, strict())
         .map_err(|error| Error::Read(Box::new(error)))
@@ -99,7 +98,7 @@ fn strict() -> Options {
     }
 }
 
-/// The same for an error of another crate that reads YAML so.
+/// Removes the snippet from an error that another crate got from serde-saphyr.
 pub(crate) fn without_lines(error: serde_saphyr::Error) -> serde_saphyr::Error {
     match error {
         serde_saphyr::Error::WithSnippet { error, .. } => *error,
@@ -187,7 +186,7 @@ mod tests {
         from_str::<Vec<String>>(&bomb).unwrap_err();
     }
 
-    /// Somebody had spoilt the file of the key for Secrets, and `regent rotate secrets-key` showed that key.
+    /// A damaged encryption configuration must not leak its key through the error.
     #[test]
     fn an_error_does_not_repeat_the_lines_around_it() {
         let error = from_str::<(String, bool)>("- c2VjcmV0\n- yes\n").unwrap_err();

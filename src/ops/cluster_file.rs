@@ -1,4 +1,4 @@
-//! `cluster.yaml` on the disk: read, with what it names beside it, and planned.
+//! Reads `cluster.yaml` and the files that it references, and derives the plan.
 
 use std::fs::File;
 use std::io::{self, Read as _};
@@ -15,54 +15,54 @@ use crate::ops::referenced_files::{self, ReferencedFileError};
 use crate::plan::Plan;
 use crate::plan::derive::{self, ReferencedFiles};
 
-/// What to do about a path that leads nowhere.
+/// The hint for an unreadable referenced path.
 const NAMED: &str = "paths are relative to this file; nothing was built or changed";
 
-/// A file that is valid, and its plan.
+/// A valid `cluster.yaml` and its plan.
 #[derive(Debug)]
 pub struct ClusterFile {
-    /// What will be.
+    /// The derived plan.
     pub plan: Plan,
     /// Whether commands may change its cluster.
     pub changes: Consent,
-    /// Which kind of node was wished for.
+    /// The driver that the file asks for.
     pub choice: DriverChoice,
-    /// Which it is, and why.
+    /// The selected driver, and the reason.
     pub driver: DriverDecision,
-    /// What the user should look at.
+    /// Warnings about the file.
     pub warnings: Diagnostics,
 }
 
-/// Why there is no plan.
+/// An error in reading or validating `cluster.yaml`.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ClusterFileError {
     /// A file cannot be read.
     #[error("cannot read {path}")]
     Read {
-        /// Which.
+        /// The file.
         path: Utf8PathBuf,
-        /// Why.
+        /// The cause.
         #[source]
         source: io::Error,
     },
-    /// What stands beside it is of no use.
+    /// A referenced file is unreadable or invalid.
     #[error(transparent)]
     Beside(#[from] ReferencedFileError),
-    /// What kind of node the cluster has, or would have, cannot be found out.
+    /// The cluster's driver cannot be determined.
     #[error(transparent)]
     Lab(LabError),
-    /// The file is wrong.
-    #[error("the cluster's file has {}", mistakes(.0))]
+    /// The file is invalid.
+    #[error("the cluster file has {}", error_count(.0))]
     Wrong(Diagnostics),
 }
 
 impl ClusterFile {
-    /// Reads the file at `path`, which must fit into `machine`. Where it leaves the driver open, `auto` decides for the
-    /// cluster.
+    /// Reads the file at `path` and checks it against the resources of `machine`. `auto` selects the driver if the file
+    /// leaves it open.
     ///
     /// # Errors
-    /// When the file, a manifest or a patch cannot be read, or is wrong.
+    /// When the file, a manifest or a patch is unreadable or invalid.
     pub fn read(
         path: &Utf8Path,
         machine: &Machine,
@@ -71,10 +71,10 @@ impl ClusterFile {
         Self::overridden(path, machine, auto, &Overrides::new())
     }
 
-    /// The same as if the file said some things otherwise.
+    /// Like [`Self::read`], with overrides.
     ///
     /// # Errors
-    /// Also when it would be wrong then.
+    /// Also when the overrides make the file invalid.
     pub fn overridden(
         path: &Utf8Path,
         machine: &Machine,
@@ -84,10 +84,10 @@ impl ClusterFile {
         Self::read_with(path, machine, auto, overrides, true)
     }
 
-    /// The same without what stands beside the file: neither manifests nor patches nor archives are looked at.
+    /// Like [`Self::read`], without reading manifests, patches or image archives.
     ///
     /// # Errors
-    /// When the file cannot be read or is wrong.
+    /// When the file is unreadable or invalid.
     pub fn read_alone(
         path: &Utf8Path,
         machine: &Machine,
@@ -131,7 +131,7 @@ impl ClusterFile {
             return Err(ClusterFileError::Lab(error));
         }
         let mut plan = derive::plan(&loaded.spec, driver.driver, beside);
-        // Other commands go by the record, from any directory.
+        // Other commands read key paths from the record, and may run in any directory.
         let machines = plan
             .nodes
             .iter_mut()
@@ -149,7 +149,7 @@ impl ClusterFile {
     }
 }
 
-/// What counts of a file whatever else is wrong with it, and whatever it names.
+/// The keys that regent reads even from a file that is otherwise invalid.
 #[derive(Debug)]
 pub struct Head {
     /// The cluster's name.
@@ -158,22 +158,22 @@ pub struct Head {
     pub changes: Consent,
 }
 
-/// Reads that of a file, in one go: it may be a pipe.
+/// Reads a file's [`Head`]. It reads the file only once, because it may be a pipe.
 ///
 /// # Errors
-/// When the file cannot be read, or the name cannot be found in it.
+/// When the file cannot be read, or has no valid name.
 pub fn head(path: &Utf8Path) -> Result<Head, ClusterFileError> {
     let bytes = bytes(path)?;
     let text = String::from_utf8_lossy(&bytes);
-    let name = match &*words_in(&text, "name") {
+    let name = match &*top_level_values(&text, "name") {
         [name] if let Ok(name) = name.parse() => name,
         _ => {
             let loaded = config::load(&text, path.as_str(), &Machine::default());
             loaded.map_err(ClusterFileError::Wrong)?.spec.name
         }
     };
-    // What is mistyped, or contradicts itself, was not meant to allow them.
-    let mut said = words_in(&text, "changes").into_iter();
+    // A mistyped or contradictory value counts as `refused`.
+    let mut said = top_level_values(&text, "changes").into_iter();
     let changes = match said.all(|word| word == Consent::Allowed.to_string()) {
         true => Consent::Allowed,
         false => Consent::Refused,
@@ -181,8 +181,8 @@ pub fn head(path: &Utf8Path) -> Result<Head, ClusterFileError> {
     Ok(Head { name, changes })
 }
 
-/// The values of a key at the top of a file, as often as it stands there; one that is no word is empty.
-fn words_in(text: &str, wanted: &str) -> Vec<String> {
+/// Returns the value of every occurrence of a top-level key. A value that is not a scalar is empty.
+fn top_level_values(text: &str, wanted: &str) -> Vec<String> {
     if let Ok(Some(root)) = yaml::parse(text)
         && let Value::Mapping(entries) = root.value
     {
@@ -194,7 +194,7 @@ fn words_in(text: &str, wanted: &str) -> Vec<String> {
         let named = entries.filter_map(|(key, node)| (word(key.value) == wanted).then_some(node));
         return named.map(|node| word(node.value)).collect();
     }
-    // No YAML any more: lines that say nothing else.
+    // The file is not valid YAML: fall back to matching lines.
     let named = text.lines().filter_map(|line| {
         let said = line.strip_prefix(wanted)?.trim_start().strip_prefix(':')?;
         let said = said.split('#').next()?.trim();
@@ -203,7 +203,7 @@ fn words_in(text: &str, wanted: &str) -> Vec<String> {
     named.collect()
 }
 
-/// What a file holds: at most one byte more than is of use, so that whoever reads `/dev/zero` comes to an end.
+/// Reads at most one byte more than the size limit, so that reading `/dev/zero` terminates.
 fn bytes(path: &Utf8Path) -> Result<Vec<u8>, ClusterFileError> {
     let mut bytes = Vec::new();
     File::open(path)
@@ -215,11 +215,11 @@ fn bytes(path: &Utf8Path) -> Result<Vec<u8>, ClusterFileError> {
     Ok(bytes)
 }
 
-/// How many mistakes there are, in words.
-fn mistakes(diagnostics: &Diagnostics) -> String {
+/// Formats the number of errors.
+fn error_count(diagnostics: &Diagnostics) -> String {
     match diagnostics.errors() {
-        1 => "a mistake".to_owned(),
-        errors => format!("{errors} mistakes"),
+        1 => "1 error".to_owned(),
+        errors => format!("{errors} errors"),
     }
 }
 
@@ -247,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn manifests_stand_beside_the_file() {
+    fn manifests_are_relative_to_the_file() {
         let scratch = tempfile::tempdir().unwrap();
         let directory = Utf8Path::from_path(scratch.path()).unwrap();
         let text = "apiVersion: regent/v1\nname: demo\nmanifests: apps\n";
@@ -297,7 +297,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_read_is_named() {
+    fn unreadable_files_are_named() {
         let scratch = tempfile::tempdir().unwrap();
         let directory = Utf8Path::from_path(scratch.path()).unwrap();
         let absent = directory.join("cluster.yaml");
@@ -330,9 +330,9 @@ mod tests {
         }
     }
 
-    /// What is wrong with what a key names, or with the file's encoding, has a line and a column.
+    /// Errors in a referenced path or in the file's encoding have a line and a column.
     #[test]
-    fn what_is_wrong_beyond_the_yaml_is_at_its_place() {
+    fn path_and_encoding_errors_have_a_position() {
         let scratch = tempfile::tempdir().unwrap();
         let directory = Utf8Path::from_path(scratch.path()).unwrap();
         let begin = "apiVersion: regent/v1\nname: demo\n";

@@ -1,4 +1,4 @@
-//! What distinguishes one plan from another, in the words and units of `cluster.yaml`. Pure.
+//! Compares two plans, and reports the differences with the keys and units of `cluster.yaml`.
 
 mod nodes;
 
@@ -8,34 +8,34 @@ use std::fmt;
 use super::{BackupPlan, ImageArchive, NetworkPlan, NodeRole, Plan};
 use crate::config::{BalancerNodes, Budgets, Endpoint, EndpointName, ExtraArgs, SECRETS_FLAG};
 
-/// The key of a [`Change`] of what the API servers are reached by.
+/// The key of a [`Change`] of the control plane endpoint.
 pub const ENDPOINT: &str = "controlPlane.endpoint";
 
 /// The key of a [`Change`] of the version of Kubernetes.
 pub const KUBERNETES: &str = "kubernetes";
 
-/// The key of a [`Change`] of what API servers encrypt Secrets with.
+/// The key of a [`Change`] of the encryption provider for Secrets.
 pub const ENCRYPTION: &str = "encryption.secrets";
 
-/// One thing that two plans say differently.
+/// One difference between two plans.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Change {
-    /// Its path in `cluster.yaml`, or what else names it.
+    /// The key path in `cluster.yaml`, or a description if there is no key.
     pub key: String,
-    /// What the first plan says.
+    /// The current value.
     pub now: String,
-    /// What the second says.
+    /// The desired value.
     pub wanted: String,
-    /// Whether a running cluster can become so.
+    /// Whether the change can be applied to a running cluster.
     pub reach: Reach,
 }
 
-/// Whether a running cluster can become what another plan says.
+/// Whether a change can be applied to a running cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Reach {
-    /// `up` brings it there.
+    /// `regent up` applies it.
     Up,
-    /// It is settled for a cluster's life.
+    /// The value cannot be changed after the cluster is created.
     Never,
 }
 
@@ -45,8 +45,8 @@ impl fmt::Display for Change {
     }
 }
 
-/// Returns what `wanted` says differently from `now`, in the order of the file's keys; nothing if the two are the same.
-/// What follows from another difference is left out: files that name a new node, addresses in another range.
+/// Returns the changes from `now` to `wanted`, in the order of the file's keys. Omits changes that follow from others,
+/// such as files that mention a new node or addresses in a new range.
 pub fn difference(now: &Plan, wanted: &Plan) -> Vec<Change> {
     // Every field by name, so that a new one cannot be forgotten here.
     let Plan {
@@ -59,12 +59,12 @@ pub fn difference(now: &Plan, wanted: &Plan) -> Vec<Change> {
         connect,
         network,
         nodes,
-        // How a cluster changes, not what it is.
+        // These control operations, and are not part of the cluster's state.
         upgrade: _,
         workers_at_once: _,
         drain_timeout: _,
         verify_labels: _,
-        // Where it is, and what it is shown.
+        // Compared below: the endpoints and the client certificate.
         existing_etcd: _,
         extra_sans,
         extra_args,
@@ -74,7 +74,7 @@ pub fn difference(now: &Plan, wanted: &Plan) -> Vec<Change> {
         manifests,
         budgets,
     } = now;
-    let mut found = Found::default();
+    let mut found = Changes::default();
     let never = Reach::Never;
     found.compare("name", cluster, &wanted.cluster, never);
     let there = match kubernetes.leads_to(wanted.kubernetes) {
@@ -82,30 +82,31 @@ pub fn difference(now: &Plan, wanted: &Plan) -> Vec<Change> {
         false => never,
     };
     found.compare(KUBERNETES, kubernetes, &wanted.kubernetes, there);
-    // A cluster that clients know by a load balancer's address cannot do without it.
+    // A load balancer cannot be removed once clients use its address.
     let there = match wanted.endpoint {
         Endpoint::LoadBalancer => Reach::Up,
         Endpoint::None => never,
     };
     found.compare(ENDPOINT, endpoint, &wanted.endpoint, there);
     found.role(NodeRole::ControlPlane, nodes, &wanted.nodes);
-    // What is apart cannot come together, nor can data move.
-    let (place, other) = (place_of_etcd(now), place_of_etcd(wanted));
+    // regent cannot change the etcd topology or move etcd's data.
+    let (place, other) = (etcd_topology(now), etcd_topology(wanted));
     found.compare("etcd", &place, &other, never);
     if place == other {
         found.role(NodeRole::Etcd, nodes, &wanted.nodes);
         found.etcd_client(now.etcd_client(), wanted.etcd_client());
     }
     found.role(NodeRole::Worker, nodes, &wanted.nodes);
-    // API servers leave the port to a load balancer beside them, or have it. There is none beside those that somebody else has named.
-    let (place, other) = (place_of_balancers(now), place_of_balancers(wanted));
+    // The placement decides whether an API server shares its port with a local load balancer. Adopted nodes never run
+    // one.
+    let (place, other) = (balancer_placement(now), balancer_placement(wanted));
     if now.control_plane().any(|node| node.number > 0) {
         found.compare("loadBalancer.on", &place, &other, never);
     }
-    // Its load balancer comes with the endpoint, and its address.
+    // A change of the endpoint implies the new load balancer and its address.
     let same = *endpoint == wanted.endpoint;
     if same {
-        let (whose, other) = (whose_balancer(now), whose_balancer(wanted));
+        let (whose, other) = (balancer_kind(now), balancer_kind(wanted));
         found.compare("loadBalancer.external", &whose, &other, never);
     }
     if same && place == other {
@@ -120,7 +121,7 @@ pub fn difference(now: &Plan, wanted: &Plan) -> Vec<Change> {
     found.compare("network.extraSans", &sans.0, &sans.1, Reach::Up);
     found.compare("hypervisor.driver", driver, &wanted.driver, never);
     found.compare("hypervisor.connect", connect, &wanted.connect, never);
-    // Only who joins gets them.
+    // The mode affects only nodes that join later.
     found.compare(
         "certificates",
         certificates,
@@ -136,7 +137,7 @@ pub fn difference(now: &Plan, wanted: &Plan) -> Vec<Change> {
     let there = reach_of_flags(extra_args, &wanted.extra_args);
     found.compare("kubeadm.extraArgs", extra_args, &wanted.extra_args, there);
     found.patches(patches, &wanted.patches);
-    // What is left of a node follows from the above, unless another regent made the plan.
+    // Other node fields follow from the keys above, unless another regent version made the plan.
     if found.0.is_empty() {
         found.identities(nodes, &wanted.nodes);
         found.files(nodes, &wanted.nodes);
@@ -149,9 +150,9 @@ pub fn difference(now: &Plan, wanted: &Plan) -> Vec<Change> {
 }
 
 #[derive(Default)]
-struct Found(Vec<Change>);
+struct Changes(Vec<Change>);
 
-impl Found {
+impl Changes {
     fn compare<T: PartialEq + fmt::Display>(
         &mut self,
         key: impl Into<String>,
@@ -224,18 +225,18 @@ impl Found {
         self.compare("the network's MAC address", mac, &wanted.mac, never);
     }
 
-    /// Compares what API servers show an etcd that existed before, where both were looked at.
+    /// Compares the client certificates for an existing etcd, if both plans have read them.
     fn etcd_client(&mut self, now: Option<&String>, wanted: Option<&String>) {
         if now.zip(wanted).is_some_and(|(now, wanted)| now != wanted) {
             let key = "etcd.external.certFile";
-            self.add(key, &"as it is", &"another one", Reach::Up);
+            self.add(key, &"current", &"new certificate", Reach::Up);
         }
     }
 
     fn patches(&mut self, now: &[(String, String)], wanted: &[(String, String)]) {
         for (name, words) in differing(now, wanted) {
             let key = format!("kubeadm.patches, {name}");
-            // Only `kubeadm init` makes these.
+            // Only `kubeadm init` creates these add-ons.
             let addons = ["corednsdeployment", "kubeproxydaemonset"];
             let reach = match addons.iter().any(|addon| name.starts_with(addon)) {
                 true => Reach::Never,
@@ -274,7 +275,7 @@ impl Found {
     fn manifests(&mut self, now: &[(String, String)], wanted: &[(String, String)]) {
         for (name, (now, wanted)) in differing(now, wanted) {
             let wanted = match wanted {
-                "gone" => "gone, and what it made stays",
+                "removed" => "removed (its objects stay)",
                 wanted => wanted,
             };
             self.add(format!("manifest {name}"), &now, &wanted, Reach::Up);
@@ -288,20 +289,20 @@ impl Found {
     }
 }
 
-/// Flags with which API servers that have others do not serve the same cluster: what one writes the other does not find or cannot
-/// decrypt, or the tokens that one gives the other refuses.
-const OF_ALL: [&str; 3] = ["etcd-prefix", SECRETS_FLAG, "service-account-issuer"];
+/// Flags that must be equal on all API servers. Otherwise one cannot find or decrypt what another writes, or rejects
+/// its tokens.
+const CLUSTER_WIDE_FLAGS: [&str; 3] = ["etcd-prefix", SECRETS_FLAG, "service-account-issuer"];
 
-/// Nodes come to other flags one by one.
+/// Flags change one node at a time, so those that must be equal everywhere can never change.
 fn reach_of_flags(now: &ExtraArgs, wanted: &ExtraArgs) -> Reach {
     let same = |flag: &&str| now.api_server.get(*flag) == wanted.api_server.get(*flag);
-    match OF_ALL.iter().all(same) {
+    match CLUSTER_WIDE_FLAGS.iter().all(same) {
         true => Reach::Up,
         false => Reach::Never,
     }
 }
 
-/// The files of a directory that differ: name, and how it is and shall be in words.
+/// Returns the files that differ, each with its old and new state in words.
 fn differing<'a>(
     now: &'a [(String, String)],
     wanted: &'a [(String, String)],
@@ -315,15 +316,15 @@ fn differing<'a>(
         let words = match (text(now, name), text(wanted, name)) {
             (Some(now), Some(wanted)) if now == wanted => return None,
             (Some(_), Some(_)) => ("as applied", "changed"),
-            (Some(_), None) => ("as applied", "gone"),
-            (None, _) => ("not there", "new"),
+            (Some(_), None) => ("as applied", "removed"),
+            (None, _) => ("absent", "new"),
         };
         Some((name, words))
     });
     differs.collect()
 }
 
-/// Words in one line; `none` if there are none.
+/// Joins words with commas, or returns `none`.
 fn or_none(words: Vec<String>) -> String {
     match words.is_empty() {
         true => "none".to_owned(),
@@ -331,28 +332,28 @@ fn or_none(words: Vec<String>) -> String {
     }
 }
 
-/// Where etcd is, in words.
-pub(super) fn place_of_etcd(plan: &Plan) -> String {
+/// Describes the etcd topology.
+pub(super) fn etcd_topology(plan: &Plan) -> String {
     if let Some(etcd) = &plan.existing_etcd {
         let endpoints: Vec<_> = etcd.endpoints.iter().map(ToString::to_string).collect();
         return format!("external, at {}", endpoints.join(" "));
     }
     match plan.nodes_with(NodeRole::Etcd).next() {
-        Some(_) => "external, on nodes of its own".to_owned(),
+        Some(_) => "external, on dedicated nodes".to_owned(),
         None => "stacked".to_owned(),
     }
 }
 
-/// Whose load balancer has the endpoint.
-fn whose_balancer(plan: &Plan) -> &'static str {
+/// Describes which kind of load balancer holds the endpoint.
+fn balancer_kind(plan: &Plan) -> &'static str {
     match plan.external_balancer() {
-        true => "one that is there already",
-        false => "one of regent's",
+        true => "external",
+        false => "managed by regent",
     }
 }
 
-/// Where load balancers are.
-fn place_of_balancers(plan: &Plan) -> BalancerNodes {
+/// Returns the placement of the load balancers.
+fn balancer_placement(plan: &Plan) -> BalancerNodes {
     match plan.control_plane_balances() {
         true => BalancerNodes::ControlPlane,
         false => BalancerNodes::Own,

@@ -1,4 +1,4 @@
-//! By what libvirt and the kernel tell nodes and networks apart.
+//! MAC addresses and UUIDs.
 
 use std::fmt;
 
@@ -32,7 +32,7 @@ impl fmt::Display for Uuid {
     }
 }
 
-/// Reads `N` bytes from hexadecimal digits in pairs, with nothing else between them than `separator`.
+/// Parses `N` bytes from pairs of hexadecimal digits, ignoring `separator`.
 fn bytes<const N: usize>(text: &str, separator: char) -> Option<[u8; N]> {
     let digits: Vec<char> = text.chars().filter(|c| *c != separator).collect();
     let mut bytes = [0; N];

@@ -1,5 +1,5 @@
-//! What will be: names, addresses, identifiers, files, steps; and how one plan differs from another. No I/O, no chance,
-//! no time.
+//! The plan: the names, addresses, identifiers and files that follow from `cluster.yaml`, and the differences between
+//! plans. Uses no I/O, randomness or clock.
 
 pub mod derive;
 mod difference;

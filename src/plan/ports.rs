@@ -1,14 +1,14 @@
-//! Who asks whom, and on which port: Kubernetes' reference "Ports and Protocols" as a function.
+//! The ports on which nodes must reach each other, from Kubernetes' "Ports and Protocols" reference.
 
 use super::{NodePlan, NodeRole};
 use crate::config::layout::API_PORT;
 use crate::config::layout::{ETCD_PEER_PORT, ETCD_PORT};
 
-/// kubelet: logs, exec, metrics, asked by the API servers.
+/// The kubelet API, which API servers use for logs, exec and metrics.
 const KUBELET: u16 = 10250;
 
 impl NodePlan {
-    /// The TCP ports on which it has to reach another node. kubeadm on a joining node speaks to every member of etcd.
+    /// Returns the TCP ports on which this node must reach `to`. kubeadm on a joining node contacts every etcd member.
     pub fn asks(&self, to: &Self) -> impl Iterator<Item = u16> {
         use NodeRole::{ControlPlane, LoadBalancer, Worker};
         let api = matches!(

@@ -1,4 +1,5 @@
-//! What static pods read of their node's disk because a flag names it: a policy for the API server's log, a webhook's kubeconfig, a key.
+//! Finds the files that static pods read because a flag names them, such as an audit policy, a webhook kubeconfig or a
+//! key.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,11 +7,11 @@ use camino::{Utf8Component, Utf8Path, Utf8PathBuf};
 
 use super::Plan;
 
-/// kubeadm's directory, all of which is in a backup.
+/// kubeadm's directory. Backups contain all of it.
 const KUBERNETES: &str = "/etc/kubernetes";
 
-/// What of it kubeadm has static pods see by itself, or writes there.
-const KUBEADMS: [&str; 6] = [
+/// The entries that kubeadm writes or mounts into static pods itself.
+const KUBEADM_ENTRIES: [&str; 6] = [
     "pki",
     "admin.conf",
     "controller-manager.conf",
@@ -22,14 +23,14 @@ const KUBEADMS: [&str; 6] = [
 /// A file or a directory that a static pod reads.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Read {
-    /// Where it is, on the node and in the pod.
+    /// The path, which is the same on the node and in the pod.
     pub path: Utf8PathBuf,
-    /// Whether it is the directory of what a flag names: that may name what lies beside it.
+    /// Whether this is the directory of the named file, which may refer to files next to it.
     pub is_directory: bool,
 }
 
 impl Read {
-    /// What a component with these flags reads of `/etc/kubernetes` that kubeadm does not have it see.
+    /// Returns the paths in `/etc/kubernetes` that these flags name and that kubeadm does not mount.
     pub fn by(flags: &BTreeMap<String, String>) -> BTreeSet<Self> {
         let read = flags.iter().filter(|(flag, _)| !is_written(flag));
         read.filter_map(|(_, value)| Self::of(value.as_ref()))
@@ -42,7 +43,7 @@ impl Read {
         if is_kubeadms(file) || !is_plain(below) {
             return None;
         }
-        // Static pods are no node's but their own.
+        // The manifests directory is specific to each node.
         let is_directory = first != below && first != "manifests";
         let path = match is_directory {
             true => Utf8Path::new(KUBERNETES).join(first),
@@ -52,25 +53,26 @@ impl Read {
     }
 }
 
-/// Whether a flag names a place that its program writes to.
+/// Whether a flag names an output path.
 pub fn is_written(flag: &str) -> bool {
     flag.ends_with("-dir") || flag.ends_with("log-path")
 }
 
-/// Whether a file is among kubeadm's certificates and kubeconfigs, of which each node has its own.
+/// Whether a file is one of kubeadm's certificates or kubeconfigs, which differ on each node.
 pub fn is_kubeadms(file: &Utf8Path) -> bool {
     let below = file.strip_prefix(KUBERNETES);
-    below.is_ok_and(|below| KUBEADMS.iter().any(|own| below.starts_with(own)))
+    below.is_ok_and(|below| KUBEADM_ENTRIES.iter().any(|own| below.starts_with(own)))
 }
 
-/// Whether a path leads nowhere but below where it begins.
+/// Whether a path cannot escape its starting directory.
 pub fn is_plain(path: &Utf8Path) -> bool {
     let mut parts = path.components();
     parts.all(|part| matches!(part, Utf8Component::Normal(_)))
 }
 
 impl Plan {
-    /// Whether somebody else may have made the cluster: it has more than the file says, and pulls images from where he has them.
+    /// Whether the cluster may have been adopted. It then has settings that `cluster.yaml` lacks, and pulls images from
+    /// its own registries.
     pub fn may_be_somebodys(&self) -> bool {
         self.nodes.iter().any(|node| node.machine.is_some()) && !self.network.cni.is_bridge()
     }
@@ -81,7 +83,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_flag_has_its_file_read_or_the_directory_of_that() {
+    fn flag_paths_select_a_file_or_its_directory() {
         let read = |flag: &str, value: &str| {
             let read = Read::by(&[(flag.to_owned(), value.to_owned())].into());
             let read = read.into_iter().next()?;
@@ -96,7 +98,7 @@ mod tests {
             ("enc/keys/enc.yaml", Some("enc/")),
             ("manifests/.audit", Some("manifests/.audit")),
             ("pki/oidc-ca.crt", None),
-            // A second mount at its place, and kubelet does not start the pod.
+            // The kubelet does not start a pod with two mounts at one path.
             ("scheduler.conf", None),
             ("../shadow", None),
             ("", None),

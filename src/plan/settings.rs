@@ -1,18 +1,19 @@
-//! What kubeadm's components on a node are told besides: they take it up as the node is made.
+//! The fingerprint of a node's kubeadm settings, which take effect when the node is created.
 
 use serde_json::{Value, json};
 
 use super::{NodePlan, NodeRole, Plan};
 use crate::sha256::Sha256;
 
-/// Enough digits that no two settings of one cluster are taken for each other.
+/// Enough digits to distinguish the settings of one cluster.
 const DIGITS: usize = 16;
 
 impl Plan {
-    /// Returns the fingerprint of the flags and patches (`kubeadm:`) of what runs on a node. One that has others is made anew.
+    /// Returns the fingerprint of the flags and patches (`kubeadm:`) of a node's components. A node is recreated if it
+    /// changes.
     pub fn settings(&self, node: &NodePlan) -> String {
         let flags = &self.extra_args;
-        // Each with what begins the names of its patches.
+        // Each component with the prefix of its patch names.
         let components = [
             (&flags.api_server, "kube-apiserver"),
             (&flags.controller_manager, "kube-controller-manager"),
@@ -36,7 +37,7 @@ impl Plan {
         digits
     }
 
-    /// Returns the same of what a node was made with, also where that was recorded before plans said it.
+    /// Returns the fingerprint with which a node was created, computing it for old records that lack one.
     pub fn settings_on(&self, node: &NodePlan) -> String {
         match node.settings.is_empty() {
             true => self.settings(node),
@@ -52,9 +53,9 @@ mod tests {
     use crate::config::{ClusterSpec, Driver, ExtraArgs};
     use crate::plan::derive::{self, ReferencedFiles};
 
-    /// Who does not run it is left as it is.
+    /// Nodes that do not run the component are not recreated.
     #[test]
-    fn a_setting_is_of_the_nodes_that_run_what_it_is_for() {
+    fn settings_affect_only_nodes_that_run_the_component() {
         let plan = |change: fn(&mut ExtraArgs), patch: &str| {
             let mut spec = ClusterSpec::new("demo".parse().unwrap());
             change(&mut spec.kubeadm.extra_args);

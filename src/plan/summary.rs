@@ -1,12 +1,12 @@
-//! A plan on one screen.
+//! The output of `regent plan`.
 
 use std::fmt::Write;
 
-use super::difference::place_of_etcd;
+use super::difference::etcd_topology;
 use super::{NodeRole, Plan};
 use crate::config::{CertificateMode, Connect, Driver, Endpoint, Tuning};
 
-/// Writes the plan as a table of the nodes and a list of the steps that the recipe foresees.
+/// Formats the plan's settings, its nodes and the expected steps.
 pub fn summary(plan: &Plan, steps: &[String]) -> String {
     let mut text = String::new();
     // Writing to a string cannot fail.
@@ -21,10 +21,10 @@ fn write(plan: &Plan, foreseen: &[String], text: &mut String) -> std::fmt::Resul
         Driver::Lxc => "system containers (lxc)",
     };
     let connect = match &plan.connect {
-        Connect::Private => "a libvirt of the lab's own",
+        Connect::Private => "a private libvirt daemon",
         Connect::Uri(uri) => uri,
         Connect::Remote(uri) => uri.as_str(),
-        Connect::Machines => "machines that exist",
+        Connect::Machines => "existing servers",
     };
     let tuning = match plan.tuning {
         Tuning::Fast => "fast",
@@ -41,26 +41,26 @@ fn write(plan: &Plan, foreseen: &[String], text: &mut String) -> std::fmt::Resul
             "endpoint",
             match plan.endpoint {
                 Endpoint::LoadBalancer if plan.external_balancer() => {
-                    format!("{}, a load balancer that is there already", plan.endpoint())
+                    format!("{}, an external load balancer", plan.endpoint())
                 }
                 Endpoint::LoadBalancer => {
                     let names = plan.load_balancers().map(|node| node.name.as_str());
                     let names: Vec<_> = names.collect();
                     let (at, name) = (plan.endpoint(), plan.endpoint_name());
-                    format!("{at} ({name}), which {} has", names.join(" or "))
+                    format!("{at} ({name}), a virtual IP on {}", names.join(" or "))
                 }
                 Endpoint::None if plan.control_plane().count() > 1 => format!(
-                    "none: {} is one node's own, without which nobody finds the other API servers",
+                    "none: {} is one node's address; if that node fails, clients cannot reach the other API servers",
                     plan.endpoint()
                 ),
-                Endpoint::None => format!("none: {} is its only API server", plan.endpoint()),
+                Endpoint::None => format!("none: {} is the only API server", plan.endpoint()),
             },
         ),
         ("nodes", format!("{driver} on {connect}")),
         (
             "network",
             match plan.connect {
-                Connect::Machines => format!("{}, the machines' own", network.cidr),
+                Connect::Machines => format!("{}, the servers' network", network.cidr),
                 _ => format!(
                     "{} on {}, gateway {}",
                     network.cidr, network.bridge, network.gateway
@@ -78,7 +78,7 @@ fn write(plan: &Plan, foreseen: &[String], text: &mut String) -> std::fmt::Resul
         writeln!(text, "{:<13} {warning}", "note")?;
     }
     if plan.control_plane().any(|node| node.external_etcd) {
-        writeln!(text, "{:<13} {}", "etcd", place_of_etcd(plan))?;
+        writeln!(text, "{:<13} {}", "etcd", etcd_topology(plan))?;
     }
     let names = plan.nodes.iter().map(|node| node.name.as_str().len());
     let wide = names.fold(5, usize::max);
@@ -125,7 +125,7 @@ fn write(plan: &Plan, foreseen: &[String], text: &mut String) -> std::fmt::Resul
 /// Writes the steps, numbered.
 pub(crate) fn steps(steps: &[String], text: &mut String) -> std::fmt::Result {
     if steps.is_empty() {
-        let there = "every node is there already; `regent up --dry-run` looks whether the cluster is as the file says";
+        let there = "all nodes already exist; run `regent up --dry-run` to compare the cluster with the file";
         writeln!(text, "nothing to do: {there}")?;
     }
     for (i, step) in steps.iter().enumerate() {

@@ -16,10 +16,10 @@ use crate::config::{
 };
 use crate::name::{ClusterName, NodeName};
 
-/// Where kubeadm's patches are on a node: not below `/etc/kubernetes`, which `kubeadm reset` empties.
+/// The directory of kubeadm's patches on a node. It is outside `/etc/kubernetes`, which `kubeadm reset` empties.
 pub const PATCHES: &str = "/etc/regent/patches";
 
-/// The key of the label and of the taint that kubeadm gives Nodes of the control plane.
+/// The key of kubeadm's label and taint for control-plane Nodes.
 pub const CONTROL_PLANE: &str = "node-role.kubernetes.io/control-plane";
 
 /// Everything that can be known about a cluster before anything runs.
@@ -30,46 +30,46 @@ pub struct Plan {
     pub cluster: ClusterName,
     /// The Kubernetes version of every node.
     pub kubernetes: KubernetesVersion,
-    /// How nodes come to another version.
+    /// The upgrade strategy.
     #[serde(default)]
     pub upgrade: UpgradeStrategy,
-    /// What the API servers are reached by.
+    /// The kind of control plane endpoint.
     #[serde(default)]
     pub endpoint: Endpoint,
-    /// How fast a dead node is noticed.
+    /// The failure detection timers.
     pub tuning: Tuning,
-    /// How further control-plane nodes get the cluster's certificates.
+    /// How joining control-plane nodes get the cluster's certificates.
     pub certificates: CertificateMode,
-    /// The kind of node, already decided.
+    /// The selected driver.
     pub driver: Driver,
-    /// Which libvirt.
+    /// The libvirt daemon, or servers.
     pub connect: Connect,
     /// The nodes' network.
     pub network: NetworkPlan,
     /// Every node: load balancers, nodes of an external etcd, control-plane nodes, workers, each in the order of their numbers.
     pub nodes: Vec<NodePlan>,
-    /// How many workers are made anew at once.
+    /// The number of workers that are recreated at the same time.
     #[serde(default = "one")]
     pub workers_at_once: u8,
-    /// How long the drain of one node may take in all. None: each pod gets its termination grace period plus three minutes.
+    /// The timeout for draining one node. With `None`, each pod gets its termination grace period plus three minutes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub drain_timeout: Option<Limit>,
-    /// The etcd that existed before the cluster, where it uses one.
+    /// The existing external etcd, if the cluster uses one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub existing_etcd: Option<ExistingEtcd>,
-    /// Further names and addresses in the API servers' certificates.
+    /// Extra host names and addresses for the API server certificates.
     #[serde(default)]
     pub extra_sans: Vec<String>,
-    /// Further flags of kubeadm's components.
+    /// Extra flags of kubeadm's components.
     #[serde(default)]
     pub extra_args: ExtraArgs,
     /// kubeadm's patches, in order: file name and text.
     #[serde(default)]
     pub patches: Vec<(String, String)>,
-    /// Archives of images that every node which runs pods has.
+    /// The image archives for every node that runs pods.
     #[serde(default)]
     pub images: Vec<ImageArchive>,
-    /// Backups; none where the file names nobody to encrypt them to.
+    /// The backup settings, or `None` without a recipient.
     #[serde(default)]
     pub backup: Option<BackupPlan>,
     /// The manifests to apply last, in order: file name and text.
@@ -77,45 +77,45 @@ pub struct Plan {
     /// Labels on every object that a verification creates.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub verify_labels: BTreeMap<String, String>,
-    /// What a verification may cost.
+    /// The limits for `regent verify`.
     pub budgets: Budgets,
 }
 
-/// As in plans that were recorded before this was in them.
+/// The default for records that predate the field.
 fn one() -> u8 {
     1
 }
 
-/// An etcd that regent has not made and only looks at.
+/// An existing external etcd, which regent only observes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct ExistingEtcd {
-    /// Where its members answer clients.
+    /// The client URLs of its members.
     pub endpoints: Vec<EtcdEndpoint>,
-    /// What its clients show it, where that was looked at; the key is in no plan.
+    /// The client certificate, if its files were read. A plan never contains the key.
     pub client: Option<EtcdClient>,
 }
 
-/// The files of a client of an etcd that existed before.
+/// The client certificate for an existing etcd.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct EtcdClient {
     /// The SHA-256 of its certificate.
     pub certificate: String,
-    /// Where the CA's certificate, the client's and its key were found; none in a plan that was read back.
+    /// The paths of the CA certificate, client certificate and key. They are not stored in the record.
     #[serde(skip)]
     pub files: Option<[Utf8PathBuf; 3]>,
 }
 
-/// Backups that control-plane nodes make.
+/// The backup settings of control-plane nodes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct BackupPlan {
-    /// Whom they are encrypted to.
+    /// The age public key that backups are encrypted to.
     pub recipient: Recipient,
-    /// How often.
+    /// The interval between backups.
     pub every: Period,
-    /// How many of them are kept on a node.
+    /// The number of backups that each node keeps.
     pub keep: u8,
     /// Their directory on the nodes.
     pub to: Utf8PathBuf,
@@ -138,14 +138,14 @@ impl Plan {
         self.nodes_with(NodeRole::ControlPlane)
     }
 
-    /// Returns the nodes that have a member of etcd, in order: control-plane nodes where it is stacked, else its own; none where it
-    /// existed before.
+    /// Returns the nodes that run an etcd member, in order: control-plane nodes if etcd is stacked, dedicated nodes if
+    /// it is external, and none for an existing etcd.
     pub fn etcd_nodes(&self) -> impl Iterator<Item = &NodePlan> {
         self.nodes.iter().filter(|node| node.has_member())
     }
 
-    /// Returns where etcd's members answer clients, by their nodes; those of one that existed before are `etcd1`, `etcd2`…, in the
-    /// order of its endpoints.
+    /// Returns each etcd member's node and client address. The members of an existing etcd are named `etcd1`, `etcd2`
+    /// and so on, in the order of its endpoints.
     pub fn members(&self) -> Vec<(NodeName, SocketAddr)> {
         let nodes = self.etcd_nodes();
         let mut members: Vec<_> = nodes
@@ -164,13 +164,13 @@ impl Plan {
         members
     }
 
-    /// Returns the SHA-256 of the certificate that API servers show an etcd which existed before, where that was looked at.
+    /// Returns the SHA-256 of the client certificate for an existing etcd, if it was read.
     pub fn etcd_client(&self) -> Option<&String> {
         let client = self.existing_etcd.as_ref()?.client.as_ref();
         client.map(|client| &client.certificate)
     }
 
-    /// Returns what the keys begin with that API servers write to etcd, without a slash at the end.
+    /// Returns the API servers' key prefix in etcd, without a trailing slash.
     pub fn etcd_prefix(&self) -> &str {
         let prefix = self.extra_args.api_server.get("etcd-prefix");
         prefix.map_or("/registry", |prefix| prefix.trim_end_matches('/'))
@@ -181,18 +181,18 @@ impl Plan {
         self.nodes_with(NodeRole::Worker)
     }
 
-    /// Returns the load balancers, in order: nodes of their own, or the control-plane nodes.
+    /// Returns the load balancers, in order: dedicated nodes or control-plane nodes.
     pub fn load_balancers(&self) -> impl Iterator<Item = &NodePlan> {
         self.nodes.iter().filter(|node| node.balances())
     }
 
-    /// What API servers encrypt Secrets with.
+    /// Returns the encryption provider for Secrets.
     pub fn secrets(&self) -> SecretsCipher {
         let first = self.control_plane().next();
         first.map_or(SecretsCipher::None, |node| node.secrets)
     }
 
-    /// Whether a load balancer that is not regent's has the control plane endpoint.
+    /// Whether the control plane endpoint is an external load balancer.
     pub fn external_balancer(&self) -> bool {
         self.endpoint == Endpoint::LoadBalancer && self.load_balancers().next().is_none()
     }
@@ -202,7 +202,7 @@ impl Plan {
         self.control_plane().any(NodePlan::balances)
     }
 
-    /// Returns the nodes that somebody else has set up.
+    /// Returns the adopted nodes.
     pub fn adopted(&self) -> impl Iterator<Item = &NodePlan> {
         self.nodes.iter().filter(|node| node.adopted)
     }
@@ -212,7 +212,7 @@ impl Plan {
         self.nodes.iter().find(|node| node.name == *name)
     }
 
-    /// Returns where the API servers are reached: the control plane endpoint, else the API server that everybody knows.
+    /// Returns the address of the control plane endpoint: a load balancer, or one API server.
     pub fn endpoint(&self) -> SocketAddrV4 {
         let name = self.network.endpoint_called.as_ref();
         SocketAddrV4::new(
@@ -221,7 +221,7 @@ impl Plan {
         )
     }
 
-    /// Returns the same as nodes and the cluster's objects have it, `HOST:PORT`.
+    /// Returns the endpoint as nodes and cluster objects name it: `HOST:PORT`.
     pub fn called_endpoint(&self) -> String {
         match &self.network.endpoint_called {
             Some(name) => name.to_string(),
@@ -229,7 +229,7 @@ impl Plan {
         }
     }
 
-    /// Returns the host by which the cluster calls it, and which its certificates have, where that is not its address with the usual port.
+    /// Returns the endpoint's host in kubeconfigs and certificates, unless the endpoint is `ADDRESS:6443`.
     pub fn called_host(&self) -> Option<&str> {
         let name = self.network.endpoint_called.as_ref()?;
         Some(&name.host)
@@ -241,21 +241,21 @@ impl Plan {
         format!("{}-api", self.cluster)
     }
 
-    /// Says what it means that there is only one load balancer, in a line; none where there are others, or none at all, and where it is
-    /// on the only control-plane node, without which there is no API.
+    /// Returns a warning if the only load balancer is a single point of failure. There is none if it runs on the only
+    /// control-plane node.
     pub fn warning(&self) -> Option<&'static str> {
         let only = self.nodes_with(NodeRole::LoadBalancer).count() == 1;
         only.then_some(match self.connect {
             Connect::Machines => {
-                "one load balancer: nothing reaches the API while it is gone; another one below `loadBalancer.machines` takes its place"
+                "the only load balancer is a single point of failure; add a second server to `loadBalancer.machines`"
             }
             _ => {
-                "one load balancer: nothing reaches the API while it is gone; `loadBalancer: {count: 2}` adds another one"
+                "the only load balancer is a single point of failure; `loadBalancer: {count: 2}` adds a second one"
             }
         })
     }
 
-    /// Returns what kubeadm calls `controlPlaneEndpoint`; none where the only API server stands for itself.
+    /// Returns kubeadm's `controlPlaneEndpoint`, or `None` if clients use the only API server directly.
     pub fn control_plane_endpoint(&self) -> Option<String> {
         let alone = self.endpoint == Endpoint::None && self.control_plane().count() < 2;
         (!alone).then(|| self.called_endpoint())
@@ -276,30 +276,30 @@ pub struct NetworkPlan {
     pub mac: MacAddress,
     /// The nodes' range.
     pub cidr: Ipv4Net,
-    /// The lab's own address on the bridge: the first of the range, every node's default route. On machines that exist nobody has it for that.
+    /// The first address of the range: the lab's side of the bridge, and every node's default route. Unused on servers.
     pub gateway: Ipv4Addr,
-    /// The address at which the API servers are reached: a virtual IP that one of the load balancers has, or an API server's own.
+    /// The address of the control plane endpoint: a virtual IP, or an API server's own address.
     pub endpoint: Ipv4Addr,
-    /// What the cluster calls that address, where it is not `ADDRESS:6443`.
+    /// The endpoint's name, if it is not `ADDRESS:6443`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub endpoint_called: Option<EndpointName>,
-    /// Whether the network of pods is regent's in a twin alone, and somebody else's in the cluster.
+    /// True in a twin whose bridge network replaces the cluster's own CNI plugin.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub stands_in: bool,
-    /// The range of pods.
+    /// The pod range.
     pub pod_subnet: Ipv4Net,
-    /// What gives them their network.
+    /// The CNI plugin.
     #[serde(default, skip_serializing_if = "PodNetwork::is_bridge")]
     pub cni: PodNetwork,
-    /// The range of services.
+    /// The Service range.
     pub service_subnet: Ipv4Net,
-    /// The domain of their names, where the file names one.
+    /// The DNS domain, if `cluster.yaml` sets one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub dns_domain: Option<String>,
 }
 
 impl NetworkPlan {
-    /// The domain of Services' names.
+    /// Returns the cluster's DNS domain.
     pub fn domain(&self) -> &str {
         self.dns_domain.as_deref().unwrap_or(DNS_DOMAIN)
     }
@@ -309,31 +309,31 @@ impl NetworkPlan {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct ImageArchive {
-    /// As the cluster's file names it.
+    /// The path as written in `cluster.yaml`.
     pub file: Utf8PathBuf,
-    /// Where it was found, so that nodes can be made anew of a recorded plan; empty in one that an earlier regent has recorded.
+    /// The absolute path, for recreating nodes from a recorded plan. Empty in records of earlier versions.
     #[serde(default)]
     pub source: Utf8PathBuf,
     /// The SHA-256 of its bytes.
     pub sha256: String,
-    /// Its images, by their whole names.
+    /// The fully qualified names of its images.
     pub names: BTreeSet<String>,
-    /// Whether an image of such a name is this one, wherever it came from: regent's own have their version in it.
+    /// Whether the name alone identifies the image, as for regent's own images, whose names contain their version.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub versioned: bool,
 }
 
-/// What a node is for.
+/// The role of a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum NodeRole {
-    /// haproxy in front of the API servers, and keepalived, which gives one of them the endpoint's address; nothing else.
+    /// A dedicated node for haproxy and keepalived.
     LoadBalancer,
-    /// A member of an external etcd, and nothing else.
+    /// A dedicated member of an external etcd.
     Etcd,
-    /// API server, controller manager, scheduler and, where etcd is stacked, a member of it.
+    /// Runs an API server, a controller manager, a scheduler and, with stacked etcd, an etcd member.
     ControlPlane,
-    /// Only pods.
+    /// Runs only workloads.
     Worker,
 }
 
@@ -345,18 +345,18 @@ pub struct NodePlan {
     pub name: NodeName,
     /// libvirt's name for its domain: `<cluster>-<node>`.
     pub domain: String,
-    /// What it is for.
+    /// Its role.
     pub role: NodeRole,
-    /// Of a control-plane node: whether etcd is external.
+    /// For a control-plane node, whether etcd is external.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub external_etcd: bool,
-    /// Of a control-plane node: what its API server encrypts Secrets with.
+    /// For a control-plane node, the encryption provider for Secrets.
     #[serde(default, skip_serializing_if = "SecretsCipher::is_none")]
     pub secrets: SecretsCipher,
-    /// Of a control-plane node: whether it is a load balancer too.
+    /// For a control-plane node, whether it also runs a load balancer.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub balancer: bool,
-    /// Its number within its role, from 1; 0 where somebody else has named it.
+    /// Its number within its role, from 1. Adopted nodes have 0.
     pub number: u8,
     /// libvirt's identifier, by hash.
     pub uuid: Uuid,
@@ -364,29 +364,28 @@ pub struct NodePlan {
     pub mac: MacAddress,
     /// Its address.
     pub address: Ipv4Addr,
-    /// The machine that it is on, where that exists.
+    /// The server that it runs on, or `None` in a lab.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub machine: Option<MachineAddress>,
-    /// Whether somebody else has set that machine up as the node, which has no files of regent's then.
+    /// Whether the node is adopted. regent then generates no files for it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub adopted: bool,
-    /// Its /24 of the pod range; none where no pods of the cluster run, or something else gives them their network.
+    /// Its /24 of the pod range. `None` if it runs no pods, or another CNI plugin assigns addresses.
     pub pod_subnet: Option<Ipv4Net>,
     /// Its memory.
     pub memory: Memory,
-    /// Its processors.
+    /// Its number of CPUs.
     pub cpus: u8,
     /// Labels of its Node.
     #[serde(default)]
     pub labels: BTreeMap<String, String>,
-    /// Taints of its Node, beside kubeadm's own.
+    /// The taints of its Node, in addition to kubeadm's.
     #[serde(default)]
     pub taints: Vec<Taint>,
-    /// The fingerprint of what kubeadm's components on it are told besides ([`Plan::settings`]); empty in a plan that was recorded before
-    /// this was in it.
+    /// The fingerprint of its kubeadm settings ([`Plan::settings`]). Empty in records that predate the field.
     #[serde(default)]
     pub settings: String,
-    /// Files that the recipe writes before the node joins, by path. None holds a secret.
+    /// The files that `up` writes before the node joins, sorted by path. None contains a secret.
     pub files: Vec<PlannedFile>,
 }
 
@@ -398,7 +397,7 @@ impl NodePlan {
         labels
     }
 
-    /// Whether it has a member of etcd.
+    /// Whether it runs an etcd member.
     pub fn has_member(&self) -> bool {
         match self.role {
             NodeRole::Etcd => true,
@@ -407,7 +406,7 @@ impl NodePlan {
         }
     }
 
-    /// Whether it is a load balancer: haproxy runs there, and keepalived, which may give it the endpoint's address.
+    /// Whether it runs haproxy and keepalived, and so can hold the virtual IP.
     pub fn balances(&self) -> bool {
         match self.role {
             NodeRole::LoadBalancer => true,
@@ -416,7 +415,7 @@ impl NodePlan {
         }
     }
 
-    /// Whether it joins the cluster: the API knows its Node, and pods run there.
+    /// Whether it joins the cluster as a Kubernetes Node.
     pub fn joins(&self) -> bool {
         matches!(self.role, NodeRole::ControlPlane | NodeRole::Worker)
     }

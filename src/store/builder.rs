@@ -1,4 +1,4 @@
-//! What a builder is, and what it is given.
+//! The [`Builder`] trait, and the environment of one build.
 
 use std::fmt;
 use std::process::Command;
@@ -12,8 +12,8 @@ use crate::program;
 
 /// How to build an output. Pure data: equal encodings build equal outputs.
 pub trait Builder: fmt::Debug + Send + Sync {
-    /// Appends the kind and version of the builder, and all its arguments. A change of what `build` does is
-    /// a new version, else old outputs would pass for new ones.
+    /// Appends the builder's kind, version and arguments. Raise the version whenever `build` changes, or old outputs
+    /// will be reused.
     fn encode(&self, encoding: &mut Encoding);
 
     /// The derivations whose outputs it reads.
@@ -21,65 +21,65 @@ pub trait Builder: fmt::Debug + Send + Sync {
         Vec::new()
     }
 
-    /// The programs of the machine that it runs.
+    /// The host programs that it runs.
     fn tools(&self) -> &'static [Tool] {
         &[]
     }
 
-    /// What it waits for most.
+    /// The resource that limits it.
     fn lane(&self) -> Lane {
         Lane::Other
     }
 
-    /// Makes `build.out`: a file or a directory.
+    /// Creates `build.out`: a file or a directory.
     fn build(&self, build: &Build<'_>) -> Result<(), BuildError>;
 }
 
-/// What a builder is given: where to read and where to write.
+/// The paths that one build reads and writes.
 #[derive(Debug)]
 pub struct Build<'a> {
     pub(super) root: &'a Utf8Path,
     pub(super) name: &'a str,
-    /// What the builder makes. Does not exist yet.
+    /// The output path. It does not exist yet.
     pub out: Utf8PathBuf,
     /// An empty directory on the same file system, removed afterwards.
     pub scratch: Utf8PathBuf,
-    /// Outlives the build, to make the next one faster; never changes what is built.
+    /// A cache that persists between builds. It must never affect the output.
     pub cache: Utf8PathBuf,
-    /// Everything that the builder's programs say.
+    /// The log of the builder's programs.
     pub log: Utf8PathBuf,
 }
 
 impl Build<'_> {
-    /// Where an input's output is.
+    /// Returns the path of an input's output.
     pub fn input(&self, derivation: &Derivation) -> Utf8PathBuf {
         self.root.join(derivation.path().as_str())
     }
 
-    /// The name of what is built.
+    /// Returns the derivation's name.
     pub fn name(&self) -> &str {
         self.name
     }
 
-    /// A program to run: in namespaces of its own without network, with a clean environment.
+    /// Prepares a sandboxed command: private namespaces, no network and a clean environment.
     pub fn command(&self, program: impl Into<String>) -> Sandboxed<'_> {
         Sandboxed::new(&self.log, &self.scratch, program.into())
     }
 }
 
-/// A program of the machine that a builder runs.
+/// A host program that a builder needs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Tool {
     /// Its name.
     pub program: &'static str,
-    /// The oldest version that will do, as `PROGRAM version` prints it after `go`; none if any will.
+    /// The minimum Go version, as `PROGRAM version` prints it. `None` accepts any version.
     pub oldest_go: Option<(u32, u32)>,
     /// The command that installs it.
     pub mend: &'static str,
 }
 
 impl Tool {
-    /// A program of which any version will do.
+    /// Creates a tool without a minimum version.
     pub const fn any(program: &'static str, mend: &'static str) -> Self {
         Self {
             program,
@@ -88,7 +88,7 @@ impl Tool {
         }
     }
 
-    /// Checks that it is there, and new enough.
+    /// Checks that the program is installed and recent enough.
     pub(super) fn check(&self) -> Result<(), StoreError> {
         let missing = |found: String| StoreError::Tool {
             program: self.program,
@@ -123,7 +123,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_missing_tool_names_what_mends_it() {
+    fn missing_tool_error_names_the_install_command() {
         let error = Tool::any("no-such-program", "apt-get install it")
             .check()
             .unwrap_err();

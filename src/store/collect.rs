@@ -1,4 +1,4 @@
-//! Removing what nothing needs.
+//! Garbage collection of store paths.
 
 use std::collections::BTreeSet;
 
@@ -11,25 +11,25 @@ use super::registry::write_atomically;
 use super::{Sha256, Store, StorePath};
 use crate::event::Events;
 
-/// What a collection removed.
+/// The result of a garbage collection.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Collected {
-    /// The paths that went.
+    /// The removed paths.
     pub removed: Vec<StorePath>,
     /// The bytes in their files. Files that another path shares as hard links stay on the disk.
     pub bytes: u64,
 }
 
-/// Paths that a directory needs, for as long as it exists.
+/// A garbage collection root: paths that are kept as long as a directory exists.
 #[derive(Debug, Serialize, Deserialize)]
 struct Root {
     directory: Utf8PathBuf,
     paths: Vec<StorePath>,
 }
 
-/// Those of `paths` that some process has mounted, as running nodes have what they boot: the directory for which they
-/// were retained may have been moved, or removed by hand.
+/// Returns those of `paths` that a process has mounted. Running nodes mount their image, even if their lab's directory
+/// was moved or deleted.
 pub(super) fn mounted(
     paths: impl IntoIterator<Item = StorePath>,
 ) -> impl Iterator<Item = StorePath> {
@@ -41,13 +41,13 @@ pub(super) fn mounted(
     paths.into_iter().filter(is_mounted)
 }
 
-/// The paths of which some process has a file open, as virtual machines have their disk.
+/// Returns the paths in which a process has a file open, such as a virtual machine's disk.
 fn open() -> BTreeSet<StorePath> {
     let processes = std::fs::read_dir("/proc").into_iter().flatten().flatten();
     let files = processes.filter_map(|process| std::fs::read_dir(process.path().join("fd")).ok());
     let files = files.flatten().flatten();
     let files = files.filter_map(|file| std::fs::read_link(file.path()).ok());
-    // The lock of a path has its name.
+    // A lock file has the same name as its path.
     let files = files.filter(|file| !file.iter().any(|name| name == ".locks"));
     let paths = files.flat_map(|file| {
         let names = file.iter().filter_map(|name| name.to_str()?.parse().ok());
@@ -57,10 +57,10 @@ fn open() -> BTreeSet<StorePath> {
 }
 
 impl Store {
-    /// Keeps `paths` from being collected for as long as `directory` exists. Replaces what was kept for it before.
+    /// Protects `paths` from collection as long as `directory` exists. Replaces the directory's earlier root.
     ///
     /// # Errors
-    /// When it cannot be written down.
+    /// When the root cannot be written.
     pub fn retain(&self, directory: &Utf8Path, paths: &[StorePath]) -> Result<(), StoreError> {
         let root = Root {
             directory: directory.to_owned(),
@@ -76,14 +76,14 @@ impl Store {
         Ok(write_atomically(&file, &text)?)
     }
 
-    /// Removes every path that is neither in `keep` nor retained for a directory nor in use, the caches of the builders,
-    /// and what killed builds left.
+    /// Removes every path that is not in `keep`, retained or in use. Also removes the builders' caches and the
+    /// leftovers of killed builds.
     ///
     /// # Errors
     /// When something cannot be removed.
     pub fn collect(&self, keep: &[StorePath], events: &Events) -> Result<Collected, StoreError> {
         let _exclusive = self.hold(true, events)?;
-        // First: the disk may be full.
+        // Remove the caches first, because the disk may be full.
         for name in names(&self.directory(".cache"))? {
             remove(&self.directory(".cache").join(name))?;
         }
@@ -110,7 +110,7 @@ impl Store {
         Ok(collected)
     }
 
-    /// Every path that is there or is registered.
+    /// Returns every path that exists or is registered.
     fn present(&self) -> Result<BTreeSet<StorePath>, FileError> {
         let outputs = names(self.root())?;
         let registered = names(&self.directory(".registry"))?;
@@ -125,18 +125,18 @@ impl Store {
             .collect())
     }
 
-    /// What directories that still exist need; forgets those that do not. One of whose paths some are `used` is a lab's that was moved and runs: it
-    /// needs the others, too.
+    /// Returns the paths of roots whose directory exists, and deletes the other roots. A root with a path in `used` is
+    /// kept too: it belongs to a running lab that was moved.
     fn retained(&self, used: &BTreeSet<StorePath>) -> Result<Vec<StorePath>, StoreError> {
         let mut paths = Vec::new();
         let names = names(&self.directory(".roots"))?.into_iter();
-        // Whoever wrote another one was killed.
+        // Any other file is a partial write by a killed process.
         for name in names.filter(|name| name.ends_with(".json")) {
             let file = self.directory(".roots").join(name);
             let is_used = |root: &Root| root.paths.iter().any(|path| used.contains(path));
             match crate::file::read_json::<Root>(&file)? {
                 Some(root) if root.directory.exists() || is_used(&root) => paths.extend(root.paths),
-                // Its lab is gone, or another collection was faster.
+                // The lab is gone, or another collection removed the root first.
                 Some(_) => remove(&file)?,
                 None => {}
             }

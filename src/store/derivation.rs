@@ -1,11 +1,11 @@
-//! How to make one path.
+//! Derivations: the description of one store path.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::{Builder, Download, Encoding, StorePath, StorePathError};
 
-/// How to make one path of a store. Its path is known before it is made.
+/// Describes how to produce one store path. The path is known before it is built.
 #[derive(Debug, Clone)]
 pub struct Derivation {
     path: StorePath,
@@ -14,17 +14,17 @@ pub struct Derivation {
 
 #[derive(Debug, Clone)]
 pub(super) enum How {
-    /// Named by what it is made of.
+    /// The path is a hash of the builder and its inputs.
     Build(Arc<dyn Builder>),
-    /// Named by what it holds.
+    /// The path is a hash of the content.
     Fetch(Download),
 }
 
 impl Derivation {
-    /// A derivation that builds: its hash covers the name, the builder and the paths of its inputs.
+    /// Creates a derivation that builds. Its hash covers the name, the builder and the paths of its inputs.
     ///
     /// # Errors
-    /// When `name` cannot stand in a path.
+    /// When `name` is not valid in a store path.
     pub fn build(name: &str, builder: impl Builder + 'static) -> Result<Arc<Self>, StorePathError> {
         let mut encoding = Encoding::new("derivation/1");
         encoding.text(name);
@@ -39,10 +39,10 @@ impl Derivation {
         }))
     }
 
-    /// A derivation that downloads a file: its hash covers the name and the content's hash, wherever it comes from.
+    /// Creates a derivation that downloads a file. Its hash covers the name and the content's hash, but not the URL.
     ///
     /// # Errors
-    /// When `name` cannot stand in a path.
+    /// When `name` is not valid in a store path.
     pub fn fetch(name: &str, download: Download) -> Result<Arc<Self>, StorePathError> {
         let mut encoding = Encoding::new("fixed/1");
         encoding.text(name).bytes(download.sha256.as_bytes());
@@ -53,17 +53,17 @@ impl Derivation {
         }))
     }
 
-    /// The path that it makes.
+    /// Returns the output path.
     pub fn path(&self) -> &StorePath {
         &self.path
     }
 
-    /// The name for people.
+    /// Returns the human-readable name.
     pub fn name(&self) -> &str {
         self.path.name()
     }
 
-    /// The derivations that it builds upon.
+    /// Returns the direct inputs.
     pub fn inputs(&self) -> Vec<Arc<Self>> {
         match &self.how {
             How::Build(builder) => builder.inputs(),
@@ -71,7 +71,7 @@ impl Derivation {
         }
     }
 
-    /// Returns what `tops` are made of, themselves included: inputs first, each once.
+    /// Returns `tops` and their transitive inputs, each once and inputs first.
     pub fn closure<'a>(tops: impl IntoIterator<Item = &'a Arc<Self>>) -> Vec<Arc<Self>> {
         fn visit(
             derivation: &Arc<Derivation>,

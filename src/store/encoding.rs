@@ -1,17 +1,17 @@
-//! The canonical encoding under every store path.
+//! The canonical encoding from which store paths are hashed.
 
 use super::Sha256;
 
-/// Bytes that mean one thing only: each item is its length (8 bytes, little endian), then itself.
+/// An unambiguous byte encoding: each item is its length (8 bytes, little endian) followed by its bytes.
 ///
-/// A list is its number of items, then each item; a pair is its two items; a number is its 8 bytes.
-/// Two different sequences of items never have the same bytes, so that their hash can stand for them.
-/// The first item says what kind of thing is encoded, and in which version of its encoding.
+/// A list is its number of items followed by the items, a pair is its two items, and a number is its 8 bytes. Different
+/// sequences of items never encode alike, so the hash identifies them. The first item names the kind of value and the
+/// version of its encoding.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Encoding(Vec<u8>);
 
 impl Encoding {
-    /// Begins the encoding of a thing of this kind, such as `derivation/1`.
+    /// Starts an encoding of this kind, such as `derivation/1`.
     pub fn new(kind: &str) -> Self {
         let mut encoding = Self(Vec::new());
         encoding.text(kind);
@@ -68,7 +68,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_encoding_is_fixed_for_all_time() {
+    fn encoding_is_stable() {
         let mut encoding = Encoding::new("k");
         encoding.text("ab").number(3).list(["x"].iter(), |e, x| {
             e.text(x);
@@ -78,7 +78,7 @@ mod tests {
     }
 
     #[test]
-    fn different_items_never_run_together() {
+    fn different_items_encode_differently() {
         let of = |items: &[&str]| {
             let mut encoding = Encoding::new("t");
             encoding.list(items.iter(), |e, text| {

@@ -1,4 +1,4 @@
-//! Why the store could not do something.
+//! The errors of the store.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -13,9 +13,9 @@ use super::{Sha256, StorePath};
 #[derive(Debug, thiserror::Error)]
 #[error("{}: {}", .path.display(), reason(.source))]
 pub struct FileError {
-    /// Where.
+    /// The path.
     pub path: PathBuf,
-    /// Why.
+    /// The cause.
     #[source]
     pub source: io::Error,
 }
@@ -37,7 +37,7 @@ fn reason(source: &io::Error) -> String {
     }
 }
 
-/// Returns what turns an I/O error at `path` into one that names it.
+/// Returns a mapper that adds `path` to an I/O error.
 pub(crate) fn at(path: impl AsRef<Path>) -> impl FnOnce(io::Error) -> FileError {
     move |source| FileError {
         path: path.as_ref().to_path_buf(),
@@ -45,32 +45,32 @@ pub(crate) fn at(path: impl AsRef<Path>) -> impl FnOnce(io::Error) -> FileError 
     }
 }
 
-/// Why a path could not be realised, verified or collected.
+/// An error in realising, verifying or collecting store paths.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum StoreError {
     /// A file operation in the store failed.
     #[error(transparent)]
     File(#[from] FileError),
-    /// A file in which the store remembers something cannot be read as one. Nothing is removed then.
+    /// One of the store's records is unreadable. Nothing is removed in that case.
     #[error(transparent)]
     Record(#[from] crate::file::ReadError),
-    /// The directory is no store, and has something that a store would take for its own. Nothing in it was touched.
-    #[error("{root} is no store, and has a {} already", .found.file_name().unwrap_or_default())]
+    /// The directory is not a store, but has an entry with a name that a store uses. Nothing in it was changed.
+    #[error("{root} is not a regent store, but already contains `{}`", .found.file_name().unwrap_or_default())]
     Foreign {
         /// The directory.
         root: Utf8PathBuf,
-        /// What is in it.
+        /// The conflicting entry.
         found: Utf8PathBuf,
     },
     /// A program that a builder needs is missing or too old.
-    #[error("`{program}` {found}; building the images needs it")]
+    #[error("`{program}` {found}; it is required to build the node images")]
     Tool {
         /// The program.
         program: &'static str,
         /// `is not installed`, or what is installed instead.
         found: String,
-        /// The command that mends it.
+        /// The command that installs the program.
         mend: &'static str,
     },
     /// A builder failed; nothing of its output is left.
@@ -78,29 +78,29 @@ pub enum StoreError {
     Build {
         /// The derivation's name.
         derivation: String,
-        /// Why.
+        /// The cause.
         #[source]
         source: BuildError,
     },
     /// A download failed.
     #[error(transparent)]
     Fetch(#[from] FetchError),
-    /// Another regent has held the lock of a path for too long.
-    #[error("another regent has been building {path} for {} minutes; its lock is {lock}", .waited.as_secs() / 60)]
+    /// Timed out waiting for another process to build a path.
+    #[error("another regent process has been building {path} for {} minutes; its lock is {lock}", .waited.as_secs() / 60)]
     Held {
         /// The path that it builds.
         path: StorePath,
         /// The lock file.
         lock: Utf8PathBuf,
-        /// How long this one has waited.
+        /// The time spent waiting.
         waited: Duration,
     },
-    /// Another regent has used the store for too long, or a collection has.
-    #[error("another regent has been using the store for {} minutes; its lock is {lock}", .waited.as_secs() / 60)]
+    /// Timed out waiting for another process to release the store.
+    #[error("another regent process has been using the store for {} minutes; its lock is {lock}", .waited.as_secs() / 60)]
     Busy {
         /// The lock file.
         lock: Utf8PathBuf,
-        /// How long this one has waited.
+        /// The time spent waiting.
         waited: Duration,
     },
 }
@@ -124,7 +124,7 @@ impl StoreError {
     }
 }
 
-/// Why a builder failed.
+/// The reason why a builder failed.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum BuildError {
@@ -142,59 +142,59 @@ pub enum BuildError {
     Start {
         /// The program.
         program: String,
-        /// Why.
+        /// The cause.
         #[source]
         source: io::Error,
     },
     /// A program failed.
-    #[error("`{program}` ended with {status}; the end of {log}:\n{tail}")]
+    #[error("`{program}` failed with {status}; last lines of {log}:\n{tail}")]
     Failed {
         /// The program.
         program: String,
-        /// How it ended.
+        /// The exit status.
         status: ExitStatus,
-        /// Everything that it said.
+        /// The path of the full log.
         log: Utf8PathBuf,
-        /// The last lines of that.
+        /// The last lines of the log.
         tail: String,
     },
     /// A program ran for too long.
-    #[error("`{program}` was stopped after {} minutes; the end of {log}:\n{tail}", .deadline.as_secs() / 60)]
+    #[error("`{program}` timed out after {} minutes; last lines of {log}:\n{tail}", .deadline.as_secs() / 60)]
     Deadline {
         /// The program.
         program: String,
         /// The deadline.
         deadline: Duration,
-        /// Everything that it said.
+        /// The path of the full log.
         log: Utf8PathBuf,
-        /// The last lines of that.
+        /// The last lines of the log.
         tail: String,
     },
-    /// What was fetched or made is not what the lock file or the recipe says.
+    /// A download or build result does not match the lock file or the recipe.
     #[error("{what} is {found}, not {expected}")]
     Unexpected {
-        /// What differs.
+        /// The thing that differs.
         what: String,
-        /// What it should be.
+        /// The expected value.
         expected: String,
-        /// What it is.
+        /// The actual value.
         found: String,
     },
 }
 
-/// Why a locked file could not be downloaded.
+/// The reason why a locked file could not be downloaded.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum FetchError {
     /// A file operation failed.
     #[error(transparent)]
     File(#[from] FileError),
-    /// There is no mirror to ask.
-    #[error("no Debian mirror is known: name one in REGENT_DEBIAN_MIRRORS")]
+    /// No mirror is configured.
+    #[error("no Debian mirror is configured: set REGENT_DEBIAN_MIRRORS")]
     NoMirror,
     /// Every mirror answers that it does not have the file, and the snapshot archive did not supply it.
     #[error(
-        "{file} has left every mirror ({mirrors}), and {snapshot}: lock what they have now with `regent lock --update`, or name a mirror that keeps it, such as a snapshot service, in REGENT_DEBIAN_MIRRORS"
+        "{file} is no longer on any mirror ({mirrors}), and {snapshot}: run `regent lock --update` to lock the current packages, or set REGENT_DEBIAN_MIRRORS to a mirror that keeps the file, such as a snapshot service"
     )]
     Gone {
         /// The file's path on a mirror.
@@ -204,7 +204,7 @@ pub enum FetchError {
         /// Why the snapshot archive did not supply it, as a clause.
         snapshot: String,
     },
-    /// No mirror gave the file, and not all because they do not have it.
+    /// No mirror supplied the file, and at least one failed for a reason other than not having it.
     #[error("cannot download {file}: {last}")]
     Unreachable {
         /// The file's path on a mirror.
@@ -212,14 +212,14 @@ pub enum FetchError {
         /// The last failure, with the mirror that it came from.
         last: String,
     },
-    /// A mirror gave something else; no other gave the right thing.
-    #[error("{url} has sha256 {found}, the lock file says {expected}")]
+    /// A mirror supplied a file with the wrong hash, and no other supplied the right one.
+    #[error("{url} has sha256 {found}, but the lock file expects {expected}")]
     Mismatch {
-        /// Where it came from.
+        /// The URL of the download.
         url: String,
-        /// What the lock file says.
+        /// The hash in the lock file.
         expected: Sha256,
-        /// What came.
+        /// The hash of the download.
         found: Sha256,
     },
 }

@@ -14,7 +14,7 @@ use super::snapshot::SnapshotArchive;
 use super::{Mirrors, Sha256, Sha256Writer};
 use crate::event::{Event, Events};
 
-/// A file on a mirror, known by its content.
+/// A file on a mirror, identified by its hash.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Download {
     /// Its path below a mirror's base URL.
@@ -25,17 +25,17 @@ pub struct Download {
     pub sha256: Sha256,
 }
 
-/// How many files are asked for at once; as many as are downloaded.
-const ASKERS: usize = 4;
+/// The number of concurrent availability checks. It equals the number of concurrent downloads.
+const CONCURRENT_CHECKS: usize = 4;
 
-/// How often to ask one mirror that does not answer: a second time after a hiccup, a third after a restart.
+/// The attempts per mirror: the second covers a hiccup, and the third a restart.
 const ATTEMPTS: u32 = 3;
 
-/// The pause before a further attempt; grows with each.
+/// The pause before a retry. It grows with each attempt.
 const PAUSE: Duration = Duration::from_millis(500);
 
-/// How long a mirror may be silent, connecting or sending.
-const SILENCE: Duration = Duration::from_secs(20);
+/// The timeout for connecting to a mirror and for each read.
+const IO_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// How much to read before progress is reported: about a hundred reports for a whole set of packages.
 const CHUNK: usize = 1 << 20;
@@ -43,7 +43,7 @@ const CHUNK: usize = 1 << 20;
 /// The largest answer that is read from the snapshot archive's JSON interface, in bytes.
 const DOCUMENT_LIMIT: u64 = 8 << 20;
 
-/// Where locked files are downloaded from.
+/// The mirrors and the snapshot archive.
 #[derive(Debug)]
 pub(crate) struct Sources {
     pub(crate) mirrors: Mirrors,
@@ -67,7 +67,7 @@ pub(super) struct Fetcher {
     snapshot: Option<SnapshotArchive>,
 }
 
-/// Why none of several URLs supplied a file.
+/// The reason why none of several URLs supplied a file.
 #[derive(Default)]
 struct Unavailable {
     /// Whether a server answered that it does not have the file.
@@ -76,15 +76,15 @@ struct Unavailable {
     trouble: Option<String>,
 }
 
-/// Why one attempt at one mirror failed.
+/// The reason why one request to one mirror failed.
 enum Miss {
     /// The mirror does not have the file.
     Absent,
-    /// The mirror has something else under that name.
+    /// The mirror's file has another hash.
     Mismatch(Sha256),
-    /// Asking again may help.
+    /// A transient failure.
     Trouble(String),
-    /// Our own disk.
+    /// A local file operation failed.
     File(super::error::FileError),
 }
 
@@ -93,9 +93,9 @@ impl Fetcher {
         let tls = TlsConfig::builder().root_certs(root_certificates()).build();
         let config = ureq::Agent::config_builder()
             .http_status_as_error(false)
-            .timeout_connect(Some(SILENCE))
-            .timeout_recv_response(Some(SILENCE))
-            .timeout_per_read(Some(SILENCE))
+            .timeout_connect(Some(IO_TIMEOUT))
+            .timeout_recv_response(Some(IO_TIMEOUT))
+            .timeout_per_read(Some(IO_TIMEOUT))
             .user_agent(concat!("regent/", env!("CARGO_PKG_VERSION")))
             .tls_config(tls)
             .build();
@@ -156,7 +156,7 @@ impl Fetcher {
         let (mut unavailable, mut mismatch) = (Unavailable::default(), None);
         for url in urls {
             let told = Mirrors::told(&url);
-            match retried(|| self.ask_once(&url, download, out, progress)) {
+            match retried(|| self.download_once(&url, download, out, progress)) {
                 Ok(()) => return Ok(None),
                 Err(Miss::Absent) => unavailable.absent = true,
                 Err(Miss::Trouble(last)) => unavailable.trouble = Some(format!("{told}: {last}")),
@@ -190,7 +190,8 @@ impl Fetcher {
                 Some(unavailable) => unavailable.trouble,
                 None => {
                     let file = &download.file;
-                    let note = format!("{file} has left the mirrors; fetched it from {name}");
+                    let note =
+                        format!("{file} is no longer on the mirrors; downloaded it from {name}");
                     progress.events.note(note);
                     return Ok(None);
                 }
@@ -217,7 +218,7 @@ impl Fetcher {
         }
     }
 
-    /// Whether some mirror has the file, as far as its headers say.
+    /// Whether any mirror has the file, judged by a HEAD request.
     fn is_offered(&self, file: &str) -> Result<bool, FetchError> {
         let mut trouble = None;
         for base in self.mirrors.bases() {
@@ -239,8 +240,8 @@ impl Fetcher {
         }
     }
 
-    /// Asks for the headers of a file, or for all of it. Usual proxies let a client through to port 443 only, which is how `ureq` uses them: then the
-    /// same is asked for there. What comes is checked in any case.
+    /// Sends a HEAD or GET request. `ureq` tunnels through proxies, which usually allow only port 443, so a refused
+    /// request is repeated on that port. The hash is checked either way.
     fn request(&self, url: &str, whole: bool) -> Result<ureq::http::Response<ureq::Body>, Miss> {
         let call = |url: &str| match whole {
             true => self.agent.get(url).call(),
@@ -256,12 +257,12 @@ impl Fetcher {
         match response.status().as_u16() {
             200 => Ok(response),
             404 | 410 => Err(Miss::Absent),
-            // A mirror that is ill or asked too often has not lost the file.
+            // An overloaded or failing mirror may still have the file.
             status => Err(Miss::Trouble(format!("HTTP status {status}"))),
         }
     }
 
-    fn ask_once(
+    fn download_once(
         &self,
         url: &str,
         download: &Download,
@@ -285,14 +286,14 @@ impl Fetcher {
         };
         match copied {
             Ok(()) => {}
-            Err(Half::Read(error)) => return Err(forget(Miss::Trouble(error.to_string()))),
-            Err(Half::Write(error)) => return Err(Miss::File(at(out)(error))),
+            Err(CopySide::Read(error)) => return Err(forget(Miss::Trouble(error.to_string()))),
+            Err(CopySide::Write(error)) => return Err(Miss::File(at(out)(error))),
         }
         let (file, found, length) = writer.finish();
         // A short answer that is complete is another file, not an interrupted download.
         if length < download.size && announced != Some(length) {
             return Err(forget(Miss::Trouble(format!(
-                "the answer ended after {length} of {} bytes",
+                "the response ended after {length} of {} bytes",
                 download.size
             ))));
         }
@@ -315,13 +316,13 @@ fn retried<T>(request: impl Fn() -> Result<T, Miss>) -> Result<T, Miss> {
     }
 }
 
-/// Whether each of `files` is on some mirror.
+/// Returns whether each of `files` is on a mirror.
 ///
 /// # Errors
-/// When the mirrors cannot be asked.
+/// When the mirrors cannot be reached.
 pub fn is_offered(files: &[&str]) -> Result<Vec<bool>, FetchError> {
     let fetcher = Fetcher::new(Mirrors::of_this_machine()?)?;
-    let part = files.len().div_ceil(ASKERS).max(1);
+    let part = files.len().div_ceil(CONCURRENT_CHECKS).max(1);
     thread::scope(|scope| {
         let ask = |files: &[&str]| {
             files
@@ -342,8 +343,8 @@ pub fn is_offered(files: &[&str]) -> Result<Vec<bool>, FetchError> {
     })
 }
 
-/// Which side of a copy failed.
-enum Half {
+/// The side of a copy that failed.
+enum CopySide {
     Read(io::Error),
     Write(io::Error),
 }
@@ -352,14 +353,14 @@ fn copy(
     from: &mut impl Read,
     to: &mut impl Write,
     mut progress: impl FnMut(u64),
-) -> Result<(), Half> {
+) -> Result<(), CopySide> {
     let mut buffer = vec![0; CHUNK];
     let mut filled = 0;
     loop {
-        let count = from.read(&mut buffer[filled..]).map_err(Half::Read)?;
+        let count = from.read(&mut buffer[filled..]).map_err(CopySide::Read)?;
         filled += count;
         if filled == buffer.len() || count == 0 {
-            to.write_all(&buffer[..filled]).map_err(Half::Write)?;
+            to.write_all(&buffer[..filled]).map_err(CopySide::Write)?;
             progress(filled as u64);
             filled = 0;
         }
@@ -369,7 +370,7 @@ fn copy(
     }
 }
 
-/// The certificate authorities that the machine trusts, its administrator's own among them; else those built in.
+/// Returns the host's trusted CAs, including local ones, or else the built-in roots.
 fn root_certificates() -> RootCerts {
     let file = std::env::var("SSL_CERT_FILE")
         .unwrap_or_else(|_| "/etc/ssl/certs/ca-certificates.crt".into());
@@ -387,7 +388,7 @@ fn root_certificates() -> RootCerts {
     }
 }
 
-/// How many bytes of all downloads together are there.
+/// The combined progress of all downloads, in bytes.
 pub(super) struct Progress<'a> {
     what: &'static str,
     total: u64,
@@ -414,7 +415,7 @@ impl<'a> Progress<'a> {
         });
     }
 
-    /// Takes back what was counted of an attempt that failed.
+    /// Subtracts the bytes of a failed attempt.
     fn remove(&self, bytes: u64) {
         self.done.fetch_sub(bytes, Ordering::Relaxed);
     }

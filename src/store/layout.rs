@@ -13,13 +13,14 @@ use super::{Registration, StorePath, tree};
 use crate::event::Events;
 use crate::file::Locked;
 
-/// How long to wait for another regent that builds the same path: three times what everything takes from nothing.
-const PATIENCE: Duration = Duration::from_secs(60 * 60);
+/// The timeout for another process that builds the same path: three times a full build from scratch.
+const LOCK_TIMEOUT: Duration = Duration::from_secs(60 * 60);
 
-/// How often to try a held lock again.
+/// The interval between attempts to take a lock.
 const RETRY: Duration = Duration::from_millis(100);
 
-/// What is in a store beside its paths. The first is made first: it tells a store from a directory that has another one of these by chance.
+/// The store's own directories. The first is created first, and distinguishes a store from a directory that has one of
+/// the others by chance.
 const DIRECTORIES: [&str; 6] = [".registry", ".locks", ".tmp", ".logs", ".cache", ".roots"];
 
 /// The directory for lock files that regent resolved itself. Created on first use.
@@ -32,12 +33,12 @@ pub struct Store {
 }
 
 impl Store {
-    /// Opens the store at `root` (`REGENT_STORE`), and makes its directories if they are missing.
+    /// Opens the store at `root` (`REGENT_STORE`), and creates its directories if needed.
     ///
     /// # Errors
-    /// When it is somebody's directory, or one cannot be made.
+    /// When `root` is in use for something else, or a directory cannot be created.
     pub fn open(root: &Utf8Path) -> Result<Self, StoreError> {
-        // Builders run elsewhere: what they are told must not depend on where regent stands.
+        // Builders run in other directories, so they need absolute paths.
         let root = camino::absolute_utf8(root).map_err(at(root))?;
         let store = Self { root };
         store.refuse_foreign()?;
@@ -45,14 +46,15 @@ impl Store {
             let path = store.root.join(directory);
             fs::create_dir_all(&path).map_err(at(&path))?;
         }
-        store.keep_others_out()?;
+        store.restrict_to_owner()?;
         Ok(store)
     }
 
-    /// Refuses a directory that is no store and has what a store would empty, such as somebody's home with its `.cache`.
+    /// Refuses a directory that is not a store but has entries that a store would delete, such as a home directory's
+    /// `.cache`.
     fn refuse_foreign(&self) -> Result<(), StoreError> {
         let [registry, others @ ..] = DIRECTORIES.map(|name| self.directory(name));
-        // Looked for in this order: another regent may be making the store.
+        // The order matters, because another process may be creating the store.
         match others.into_iter().find(|directory| directory.exists()) {
             Some(found) if !registry.exists() => Err(StoreError::Foreign {
                 root: self.root.clone(),
@@ -62,9 +64,9 @@ impl Store {
         }
     }
 
-    /// Has nobody but its owner enter the store. Nodes' trees have programs that run as root whoever starts them, and what is found wrong with
-    /// those is not mended here. A directory that has somebody's other files stays open.
-    fn keep_others_out(&self) -> Result<(), FileError> {
+    /// Restricts the store to its owner. Node trees contain setuid-root programs that get no security updates here. A
+    /// directory that also holds other files keeps its mode.
+    fn restrict_to_owner(&self) -> Result<(), FileError> {
         let metadata = fs::metadata(&self.root).map_err(at(&self.root))?;
         let mut permissions = metadata.permissions();
         let own = metadata.uid() == rustix::process::geteuid().as_raw();
@@ -83,12 +85,12 @@ impl Store {
         Ok(())
     }
 
-    /// Where the store is.
+    /// Returns the store's directory.
     pub fn root(&self) -> &Utf8Path {
         &self.root
     }
 
-    /// Where a path is, or would be.
+    /// Returns the location of a path, whether or not it exists.
     pub fn output(&self, path: &StorePath) -> Utf8PathBuf {
         self.root.join(path.as_str())
     }
@@ -122,7 +124,7 @@ impl Store {
             .filter(|registration| registration.path == *path)
     }
 
-    /// Whether a path is present and looks as it was registered. Reads no content.
+    /// Whether a path exists and its metadata matches its registration. Reads no content.
     pub(super) fn is_valid(&self, path: &StorePath) -> bool {
         self.registration(path).is_some_and(|registration| {
             tree::fingerprint(self.output(path).as_std_path())
@@ -130,29 +132,29 @@ impl Store {
         })
     }
 
-    /// Takes the lock of a path, if nobody else has it.
+    /// Takes the lock of a path if it is free.
     pub(super) fn try_lock(&self, path: &StorePath) -> Result<Option<Locked>, StoreError> {
         let file = self.lock_file(path.as_str());
         Ok(try_held(&open_lock(&file)?, File::try_lock).map_err(at(&file))?)
     }
 
-    /// Takes the lock of a path; says so when it has to wait.
+    /// Takes the lock of a path, and emits a note if it has to wait.
     pub(super) fn lock(&self, path: &StorePath, events: &Events) -> Result<Locked, StoreError> {
         let file = self.lock_file(path.as_str());
         let waiting = || {
             events.note(format!(
-                "another regent is building {}; waiting for it",
+                "another regent process is building {}; waiting for it",
                 path.name()
             ));
         };
         wait_for(&file, File::try_lock, waiting)?.ok_or_else(|| StoreError::Held {
             path: path.clone(),
             lock: file,
-            waited: PATIENCE,
+            waited: LOCK_TIMEOUT,
         })
     }
 
-    /// Keeps collections away while something is realised (`exclusive` false), or everything else (`exclusive` true).
+    /// Takes the store-wide lock: shared for builds, exclusive for garbage collection.
     pub(super) fn hold(&self, exclusive: bool, events: &Events) -> Result<Locked, StoreError> {
         let file = self.lock_file("store");
         let attempt = if exclusive {
@@ -160,10 +162,10 @@ impl Store {
         } else {
             File::try_lock_shared
         };
-        let waiting = || events.note("another regent uses the store; waiting for it");
+        let waiting = || events.note("another regent process is using the store; waiting for it");
         wait_for(&file, attempt, waiting)?.ok_or(StoreError::Busy {
             lock: file,
-            waited: PATIENCE,
+            waited: LOCK_TIMEOUT,
         })
     }
 
@@ -177,19 +179,19 @@ impl Store {
         remove(&registration)?;
         let output = self.output(path);
         if fs::symlink_metadata(&output).is_ok() {
-            // In one step, so that no half-removed path is ever seen.
+            // Rename first, so that a half-removed path is never visible.
             let aside = self.temporary(path)?;
             let target = aside.path().join("discarded");
             fs::rename(&output, &target).map_err(at(&output))?;
             if is_mounted(path) {
-                // Nodes that run go on with it, until a sweep after their end.
+                // Running nodes keep using it. A later sweep removes it after they stop.
                 let _ = aside.keep();
             }
         }
         Ok(())
     }
 
-    /// A directory for making or unmaking a path; it goes when dropped, or is swept by a later run.
+    /// Creates a temporary directory for building or removing a path. It is deleted on drop, or by a later sweep.
     pub(super) fn temporary(&self, path: &StorePath) -> Result<tempfile::TempDir, StoreError> {
         let directory = self.directory(".tmp");
         Ok(tempfile::Builder::new()
@@ -198,7 +200,7 @@ impl Store {
             .map_err(at(&directory))?)
     }
 
-    /// Removes what killed builds left.
+    /// Removes the leftovers of killed builds.
     pub(super) fn sweep(&self) -> Result<(), StoreError> {
         for name in names(&self.directory(".tmp"))? {
             let path = name
@@ -207,7 +209,7 @@ impl Store {
             if path.as_ref().is_some_and(is_mounted) {
                 continue;
             }
-            // Whoever holds the lock is at work in its directory.
+            // The process that holds the lock is still using its directory.
             let lock = path.as_ref().map(|path| self.try_lock(path)).transpose()?;
             if !matches!(lock, Some(None)) {
                 remove(&self.directory(".tmp").join(name))?;
@@ -217,7 +219,7 @@ impl Store {
     }
 }
 
-/// Whether nodes that run have it.
+/// Whether running nodes have the path mounted.
 fn is_mounted(path: &StorePath) -> bool {
     mounted([path.clone()]).next().is_some()
 }
@@ -236,7 +238,7 @@ pub(crate) fn remove(path: &Utf8Path) -> Result<(), FileError> {
     }
 }
 
-/// The names in a directory, sorted; names that are not UTF-8 are none of the store's.
+/// Returns the sorted names in a directory. Skips names that are not UTF-8, which the store never creates.
 pub(super) fn names(directory: &Utf8Path) -> Result<Vec<String>, FileError> {
     let read = || {
         let entries =
@@ -269,7 +271,7 @@ fn try_held(lock: &File, attempt: Attempt) -> std::io::Result<Option<Locked>> {
     }
 }
 
-/// Tries until it has the lock or runs out of patience; calls `waiting` once if the first try fails.
+/// Waits for a lock until the timeout. Calls `waiting` once if the first attempt fails.
 fn wait_for(
     file: &Utf8Path,
     attempt: Attempt,
@@ -282,7 +284,7 @@ fn wait_for(
         if let Some(held) = try_held(&lock, attempt).map_err(at(file))? {
             return Ok(Some(held));
         }
-        if begun.elapsed() > PATIENCE {
+        if begun.elapsed() > LOCK_TIMEOUT {
             return Ok(None);
         }
         if let Some(waiting) = waiting.take() {
@@ -296,7 +298,7 @@ fn wait_for(
 mod tests {
     use super::*;
 
-    /// Any user of the machine could run a node's `su`, with whatever had been found wrong with it since it was built.
+    /// Otherwise any user of the host could run a node's unpatched `su`.
     #[test]
     fn only_its_owner_enters_a_store() {
         let scratch = tempfile::tempdir().unwrap();
@@ -310,15 +312,15 @@ mod tests {
         };
         assert_eq!(mode_after(None), 0o700);
         fs::create_dir(root.join(format!("{}-node-root", "ab".repeat(16)))).unwrap();
-        // As earlier regents left it.
+        // The mode that earlier versions set.
         assert_eq!(mode_after(Some(0o755)), 0o700);
         fs::write(root.join("somebody's"), "").unwrap();
         assert_eq!(mode_after(Some(0o755)), 0o755);
     }
 
-    /// `REGENT_STORE=/root regent store gc` emptied root's own `.cache`.
+    /// `REGENT_STORE=/root regent store gc` must not empty root's `.cache`.
     #[test]
-    fn somebody_s_directory_is_no_store() {
+    fn foreign_directory_is_refused() {
         let scratch = tempfile::tempdir().unwrap();
         let home = Utf8Path::from_path(scratch.path()).unwrap();
         let files = [".cache", ".tmp"].map(|name| home.join(name).join("x"));

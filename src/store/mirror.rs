@@ -5,7 +5,7 @@ use std::path::Path;
 
 use super::error::FetchError;
 
-/// The variable that names mirrors: base URLs, in the order in which to ask them, separated by spaces.
+/// The variable that lists mirrors: base URLs in order of preference, separated by spaces.
 const VARIABLE: &str = "REGENT_DEBIAN_MIRRORS";
 
 /// Base URLs of Debian mirrors, in the order in which to ask them; never empty. A file's URL is the base, `/`,
@@ -14,7 +14,7 @@ const VARIABLE: &str = "REGENT_DEBIAN_MIRRORS";
 pub struct Mirrors(Vec<String>);
 
 impl Mirrors {
-    /// Reads `REGENT_DEBIAN_MIRRORS`, else what the machine's own apt uses for the main archive.
+    /// Reads `REGENT_DEBIAN_MIRRORS`, or else the main archive in the host's apt sources.
     ///
     /// # Errors
     /// When neither names a mirror.
@@ -52,7 +52,7 @@ impl Mirrors {
         self.0.iter().map(String::as_str)
     }
 
-    /// A URL of a mirror's as it may stand in a message: who asks there, and by which password, may stand before the host's name.
+    /// Removes the user name and password from a mirror URL, for messages.
     pub fn told(url: &str) -> String {
         let Some((scheme, rest)) = url.split_once("://") else {
             return url.to_owned();
@@ -62,8 +62,8 @@ impl Mirrors {
         format!("{scheme}://{host}{path}")
     }
 
-    /// Takes the mirrors of the main archive from apt's sources: file name and content, in apt's order. One may stand for a list of them, which
-    /// `read` gives: Debian's images for clouds have it so.
+    /// Extracts the main archive's mirrors from apt's source files (name and content, in apt's order). An entry may
+    /// refer to a mirror list, as in Debian's cloud images; `read` reads that list.
     fn from_sources(
         files: &[(String, String)],
         read: impl Fn(&str) -> Option<String>,
@@ -98,7 +98,7 @@ impl Mirrors {
     }
 }
 
-/// One place that packages come from, as apt's sources name it.
+/// One entry of apt's sources.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 struct Entry {
     uri: String,

@@ -1,8 +1,8 @@
-//! The content-addressed store: what is built or fetched is named by what it is made of.
+//! The store: downloads and build outputs, each named by the hash of its inputs.
 //!
-//! A [`Derivation`] says how to make one path: a [`Builder`] (pure data) and the derivations it builds
-//! upon. The hash of its canonical [`Encoding`] names the output, so that the path is known before
-//! anything is built. [`Store::realise`] makes the path exist: whole, or not at all.
+//! A [`Derivation`] describes one path: a [`Builder`] (pure data) and its input derivations. The hash of its canonical
+//! [`Encoding`] names the output, so the path is known before anything is built. [`Store::realise`] creates the path
+//! atomically.
 //!
 //! ```text
 //! STORE/<hash>-<name>              an output: a file or a tree, never changed again

@@ -1,33 +1,33 @@
-//! Names of outputs.
+//! The names of store paths.
 
 use serde::{Deserialize, Serialize};
 
 use super::Sha256;
 use crate::name::as_text;
 
-/// The name of an output in a store: 32 hexadecimal digits, `-`, and a name for people.
+/// The name of a store output: 32 hexadecimal digits, `-`, and a human-readable name.
 ///
-/// The digits are the first half of the hash of what the output is made of: 128 bits tell outputs
-/// apart; what an output holds is vouched for by the full hash in its registration.
+/// The digits are the first 128 bits of the derivation's hash, which is enough to distinguish outputs. The full hash in
+/// the registration verifies the content.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct StorePath(String);
 
-/// How many hexadecimal digits of the hash stand in a path.
+/// The number of hash digits in a path.
 const DIGITS: usize = 32;
 
 /// The longest name: with hash and suffixes it stays well under the 255 bytes of a directory entry.
 const MAX_NAME: usize = 160;
 
-/// Why a string is not a store path.
+/// The error for an invalid store path.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "`{0}` is not a store path: 32 hexadecimal digits, `-`, and a name of letters, digits and `+-._~`"
+    "`{0}` is not a store path: expected 32 hexadecimal digits, `-`, and a name of letters, digits and `+-._~`"
 )]
 pub struct StorePathError(String);
 
 impl StorePath {
-    /// Returns the path for a thing of this hash and name.
+    /// Creates the path for a hash and a name.
     pub fn new(hash: Sha256, name: &str) -> Result<Self, StorePathError> {
         format!("{}-{name}", &hash.to_string()[..DIGITS]).try_into()
     }
@@ -37,7 +37,7 @@ impl StorePath {
         &self.0
     }
 
-    /// Returns the name for people.
+    /// Returns the human-readable name.
     pub fn name(&self) -> &str {
         &self.0[DIGITS + 1..]
     }
@@ -72,7 +72,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn paths_have_one_door() {
+    fn paths_are_validated() {
         let path = StorePath::new(Sha256::of(b"x"), "iptables_1.8.11-2_amd64.deb").unwrap();
         assert_eq!(
             path.as_str(),

@@ -1,4 +1,4 @@
-//! Making paths exist.
+//! Realises derivations: downloads or builds the missing paths.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
@@ -21,13 +21,13 @@ use crate::event::{Event, Events};
 const OUT: &str = "out";
 
 impl Store {
-    /// Makes the derivation's path exist, whole, and returns where it is.
+    /// Realises a derivation, and returns the location of its output.
     ///
-    /// What is present and looks right is used as it is: that takes a few milliseconds for a path, and what it was
-    /// made of is not looked at. What is missing or damaged is made, inputs first.
+    /// An intact path is reused within a few milliseconds, without checking its inputs. A missing or damaged path is
+    /// built, inputs first.
     ///
     /// # Errors
-    /// When something cannot be fetched or built; nothing that passes for whole is left of it.
+    /// When a download or build fails. No partial output is left.
     pub fn realise(
         &self,
         top: &Arc<Derivation>,
@@ -37,7 +37,7 @@ impl Store {
         Ok(self.output(top.path()))
     }
 
-    /// Makes the paths of several derivations exist.
+    /// Realises several derivations.
     ///
     /// # Errors
     /// As for [`realise`](Self::realise).
@@ -63,7 +63,7 @@ impl Store {
         }
         let downloads = missing.iter().filter_map(|derivation| download(derivation));
         let bytes = downloads.map(|download| download.size).sum();
-        // A machine that has everything but a binary needs no mirror.
+        // No mirror is needed unless something has to be downloaded.
         let fetcher = if bytes > 0 {
             Some(Fetcher::with(sources()?)?)
         } else {
@@ -80,7 +80,7 @@ impl Store {
         })
     }
 
-    /// The derivations to make, inputs first, each once. Never looks below what is present.
+    /// Returns the missing derivations, each once and inputs first. Skips the inputs of paths that exist.
     fn missing(&self, tops: &[Arc<Derivation>]) -> Vec<Arc<Derivation>> {
         fn visit(
             store: &Store,
@@ -108,7 +108,7 @@ impl Store {
         let path = derivation.path();
         let _lock = self.lock(path, events)?;
         if self.is_valid(path) {
-            // Another regent was faster.
+            // Another process built it first.
             return Ok(());
         }
         self.make_way(path, events)?;
@@ -154,7 +154,7 @@ impl Store {
             return Ok(self.output(derivation.path()));
         };
         let run = || {
-            // Builders' own users must be able to pass.
+            // Unprivileged users within a build must be able to traverse it.
             fs::set_permissions(&temporary, PermissionsExt::from_mode(0o755))
                 .map_err(at(&temporary))?;
             fs::create_dir(&build.scratch).map_err(at(&build.scratch))?;
@@ -196,11 +196,11 @@ impl Store {
         Ok(())
     }
 
-    /// Removes what stands where a path will be made, and says so.
+    /// Removes a damaged path before it is rebuilt, and emits a warning.
     fn make_way(&self, path: &StorePath, events: &Events) -> Result<(), StoreError> {
         if fs::symlink_metadata(self.output(path)).is_ok() {
             events.warn(format!(
-                "{} in the store is damaged; making it again",
+                "{} in the store is damaged; rebuilding it",
                 path.name()
             ));
         }
@@ -252,7 +252,7 @@ fn utf8(path: PathBuf) -> Result<Utf8PathBuf, FileError> {
     })
 }
 
-/// Puts a file or a tree on disk for good.
+/// Syncs a file or tree to disk.
 fn persist(out: &Utf8Path) -> Result<(), FileError> {
     let sync = || {
         let file = File::open(out)?;

@@ -1,4 +1,4 @@
-//! What a store knows about its paths.
+//! The registry of store paths.
 
 use std::fs;
 
@@ -9,7 +9,7 @@ use super::error::{FileError, at};
 use super::{Sha256, StorePath};
 use crate::file::write_whole;
 
-/// What was registered about a path when it was made. A path without registration does not count as present.
+/// The metadata recorded when a path was built. An unregistered path counts as missing.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Registration {
@@ -17,9 +17,9 @@ pub struct Registration {
     pub path: StorePath,
     /// The hash of the whole tree: types, modes, owners, contents.
     pub tree: Sha256,
-    /// The hash of what `lstat` says about every entry, for a quick look at every use.
+    /// The hash of every entry's `lstat` data, for a quick check at every use.
     pub fingerprint: Sha256,
-    /// How many files, directories and links there are.
+    /// The number of files, directories and links.
     pub entries: u64,
     /// The bytes in files.
     pub bytes: u64,
@@ -28,12 +28,12 @@ pub struct Registration {
 }
 
 impl Registration {
-    /// Reads a registration; none where there is none, or none that can be read: the path is then built again.
+    /// Reads a registration. Returns `None` if it is missing or unreadable, so that the path is rebuilt.
     pub(super) fn load(file: &Utf8Path) -> Option<Self> {
         serde_json::from_slice(&fs::read(file).ok()?).ok()
     }
 
-    /// Writes a registration, whole or not at all.
+    /// Writes a registration atomically.
     pub(super) fn save(&self, file: &Utf8Path) -> Result<(), FileError> {
         let mut text = serde_json::to_vec_pretty(self)
             .map_err(std::io::Error::from)
@@ -43,7 +43,7 @@ impl Registration {
     }
 }
 
-/// Writes a file that everybody may read, whole or not at all.
+/// Writes a world-readable file atomically.
 pub(crate) fn write_atomically(file: &Utf8Path, content: &[u8]) -> Result<(), FileError> {
     write_whole(file, content, 0o644).map_err(at(file))
 }

@@ -1,4 +1,4 @@
-//! Programs that builders run, kept from everything that is not theirs.
+//! The sandbox for the programs that builders run.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -13,16 +13,16 @@ use rustix::fs::{FallocateFlags, fallocate};
 use super::error::{BuildError, FileError, at, tail};
 use super::tree::EPOCH;
 
-/// No builder's program may take longer: the slowest, the kubelet's first compilation, takes 3 minutes on two cores.
+/// The timeout of one program. The slowest, the kubelet's first compilation, takes 3 minutes on two cores.
 const DEADLINE: Duration = Duration::from_secs(30 * 60);
 
-/// How often a program with network is run: a module proxy that drops one of a thousand requests ends a whole run.
+/// The attempts for a program with network access. One dropped request in a thousand fails a whole Go download.
 const NETWORK_ATTEMPTS: u32 = 3;
 
-/// How often to look whether a program has ended; short beside the shortest build (0.1 s).
-const GLANCE: Duration = Duration::from_millis(10);
+/// The interval between checks for the program's exit. The shortest build takes 0.1 s.
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-/// What a program with network may see of the user's environment: where the module proxy is and how to reach it.
+/// The proxy settings that a program with network access inherits from the user's environment.
 const NETWORK_ENVIRONMENT: &[&str] = &[
     "GOPROXY",
     "GOPRIVATE",
@@ -41,11 +41,11 @@ const NETWORK_ENVIRONMENT: &[&str] = &[
     "SSL_CERT_DIR",
 ];
 
-/// A program to run for a builder.
+/// A sandboxed command of a builder.
 ///
-/// It gets mount, process and network namespaces of its own (no network unless [`network`](Self::network)),
-/// an environment with nothing but `PATH`, a fixed time, locale and umask, and an end: when it exits, or
-/// when regent does, everything that it started is killed, and its mounts are gone.
+/// It runs in private mount, process and network namespaces, without network access unless [`network`](Self::network)
+/// is called. Its environment has only `PATH` and a fixed time, locale and umask. When it or regent exits, all its
+/// children are killed and its mounts disappear.
 #[derive(Debug)]
 #[must_use = "a command does nothing until it is run"]
 pub struct Sandboxed<'a> {
@@ -104,8 +104,8 @@ impl<'a> Sandboxed<'a> {
         self
     }
 
-    /// Leaves the program the machine's network, and what the user's environment says about how to use it.
-    /// Only for what is checked against a hash afterwards.
+    /// Gives the program the host's network and the user's proxy settings. Use this only for downloads that are
+    /// verified by hash.
     pub fn network(mut self) -> Self {
         self.network = true;
         let given = NETWORK_ENVIRONMENT
@@ -115,19 +115,19 @@ impl<'a> Sandboxed<'a> {
         self
     }
 
-    /// Runs it to its end; what it says goes to the log.
+    /// Runs the program, and writes its output to the log.
     pub fn run(self) -> Result<(), BuildError> {
         self.attempt(|| open_log(self.log))
     }
 
-    /// Runs it to its end, and returns what it wrote to standard output.
+    /// Runs the program, and returns its standard output.
     pub fn output(self) -> Result<String, BuildError> {
         let path = self.directory.join("stdout");
         self.attempt(|| File::create(&path).map_err(at(&path)))?;
         Ok(std::fs::read_to_string(&path).map_err(at(&path))?)
     }
 
-    /// Runs it, and with network again if it failed: that may have been the network.
+    /// Runs the program, and retries a failure if it has network access.
     fn attempt(&self, stdout: impl Fn() -> Result<File, FileError>) -> Result<(), BuildError> {
         let attempts = if self.network { NETWORK_ATTEMPTS } else { 1 };
         let mut attempt = 1;
@@ -191,7 +191,7 @@ impl<'a> Sandboxed<'a> {
 
     fn failure(&self, ended: Option<ExitStatus>) -> BuildError {
         let (program, log, tail) = (self.program.clone(), self.log.to_owned(), tail(self.log));
-        // The C library's words, or Go's.
+        // libc and Go capitalise this message differently.
         if tail.to_lowercase().contains("no space left on device") {
             return BuildError::Full {
                 path: self.directory.clone(),
@@ -214,13 +214,13 @@ impl<'a> Sandboxed<'a> {
     }
 }
 
-/// What a log has of the disk from its beginning: three times the longest.
+/// The disk space that is reserved for a log: three times the longest one.
 const LOG: u64 = 64 << 10;
 
-/// Begins a log. A program that has filled the disk could not write down that it is full.
+/// Creates a log and reserves its space, so that a program that fills the disk can still report that.
 pub(super) fn begin_log(path: &Utf8Path) -> Result<(), FileError> {
     let log = File::create(path).map_err(at(path))?;
-    // Some file systems cannot: there the reason is lost, as it always was.
+    // Some file systems do not support this, and may then lose the message.
     let _ = fallocate(&log, FallocateFlags::KEEP_SIZE, 0, LOG);
     Ok(())
 }
@@ -233,7 +233,7 @@ fn open_log(path: &Utf8Path) -> Result<File, FileError> {
         .map_err(at(path))
 }
 
-/// Waits for `child`; kills it, and with it all that it started, when it takes longer than `deadline`.
+/// Waits for `child`, and kills it and its descendants after `deadline`.
 fn wait(child: &mut Child, deadline: Duration) -> std::io::Result<Option<ExitStatus>> {
     let begun = Instant::now();
     loop {
@@ -243,7 +243,7 @@ fn wait(child: &mut Child, deadline: Duration) -> std::io::Result<Option<ExitSta
                 child.wait()?;
                 return Ok(None);
             }
-            Ok(None) => thread::sleep(GLANCE),
+            Ok(None) => thread::sleep(POLL_INTERVAL),
             Ok(Some(status)) => return Ok(Some(status)),
             Err(error) if error.kind() == ErrorKind::Interrupted => {}
             Err(error) => return Err(error),
@@ -257,9 +257,9 @@ mod tests {
 
     use super::*;
 
-    /// On a disk that its compiler had filled, a build failed for no reason: the log was empty.
+    /// A build that fills the disk must not fail with an empty log.
     #[test]
-    fn a_log_has_its_part_of_the_disk_before_anything_is_said() {
+    fn log_space_is_reserved_in_advance() {
         let directory = tempfile::tempdir().unwrap();
         let path = Utf8Path::from_path(directory.path()).unwrap().join("log");
         begin_log(&path).unwrap();

@@ -1,4 +1,4 @@
-//! Which derivation is made when: inputs first, and side by side what does not compete.
+//! Schedules builds: inputs first, and in parallel if they use different resources.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
@@ -7,18 +7,18 @@ use std::thread;
 use super::derivation::How;
 use super::{Derivation, StoreError, StorePath};
 
-/// What a derivation's making waits for most.
+/// The resource that limits a build.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Lane {
     /// A mirror.
     Download,
-    /// Every processor that there is. Compilers share a cache, too, and would do each other's work twice.
+    /// All CPUs. Parallel compilers would also duplicate each other's work in the shared cache.
     Compile,
     /// The disk, one processor, or the network.
     Other,
 }
 
-/// How many workers a lane has. Four downloads hide the round trips to one mirror, which does not mind so many.
+/// The workers per lane. Four downloads hide a mirror's latency without overloading it.
 const WORKERS: [(Lane, usize); 3] = [(Lane::Download, 4), (Lane::Compile, 1), (Lane::Other, 1)];
 
 impl Lane {
@@ -30,21 +30,21 @@ impl Lane {
     }
 }
 
-/// What is still to be made.
+/// The remaining builds.
 struct Schedule {
-    /// Not begun; inputs first.
+    /// Not yet started, inputs first.
     waiting: Vec<Arc<Derivation>>,
-    /// Not done.
+    /// Not yet finished.
     unfinished: BTreeSet<StorePath>,
     failure: Option<StoreError>,
 }
 
-/// What a worker does next.
+/// A worker's next step.
 enum Next {
     Make(Arc<Derivation>),
-    /// Inputs of everything in its lane are not done.
+    /// Every build in its lane is waiting for inputs.
     Wait,
-    /// Nothing more will come.
+    /// No work is left for this lane.
     Leave,
 }
 
@@ -88,8 +88,8 @@ impl Schedule {
     }
 }
 
-/// Makes every derivation of `missing`, of which inputs stand before what needs them. Begins nothing more after a
-/// failure, and returns the first one.
+/// Builds every derivation in `missing`, which lists inputs first. Starts nothing after a failure, and returns the
+/// first one.
 pub(super) fn run(
     missing: Vec<Arc<Derivation>>,
     make: impl Fn(&Derivation) -> Result<(), StoreError> + Sync,
@@ -121,7 +121,7 @@ pub(super) fn run(
 }
 
 fn lock(schedule: &Mutex<Schedule>) -> MutexGuard<'_, Schedule> {
-    // Nothing in a schedule is half-changed while it is locked.
+    // The schedule stays consistent even if a holder of the lock panics.
     schedule.lock().unwrap_or_else(PoisonError::into_inner)
 }
 

@@ -1,4 +1,4 @@
-//! Paths of a store on their way to other machines, which need not have a store.
+//! Packs store paths for transfer to servers, which have no store.
 
 use std::fs::{self, File};
 use std::io::{self, Seek as _, Write as _};
@@ -6,8 +6,8 @@ use std::process::{Command, Stdio};
 
 use camino::{Utf8Path, Utf8PathBuf};
 
-/// Has `tar` write a path to its standard output, in blocks of 64 KiB: so much goes through a pipe at once. The last entry is a directory
-/// `.whole`, without which nobody could tell all of it from what has come of a sender who died.
+/// Returns a `tar` command that writes a path to standard output in 64 KiB blocks, the size of a pipe buffer. The last
+/// entry is the directory `.whole`, by which the receiver detects a truncated archive.
 pub(crate) fn archive(path: &Utf8Path) -> Command {
     let mut tar = Command::new("tar");
     tar.args(["-b", "128", "--numeric-owner", "-cf", "-"])
@@ -17,11 +17,11 @@ pub(crate) fn archive(path: &Utf8Path) -> Command {
     tar
 }
 
-/// Packs a path, once for all who get it, to less than a third; it goes with the builders' caches. It is the data of a Debian package, since dpkg reads
-/// what zstd has packed also where nobody has installed that.
+/// Compresses a path to less than a third, once for all receivers. The result is kept with the builders' caches. It is
+/// wrapped as a Debian package, because dpkg can unpack zstd on servers without `zstd`.
 ///
 /// # Errors
-/// When there is no room for it, or no `zstd` here.
+/// When the disk is full, or `zstd` is not installed.
 pub(crate) fn packed(path: &Utf8Path) -> io::Result<Utf8PathBuf> {
     let (Some(store), Some(name)) = (path.parent(), path.file_name()) else {
         return Err(io::ErrorKind::InvalidInput.into());
@@ -30,11 +30,11 @@ pub(crate) fn packed(path: &Utf8Path) -> io::Result<Utf8PathBuf> {
     fs::create_dir_all(&directory)?;
     let [whole, part, lock] =
         ["deb", "part", "lock"].map(|kind| directory.join(format!("{name}.{kind}")));
-    // Whoever sends it to another machine wants it at the same moment.
+    // Transfers to several servers start at the same time.
     let lock = File::create(lock)?;
     lock.lock()?;
     if !whole.exists() {
-        // That of a regent that was killed may still be written to.
+        // A killed process's child may still be writing to the old file.
         let _ = fs::remove_file(&part);
         let packing = File::create_new(&part).and_then(|mut file| pack(path, &mut file));
         // The disk may be full.
@@ -61,7 +61,7 @@ fn pack(path: &Utf8Path, file: &mut File) -> io::Result<()> {
     file.sync_all()
 }
 
-/// What stands before so many bytes of data in a Debian package, `deb(5)`, that has nothing else.
+/// Returns the header of a Debian package (`deb(5)`) that has only `length` bytes of data.
 fn head(length: u64) -> String {
     let member = |name: &str, length: u64| {
         format!("{name:<16}0           0     0     100644  {length:<10}`\n")
@@ -79,7 +79,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_could_not_be_packed_takes_no_room() {
+    fn failed_packing_leaves_no_file() {
         let scratch = tempfile::tempdir().unwrap();
         let store = Utf8Path::from_path(scratch.path()).unwrap();
         packed(&store.join("missing")).unwrap_err();

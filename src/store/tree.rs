@@ -1,4 +1,4 @@
-//! What makes two trees the same.
+//! Hashes and compares file trees.
 
 use std::cmp::Ordering;
 use std::ffi::OsStr;
@@ -16,11 +16,11 @@ use super::{Encoding, Sha256, Sha256Writer};
 /// every builder: times are the commonest reason why two builds differ.
 pub(super) const EPOCH: u64 = 1_760_000_000;
 
-/// A file, symbolic link or directory with all that is in it, summed up.
+/// The hashes of a file, symlink or directory tree.
 ///
-/// The hash covers, for every entry in the byte order of its path: the path below the top, the type,
-/// permission bits, owner and group, extended attributes, and the content (of a file), target (of a
-/// symbolic link) or device number (of a device). Times, hard links and inode numbers do not count.
+/// The hash covers every entry in the byte order of its path: the relative path, type, permission bits, owner, group
+/// and extended attributes, and the file content, symlink target or device number. It ignores times, hard links and
+/// inode numbers.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Tree {
     entries: Vec<Entry>,
@@ -75,7 +75,7 @@ impl Tree {
         self.bytes
     }
 
-    /// Returns the first path, in order, that the two trees do not have alike; empty for the top itself.
+    /// Returns the first path that differs between two trees. An empty path means the top.
     pub fn first_difference(&self, other: &Self) -> Option<PathBuf> {
         let mut left = self.entries.iter();
         let mut right = other.entries.iter();
@@ -90,11 +90,10 @@ impl Tree {
     }
 }
 
-/// Returns a hash of what `lstat` says about every entry, modification times included.
+/// Hashes the `lstat` data of every entry, including modification times.
 ///
-/// Reads no content, so that it is affordable at every use (12 000 entries: about 40 ms). It catches
-/// what is missing or extra, and every write, since a write sets a time and everything in a store has
-/// the same one.
+/// It reads no content, so it is cheap enough for every use (12 000 entries take about 40 ms). It detects missing and
+/// extra entries. It also detects writes, because everything in a store has the same timestamp.
 pub(super) fn fingerprint(top: &Path) -> io::Result<Sha256> {
     let mut encoding = Encoding::new("fingerprint/1");
     walk(top, &mut |path, metadata| {
@@ -153,7 +152,7 @@ fn below(top: &Path, path: &Path) -> PathBuf {
     path.strip_prefix(top).unwrap_or(path).to_path_buf()
 }
 
-/// The size of what has content; a directory's depends on the file system.
+/// Returns the content size. A directory's size is ignored, because it depends on the file system.
 fn size(metadata: &Metadata) -> u64 {
     if metadata.is_file() {
         metadata.len()

@@ -1,4 +1,4 @@
-//! Is every path what it was; does building it again give the same?
+//! Verifies store paths against their hashes, and checks that builds are reproducible.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -9,29 +9,28 @@ use super::error::{StoreError, at};
 use super::{Derivation, Store, StorePath, Tree, normalise};
 use crate::event::{Event, Events};
 
-/// What a verification found about a path.
+/// The result of verifying one path.
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Finding {
     /// The path.
     pub path: StorePath,
-    /// Whether it still is what was registered.
+    /// Whether its content matches its registration.
     pub sound: bool,
 }
 
-/// What building a path again gave.
+/// The result of rebuilding one path.
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Checked {
     /// The path.
     pub path: StorePath,
-    /// The first entry that differs, below the path; none if all bits are the same.
+    /// The first entry that differs, relative to the path. `None` if the outputs are identical.
     pub first_difference: Option<PathBuf>,
 }
 
 impl Store {
-    /// Reads every registered path and compares it with its hash. Damaged paths are removed: whoever needs them next
-    /// makes them again.
+    /// Compares every registered path with its hash. Removes damaged paths, so that their next use rebuilds them.
     ///
     /// # Errors
     /// When the registry cannot be read, or a damaged path cannot be removed.
@@ -63,8 +62,8 @@ impl Store {
         Ok(findings)
     }
 
-    /// Whether a path holds what was registered, by its contents. Where only times are others, as in a copy of a store, they are set right:
-    /// they would raise an alarm at every use.
+    /// Whether a path's content matches its registration. Resets timestamps that differ, as in a copied store, because
+    /// they would fail the quick check at every use.
     pub(super) fn is_sound(&self, path: &StorePath) -> bool {
         let Some(registration) = self.registration(path) else {
             return false;
@@ -80,8 +79,7 @@ impl Store {
         self.is_valid(path)
     }
 
-    /// Builds derivations again, with empty caches, and compares the bits. What was downloaded is checked by its
-    /// hash already.
+    /// Rebuilds derivations with empty caches and compares the outputs. Downloads are already verified by hash.
     ///
     /// # Errors
     /// As for [`realise`](Self::realise).

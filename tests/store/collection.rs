@@ -1,4 +1,4 @@
-//! What `store gc` keeps.
+//! Tests which paths `store gc` keeps.
 
 use std::fs;
 use std::io::Read as _;
@@ -23,7 +23,7 @@ fn a_collection_keeps_what_is_needed() {
     fs::create_dir(&lab).unwrap();
     store.retain(&lab, &[path(1)]).unwrap();
     store.retain(&gone, &[path(2)]).unwrap();
-    // A power cut came while somebody wrote another one.
+    // A power cut interrupted the write of another root.
     fs::write(bench.path("store/.roots/.regent-x"), "").unwrap();
 
     let collected = store.collect(&[path(0)], &Events::none()).unwrap();
@@ -58,7 +58,7 @@ fn a_collection_keeps_what_is_mounted() {
     node.kill().unwrap();
     node.wait().unwrap();
     let afterwards = store.collect(&[], &Events::none()).unwrap();
-    // Nobody but root mounts anything.
+    // Only root can mount.
     if read == 1 {
         assert_eq!(while_it_runs.removed, []);
         assert_eq!(afterwards.removed, [booted.path().clone()]);

@@ -1,9 +1,9 @@
-//! The store's promises: whole or absent, once, noticed when damaged.
+//! Tests the store's guarantees: paths are complete or absent, built once, and rebuilt when damaged.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod collection;
-mod company;
+mod concurrency;
 
 use std::fs;
 use std::io::Write as _;
@@ -23,7 +23,7 @@ struct Diarist {
     inputs: Vec<Arc<Derivation>>,
 }
 
-/// What a diarist does when its tree is half written.
+/// The builder's behaviour after it has written half of its tree.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Then {
     Finish,
@@ -32,13 +32,13 @@ enum Then {
     Hang,
     /// Writes something else each time.
     Vary,
-    /// Needs a program that nobody has.
+    /// Needs a program that is not installed.
     Lack,
 }
 
 impl Builder for Diarist {
     fn encode(&self, encoding: &mut Encoding) {
-        // Hanging and finishing are the same derivation: one is killed, the other goes on.
+        // Hanging and finishing are the same derivation, so that one build can be killed and the other can finish it.
         encoding.text("diarist/1").text(if self.then == Then::Hang {
             "Finish"
         } else {
@@ -126,7 +126,7 @@ impl Bench {
         built(&self.path("diary"))
     }
 
-    /// What is in the store, beside its own directories.
+    /// Lists the store's outputs, without its own directories.
     fn outputs(&self) -> Vec<String> {
         let names = fs::read_dir(self.path("store"))
             .unwrap()
@@ -146,7 +146,7 @@ fn built(diary: &Utf8Path) -> usize {
         .count()
 }
 
-/// Events, kept.
+/// Returns an event sink and the events that it collects.
 fn recorded() -> (Events, Arc<Mutex<Vec<Event>>>) {
     let kept = Arc::new(Mutex::new(Vec::new()));
     let sink = Arc::clone(&kept);
@@ -229,12 +229,12 @@ fn a_damaged_path_is_noticed_at_its_next_use_and_built_again() {
             .unwrap()
             .iter()
             .any(|event| matches!(event, Event::Warning { .. }));
-        // What is gone altogether is nothing to warn of.
+        // A path that is missing entirely causes no warning.
         assert_eq!(warned, number != 3, "damage {number}");
     }
 }
 
-/// Whoever copied a store to another machine with other times had everything built anew there.
+/// A store that was copied to another host with new timestamps must not be rebuilt.
 #[test]
 fn a_copy_with_other_times_is_as_good() {
     let bench = Bench::new();

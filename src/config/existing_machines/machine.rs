@@ -1,4 +1,4 @@
-//! One machine that exists: as the file has it, and as a plan does.
+//! One existing server: its entry in `cluster.yaml`, and its address in a plan.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -23,24 +23,26 @@ section! {
     /// An item of `machines` or `adopted`: `[USER@]ADDRESS[:PORT]`, or a map with these keys.
     #[derive(Deserialize)]
     MachineSpec::new(address: Ipv4Addr) {
-        /// The address that the cluster uses, of whichever interface. `regent init --ssh` finds the one that reaches the others.
-        address "address": Ipv4Addr = address, super::address().required("write the one by which the other nodes know it");
-        /// Where `ssh` logs in, if not there: a name, or the address of another interface. Nothing is done on a host that lacks `address`.
+        /// The server's address in the cluster, on any interface. `regent init --ssh` finds the one that reaches the
+        /// other servers.
+        address "address": Ipv4Addr = address, super::address().required("write the address at which the other nodes reach this server");
+        /// The SSH host name or address, if it differs from `address`. regent changes nothing on a host that does not
+        /// have `address`.
         host "host": Option<String> = None, ssh::host(), omit "Option::is_none";
-        /// In the place of `ssh.user`.
+        /// Overrides `ssh.user`.
         user "user": Option<String> = None, ssh::user(), omit "Option::is_none";
-        /// In the place of `ssh.port`.
+        /// Overrides `ssh.port`.
         port "port": Option<u16> = None, ssh::port(), omit "Option::is_none";
-        /// In the place of `ssh.key`.
+        /// Overrides `ssh.key`.
         key "key": Option<Utf8PathBuf> = None, ssh::key(), omit "Option::is_none";
-        /// In the place of `ssh.jump`.
+        /// Overrides `ssh.jump`.
         jump "jump": Option<Jump> = None, ssh::jump(), omit "Option::is_none";
-        /// Labels of its Node, beside its role's, and before them where both have a key.
+        /// Labels for this Node. They are added to the role's labels, and take precedence over them.
         labels "labels": BTreeMap<String, String> = BTreeMap::new(), node_labels(), omit "BTreeMap::is_empty";
     }
 }
 
-/// The keys of a machine, as if they were a section's.
+/// The keys of a machine, as a section.
 pub(in crate::config) static MACHINE: Key = Key {
     name: "",
     doc: MachineSpec::ABOUT,
@@ -48,7 +50,7 @@ pub(in crate::config) static MACHINE: Key = Key {
 };
 
 impl MachineSpec {
-    /// Where it is, in a file that says this of all machines.
+    /// Returns the server's address and SSH destination, with defaults from the `ssh` section.
     pub fn reached(&self, shared: &SshSpec) -> MachineAddress {
         let Self {
             address,
@@ -76,27 +78,29 @@ impl MachineSpec {
 impl FromStr for MachineSpec {
     type Err = ValueError;
     fn from_str(text: &str) -> Result<Self, ValueError> {
-        Ok(text.parse::<MachineAddress>()?.beside(&SshSpec::default()))
+        Ok(text
+            .parse::<MachineAddress>()?
+            .without_shared(&SshSpec::default()))
     }
 }
 
-/// Where a machine is, for the cluster and for `ssh`. Displays as the latter. It is the same machine for as long as it has the same `address`.
+/// A server's cluster address and SSH destination. Displays as the destination. `address` identifies the server.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MachineAddress {
-    /// By which the other nodes know it.
+    /// The address at which the other nodes reach the server.
     pub address: Ipv4Addr,
-    /// How it is logged in to.
+    /// The SSH destination.
     pub login: Destination,
 }
 
 impl MachineAddress {
-    /// Where `ssh` goes, if that is not its address.
+    /// Returns the SSH host, if it differs from the address.
     pub fn other_host(&self) -> Option<&str> {
         Some(&*self.login.host).filter(|host| *host != self.address.to_string())
     }
 
-    /// What a file has to say of it that says this of all machines, itself included.
-    fn beside(&self, shared: &SshSpec) -> MachineSpec {
+    /// Returns the entry for this server, without the settings that the `ssh` section provides.
+    fn without_shared(&self, shared: &SshSpec) -> MachineSpec {
         let SshSpec {
             user,
             port,
@@ -113,9 +117,9 @@ impl MachineAddress {
         }
     }
 
-    /// The shortest way to write it in a file that says this of all machines, itself included.
+    /// Returns the shortest entry for this server in a file with this `ssh` section.
     pub fn written(&self, shared: &SshSpec) -> serde_json::Value {
-        let own = self.beside(shared);
+        let own = self.without_shared(shared);
         let word = own.reached(&SshSpec::default()).to_string();
         match word.parse().as_ref() == Ok(&own) {
             true => json!(word),
@@ -136,8 +140,8 @@ impl FromStr for MachineAddress {
         let login: Destination = text.parse()?;
         let host = &login.host;
         let address = host.parse().map_err(|_| {
-            ValueError::new(format!("`{host}` is no IPv4 address")).hint(format!(
-                "write the one by which the other nodes know it, or both: `{{address: 192.0.2.11, host: {host}}}`; `regent init --ssh` finds it"
+            ValueError::new(format!("`{host}` is not an IPv4 address")).hint(format!(
+                "write the address at which the other nodes reach this server, or both: `{{address: 192.0.2.11, host: {host}}}`; `regent init --ssh` finds it"
             ))
         })?;
         Ok(Self { address, login })
@@ -187,7 +191,7 @@ pub(in crate::config) fn machines() -> Rule<Vec<MachineSpec>> {
     })
 }
 
-/// Nodes that somebody else has set up: each by its name, with its machine.
+/// Adopted nodes: a map from Node name to machine.
 pub(in crate::config) fn adopted() -> Rule<BTreeMap<NodeName, MachineSpec>> {
     let example = "{server1: root@192.0.2.11}";
     let schema = json!({"type": "object", "additionalProperties": schema(), "examples": [example]});

@@ -23,7 +23,7 @@ const WHOLE: &str = "apiVersion: regent/v1\nname: demo\nnetwork: {cidr: 192.0.2.
      loadBalancer: {on: controlPlane, address: 192.0.2.10}\n";
 
 #[test]
-fn what_a_machine_says_counts_before_what_is_said_of_all() {
+fn machine_settings_override_the_ssh_section() {
     let own = "labels: {disk: ssd, zone: a}, machines: [u@192.0.2.22:2, {address: 192.0.2.21, host: w, key: own, jump: none, labels: {zone: b}}]";
     let text = WHOLE.replace("machines: [192.0.2.21]", own)
         + "ssh: {user: admin, port: 2222, key: all, jump: gate}\n";
@@ -37,12 +37,12 @@ fn what_a_machine_says_counts_before_what_is_said_of_all() {
         [{"address": "192.0.2.21", "host": "w", "user": "admin", "port": 2222, "key": "own", "jump": "none"}, {"disk": "ssd", "zone": "b"}],
     ]);
     assert_eq!(json!(workers), wanted);
-    // As a lab's record has it.
+    // The form that `lab.json` stores.
     assert_eq!(serde_json::from_value(json!(plan)).ok(), Some(plan));
 }
 
 #[test]
-fn who_is_adopted_is_a_node_beside_regent_s_own() {
+fn adopted_nodes_mix_with_regent_nodes() {
     let text = WHOLE.replace(
         "controlPlane: {machines: [192.0.2.11, ",
         "controlPlane: {adopted: {server1: root@192.0.2.11}, machines: [",
@@ -63,7 +63,7 @@ fn who_is_adopted_is_a_node_beside_regent_s_own() {
 }
 
 #[test]
-fn nobody_joins_where_the_file_refuses_it() {
+fn joining_refused_rejects_new_nodes() {
     let found = "apiVersion: regent/v1\nname: demo\njoining: refused\nnetwork: {cidr: 192.0.2.0/24}\n\
          controlPlane: {adopted: {server1: 192.0.2.11}}\nworkers: {count: 0}\nloadBalancer: {external: 192.0.2.9}\n";
     let read = |text: &str| load(text, "cluster.yaml", &Machine::default()).map(drop);
@@ -89,7 +89,7 @@ fn there_are_as_many_nodes_as_machines() {
 }
 
 #[test]
-fn a_load_balancer_that_is_there_is_the_endpoint_wherever_it_is() {
+fn external_load_balancer_is_the_endpoint_in_any_network() {
     let text = WHOLE.replace(
         "{on: controlPlane, address: 192.0.2.10}",
         "{external: 198.51.100.7}",
@@ -103,9 +103,9 @@ fn a_load_balancer_that_is_there_is_the_endpoint_wherever_it_is() {
     assert_eq!(plan.nodes.len(), 4);
 }
 
-/// As `regent adopt` finds them where somebody has named one's own address as the endpoint.
+/// `regent adopt` writes this for a cluster whose endpoint is one node's address.
 #[test]
-fn several_adopted_nodes_may_be_behind_one_s_address() {
+fn several_adopted_nodes_may_use_one_node_as_endpoint() {
     const NODES: &str = "adopted: {server1: 192.0.2.11, server2: 192.0.2.12}";
     let read = |control_plane: &str, balancer: &str| {
         let text = format!(
@@ -155,7 +155,7 @@ fn several_adopted_nodes_may_be_behind_one_s_address() {
 }
 
 #[test]
-fn what_does_not_fit_machines_is_said_at_its_place() {
+fn server_errors_are_reported_at_their_position() {
     for (from, to, said) in [
         ("192.0.2.21", "192.0.2.11", "192.0.2.11 is named twice"),
         (
@@ -258,7 +258,7 @@ fn what_does_not_fit_machines_is_said_at_its_place() {
 }
 
 #[test]
-fn a_count_is_only_advised_where_it_may_be() {
+fn count_hint_suggests_only_valid_counts() {
     let control_plane = "controlPlane: {machines: [192.0.2.11, 192.0.2.12, 192.0.2.13]}\n";
     let workers = "workers: {machines: [192.0.2.21]}\n";
     for (without, advised) in [(control_plane, false), (workers, true)] {

@@ -1,4 +1,4 @@
-//! The documents of a stream that others wrote, such as Kubernetes manifests: whatever YAML or JSON allows.
+//! Splits a multi-document YAML or JSON stream, such as Kubernetes manifests.
 
 use serde_json::Value;
 use serde_saphyr::{MessageFormatter as _, UserMessageFormatter};
@@ -9,23 +9,23 @@ const MAX_NODES: usize = 1_000_000;
 /// The most events (scalars, beginnings and ends) that aliases may stand for. A short file can make them millions.
 const MAX_ALIASED: usize = 100_000;
 
-/// A document that says something.
+/// A non-empty document.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Document<'t> {
     /// The line of the stream on which it begins, from 1.
     pub line: usize,
-    /// What it says.
+    /// The parsed content.
     pub value: Value,
-    /// As it is written.
+    /// The original text.
     pub text: &'t str,
 }
 
-/// Where a stream stops being YAML.
+/// A syntax error in a stream.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NotYaml {
     /// The line, from 1.
     pub line: usize,
-    /// What is wrong, in one line.
+    /// The problem, in one line.
     pub message: String,
 }
 
@@ -99,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_yaml_is_at_its_line() {
+    fn syntax_errors_report_their_line() {
         let error = documents("a: 1\n---\nb: [\nc\n").unwrap_err();
         assert!(error.line >= 3, "{error:?}");
         documents("a: b: c\n").unwrap_err();

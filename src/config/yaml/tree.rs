@@ -1,5 +1,4 @@
-//! YAML as a tree of nodes that know where they stand, for files that people write: whoever reads one can report
-//! every mistake at its place, and not only the first.
+//! A YAML tree with source positions, so that validation can report every error at its position.
 
 use std::ops::Range;
 
@@ -13,15 +12,15 @@ const MAX_DEPTH: usize = 32;
 /// A value and the bytes of the text that it was read from.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Node {
-    /// Where it stands, in bytes. A block collection may reach past its last line.
+    /// The byte range. A block collection may extend past its last line.
     pub span: Range<usize>,
-    /// What it is.
+    /// The content.
     pub value: Value,
 }
 
 impl Node {
-    /// Gives the key at a path such as `workers.count` this value, as if it stood there without quotes. What is no mapping on the way becomes one;
-    /// what is new stands at the text's beginning.
+    /// Sets the key at a path such as `workers.count` to an unquoted scalar. Nodes along the path become mappings, and
+    /// new nodes get position 0.
     pub fn set(&mut self, path: &str, text: &str) {
         let new = |text: &str| Self {
             span: 0..0,
@@ -47,14 +46,14 @@ impl Node {
     }
 }
 
-/// What a node holds.
+/// The content of a node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Value {
     /// Text, number, boolean or nothing; as it is written, escapes resolved.
     Scalar {
         /// The text.
         text: String,
-        /// Whether it stands without quotes.
+        /// Whether it is unquoted.
         plain: bool,
     },
     /// A list.
@@ -63,15 +62,15 @@ pub enum Value {
     Mapping(Vec<(Node, Node)>),
 }
 
-/// Where a text stops being YAML that regent reads.
+/// A YAML syntax error, or a YAML feature that regent refuses.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
 pub struct SyntaxError {
-    /// What is wrong.
+    /// The problem.
     pub message: String,
     /// The offending bytes; may be empty.
     pub span: Range<usize>,
-    /// What to do about it.
+    /// How to fix it.
     pub hint: &'static str,
 }
 
@@ -93,7 +92,7 @@ pub fn parse(text: &str) -> Result<Option<Node>, SyntaxError> {
     root.map_err(|error| paste_mistake(text).unwrap_or(error))
 }
 
-/// The hint for a no-break space, which looks like a space and is none to YAML.
+/// The hint for a no-break space, which YAML does not treat as a space.
 pub(crate) const RETYPE_SPACE: &str = "replace the no-break space (U+00A0) with a normal space; it comes with text copied from web pages";
 
 /// Finds what copying from a web page leaves behind: a Markdown code fence, or a no-break space where YAML needs a space. The parser's own
@@ -142,7 +141,7 @@ where
                 // An empty document, as after a last `---`. kubectl skips it too.
                 Event::Scalar(text, ScalarStyle::Plain, ..) if matches!(&*text, "" | "~") => {}
                 _ if root.is_some() => {
-                    let hint = "one file is one document";
+                    let hint = "the file must contain only one YAML document";
                     return Err(wrong("a second document begins here", document, hint));
                 }
                 event => root = Some(self.node(event, &span)?),
@@ -164,9 +163,9 @@ where
         }
         if let Some(tag) = at.tag_span() {
             return Err(wrong(
-                "a tag (`!name`) has no meaning here",
+                "YAML tags (`!name`) are not supported",
                 tag.byte_range(),
-                "leave it out",
+                "remove the tag",
             ));
         }
         match event {
@@ -208,14 +207,14 @@ where
                 })
             }
             Event::Anchor(..) => Err(wrong(
-                "an anchor (`&name`) has no meaning here",
+                "YAML anchors (`&name`) are not supported",
                 Some(span),
-                "leave it out",
+                "remove the anchor",
             )),
             _ => Err(wrong(
-                "an alias (`*name`) has no meaning here",
+                "YAML aliases (`*name`) are not supported",
                 Some(span),
-                "write the value out",
+                "write the value itself",
             )),
         }
     }
@@ -232,35 +231,35 @@ where
         })
     }
 
-    /// The next event within a collection; the parser always ends what it began.
+    /// Returns the next event within a collection. The parser closes every collection that it opens.
     fn next_of(&mut self, collection: &Span) -> Result<(Event<'t>, Span), SyntaxError> {
         self.next()?.ok_or_else(|| {
             wrong(
-                "this has no end",
+                "this collection is not closed",
                 collection.byte_range(),
-                "is the file cut off?",
+                "is the file truncated?",
             )
         })
     }
 }
 
-/// What usually is behind an error of the parser, where the text before it does not say so itself.
+/// Returns a hint for the usual cause of a parser error.
 fn hint(kind: &ErrorKind, before: &str) -> &'static str {
     let line = before.rsplit('\n').next().unwrap_or_default();
     if line.contains('\t') {
         return "YAML is indented with spaces, never with tabs";
     }
     match kind {
-        ErrorKind::SimpleKeyExpected => "a key ends with a colon and a blank, as in `name: demo`",
+        ErrorKind::SimpleKeyExpected => "a key ends with a colon and a space, as in `name: demo`",
         ErrorKind::ExpectedBlockMappingKey | ErrorKind::InvalidIndentation => {
-            "the keys of one section begin in the same column"
+            "the keys of one section must start in the same column"
         }
         ErrorKind::ExpectedFlowMappingSeparator | ErrorKind::ExpectedFlowSequenceSeparator => {
-            "a `{` or `[` before this has no end, or a comma is missing"
+            "a `{` or `[` before this is not closed, or a comma is missing"
         }
         ErrorKind::UnclosedQuotedScalar => "the text that begins here has no closing quote",
-        ErrorKind::UnknownAnchor => "write the value out; aliases have no meaning here",
-        _ => "this is not YAML; other mistakes show once it is mended",
+        ErrorKind::UnknownAnchor => "write the value itself; YAML aliases are not supported",
+        _ => "fix this YAML syntax error first; other errors are reported after that",
     }
 }
 
@@ -307,7 +306,7 @@ mod tests {
     }
 
     #[test]
-    fn what_could_surprise_is_refused() {
+    fn anchors_aliases_tags_and_extra_documents_are_refused() {
         for text in [
             "a: &x 1\n",
             "a: &x 1\nb: *x\n",

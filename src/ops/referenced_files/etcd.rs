@@ -1,4 +1,4 @@
-//! The files of a client of an etcd that exists.
+//! The client certificate files for an existing etcd.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use crate::config::ExternalEtcdSpec;
 use crate::plan::EtcdClient;
 use crate::sha256::Sha256;
 
-/// Reads them, if the file names them, and looks whether they belong together. Their content stays where it is.
+/// Checks that the CA, certificate and key are usable together. The plan gets their paths, never their content.
 pub(super) fn read(
     directory: &Utf8Path,
     spec: &ExternalEtcdSpec,
@@ -41,12 +41,12 @@ pub(super) fn read(
         return wrong(format!("{error}, {others}"));
     }
     match certificate::end(&identity.certificate) {
-        Some(end) if end <= Timestamp::now() => wrong(format!("the certificate ended {end}")),
+        Some(end) if end <= Timestamp::now() => wrong(format!("the certificate expired at {end}")),
         Some(_) => Ok(Some(EtcdClient {
             certificate: Sha256::of(&identity.certificate).to_string(),
             files: Some(files),
         })),
-        None => wrong("this is no certificate (PEM)".to_owned()),
+        None => wrong("the file is not a PEM certificate".to_owned()),
     }
 }
 

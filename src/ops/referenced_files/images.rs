@@ -11,10 +11,10 @@ use super::{ReferencedFileError, ValidationError, open, sound, unreadable};
 use crate::plan::ImageArchive;
 use crate::store::Sha256;
 
-/// An index has some kilobytes; what is longer is none.
+/// The size limit of an index, which normally has a few kilobytes.
 const MAX_INDEX: u64 = 1 << 20;
 
-/// The processors that an image's configuration is for, as Go names them.
+/// An image configuration, with its CPU architecture as Go names it.
 #[derive(Deserialize)]
 struct Configuration {
     architecture: String,
@@ -40,10 +40,10 @@ struct Descriptor {
     annotations: BTreeMap<String, String>,
 }
 
-/// Looks at the archives of a cluster's file, whose directory is `root`.
+/// Inspects the image archives. `root` is the directory of `cluster.yaml`.
 ///
 /// # Errors
-/// When one cannot be read, or no pod could name what is in it.
+/// When an archive is unreadable, or has no image that a pod could use.
 pub(super) fn read(
     root: &Utf8Path,
     archives: &[Utf8PathBuf],
@@ -51,8 +51,8 @@ pub(super) fn read(
     let (mut found, mut mistakes): (Vec<ImageArchive>, _) = (Vec::new(), Vec::new());
     for archive in archives {
         let path = root.join(archive);
-        let looked = look(&path).map_err(unreadable("images", &path));
-        match looked? {
+        let inspected = inspect(&path).map_err(unreadable("images", &path));
+        match inspected? {
             Ok((sha256, names)) => found.push(ImageArchive {
                 file: archive.clone(),
                 // Later commands read it from any directory.
@@ -64,11 +64,11 @@ pub(super) fn read(
             Err(message) => mistakes.push(ValidationError::of_file(&path, message)),
         }
     }
-    sound(found, mistakes)
+    unless_errors(found, mistakes)
 }
 
-/// The archive's hash and the names of its images, or what is wrong with it.
-fn look(path: &Utf8Path) -> io::Result<Result<(Sha256, BTreeSet<String>), String>> {
+/// Returns the archive's hash and image names, or the reason why it is unusable.
+fn inspect(path: &Utf8Path) -> io::Result<Result<(Sha256, BTreeSet<String>), String>> {
     let sha256 = Sha256::of_all(open(path)?)?;
     let names = contents(path)?.and_then(|contents| {
         contents.runs()?;
@@ -77,14 +77,14 @@ fn look(path: &Utf8Path) -> io::Result<Result<(Sha256, BTreeSet<String>), String
     Ok(names.map(|names| (sha256, names)))
 }
 
-/// What an archive says of its images.
+/// The image metadata in an archive.
 #[derive(Default)]
 struct Contents {
-    /// Whether it says that it is an OCI layout. containerd then reads `index.json`, and otherwise `manifest.json`.
+    /// Whether the archive is an OCI layout. containerd then reads `index.json` instead of `manifest.json`.
     layout: bool,
     index: Option<Vec<u8>>,
     saved: Option<Vec<u8>>,
-    /// What its images are for, as far as they say it.
+    /// The architectures that its images declare.
     architectures: BTreeSet<String>,
 }
 
@@ -93,7 +93,7 @@ fn contents(path: &Utf8Path) -> io::Result<Result<Contents, String>> {
     let mut contents = Contents::default();
     for entry in tar.entries()? {
         let Ok(mut entry) = entry else {
-            let hint = "it is no whole tar archive; a compressed one is to be unpacked: gunzip";
+            let hint = "not a complete tar archive; if it is compressed, unpack it with `gunzip`";
             return Ok(Err(hint.to_owned()));
         };
         let file = entry.path_bytes().into_owned();
@@ -104,7 +104,7 @@ fn contents(path: &Utf8Path) -> io::Result<Result<Contents, String>> {
             }
             b"index.json" => &mut contents.index,
             b"manifest.json" => &mut contents.saved,
-            // By whatever name, a configuration is as short.
+            // Any small entry may be an image configuration.
             _ if entry.size() <= MAX_INDEX => {
                 let mut text = Vec::new();
                 entry.read_to_end(&mut text)?;
@@ -118,20 +118,20 @@ fn contents(path: &Utf8Path) -> io::Result<Result<Contents, String>> {
     Ok(Ok(contents))
 }
 
-/// What an image is for, if this is its configuration. Attestations beside images are for `unknown`.
+/// Returns the architecture if `text` is an image configuration. Attestations declare `unknown`.
 fn architecture(text: &[u8]) -> Option<String> {
     let Configuration { architecture } = serde_json::from_slice(text).ok()?;
     (!matches!(&*architecture, "" | "unknown")).then_some(architecture)
 }
 
 impl Contents {
-    /// Whether nodes' processors run any of it. Else its import fails on every node, or its pods end as they start.
+    /// Checks that nodes can run at least one image. Otherwise the import fails, or the pods exit at once.
     fn runs(&self) -> Result<(), String> {
         let all: Vec<_> = self.architectures.iter().map(String::as_str).collect();
         match all.is_empty() || all.iter().any(|one| matches!(*one, "amd64" | "386")) {
             true => Ok(()),
             false => Err(format!(
-                "its images are for {}, and nodes are amd64; build or pull them with `--platform linux/amd64`",
+                "its images are for {}, but nodes are amd64; build or pull them with `--platform linux/amd64`",
                 all.join(", ")
             )),
         }
@@ -151,19 +151,18 @@ impl Contents {
                 ..
             } => ("manifest.json", of_saved(&text)),
             _ => {
-                let lacks =
-                    "it holds no images: neither oci-layout and index.json nor manifest.json";
+                let lacks = "the archive has no images: it needs oci-layout and index.json, or manifest.json";
                 return Err(lacks.to_owned());
             }
         };
         let names = names.map_err(|error| format!("its {file} is damaged: {error}"))?;
-        // Every other name is one that no pod's is written out to.
+        // Pods can reference only fully qualified names.
         let usable = names.iter().filter(|&name| full(name) == *name);
         let usable: BTreeSet<_> = usable.cloned().collect();
         match (usable.is_empty(), names.first()) {
             (false, _) => Ok(usable),
             (true, Some(name)) => Err(format!(
-                "its image is called `{name}`, and a pod's would be `{}`; save it by that name",
+                "its image is named `{name}`, but pods would look for `{}`; save it under that name",
                 full(name)
             )),
             (true, None) => Err(
@@ -174,7 +173,7 @@ impl Contents {
     }
 }
 
-/// containerd writes these names out.
+/// Returns the names in `manifest.json`, which containerd qualifies on import.
 fn of_saved(text: &[u8]) -> serde_json::Result<Vec<String>> {
     let all: Vec<Saved> = serde_json::from_slice(text)?;
     let tags = all
@@ -183,8 +182,8 @@ fn of_saved(text: &[u8]) -> serde_json::Result<Vec<String>> {
     Ok(tags.map(|tag| full(&tag)).collect())
 }
 
-/// containerd takes its own annotation for an image's name, else the specification's unless that is a mere tag, as it is
-/// written.
+/// Returns the names in `index.json`, unchanged. containerd prefers its own annotation, and otherwise uses the OCI
+/// annotation unless that is only a tag.
 fn of_index(text: &[u8]) -> serde_json::Result<Vec<String>> {
     let index: Index = serde_json::from_slice(text)?;
     let names = index.manifests.into_iter().filter_map(|manifest| {
@@ -196,7 +195,7 @@ fn of_index(text: &[u8]) -> serde_json::Result<Vec<String>> {
     Ok(names.collect())
 }
 
-/// A name written out, as kubelet asks containerd for it: `app` is `docker.io/library/app:latest`.
+/// Qualifies an image name as the kubelet does: `app` becomes `docker.io/library/app:latest`.
 fn full(name: &str) -> String {
     let (host, path) = match name.split_once('/') {
         Some((host, path)) if host.contains(['.', ':']) || host == "localhost" => (host, path),
@@ -235,7 +234,7 @@ mod tests {
 
     const LAYOUT: (&str, &str) = ("oci-layout", r#"{"imageLayoutVersion": "1.0.0"}"#);
 
-    /// As containerd 1.7.24 has named them.
+    /// The expected names come from containerd 1.7.24.
     #[test]
     fn images_are_named_as_containerd_names_them() {
         let saved = r#"[{"Config": "c", "RepoTags": ["app:1", "me/app:1", "localhost/x:1", "old"]}, {"RepoTags": null}]"#;
@@ -256,13 +255,13 @@ mod tests {
         let expected = ["example.com:5000/b:2", "registry.example.com/a:1"];
         let layout = [("./oci-layout", LAYOUT.1), ("./index.json", index)];
         assert_eq!(said(&layout).unwrap(), expected);
-        // `docker save` writes both, and containerd reads the one.
+        // `docker save` writes both files, and containerd reads only one.
         let both = [("manifest.json", saved), ("index.json", index), LAYOUT];
         assert_eq!(said(&both).unwrap(), expected);
         assert_eq!(said(&both[..2]).unwrap().len(), 4);
     }
 
-    /// Of a laptop with an ARM processor.
+    /// For example, images saved on an ARM laptop.
     #[test]
     fn images_for_other_processors_are_refused() {
         let saved = (
@@ -272,13 +271,13 @@ mod tests {
         let arm = ("c", r#"{"architecture": "arm64"}"#);
         let refused = said(&[arm, saved]).unwrap_err();
         assert!(refused.contains("its images are for arm64"), "{refused}");
-        // An image may be for several.
+        // An image may support several architectures.
         let own = ("d", r#"{"architecture": "amd64"}"#);
         assert_eq!(said(&[own, arm, saved]).unwrap().len(), 1);
     }
 
     #[test]
-    fn what_no_pod_could_use_is_said() {
+    fn unusable_archives_are_reported() {
         let short = r#"{"manifests": [{"annotations": {"io.containerd.image.name": "me/app:1"}}]}"#;
         for (files, expected) in [
             (&[("layer", "x")][..], "/app.tar: it holds no images"),

@@ -1,4 +1,4 @@
-//! The user's manifests: read from their directory, and looked at before anything is built.
+//! Reads and validates the user's manifests before anything is built.
 
 use camino::Utf8Path;
 use serde_json::Value;
@@ -6,11 +6,10 @@ use serde_json::Value;
 use super::{ReferencedFileError, ValidationError, entries, sound, text};
 use crate::config::yaml;
 
-/// Reads the manifests of `directory`, beside a cluster's file: name and text, in the order of their names whatever the
-/// locale.
+/// Returns the name and text of each manifest in `directory`, sorted by name regardless of the locale.
 ///
 /// # Errors
-/// When something cannot be read, or could never be applied.
+/// When a file is unreadable or could never be applied.
 pub(super) fn read(
     directory: &Utf8Path,
     cluster_file: &Utf8Path,
@@ -32,12 +31,11 @@ pub(super) fn read(
             "kustomization.yaml" | "kustomization.yml" | "Kustomization"
         ) {
             let message = format!(
-                "a kustomization is not applied; write out what it makes: kubectl kustomize {directory} > all.yaml"
+                "kustomizations are not supported; render it first: `kubectl kustomize {directory} > all.yaml`"
             );
             mistakes.push(ValidationError::of_file(&path, message));
         } else if path.is_dir() {
-            let message =
-                "manifests stand in one directory; move its files up, or hide it: `.name`";
+            let message = "subdirectories are not supported; move its files up, or hide it by starting its name with `.`";
             mistakes.push(ValidationError::of_file(&path, message));
         } else if path.extension().is_some_and(is_manifest) {
             match text(&path) {
@@ -50,13 +48,13 @@ pub(super) fn read(
         }
     }
     if manifests.is_empty() && mistakes.is_empty() {
-        let lacks = "it has no file that ends in .yaml, .yml or .json";
+        let lacks = "the directory has no .yaml, .yml or .json file";
         mistakes.push(ValidationError::of_file(directory, lacks));
     }
-    sound(manifests, mistakes)
+    unless_errors(manifests, mistakes)
 }
 
-/// As other systems may write it, too: what is left out in silence is missed late.
+/// Ignores case, so that a file such as `app.YAML` is not silently skipped.
 fn is_manifest(extension: &str) -> bool {
     let known = ["yaml", "yml", "json"];
     known
@@ -64,7 +62,7 @@ fn is_manifest(extension: &str) -> bool {
         .any(|known| extension.eq_ignore_ascii_case(known))
 }
 
-/// What of a file could never be applied.
+/// Returns the errors that would keep a file from being applied.
 fn check(path: &Utf8Path, text: &str) -> Vec<ValidationError> {
     let mistake = |line, message: String| ValidationError {
         file: path.to_owned(),
@@ -76,20 +74,20 @@ fn check(path: &Utf8Path, text: &str) -> Vec<ValidationError> {
         Err(error) => return vec![mistake(error.line, format!("not YAML: {}", error.message))],
     };
     if documents.is_empty() {
-        let lacks = "it says nothing; remove it, or rename it";
+        let lacks = "the file is empty; remove or rename it";
         return vec![ValidationError::of_file(path, lacks)];
     }
     let wrong = documents
         .iter()
-        .filter_map(|document| Some(mistake(document.line, lacks(&document.value)?)));
+        .filter_map(|document| Some(mistake(document.line, defect(&document.value)?)));
     wrong.collect()
 }
 
-/// What an object lacks, without which no API server takes it.
-fn lacks(object: &Value) -> Option<String> {
+/// Returns the reason why every API server would reject this object, if any.
+fn defect(object: &Value) -> Option<String> {
     if !object.is_object() {
         return Some(
-            "a manifest is a mapping, with `apiVersion`, `kind` and `metadata`".to_owned(),
+            "a manifest must be a mapping with `apiVersion`, `kind` and `metadata`".to_owned(),
         );
     }
     let is_text = |value: &Value| value.as_str().is_some_and(|text| !text.is_empty());
@@ -100,14 +98,14 @@ fn lacks(object: &Value) -> Option<String> {
     }
     let kind = object["kind"].as_str().unwrap_or_default();
     if object["apiVersion"] == "regent/v1" {
-        return Some("this is a cluster's file, not a manifest".to_owned());
+        return Some("this is a regent cluster file, not a manifest".to_owned());
     }
     if object["apiVersion"]
         .as_str()?
         .starts_with("kustomize.config.k8s.io/")
     {
         return Some(
-            "a kustomization is not applied; write out what it makes: kubectl kustomize".to_owned(),
+            "kustomizations are not supported; render it first with `kubectl kustomize`".to_owned(),
         );
     }
     if let (true, Some(items)) = (kind.ends_with("List"), object["items"].as_array()) {
@@ -115,20 +113,22 @@ fn lacks(object: &Value) -> Option<String> {
             return Some(format!("the {kind} is empty; remove it"));
         }
         let mut items = items.iter().enumerate();
-        return items.find_map(|(at, item)| Some(format!("items[{at}]: {}", lacks(item)?)));
+        return items.find_map(|(at, item)| Some(format!("items[{at}]: {}", defect(item)?)));
     }
     let name = &object["metadata"]["name"];
     if is_text(name) {
         return None;
     }
-    // What it is as a number is not what was written, as of `0123`; and `y` and `no` are words of this kind too.
+    // YAML changes unquoted names such as `0123`, `y` and `no` into numbers and booleans.
     if name.is_number() || name.is_boolean() {
-        return Some(format!("the {kind}'s name is no text; put it into quotes"));
+        return Some(format!(
+            "the {kind}'s name is not a string; put it in quotes"
+        ));
     }
     Some(match object["metadata"]["generateName"].is_null() {
         true => format!("the {kind} has no `metadata.name`"),
         false => format!(
-            "the {kind} has a `generateName`, and would be another one each time; give it a `name`"
+            "the {kind} uses `generateName`, so every apply would create a new object; give it a `name`"
         ),
     })
 }
@@ -165,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn what_could_never_be_applied_is_said_with_its_place() {
+    fn invalid_manifests_are_reported_with_their_position() {
         let list = "apiVersion: v1\nkind: List\nitems:\n- apiVersion: v1\n  kind: Secret\n";
         let (_scratch, root) = written(&[
             (
@@ -204,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn what_would_be_left_out_in_silence_or_never_end_is_said() {
+    fn skipped_and_unbounded_files_are_reported() {
         let (_scratch, root) = written(&[
             (
                 "apps/1.yaml",
@@ -236,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn the_cluster_s_own_directory_is_none_of_manifests() {
+    fn the_directory_of_the_cluster_file_is_refused() {
         let (_scratch, root) = written(&[("cluster.yaml", ""), ("a.yaml", MAP)]);
         for directory in [".", "apps/..", ""] {
             let error = read(&root.join(directory), &root.join("cluster.yaml")).unwrap_err();

@@ -1,5 +1,5 @@
-//! What stands beside a cluster's file and belongs to it: manifests, kubeadm's patches, archives of images, an etcd client's
-//! files. All of it is looked at before anything is built.
+//! The files that `cluster.yaml` references: manifests, kubeadm patches, image archives and etcd client certificates.
+//! All are validated before anything is built.
 
 mod etcd;
 mod images;
@@ -15,14 +15,14 @@ use camino::{Utf8Path, Utf8PathBuf};
 use crate::config::ClusterSpec;
 use crate::plan::derive::ReferencedFiles;
 
-/// What is wrong with a file, and where. Displays as `FILE:LINE: MESSAGE`.
+/// An error in a referenced file. Displays as `FILE:LINE: MESSAGE`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ValidationError {
     /// The file.
     pub file: Utf8PathBuf,
-    /// The line, from 1; 0 of a whole file.
+    /// The line, from 1, or 0 for the whole file.
     pub line: usize,
-    /// What is wrong, and what would be right.
+    /// The problem and its fix.
     pub message: String,
 }
 
@@ -50,25 +50,25 @@ impl fmt::Display for ValidationError {
     }
 }
 
-/// Why what stands beside the file is of no use.
+/// An unreadable or invalid referenced file.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ReferencedFileError {
-    /// What a key names cannot be read.
+    /// The path in a key cannot be read.
     #[error("cannot read {path}")]
     Read {
         /// The key, such as `kubeadm.patches`.
         key: &'static str,
-        /// What it names.
+        /// The path.
         path: Utf8PathBuf,
-        /// Why.
+        /// The cause.
         #[source]
         source: io::Error,
     },
-    /// The directory is the one of the cluster's file, which is no manifest.
-    #[error("`manifests` names the directory of the cluster's file itself, {0}")]
+    /// The manifest directory contains `cluster.yaml`, which is not a manifest.
+    #[error("`manifests` must not be the directory that contains the cluster file, {0}")]
     Own(Utf8PathBuf),
-    /// The API server, kubeadm or containerd would not take these.
+    /// The API server, kubeadm or containerd would reject these files.
     #[error("{}", lines(.0))]
     Wrong(Vec<ValidationError>),
 }
@@ -78,10 +78,10 @@ fn lines(mistakes: &[ValidationError]) -> String {
     lines.join("\n")
 }
 
-/// Reads what the file at `path` names.
+/// Reads the files that the `cluster.yaml` at `path` references.
 ///
 /// # Errors
-/// When something cannot be read, or could never be applied.
+/// When a file is unreadable or could never be applied.
 pub fn read(spec: &ClusterSpec, path: &Utf8Path) -> Result<ReferencedFiles, ReferencedFileError> {
     let manifests = match &spec.manifests {
         Some(directory) => manifests::read(&path.with_file_name(directory), path)?,
@@ -101,14 +101,13 @@ pub fn read(spec: &ClusterSpec, path: &Utf8Path) -> Result<ReferencedFiles, Refe
     })
 }
 
-/// The error for what a key names.
+/// Returns a mapper from an I/O error to the error for this key and path.
 fn unreadable(key: &'static str, path: &Utf8Path) -> impl FnOnce(io::Error) -> ReferencedFileError {
     let path = path.to_owned();
     move |source| ReferencedFileError::Read { key, path, source }
 }
 
-/// What the directory of a key holds, in the order of the names whatever the locale; hidden files are an editor's or
-/// nobody's.
+/// Lists a key's directory, sorted by name regardless of the locale. Skips hidden files, such as editor backups.
 fn entries(
     key: &'static str,
     directory: &Utf8Path,
@@ -123,17 +122,17 @@ fn entries(
     Ok(entries)
 }
 
-/// The largest text that is read, in bytes. An API server takes 3 MiB at once, and a file may hold many objects.
+/// The maximum file size, in bytes. An API server accepts 3 MiB per request, and a file may hold many objects.
 const MAX_TEXT: u64 = 64 << 20;
 
-/// The text of a file, or why it has none.
+/// Reads a file as UTF-8 text.
 fn text(path: &Utf8Path) -> Result<String, ValidationError> {
     let mut bytes = Vec::new();
     open(path)
         .and_then(|file| file.take(MAX_TEXT + 1).read_to_end(&mut bytes))
         .map_err(|error| ValidationError::of_file(path, format!("cannot be read: {error}")))?;
     if bytes.len() as u64 > MAX_TEXT {
-        let message = format!("it has more than {MAX_TEXT} bytes; split it");
+        let message = format!("the file is larger than {MAX_TEXT} bytes; split it");
         return Err(ValidationError::of_file(path, message));
     }
     String::from_utf8(bytes).map_err(|error| {
@@ -141,12 +140,12 @@ fn text(path: &Utf8Path) -> Result<String, ValidationError> {
         ValidationError {
             file: path.to_owned(),
             line: before.split(|byte| *byte == b'\n').count(),
-            message: "not UTF-8; save it in that encoding".to_owned(),
+            message: "not UTF-8; save the file as UTF-8".to_owned(),
         }
     })
 }
 
-/// Opens what has an end: neither a pipe nor a device.
+/// Opens a regular file. A pipe or a device might never end.
 fn open(path: &Utf8Path) -> io::Result<File> {
     match fs::metadata(path)?.is_file() {
         true => File::open(path),
@@ -154,7 +153,7 @@ fn open(path: &Utf8Path) -> io::Result<File> {
     }
 }
 
-/// What was found, unless something of it is wrong.
+/// Returns `found` unless there are errors.
 fn sound<T>(found: T, mistakes: Vec<ValidationError>) -> Result<T, ReferencedFileError> {
     match mistakes.is_empty() {
         true => Ok(found),

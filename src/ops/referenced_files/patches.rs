@@ -1,5 +1,5 @@
-//! kubeadm's patches. It ignores a file whose name it does not understand, and finds a mistake in one only on the node: both
-//! are said here, before anything is built.
+//! Validates kubeadm patches before anything is built. kubeadm ignores a file whose name it does not understand, and
+//! reports an invalid patch only on the node.
 
 use camino::Utf8Path;
 use serde_json::Value;
@@ -8,7 +8,8 @@ use super::{ReferencedFileError, ValidationError, entries, sound, text};
 use crate::config::KubernetesVersion;
 use crate::config::yaml;
 
-/// What kubeadm patches, and from which minor version on, where regent builds earlier ones (`cmd/kubeadm/app/util/patches`).
+/// kubeadm's patch targets, each with the first minor version that supports it, or 0 for all
+/// (`cmd/kubeadm/app/util/patches`).
 const TARGETS: [(&str, u16); 7] = [
     ("etcd", 0),
     ("kube-apiserver", 0),
@@ -19,21 +20,21 @@ const TARGETS: [(&str, u16); 7] = [
     ("kubeproxydaemonset", 37),
 ];
 
-/// How a patch is meant.
+/// The patch type.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Kind {
-    /// A part of the object, merged into it as Kubernetes knows its lists.
+    /// A strategic merge patch.
     Strategic,
-    /// The same, and lists are replaced.
+    /// A JSON merge patch, which replaces lists.
     Merge,
     /// A list of operations (`json`).
     Operations,
 }
 
-/// Reads the patches of `directory`: name and text, in the order in which kubeadm takes them.
+/// Returns the name and text of each patch in `directory`, in the order in which kubeadm applies them.
 ///
 /// # Errors
-/// When something cannot be read, or kubeadm of this version would ignore it or fail on it.
+/// When a file is unreadable, or this version of kubeadm would ignore or reject it.
 pub(super) fn read(
     directory: &Utf8Path,
     version: KubernetesVersion,
@@ -48,7 +49,10 @@ pub(super) fn read(
             });
         };
         match kind(&name, version) {
-            _ if path.is_dir() => wrong(0, "kubeadm's patches stand in one directory".to_owned()),
+            _ if path.is_dir() => wrong(
+                0,
+                "kubeadm does not read patches in subdirectories".to_owned(),
+            ),
             Err(message) => wrong(0, message),
             Ok(kind) => match text(&path) {
                 Ok(text) => match check(kind, &text) {
@@ -60,64 +64,66 @@ pub(super) fn read(
         }
     }
     if patches.is_empty() && mistakes.is_empty() {
-        let lacks = "it has no patch, such as `kube-apiserver.yaml`";
+        let lacks = "the directory has no patch, such as `kube-apiserver.yaml`";
         mistakes.push(ValidationError::of_file(directory, lacks));
     }
-    sound(patches, mistakes)
+    unless_errors(patches, mistakes)
 }
 
-/// What a file's name says: `TARGET[SUFFIX][+TYPE].EXTENSION`.
+/// Parses a patch's file name: `TARGET[SUFFIX][+TYPE].EXTENSION`.
 fn kind(name: &str, version: KubernetesVersion) -> Result<Kind, String> {
     let stem = name.strip_suffix(".yaml").or(name.strip_suffix(".json"));
     let Some(stem) = stem else {
-        return Err("a patch ends in .yaml or .json".to_owned());
+        return Err("the file name must end in .yaml or .json".to_owned());
     };
     let targets = TARGETS.iter().filter(|(_, since)| version.minor >= *since);
     let targets: Vec<_> = targets.map(|(target, _)| *target).collect();
     let Some(rest) = targets.iter().find_map(|target| stem.strip_prefix(target)) else {
         return Err(format!(
-            "kubeadm {version} patches {}: the name begins with one of them",
+            "the file name must start with a patch target of kubeadm {version}: {}",
             targets.join(", ")
         ));
     };
     let plain = |char: char| char.is_ascii_alphanumeric() || "-_+=@%,:".contains(char);
     if !rest.chars().all(|char| plain(char) || char == '.') {
-        return Err("a patch's name is made of letters, digits and `-_+=@%,:`".to_owned());
+        return Err("the file name may contain only letters, digits and `-_+=@%,:`".to_owned());
     }
     if rest.contains('.') {
-        return Err("kubeadm takes no further dot in a patch's name".to_owned());
+        return Err(
+            "kubeadm allows no dot in the file name except before the extension".to_owned(),
+        );
     }
     match rest.split_once('+') {
         None | Some((_, "strategic")) => Ok(Kind::Strategic),
         Some((_, "merge")) => Ok(Kind::Merge),
         Some((_, "json")) => Ok(Kind::Operations),
         Some((_, other)) => Err(format!(
-            "`{other}` is no type of patch: strategic, merge or json"
+            "`{other}` is not a patch type; use strategic, merge or json"
         )),
     }
 }
 
-/// The text as nodes get it if it can be such patches, one a document; else the line and what is wrong.
+/// Validates one patch per document. Returns the text for the nodes, or the line and message of an error.
 fn check(kind: Kind, text: &str) -> Result<String, (usize, String)> {
     let documents = yaml::documents(text)
         .map_err(|error| (error.line, format!("not YAML: {}", error.message)))?;
     if documents.is_empty() {
-        return Err((0, "it says nothing; remove it".to_owned()));
+        return Err((0, "the file is empty; remove it".to_owned()));
     }
     for document in &documents {
-        if let Some(why) = lacks(kind, &document.value) {
+        if let Some(why) = defect(kind, &document.value) {
             return Err((document.line, why.to_owned()));
         }
     }
     Ok(match kind {
-        // kubeadm takes a comment that stands alone for a patch too, `null`, and this type cannot be that.
+        // kubeadm reads a comment-only document as the patch `null`, which is invalid for this type.
         Kind::Merge => {
             let kept: String = documents.iter().map(|document| document.text).collect();
             let says = |text: &str| {
                 let lines = text.lines().map(str::trim);
                 lines.filter(|line| !matches!(*line, "" | "---")).count()
             };
-            // It skips empty documents by itself, and for another text nodes would be made anew.
+            // kubeadm skips empty documents itself, and changing the text would recreate nodes.
             match says(&kept) == says(text) {
                 true => text.to_owned(),
                 false => kept,
@@ -127,33 +133,33 @@ fn check(kind: Kind, text: &str) -> Result<String, (usize, String)> {
     })
 }
 
-/// What a patch lacks, without which it could not be applied.
-fn lacks(kind: Kind, patch: &Value) -> Option<&'static str> {
+/// Returns the reason why a patch cannot be applied, if any.
+fn defect(kind: Kind, patch: &Value) -> Option<&'static str> {
     match (kind, patch) {
-        (Kind::Operations, Value::Array(all)) => all.iter().find_map(lacks_as_operation),
-        (Kind::Operations, _) => Some("a JSON patch is a list of operations"),
+        (Kind::Operations, Value::Array(all)) => all.iter().find_map(operation_defect),
+        (Kind::Operations, _) => Some("a JSON patch must be a list of operations"),
         (Kind::Strategic | Kind::Merge, Value::Object(_)) => None,
         (Kind::Strategic | Kind::Merge, _) => {
-            Some("a patch of this type is a mapping: a part of the object")
+            Some("a patch of this type must be a mapping with part of the object")
         }
     }
 }
 
-/// The same of an operation of a JSON patch.
-fn lacks_as_operation(operation: &Value) -> Option<&'static str> {
+/// Returns the reason why a JSON patch operation is invalid, if any.
+fn operation_defect(operation: &Value) -> Option<&'static str> {
     let said = |key: &str| operation[key].as_str();
     let (Some(kind), Some(path)) = (said("op"), said("path")) else {
-        return Some("every operation of a JSON patch has an `op` and a `path`");
+        return Some("every operation of a JSON patch needs an `op` and a `path`");
     };
     let places = match kind {
-        // Of the whole object.
+        // An empty path means the whole object.
         "replace" | "test" if path.is_empty() => return None,
         "add" | "remove" | "replace" | "test" => [path, path],
         "copy" | "move" => [path, said("from").unwrap_or_default()],
-        _ => return Some("an `op` is add, remove, replace, copy, move or test"),
+        _ => return Some("an `op` must be add, remove, replace, copy, move or test"),
     };
     let begin = places.iter().all(|place| place.starts_with('/'));
-    (!begin).then_some("a `path` begins with `/`, and so does the `from` of copy and move")
+    (!begin).then_some("`path` must start with `/`, and so must `from` for copy and move")
 }
 
 #[cfg(test)]
@@ -185,7 +191,7 @@ mod tests {
     const OPERATIONS: &str = "- {op: add, path: /metadata/annotations, value: {a: b}}\n";
 
     #[test]
-    fn what_kubeadm_takes_is_taken_in_its_order() {
+    fn valid_patches_are_read_in_kubeadm_order() {
         let read = said(&[
             ("kubeletconfiguration.yaml", "maxPods: 50\n"),
             ("kube-apiserver1+merge.json", "{\"metadata\": {}}"),
@@ -208,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn what_kubeadm_would_ignore_or_fail_on_is_said() {
+    fn patches_that_kubeadm_would_ignore_or_reject_are_reported() {
         let said = said(&[
             ("apiserver.yaml", PART),
             ("etcd.yml", PART),
@@ -249,7 +255,7 @@ mod tests {
         assert_eq!(said.lines().count(), 15);
     }
 
-    /// `kubeadm init` failed on the comment.
+    /// `kubeadm init` fails on a comment-only document.
     #[test]
     fn a_comment_alone_is_no_merge_patch() {
         let text = format!("# why\n---\n{PART}---\n# no more\n");

@@ -1,4 +1,4 @@
-//! Identifiers by hash: the same for the same names, on any machine.
+//! Derives identifiers from names by hash, so that they are the same on every host.
 
 use std::collections::BTreeSet;
 
@@ -6,14 +6,14 @@ use crate::name::{ClusterName, NodeName};
 use crate::plan::{MacAddress, Uuid};
 use crate::sha256::{Sha256, hex};
 
-/// Hashes a purpose and a cluster's, and perhaps a node's, name. No name has a NUL in it, so no two inputs meet.
+/// Hashes a purpose with a cluster name and optionally a node name. Names contain no NUL, so the input is unambiguous.
 fn hash(purpose: &str, parts: &[&str]) -> [u8; 32] {
     let mut words = vec!["regent/v1", purpose];
     words.extend(parts);
     *Sha256::of(words.join("\0").as_bytes()).as_bytes()
 }
 
-/// Returns how libvirt and the kernel know the network of a cluster's nodes: name, bridge, UUID and MAC address.
+/// Returns the name, bridge, UUID and MAC address of a cluster's network.
 pub(super) fn network(
     cluster: &ClusterName,
     macs: &mut MacAddresses,
@@ -28,7 +28,7 @@ pub(super) fn network(
     )
 }
 
-/// Returns how libvirt knows a node: domain, UUID and MAC address.
+/// Returns the libvirt domain name, UUID and MAC address of a node.
 pub(super) fn node(
     cluster: &ClusterName,
     node: &NodeName,
@@ -38,7 +38,7 @@ pub(super) fn node(
     (parts.join("-"), uuid(&parts), macs.draw(&parts))
 }
 
-/// Returns the UUID of what these names name: version 8 (RFC 9562), that is, by a rule of its own.
+/// Returns a version 8 (custom) UUID for these names (RFC 9562).
 fn uuid(parts: &[&str]) -> Uuid {
     let digest = hash("uuid", parts);
     let mut bytes = [0; 16];
@@ -54,7 +54,7 @@ fn bridge(cluster: &str) -> String {
     format!("rg{}", hex(&digest[..5]))
 }
 
-/// The MAC addresses of one cluster, no two the same.
+/// Allocates distinct MAC addresses within one cluster.
 #[derive(Default)]
 pub(super) struct MacAddresses(BTreeSet<MacAddress>);
 

@@ -1,4 +1,5 @@
-//! From the wish to the plan: names, addresses, identifiers, and every file's text. No I/O, no chance, no time.
+//! Derives the plan from `cluster.yaml`: names, addresses, identifiers and the text of every file. Uses no I/O,
+//! randomness or clock.
 
 mod identity;
 mod plan;

@@ -1,4 +1,4 @@
-//! From the wish to the plan.
+//! Derives a [`Plan`] from a validated [`ClusterSpec`].
 
 use std::net::Ipv4Addr;
 
@@ -16,14 +16,14 @@ use crate::plan::{
     Plan, PlannedFile,
 };
 
-/// What a role's nodes are called, and where the first of them stands in the nodes' range and in the pod range.
-struct Places {
+/// A role's name prefix, and its first offsets in the node network and the pod range.
+struct RoleLayout {
     prefix: &'static str,
     address: u32,
     pods: Option<u32>,
 }
 
-fn places(role: NodeRole) -> Places {
+fn role_layout(role: NodeRole) -> RoleLayout {
     let (prefix, address, pods) = match role {
         NodeRole::LoadBalancer => ("lb", layout::FIRST_LOAD_BALANCER_HOST, None),
         NodeRole::Etcd => ("e", layout::FIRST_ETCD_HOST, None),
@@ -38,14 +38,14 @@ fn places(role: NodeRole) -> Places {
             Some(layout::FIRST_WORKER_SUBNET),
         ),
     };
-    Places {
+    RoleLayout {
         prefix,
         address,
         pods,
     }
 }
 
-/// What stands beside a cluster's file and belongs to it: name and text, in the order of the names.
+/// The files that `cluster.yaml` references. Manifests and patches are pairs of name and text, sorted by name.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct ReferencedFiles {
     /// The manifests.
@@ -54,13 +54,13 @@ pub struct ReferencedFiles {
     pub patches: Vec<(String, String)>,
     /// Archives of images.
     pub images: Vec<ImageArchive>,
-    /// What clients of an etcd that exists show it.
+    /// The client certificate for an existing etcd.
     pub etcd_client: Option<EtcdClient>,
 }
 
 #[cfg(test)]
 impl ReferencedFiles {
-    /// Nothing but a client's certificate, by its SHA-256.
+    /// Creates a value with only an etcd client certificate, given by its SHA-256.
     pub(crate) fn etcd_client(certificate: &str) -> Self {
         Self {
             etcd_client: Some(EtcdClient {
@@ -72,12 +72,11 @@ impl ReferencedFiles {
     }
 }
 
-/// Derives the plan of a valid spec, for the driver that was chosen and what was found beside the file. The same
-/// arguments give the same plan, always and everywhere.
+/// Derives the plan from a valid spec, the selected driver and the referenced files. The result is deterministic.
 ///
-/// What belongs to a node follows from its cluster's name, its role and its number alone, so adding a node changes
-/// nothing of another but the two files that must name it: `/etc/hosts` and `10-lab.network`, which routes to its pods. A further
-/// control-plane node also stands in the load balancers' `haproxy.cfg`.
+/// A node's values depend only on the cluster name, its role and its number. Adding a node therefore changes only two
+/// files on other nodes: `/etc/hosts`, and the pod routes in `10-lab.network`. A new control-plane node also appears in
+/// the load balancers' `haproxy.cfg`.
 pub fn plan(spec: &ClusterSpec, driver: Driver, beside: ReferencedFiles) -> Plan {
     let mut macs = MacAddresses::default();
     let network = network(spec, &mut macs);
@@ -150,7 +149,7 @@ pub fn plan(spec: &ClusterSpec, driver: Driver, beside: ReferencedFiles) -> Plan
     plan
 }
 
-/// Gives every node what follows from all else in the plan: its files, and the fingerprint of its settings.
+/// Fills in each node's files and settings fingerprint, which follow from the rest of the plan.
 pub(super) fn complete(plan: &mut Plan) {
     let follows = |node| (node_files(plan, node), plan.settings(node));
     let follows: Vec<_> = plan.nodes.iter().map(follows).collect();
@@ -182,7 +181,7 @@ fn network(spec: &ClusterSpec, macs: &mut MacAddresses) -> NetworkPlan {
                 let nodes = members(spec, NodeRole::ControlPlane, spec.control_plane.count);
                 nodes.map(|node| node.address)
             };
-            // Of several the file says whose.
+            // With several nodes, `loadBalancer.address` selects one.
             let named = own().find(|address| spec.load_balancer.address == Some(*address));
             let first = named.or_else(|| own().next());
             first.unwrap_or(Ipv4Addr::UNSPECIFIED)
@@ -206,7 +205,7 @@ fn network(spec: &ClusterSpec, macs: &mut MacAddresses) -> NetworkPlan {
     }
 }
 
-/// The machines that exist for a role; none where they are made.
+/// Returns a role's servers, or none in a lab.
 fn machines(spec: &ClusterSpec, role: NodeRole) -> &[MachineSpec] {
     match role {
         NodeRole::LoadBalancer => &spec.load_balancer.machines,
@@ -216,7 +215,7 @@ fn machines(spec: &ClusterSpec, role: NodeRole) -> &[MachineSpec] {
     }
 }
 
-/// The nodes of a role that somebody else has set up, by their names.
+/// Returns a role's adopted nodes, by name.
 fn adopted(spec: &ClusterSpec, role: NodeRole) -> impl Iterator<Item = (&NodeName, &MachineSpec)> {
     let adopted = match role {
         NodeRole::ControlPlane => Some(&spec.control_plane.adopted),
@@ -226,7 +225,7 @@ fn adopted(spec: &ClusterSpec, role: NodeRole) -> impl Iterator<Item = (&NodeNam
     adopted.into_iter().flatten()
 }
 
-/// One of a role's nodes: who it is, and where.
+/// The identity and location of one node.
 struct Member {
     name: NodeName,
     number: u8,
@@ -234,7 +233,7 @@ struct Member {
     machine: Option<MachineSpec>,
 }
 
-/// The nodes of a role: first those that somebody else has set up.
+/// Returns a role's nodes, adopted nodes first.
 fn members(spec: &ClusterSpec, role: NodeRole, count: u8) -> impl Iterator<Item = Member> {
     let adopted = adopted(spec, role).map(|(name, machine)| Member {
         name: name.clone(),
@@ -248,9 +247,9 @@ fn members(spec: &ClusterSpec, role: NodeRole, count: u8) -> impl Iterator<Item 
 
 /// A node that regent names.
 fn member(spec: &ClusterSpec, role: NodeRole, number: u8) -> Member {
-    let Places {
+    let RoleLayout {
         prefix, address, ..
-    } = places(role);
+    } = role_layout(role);
     let index = number - 1;
     #[expect(
         clippy::expect_used,
@@ -283,7 +282,7 @@ fn node(
         machine,
     } = member;
     let adopted = number == 0;
-    let own_pods = places(role)
+    let own_pods = role_layout(role)
         .pods
         .filter(|_| !adopted && spec.network.cni.is_bridge());
     let (domain, uuid, mac) = identity::node(&spec.name, &name, macs);
@@ -348,7 +347,8 @@ fn node_files(plan: &Plan, node: &NodePlan) -> Vec<PlannedFile> {
     }
     if let Some(subnet) = node.pod_subnet {
         let conflist = render::cni::conflist(subnet);
-        // containerd takes the first by name, and a backup's data brings somebody's own for a moment, Multus's as `00-multus.conf`.
+        // containerd uses the first file by name. Restoring a backup briefly adds the original cluster's file, such as
+        // `00-multus.conf`.
         let path = match plan.network.stands_in {
             true => "/etc/cni/net.d/00-0-regent.conflist",
             false => "/etc/cni/net.d/10-regent.conflist",
@@ -383,7 +383,7 @@ fn node_files(plan: &Plan, node: &NodePlan) -> Vec<PlannedFile> {
         files.extend(patches);
     }
     match node.machine {
-        // It has its own address and name servers.
+        // A server has its own address and DNS configuration.
         Some(_) => files.push(file(ROUTES, render::network::routes(plan, node))),
         None => {
             files.push(file("/etc/resolv.conf", render::network::resolver(plan)));

@@ -14,7 +14,7 @@ fn spec(control_plane: u8, workers: u8) -> ClusterSpec {
     spec
 }
 
-/// The plan of the defaults, but for a change.
+/// Returns the default plan with one change.
 pub(crate) fn planned(change: impl FnOnce(&mut ClusterSpec)) -> Plan {
     let mut spec = ClusterSpec::new("demo".parse().unwrap());
     change(&mut spec);
@@ -32,8 +32,8 @@ fn steps(plan: &Plan) -> Vec<String> {
         .collect()
 }
 
-/// A plan's summary and all its files as one text, each under its path. Files that say the same are written once,
-/// under all their paths, so that a reviewer reads `/etc/hosts` once and not five times.
+/// Returns a plan's summary and files as one text. Identical files appear once under all their paths, so that a
+/// reviewer reads `/etc/hosts` only once.
 fn everything(plan: &Plan) -> String {
     let mut files = vec![("=== summary".to_owned(), summary(plan, &steps(plan)))];
     // The summary has the steps.
@@ -104,7 +104,7 @@ fn a_large_cluster_in_other_ranges() {
     review("large-5+3", &super::plan(&large, Driver::Lxc, beside));
 }
 
-/// It advised a number, which is refused where servers are named.
+/// The warning must not advise `count` in a file that lists servers, where that is refused.
 #[test]
 fn a_second_load_balancer_comes_by_number_or_by_name() {
     let lab = planned(|_| {}).warning().unwrap();
@@ -124,7 +124,7 @@ fn load_balancers_on_the_control_plane() {
     let mut beside = spec(3, 1);
     beside.load_balancer.on = BalancerNodes::ControlPlane;
     review("balancers-beside-3+1", &plan(&beside));
-    // Nobody else could have the address.
+    // No other node could take over the address.
     beside.control_plane.count = 1;
     let alone = plan(&beside);
     let keepalived = |file: &&PlannedFile| file.path.ends_with("keepalived.conf");
@@ -144,7 +144,7 @@ fn stock_timers() {
 }
 
 #[test]
-fn what_kubeadm_is_told_besides() {
+fn extra_kubeadm_settings() {
     let wishes = include_str!("../../../tests/fixtures/good/wishes.yaml");
     let wishes = crate::config::load(wishes, "wishes.yaml", &Default::default()).unwrap();
     let beside = ReferencedFiles {
@@ -161,7 +161,7 @@ fn what_kubeadm_is_told_besides() {
 }
 
 #[test]
-fn virtual_machines_differ_in_what_kubeadm_must_overlook() {
+fn virtual_machines_ignore_other_preflight_errors() {
     review(
         "qemu-1+0",
         &super::plan(&spec(1, 0), Driver::Qemu, ReferencedFiles::default()),
@@ -181,9 +181,9 @@ fn on_another_host_files_are_volumes() {
     compare("remote-1+0", &files);
 }
 
-/// Somebody's cluster had kubelets refuse to swap, and look for name servers in a file that only their own servers have.
+/// An adopted cluster's kubelet configuration may forbid swap, and name a resolv.conf that only its own servers have.
 #[test]
-fn kubelets_are_told_what_is_otherwise_than_on_somebody_s_servers() {
+fn kubelet_flags_override_an_adopted_cluster_configuration() {
     let mut servers = spec(2, 0);
     servers.control_plane.machines =
         vec!["192.0.2.11".parse().unwrap(), "192.0.2.12".parse().unwrap()];
@@ -198,10 +198,10 @@ fn kubelets_are_told_what_is_otherwise_than_on_somebody_s_servers() {
     assert_eq!(told(&servers), [true; 3]);
 }
 
-/// Whatever runs the nodes, the same is done, with the same files: a driver's own are its domains' documents, and two of
-/// kubeadm's settings, since a container has its host's kernel.
+/// Drivers share all steps and files. Only the domain documents differ, and two kubeadm settings, because a container
+/// shares its host's kernel.
 #[test]
-fn a_driver_changes_nothing_but_what_is_its_own() {
+fn driver_changes_only_its_own_files() {
     let [lxc, qemu] = [Driver::Lxc, Driver::Qemu]
         .map(|driver| super::plan(&spec(3, 2), driver, ReferencedFiles::default()));
     let drivers_own = |path: &str| {
@@ -273,7 +273,7 @@ proptest! {
     }
 
     #[test]
-    fn a_further_worker_touches_only_what_names_it(spec in any_spec()) {
+    fn adding_a_worker_changes_only_files_that_name_it(spec in any_spec()) {
         let before = plan(&spec);
         let mut grown = spec;
         grown.workers.count = (grown.workers.count + 1).min(224);
@@ -302,10 +302,9 @@ proptest! {
     }
 }
 
-/// The same arguments give the same bytes because nothing else can be asked: no file, environment, clock, socket or
-/// randomness is in reach of these modules, and no map without an order.
+/// Plans are deterministic because these modules use no file, environment, clock, socket, randomness or unordered map.
 #[test]
-fn nothing_impure_is_in_reach() {
+fn planning_uses_no_impure_api() {
     const IMPURE: [&str; 12] = [
         "std::fs",
         "std::env",
@@ -337,7 +336,7 @@ fn nothing_impure_is_in_reach() {
             continue;
         }
         let text = std::fs::read_to_string(&path).unwrap();
-        // Tests may look at what they like. `machine.rs` looks at this machine's memory, for a warning.
+        // Tests are exempt. So is `machine.rs`, which reads the host's memory for a warning.
         let code = text.split("#[cfg(test)]\nmod tests {").next().unwrap();
         if matches!(path.file_name(), Some("tests.rs" | "machine.rs")) {
             continue;
@@ -350,7 +349,7 @@ fn nothing_impure_is_in_reach() {
     assert!(read > 10);
 }
 
-/// A lab records its plan; what it reads back must be the same, to the last byte of every file.
+/// A lab records its plan, which must round-trip byte for byte.
 #[test]
 fn plans_read_back_as_they_were_written() {
     let root = std::path::Path::new(env!("CARGO_MANIFEST_DIR"));

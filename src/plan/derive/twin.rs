@@ -1,4 +1,4 @@
-//! A cluster's twin: the same nodes, addresses, versions and settings, in a lab on this machine.
+//! Derives a cluster's twin: a local lab with the same nodes, addresses, versions and settings.
 
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
@@ -12,35 +12,35 @@ use crate::config::{ClusterSpec, Connect, Driver, PodNetwork, RELOAD_FLAG, Secre
 use crate::name::{NameError, NodeName};
 use crate::plan::{NodePlan, NodeRole, Plan};
 
-/// Why a cluster has no twin.
+/// The reason why a cluster cannot have a twin.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum NoTwin {
-    /// A node has a name that none of a lab's has.
+    /// A node's name is not valid in a lab.
     #[error(transparent)]
     Name(#[from] NameError),
     /// The twin would write into the same etcd.
-    #[error("its etcd existed before it, and a twin would write into that too")]
+    #[error("it uses an existing external etcd, and a twin would write to that too")]
     ExistingEtcd,
-    /// Two nodes would have one name.
-    #[error("{0} would have the name of another node")]
+    /// Two nodes would have the same name.
+    #[error("{0} would have the same name as another node")]
     SameName(NodeName),
-    /// Nobody in a lab leads to other networks.
-    #[error("its load balancer, {0}, is in another network than its nodes")]
+    /// A lab has no route to other networks.
+    #[error("its load balancer, {0}, is outside the node network")]
     Elsewhere(Ipv4Addr),
     /// In a lab every node has a /24 of the pod range.
-    #[error("{0} would have no range of its own for its pods in {1}")]
+    #[error("{0} would not get its own pod subnet in {1}")]
     Pods(NodeName, Ipv4Net),
 }
 
-/// Derives the plan of a cluster's twin: in a lab of this machine, whose network nobody else sees, every node has the address that it has in the
-/// cluster, and all else that clients and Kubernetes know of it. Plans of one cluster have twins that are of one cluster too.
+/// Derives the plan of a cluster's twin. The twin runs in a local lab with an isolated network, and each node keeps its
+/// address and everything else that clients and Kubernetes see. Two plans of one cluster give two plans of one twin.
 ///
-/// Nodes on machines that exist become containers. What somebody else provides there is regent's in the twin: the network of pods, a load
-/// balancer, and the key for Secrets.
+/// Nodes on servers become containers. regent supplies its own pod network, load balancer and Secrets key in place of
+/// the cluster's.
 ///
 /// # Errors
-/// When the cluster cannot have one.
+/// When the cluster cannot have a twin.
 pub fn twin(plan: &Plan) -> Result<Plan, NoTwin> {
     if plan.existing_etcd.is_some() {
         return Err(NoTwin::ExistingEtcd);
@@ -64,15 +64,16 @@ pub fn twin(plan: &Plan) -> Result<Plan, NoTwin> {
     Ok(twin)
 }
 
-/// What a node on a machine that exists is called in the twin. A lab's nodes have no hyphen in their names, by which what is left of them is found.
+/// Returns the twin's name for a node on a server. Lab node names have no hyphen, because cleanup finds their leftovers
+/// by name.
 ///
 /// # Errors
-/// When no node can be called so.
+/// When the result is not a valid node name.
 pub fn twin_name(name: &str) -> Result<NodeName, NameError> {
     name.replace('-', "").parse()
 }
 
-/// Has regent make what is there already of a cluster on machines that exist.
+/// Replaces the external parts of a cluster on servers with parts that regent creates.
 fn on_machines(plan: &Plan, twin: &mut Plan) -> Result<(), NoTwin> {
     let endpoint = plan.network.endpoint;
     if !plan.network.cidr.contains(&endpoint) {
@@ -91,7 +92,7 @@ fn on_machines(plan: &Plan, twin: &mut Plan) -> Result<(), NoTwin> {
             return Err(NoTwin::SameName(node.name.clone()));
         }
     }
-    // What flags name on the servers' disks is not in the twin.
+    // The twin does not have the files on the servers that flags refer to.
     let args = &mut twin.extra_args;
     args.api_server.remove(RELOAD_FLAG);
     for flags in [
@@ -101,9 +102,9 @@ fn on_machines(plan: &Plan, twin: &mut Plan) -> Result<(), NoTwin> {
     ] {
         flags.retain(|_, value| !value.starts_with('/'));
     }
-    ask_for_little(twin);
-    own_pods(twin)?;
-    // A cluster begins on its first node, which waits for an API server at the endpoint.
+    lower_resource_requests(twin);
+    assign_pod_subnets(twin)?;
+    // The first node bootstraps the cluster, and waits for an API server at the endpoint.
     twin.nodes
         .sort_by_key(|node| (node.role, node.address != endpoint));
     if is_taken(plan, twin.network.gateway) {
@@ -115,8 +116,9 @@ fn on_machines(plan: &Plan, twin: &mut Plan) -> Result<(), NoTwin> {
     Ok(())
 }
 
-/// A patch may have a static pod ask for what a server has, and then none starts on a smaller node: the last one has it ask for little.
-fn ask_for_little(twin: &mut Plan) {
+/// Adds a final patch that lowers the static pods' resource requests. The user's patches may request more than a twin's
+/// node has.
+fn lower_resource_requests(twin: &mut Plan) {
     const PROGRAMS: [&str; 4] = [
         "etcd",
         "kube-apiserver",
@@ -139,8 +141,8 @@ fn ask_for_little(twin: &mut Plan) {
     twin.patches.sort();
 }
 
-/// Nodes that somebody else has named have no number, so each has the /24 that its address stands for.
-fn own_pods(twin: &mut Plan) -> Result<(), NoTwin> {
+/// Assigns pod subnets. Adopted nodes have no number, so their subnet follows from their address.
+fn assign_pod_subnets(twin: &mut Plan) -> Result<(), NoTwin> {
     let range = twin.network.pod_subnet;
     let mut given = Vec::new();
     for node in twin.nodes.iter_mut().filter(|node| node.joins()) {
@@ -159,7 +161,7 @@ fn is_taken(plan: &Plan, address: Ipv4Addr) -> bool {
     address == plan.network.endpoint || plan.nodes.iter().any(|node| node.address == address)
 }
 
-/// The `n`-th address from the end of the nodes' range, from 1, that nobody has.
+/// Returns the `n`-th unused address from the end of the node network, counted from 1.
 fn free(plan: &Plan, n: usize) -> Ipv4Addr {
     let range = plan.network.cidr;
     let last = range.broadcast().to_bits() - range.network().to_bits();
@@ -168,7 +170,7 @@ fn free(plan: &Plan, n: usize) -> Ipv4Addr {
     free.nth(n - 1).unwrap_or(Ipv4Addr::UNSPECIFIED)
 }
 
-/// Stands for a load balancer that is not regent's: it has the endpoint's address.
+/// Returns a node that replaces an external load balancer, and holds the endpoint's address.
 fn balancer(cluster: &Plan) -> Option<NodePlan> {
     let usual = plan(
         &ClusterSpec::new(cluster.cluster.clone()),
@@ -189,7 +191,7 @@ mod tests {
     use crate::plan::derive::tests::planned;
     use crate::reconcile;
 
-    /// Two nodes that somebody else has set up.
+    /// Adds two adopted nodes.
     fn adopted(spec: &mut ClusterSpec) {
         let machine = |address: &str| address.parse::<MachineSpec>().unwrap();
         let named = |name: &str, address| [(name.parse().unwrap(), machine(address))].into();
@@ -211,13 +213,13 @@ mod tests {
 
     /// As if the file had another name.
     #[test]
-    fn the_twin_of_a_lab_is_the_same_lab_with_another_name() {
+    fn twin_of_a_lab_differs_only_in_name() {
         let named = planned(|spec| spec.name = "demo-twin".parse().unwrap());
         assert_eq!(twin(&planned(|_| {})).unwrap(), named);
     }
 
     #[test]
-    fn the_twin_of_servers_has_their_names_and_addresses_and_nothing_of_theirs() {
+    fn twin_of_servers_keeps_names_and_addresses_only() {
         let servers = planned(adopted);
         let twin = twin(&servers).unwrap();
         assert_eq!(twin.connect, Connect::Private);
@@ -234,7 +236,7 @@ mod tests {
             assert!(files.into_iter().any(|path| path == "/etc/resolv.conf"));
         }
         assert_eq!(twin.extra_args.api_server.keys().collect::<Vec<_>>(), ["v"]);
-        // The lab's side of the bridge is not where a server is.
+        // The gateway must not use a server's address.
         assert_eq!(twin.network.gateway.to_string(), "192.0.2.254");
     }
 
@@ -251,9 +253,9 @@ mod tests {
         assert_eq!(patches.collect::<Vec<_>>(), wanted);
     }
 
-    /// What `up` can do to a cluster it can do to its twin.
+    /// Every change that `up` can apply to a cluster also applies to its twin.
     #[test]
-    fn what_one_can_become_the_twin_can() {
+    fn twin_accepts_the_same_changes() {
         let now = planned(adopted);
         let wanted = planned(|spec| {
             adopted(spec);
@@ -274,7 +276,7 @@ mod tests {
     }
 
     #[test]
-    fn somebody_s_load_balancer_is_one_of_the_twin_s_nodes() {
+    fn external_load_balancer_becomes_a_twin_node() {
         let servers = planned(|spec| {
             adopted(spec);
             spec.control_plane.endpoint = Endpoint::LoadBalancer;
@@ -290,9 +292,9 @@ mod tests {
         assert!(!twin.external_balancer());
     }
 
-    /// Else the first would wait for an API server at an address that nobody has yet.
+    /// Otherwise the first node would wait for an API server at an address that no node has yet.
     #[test]
-    fn a_twin_begins_where_its_endpoint_is() {
+    fn twin_bootstraps_on_the_endpoint_node() {
         let servers = planned(|spec| {
             adopted(spec);
             let address: Ipv4Addr = "192.0.2.12".parse().unwrap();
@@ -310,7 +312,7 @@ mod tests {
     }
 
     #[test]
-    fn who_cannot_have_a_twin_is_told_why() {
+    fn impossible_twins_give_a_reason() {
         let shared = planned(|spec| {
             spec.etcd.external.endpoints = vec!["https://192.0.2.5:2379".parse().unwrap()];
         });

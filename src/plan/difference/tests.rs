@@ -24,7 +24,7 @@ fn changes(change: impl FnOnce(&mut ClusterSpec)) -> Vec<(String, Reach)> {
     said(&planned(|_| {}), &planned(change))
 }
 
-/// In the file's own words and units, never bytes or a type's name.
+/// Differences use the file's keys and units, never bytes or type names.
 #[test]
 fn case_words_of_a_difference_are_those_of_the_file() {
     type Edit = fn(&mut ClusterSpec);
@@ -34,7 +34,7 @@ fn case_words_of_a_difference_are_those_of_the_file() {
             "controlPlane.memory: 2GiB → 3GiB",
             Reach::Up,
         ),
-        // The load balancer that goes with it is not said again.
+        // The implied load balancer is not reported separately.
         (
             |spec| spec.control_plane.endpoint = Endpoint::None,
             "controlPlane.endpoint: loadBalancer → none",
@@ -107,7 +107,7 @@ fn case_words_of_a_difference_are_those_of_the_file() {
     }
 }
 
-/// What `up` brings to a cluster that runs, and what would leave its API servers without a common view.
+/// `up` applies these changes, except flags that must be equal on all API servers.
 #[test]
 fn flags_labels_and_names_can_change() {
     type Edit = fn(&mut ClusterSpec);
@@ -128,7 +128,7 @@ fn flags_labels_and_names_can_change() {
 }
 
 #[test]
-fn another_regent_s_files_and_changed_manifests_are_named() {
+fn regenerated_files_and_changed_manifests_are_reported() {
     let manifests = |text: &str| vec![("a.yaml".to_owned(), text.to_owned())];
     let beside = |text: &str| ReferencedFiles {
         manifests: manifests(text),
@@ -186,9 +186,9 @@ fn another_regent_s_files_and_changed_manifests_are_named() {
     assert_eq!(texts(&wanted)[0], address);
 }
 
-/// Where etcd is, and how many nodes it has of its own, is settled; the certificate that it is shown is not.
+/// The etcd topology and node count cannot change, but the client certificate can.
 #[test]
-fn etcd_stays_where_it_is() {
+fn etcd_topology_cannot_change() {
     let apart = |count| planned(|spec| spec.etcd.external.count = count);
     let existing = |endpoint: &str, certificate: &str| {
         let spec = spec(|spec| spec.etcd.external.endpoints = vec![endpoint.parse().unwrap()]);
@@ -229,9 +229,9 @@ fn etcd_stays_where_it_is() {
     }
 }
 
-/// Who has adopted a cluster may have one of regent's own nodes come for one of somebody else's; the load balancer that clients know stays.
+/// A new node may replace an adopted one, but the load balancer that clients use cannot change.
 #[test]
-fn what_somebody_else_has_made_is_replaced_node_by_node() {
+fn adopted_nodes_can_be_replaced_one_by_one() {
     let plan = |adopted: &[&str], external: bool| {
         planned(|spec| {
             let own = &mut spec.control_plane;

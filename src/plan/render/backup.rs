@@ -5,7 +5,7 @@ use std::net::Ipv4Addr;
 use crate::name::ClusterName;
 use crate::plan::BackupPlan;
 
-/// Where the script, its unit and its timer are on a control-plane node.
+/// The paths of the script, its unit and its timer on a control-plane node.
 pub const FILES: [&str; 3] = [
     "/etc/regent/backup",
     "/etc/systemd/system/regent-backup.service",
@@ -15,8 +15,8 @@ pub const FILES: [&str; 3] = [
 /// The timer's unit.
 pub const TIMER: &str = "regent-backup.timer";
 
-/// A shell's function that asks the member on its node, or at the address `member`, with the health check's certificate, which kubeadm leaves on every
-/// control-plane node.
+/// A shell function that runs etcdctl against the local member, or the address in `member`. It uses the health check
+/// certificate, which kubeadm puts on every control-plane node.
 pub const ETCD: &str = r#"pki=/etc/kubernetes/pki/etcd
 etcd() {
     etcdctl --endpoints https://${member:-127.0.0.1}:2379 --cacert $pki/ca.crt --cert $pki/healthcheck-client.crt \
@@ -24,10 +24,10 @@ etcd() {
 }
 "#;
 
-/// A shell's command that prints a tar file of `/etc/kubernetes` and [`REGISTRIES`]; of a link, what it leads to.
+/// Returns a shell command that prints a tar file of `/etc/kubernetes` and [`REGISTRIES`], following symlinks.
 ///
-/// It leaves out logs, since one that grows meanwhile fails tar, and `kubernetes/tmp`, where each `kubeadm upgrade` has left a copy of etcd's data
-/// ("Upgrading kubeadm clusters", "Recovering from a failure state").
+/// It omits logs, because tar fails on a growing file. It also omits `kubernetes/tmp`, where each `kubeadm upgrade`
+/// leaves a copy of etcd's data ("Upgrading kubeadm clusters", "Recovering from a failure state").
 pub fn pack() -> String {
     format!(
         "(cd /etc && find -L kubernetes $(ls -d {REGISTRIES} 2>/dev/null) -path kubernetes/tmp -prune -o ! -type l ! -name '*.log' -print0) |
@@ -35,29 +35,30 @@ pub fn pack() -> String {
     )
 }
 
-/// A shell's line that tells the cluster from an earlier one of the same name, by its CA certificate, however the file is written.
-/// It is in the name of a backup: one that is made anew would else have the last backups of the old rotated away.
+/// A shell line that identifies the cluster by its CA certificate, ignoring text around it. The ID is part of each
+/// backup's name, so that a recreated cluster does not prune the backups of its predecessor.
 pub const ID: &str = "id=$(sed -n '/BEGIN CERT/,/END CERT/p' /etc/kubernetes/pki/ca.crt 2>/dev/null | sha256sum | cut -c -8)\n";
 
-/// The key of etcd's that says when the last backup was made, in Unix time; before the first, since when it is waited for.
+/// The etcd key with the Unix time of the last backup. Before the first backup, it holds the time at which waiting
+/// began.
 const MADE: &str = "regent/backup";
 
-/// What a backup says of itself, within it.
+/// The backup's metadata, within the archive.
 pub const ABOUT: &str = "about.json";
 
-/// etcd's snapshot in it.
+/// The etcd snapshot, within the archive.
 pub const SNAPSHOT: &str = "etcd.db";
 
-/// `/etc/kubernetes` in it, as a tar file.
+/// The tar file of `/etc/kubernetes`, within the archive.
 pub const FILES_OF_KUBEADM: &str = "kubernetes.tar";
 
-/// What that has of `/etc` besides, where it is there: containerd's mirrors and private registries.
+/// containerd's registry configuration below `/etc`. That tar file includes it if it exists.
 pub const REGISTRIES: &str = "containerd/certs.d";
 
-/// The lab's record in it, where regent asked for it.
+/// The lab's record, within a backup that regent requested.
 pub const RECORD: &str = "record.json";
 
-/// SHA-256 of everything else in it, as `sha256sum` writes it.
+/// The SHA-256 of all other files in the archive, in `sha256sum` format.
 pub const SUMS: &str = "SHA256SUMS";
 
 /// The keys without which a backup cannot be restored, below `/etc/kubernetes`. The script finds the key for Secrets by itself.
@@ -88,19 +89,20 @@ pub(crate) fn prune(cluster: &ClusterName, plan: &BackupPlan, name: &str) -> Str
     format!("cluster={cluster} to={to} keep={keep} name={name}\n{ID}{PRUNE}\n")
 }
 
-/// Writes the script. Without an argument it makes a backup on the first of the `nodes` whose etcd answers, and nothing elsewhere: with one timer
-/// on each of them there is one backup at a time, and where one is lost the next makes the next. So it does where none was made for two
-/// periods, as by a node whose disk is full: a key of etcd's says when the last one was. With `now` it makes one in any case, and with the lab's record on
-/// its standard input.
+/// Renders the backup script.
 ///
-/// One at a time: who is asked while the timer's is made waits.
+/// Every control-plane node runs it from a timer, without arguments. Only the first of `nodes` whose etcd responds
+/// takes the backup, so the next node takes over if that one is lost. Another node also takes over if a key in etcd
+/// shows no backup for two periods, for example because a disk is full. With `now` the script always takes a backup,
+/// and includes the lab's record from standard input. Concurrent runs wait for each other.
 ///
-/// A backup is a tar file encrypted with age: what it says of itself, etcd's snapshot, `/etc/kubernetes`, and the hashes of
-/// all of it. The snapshot is read again before it is taken for one (`etcdutl snapshot status`), the file is synced before it
-/// has its name, and what is not encrypted yet is root's alone and gone at the end. Its last line says what was made.
+/// A backup is a tar file encrypted with age. It holds metadata, the etcd snapshot, `/etc/kubernetes` and their hashes.
+/// The script verifies the snapshot (`etcdutl snapshot status`) and syncs the file before renaming it. Unencrypted
+/// files are readable only by root, and are deleted at the end. The last output line describes the backup.
 ///
-/// A backup that lacks something that a restore needs fails the script and replaces no older backup. With `now check` the script prints the
-/// unencrypted archive before its last line, so that regent can run the restore's checks, and it deletes no older backup.
+/// A backup that lacks something that a restore needs fails the script and replaces no older backup. With `now check`
+/// the script prints the unencrypted archive before its last line, so that regent can run the restore's checks, and it
+/// deletes no older backup.
 pub fn script(cluster: &ClusterName, nodes: &[Ipv4Addr], plan: &BackupPlan) -> String {
     let nodes: Vec<_> = nodes.iter().map(ToString::to_string).collect();
     let nodes = nodes.join(" ");
@@ -226,8 +228,8 @@ IOSchedulingClass=idle
     )
 }
 
-/// Writes the timer. It first runs a minute after the node has it or has booted, so that it shows soon whether a backup can be made,
-/// and a node that is often off makes them too.
+/// Renders the timer. It first fires a minute after installation or boot, so that failures show early and a node that
+/// is often off still takes backups.
 pub fn timer(plan: &BackupPlan) -> String {
     let seconds = plan.every.duration().as_secs();
     format!(

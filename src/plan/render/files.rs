@@ -9,28 +9,28 @@ use crate::plan::render::libvirt::{self, MachineFiles, volume};
 use crate::plan::{self, NodePlan, NodeRole, Plan};
 use crate::xml::XmlError;
 
-/// Why a plan's files could not be written as text.
+/// An error in rendering a plan's files.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum FilesError {
-    /// A document of kubeadm's.
+    /// A kubeadm document could not be written.
     #[error("cannot write a kubeadm document")]
     Kubeadm(#[from] yaml::Error),
-    /// A document of libvirt's.
+    /// A libvirt document could not be written.
     #[error("cannot write a libvirt document")]
     Libvirt(#[from] XmlError),
 }
 
-/// Returns the relative path and text of every file that is generated for the plan, in the order of their paths:
+/// Returns the relative path and text of every generated file, sorted by path:
 ///
-/// * `steps.txt`: what the recipe foresees, in an order
-/// * `libvirt/network.xml`, `libvirt/<node>.xml`; `LAB` stands for the lab's directory, `STORE` for what was built. A
-///   virtual machine's says that the processor runs guests; where it does not, its type and its kernel's arguments differ
-/// * `libvirt/pool.xml`, `libvirt/<node>-disk.xml`: what another host keeps
-/// * `nodes/<node>/root/…`: what the recipe writes into the node, by its path there
-/// * `nodes/<node>/kubeadm-init.yaml`, `kubeadm-etcd.yaml`, or `kubeadm-join.yaml` and `discovery.conf`, with placeholders where secrets and the CA will
-///   stand
-/// * `manifests/…`: the user's own
+/// - `steps.txt`: the expected steps, in one possible order
+/// - `libvirt/network.xml`, `libvirt/<node>.xml`: `LAB` stands for the lab's directory and `STORE` for build outputs.
+///   Virtual machines are shown with KVM; with emulation, the type and kernel arguments differ
+/// - `libvirt/pool.xml`, `libvirt/<node>-disk.xml`: the storage on a remote host
+/// - `nodes/<node>/root/…`: the files that `up` writes on the node
+/// - `nodes/<node>/kubeadm-init.yaml`, `kubeadm-etcd.yaml`, or `kubeadm-join.yaml` and `discovery.conf`, with
+///   placeholders for secrets and the CA
+/// - `manifests/…`: the user's manifests
 pub fn files(plan: &Plan, foreseen: &[String]) -> Result<Vec<(Utf8PathBuf, String)>, FilesError> {
     let mut steps = String::new();
     // Writing to a string cannot fail.
@@ -48,7 +48,7 @@ pub fn files(plan: &Plan, foreseen: &[String]) -> Result<Vec<(Utf8PathBuf, Strin
     for node in &plan.nodes {
         if remote {
             let name = volume::of_domain(&node.domain, libvirt::DISK);
-            // As large as the disk in the store, which is not looked at here.
+            // The size of the disk in the store, which this pure function cannot read.
             let disk = volume::overlay_volume(&name, 6 << 30, &volume::path("STORE-disk"))?;
             files.push((format!("libvirt/{}-disk.xml", node.name).into(), disk));
         }

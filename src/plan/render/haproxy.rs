@@ -9,14 +9,13 @@ pub const CLUSTER_CA: &str = "/etc/haproxy/cluster-ca.crt";
 /// haproxy's control socket: `show servers state` and friends.
 pub const ADMIN_SOCKET: &str = "/run/haproxy/admin.sock";
 
-/// Writes `haproxy.cfg`. Every control-plane node stands in it from the beginning, so nothing is reloaded while the
-/// cluster grows to its planned size, and adding a worker does not touch it.
+/// Renders `haproxy.cfg`. It lists every planned control-plane node from the start, so haproxy needs no reload while
+/// the cluster is created or when a worker is added.
 ///
-/// The health check is the same in both tunings, so that they differ only in how they react: TLS verified against the
-/// cluster's CA, for the node's own name (a certificate of kubeadm's carries it), `GET /readyz`. A TCP check fills the
-/// API server's log with handshake errors and passes while etcd is gone; `/healthz`, which kubeadm's guide has, goes
-/// on passing while an API server shuts down. A node that is cut off answers neither, so a comparison of the two
-/// tunings under a power cut is not touched by this.
+/// Both tunings use the same health check, and differ only in their timers: `GET /readyz` over TLS, verified against
+/// the cluster's CA and the node's name. A TCP check would fill the API server's log with handshake errors, and pass
+/// while etcd is down. `/healthz`, which kubeadm's guide uses, keeps passing while an API server shuts down. An
+/// unreachable node answers neither, so this choice does not affect a comparison of the tunings under a power cut.
 pub fn config(plan: &Plan) -> String {
     match plan.tuning {
         Tuning::Fast => fast(plan),
@@ -37,10 +36,11 @@ fn global() -> String {
     )
 }
 
-/// At every address of the node; beside an API server, which has the same port, at the endpoint's alone. Transparent: it may be another
-/// one's, and a connection to the endpoint's address goes on sending from it when another load balancer has
-/// the address by now, whose kernel does not know the connection and resets it. So clients hear at once that they have to
-/// connect anew, also those that only listen.
+/// Returns the `bind` line: all addresses, or only the virtual IP if an API server on the node uses the same port.
+///
+/// The bind is transparent, because another node may hold the virtual IP. After a failover, old connections keep
+/// sending from that address, and the new holder's kernel resets them. Clients therefore reconnect at once, even those
+/// that only watch.
 fn bind(plan: &Plan) -> String {
     match plan.control_plane_balances() {
         true => format!("bind {} transparent", plan.endpoint()),
@@ -53,30 +53,32 @@ const CHECK: &str = "    option httpchk
     http-check expect status 200
 ";
 
-/// regent's settings.
+/// Renders the `fast` tuning.
 ///
-/// A node that dies in silence is noticed in three ways, each for another kind of connection:
+/// haproxy detects a silently dead node in three ways:
 ///
-/// * one being opened waits `timeout connect` and goes to another node;
-/// * one that is open is closed by the kernel: `tcp-ut` after its data has been unacknowledged for a second,
-///   keepalives after a second of idleness. Without that its client hangs until its own timeout, for its peer is
-///   haproxy, which lives. `tcp-ut` stands on each server because `default-server` does not hand it on (seen in 3.0.11);
-/// * for those to come, the checks take the node out: at most 500 ms, then 3 x 300 ms with 2 x 200 ms between.
+/// - A new connection waits for `timeout connect`, and then goes to another node.
+/// - The kernel closes an open connection after a second of unacknowledged data (`tcp-ut`), or through keepalives after
+///   a second of idleness. Otherwise the client would hang until its own timeout, because its peer, haproxy, is alive.
+///   `tcp-ut` is set on each server, because `default-server` does not pass it on (seen in 3.0.11).
+/// - Health checks remove the node for future connections: at most 500 ms, then 3 x 300 ms with 2 x 200 ms between.
 ///
-/// Measured over network namespaces with haproxy 3.0.11, 20 new connections and 60 requests on open ones a second, the
-/// link of one node of three cut, five times: at most the one new connection that was in its handshake failed, after
-/// 2.1 s or less, the others took 0.3 to 0.4 s; open ones were closed after 1.4 s if busy, 2.1 s or less if idle.
+/// Measured with haproxy 3.0.11 in network namespaces, at 20 new connections and 60 requests on open ones per second,
+/// cutting the link of one node of three, five times: at most the one connection in its handshake failed, after 2.1 s
+/// or less. Other new connections took 0.3 to 0.4 s. Open ones were closed after 1.4 s if busy, and within 2.1 s if
+/// idle.
 ///
-/// Not `on-marked-down shutdown-sessions`, which others use for the same end: haproxy 3.0.11 never closes the client's
-/// side of a connection that is killed while the one to its server is being opened, and under load there are always
-/// some. The price: open connections to a node whose kernel lives while its API server hangs are left to the client
-/// (Kubernetes' own gives up after 45 s).
+/// `on-marked-down shutdown-sessions` is not used: haproxy 3.0.11 never closes the client side of a session that is
+/// killed while its server connection is being opened, which always happens under load. As a result, connections to a
+/// hanging API server on a live kernel stay open until the client gives up (45 s for Kubernetes' clients).
 ///
-/// The checks' connection and handshake have `timeout connect`, not `timeout check` (`tcpcheck_eval_connect` of haproxy 3.0). A longer one would
-/// find a hanging API server later, and what is down for a handshake's sake alone is served by the unchecked ones if all are.
+/// A check's connection and handshake use `timeout connect`, not `timeout check` (`tcpcheck_eval_connect` in haproxy
+/// 3.0). A longer timeout would detect a hanging API server later. If slow handshakes mark all servers down, the
+/// unchecked servers take the traffic.
 ///
-/// Where a control-plane node comes or goes haproxy reloads, and the old process keeps the connections that it has until they end, for an hour
-/// at most: kubelets keep theirs for months, and each process costs memory. Each that is cut takes the request with it that is under way.
+/// haproxy reloads when a control-plane node is added or removed. The old process keeps its connections for at most an
+/// hour, because kubelets hold theirs for months and each process costs memory. Closing a connection fails its request
+/// in flight.
 fn fast(plan: &Plan) -> String {
     let (global, bind) = (global(), bind(plan));
     let checked = servers(plan, |name| {

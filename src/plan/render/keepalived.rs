@@ -1,30 +1,30 @@
-//! Who of the load balancers has the control plane endpoint's address: VRRP, by keepalived.
+//! keepalived's configuration: VRRP decides which load balancer holds the virtual IP.
 
 use std::net::Ipv4Addr;
 
 use crate::plan::{NodePlan, NodeRole, Plan};
 
-/// What the file includes: the line `interface NAME`, which only the node itself knows.
+/// An included file with the line `interface NAME`. Only the node knows that name.
 pub const INTERFACE: &str = "/etc/keepalived/interface.conf";
 
-/// Writes `keepalived.conf`. All times were measured over network namespaces with keepalived 2.3.3 (a client with 20 new
-/// connections a second).
+/// Renders `keepalived.conf`. All times were measured with keepalived 2.3.3 in network namespaces, with a client that
+/// opens 20 connections per second.
 ///
-/// * The only load balancer owns the address: it has it 0.25 s after its start, and keeps it whatever happens, since nobody could take
-///   it.
-/// * Of several nobody does, and who has it keeps it when another one comes back. Adverts come every 0.2 s: a holder that dies in
-///   silence is missed after three of them, and another one has the address 0.65 s after its death. One whose haproxy has ended
-///   gives it up at once (`track_file`, which systemd writes), one whose haproxy hangs after three unanswered questions, 4 s.
-/// * The peer of the only one is the place of the second, since without a peer keepalived takes to multicast. So a second one
-///   comes by a reload, during which the address stays where it is.
-/// * No authentication: VRRP version 3 has none. Adverts count that nobody has routed (RFC 5798, 5.1.1.3), which keepalived does not ask of unicast by
-///   itself: any pod could take the address away. Who is in the nodes' own network could take it anyway.
+/// - A single load balancer owns the address. It has it 0.25 s after starting, and never releases it.
+/// - Several load balancers do not preempt each other. Adverts are sent every 0.2 s, and after three missed adverts
+///   another node takes over, 0.65 s after the failure. A node releases the address at once if haproxy exits
+///   (`track_file`, which systemd writes), and after three failed checks (4 s) if haproxy hangs.
+/// - A single load balancer lists the second one's address as its peer, because keepalived uses multicast without
+///   peers. Adding the second one then needs only a reload, which does not move the address.
+/// - VRRP version 3 has no authentication. Only unrouted adverts are accepted (RFC 5798, 5.1.1.3). keepalived does not
+///   enforce that for unicast by default, so any pod could steal the address. A host in the node network could take it
+///   anyway.
 pub fn config(plan: &Plan, node: &NodePlan) -> String {
     let (address, endpoint) = (node.address, plan.network.endpoint);
     let peers = peers(plan, node);
     let alone = plan.load_balancers().count() == 1;
-    // The higher priority wins where two have the address, because one of them does not hear the other. It is also how long who misses
-    // the holder waits: control-plane nodes, of which several do, are 16 ms apart, so that the second hears the first.
+    // The higher priority wins if two nodes hold the address. The priority also sets the delay before a takeover:
+    // control-plane nodes are 16 ms apart, so that the second hears the first.
     let apart = match node.role {
         NodeRole::ControlPlane => 20,
         _ => 1,
@@ -65,7 +65,7 @@ vrrp_instance endpoint {{
     )
 }
 
-/// All others, or the place of another one.
+/// Returns the other load balancers, or the address that a second one would have.
 fn peers(plan: &Plan, node: &NodePlan) -> String {
     let others = plan
         .load_balancers()
@@ -81,7 +81,7 @@ fn peers(plan: &Plan, node: &NodePlan) -> String {
     others.join("\n        ")
 }
 
-/// Load balancers have addresses that follow each other.
+/// Returns the adjacent address. Load balancers have consecutive addresses.
 fn neighbour(node: &NodePlan) -> Ipv4Addr {
     let address = node.address.to_bits();
     Ipv4Addr::from_bits(match node.number {

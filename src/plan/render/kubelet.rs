@@ -1,17 +1,17 @@
-//! kubelet on a node that is in no cluster: it runs static pods, and asks and answers nobody.
+//! The standalone kubelet of an external etcd node. It runs static pods, and has no API connection or server.
 
 use crate::config::Driver;
 use crate::plan::Plan;
 
-/// Its configuration, what its unit is told, and what containerd's is.
+/// The paths of its configuration, and of the unit settings for the kubelet and containerd.
 pub const FILES: [&str; 3] = [
     "/var/lib/kubelet/config.yaml",
     "/etc/default/kubelet",
     "/etc/systemd/system/containerd.service.d/static-pods.conf",
 ];
 
-/// Writes its configuration, as kubeadm's guide has it for etcd on nodes of its own (`setup-ha-etcd-with-kubeadm`), but without
-/// a server. What concerns the machine is the same as on every node (`render::kubeadm`).
+/// Renders the configuration from kubeadm's guide `setup-ha-etcd-with-kubeadm`, without a server. The host settings are
+/// the same as on other nodes (`render::kubeadm`).
 pub fn config(plan: &Plan) -> String {
     let machine = match plan.driver {
         Driver::Lxc => {
@@ -38,13 +38,13 @@ staticPodPath: /etc/kubernetes/manifests
     )
 }
 
-/// Writes what containerd's unit is told: it starts without a pod network too, which static pods of the node's own network do not
-/// need. Other nodes that have none run no containers.
+/// Renders the unit settings that let containerd start without a pod network, which host-network static pods do not
+/// need. On other nodes it does not run without one.
 pub fn runtime() -> String {
     "[Unit]\nConditionDirectoryNotEmpty=\n".to_owned()
 }
 
-/// Writes what its unit is told: no kubeconfig, so no API.
+/// Renders the kubelet's unit settings. They name no kubeconfig, so it contacts no API.
 pub fn environment() -> String {
     "KUBELET_KUBECONFIG_ARGS=\n".to_owned()
 }

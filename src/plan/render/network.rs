@@ -1,14 +1,14 @@
-//! Names and routes: how a node finds the others.
+//! A node's host names, address and routes.
 
 use std::net::Ipv4Addr;
 
 use crate::config::Endpoint;
 use crate::plan::{NodePlan, Plan};
 
-/// Writes `/etc/hosts`, the same on every node: there is no DNS server that a node depends on.
+/// Renders `/etc/hosts`, which is the same on every node, so that nodes need no DNS server.
 ///
-/// A node's name stands only beside its own address, never beside 127.0.1.1: kubelet takes the node's InternalIP from
-/// it, and kubeadm puts what it resolves to into certificates.
+/// A node's name maps only to its own address, never to 127.0.1.1: the kubelet takes the InternalIP from it, and
+/// kubeadm puts the resolved address into certificates.
 pub fn hosts(plan: &Plan) -> String {
     let mut text = String::from("127.0.0.1 localhost\n::1 localhost ip6-localhost ip6-loopback\n");
     if plan.endpoint == Endpoint::LoadBalancer {
@@ -29,29 +29,28 @@ pub fn hosts(plan: &Plan) -> String {
     text
 }
 
-/// Writes `/etc/resolv.conf`: the gateway, where no server listens, so that a question about a name outside the lab
-/// is refused at once. Without the file kubelet starts no pod; without a server in it CoreDNS does not start.
+/// Renders `/etc/resolv.conf`. It names the gateway, where no server listens, so that external lookups fail at once.
+/// The kubelet starts no pod without the file, and CoreDNS does not start without a server in it.
 pub fn resolver(plan: &Plan) -> String {
     format!("nameserver {}\n", plan.network.gateway)
 }
 
-/// A file for load balancers that have clients of the endpoint beside them: path and text. When the address comes to such a node, the old
-/// load balancer ends their connections, sending from what by now is the node's own address. By default that is dropped, and who only
-/// listens, as kube-proxy does, hears nothing for half a minute.
+/// The path and text of a sysctl file for load balancers on nodes that are also clients of the endpoint. When such a
+/// node takes over the virtual IP, the old load balancer resets its connections from what is now the node's own
+/// address. Linux drops those packets by default, and watchers such as kube-proxy would stall for half a minute.
 pub const ENDPOINT_SYSCTL: [&str; 2] = [
     "/etc/sysctl.d/60-endpoint.conf",
     "net.ipv4.conf.all.accept_local = 1\n",
 ];
 
-/// Writes `/etc/systemd/network/10-lab.network`: a node's address and where its traffic goes.
+/// Renders `/etc/systemd/network/10-lab.network`, with a node's address and routes.
 ///
-/// * The interface is found by its MAC address: its name depends on what runs the node.
-/// * A default route, though it may lead nowhere: without one kubeadm finds no address to bind to, and packets to
-///   service addresses are refused before kube-proxy's rules see them.
-/// * A route to each other node's pods. This is the whole pod network: no daemon, no overlay, nothing that must run
-///   before the first pod. In networkd's hands the routes survive a reboot. A load balancer has them too, or its
-///   answers to a pod that asks for the control plane endpoint would find no way back.
-/// * On a load balancer networkd leaves alone what it did not configure: the endpoint's address is keepalived's.
+/// - The interface is matched by MAC address, because its name depends on the driver.
+/// - There is a default route, even if it leads nowhere. Without one kubeadm finds no address to bind, and packets to
+///   Service addresses are refused before kube-proxy's rules see them.
+/// - There is a route to each other node's pods. These routes are the whole pod network, and need no daemon or overlay.
+///   networkd restores them after a reboot. Load balancers need them too, to answer pods that use the endpoint.
+/// - On a load balancer networkd keeps foreign addresses, because keepalived manages the virtual IP.
 pub fn interface(plan: &Plan, node: &NodePlan) -> String {
     let network = &plan.network;
     let mut text = format!(
@@ -78,8 +77,8 @@ pub fn interface(plan: &Plan, node: &NodePlan) -> String {
 /// The unit that [`routes`] writes.
 pub const ROUTES: &str = "/etc/systemd/system/pod-routes.service";
 
-/// Writes the unit by which a node on a machine that exists reaches the pods of others: there the network is the machine's own, and in the
-/// hands of whatever set it up. What that takes away comes back within half a minute.
+/// Renders the unit that routes a server to other nodes' pods. regent does not manage a server's network, so the unit
+/// restores removed routes within half a minute.
 pub fn routes(plan: &Plan, node: &NodePlan) -> String {
     let others = plan.nodes.iter().filter(|other| other.name != node.name);
     let routes = others.filter_map(|other| {
@@ -104,5 +103,5 @@ WantedBy=multi-user.target
     )
 }
 
-/// Whose these routes are, in the kernel's table: a number that nobody else has (iproute2's `rt_protos`).
+/// The routing protocol number that marks these routes. It is unassigned in iproute2's `rt_protos`.
 const ROUTE_PROTOCOL: u8 = 98;

@@ -29,7 +29,7 @@ impl Mirror {
                 let head = format!(
                     "HTTP/1.1 {status}\r\nContent-Length: {length}\r\nConnection: close\r\n\r\n"
                 );
-                // The client may have seen enough and gone.
+                // The client may have closed the connection already.
                 let _ = stream
                     .write_all(head.as_bytes())
                     .and_then(|()| stream.write_all(body));
@@ -75,7 +75,7 @@ fn the_first_mirror_that_has_a_file_is_enough() {
 }
 
 #[test]
-fn a_file_that_has_left_every_mirror_names_the_ways_out() {
+fn file_missing_from_every_mirror_names_the_fixes() {
     let absent = [
         Mirror::answering("404 Not Found", 0, b""),
         Mirror::answering("410 Gone", 0, b""),
@@ -95,7 +95,7 @@ fn a_file_that_has_left_every_mirror_names_the_ways_out() {
 }
 
 #[test]
-fn another_content_is_never_taken() {
+fn wrong_content_is_rejected() {
     let wrong = Mirror::answering("200 OK", 7, b"PACKAGE");
     let long = Mirror::answering("200 OK", 11, b"package and");
     for bases in [[wrong.base.as_str()], [long.base.as_str()]] {
@@ -107,7 +107,7 @@ fn another_content_is_never_taken() {
 }
 
 #[test]
-fn trouble_is_tried_again_and_then_named() {
+fn transient_failures_are_retried_then_reported() {
     let short = Mirror::answering("200 OK", BODY.len(), b"pack");
     let ill = Mirror::answering("503 Service Unavailable", 0, b"");
     let error = fetch(&[&short.base, &ill.base]).0.unwrap_err();
@@ -118,9 +118,9 @@ fn trouble_is_tried_again_and_then_named() {
     );
 }
 
-/// `regent lock` said of every file that it had left the mirrors, and to take what they have now.
+/// A server error must not be reported as a missing file, which would advise updating the lock file.
 #[test]
-fn a_mirror_that_is_ill_has_not_lost_its_files() {
+fn failing_mirror_does_not_count_as_missing_file() {
     let ill = Mirror::answering("503 Service Unavailable", 0, b"");
     let absent = Mirror::answering("404 Not Found", 0, b"");
     let good = Mirror::answering("200 OK", BODY.len(), BODY);
@@ -131,9 +131,9 @@ fn a_mirror_that_is_ill_has_not_lost_its_files() {
     assert!(offered(&[&ill.base, &good.base]).unwrap());
 }
 
-/// `regent up` showed the password that apt's sources have for a mirror, also in a CI's log.
+/// apt's sources may contain a password, and errors end up in CI logs.
 #[test]
-fn a_mirror_s_password_is_not_told() {
+fn mirror_password_is_redacted() {
     let (absent, other) = (
         Mirror::answering("404 Not Found", 0, b""),
         Mirror::answering("200 OK", BODY.len(), b"another"),

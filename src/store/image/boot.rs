@@ -1,4 +1,4 @@
-//! What a virtual machine runs before its root file system: a kernel and an initrd.
+//! The kernel and initrd of a virtual machine.
 
 use std::fs::{self, File};
 use std::io::{self, BufWriter};
@@ -15,7 +15,7 @@ use super::parts::packages;
 use super::recipe::DebianRecipe;
 use crate::store::{Build, BuildError, Builder, Derivation, Encoding, at};
 
-/// A virtual machine's boot, as derivations.
+/// The derivations that a virtual machine needs to boot.
 #[derive(Debug, Clone)]
 pub(super) struct Boot {
     /// The kernel's release, such as `6.12.94+deb13-cloud-amd64`.
@@ -37,7 +37,7 @@ impl Boot {
         if let Some(problem) = lock.problems(recipe).into_iter().next() {
             return Err(ImageError::Lock { problem });
         }
-        // Without a kernel there was a problem.
+        // A missing kernel was already reported as a lock file problem.
         let release = lock.kernel_release(recipe).unwrap_or_default().to_owned();
         let unpacked = Unpacked {
             packages: packages(lock, Purpose::Boot)?,
@@ -61,7 +61,7 @@ impl Boot {
     }
 }
 
-/// The kernel, out of its package.
+/// Extracts the kernel from its package.
 #[derive(Debug)]
 struct Kernel {
     packages: Arc<Derivation>,
@@ -84,24 +84,24 @@ impl Builder for Kernel {
     }
 }
 
-/// The first file system of a virtual machine, which mounts the second.
+/// Builds the initrd, which mounts the root file system.
 #[derive(Debug)]
 struct Initrd {
     packages: Arc<Derivation>,
     release: String,
 }
 
-/// Its first process.
+/// The initrd's init script.
 const INIT: &str = "initrd/init";
 
-/// What the kernel of a cloud flavour lacks to see its disk, in the order in which it is loaded. PCI and ext4 are built
-/// in, and everything else comes from the disk.
+/// The modules that a cloud kernel needs to see its disk, in load order. PCI and ext4 are built in, and all other
+/// modules come from the disk.
 const DRIVERS: [&str; 1] = ["drivers/block/virtio_blk.ko"];
 
-/// Where file systems are mounted.
+/// The initrd's directories and mount points.
 const DIRECTORIES: [&str; 6] = ["bin", "dev", "drivers", "proc", "root", "sys"];
 
-/// Where a machine of Debian's has it.
+/// The path of busybox in Debian.
 pub(super) const BUSYBOX: &str = "usr/bin/busybox";
 
 impl Builder for Initrd {
@@ -173,7 +173,7 @@ mod tests {
             return;
         }
         let packages = Stub(&[
-            // As busybox does: `busybox unxz -c FILE`.
+            // Imitates `busybox unxz -c FILE`.
             (BUSYBOX, "#!/bin/sh\nsed s/compressed/plain/ \"$3\""),
             (
                 "usr/lib/modules/6.1/kernel/drivers/block/virtio_blk.ko.xz",
@@ -190,7 +190,7 @@ mod tests {
         let bytes = fs::read(store.realise(&initrd, &Events::none()).unwrap()).unwrap();
         let text = String::from_utf8_lossy(&bytes);
         let at = |needle: &str| text.find(needle).unwrap_or_else(|| panic!("no {needle:?}"));
-        // A directory must stand before what is in it.
+        // A directory must precede its contents.
         assert!(at("bin\0") < at("bin/busybox\0"));
         assert!(at("drivers\0") < at("drivers/virtio_blk.ko\0"));
         assert!(at("regent.probe") > at("init\0"));

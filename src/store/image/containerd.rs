@@ -6,12 +6,12 @@ use std::sync::Arc;
 use super::embedded;
 use crate::store::{Build, BuildError, Builder, Derivation, Encoding, at, remove};
 
-/// The images of a node, as containerd keeps them: imported once here, so that no node has to.
+/// Imports the images into containerd's data directory once, so that no node has to.
 #[derive(Debug)]
 pub(super) struct ContainerdImages {
     /// The node's root, which has containerd.
     pub root: Arc<Derivation>,
-    /// The program that makes equal databases have equal bytes.
+    /// The binary that rewrites containerd's databases into a reproducible form.
     pub canonical: Arc<Derivation>,
     /// The images, in the order of their import.
     pub images: Vec<Arc<Derivation>>,
@@ -36,7 +36,7 @@ impl Builder for ContainerdImages {
     }
 
     fn inputs(&self) -> Vec<Arc<Derivation>> {
-        // Images first: what takes longest begins soonest.
+        // Images come first, so that the slowest builds start earliest.
         let images = self.images.iter();
         images
             .chain([&self.canonical, &self.root])
@@ -67,7 +67,7 @@ impl Builder for ContainerdImages {
             ])
             .args(images)
             .run()?;
-        // A random identity, which each containerd makes for itself.
+        // A random identifier, which each containerd must generate itself.
         remove(&build.out.join("io.containerd.grpc.v1.introspection"))?;
         let databases = DATABASES.map(|database| build.out.join(database).into_string());
         build

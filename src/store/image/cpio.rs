@@ -1,24 +1,23 @@
-//! Archives that the kernel unpacks as its first file system: cpio in the `newc` format
+//! Writes an initramfs: a cpio archive in the `newc` format
 //! (`Documentation/driver-api/early-userspace/buffer-format.rst`).
 
 use std::io::{self, Write};
 
-/// An archive that is being written. Entries belong to root, have no time, and stand in the order in which they are
-/// added: equal calls give equal bytes.
+/// A reproducible archive writer. Entries belong to root, have no timestamp and keep their order.
 #[derive(Debug)]
 pub(super) struct Archive<W> {
     writer: W,
     entries: u32,
 }
 
-/// What `mode` says about an entry's type, as in `stat(2)`.
+/// The file type bits of `mode`, as in `stat(2)`.
 const DIRECTORY: u32 = 0o040_000;
 const FILE: u32 = 0o100_000;
 
 /// The name of the entry that ends an archive.
 const TRAILER: &str = "TRAILER!!!";
 
-/// A header, a name and a content each fill a multiple of this.
+/// Headers, names and contents are padded to a multiple of this.
 const ALIGNMENT: usize = 4;
 
 impl<W: Write> Archive<W> {
@@ -27,12 +26,12 @@ impl<W: Write> Archive<W> {
         Self { writer, entries: 0 }
     }
 
-    /// Appends a directory, mode 0755; its parent must be there already.
+    /// Appends a directory with mode 0755. Its parent must have been added.
     pub(super) fn directory(&mut self, path: &str) -> io::Result<()> {
         self.entry(path, DIRECTORY | 0o755, &[])
     }
 
-    /// Appends a file; its directory must be there already.
+    /// Appends a file. Its directory must have been added.
     pub(super) fn file(&mut self, path: &str, mode: u32, content: &[u8]) -> io::Result<()> {
         self.entry(path, FILE | mode, content)
     }
@@ -45,7 +44,7 @@ impl<W: Write> Archive<W> {
 
     fn entry(&mut self, path: &str, mode: u32, content: &[u8]) -> io::Result<()> {
         let number = |length: usize| u32::try_from(length).map_err(io::Error::other);
-        // Inode numbers that differ: the kernel would take equal ones for hard links.
+        // Inode numbers must differ, or the kernel treats the entries as hard links.
         self.entries += 1;
         let links = if mode & DIRECTORY == DIRECTORY { 2 } else { 1 };
         let (owner, group, time, device, check) = (0, 0, 0, 0, 0);

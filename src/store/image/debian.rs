@@ -9,14 +9,14 @@ use crate::store::{
     Build, BuildError, Builder, Derivation, Encoding, FileError, Sandboxed, Tool, at, remove,
 };
 
-/// Packages installed and configured, by `mmdebstrap` from a repository that holds nothing else.
+/// Installs and configures packages with `mmdebstrap`, from a repository that holds only them.
 #[derive(Debug)]
 pub(super) struct DebianRoot {
     /// The packages' names.
     pub names: Vec<String>,
     /// The packages.
     pub packages: Vec<Arc<Derivation>>,
-    /// What is removed again.
+    /// Patterns of paths to remove afterwards.
     pub strip: Vec<String>,
 }
 
@@ -52,10 +52,10 @@ impl Builder for DebianRoot {
             .command("mmdebstrap")
             .args(["--mode=root", "--variant=essential", "--format=directory"])
             .arg("--aptopt=APT::Sandbox::User \"root\"")
-            // What counts is on disk before the tree is registered.
+            // The store syncs the tree before it registers it.
             .arg("--dpkgopt=force-unsafe-io")
             .arg(format!("--include={}", self.names.join(",")))
-            // No suite: everything in the repository is wanted.
+            // No suite is given, because every package in the repository is installed.
             .args([
                 "",
                 build.out.as_str(),
@@ -81,7 +81,7 @@ const DPKG: Tool = Tool::any("dpkg-deb", "apt-get install dpkg");
 pub(super) struct Unpacked {
     /// The packages, in the order in which they are unpacked.
     pub packages: Vec<Arc<Derivation>>,
-    /// What is removed again.
+    /// Patterns of paths to remove afterwards.
     pub strip: Vec<String>,
 }
 
@@ -115,8 +115,8 @@ impl Builder for Unpacked {
     }
 }
 
-/// A program in a tree of unpacked packages, to be run by the tree's own loader with the tree's own libraries: the
-/// machine's have no part in what it makes.
+/// Prepares a program from unpacked packages. It runs with the tree's own loader and libraries, so the host's cannot
+/// affect its output.
 pub(super) fn program<'a>(build: &'a Build<'_>, tree: &Derivation, path: &str) -> Sandboxed<'a> {
     let tree = build.input(tree);
     let libraries = tree.join("usr/lib/x86_64-linux-gnu");
@@ -126,7 +126,7 @@ pub(super) fn program<'a>(build: &'a Build<'_>, tree: &Derivation, path: &str) -
         .arg(tree.join(path))
 }
 
-/// Removes what the patterns name: paths below `root`, of which any part may end with `*`.
+/// Removes the paths below `root` that match `patterns`. Any component may end with `*`.
 fn strip(root: &Utf8Path, patterns: &[String]) -> Result<(), FileError> {
     patterns.iter().try_for_each(|one| strip_below(root, one))
 }
@@ -143,7 +143,7 @@ fn strip_below(directory: &Utf8Path, pattern: &str) -> Result<(), FileError> {
         }
         if rest.is_empty() {
             remove(&entry)?;
-        // A link may lead to the machine's own files.
+        // A symlink may point to the host's files.
         } else if !entry.is_symlink() && entry.is_dir() {
             strip_below(&entry, rest)?;
         }
@@ -151,7 +151,7 @@ fn strip_below(directory: &Utf8Path, pattern: &str) -> Result<(), FileError> {
     Ok(())
 }
 
-/// What is in a directory; nothing if there is none.
+/// Lists a directory. A missing directory is empty.
 pub(super) fn entries(directory: &Utf8Path) -> Result<Vec<Utf8PathBuf>, FileError> {
     if !directory.exists() {
         return Ok(Vec::new());

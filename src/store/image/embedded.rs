@@ -1,4 +1,4 @@
-//! The recipes, compiled in: regent works from any directory.
+//! The files below `images/`, compiled in so that regent works from any directory.
 
 /// A file below `images/`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

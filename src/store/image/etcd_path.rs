@@ -85,7 +85,7 @@ impl PatchImage {
         PATHS.into_iter().filter_map(|path| path.via.map(Self))
     }
 
-    /// Its name in a static pod. The name tells it apart from an image that a cluster's owner has pinned.
+    /// Returns the image name for a static pod. It differs from any image that a cluster's owner has pinned.
     pub(crate) fn reference(self) -> String {
         format!("regent.internal/etcd:{}", self.0)
     }

@@ -16,18 +16,18 @@ use crate::store::{
     Build, BuildError, Builder, Derivation, Encoding, FileError, Lane, Sandboxed, Tool, at, remove,
 };
 
-/// The oldest Go tried, Debian 12's. To it a toolchain is a module as any other.
+/// The oldest tested host Go is Debian 12's. It downloads a toolchain like any other module.
 const GO: Tool = Tool {
     program: "go",
     oldest_go: Some((1, 19)),
     mend: "sudo ./setup",
 };
 
-/// The Go toolchain itself, so that the machine's Go has no part in what is built.
+/// The pinned Go toolchain, so that the host's Go cannot affect the output.
 #[derive(Debug)]
 pub(super) struct GoToolchain(pub LockedGo);
 
-/// What `go mod download -json` says.
+/// The output of `go mod download -json`.
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 struct Downloaded {
@@ -36,13 +36,13 @@ struct Downloaded {
 }
 
 impl GoToolchain {
-    /// The module that it comes as.
+    /// Returns the toolchain's module path and version.
     pub(super) fn module(&self) -> String {
         let version = &self.0.version;
         format!("golang.org/toolchain@v0.0.1-go{version}.linux-amd64")
     }
 
-    /// Where it is, ready to run, given what `go mod download -json` says of its module.
+    /// Returns the directory of the runnable toolchain, given the output of `go mod download -json`.
     pub(super) fn unpacked(&self, said: &str) -> Result<Utf8PathBuf, BuildError> {
         let unexpected = |found: &str| BuildError::Unexpected {
             what: self.module(),
@@ -85,8 +85,8 @@ impl Builder for GoToolchain {
     }
 }
 
-/// Does what the go command does with a toolchain module on its first use: a module can hold neither executable
-/// files nor nested `go.mod` files.
+/// Finishes a toolchain module as the go command does on first use. A module can contain neither executable files nor
+/// nested `go.mod` files.
 fn finish_toolchain(root: &Utf8Path) -> Result<(), FileError> {
     for directory in ["bin", "pkg/tool/linux_amd64"] {
         let directory = root.join(directory);
@@ -107,7 +107,7 @@ fn finish_toolchain(root: &Utf8Path) -> Result<(), FileError> {
     Ok(())
 }
 
-/// A module of ours and the sources of everything that it needs, each checked against its `go.sum`.
+/// One of regent's Go modules and its dependencies, each checked against `go.sum`.
 #[derive(Debug)]
 pub(super) struct GoModules {
     /// The toolchain.
@@ -151,11 +151,11 @@ impl Builder for GoModules {
     }
 }
 
-/// What the kernel calls this boot.
+/// The kernel's identifier of the current boot.
 const BOOT: &str = "/proc/sys/kernel/random/boot_id";
 
-/// Go's module cache, below the directory of caches; those of other boots are removed. Go checks what it fetches once, and does not wait for the disk:
-/// where the machine has lost its power since, files are empty, and would be built so.
+/// Returns this boot's Go module cache, and removes those of earlier boots. Go verifies a download only once and does
+/// not sync it, so after a power loss it would build from empty files.
 fn module_cache(caches: &Utf8Path) -> Result<Utf8PathBuf, FileError> {
     let boot = fs::read_to_string(BOOT).map_err(at(BOOT))?;
     let cache = caches.join(format!("go-mod-{}", boot.trim()));
@@ -168,8 +168,8 @@ fn module_cache(caches: &Utf8Path) -> Result<Utf8PathBuf, FileError> {
     Ok(cache)
 }
 
-/// Spares the compiler work that no program is the better for: debug information, which the linker drops, and collecting its garbage while it has less
-/// than 512 MiB.
+/// Speeds up the compiler: it skips debug information, which the linker drops anyway, and does not collect garbage
+/// below 512 MiB.
 const COMPILER: &str = "-gcflags=all=-dwarf=false -d=gcstart=512";
 
 /// One binary.
@@ -223,12 +223,12 @@ impl Builder for GoBinary {
                 build.out.as_str(),
                 &self.package,
             ])
-            // The only thing that builds share: with these flags it changes no bit of the result.
+            // The only state that builds share. With these flags it does not affect the output.
             .env("GOCACHE", build.cache.join("go-build"))
             .env("GOENV", "off")
             .env("GOMODCACHE", build.scratch.join("modules"))
             .env("GOPROXY", "off")
-            // The same instructions everywhere, whatever this machine's processor has.
+            // Generate the same instructions on every host CPU.
             .env("CGO_ENABLED", "0")
             .env("GOOS", "linux")
             .env("GOARCH", "amd64")
@@ -237,7 +237,7 @@ impl Builder for GoBinary {
     }
 }
 
-/// The store's own Go, deaf to the machine's settings.
+/// Prepares the store's Go, isolated from the host's settings.
 fn go<'a>(build: &'a Build<'_>, toolchain: &Derivation) -> Sandboxed<'a> {
     let root = build.input(toolchain);
     build
@@ -254,12 +254,12 @@ mod tests {
     use crate::skipped;
     use crate::store::Store;
 
-    /// In place of Go: says what the cache has, and puts something there.
+    /// A fake Go that prints the cache's content and adds a file to it.
     const STAND_IN: &str =
         "#!/bin/sh\nmkdir -p $GOMODCACHE\nls $GOMODCACHE >vendor\ntouch $GOMODCACHE/fetched\n";
 
     #[test]
-    fn what_another_boot_has_left_in_the_cache_is_not_built() {
+    fn module_cache_of_an_earlier_boot_is_not_used() {
         if skipped::without_root() {
             return;
         }

@@ -1,4 +1,4 @@
-//! Trees that share their files.
+//! Copies trees with hard links.
 
 use std::fs::{self, Metadata};
 use std::io;
@@ -7,11 +7,11 @@ use std::path::Path;
 
 use crate::store::{FileError, at};
 
-/// Makes a copy of a tree: directories are new, everything else is a hard link. `to` must not exist, and must be on
-/// the same file system. Whoever changes a file in either tree must replace it, never write into it.
+/// Copies a tree: directories are created, and everything else is hard-linked. `to` must not exist and must be on the
+/// same file system. To change a file in either tree, replace it; never write into it.
 ///
 /// # Errors
-/// When something cannot be made.
+/// When a directory or link cannot be created.
 pub fn link_tree(from: impl AsRef<Path>, to: impl AsRef<Path>) -> Result<(), FileError> {
     let (from, to) = (from.as_ref(), to.as_ref());
     let metadata = fs::symlink_metadata(from).map_err(at(from))?;

@@ -11,12 +11,12 @@ use super::recipe::DebianRecipe;
 use crate::file::format::{Format, VersionField};
 use crate::store::{FileError, Sha256, at, write_atomically};
 
-/// `regent.lock`: what the builders may fetch. It names no mirror, so that any will do. The Go modules are locked
-/// by the `go.sum` files below `images/go`.
+/// `regent.lock`: the pinned downloads. It names no mirror, so any mirror works. The `go.sum` files below `images/go`
+/// lock the Go modules.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Lock {
-    /// The format; 2.
+    /// The format version, currently 2.
     pub version: u32,
     /// The Go toolchain.
     pub go: LockedGo,
@@ -36,7 +36,7 @@ pub struct LockedGo {
     pub sum: String,
 }
 
-/// What a Debian package is for.
+/// The purpose of a Debian package.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Purpose {
@@ -44,9 +44,9 @@ pub enum Purpose {
     Node,
     /// The image of kube-proxy.
     KubeProxy,
-    /// What a virtual machine runs before its root file system: kernel and initrd.
+    /// A virtual machine's kernel and initrd.
     Boot,
-    /// Programs that shape a virtual machine's files and disk: no machine runs them, but their versions decide about bits.
+    /// Tools that build a virtual machine's files and disk. No node runs them, but their versions affect the output.
     Tools,
 }
 
@@ -60,7 +60,7 @@ pub struct LockedPackage {
     pub version: String,
     /// `amd64` or `all`.
     pub architecture: String,
-    /// What it is for.
+    /// Its purposes.
     #[serde(rename = "for")]
     pub purposes: BTreeSet<Purpose>,
     /// Its file's path on a mirror.
@@ -71,45 +71,45 @@ pub struct LockedPackage {
     pub sha256: Sha256,
 }
 
-/// Why a lock file cannot be used.
+/// An error in reading or writing a lock file.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum LockError {
-    /// It cannot be read or written.
+    /// The file cannot be read or written.
     #[error(transparent)]
     File(#[from] FileError),
-    /// It is not a lock file.
-    #[error("{path}: not a lock file that this regent understands")]
+    /// The file is not a valid lock file.
+    #[error("{path}: not a valid lock file for this version of regent")]
     Parse {
         /// The file.
         path: Utf8PathBuf,
-        /// Why.
+        /// The cause.
         #[source]
         source: serde_json::Error,
     },
 }
 
-/// Where the lock file does not fit the recipes.
+/// A mismatch between the lock file and the recipes or mirrors.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, thiserror::Error)]
 #[serde(tag = "problem", rename_all = "camelCase")]
 #[non_exhaustive]
 pub enum Problem {
-    /// The recipes want another release.
-    #[error("the recipes are for {wanted}, the lock file for {locked}")]
+    /// The recipes are for another Debian release.
+    #[error("the recipes are for {wanted}, but the lock file is for {locked}")]
     Suite {
-        /// What the recipes say.
+        /// The recipes' release.
         wanted: String,
-        /// What the lock file says.
+        /// The lock file's release.
         locked: String,
     },
-    /// The recipes want a package that is not locked.
+    /// The recipes need a package that is not locked.
     #[error("{package} is not in the lock file")]
     Missing {
         /// Its name.
         package: String,
     },
-    /// A locked package has left every mirror.
-    #[error("{file} has left every mirror")]
+    /// A locked package is no longer on any mirror.
+    #[error("{file} is no longer on any mirror")]
     Gone {
         /// Its file's path on a mirror.
         file: String,
@@ -123,7 +123,7 @@ const FORMAT: Format = Format {
     migrations: &[],
 };
 
-/// How the name of the kernel's package begins; the release follows.
+/// The prefix of the kernel package's name. The release follows it.
 const KERNEL: &str = "linux-image-";
 
 /// The lock file's name, in the current directory.
@@ -147,8 +147,7 @@ impl Lock {
         }
     }
 
-    /// What tells the lock file in force from others: where it is, none for the one that was compiled in, and the hash of
-    /// its text.
+    /// Identifies the current lock file by its path (`None` if built in) and the hash of its text.
     ///
     /// # Errors
     /// When it cannot be read.
@@ -188,7 +187,7 @@ impl Lock {
         Ok(NAME.into())
     }
 
-    /// Writes it to `path`, whole or not at all.
+    /// Writes the lock file to `path` atomically.
     pub(super) fn save_to(&self, path: &Utf8Path) -> Result<(), LockError> {
         write_atomically(
             path,
@@ -224,7 +223,7 @@ impl Lock {
         Ok(text)
     }
 
-    /// Where it does not fit the recipe. Asks nobody.
+    /// Returns the mismatches with the recipe, without network access.
     pub(super) fn problems(&self, recipe: &DebianRecipe) -> Vec<Problem> {
         let mut problems = Vec::new();
         if self.suite != recipe.suite {
@@ -259,8 +258,8 @@ impl Lock {
             .filter(move |package| package.purposes.contains(&purpose))
     }
 
-    /// The release of the locked kernel, such as `6.12.94+deb13-cloud-amd64`: the recipe names a package that only
-    /// leads to the newest release of a flavour, the lock file has that release's own.
+    /// Returns the locked kernel's release, such as `6.12.94+deb13-cloud-amd64`. The recipe names a metapackage, and
+    /// the lock file has the actual kernel package.
     pub(super) fn kernel_release(&self, recipe: &DebianRecipe) -> Option<&str> {
         let flavour = recipe.kernel.strip_prefix(KERNEL)?;
         self.of(Purpose::Boot)
@@ -309,7 +308,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_a_lock_file_is_refused() {
+    fn invalid_lock_files_are_refused() {
         let good = lock().to_text().unwrap();
         for bad in [
             "",
@@ -329,7 +328,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_package_is_for_decides_whether_it_fits() {
+    fn packages_must_be_locked_for_the_right_purpose() {
         let names = |names: &[&str]| names.iter().map(|name| (*name).to_owned()).collect();
         let recipe = DebianRecipe {
             suite: "trixie".into(),

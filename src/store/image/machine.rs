@@ -16,7 +16,7 @@ use super::recipe::{self, DebianRecipe, NodeRecipe};
 use crate::config::KubernetesVersion;
 use crate::store::{Build, BuildError, Builder, Derivation, Encoding, at, normalise, remove};
 
-/// What a virtual machine boots, as derivations.
+/// The derivations of a virtual machine's kernel, initrd and disk.
 #[derive(Debug, Clone)]
 pub struct MachineParts {
     /// The kernel, one file.
@@ -62,7 +62,7 @@ impl MachineParts {
     }
 }
 
-/// The kernel's modules as a running machine wants them, and its configuration, where kubeadm looks for it.
+/// Prepares the kernel modules, and puts the kernel configuration where kubeadm looks for it.
 #[derive(Debug)]
 struct Modules {
     packages: Arc<Derivation>,
@@ -70,10 +70,10 @@ struct Modules {
     release: String,
 }
 
-/// Decompresses every module below a directory: a machine loads dozens at each boot, and a slow one feels it.
+/// Decompresses every module below a directory. Each boot loads dozens, which is slow on an emulated CPU.
 const DECOMPRESS: &str = "find \"$2\" -name '*.ko.xz' -exec \"$1\" unxz {} +";
 
-/// Where modules are, below a root file system.
+/// The module directory, relative to the root.
 const MODULES: &str = "usr/lib/modules";
 
 impl Builder for Modules {
@@ -100,10 +100,10 @@ impl Builder for Modules {
             .args(["-euc", DECOMPRESS, "sh"])
             .args([packages.join(BUSYBOX).as_str(), library.as_str()])
             .run()?;
-        // It looks below /lib, and a root file system has that link.
+        // depmod looks below /lib, which is a symlink in a real root file system.
         let lib = build.out.join("lib");
         symlink("usr/lib", &lib).map_err(at(&lib))?;
-        // An empty directory in place of the machine's own rules about which module goes first.
+        // An empty directory replaces the host's depmod configuration.
         program(build, &self.tools, "usr/sbin/depmod")
             .args(["-C", build.scratch.as_str()])
             .args(["-b", build.out.as_str(), &self.release])
@@ -112,8 +112,8 @@ impl Builder for Modules {
     }
 }
 
-/// A node's root file system on a disk, with all that a virtual machine needs besides. Every machine has an overlay of
-/// its own over it.
+/// Builds the disk image with a node's root file system and the files of a virtual machine. Each machine writes to its
+/// own overlay.
 #[derive(Debug)]
 struct Disk {
     root: Arc<Derivation>,
@@ -123,13 +123,13 @@ struct Disk {
     recipe: NodeRecipe,
 }
 
-/// The disk's size in bytes: the root file system and the images take 1.1 GB, and what a lab's node writes is less. What
-/// is not written takes no room.
+/// The size of the sparse disk, in bytes. The root file system and images take 1.1 GB, and a lab node writes less than
+/// that.
 const SIZE: u64 = 6 << 30;
 
-/// What mke2fs is told. UUID and the seed of directories' hashes are random elsewhere; these are `regent node disk`. All
-/// zeros are there already: neither mke2fs nor a machine's kernel need write them, and mke2fs need not ask this machine's
-/// kernel whether it would. No room kept for root: in a node everything is root's.
+/// The arguments of mke2fs. The UUID and directory hash seed are fixed to `regent node disk` for reproducibility. The
+/// disk is already zeroed, so neither mke2fs nor the guest kernel writes zeros, and mke2fs does not probe the host
+/// kernel for that. No blocks are reserved for root, which owns everything on a node.
 const LAYOUT: [&str; 10] = [
     "-q",
     "-F",
@@ -143,10 +143,10 @@ const LAYOUT: [&str; 10] = [
     "hash_seed=72656765-6e74-206e-6f64-65206469736b,assume_storage_prezeroed=1,lazy_itable_init=0,lazy_journal_init=0,nodiscard",
 ];
 
-/// The directory below `images/` whose files a virtual machine has besides a node's.
+/// The directory below `images/` with the extra files of a virtual machine.
 const FILES: &str = "machine";
 
-/// Where the pre-imported images go.
+/// The directory of the pre-imported images.
 const CONTAINERD: &str = "var/lib/containerd";
 
 impl Builder for Disk {
@@ -169,7 +169,7 @@ impl Builder for Disk {
             tools,
             recipe: _,
         } = self;
-        // The images first: what takes longest begins soonest.
+        // Images come first, so that the slowest builds start earliest.
         [containerd, root, modules, tools].map(Arc::clone).into()
     }
 
@@ -209,7 +209,7 @@ mod tests {
     use crate::skipped;
     use crate::store::Store;
 
-    /// In place of the tools' loader, and with it of mke2fs: instead of a disk it makes a list of what would be on it.
+    /// A fake loader and mke2fs that lists the files instead of creating a disk.
     const LOADER: &str = r#"#!/bin/sh
 set -eu
 for disk; do :; done
@@ -249,7 +249,7 @@ find . -not -type d -printf '%P %l %TY\n' | sort >"$disk"
         let directory = tempfile::tempdir().unwrap();
         let store = Store::open(Utf8Path::from_path(directory.path()).unwrap()).unwrap();
         let path = store.realise(&disk, &Events::none()).unwrap();
-        // All of one time: what the store gives everything.
+        // Every file has the store's fixed timestamp.
         let expected = "boot/config-6.1  2025
 etc/machine-id  2025
 etc/modprobe.d/regent.conf  2025

@@ -1,4 +1,4 @@
-//! `regent lock --update --kubernetes VERSION`: the recipes of one version more.
+//! `regent lock --update --kubernetes VERSION`: adds the recipes for a new Kubernetes version.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -18,7 +18,7 @@ use crate::event::Events;
 use crate::program;
 use crate::store::{BuildError, FileError, at, write_atomically};
 
-/// Why a version could not be added.
+/// An error in adding a version.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum NewVersionError {
@@ -27,29 +27,29 @@ pub enum NewVersionError {
     File(#[from] FileError),
     /// The current directory has no recipes.
     #[error(
-        "there is no {VERSIONS} here: versions are compiled in, so a new one is added to a checkout of regent"
+        "{VERSIONS} is not in the current directory: versions are compiled in, so run this in a checkout of regent"
     )]
     NoCheckout,
-    /// The recipes are wrong.
+    /// The recipes are invalid.
     #[error(transparent)]
     Image(#[from] Box<ImageError>),
-    /// What came is not the Go of the lock file.
+    /// The downloaded Go toolchain does not match the lock file.
     #[error(transparent)]
     Toolchain(#[from] BuildError),
-    /// Go is missing or failed; an unknown version is told so, too.
+    /// Go is missing or failed, for example because the version does not exist.
     #[error("`{command}` failed: {said}")]
     Go {
-        /// What was run.
+        /// The command.
         command: String,
-        /// What it said.
+        /// Its error output.
         said: String,
     },
-    /// kubeadm's sources do not say what goes with this version.
-    #[error("{path} does not say which {name} goes with this version")]
+    /// kubeadm's sources do not name a component's version.
+    #[error("{path} does not define the {name} version for this Kubernetes version")]
     Unsaid {
         /// The file.
         path: Utf8PathBuf,
-        /// What was looked for.
+        /// The component.
         name: &'static str,
     },
 }
@@ -57,7 +57,7 @@ pub enum NewVersionError {
 /// Every version that regent builds, in a checkout of regent.
 pub(super) const VERSIONS: &str = "images/versions.json";
 
-/// Where kubeadm's sources name the images that it asks for, and how.
+/// The kubeadm source file that defines the versions of its images.
 const CONSTANTS: &str = "cmd/kubeadm/app/constants/constants.go";
 const NAMED: [(&str, &str); 3] = [
     ("coredns", "CoreDNSVersion"),
@@ -65,7 +65,7 @@ const NAMED: [(&str, &str); 3] = [
     ("pause", "PauseVersion"),
 ];
 
-/// What `go mod download -json` says of a module that it has.
+/// The output of a successful `go mod download -json`.
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 struct Module {
@@ -73,18 +73,18 @@ struct Module {
     go_mod: Utf8PathBuf,
 }
 
-/// What it says of one that it cannot have.
+/// The output of a failed `go mod download -json`.
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 struct Refused {
     error: String,
 }
 
-/// Adds a version to the recipes below the current directory: what kubeadm of that version asks for besides, and a Go module, locked by
-/// its `go.sum`, of everything that is not there yet. Returns what goes with it. regent has to be compiled anew afterwards.
+/// Adds a version to the recipes in the current directory. Records the component versions that its kubeadm expects, and
+/// creates a locked Go module for each new one. Returns those versions. regent must be recompiled afterwards.
 ///
 /// # Errors
-/// When this is no checkout of regent, or Go cannot have the version.
+/// When this is not a checkout of regent, or Go cannot download the version.
 pub fn add_version(
     version: KubernetesVersion,
     events: &Events,
@@ -126,15 +126,15 @@ pub fn add_version(
             lock_module(&path, module, &staging, &go)?;
         }
     }
-    // What stands there, which may be more than was compiled in.
+    // The checkout may list more versions than this binary.
     let mut versions = recipe::versions(&read(list)?).map_err(Box::new)?;
     versions.built.insert(version, others.clone());
     write_atomically(list, versions.to_string().as_bytes())?;
     Ok(others)
 }
 
-/// The Go of the lock file, which will compile what is locked here. The machine's may be too old to know tools, as Debian 12's is, or so new that it
-/// takes what that one cannot compile.
+/// Returns the lock file's Go, which will compile the modules. The host's Go may be too old for `tool` directives, as
+/// Debian 12's is, or so new that it accepts code that the pinned one cannot compile.
 fn toolchain(
     mut machines: Command,
     locked: &GoToolchain,
@@ -149,7 +149,7 @@ fn toolchain(
     Ok(locked.unpacked(&said)?.join("bin/go"))
 }
 
-/// Makes the Go module of some binaries, whole or not at all.
+/// Creates the Go module for some binaries atomically.
 fn lock_module(
     path: &Utf8Path,
     module: &ModuleRecipe,
@@ -164,7 +164,7 @@ fn lock_module(
         .join(name);
     fs::create_dir(&scratch).map_err(at(&scratch))?;
     let name = name.rsplit_once('-').map_or(name, |(name, _)| name);
-    // The oldest Go that knows tools; `go get` raises it to what is needed.
+    // The oldest Go with `tool` directives. `go get` raises it as needed.
     let mut text = format!("module regent/images/{name}\n\ngo 1.24.0\n");
     let mut get = vec!["get".to_owned(), "-tool".to_owned()];
     for package in module.binaries.values() {
@@ -180,7 +180,7 @@ fn lock_module(
     Ok(fs::rename(&scratch, path).map_err(at(path))?)
 }
 
-/// Runs a Go, which fetches no other one, whatever a module asks for.
+/// Runs Go with automatic toolchain downloads disabled.
 fn run(go: &mut Command, arguments: &[impl AsRef<str>]) -> Result<String, NewVersionError> {
     let arguments: Vec<&str> = arguments.iter().map(AsRef::as_ref).collect();
     let failed = |said: String| NewVersionError::Go {
@@ -218,7 +218,8 @@ fn constant_of(source: &str, name: &str) -> Option<String> {
     (!version.is_empty()).then(|| version.to_owned())
 }
 
-/// Kubernetes' module takes its own parts from its source tree; to others they are modules, of the same version but for the `0`.
+/// Pins Kubernetes' staging modules. Kubernetes takes them from its source tree; other modules need the published ones,
+/// `v0.MINOR.PATCH`.
 fn staging(go_mod: &str, version: KubernetesVersion) -> String {
     let mut text = "\nreplace (\n".to_owned();
     for line in go_mod.lines().filter(|line| line.contains("=> ./staging/")) {
@@ -235,7 +236,7 @@ mod tests {
     use super::super::lock::LockedGo;
     use super::*;
 
-    /// Debian 12's Go: it knows no tools, and unpacks a toolchain as any module, without anything that runs.
+    /// Imitates Debian 12's Go: it has no `tool` directives, and unpacks a toolchain without executable bits.
     const OLD: &str = r#"
 case "$*" in "mod download "*) ;; *) echo "flag provided but not defined: $2" >&2; exit 2 ;; esac
 mkdir -p "$GOMODCACHE/go/bin" "$GOMODCACHE/go/pkg/tool/linux_amd64"
@@ -263,7 +264,7 @@ echo "{\"Dir\": \"$GOMODCACHE/go\", \"Sum\": \"h1:x=\"}"
     }
 
     #[test]
-    fn kubeadm_says_what_goes_with_a_version() {
+    fn component_versions_come_from_kubeadm_constants() {
         let source = "\t// CoreDNSVersion is the version of CoreDNS\n\tCoreDNSVersion = \"v1.14.6\"\n\
                       \tDefaultEtcdVersion = \"3.7.0-0\"\n\tPauseVersion = \"3.10.2\"\n\tEmpty = \"\"\n";
         let found = NAMED.map(|(_, constant)| constant_of(source, constant));
@@ -276,7 +277,7 @@ echo "{\"Dir\": \"$GOMODCACHE/go\", \"Sum\": \"h1:x=\"}"
     }
 
     #[test]
-    fn parts_of_kubernetes_are_modules_of_its_version() {
+    fn staging_modules_follow_the_kubernetes_version() {
         let go_mod = "require k8s.io/utils v0.0.0\nreplace (\n\tk8s.io/api => ./staging/src/k8s.io/api\n)\n\
                       replace k8s.io/kms => ./staging/src/k8s.io/kms\n";
         let version = KubernetesVersion {

@@ -1,4 +1,4 @@
-//! The node image: what the rest of regent wants from the store.
+//! The node image: the store's interface to the rest of regent.
 
 use std::collections::BTreeSet;
 
@@ -14,7 +14,7 @@ use crate::config::{Driver, KubernetesVersion};
 use crate::event::Events;
 use crate::store::{Store, StoreError, StorePathError};
 
-/// Everything a node needs from the store, realised.
+/// The built store paths that a node needs.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeImage {
     /// The unpacked root file system: Debian, Kubernetes binaries, regent's own node files. Never written into.
@@ -22,25 +22,25 @@ pub struct NodeImage {
     /// The pre-imported `/var/lib/containerd`: each node gets a [`link_tree`](super::link_tree) of it, with real
     /// copies of the [`DATABASES`](super::DATABASES).
     pub containerd: Utf8PathBuf,
-    /// What a virtual machine boots; none where nodes are containers.
+    /// The files that a virtual machine boots, or `None` for containers.
     pub machine: Option<MachineImage>,
-    /// What it is made of, for the evidence: name and store path of every derivation that counts.
+    /// The name and store path of each main derivation, for the evidence.
     pub parts: Vec<(String, Utf8PathBuf)>,
 }
 
-/// What a virtual machine boots, realised. None of it is ever written into.
+/// The built, read-only files that a virtual machine boots.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MachineImage {
-    /// The kernel. Its command line needs no `root=`: the initrd knows.
+    /// The kernel. It needs no `root=` argument, because the initrd mounts the disk.
     pub kernel: Utf8PathBuf,
-    /// The initrd: mounts `/dev/vda`, or with `regent.probe` on the command line says that it runs and powers off.
+    /// The initrd. It mounts `/dev/vda`; with `regent.probe` on the command line it prints a line and powers off.
     pub initrd: Utf8PathBuf,
     /// A sparse raw file with ext4 on the whole disk, the root file system with all images: the backing file of each
     /// machine's overlay, seen as `/dev/vda`.
     pub disk: Utf8PathBuf,
 }
 
-/// Why an image could not be had.
+/// An error in building a node image.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ImageError {
@@ -51,9 +51,11 @@ pub enum ImageError {
         version: KubernetesVersion,
     },
     /// The lock file does not fit the recipes.
-    #[error("regent.lock does not fit: {problem}; write it anew with `regent lock --update`")]
+    #[error(
+        "regent.lock does not match the recipes: {problem}; run `regent lock --update` to regenerate it"
+    )]
     Lock {
-        /// The first thing that does not fit.
+        /// The first mismatch.
         problem: Problem,
     },
     /// The lock file cannot be used.
@@ -68,12 +70,12 @@ pub enum ImageError {
         /// Its path below `images/`.
         path: String,
     },
-    /// A recipe is wrong.
-    #[error("the recipe images/{path} is wrong")]
+    /// A recipe is invalid.
+    #[error("the recipe images/{path} is invalid")]
     Recipe {
         /// Its path below `images/`.
         path: String,
-        /// Why.
+        /// The cause.
         #[source]
         source: serde_json::Error,
     },
@@ -83,7 +85,7 @@ pub enum ImageError {
         /// Its name.
         binary: String,
     },
-    /// A recipe or the lock file has a name that cannot stand in a path.
+    /// A name in a recipe or the lock file is not valid in a store path.
     #[error(transparent)]
     Path(#[from] StorePathError),
 }
@@ -104,7 +106,7 @@ pub fn realise(
     let (store, parts) = Selector::new(store).build(events, |lock| {
         let parts = parts(lock, version, driver)?;
         let store = Store::open(store)?;
-        // More than nodes need: an evidence names these paths, so whoever reads it must find them.
+        // Realise more than nodes need: the evidence names these paths, so they must exist.
         store.realise_all(&parts.named(), events)?;
         Ok((store, parts))
     })?;
@@ -125,8 +127,7 @@ pub fn realise(
     })
 }
 
-/// Realises kernel and initrd alone, in that order, which takes seconds: what a probe of this machine's virtualisation
-/// boots.
+/// Realises only the kernel and initrd, in that order, for the probe of hardware virtualisation. This takes seconds.
 ///
 /// # Errors
 /// As for [`realise`].
@@ -144,11 +145,10 @@ pub fn realise_kernel(
     })
 }
 
-/// Says what an image for `version` and a kind of node would be made of, in the store at `store`: name and path of every
-/// derivation that counts. Builds and touches nothing.
+/// Returns the name and path of each main derivation of a node image, without building or changing anything.
 ///
 /// # Errors
-/// When the lock file does not fit.
+/// When the lock file does not match the recipes.
 pub fn names(
     store: &Utf8Path,
     version: KubernetesVersion,
@@ -171,14 +171,14 @@ pub fn references(version: KubernetesVersion) -> Result<Vec<String>, ImageError>
 }
 
 impl NodeImage {
-    /// Whether the store still has it.
+    /// Whether the image is still in the store.
     pub fn is_there(&self) -> bool {
         let disk = self.machine.as_ref().map(|machine| &machine.disk);
         let mut parts = [&self.root, &self.containerd].into_iter().chain(disk);
         parts.all(|part| part.exists())
     }
 
-    /// Where the archive of the container image is that pods call `reference`.
+    /// Returns the archive of the container image `reference`.
     pub fn archive(&self, reference: &str) -> Option<&Utf8Path> {
         let name = archive_name(reference);
         let mut parts = self.parts.iter();
@@ -186,7 +186,7 @@ impl NodeImage {
         Some(path)
     }
 
-    /// Where the program of that name is, such as `kube-apiserver`. It runs on this machine as on nodes.
+    /// Returns the path of a binary such as `kube-apiserver`. It also runs on the host.
     pub fn binary(&self, name: &str) -> Option<&Utf8Path> {
         let mut parts = self.parts.iter();
         let (_, path) = parts.find(|(part, _)| {
@@ -197,10 +197,10 @@ impl NodeImage {
     }
 }
 
-/// Keeps everything that images are made of from being collected for as long as `directory`, a lab's, exists.
+/// Protects the images' store paths from collection as long as the lab's `directory` exists.
 ///
 /// # Errors
-/// When it cannot be written down.
+/// When the root cannot be written.
 pub fn retain<'i>(
     store: &Utf8Path,
     images: impl Iterator<Item = &'i NodeImage>,

@@ -1,4 +1,4 @@
-//! The tree that nodes boot.
+//! The root file system of a node.
 
 use std::fs;
 use std::os::unix::fs::{PermissionsExt, symlink};
@@ -17,9 +17,9 @@ use crate::store::{Build, BuildError, Builder, Derivation, Encoding, FileError, 
 pub(super) struct NodeRoot {
     /// Debian.
     pub debian: Arc<Derivation>,
-    /// The binaries in `/usr/bin`: name, and where each comes from.
+    /// The name and derivation of each binary in `/usr/bin`.
     pub binaries: Vec<(String, Arc<Derivation>)>,
-    /// What else there is.
+    /// The other directories, links and masks.
     pub recipe: NodeRecipe,
 }
 
@@ -39,7 +39,7 @@ impl Builder for NodeRoot {
     }
 
     fn inputs(&self) -> Vec<Arc<Derivation>> {
-        // Binaries first: what takes longest begins soonest.
+        // Binaries come first, so that the slowest builds start earliest.
         let binaries = self.binaries.iter().map(|(_, binary)| binary);
         binaries.chain([&self.debian]).cloned().collect()
     }
@@ -56,7 +56,7 @@ impl Builder for NodeRoot {
     }
 }
 
-/// Makes of the tree at `root` what a recipe and files say, without writing into files that it shares with other trees.
+/// Applies a recipe and its files to the tree at `root`, without writing into hard-linked files.
 pub(super) fn lay(
     root: &Utf8Path,
     recipe: &NodeRecipe,
@@ -85,8 +85,8 @@ pub(super) fn lay(
     Ok(())
 }
 
-/// Makes the directory of a path and removes what is there: files are shared with other trees, and must be
-/// replaced, never written into.
+/// Creates a path's parent directory and removes any existing file. Files are shared with other trees, so they must be
+/// replaced, never overwritten.
 pub(super) fn make_room(root: &Utf8Path, path: &str) -> Result<camino::Utf8PathBuf, FileError> {
     let path = root.join(path);
     if let Some(directory) = path.parent() {

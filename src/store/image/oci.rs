@@ -11,12 +11,12 @@ use serde_json::json;
 
 use crate::store::{Build, BuildError, Builder, Derivation, Encoding, Sha256, Sha256Writer, at};
 
-/// An image of binaries, perhaps upon a tree of programs and libraries.
+/// An image of binaries, optionally on a base layer of programs and libraries.
 #[derive(Debug)]
 pub(super) struct OciImage {
     /// Its name in a node's containerd.
     pub reference: String,
-    /// What runs when the pod does not say.
+    /// The default entrypoint.
     pub entrypoint: Vec<String>,
     /// The lowest layer.
     pub base: Option<Arc<Derivation>>,
@@ -63,7 +63,7 @@ impl Builder for OciImage {
 }
 
 impl OciImage {
-    /// Writes the layers and what describes them.
+    /// Writes the layers, the manifest and the index.
     fn archive(&self, out: &Utf8Path, layers: &[Blob]) -> io::Result<()> {
         let path = "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
         let digests: Vec<String> = layers.iter().map(Blob::digest).collect();
@@ -187,7 +187,7 @@ fn append<W: Write>(
     tar.append_data(&mut header, path, content)
 }
 
-/// A header that says nothing about when and by whom.
+/// Returns a header without a timestamp or owner.
 fn header(kind: tar::EntryType, mode: u32) -> tar::Header {
     let mut header = tar::Header::new_gnu();
     header.set_entry_type(kind);
@@ -230,9 +230,9 @@ fn append_tree<W: Write>(tar: &mut tar::Builder<W>, top: &Path) -> io::Result<()
                 header.set_size(metadata.len());
                 tar.append_data(&mut header, &path, File::open(&source)?)?;
             } else {
-                // A device cannot be unpacked in a node, and a socket is nobody's.
+                // A node cannot unpack a device, and a socket is meaningless in an image.
                 return Err(io::Error::other(format!(
-                    "{} is neither file, directory nor link",
+                    "{} is not a file, directory or symlink",
                     source.display()
                 )));
             }
@@ -274,13 +274,13 @@ mod tests {
     }
 
     #[test]
-    fn an_image_is_the_same_bits_wherever_and_whenever_it_is_made() {
+    fn images_are_reproducible() {
         let (one, two) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
         assert_eq!(image(one.path()), image(two.path()));
     }
 
     #[test]
-    fn every_blob_is_what_its_name_says_and_every_name_leads_to_a_blob() {
+    fn blob_names_match_their_content() {
         let directory = tempfile::tempdir().unwrap();
         let bytes = image(directory.path());
         let mut archive = tar::Archive::new(bytes.as_slice());

@@ -1,4 +1,4 @@
-//! Everything that a node image is made of, as derivations.
+//! The derivations of a node image.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,34 +15,34 @@ use super::recipe::{self, DebianRecipe, ImageRecipe, KubernetesRecipe};
 use crate::config::{Driver, KubernetesVersion, Versions};
 use crate::store::{Derivation, Download, StorePath};
 
-/// Everything that a node image is made of. Pure: known before anything is fetched or built.
+/// The derivations of a node image. They are known before anything is downloaded or built.
 #[derive(Debug, Clone)]
 pub struct Parts {
     /// The root file system.
     pub node_root: Arc<Derivation>,
     /// The pre-imported `/var/lib/containerd`.
     pub containerd: Arc<Derivation>,
-    /// What a virtual machine boots; none for containers.
+    /// The files that a virtual machine boots, or `None` for containers.
     pub machine: Option<MachineParts>,
-    /// What they are built from and an evidence should name: Debian, binaries, images.
+    /// The inputs that the evidence names: Debian, binaries and images.
     pub built_from: Vec<Arc<Derivation>>,
 }
 
 impl Parts {
-    /// Names and paths of everything that counts.
+    /// Returns the names and paths of [`Self::named`].
     pub fn names(&self) -> Vec<(String, StorePath)> {
         let name = |part: Arc<Derivation>| (part.name().to_owned(), part.path().clone());
         self.named().into_iter().map(name).collect()
     }
 
-    /// Everything that counts: what a node needs, and what that is built from.
+    /// Returns the derivations that a node needs, and their main inputs.
     pub fn named(&self) -> Vec<Arc<Derivation>> {
         let mut all = self.tops();
         all.extend(self.built_from.iter().cloned());
         all
     }
 
-    /// Everything down to the downloads, inputs first.
+    /// Returns all derivations including downloads, inputs first.
     pub fn closure(&self) -> Vec<Arc<Derivation>> {
         Derivation::closure(&self.tops())
     }
@@ -57,11 +57,11 @@ impl Parts {
     }
 }
 
-/// Derives what a node image for `version` and a kind of node is made of, from the recipes and the lock file. Every
-/// driver's nodes have the same root file system and the same images.
+/// Derives the parts of a node image from the recipes and the lock file. All drivers share the root file system and the
+/// container images.
 ///
 /// # Errors
-/// When there is no recipe for the version, or the lock file does not fit the recipes.
+/// When there is no recipe for the version, or the lock file does not match the recipes.
 pub fn parts(lock: &Lock, version: KubernetesVersion, driver: Driver) -> Result<Parts, ImageError> {
     let debian = recipe::debian()?;
     let kubernetes = recipe::kubernetes(version)?;
@@ -164,7 +164,7 @@ pub(super) fn packages(lock: &Lock, purpose: Purpose) -> Result<Vec<Arc<Derivati
     lock.of(purpose).map(fetch).collect()
 }
 
-/// What is made of Debian packages.
+/// The trees that are built from Debian packages.
 struct Trees {
     root: Arc<Derivation>,
     base: Arc<Derivation>,
@@ -283,7 +283,7 @@ mod tests {
         let first = names(&lock());
         assert_eq!(names(&lock()), first);
 
-        // What follows from a package for one purpose, and what does not.
+        // Changing a package affects only the paths of its purpose.
         let changing = |purpose: Purpose| {
             let mut other = lock();
             let mut packages = other.packages.iter_mut();
@@ -299,7 +299,7 @@ mod tests {
     }
 
     #[test]
-    fn containers_need_nothing_of_what_machines_boot() {
+    fn containers_need_no_boot_files() {
         let names = |driver| {
             parts(&lock(), KubernetesVersion::default(), driver)
                 .unwrap()

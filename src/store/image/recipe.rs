@@ -1,4 +1,4 @@
-//! The recipes' format.
+//! The format of the JSON recipes below `images/`.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,7 @@ use super::node_image::ImageError;
 use crate::config::{KubernetesVersion, Versions};
 use crate::store::Encoding;
 
-/// `images/debian.json`: which Debian packages, and what of them stays.
+/// `images/debian.json`: the Debian packages to install, and the files to remove.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub(super) struct DebianRecipe {
@@ -17,28 +17,28 @@ pub(super) struct DebianRecipe {
     pub suite: String,
     /// The archive's component, such as `main`.
     pub component: String,
-    /// Debian's word for the architecture.
+    /// Debian's name for the architecture.
     pub architecture: String,
-    /// What a node needs, besides the essential packages.
+    /// The packages of a node, in addition to the essential ones.
     pub node: Vec<String>,
-    /// What the image of kube-proxy needs.
+    /// The packages of the kube-proxy image.
     pub kube_proxy: Vec<String>,
     /// The package that depends on a virtual machine's kernel: `linux-image-FLAVOUR`.
     pub kernel: String,
-    /// What else a virtual machine runs before its root file system.
+    /// The other packages of the initrd.
     pub boot: Vec<String>,
-    /// The programs that shape a virtual machine's files and disk.
+    /// The tools that build a virtual machine's files and disk.
     pub tools: Vec<String>,
-    /// What is removed again: paths, of which any part may end with `*`.
+    /// The paths to remove. Any component may end with `*`.
     pub strip: Vec<String>,
 }
 
-/// `images/kubernetes.json`: what is built for a Kubernetes version, and what for. What differs between versions stands there as
-/// `@kubernetes@`, `@minor@` or a name of `images/versions.json`.
+/// `images/kubernetes.json`: the binaries and images of a Kubernetes version. `@kubernetes@`, `@minor@` and the names
+/// in `images/versions.json` are placeholders for versions.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub(super) struct KubernetesRecipe {
-    /// What is built, by directory below `images/go`.
+    /// The Go modules, by directory below `images/go`.
     pub modules: BTreeMap<String, ModuleRecipe>,
     /// The binaries that a node has in `/usr/bin`.
     pub node: Vec<String>,
@@ -54,11 +54,11 @@ pub(super) struct ModuleRecipe {
     pub version: String,
     /// The package of each binary.
     pub binaries: BTreeMap<String, String>,
-    /// The build tags of its makers' releases, from their Makefile (Kubernetes: `hack/lib/golang.sh`). Without them the linker cannot tell which
-    /// methods nobody calls, and kubelet is half as large again.
+    /// The build tags of upstream's releases (Kubernetes: `hack/lib/golang.sh`). Without them the linker cannot drop
+    /// unused methods, and the kubelet is 50% larger.
     #[serde(default)]
     pub tags: Vec<String>,
-    /// Those that a binary has besides.
+    /// Extra build tags, by binary.
     #[serde(default)]
     pub more_tags: BTreeMap<String, Vec<String>>,
     /// Go variables that the linker sets (`-X`).
@@ -76,16 +76,16 @@ pub(super) struct ImageRecipe {
     pub binaries: Vec<String>,
     /// The directory that they are in; empty for the root.
     pub directory: String,
-    /// What runs when the pod does not say; the first binary unless given.
+    /// The entrypoint. Defaults to the first binary.
     #[serde(default)]
     pub entrypoint: Option<Vec<String>>,
-    /// Whether `nft` and its libraries are below the binaries.
+    /// Whether the base layer has `nft` and its libraries.
     #[serde(default)]
     pub base: bool,
 }
 
-/// `images/node.json`: what makes Debian a node, besides the files below `images/node`; `images/machine.json`: what makes
-/// such a node a virtual machine, besides the files below `images/machine`.
+/// `images/node.json` turns Debian into a node, together with the files in `images/node`. `images/machine.json` turns a
+/// node into a virtual machine, together with the files in `images/machine`.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub(super) struct NodeRecipe {
@@ -95,13 +95,13 @@ pub(super) struct NodeRecipe {
     pub links: BTreeMap<String, String>,
     /// systemd units that must not start.
     pub masks: Vec<String>,
-    /// Files and directories to remove: what would start unasked, what nobody runs, and what takes time at every `systemctl enable` or
-    /// `daemon-reload` (SysV scripts, generators).
+    /// Paths to remove: services that would start by themselves, unused programs, and the SysV scripts and generators
+    /// that slow down every `systemctl enable` and `daemon-reload`.
     pub remove: Vec<String>,
 }
 
 impl NodeRecipe {
-    /// Appends all that it says to the encoding of what is made by it.
+    /// Appends the recipe to a builder's encoding.
     pub(super) fn encode(&self, encoding: &mut Encoding) {
         let Self {
             directories,
@@ -133,7 +133,7 @@ pub(super) fn kubernetes(version: KubernetesVersion) -> Result<KubernetesRecipe,
     with(version, others.ok_or(ImageError::Version { version })?)
 }
 
-/// The recipe of a version, given what goes with it.
+/// Returns the recipe for a version and its component versions.
 pub(super) fn with(
     version: KubernetesVersion,
     others: &BTreeMap<String, String>,
@@ -145,12 +145,12 @@ pub(super) fn with(
         text = text.replace(&format!("@{name}@"), other);
     }
     let mut recipe: KubernetesRecipe = read("kubernetes.json", &text)?;
-    // kubeadm asks for a pause of its own, which may be containerd's.
+    // kubeadm's pause image may be the same as containerd's.
     recipe.images.dedup();
     Ok(recipe)
 }
 
-/// `images/versions.json`, as it stands in a checkout.
+/// Parses a checkout's `images/versions.json`.
 pub(super) fn versions(text: &str) -> Result<Versions, ImageError> {
     read("versions.json", text)
 }

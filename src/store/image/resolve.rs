@@ -1,4 +1,4 @@
-//! `regent lock --update`: what the mirrors have today.
+//! `regent lock --update`: resolves the current package versions on the mirrors.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -12,29 +12,29 @@ use super::recipe::{self, DebianRecipe};
 use crate::event::Events;
 use crate::store::{FetchError, FileError, Mirrors, at, is_offered};
 
-/// Why the packages could not be resolved.
+/// An error in resolving packages.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ResolveError {
     /// A file operation failed.
     #[error(transparent)]
     File(#[from] FileError),
-    /// No mirror could be asked.
+    /// No mirror could be reached.
     #[error(transparent)]
     Fetch(#[from] FetchError),
-    /// The recipes are wrong.
+    /// The recipes are invalid.
     #[error(transparent)]
     Image(#[from] Box<ImageError>),
     /// apt is missing or failed.
     #[error("`{command}` failed: {said}")]
     Apt {
-        /// What was run.
+        /// The command.
         command: String,
-        /// What it said.
+        /// Its error output.
         said: String,
     },
-    /// apt answered in an unknown way.
-    #[error("apt says nothing usable about {package}")]
+    /// apt's output could not be parsed.
+    #[error("cannot parse apt's information about {package}")]
     Answer {
         /// The package.
         package: String,
@@ -71,10 +71,10 @@ pub fn resolve(lock: &Lock, events: &Events) -> Result<Lock, ResolveError> {
 }
 
 impl Lock {
-    /// Where it does not fit the recipes or what the mirrors have.
+    /// Returns the mismatches with the recipes and the mirrors.
     ///
     /// # Errors
-    /// When the mirrors cannot be asked.
+    /// When the mirrors cannot be reached.
     pub fn check(&self) -> Result<Vec<Problem>, ResolveError> {
         let recipe = recipe::debian().map_err(Box::new)?;
         let mut problems = self.problems(&recipe);
@@ -124,7 +124,7 @@ fn resolve_at(mirror: &str, recipe: &DebianRecipe) -> Result<Vec<LockedPackage>,
         .collect()
 }
 
-/// apt in a directory of its own: it knows one mirror and no installed package.
+/// An isolated apt with one mirror and no installed packages.
 struct Apt {
     config: Utf8PathBuf,
 }
@@ -181,8 +181,8 @@ impl Apt {
         Ok(installed(&text))
     }
 
-    /// The package that `package` depends on first, with the version that it wants: a virtual machine needs the
-    /// kernel, and nothing of what a kernel depends on to be installed.
+    /// Returns the first dependency of `package`, with its version. A virtual machine needs the kernel package itself,
+    /// but not the packages that install it.
     fn dependency(&self, package: &str) -> Result<String, ResolveError> {
         let text = self.run("apt-cache", &["show", package])?;
         dependency(&text).ok_or_else(|| unusable(package))
@@ -267,7 +267,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn apt_says_what_it_would_install() {
+    fn parses_apt_install_lines() {
         let text = "NOTE: this is only a simulation\n\
                     Inst libc6 (2.41-12+deb13u4 Debian:13.7/stable [amd64]) []\n\
                     Inst base-files (13.8+deb13u7 Debian:13.7/stable [amd64])\n\
@@ -294,7 +294,7 @@ mod tests {
     }
 
     #[test]
-    fn apt_says_which_kernel_is_the_newest() {
+    fn parses_the_kernel_dependency() {
         let text = "Package: linux-image-cloud-amd64\nVersion: 6.12.94-1\n\
                     Depends: linux-image-6.12.94+deb13-cloud-amd64 (= 6.12.94-1)\nSize: 1\n\nDepends: other (= 1)\n";
         assert_eq!(

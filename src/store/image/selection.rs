@@ -25,7 +25,7 @@ fn is_on(value: &str) -> bool {
     !off.iter().any(|word| value.eq_ignore_ascii_case(word))
 }
 
-/// Everything that decides which lock file applies.
+/// The inputs that decide which lock file applies.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Selector<'a> {
     /// The directory that may hold the user's lock file.
@@ -47,7 +47,7 @@ enum Origin {
 #[derive(Debug)]
 pub(crate) struct Selected {
     pub(crate) lock: Lock,
-    /// Where it is; none for the one that is compiled in.
+    /// Its path, or `None` for the built-in lock file.
     pub(crate) path: Option<Utf8PathBuf>,
     /// The hash of its text.
     pub(crate) sha256: Sha256,

@@ -1,4 +1,4 @@
-//! Trees for tests.
+//! A fake builder of fixed trees, for tests.
 
 use std::fs;
 use std::os::unix::fs::{PermissionsExt, symlink};
@@ -7,8 +7,8 @@ use std::sync::Arc;
 use crate::program;
 use crate::store::{Build, BuildError, Builder, Derivation, Encoding, at};
 
-/// A tree that is written down: the path of each file with its text, or with `-> ` and the target of a symbolic link. The
-/// path "" makes a single file; texts that begin with `#!` are executable.
+/// A tree given as paths with their text, or with `-> ` and a symlink target. The path "" creates a single file. Texts
+/// that begin with `#!` are executable.
 #[derive(Debug)]
 pub(super) struct Stub(pub &'static [(&'static str, &'static str)]);
 

@@ -5,7 +5,8 @@ use camino::{Utf8Path, Utf8PathBuf};
 
 use super::*;
 
-/// What stands for a node's programs. It joins a cluster while the script waits, and a rotation of the key for Secrets ends while etcd is saved.
+/// Fake node programs. The node joins a cluster while the script waits, and a rotation of the Secrets key finishes
+/// during the snapshot.
 const PROGRAMS: &str = r#"
 age() { cp "$5" "$4"; }
 df() { echo "$FREE"; }
@@ -58,7 +59,7 @@ fn about(root: &Utf8Path, host: &str) -> serde_json::Value {
     serde_json::from_slice(&tar.output().unwrap().stdout).unwrap()
 }
 
-/// Runs the script as the timer does on a node whose disk is at `root`, with so many KiB free.
+/// Runs the script as the timer does, on a node whose disk is at `root` and has `free` KiB free.
 fn run(root: &Utf8Path, free: &str) -> Output {
     shell(root, 2).env("FREE", free).output().unwrap()
 }
@@ -172,7 +173,7 @@ fn a_backup_can_be_read_and_stays() {
         entries.map(|entry| entry.unwrap().into_path()).collect()
     };
     let is_new = |path: &Utf8Path| !path.as_str().contains("-2100");
-    // A disk that it filled would end etcd.
+    // Filling the disk would stop etcd.
     let refused = run(root, "1024");
     let said = String::from_utf8_lossy(&refused.stderr);
     assert!(said.contains("no room"), "{said}");
@@ -183,14 +184,14 @@ fn a_backup_can_be_read_and_stays() {
     let kept = kept();
     assert_eq!(kept.len(), 2, "{kept:?}");
     let new = kept.iter().find(|path| is_new(path)).unwrap();
-    // What etcd has is by the key of before.
+    // The snapshot is encrypted with the previous key.
     let content = fs::read(new).unwrap();
     assert!(String::from_utf8_lossy(&content).contains("the old key"));
 }
 
-/// After a few upgrades there was more than is taken from a node, and the endpoint could not be moved.
+/// The copies that upgrades leave would exceed the size limit for files read from a node.
 #[test]
-fn a_linked_key_is_packed_and_what_upgrades_have_left_is_not() {
+fn pack_follows_symlinks_and_omits_upgrade_leftovers() {
     let etc = tempfile::tempdir().unwrap();
     let lived = "mkdir -p kubernetes/tmp/kubeadm-backup-etcd; cd kubernetes
             echo data >tmp/kubeadm-backup-etcd/db; echo line >audit.log; echo key >../key; ln -s ../key ../gone .; cd ..";

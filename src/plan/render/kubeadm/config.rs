@@ -1,6 +1,6 @@
-//! What is written, and why.
+//! Renders kubeadm's configuration, with the reason for each setting.
 //!
-//! Files, not flags: a flag for each of these settings does not exist, and secrets do not belong in a process list.
+//! regent uses files because some settings have no flag, and because secrets must not appear in a process list.
 
 use std::collections::BTreeMap;
 
@@ -13,14 +13,14 @@ use crate::config::yaml;
 use crate::config::{Driver, Endpoint, RELOAD_FLAG, SECRETS_FLAG, Taint, Tuning};
 use crate::plan::{CONTROL_PLANE, NodePlan, NodeRole, PATCHES, Plan, Read};
 
-/// Writes the file for `kubeadm init` on `node`, and for the phases of it that want one later (`upload-certs`):
-/// without the cluster's configuration they would ask the internet for the current version.
+/// Renders the file for `kubeadm init` on `node`. Later phases such as `upload-certs` need it too, or they would look
+/// up the current version on the internet.
 pub fn init(plan: &Plan, node: &NodePlan, secrets: &InitSecrets) -> Result<String, yaml::Error> {
     written(plan, node, secrets, cluster(plan))
 }
 
-/// Writes the same file for the phases that make a member of an external etcd on a node of its own: as if it were stacked there.
-/// `joined` is etcd's initial cluster, `NAME=PEER-URL` by commas, where the member comes to others; the first has its data before.
+/// Renders the file for the phases that create an external etcd member, configured as if it were stacked. `joined` is
+/// the initial cluster of a joining member, as comma-separated `NAME=PEER-URL`. The first member already has its data.
 pub fn etcd_member(
     plan: &Plan,
     node: &NodePlan,
@@ -37,8 +37,8 @@ pub fn etcd_member(
     written(plan, node, secrets, cluster)
 }
 
-/// Writes the same file for a node that has its data, whoever made it: if that is lost, etcd does not found another cluster in the place
-/// of the one that it was of.
+/// Renders the file for a node with restored etcd data. If that data is lost, etcd must not bootstrap a new cluster in
+/// place of the old one.
 pub fn restored(
     plan: &Plan,
     node: &NodePlan,
@@ -77,7 +77,7 @@ fn written(
     ]))
 }
 
-/// Where a certificate is made that takes another one's place only when it is whole. On the same file system as that.
+/// The staging directory for a certificate that replaces another atomically. It is on the same file system.
 pub const ASIDE: &str = "/var/lib/regent/pki";
 
 /// Writes the same file as [`init`] with kubeadm's certificates in [`ASIDE`].
@@ -89,15 +89,15 @@ pub fn aside(plan: &Plan, node: &NodePlan, secrets: &InitSecrets) -> Result<Stri
     written(plan, node, secrets, cluster)
 }
 
-/// Where a joining node finds what [`discovery`] writes: gone with the next boot.
+/// The path of the [`discovery`] file on a joining node. It disappears at the next boot.
 pub const DISCOVERY: &str = "/run/regent/discovery.conf";
 
 /// The user of [`discovery`]: cluster information is read without credentials.
-const NOBODY: &str = "nobody";
+const ANONYMOUS_USER: &str = "nobody";
 
-/// Writes where the API servers are and what recognises them: the endpoint, and the cluster's CA certificate, which regent has from
-/// a member. Not by a bootstrap token, as in kubeadm's guide: for that the controller manager must have signed the cluster's
-/// information with it, and kubeadm looks for the signature every 5 s (measured: each join of a new token lost 5 s).
+/// Renders the discovery kubeconfig: the endpoint, and the CA certificate that regent read from a member. Token
+/// discovery, as in kubeadm's guide, waits for the controller manager to sign the cluster information, and kubeadm
+/// polls for that every 5 s (measured: 5 s lost per join with a new token).
 pub fn discovery(plan: &Plan, ca: &[u8]) -> Result<String, yaml::Error> {
     let name = || plan.cluster.to_string();
     yaml::to_string(&KubeConfig {
@@ -109,12 +109,12 @@ pub fn discovery(plan: &Plan, ca: &[u8]) -> Result<String, yaml::Error> {
             name: name(),
             context: KubeConfigContext {
                 cluster: name(),
-                user: NOBODY,
+                user: ANONYMOUS_USER,
             },
         }],
         current_context: name(),
         users: [NamedUser {
-            name: NOBODY,
+            name: ANONYMOUS_USER,
             user: NoCredentials {},
         }],
         clusters: [NamedCluster {
@@ -149,10 +149,10 @@ pub fn join(plan: &Plan, node: &NodePlan, secrets: &JoinSecrets) -> Result<Strin
     })
 }
 
-/// Returns the arguments of `kubeadm upgrade node` that has kubelet's configuration and kubeconfig be of the new version, and looks whether the
-/// rest can be. CoreDNS and kube-proxy come last, when every node is of their version.
+/// Returns the arguments of `kubeadm upgrade node` that upgrade the kubelet's configuration and kubeconfig, and run the
+/// preflight checks. CoreDNS and kube-proxy are upgraded last, after all nodes.
 pub fn upgrade_arguments(plan: &Plan, node: &NodePlan) -> String {
-    // Whoever has set it up may have told its kubelet more than the cluster's configuration says.
+    // An adopted node's kubelet may have settings that the cluster's configuration lacks.
     let kept = if node.adopted { ",kubelet-config" } else { "" };
     let ignored = ignored_preflight_errors(plan.driver, node).join(",");
     let patches = match patches(plan, node) {
@@ -162,14 +162,14 @@ pub fn upgrade_arguments(plan: &Plan, node: &NodePlan) -> String {
     format!("--skip-phases=control-plane,addon{kept} --ignore-preflight-errors={ignored}{patches}")
 }
 
-/// What somebody else has set up is patched already, and has no files of regent's.
+/// Returns the patch directory. An adopted node is already patched, and has no files from regent.
 fn patches(plan: &Plan, node: &NodePlan) -> Option<Patches> {
     (!plan.patches.is_empty() && !node.adopted).then_some(Patches { directory: PATCHES })
 }
 
-/// kubeadm's own waits are 4 and 5 minutes. With a container's, several times what a healthy node takes on two busy
-/// cores, it is kubeadm that gives up, and it says why. A virtual machine may be emulated, and then takes minutes.
-/// The first call to the API comes before its server's health is waited for.
+/// Returns kubeadm's timeouts, which default to 4 and 5 minutes. For containers they are several times what a healthy
+/// node needs on two busy cores, so that kubeadm gives up first and reports why. An emulated virtual machine needs
+/// minutes. kubeadm's first API call comes before it waits for the API server's health.
 fn timeouts(driver: Driver) -> Timeouts {
     match driver {
         Driver::Lxc => Timeouts {
@@ -193,7 +193,7 @@ fn node_registration(plan: &Plan, node: &NodePlan) -> NodeRegistration {
     NodeRegistration {
         name: node.name.to_string(),
         cri_socket: "unix:///run/containerd/containerd.sock",
-        // Every image is in the node already. With `Never` a missing one would show only later, as a pod.
+        // The node already has every image. With `Never`, a missing one would show only later, as a failed pod.
         image_pull_policy: "IfNotPresent",
         ignore_preflight_errors: ignored_preflight_errors(plan.driver, node),
         kubelet_extra_args: kubelet_args(plan, node),
@@ -203,9 +203,9 @@ fn node_registration(plan: &Plan, node: &NodePlan) -> NodeRegistration {
 
 fn kubelet_args(plan: &Plan, node: &NodePlan) -> Vec<Arg> {
     let mut flags = vec![
-        // Else kubelet may come to report the address of the pods' bridge.
+        // Otherwise the kubelet may report the address of the pod bridge.
         Arg::new("node-ip", node.address),
-        // Else a node whose host name somebody changes asks for another Node when it starts again, and never comes back.
+        // Otherwise a node whose host name changes registers as another Node after a restart, and never recovers.
         Arg::new("hostname-override", &node.name),
     ];
     let labels = node.kubelet_labels();
@@ -217,13 +217,14 @@ fn kubelet_args(plan: &Plan, node: &NodePlan) -> Vec<Arg> {
         flags.push(Arg::new("node-labels", labels.join(",")));
     }
     if node.role == NodeRole::ControlPlane {
-        // kubeadm taints it when its API server runs, and it may be ready for pods long before.
+        // kubeadm taints the node only once its API server runs, and pods could be scheduled before that.
         let taints: Vec<_> = taints(node).iter().map(Taint::to_string).collect();
         flags.push(Arg::new("register-with-taints", taints.join(",")));
     }
     if plan.may_be_somebodys() {
-        // Somebody else may have made the cluster, whose configuration of kubelets is for servers of theirs. They have no swap; and until 1.36
-        // kubeadm wrote there where systemd-resolved keeps the name servers, which Ubuntu has: without that file no pod starts.
+        // An adopted cluster's kubelet configuration is written for its own servers, which have no swap. Until 1.36
+        // kubeadm also put systemd-resolved's resolv.conf path there, as on Ubuntu, and no pod starts without that
+        // file.
         flags.push(Arg::new("resolv-conf", "/etc/resolv.conf"));
         flags.extend(["fail-swap-on", "fail-cgroupv1"].map(|flag| Arg::new(flag, false)));
     }
@@ -231,7 +232,7 @@ fn kubelet_args(plan: &Plan, node: &NodePlan) -> Vec<Arg> {
     flags
 }
 
-/// What was wished for replaces kubeadm's own taint, so that stands beside it.
+/// Returns the node's taints. Custom taints replace kubeadm's default, so this adds it back.
 fn taints(node: &NodePlan) -> Vec<Taint> {
     let own = Taint {
         key: CONTROL_PLANE.to_owned(),
@@ -248,9 +249,9 @@ fn args(flags: &BTreeMap<String, String>) -> impl Iterator<Item = Arg> {
     flags.iter().map(|(name, value)| Arg::new(name, value))
 }
 
-/// What kubeadm's checks may find wrong without stopping.
+/// Returns the kubeadm preflight checks to ignore.
 fn ignored_preflight_errors(driver: Driver, node: &NodePlan) -> Vec<&'static str> {
-    // The spec is free to plan nodes below kubeadm's minimum of 2 processors and 1700 MB.
+    // A spec may have nodes below kubeadm's minimum of 2 CPUs and 1700 MB.
     let mut ignored = vec!["NumCPU", "Mem"];
     if driver == Driver::Lxc {
         // A node shares the host's kernel: its configuration file is not in the node, its cgroups may be version 1,
@@ -258,16 +259,16 @@ fn ignored_preflight_errors(driver: Driver, node: &NodePlan) -> Vec<&'static str
         ignored.extend(["SystemVerification", "Swap"]);
     }
     if node.balances() {
-        // It tries every address, and haproxy has the endpoint's.
+        // The check tries every address, and haproxy listens on the virtual IP.
         ignored.push("Port-6443");
     }
     ignored
 }
 
-/// Names and addresses in the API servers' certificates beside those that kubeadm puts there by itself, as it does the endpoint's: of who
-/// reaches one through the endpoint, a load balancer, or a forwarded port.
+/// Returns the extra names for API server certificates, for clients that connect through the endpoint, a load balancer
+/// or a forwarded port. kubeadm adds the endpoint's own name itself.
 pub fn sans(plan: &Plan) -> Vec<String> {
-    // What somebody else has made stays as it is until it has a reason to change.
+    // An adopted cluster's certificates stay unchanged until there is a reason to change them.
     let found = plan.adopted().next().is_some() && plan.load_balancers().next().is_none();
     let mut sans = Vec::new();
     if plan.endpoint == Endpoint::LoadBalancer && !found {
@@ -283,7 +284,7 @@ pub fn sans(plan: &Plan) -> Vec<String> {
     sans
 }
 
-/// The address of the node that a pod runs on: kubelet puts it in. kubeadm has one configuration for all API servers.
+/// The pod's node address, filled in by the kubelet. kubeadm has one configuration for all API servers.
 const NODE_ADDRESS: EnvVar = EnvVar {
     name: "NODE_ADDRESS",
     value_from: ValueFrom {
@@ -293,7 +294,7 @@ const NODE_ADDRESS: EnvVar = EnvVar {
     },
 };
 
-/// Writes the cluster's part of the file for [`init`], which kubeadm keeps in the API for who joins.
+/// Renders the `ClusterConfiguration` part of [`init`], which kubeadm stores in the API for joining nodes.
 pub fn configuration(plan: &Plan) -> Result<String, yaml::Error> {
     yaml::to_string(&cluster(plan))
 }
@@ -315,14 +316,14 @@ fn cluster(plan: &Plan) -> ClusterConfiguration {
     }
     let mut extra_envs = Vec::new();
     if plan.control_plane_balances() {
-        // The endpoint's is haproxy's, at the same port. With `--permit-port-sharing` the API server could have both: then clients that
-        // haproxy loses would come to it at once, and hang when the address has moved.
+        // haproxy listens on the virtual IP at the same port. With `--permit-port-sharing` the API server could bind it
+        // too, but clients that haproxy drops would then connect directly, and hang after the address moves.
         api_server.push(Arg::new("bind-address", "$(NODE_ADDRESS)"));
         extra_envs.push(NODE_ADDRESS);
     }
     if !plan.secrets().is_none() {
         api_server.push(Arg::new(SECRETS_FLAG, SECRETS_KEY));
-        // So that a key can be replaced while it runs.
+        // Allows key rotation without a restart.
         api_server.push(Arg::new(RELOAD_FLAG, true));
     }
     let extra = &plan.extra_args;
@@ -359,8 +360,8 @@ fn cluster(plan: &Plan) -> ClusterConfiguration {
     }
 }
 
-/// Has a component see what its flags name. Who joins somebody's cluster has its owner's volumes; these are for a static pod that is written while
-/// there may be no API to ask, as after a restore.
+/// Returns mounts for the files that a component's flags name. A node that joins an adopted cluster gets that cluster's
+/// volumes; these are for static pods that are written without an API, as after a restore.
 fn volumes(plan: &Plan, flags: &BTreeMap<String, String>) -> Vec<Volume> {
     let read = Read::by(flags).into_iter();
     let read = read.filter(|_| plan.may_be_somebodys()).enumerate();
@@ -374,7 +375,7 @@ fn volumes(plan: &Plan, flags: &BTreeMap<String, String>) -> Vec<Volume> {
     volumes.collect()
 }
 
-/// etcd as control-plane nodes have it: by kubeadm's defaults where nothing is said.
+/// Returns the etcd settings of control-plane nodes, or `None` for kubeadm's defaults.
 fn etcd(plan: &Plan) -> Option<Etcd> {
     if plan.control_plane().any(|node| node.external_etcd) {
         let [ca_file, cert_file, key_file] = ETCD_CLIENT_FILES;
@@ -402,23 +403,24 @@ fn kubelet(plan: &Plan) -> KubeletConfiguration {
         // The host decides on cgroups and swap.
         fail_cgroup_v1: lxc.then_some(false),
         fail_swap_on: lxc.then_some(false),
-        // No image comes back once it is deleted: there is no registry.
+        // A deleted image cannot be pulled again, because there is no registry.
         image_gc_high_threshold_percent: 100,
-        // Only memory: the disk is the host's, and how full it is says nothing about the node.
+        // Evict only on memory: the disk is the host's, and its usage says nothing about the node.
         eviction_hard: lxc.then(|| BTreeMap::from([("memory.available", "100Mi")])),
-        // So long after it had too little memory no pod comes to the node; stock are five minutes.
+        // The time for which a node takes no pods after memory pressure. The default is five minutes.
         eviction_pressure_transition_period: fast.then_some("30s"),
         // Renewed after a quarter of it; the stock 40 s would leave one missed renewal within the fast grace period.
         node_lease_duration_seconds: fast.then_some(20),
-        // A static pod that the API could not be told of is told again only then. That happens when kubelet gets its certificate,
-        // for it closes its connections: of the stock minute and a half `up` then waited for 68 s.
+        // The kubelet retries a failed mirror pod only at this interval. That happens when it gets its certificate and
+        // closes its connections; with the default, `up` was measured to wait 68 s of up to 90.
         sync_frequency: "10s",
-        // An API server ends where its etcd is not there yet, and what asks it ends with it: after a node's boot each has died twice or more,
-        // and the stock pauses are 10 s, 20 s, 40 s.
+        // An API server exits while its etcd is not up yet, and its clients exit with it. After a boot each has crashed
+        // twice or more, and the default back-off is 10 s, 20 s, 40 s.
         crash_loop_back_off: fast.then_some(CrashLoopBackOff {
             max_container_restart_period: "3s",
         }),
-        // By default from 1.35 on. Said to all, since a kubelet may get the configuration of the next version before its own change.
+        // Enabled by default from 1.35. Set for all versions, because a kubelet may get the next version's
+        // configuration before it is upgraded.
         feature_gates: BTreeMap::from_iter(fast.then_some(("KubeletCrashLoopBackOffMax", true))),
     }
 }

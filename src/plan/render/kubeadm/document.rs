@@ -74,7 +74,7 @@ pub(super) struct NodeRegistration {
     pub(super) image_pull_policy: &'static str,
     pub(super) ignore_preflight_errors: Vec<&'static str>,
     pub(super) kubelet_extra_args: Vec<Arg>,
-    /// Absent, kubeadm gives control-plane nodes its own, and others none.
+    /// If absent, kubeadm taints control-plane nodes only.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) taints: Option<Vec<Taint>>,
 }
@@ -122,7 +122,7 @@ pub(super) struct FileDiscovery {
     pub(super) kube_config_path: &'static str,
 }
 
-/// A kubeconfig of a user without credentials: kubeadm wants a context and a user all the same.
+/// A kubeconfig without credentials. kubeadm still requires a context and a user.
 #[derive(Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub(super) struct KubeConfig {
@@ -274,7 +274,7 @@ pub(super) struct Component {
 }
 
 impl Component {
-    /// One that has flags alone.
+    /// Creates a component that has only flags.
     pub(super) fn of(flags: impl Iterator<Item = Arg>) -> Self {
         Self {
             extra_args: flags.collect(),

@@ -1,4 +1,4 @@
-//! What API servers encrypt Secrets with (`apiserver.config.k8s.io/v1`).
+//! The API servers' encryption configuration for Secrets (`apiserver.config.k8s.io/v1`).
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -11,7 +11,7 @@ use super::secrets::bytes;
 use crate::config::SecretsCipher;
 use crate::config::yaml;
 
-/// Where a control-plane node has it: kubeadm gives API servers this directory, and removes what is in it at a reset.
+/// Its path on a control-plane node. kubeadm mounts this directory into API servers, and empties it on reset.
 pub const SECRETS_KEY: &str = "/etc/kubernetes/pki/secrets.key";
 
 /// Kubernetes' name for the provider that encrypts nothing.
@@ -19,7 +19,7 @@ const PLAIN: &str = "identity";
 
 const SECRETS: &str = "secrets";
 
-/// A key with its number, `key1` in the file: a newer one has a higher. `Debug` shows nothing else of it.
+/// An encryption key, named `key1`, `key2` and so on from oldest to newest. `Debug` hides the secret.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SecretsKey {
     name: String,
@@ -38,7 +38,7 @@ impl SecretsKey {
         })
     }
 
-    /// None: Secrets stand in etcd as they are. Read and written like a key, so that a cluster comes to its first one as to any other.
+    /// Returns the `identity` provider as a key, so that enabling encryption works like any key rotation.
     pub fn plain() -> Self {
         Self {
             name: PLAIN.to_owned(),
@@ -46,7 +46,7 @@ impl SecretsKey {
         }
     }
 
-    /// Whether it is none.
+    /// Whether this is the `identity` provider.
     pub fn is_plain(&self) -> bool {
         self.name == PLAIN
     }
@@ -56,7 +56,7 @@ impl SecretsKey {
         &self.name
     }
 
-    /// Its number; 0 of none, and of one that regent has not drawn.
+    /// Returns the key's number, or 0 for `identity` and for keys that regent did not generate.
     pub fn number(&self) -> u32 {
         let number = self.name.strip_prefix("key");
         number.and_then(|number| number.parse().ok()).unwrap_or(0)
@@ -114,11 +114,13 @@ pub fn encryption(cipher: SecretsCipher, keys: &[SecretsKey]) -> Result<String, 
     })
 }
 
-/// Leads from anybody's configuration to a new key for Secrets: the first writes by it and reads by the old ones too, the second has these only for other resources.
-/// An API server takes the providers of all entries that name a resource, and those of a wildcard only where none does (`transformerFromOverrides`).
+/// Returns the two configurations that move any existing configuration to a new Secrets key. The first writes with the
+/// new key and also reads with the old ones. The second keeps the old keys only for other resources. An API server
+/// combines the providers of all entries that name a resource, and uses a wildcard only if none does
+/// (`transformerFromOverrides`).
 ///
 /// # Errors
-/// When the text is no such configuration.
+/// When the text is not an encryption configuration.
 pub fn encryption_anew(
     text: &str,
     cipher: SecretsCipher,
@@ -178,7 +180,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_was_written_is_read() {
+    fn keys_round_trip() {
         let draw = |number| SecretsKey::draw(number, &mut io::repeat(7)).unwrap();
         let keys = [draw(12), draw(11)];
         let text = encryption(SecretsCipher::Secretbox, &keys).unwrap();
@@ -205,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn somebody_s_key_stays_only_for_what_is_no_secret() {
+    fn existing_keys_remain_only_for_other_resources() {
         let key = SecretsKey::draw(2, &mut io::repeat(7)).unwrap();
         let anew = |resources| {
             let providers = "[{aesgcm: {keys: [{name: own, secret: c2VjcmV0}]}}, {identity: {}}]";

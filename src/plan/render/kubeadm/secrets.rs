@@ -1,4 +1,4 @@
-//! What a joining node must know. Short-lived, kept in memory only.
+//! The short-lived secrets for joining a node. They are kept only in memory.
 
 use crate::sha256::hex;
 use std::fmt;
@@ -9,7 +9,7 @@ use std::str::FromStr;
 #[derive(Clone, PartialEq, Eq)]
 pub struct Token(String);
 
-/// The text is no bootstrap token (and is not repeated here).
+/// The error for an invalid bootstrap token. It omits the text.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("not a bootstrap token")]
 pub struct TokenError;
@@ -55,7 +55,7 @@ impl CertificateKey {
     }
 }
 
-/// What `kubeadm init` is given.
+/// The secrets for `kubeadm init`.
 #[derive(Clone, PartialEq, Eq)]
 pub struct InitSecrets {
     /// Admits the nodes that join right after.
@@ -64,7 +64,7 @@ pub struct InitSecrets {
     pub certificate_key: CertificateKey,
 }
 
-/// What `kubeadm join` is given.
+/// The secrets for `kubeadm join`.
 #[derive(Clone, PartialEq, Eq)]
 pub struct JoinSecrets {
     /// Admits the node.
@@ -94,7 +94,7 @@ impl InitSecrets {
         })
     }
 
-    /// Stand-ins that name themselves, for showing a plan.
+    /// Returns recognisable placeholders, for displaying a plan.
     pub fn placeholder() -> Self {
         Self {
             token: Token("bootstrap.token".to_owned()),
@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn tokens_have_one_door() {
+    fn tokens_are_validated() {
         for bad in [
             "",
             "abcdef",

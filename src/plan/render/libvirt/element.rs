@@ -1,4 +1,4 @@
-//! Elements that documents of both kinds of domains have.
+//! The XML elements that LXC and QEMU domains share.
 
 use serde::{Deserialize, Serialize};
 
@@ -15,7 +15,7 @@ pub(super) struct Metadata {
 }
 
 impl Metadata {
-    /// The tag that makes a domain a lab's; without one, in a document that is only shown.
+    /// Creates the tag that marks a domain as a lab's. `lab` is `None` in a document that is only displayed.
     pub(super) fn of(lab: Option<&LabId>, plan: &Plan, node: &NodeName) -> Self {
         Self {
             tag: Tag {
@@ -40,7 +40,7 @@ pub(super) struct Tag {
     pub(super) node: NodeName,
 }
 
-/// What makes a network a lab's.
+/// The tag that marks a network as a lab's.
 #[derive(Serialize, Deserialize)]
 pub(super) struct NetworkTag {
     #[serde(rename = "@xmlns:regent")]
@@ -110,7 +110,7 @@ impl<'a> Interface<'a> {
         }
     }
 
-    /// As a virtio device. Without the ROM that boots from the network: nobody does, and it costs time.
+    /// Makes it a virtio device without the network boot ROM, which is unused and slows the boot.
     pub(super) fn virtio(self) -> Self {
         Self {
             model: Some(Kind { kind: "virtio" }),
@@ -119,7 +119,7 @@ impl<'a> Interface<'a> {
         }
     }
 
-    /// Plugged in, or out.
+    /// Sets the link state.
     pub(super) fn linked(self, state: Link) -> Self {
         let state = match state {
             Link::Up => "up",
@@ -135,9 +135,9 @@ impl<'a> Interface<'a> {
 /// Whether an interface's cable is plugged in.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Link {
-    /// It is.
+    /// Plugged in.
     Up,
-    /// It is not: the guest sees no carrier.
+    /// Unplugged: the guest sees no carrier.
     Down,
 }
 
@@ -153,14 +153,14 @@ struct NetworkSource<'a> {
     network: &'a str,
 }
 
-/// An element that only says a type.
+/// An element with only a `type` attribute.
 #[derive(Serialize)]
 pub(super) struct Kind {
     #[serde(rename = "@type")]
     pub(super) kind: &'static str,
 }
 
-/// An element that only says a model.
+/// An element with only a `model` attribute.
 #[derive(Serialize)]
 pub(super) struct Model {
     #[serde(rename = "@model")]

@@ -1,4 +1,4 @@
-//! Where a virtual machine's own files are, as its libvirt sees them.
+//! The paths of a virtual machine's own files, as its libvirt sees them.
 
 use camino::{Utf8Path, Utf8PathBuf};
 
@@ -7,11 +7,11 @@ use super::volume;
 /// The node's disk.
 pub const DISK: &str = "disk.qcow2";
 
-/// What the node's serial console said.
+/// The log of the node's serial console.
 pub const CONSOLE: &str = "console.log";
 
-/// What a node is told about itself, by the names that systemd (systemd.system-credentials(7)) takes it under: its
-/// host name, who may log in, its address and routes, and lines of tmpfiles.d(5) for all other files.
+/// The systemd credentials (systemd.system-credentials(7)) that configure a node: its host name, authorized keys,
+/// address and routes, and tmpfiles.d(5) lines for all other files.
 pub const CREDENTIALS: [&str; 4] = [
     "system.hostname",
     "ssh.authorized_keys.root",
@@ -24,9 +24,9 @@ pub const CREDENTIALS: [&str; 4] = [
 pub struct MachineFiles {
     /// Its disk.
     pub disk: Utf8PathBuf,
-    /// What it says on its serial console.
+    /// The log of its serial console.
     pub console: Utf8PathBuf,
-    /// What it is told about itself, in the order of [`CREDENTIALS`].
+    /// Its credentials, in the order of [`CREDENTIALS`].
     pub credentials: [Utf8PathBuf; CREDENTIALS.len()],
 }
 
@@ -41,7 +41,7 @@ impl MachineFiles {
         }
     }
 
-    /// As volumes of the [pool](volume::pool), each named by its domain and what it is.
+    /// Returns the files as volumes of the [pool](volume::pool), named after the domain.
     pub fn volumes(domain: &str) -> Self {
         let path = |name| volume::path(&volume::of_domain(domain, name));
         Self {

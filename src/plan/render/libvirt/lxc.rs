@@ -59,15 +59,15 @@ pub fn lxc_domain(
                     value: &node.domain,
                 },
             },
-            // Of its own: the network. All capabilities: containerd, the kubelet and kube-proxy mount, make
-            // devices and set up networks.
+            // The container has its own network. It keeps all capabilities, because containerd, the kubelet and
+            // kube-proxy mount file systems, create devices and set up networks.
             features: Features {
                 privnet: (),
                 capabilities: Policy { policy: "allow" },
             },
             on_poweroff: "destroy",
             on_reboot: "restart",
-            // A node that dies stays dead until somebody heals it.
+            // A crashed node stays down until it is healed.
             on_crash: "destroy",
             devices: Devices { list: devices },
         },

@@ -1,5 +1,4 @@
-//! Writers of libvirt's documents: the network, and a domain of each kind; on another host, a storage pool and its volumes.
-//! Readers of what is ours in them.
+//! Writes libvirt's XML for networks, domains, storage pools and volumes, and reads regent's tags from it.
 
 mod document;
 mod element;

@@ -14,12 +14,12 @@ use crate::name::{LabId, NodeName};
 use crate::plan::{NodePlan, Plan};
 use crate::xml::{self, XmlError};
 
-/// What runs a guest's processors.
+/// The way in which a guest's CPUs run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Accelerator {
-    /// The machine's own processors, by Linux's KVM.
+    /// Hardware virtualisation with KVM.
     Kvm,
-    /// QEMU's translator: any machine can, at a tenth of the speed or less.
+    /// QEMU's emulation. It works on any host, at a tenth of the speed or less.
     Emulated,
 }
 
@@ -33,7 +33,7 @@ impl fmt::Display for Accelerator {
 }
 
 impl Accelerator {
-    /// libvirt's word for it, a domain's `type`.
+    /// Returns libvirt's domain `type`.
     pub fn domain_type(self) -> &'static str {
         match self {
             Self::Kvm => "kvm",
@@ -41,8 +41,8 @@ impl Accelerator {
         }
     }
 
-    /// All features that it has: a guest never moves to another machine. Cryptography alone is six times as fast with
-    /// them, also emulated.
+    /// Returns a CPU model with all available features, because guests never migrate. They make cryptography six times
+    /// faster, even when emulated.
     fn processor(self) -> &'static str {
         match self {
             Self::Kvm => "host-passthrough",
@@ -50,11 +50,11 @@ impl Accelerator {
         }
     }
 
-    /// What the guest's kernel is told. Emulated, it is spared what costs most: precautions against a processor that
-    /// it does not have, and a clock (the HPET, its own choice) that is a device to ask.
+    /// Returns the guest's kernel arguments. An emulated guest skips the most expensive features: CPU mitigations, and
+    /// the HPET clock that it would otherwise choose.
     fn kernel_arguments(self) -> String {
-        // No `root`: the initrd knows. `panic` stays at its default: a kernel that panics halts, and a node that dies
-        // stays dead.
+        // The initrd mounts the root, so there is no `root`. `panic` keeps its default, so that a panicked node halts
+        // and stays down.
         let common = "console=ttyS0";
         match self {
             Self::Kvm => common.to_owned(),
@@ -63,16 +63,16 @@ impl Accelerator {
     }
 }
 
-/// What a virtual machine is made of, by paths as libvirt sees them.
+/// The parts of a virtual machine, by paths as libvirt sees them.
 #[derive(Debug, Clone, Copy)]
 pub struct Machine<'a> {
-    /// What runs its processors.
+    /// KVM or emulation.
     pub accelerator: Accelerator,
-    /// Linux.
+    /// The kernel.
     pub kernel: &'a Utf8Path,
-    /// What Linux starts with, before there is a disk.
+    /// The initrd.
     pub initrd: &'a Utf8Path,
-    /// What is the node's own.
+    /// The node's own files.
     pub files: &'a MachineFiles,
 }
 
@@ -118,14 +118,14 @@ pub fn qemu_domain(
                 machine.initrd,
                 accelerator.kernel_arguments(),
             ),
-            // Without ACPI the guest would not hear its power button, nor find fw_cfg.
+            // Without ACPI the guest would ignore its power button and not find fw_cfg.
             features: Features { acpi: (), apic: () },
             cpu: Cpu {
                 mode: accelerator.processor(),
             },
             on_poweroff: "destroy",
             on_reboot: "restart",
-            // A node that dies stays dead until somebody heals it.
+            // A crashed node stays down until it is healed.
             on_crash: "destroy",
             devices: Devices {
                 list: devices(plan, node, files),
@@ -134,7 +134,7 @@ pub fn qemu_domain(
     )
 }
 
-/// Writes a node's interface alone, plugged in or out: all else must be as in its domain's document.
+/// Renders only a node's interface, with a link state. All else must match its domain document.
 pub fn qemu_link(plan: &Plan, node: &NodePlan, link: Link) -> Result<String, XmlError> {
     xml::to_string(
         "interface",
@@ -150,10 +150,10 @@ fn devices<'a>(plan: &'a Plan, node: &NodePlan, files: &MachineFiles) -> Vec<Dev
             driver: DiskDriver {
                 name: "qemu",
                 kind: "qcow2",
-                // A sync in the guest ends only when the host has synced the file (fdatasync), qcow2's own tables
-                // included. What etcd was told is stored then survives the end of QEMU, and of the host as far as the
-                // host's disk keeps its word. Not `unsafe`, which leaves those tables in QEMU's memory; not `none`,
-                // which would read the disk that all nodes share once for each, past the host's page cache.
+                // A guest's sync returns only after the host has synced the file (fdatasync), including qcow2's tables.
+                // etcd's writes therefore survive a crash of QEMU, and of the host if its disk honours syncs. `unsafe`
+                // would keep those tables in QEMU's memory. `none` would bypass the page cache, and read the shared
+                // base disk once per node.
                 cache: "writeback",
                 // `native` needs a cache mode without the page cache.
                 io: "threads",
@@ -168,9 +168,9 @@ fn devices<'a>(plan: &'a Plan, node: &NodePlan, files: &MachineFiles) -> Vec<Dev
             },
         }),
         Device::Interface(Interface::of(plan, node).virtio()),
-        // The guest's kernel and systemd write here, from the first line on: for the day when a boot fails.
+        // Logs the guest's kernel and systemd from the first line, to diagnose failed boots.
         Device::Serial(Serial::to(&files.console)),
-        // Keys are made while the machine is young and has seen little.
+        // Keys are generated early, when the guest has little entropy.
         Device::Rng(Rng {
             model: "virtio",
             backend: Backend {
@@ -184,7 +184,7 @@ fn devices<'a>(plan: &'a Plan, node: &NodePlan, files: &MachineFiles) -> Vec<Dev
     .collect()
 }
 
-/// What libvirt would add. A node's memory is what was planned, always.
+/// Disables devices that libvirt would add. A node always has its planned memory.
 fn unwanted<'a>() -> [Device<'a>; 3] {
     [
         Device::Controller(Controller {
@@ -198,9 +198,8 @@ fn unwanted<'a>() -> [Device<'a>; 3] {
     ]
 }
 
-/// Writes the document of a machine that only shows whether `kvm` runs guests where libvirt is: kernel and initrd, whose
-/// first process says a word on the console and switches off. It has a node's tag, as node `name`, so that it is found
-/// if it is left behind.
+/// Renders a minimal machine that tests whether KVM works on libvirt's host. Its initrd prints a word on the console
+/// and powers off. It is tagged as node `name`, so that cleanup finds it.
 pub fn trial_domain(
     lab: Option<&LabId>,
     plan: &Plan,
@@ -229,7 +228,7 @@ pub fn trial_domain(
                 mode: accelerator.processor(),
             },
             on_poweroff: "destroy",
-            // A processor that cannot go on resets.
+            // A CPU that cannot continue resets.
             on_reboot: "destroy",
             on_crash: "destroy",
             devices: Devices {

@@ -1,4 +1,4 @@
-//! Readers of what libvirt gives back.
+//! Parses the XML that libvirt returns.
 
 use serde::Deserialize;
 
@@ -7,10 +7,10 @@ use super::element::{NetworkTag, TAG, Tag};
 use crate::name::{ClusterName, LabId, NodeName};
 use crate::xml::{self, XmlError};
 
-/// Whose a domain is, by its tag.
+/// The owner of a domain, from its tag.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Owner {
-    /// The lab; none where the first regent made it.
+    /// The lab, or `None` for a domain from an early version of regent.
     pub lab: Option<LabId>,
     /// Its cluster.
     pub cluster: ClusterName,
@@ -18,7 +18,7 @@ pub struct Owner {
     pub node: NodeName,
 }
 
-/// Reads the tag from a domain's document; none if no regent made it.
+/// Reads a domain's tag. Returns `None` if regent did not create the domain.
 pub fn tag(domain: &str) -> Option<Owner> {
     #[derive(Deserialize)]
     struct Document {
@@ -37,7 +37,7 @@ pub fn tag(domain: &str) -> Option<Owner> {
     })
 }
 
-/// Reads the lab from a network's document; none if no regent made it, or the first one.
+/// Reads a network's lab. Returns `None` if regent did not create the network, or an early version did.
 pub fn network_tag(network: &str) -> Option<LabId> {
     #[derive(Deserialize)]
     struct Document {
@@ -80,7 +80,7 @@ pub fn interfaces(domain: &str) -> Result<Vec<String>, XmlError> {
     Ok(targets.map(|target| target.device).collect())
 }
 
-/// Reads what runs a domain's processors; none for a container.
+/// Reads a domain's accelerator, or `None` for a container.
 pub fn accelerator(domain: &str) -> Result<Option<Accelerator>, XmlError> {
     #[derive(Deserialize)]
     struct Document {
@@ -93,7 +93,7 @@ pub fn accelerator(domain: &str) -> Result<Option<Accelerator>, XmlError> {
         .find(|accelerator| accelerator.domain_type() == kind))
 }
 
-/// Reads as whom a libvirt runs QEMU, `+UID:+GID`, from what it says of its host; none where it does not say.
+/// Reads QEMU's user and group, `+UID:+GID`, from libvirt's capabilities, if they are listed.
 pub fn qemu_owner(capabilities: &str) -> Result<Option<String>, XmlError> {
     #[derive(Deserialize)]
     struct Document {
@@ -125,7 +125,7 @@ pub fn qemu_owner(capabilities: &str) -> Result<Option<String>, XmlError> {
 mod tests {
     use super::*;
 
-    /// As libvirt gives a document back: with elements of its own, and others' tags.
+    /// Returns a document as libvirt does, with extra elements and other tools' tags.
     fn document(metadata: &str) -> String {
         format!(
             "<domain type='lxc' id='91'>
@@ -153,7 +153,7 @@ mod tests {
         let id = LabId::placeholder();
         let ours = ours.replace("cluster=", &format!("lab='{id}' cluster="));
         assert_eq!(tag(&document(&ours)), Some(expected(Some(id.clone()))));
-        // What is no identifier is no tag: it must not pass for one without.
+        // An invalid identifier must not pass as a tag without an identifier.
         assert_eq!(tag(&document(&ours.replace(id.as_str(), "0"))), None);
         assert_eq!(tag(&document("")), None);
         assert_eq!(tag(&document(&ours.replace(TAG, "urn:other"))), None);
@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn a_domain_s_type_says_what_runs_it() {
+    fn accelerator_follows_the_domain_type() {
         let of =
             |kind: &str| accelerator(&document("").replace("'lxc' id", &format!("'{kind}' id")));
         assert_eq!(of("lxc").unwrap(), None);
@@ -182,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn a_host_says_as_whom_qemu_runs() {
+    fn qemu_owner_comes_from_the_capabilities() {
         let host = |models: &str| {
             format!(
                 "<capabilities>

@@ -1,4 +1,4 @@
-//! Where another host keeps what its virtual machines are made of: a storage pool, which is a directory there.
+//! The storage pool for virtual machines on a remote host.
 
 use camino::{Utf8Path, Utf8PathBuf};
 use serde::{Deserialize, Serialize};
@@ -9,13 +9,13 @@ use crate::xml::{self, XmlError};
 /// The pool's name.
 pub const POOL: &str = "regent";
 
-/// The pool's identifier, `regent volumes` in ASCII: libvirt keeps no other mark of whose a pool is.
+/// The pool's UUID, `regent volumes` in ASCII. libvirt has no other way to mark a pool's owner.
 pub const POOL_UUID: &str = "72656765-6e74-2076-6f6c-756d65730000";
 
-/// The pool's directory there.
+/// The pool's directory on the remote host.
 pub const DIRECTORY: &str = "/var/lib/regent/volumes";
 
-/// A volume's path there.
+/// Returns a volume's path on the remote host.
 pub fn path(volume: &str) -> Utf8PathBuf {
     Utf8Path::new(DIRECTORY).join(volume)
 }
@@ -25,7 +25,7 @@ pub fn of_domain(domain: &str, name: &str) -> String {
     format!("{domain}.{name}")
 }
 
-/// Whether a volume is a domain's own, and the domain of the cluster.
+/// Whether a volume belongs to a domain of this cluster.
 pub fn is_of_cluster(volume: &str, cluster: &ClusterName) -> bool {
     volume
         .strip_prefix(cluster.as_str())
@@ -35,7 +35,7 @@ pub fn is_of_cluster(volume: &str, cluster: &ClusterName) -> bool {
         .is_some_and(|(node, _)| !node.contains('-') && node.parse::<NodeName>().is_ok())
 }
 
-/// Writes the pool's document. Whoever runs QEMU may look for a name in it that they know, and nothing more.
+/// Renders the pool. QEMU's user can open files in it by name, but cannot list it.
 pub fn pool() -> Result<String, XmlError> {
     xml::to_string(
         "pool",
@@ -61,14 +61,13 @@ pub fn pool_uuid(pool: &str) -> Result<String, XmlError> {
     Ok(xml::from_str::<Document>(pool)?.uuid)
 }
 
-/// Writes the document of a volume that is a file of so many bytes, as it is: for everybody to read, or for its owner
-/// alone.
+/// Renders a raw volume of `bytes` bytes. A `secret` volume is readable only by its owner.
 pub fn raw_volume(name: &str, bytes: u64, secret: bool) -> Result<String, XmlError> {
     let mode = if secret { "0600" } else { "0644" };
     volume(name, bytes, "raw", mode, None)
 }
 
-/// Writes the document of a volume that shows another one, `below`, and keeps what is written to it for itself.
+/// Renders a copy-on-write volume that is backed by `below`.
 pub fn overlay_volume(name: &str, bytes: u64, below: &Utf8Path) -> Result<String, XmlError> {
     let below = Backing {
         path: below.as_str(),
@@ -92,7 +91,7 @@ fn volume(
                 unit: "bytes",
                 value: bytes,
             },
-            // What is not written takes no room.
+            // The volume is sparse.
             allocation: Bytes {
                 unit: "bytes",
                 value: 0,
@@ -182,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pool_is_known_again() {
+    fn pool_uuid_round_trips() {
         assert_eq!(pool_uuid(&pool().unwrap()).unwrap(), POOL_UUID);
         pool_uuid("<pool/>").unwrap_err();
     }

@@ -1,4 +1,4 @@
-//! Several regents at one store, of which one may be killed.
+//! Tests concurrent processes on one store, including one that is killed.
 
 use std::fs;
 use std::process::{Command, Stdio};
@@ -34,7 +34,11 @@ fn hang_when_told_to() {
 fn a_killed_build_leaves_nothing_that_passes_for_whole() {
     let bench = Bench::new();
     let mut child = Command::new(std::env::current_exe().unwrap())
-        .args(["--exact", "company::hang_when_told_to", "--test-threads=1"])
+        .args([
+            "--exact",
+            "concurrency::hang_when_told_to",
+            "--test-threads=1",
+        ])
         .env("REGENT_TEST_HANG_IN", bench.path(""))
         .stdout(Stdio::null())
         .spawn()
@@ -50,7 +54,7 @@ fn a_killed_build_leaves_nothing_that_passes_for_whole() {
         .path()
         .clone();
 
-    // Somebody else who needs the path waits for the child, and says so; then the child dies.
+    // A second user of the path waits for the child and reports that. Then the child is killed.
     let (events, kept) = recorded();
     let store = bench.store();
     let other = Derivation::build("output", Waiter(builder)).unwrap();
