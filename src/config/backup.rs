@@ -204,7 +204,7 @@ mod tests {
         };
         for place in ["/tmp", "/tmp/backups", "/var/run/backups", "/var/lock/a"] {
             let said = loaded(place).unwrap_err().to_string();
-            assert!(said.contains("no backup can be kept in"), "{said}");
+            assert!(said.contains("backups cannot be stored in"), "{said}");
         }
         loaded("/srv/tmp").unwrap();
     }

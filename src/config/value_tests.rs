@@ -159,8 +159,8 @@ kubeadm: {extraArgs: {apiServer: {v: 2}}}
     assert_eq!(copied, typed);
     for (taint, because) in [
         ("{key: a}", "`effect` is missing"),
-        ("{key: a, effect: Never}", "is no taint"),
-        ("{key: a=b, effect: NoExecute}", "is no taint"),
+        ("{key: a, effect: Never}", "is not a valid taint"),
+        ("{key: a=b, effect: NoExecute}", "is not a valid taint"),
         ("{key: a, operator: Exists}", "unknown key `operator`"),
         ("'a:NoSchedule-'", "removes a taint"),
     ] {

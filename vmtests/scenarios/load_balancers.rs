@@ -145,7 +145,10 @@ fn beside(program: &Program) -> Seen {
 fn lives(program: &Program) -> Seen {
     program.says(&["up"])?;
     let status = program.says(&["status"])?;
-    expect(status.contains("one load balancer: nothing"), status)?;
+    expect(
+        status.contains("the only load balancer is a single point of failure"),
+        status,
+    )?;
 
     let file = program.file()?;
     program.write(&ONE.replace("loadBalancer: { count: 1 }", "loadBalancer: { count: 2 }"))?;

@@ -74,7 +74,7 @@ fn joining_refused_rejects_new_nodes() {
     ] {
         let more = found.replace(from, to);
         let refused = read(&more).unwrap_err().to_string();
-        assert!(refused.contains("no node may join"), "{refused}");
+        assert!(refused.contains("joining is refused"), "{refused}");
         read(&more.replace("joining: refused\n", "")).unwrap();
     }
 }
@@ -123,26 +123,30 @@ fn several_adopted_nodes_may_use_one_node_as_endpoint() {
         assert!(!plan.external_balancer());
     }
     for (control_plane, balancer, said) in [
-        (", endpoint: none", "", "does not say which"),
+        (
+            ", endpoint: none",
+            "",
+            "must be the address of the control-plane node",
+        ),
         (
             ", endpoint: none",
             ", address: 192.0.2.9",
-            "does not say which",
+            "must be the address of the control-plane node",
         ),
         (
             ", machines: [192.0.2.13], endpoint: none",
             ", address: 192.0.2.11",
-            "need an endpoint that is none of theirs",
+            "need a load balancer as their endpoint",
         ),
         (
             "",
             ", external: 192.0.2.9, name: server1",
-            "by server1 everybody comes to one node",
+            "server1 points to one node",
         ),
         (
             "",
             ", external: 192.0.2.11",
-            "192.0.2.11 is a machine's own address",
+            "192.0.2.11 is the address of a node",
         ),
     ] {
         let wrong = read(control_plane, balancer).unwrap_err();
@@ -157,7 +161,7 @@ fn several_adopted_nodes_may_use_one_node_as_endpoint() {
 #[test]
 fn server_errors_are_reported_at_their_position() {
     for (from, to, said) in [
-        ("192.0.2.21", "192.0.2.11", "192.0.2.11 is named twice"),
+        ("192.0.2.21", "192.0.2.11", "192.0.2.11 is listed twice"),
         (
             "192.0.2.21",
             "192.0.3.21",
@@ -166,7 +170,7 @@ fn server_errors_are_reported_at_their_position() {
         (
             "192.0.2.10",
             "192.0.2.12",
-            "192.0.2.12 is a machine's own address",
+            "192.0.2.12 is the address of a node",
         ),
         (
             "192.0.2.10",
@@ -192,7 +196,7 @@ fn server_errors_are_reported_at_their_position() {
         (
             "{machines: [192.0.2.21]}",
             "{machines: [192.0.2.21], cpus: 4}",
-            "workers.cpus: a machine",
+            "workers.cpus: this key does not apply",
         ),
         (
             "network: {cidr: 192.0.2.0/24}\n",
@@ -202,33 +206,37 @@ fn server_errors_are_reported_at_their_position() {
         (
             "{machines: [192.0.2.21]}",
             "{adopted: {w1: 192.0.2.21}}",
-            "regent calls a node of its own w1",
+            "the name w1 is reserved",
         ),
         (
             "machines: [192.0.2.11, 192.0.2.12, 192.0.2.13]",
             "adopted: {server1: 192.0.2.11}",
-            "no control-plane node is regent's own",
+            "all control-plane nodes are adopted",
         ),
         (
             "{on: controlPlane, address: 192.0.2.10}",
             "{external: 192.0.2.11}",
-            "192.0.2.11 is a machine's own address",
+            "192.0.2.11 is the address of a node",
         ),
-        ("192.0.2.10", "192.0.2.255", "192.0.2.255 is no machine's"),
+        (
+            "192.0.2.10",
+            "192.0.2.255",
+            "192.0.2.255 is the network or broadcast address",
+        ),
         (
             "{on: controlPlane, ",
             "{external: 192.0.2.9, ",
-            "`loadBalancer.address` does not go with",
+            "`loadBalancer.address` conflicts with",
         ),
         (
             "name: demo",
             "name: demo\nhypervisor: {driver: lxc}",
-            "hypervisor.driver: a machine",
+            "hypervisor.driver: this key does not apply",
         ),
         (
             "name: demo",
             "name: demo\netcd: {external: {count: 3}}",
-            "no nodes of its own yet",
+            "dedicated etcd nodes are not supported",
         ),
     ] {
         let text = WHOLE.replace(from, to);
@@ -252,7 +260,7 @@ fn server_errors_are_reported_at_their_position() {
                 .next()
                 .unwrap()
                 .to_string()
-                .contains("no machine is named")
+                .contains("the file lists no machines")
         );
     }
 }
@@ -265,7 +273,7 @@ fn count_hint_suggests_only_valid_counts() {
         let text = WHOLE.replace(without, "");
         let said = load(&text, "cluster.yaml", &Machine::default()).unwrap_err();
         let said = said.to_string();
-        assert!(said.contains("0 machines are named"), "{said}");
+        assert!(said.contains("lists 0 machines"), "{said}");
         assert_eq!(said.contains("write `count: 0`"), advised, "{said}");
     }
 }

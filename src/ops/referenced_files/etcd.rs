@@ -83,7 +83,7 @@ mod tests {
         write("client.crt", ended.certificate.pem());
         write("client.key", ended.key.serialize_pem());
         let said = read(directory, &spec).unwrap_err().to_string();
-        assert!(said.contains("ended 2020-01-01"), "{said}");
+        assert!(said.contains("expired at 2020-01-01"), "{said}");
         fs::remove_file(directory.join("ca.crt")).unwrap();
         let said = read(directory, &spec).unwrap_err().to_string();
         assert!(said.contains("ca.crt"), "{said}");

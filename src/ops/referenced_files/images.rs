@@ -280,16 +280,19 @@ mod tests {
     fn unusable_archives_are_reported() {
         let short = r#"{"manifests": [{"annotations": {"io.containerd.image.name": "me/app:1"}}]}"#;
         for (files, expected) in [
-            (&[("layer", "x")][..], "/app.tar: it holds no images"),
-            (&[LAYOUT], "/app.tar: it holds no images"),
-            (&[("index.json", "{}")], "/app.tar: it holds no images"),
+            (&[("layer", "x")][..], "/app.tar: the archive has no images"),
+            (&[LAYOUT], "/app.tar: the archive has no images"),
+            (
+                &[("index.json", "{}")],
+                "/app.tar: the archive has no images",
+            ),
             (
                 &[LAYOUT, ("index.json", r#"{"manifests": [{}]}"#)],
                 "/app.tar: its images have no name",
             ),
             (
                 &[LAYOUT, ("index.json", short)],
-                "/app.tar: its image is called `me/app:1`, and a pod's would be `docker.io/me/app:1`",
+                "/app.tar: its image is named `me/app:1`, but pods would look for `docker.io/me/app:1`",
             ),
             (
                 &[("manifest.json", "{")],
@@ -305,6 +308,6 @@ mod tests {
         assert!(matches!(error, ReferencedFileError::Read { .. }), "{error}");
         std::fs::write(root.join("a.tar"), vec![31_u8; 2048]).unwrap();
         let error = read(&root, &["a.tar".into()]).unwrap_err().to_string();
-        assert!(error.contains("no whole tar archive"), "{error}");
+        assert!(error.contains("not a complete tar archive"), "{error}");
     }
 }

@@ -190,13 +190,13 @@ mod tests {
         let said = error.to_string().replace(root.as_str(), "");
         for expected in [
             "/apps/1.yaml:5: `apiVersion` is missing",
-            "/apps/2.yaml: it says nothing",
+            "/apps/2.yaml: the file is empty",
             "/apps/3.yaml:1: not YAML",
-            "/apps/4.yaml:1: a manifest is a mapping",
-            "/apps/5.yaml:1: the Pod has a `generateName`",
+            "/apps/4.yaml:1: a manifest must be a mapping",
+            "/apps/5.yaml:1: the Pod uses `generateName`",
             "/apps/6.yaml:1: items[0]: the Secret has no `metadata.name`",
-            "/apps/7.yaml:1: this is a cluster's file",
-            "/apps/kustomization.yaml: a kustomization is not applied",
+            "/apps/7.yaml:1: this is a regent cluster file",
+            "/apps/kustomization.yaml: kustomizations are not supported",
         ] {
             assert!(said.contains(expected), "{expected} in {said}");
         }
@@ -221,9 +221,9 @@ mod tests {
         let error = read(&root.join("apps"), &root.join("cluster.yaml")).unwrap_err();
         let said = error.to_string().replace(root.as_str(), "");
         let expected = [
-            "/apps/1.yaml:1: the Pod's name is no text; put it into quotes",
+            "/apps/1.yaml:1: the Pod's name is not a string; put it in quotes",
             "/apps/2.yaml:2: not UTF-8",
-            "/apps/3: manifests stand in one directory",
+            "/apps/3: subdirectories are not supported",
             "/apps/4.yaml: cannot be read: it is not a regular file",
             "/apps/6.yaml: cannot be read: No such file",
             "/apps/7.yaml:1: the List is empty",

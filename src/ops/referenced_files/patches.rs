@@ -235,20 +235,20 @@ mod tests {
         .unwrap_err();
         for expected in [
             "patches etcd, kube-apiserver",
-            "/etcd.yml: a patch ends in .yaml or .json",
-            "/etcd+patch.yaml: `patch` is no type of patch",
-            "/etcd.1.yaml: kubeadm takes no further dot",
+            "/etcd.yml: the file name must end in .yaml or .json",
+            "/etcd+patch.yaml: `patch` is not a patch type",
+            "/etcd.1.yaml: kubeadm allows no dot",
             "/etcd0.yaml:1: not YAML",
-            "/etcd1.yaml:1: a patch of this type is a mapping",
-            "/etcd2+json.yaml:1: a JSON patch is a list",
+            "/etcd1.yaml:1: a patch of this type must be a mapping",
+            "/etcd2+json.yaml:1: a JSON patch must be a list",
             "/etcd3+json.yaml:1: every operation of a JSON patch",
-            "/etcd7+json.yaml:1: an `op` is add, remove",
-            "/etcd8+json.yaml:1: a `path` begins with `/`",
-            "/etcd9+json.yaml:1: a `path` begins with `/`, and so does the `from`",
-            "/etcd4.yaml: it says nothing",
-            "/etcd6.yaml:3: a patch of this type is a mapping",
-            "/etcd 5.yaml: a patch's name is made of",
-            "/more: kubeadm's patches stand in one directory",
+            "/etcd7+json.yaml:1: an `op` must be add, remove",
+            "/etcd8+json.yaml:1: `path` must start with `/`",
+            "/etcd9+json.yaml:1: `path` must start with `/`, and so must `from`",
+            "/etcd4.yaml: the file is empty",
+            "/etcd6.yaml:3: a patch of this type must be a mapping",
+            "/etcd 5.yaml: the file name may contain only",
+            "/more: kubeadm does not read patches in subdirectories",
         ] {
             assert!(said.contains(expected), "{expected} in {said}");
         }
@@ -281,6 +281,10 @@ mod tests {
 
     #[test]
     fn a_directory_without_a_patch_is_a_mistake() {
-        assert!(said(&[]).unwrap_err().contains("it has no patch"));
+        assert!(
+            said(&[])
+                .unwrap_err()
+                .contains("the directory has no patch")
+        );
     }
 }

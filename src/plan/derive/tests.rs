@@ -113,10 +113,7 @@ fn a_second_load_balancer_comes_by_number_or_by_name() {
         spec.load_balancer.machines = vec!["192.0.2.31".parse().unwrap()];
     });
     let servers = servers.warning().unwrap();
-    assert!(
-        servers.contains("below `loadBalancer.machines`"),
-        "{servers}"
-    );
+    assert!(servers.contains("to `loadBalancer.machines`"), "{servers}");
 }
 
 #[test]

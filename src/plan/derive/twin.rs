@@ -322,6 +322,9 @@ mod tests {
             spec.network.pod_subnet = "10.244.0.0/22".parse().unwrap();
         });
         let said = twin(&wide).unwrap_err().to_string();
-        assert!(said.starts_with("server1 would have no range"), "{said}");
+        assert!(
+            said.starts_with("server1 would not get its own pod subnet"),
+            "{said}"
+        );
     }
 }

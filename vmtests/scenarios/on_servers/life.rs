@@ -77,7 +77,7 @@ fn may_do_without(servers: &Servers) -> Result {
     ];
     expect(named.iter().all(|named| file.contains(named)), file)?;
     let refused = refuses(servers.command(&["up"])?, USAGE)?;
-    expect(refused.contains("no node may join"), refused)?;
+    expect(refused.contains("joining is refused"), refused)?;
     servers.edit("\njoining: refused\n", "\n")
 }
 

@@ -160,10 +160,10 @@ fn without_the_archive_current_versions_are_recorded_and_reused() {
 fn a_lock_file_of_the_user_or_locked_makes_it_an_error() {
     let mut machine = Machine::new(Server::with(&[]));
     machine.locked = true;
-    machine.assert_fails("has left every mirror");
+    machine.assert_fails("is no longer on any mirror");
     machine.locked = false;
     fs::write(machine.directory.join(NAME), &machine.built_in).unwrap();
-    machine.assert_fails("has left every mirror");
+    machine.assert_fails("is no longer on any mirror");
 }
 
 #[test]
@@ -173,7 +173,7 @@ fn the_unchanged_lock_file_of_a_checkout_counts_as_built_in() {
     fs::write(machine.directory.join(VERSIONS), "").unwrap();
     let path = machine.directory.join(NAME);
     fs::write(&path, serde_json::to_string(&lock("0.9-1")).unwrap()).unwrap();
-    machine.assert_fails("has left every mirror");
+    machine.assert_fails("is no longer on any mirror");
     fs::write(&path, &machine.built_in).unwrap();
     assert_eq!(machine.build().unwrap(), CURRENT);
     assert_eq!(fs::read_to_string(path).unwrap(), machine.built_in);
@@ -194,7 +194,7 @@ fn a_wrong_hash_never_leads_to_other_versions() {
 fn a_mirror_that_is_down_or_syncing_changes_no_version() {
     let mut machine = Machine::new(Server::with(&[]));
     machine.indexed = PINNED;
-    machine.assert_fails("has left every mirror");
+    machine.assert_fails("is no longer on any mirror");
     machine.indexed = CURRENT;
     machine.mirrors = vec![Server::unavailable()];
     machine.assert_fails("503");
