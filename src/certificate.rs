@@ -56,7 +56,8 @@ const CROSS_KEPT: SignedDuration = SignedDuration::from_hours(365 * 24);
 /// The most rotations that a chain spans. Some TLS clients refuse long chains.
 const CROSS_DEPTH: usize = 4;
 
-/// Selects from a PEM text the cross certificates that link `ca` to the CAs it replaced within the last year, newest first, as PEM.
+/// Selects from a PEM text the cross certificates that link `ca` to the CAs it replaced within the last year, newest
+/// first, as PEM.
 pub(crate) fn cross_chain(ca: &[u8], candidates: &[u8], now: Timestamp) -> String {
     fn parsed(block: &Pem) -> Option<(&Pem, X509Certificate<'_>)> {
         Some((block, block.parse_x509().ok()?))

@@ -77,7 +77,8 @@ pub(crate) fn read_json<T: DeserializeOwned>(path: &Utf8Path) -> Result<Option<T
         .map_err(damaged(path))
 }
 
-/// Reads a JSON file of a versioned format and migrates it to the current version. Returns `None` if the file does not exist.
+/// Reads a JSON file of a versioned format and migrates it to the current version. Returns `None` if the file does not
+/// exist.
 pub(crate) fn read_versioned<T: DeserializeOwned>(
     path: &Utf8Path,
     format: &Format,

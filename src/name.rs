@@ -275,7 +275,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lab_s_identifier_has_32_digits() {
+    fn lab_id_has_32_digits() {
         let drawn = LabId::draw(&mut [0xabu8; 16].as_slice()).unwrap();
         assert_eq!(drawn.as_str(), "ab".repeat(16));
         assert_eq!(drawn.to_string().parse::<LabId>().unwrap(), drawn);

@@ -54,7 +54,8 @@ pub(crate) fn parse_label(text: &str) -> Result<(String, String), ValueError> {
     Ok((key.to_owned(), value.to_owned()))
 }
 
-/// Whether a label can go into the kubelet's `--node-labels`. The kubelet exits on other labels, so they are set through the API.
+/// Whether a label can go into the kubelet's `--node-labels`. The kubelet exits on other labels, so they are set
+/// through the API.
 pub(crate) fn kubelet_may_set(key: &str) -> bool {
     let Some((prefix, _)) = key.split_once('/') else {
         return true;

@@ -345,8 +345,8 @@ impl BackupSpec {
 section! {
     /// Settings of `regent verify`.
     VerifySpec::defaults() {
-        /// Labels on every object that the verifier creates, pods included, for clusters whose admission policies require them. The verifier's
-        /// own labels, such as `app` on its pods, take precedence.
+        /// Labels on every object that the verifier creates, pods included, for clusters whose admission policies
+        /// require them. The verifier's own labels, such as `app` on its pods, take precedence.
         labels "labels": BTreeMap<String, String> = BTreeMap::new(), object_labels(), omit "BTreeMap::is_empty";
     }
 }

@@ -12,7 +12,8 @@ use super::quantity::{
 };
 use super::rule::{Spelling, serde_as_text};
 
-/// An amount of memory in bytes; written as a Kubernetes quantity (`2Gi`, `1.5Gi`, `4G`) or as `2GiB`, and rounded up to whole MiB.
+/// An amount of memory in bytes; written as a Kubernetes quantity (`2Gi`, `1.5Gi`, `4G`) or as `2GiB`, and rounded up
+/// to whole MiB.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Memory(pub u64);
 

@@ -1,4 +1,5 @@
-//! Values as Kubernetes users type them. The expected amounts follow `resource.ParseQuantity` and Go's `time.ParseDuration`.
+//! Values as Kubernetes users type them. The expected amounts follow `resource.ParseQuantity` and Go's
+//! `time.ParseDuration`.
 
 use std::time::Duration;
 

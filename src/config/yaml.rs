@@ -70,7 +70,8 @@ pub fn from_str<T: DeserializeOwned>(text: &str) -> Result<T, Error> {
         .map_err(|error| Error::Read(Box::new(error)))
 }
 
-/// Like [`from_str`], for a file that a user has written: empty documents are skipped, and errors name no Rust type. None if the file is empty.
+/// Like [`from_str`], for a file that a user has written: empty documents are skipped, and errors name no Rust type.
+/// None if the file is empty.
 pub(crate) fn from_user_file<T: DeserializeOwned>(text: &str) -> Result<Option<T>, Error> {
     let documents = serde_saphyr::from_multiple_with_options(text, strict());
     let mut documents: Vec<T> = documents.map_err(|error| {

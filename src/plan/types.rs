@@ -46,7 +46,8 @@ pub struct Plan {
     pub connect: Connect,
     /// The nodes' network.
     pub network: NetworkPlan,
-    /// Every node: load balancers, nodes of an external etcd, control-plane nodes, workers, each in the order of their numbers.
+    /// Every node: load balancers, nodes of an external etcd, control-plane nodes, workers, each in the order of their
+    /// numbers.
     pub nodes: Vec<NodePlan>,
     /// The number of workers that are recreated at the same time.
     #[serde(default = "one")]
@@ -122,7 +123,8 @@ pub struct BackupPlan {
 }
 
 impl Plan {
-    /// Copies the keys that configure regent's commands and not the cluster. They apply as soon as `cluster.yaml` has them, without `up`.
+    /// Copies the keys that configure regent's commands and not the cluster. They apply as soon as `cluster.yaml` has
+    /// them, without `up`.
     pub(crate) fn take_command_options(&mut self, file: &Self) {
         self.drain_timeout = file.drain_timeout;
         self.verify_labels.clone_from(&file.verify_labels);
@@ -390,7 +392,8 @@ pub struct NodePlan {
 }
 
 impl NodePlan {
-    /// Returns the labels that its kubelet registers it with. The planner's `labels` step sets the others through the API.
+    /// Returns the labels that its kubelet registers it with. The planner's `labels` step sets the others through the
+    /// API.
     pub(crate) fn kubelet_labels(&self) -> BTreeMap<String, String> {
         let mut labels = self.labels.clone();
         labels.retain(|key, _| kubelet_may_set(key));

@@ -114,8 +114,8 @@ impl Fetcher {
         })
     }
 
-    /// Downloads to `out`, which does not exist yet, and checks length and hash. A wrong hash from a mirror is an error even if the snapshot
-    /// archive has the file.
+    /// Downloads to `out`, which does not exist yet, and checks length and hash. A wrong hash from a mirror is an error
+    /// even if the snapshot archive has the file.
     pub(super) fn fetch(
         &self,
         download: &Download,
@@ -145,7 +145,8 @@ impl Fetcher {
         })
     }
 
-    /// Tries URLs in order. Returns none once one has supplied the file, and an error if none did and one had other content.
+    /// Tries URLs in order. Returns none once one has supplied the file, and an error if none did and one had other
+    /// content.
     fn try_each(
         &self,
         urls: impl IntoIterator<Item = String>,

@@ -1,4 +1,4 @@
-//! Where Debian packages come from: an ordered list of mirrors.
+//! The ordered list of Debian mirrors.
 
 use std::fs;
 use std::path::Path;

@@ -1,7 +1,8 @@
 //! Debian's snapshot archive, which keeps the packages that mirrors have dropped.
 //!
-//! It serves files by SHA-1 (`/file/HASH`), while the lock file pins SHA-256. Its JSON interface maps a package's name and version to the
-//! SHA-1. That hash is only an address: the download is checked against the lock file like any other.
+//! It serves files by SHA-1 (`/file/HASH`), while the lock file pins SHA-256. Its JSON interface maps a package's name
+//! and version to the SHA-1. That hash is only an address: the download is checked against the lock file like any
+//! other.
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
@@ -60,7 +61,8 @@ impl SnapshotArchive {
         &self.0
     }
 
-    /// Returns the URLs of the files that may be the package at `path` on a mirror. Empty if the archive does not know it.
+    /// Returns the URLs of the files that may be the package at `path` on a mirror. Empty if the archive does not know
+    /// it.
     pub(super) fn locate(&self, path: &str, get: Get<'_>) -> Result<Vec<String>, String> {
         let Some([name, version, architecture]) = package(path) else {
             return Ok(Vec::new());

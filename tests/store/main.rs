@@ -87,7 +87,7 @@ impl Builder for Diarist {
     }
 }
 
-/// A store in a directory of its own, and a diary beside it.
+/// A temporary store and its build diary.
 struct Bench {
     directory: tempfile::TempDir,
 }

@@ -95,8 +95,8 @@ pub fn parse(text: &str) -> Result<Option<Node>, SyntaxError> {
 /// The hint for a no-break space, which YAML does not treat as a space.
 pub(crate) const RETYPE_SPACE: &str = "replace the no-break space (U+00A0) with a normal space; it comes with text copied from web pages";
 
-/// Finds what copying from a web page leaves behind: a Markdown code fence, or a no-break space where YAML needs a space. The parser's own
-/// error names neither, and may point at another line.
+/// Finds what copying from a web page leaves behind: a Markdown code fence, or a no-break space where YAML needs a
+/// space. The parser's own error names neither, and may point at another line.
 pub(super) fn paste_mistake(text: &str) -> Option<SyntaxError> {
     let mut start = 0;
     for line in text.split_inclusive('\n') {

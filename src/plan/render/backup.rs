@@ -61,7 +61,8 @@ pub const RECORD: &str = "record.json";
 /// The SHA-256 of all other files in the archive, in `sha256sum` format.
 pub const SUMS: &str = "SHA256SUMS";
 
-/// The keys without which a backup cannot be restored, below `/etc/kubernetes`. The script finds the key for Secrets by itself.
+/// The keys without which a backup cannot be restored, below `/etc/kubernetes`. The script finds the key for Secrets by
+/// itself.
 pub(crate) const REQUIRED_KEYS: [&str; 7] = [
     "pki/ca.crt",
     "pki/ca.key",
@@ -78,7 +79,8 @@ const INSPECT: &str = include_str!("backup/inspect.sh");
 /// Deletes this cluster's oldest backups. It always keeps `$name`, even if the clock was ahead when the others were made.
 const PRUNE: &str = r#"ls -1 "$to" | grep "^$cluster-$id-[0-9TZ]*\.age$" | grep -v -x "$name" | sort -r | tail -n +$keep | while read -r old; do rm -f "$to/$old"; done"#;
 
-/// The file name of the last backup that failed its checks. It is kept for its etcd snapshot, and does not count as a backup.
+/// The file name of the last backup that failed its checks. It is kept for its etcd snapshot, and does not count as a
+/// backup.
 pub(crate) fn rejected(cluster: &ClusterName) -> String {
     format!("{cluster}.rejected.age")
 }

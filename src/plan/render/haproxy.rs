@@ -3,7 +3,7 @@
 use crate::config::Tuning;
 use crate::plan::Plan;
 
-/// Where the load balancer keeps the cluster's CA certificate. haproxy does not start without it.
+/// The path of the cluster's CA certificate on a load balancer. haproxy does not start without it.
 pub const CLUSTER_CA: &str = "/etc/haproxy/cluster-ca.crt";
 
 /// haproxy's control socket: `show servers state` and friends.
@@ -130,8 +130,8 @@ backend unchecked
 }
 
 /// The sample of kubeadm's high availability guide (`ha-considerations.md` in kubernetes/kubeadm): its timers and
-/// retries, haproxy's own defaults where it has none (a check every 2 s, down after 3), and nothing that ends open connections.
-/// Its HTTP timeouts are left out, they mean nothing in TCP mode.
+/// retries, haproxy's own defaults where it has none (a check every 2 s, down after 3), and nothing that ends open
+/// connections. Its HTTP timeouts are left out, they mean nothing in TCP mode.
 fn kubeadm_docs(plan: &Plan) -> String {
     let (global, bind) = (global(), bind(plan));
     let checked = servers(plan, |name| format!(" check-sni {name} verifyhost {name}"));

@@ -1,7 +1,7 @@
 //! etcd's supported upgrade paths, and the patch releases that regent builds to follow them.
 //!
-//! A rolling upgrade to a minor version needs every member at a minimum patch release of the previous one. kubeadm ignores this: 1.36 deploys
-//! etcd 3.6.8 and 1.37 deploys 3.7.0, whose upgrade guide requires 3.6.11.
+//! A rolling upgrade to a minor version needs every member at a minimum patch release of the previous one. kubeadm
+//! ignores this: 1.36 deploys etcd 3.6.8 and 1.37 deploys 3.7.0, whose upgrade guide requires 3.6.11.
 
 use std::fmt;
 use std::sync::Arc;
@@ -55,7 +55,8 @@ pub(crate) struct UpgradePath {
     pub(crate) via: Option<EtcdVersion>,
 }
 
-/// From the checklists of <https://etcd.io/docs/v3.7/upgrades/>. regent never deploys 3.5, so it builds no patch release of it.
+/// From the checklists of <https://etcd.io/docs/v3.7/upgrades/>. regent never deploys 3.5, so it builds no patch
+/// release of it.
 const PATHS: [UpgradePath; 2] = [
     UpgradePath {
         minimum: EtcdVersion::new(5, 32),
@@ -75,7 +76,8 @@ impl UpgradePath {
     }
 }
 
-/// The container image of an intermediate etcd release. No node image contains it: it is built only for clusters that need it.
+/// The container image of an intermediate etcd release. No node image contains it: it is built only for clusters that
+/// need it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct PatchImage(pub(crate) EtcdVersion);
 

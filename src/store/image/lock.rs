@@ -131,7 +131,8 @@ pub(super) const NAME: &str = "regent.lock";
 
 impl Lock {
     /// Returns the lock file in force, and where it is: `regent.lock` in the current directory if there is one,
-    /// else the one that was compiled in. A store may replace the latter with versions of its own: see [`realise`](super::realise).
+    /// else the one that was compiled in. A store may replace the latter with versions of its own: see
+    /// [`realise`](super::realise).
     ///
     /// # Errors
     /// When the file cannot be read or understood.

@@ -1,4 +1,4 @@
-//! What nodes boot: recipes under `images/` turned into derivations, and those into store paths.
+//! Node images: turns the recipes under `images/` into derivations, and builds them.
 //!
 //! ```text
 //! Debian packages ─▶ debian-root ─────────────────────────────────────────────▶ node-root ─┐

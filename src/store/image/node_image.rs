@@ -92,8 +92,9 @@ pub enum ImageError {
 
 /// Realises the node image for `version` and a kind of node in the store at `store`, building what is missing.
 ///
-/// A package that the mirrors have dropped comes from Debian's snapshot archive. If that fails too and the lock file is the built-in one, the
-/// mirrors' current versions are recorded in the store and used from then on, unless `REGENT_LOCKED` is set.
+/// A package that the mirrors have dropped comes from Debian's snapshot archive. If that fails too and the lock file is
+/// the built-in one, the mirrors' current versions are recorded in the store and used from then on, unless
+/// `REGENT_LOCKED` is set.
 ///
 /// # Errors
 /// When the lock file does not fit, or something cannot be fetched or built.

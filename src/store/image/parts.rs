@@ -124,7 +124,8 @@ pub fn parts(lock: &Lock, version: KubernetesVersion, driver: Driver) -> Result<
     })
 }
 
-/// Derives the image of an etcd release that no Kubernetes version deploys. It is built like the others, under another name.
+/// Derives the image of an etcd release that no Kubernetes version deploys. It is built like the others, under another
+/// name.
 pub(super) fn etcd_image(
     lock: &Lock,
     release: &str,

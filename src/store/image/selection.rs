@@ -1,7 +1,8 @@
 //! Chooses the lock file for a store, and replaces the built-in one when its packages can no longer be downloaded.
 //!
-//! In order of precedence: the user's `regent.lock` in the current directory, the versions that an earlier run resolved for this store, and
-//! the built-in lock file. Resolved versions are recorded under the hash of the built-in lock file, so a regent with newer pins ignores them.
+//! In order of precedence: the user's `regent.lock` in the current directory, the versions that an earlier run resolved
+//! for this store, and the built-in lock file. Resolved versions are recorded under the hash of the built-in lock file,
+//! so a regent with newer pins ignores them.
 
 use std::fs;
 use std::io::ErrorKind;
@@ -108,8 +109,8 @@ impl<'a> Selector<'a> {
         self.store.join(RESOLVED).join(format!("{hash}.lock"))
     }
 
-    /// Runs `build` with the lock file that applies. If a package of the built-in one is gone from the mirrors and the snapshot archive,
-    /// records the mirrors' current versions and builds with those.
+    /// Runs `build` with the lock file that applies. If a package of the built-in one is gone from the mirrors and the
+    /// snapshot archive, records the mirrors' current versions and builds with those.
     pub(super) fn build<T>(
         self,
         events: &Events,

@@ -8,7 +8,7 @@ use crate::name::LabId;
 use crate::plan::{NodePlan, Plan};
 use crate::xml::{self, XmlError};
 
-/// Where an LXC node's `/var/lib` directories live that cannot be on its overlay: an overlay cannot hold the
+/// The `/var/lib` directories of an LXC node that cannot be on its overlay: an overlay cannot hold the
 /// upper layers of another one (containerd), and etcd and the kubelet want a real disk.
 pub const DATA_DIRECTORIES: [&str; 3] = ["containerd", "etcd", "kubelet"];
 

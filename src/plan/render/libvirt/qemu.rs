@@ -82,7 +82,7 @@ pub const DISK_TARGET: &str = "vda";
 /// Writes the document of a node that is a virtual machine. Its architecture is the host's.
 ///
 /// Credentials are files that QEMU reads, handed over by its firmware configuration device (`fw_cfg`), so that no key
-/// stands in the document or among QEMU's arguments, which every user of the host may read.
+/// appears in the document or among QEMU's arguments, which every user of the host may read.
 pub fn qemu_domain(
     lab: Option<&LabId>,
     plan: &Plan,

@@ -165,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn a_running_domain_has_the_host_s_ends_of_its_interfaces() {
+    fn reads_the_host_interfaces_of_a_running_domain() {
         assert_eq!(interfaces(&document("")).unwrap(), ["vnet0", "vnet2"]);
         let off = document("").replace("<target dev='vnet0'/>", "");
         assert_eq!(interfaces(&off).unwrap(), ["vnet2"]);
