@@ -7,7 +7,7 @@ use std::io::{self, BufReader, Read};
 use camino::{Utf8Path, Utf8PathBuf};
 use serde::Deserialize;
 
-use super::{ReferencedFileError, ValidationError, open, sound, unreadable};
+use super::{ReferencedFileError, ValidationError, open, unless_errors, unreadable};
 use crate::plan::ImageArchive;
 use crate::store::Sha256;
 

@@ -3,7 +3,7 @@
 use camino::Utf8Path;
 use serde_json::Value;
 
-use super::{ReferencedFileError, ValidationError, entries, sound, text};
+use super::{ReferencedFileError, ValidationError, entries, text, unless_errors};
 use crate::config::yaml;
 
 /// Returns the name and text of each manifest in `directory`, sorted by name regardless of the locale.

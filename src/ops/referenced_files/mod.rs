@@ -154,7 +154,7 @@ fn open(path: &Utf8Path) -> io::Result<File> {
 }
 
 /// Returns `found` unless there are errors.
-fn sound<T>(found: T, mistakes: Vec<ValidationError>) -> Result<T, ReferencedFileError> {
+fn unless_errors<T>(found: T, mistakes: Vec<ValidationError>) -> Result<T, ReferencedFileError> {
     match mistakes.is_empty() {
         true => Ok(found),
         false => Err(ReferencedFileError::Wrong(mistakes)),

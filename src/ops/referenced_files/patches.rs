@@ -4,7 +4,7 @@
 use camino::Utf8Path;
 use serde_json::Value;
 
-use super::{ReferencedFileError, ValidationError, entries, sound, text};
+use super::{ReferencedFileError, ValidationError, entries, text, unless_errors};
 use crate::config::KubernetesVersion;
 use crate::config::yaml;
 
@@ -234,7 +234,7 @@ mod tests {
         ])
         .unwrap_err();
         for expected in [
-            "patches etcd, kube-apiserver",
+            ": etcd, kube-apiserver",
             "/etcd.yml: the file name must end in .yaml or .json",
             "/etcd+patch.yaml: `patch` is not a patch type",
             "/etcd.1.yaml: kubeadm allows no dot",
@@ -276,7 +276,10 @@ mod tests {
         };
         assert_eq!(asked("1.37.2").unwrap().len(), 1);
         let said = asked("1.36.3").unwrap_err();
-        assert!(said.contains("kubeadm 1.36.3 patches etcd"), "{said}");
+        assert!(
+            said.contains("patch target of kubeadm 1.36.3: etcd"),
+            "{said}"
+        );
     }
 
     #[test]
