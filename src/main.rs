@@ -1,21 +1,11 @@
-//! `regent`, the program. Everything is in the library.
-
-use tracing_subscriber::EnvFilter;
+//! The `regent` binary. All logic is in the library.
 
 fn main() {
     regent::infra::host_checks::set_umask();
     regent::program::complete_path();
-    // Fails only when a provider is installed already, and then there is one.
+    // This fails only if a crypto provider is already installed, which is just as good.
     let _ = rustls::crypto::ring::default_provider().install_default();
-    tracing_subscriber::fmt()
-        .with_env_filter(
-            EnvFilter::builder()
-                .with_env_var("REGENT_LOG")
-                .from_env_lossy(),
-        )
-        .with_writer(std::io::stderr)
-        .init();
     let code = regent::cli::run::run(std::env::args_os());
-    // A process that has done its work ends, whatever a library still waits for.
+    // Exit at once, even if a library still waits for something.
     regent::cli::interrupt::leave(code)
 }

@@ -1,4 +1,4 @@
-//! The program from the outside: exit codes, and what goes where. Needs neither root nor a lab.
+//! Tests the binary from outside: exit codes and output streams. Needs neither root nor a lab.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -11,7 +11,7 @@ use std::time::Duration;
 use assert_cmd::Command;
 use rustix::process::{Pid, Signal, kill_process};
 
-/// regent in an empty environment and an empty directory.
+/// Runs regent in an empty environment and an empty directory.
 fn regent(directory: &Path, args: &[&str]) -> Output {
     Command::cargo_bin("regent")
         .unwrap()
@@ -70,11 +70,11 @@ fn a_file_from_a_pipe_refuses_changes_too() {
 }
 
 #[test]
-fn a_twin_that_cannot_be_is_refused_before_any_is_made() {
+fn an_invalid_twin_is_refused_before_any_is_created() {
     let scratch = scratch();
     let small = "apiVersion: regent/v1\nname: a\nhypervisor: {driver: lxc}\ncontrolPlane: {count: 1}\nworkers:\n";
     fs::write(scratch.path().join("cluster.yaml"), small).unwrap();
-    for (row, said) in [
+    for (row, text) in [
         ("twin: {workers.cuont: 1}", "`count`"),
         ("twin: {workers.count: many}", "workers.count"),
         ("twin: {kubernetes.minor: 36}", "kubernetes"),
@@ -85,14 +85,17 @@ fn a_twin_that_cannot_be_is_refused_before_any_is_made() {
         let row = format!("- {{faults: [kill], targets: [w2], expect: returns, {row}}}");
         fs::write(scratch.path().join("m.yaml"), &row).unwrap();
         let refused = regent(scratch.path(), &["verify", "--matrix", "m.yaml"]);
-        let told = stderr(&refused);
-        assert!(code(&refused) == 2 && told.contains(said), "{row}: {told}");
+        let error = stderr(&refused);
+        assert!(
+            code(&refused) == 2 && error.contains(text),
+            "{row}: {error}"
+        );
     }
     assert!(!scratch.path().join("evidence").exists());
 }
 
 #[test]
-fn init_overwrites_only_when_told_to() {
+fn init_overwrites_only_with_force() {
     let scratch = scratch();
     let file = scratch.path().join("cluster.yaml");
     fs::write(&file, "mine").unwrap();
@@ -104,9 +107,9 @@ fn init_overwrites_only_when_told_to() {
     assert_ne!(fs::read_to_string(&file).unwrap(), "mine");
 }
 
-/// `status`, `doctor --ssh` and verdicts have what nodes and servers said.
+/// `status`, `doctor --ssh` and verdicts contain output from nodes and servers.
 #[test]
-fn results_give_the_terminal_no_commands() {
+fn results_contain_no_terminal_control_codes() {
     let scratch = scratch();
     let init = regent(scratch.path(), &["-f", "a\u{1b}[2Jb.yaml", "init"]);
     assert!(stdout(&init).contains("ab.yaml;"), "{init:?}");
@@ -118,8 +121,8 @@ fn plan_writes_every_file() {
     regent(scratch.path(), &["init"]);
     let plan = regent(scratch.path(), &["plan", "--out", "out", "--json"]);
     assert_eq!(code(&plan), 0, "{}", stderr(&plan));
-    let said: serde_json::Value = serde_json::from_str(stdout(&plan)).unwrap();
-    assert!(said["wrote"].as_u64().unwrap() > 10);
+    let text: serde_json::Value = serde_json::from_str(stdout(&plan)).unwrap();
+    assert!(text["wrote"].as_u64().unwrap() > 10);
     assert!(scratch.path().join("out/steps.txt").exists());
     assert!(
         scratch
@@ -129,9 +132,9 @@ fn plan_writes_every_file() {
     );
 }
 
-/// The diff that it is for did not show that a node was gone.
+/// A diff of two plans must show that a node was removed.
 #[test]
-fn a_plan_has_no_files_of_an_earlier_one_s_nodes() {
+fn plan_removes_the_files_of_removed_nodes() {
     let scratch = scratch();
     let plan = |workers: u8, out: &str| {
         let file = format!("apiVersion: regent/v1\nname: demo\nworkers: {{count: {workers}}}\n");
@@ -145,7 +148,7 @@ fn a_plan_has_no_files_of_an_earlier_one_s_nodes() {
     plan(1, "out");
     assert!(!there("out/libvirt/w2.xml") && !there("out/nodes/w2"));
     assert!(there("out/libvirt/w1.xml") && there("out/nodes/w1"));
-    // Somebody's own.
+    // The user's own files stay.
     fs::create_dir_all(scratch.path().join("own/nodes/mine")).unwrap();
     plan(1, "own");
     plan(1, "own");
@@ -153,7 +156,7 @@ fn a_plan_has_no_files_of_an_earlier_one_s_nodes() {
 }
 
 #[test]
-fn a_wrong_file_is_usage_with_every_mistake() {
+fn an_invalid_file_is_a_usage_error_with_every_diagnostic() {
     let scratch = scratch();
     let file = scratch.path().join("cluster.yaml");
     fs::write(&file, "apiVersion: regent/v1\nname: Demo\nmemry: 1\n").unwrap();
@@ -170,7 +173,7 @@ fn a_wrong_file_is_usage_with_every_mistake() {
 }
 
 #[test]
-fn an_absent_file_names_the_way_to_one() {
+fn a_missing_file_suggests_init() {
     let scratch = scratch();
     let output = regent(scratch.path(), &["plan"]);
     assert_eq!(code(&output), 2);
@@ -191,11 +194,11 @@ fn json_errors_are_one_object_on_standard_error() {
 }
 
 #[test]
-fn a_reader_that_leaves_is_no_failure() {
+fn a_closed_pipe_is_not_an_error() {
     let scratch = scratch();
     let status = std::process::Command::new("sh")
         .arg("-c")
-        // Far more than a pipe holds, to a reader that takes nothing.
+        // Far more than a pipe holds, for a reader that reads nothing.
         .arg("for _ in 1 2 3 4 5 6 7 8; do \"$1\" completions bash || echo \"$?\" >&2; done | true")
         .args(["sh", env!("CARGO_BIN_EXE_regent")])
         .current_dir(scratch.path())
@@ -204,9 +207,9 @@ fn a_reader_that_leaves_is_no_failure() {
     assert_eq!(stderr(&status), "");
 }
 
-/// Both keys of a terminal, a service manager, and a reader that has gone: a command that is asked to end does so in its own way.
+/// Ctrl-C, Ctrl-\, SIGTERM and a closed pipe all let the command shut down cleanly.
 #[test]
-fn every_wish_to_end_is_heard() {
+fn every_stop_signal_is_handled() {
     let scratch = scratch();
     for signal in [Signal::INT, Signal::QUIT, Signal::TERM, Signal::PIPE] {
         let mut serve = std::process::Command::new(env!("CARGO_BIN_EXE_regent"))
@@ -215,29 +218,29 @@ fn every_wish_to_end_is_heard() {
             .stdout(Stdio::piped())
             .spawn()
             .unwrap();
-        let mut said = String::new();
-        // It listens from before its first word on. Who has read that leaves.
+        let mut text = String::new();
+        // The signal handlers are installed before the first line. Read it, then close the pipe.
         let mut reader = BufReader::new(serve.stdout.take().unwrap());
-        reader.read_line(&mut said).unwrap();
+        reader.read_line(&mut text).unwrap();
         drop(reader);
-        assert!(said.starts_with("http://localhost:"), "{said}");
+        assert!(text.starts_with("http://localhost:"), "{text}");
         kill_process(Pid::from_child(&serve), signal).unwrap();
         let ended = (0..200).find_map(|_| {
             std::thread::sleep(Duration::from_millis(50));
             if signal == Signal::PIPE {
-                // As each write does. Whatever another test starts may have had the reader's end for a moment.
+                // Repeat it, as each write would: another test's child may briefly have inherited the read end.
                 let _ = kill_process(Pid::from_child(&serve), signal);
             }
             serve.try_wait().unwrap()
         });
-        // Fails where it has ended, as it should.
+        // This fails if the process has exited, as expected.
         let _ = serve.kill();
         let code = ended.and_then(|ended| ended.code());
         assert_eq!(code, Some(0), "{signal:?}: {ended:?}");
     }
 }
 
-/// regent on a terminal of its own, of a kind that `TERM` names.
+/// Runs regent on its own pseudo-terminal, of the type `term`.
 fn on_terminal(directory: &Path, term: &str, args: &str) -> std::process::Command {
     let mut script = std::process::Command::new("timeout");
     let command = format!("{} {args}", env!("CARGO_BIN_EXE_regent"));
@@ -251,7 +254,7 @@ fn on_terminal(directory: &Path, term: &str, args: &str) -> std::process::Comman
     script
 }
 
-/// On one without bars nothing was shown, not even a warning.
+/// A terminal that cannot show bars must still show notes and warnings.
 #[test]
 fn a_plain_terminal_shows_lines() {
     let scratch = scratch();
@@ -262,15 +265,15 @@ fn a_plain_terminal_shows_lines() {
     held.lock().unwrap();
     let mut verify = on_terminal(scratch.path(), "dumb", "store verify");
     let mut verify = verify.stdout(Stdio::piped()).spawn().unwrap();
-    let mut said = BufReader::new(verify.stdout.take().unwrap()).lines();
-    let waits = said.any(|line| line.unwrap().contains("waiting for it"));
+    let mut text = BufReader::new(verify.stdout.take().unwrap()).lines();
+    let waits = text.any(|line| line.unwrap().contains("waiting for it"));
     drop(held);
     assert!(verify.wait().unwrap().success());
     assert!(waits, "it says what it waits for");
 }
 
 #[test]
-fn colours_are_for_who_wants_them() {
+fn colours_follow_term_and_no_color() {
     let scratch = scratch();
     fs::write(scratch.path().join("cluster.yaml"), "name: Demo\n").unwrap();
     for (term, refused, coloured) in [
@@ -280,15 +283,15 @@ fn colours_are_for_who_wants_them() {
     ] {
         let mut plan = on_terminal(scratch.path(), term, "plan");
         let output = plan.env("NO_COLOR", refused).output().unwrap();
-        let said = stdout(&output);
-        assert!(said.contains("Demo"), "{said}");
+        let text = stdout(&output);
+        assert!(text.contains("Demo"), "{text}");
         let reset = "\x1b[0m";
-        assert_eq!(said.contains(reset), coloured, "{term}, {refused}: {said}");
+        assert_eq!(text.contains(reset), coloured, "{term}, {refused}: {text}");
     }
 }
 
 #[test]
-fn without_a_lab_the_way_to_one_is_named() {
+fn a_missing_lab_suggests_up() {
     let scratch = scratch();
     regent(scratch.path(), &["init"]);
     for args in [
@@ -306,7 +309,10 @@ fn without_a_lab_the_way_to_one_is_named() {
             stderr(&output).contains("no lab `demo` is running"),
             "{args:?}"
         );
-        assert!(stderr(&output).contains("hint: regent up\n"), "{args:?}");
+        assert!(
+            stderr(&output).contains("hint: run `regent up` to start it\n"),
+            "{args:?}"
+        );
     }
 }
 
@@ -323,9 +329,9 @@ fn completions_and_schema_need_no_file() {
     assert!(schema["properties"]["controlPlane"].is_object());
 }
 
-/// As whoever names the directory of all runs.
+/// For example, the parent directory of all runs.
 #[test]
-fn what_is_no_run_is_not_judged() {
+fn a_directory_without_a_run_is_not_judged() {
     let scratch = scratch();
     let refused = regent(scratch.path(), &["verify", "--judge", "."]);
     assert_eq!(code(&refused), 2, "{}", stderr(&refused));
@@ -336,7 +342,7 @@ fn what_is_no_run_is_not_judged() {
     );
 }
 
-/// What does nothing would pass.
+/// A run that does nothing would pass.
 #[test]
 fn case_times_of_no_run_is_no_order() {
     let scratch = scratch();
@@ -357,7 +363,7 @@ fn case_times_of_no_run_is_no_order() {
     }
 }
 
-/// A hold that no clock can count to ended in a panic, with the fault in force.
+/// A hold that overflows the clock must be refused before the fault is injected.
 #[test]
 fn case_times_of_what_cannot_be_is_no_order() {
     let scratch = scratch();
@@ -375,9 +381,9 @@ fn case_times_of_what_cannot_be_is_no_order() {
     }
 }
 
-/// After the work it would be lost; and a device would have become a file.
+/// Otherwise the result would be lost after the work, or a device would be replaced by a file.
 #[test]
-fn a_file_that_cannot_be_written_is_said_first() {
+fn an_unwritable_output_file_is_refused_first() {
     let scratch = scratch();
     for command in [["backup", "--out"], ["verify", "--save"]] {
         for wrong in ["/dev/null", ".", "none/file", ""] {
@@ -389,7 +395,7 @@ fn a_file_that_cannot_be_written_is_said_first() {
 }
 
 #[test]
-fn a_command_under_load_is_no_fault() {
+fn during_conflicts_with_fault_options() {
     let scratch = scratch();
     let during = ["verify", "--during", "true"];
     let wrong: [&[&str]; 9] = [
@@ -436,5 +442,63 @@ fn flags_take_go_durations() {
     ] {
         let error = stderr(&regent(scratch.path(), args)).to_owned();
         assert!(error.contains("`regent init`"), "{args:?}: {error}");
+    }
+}
+
+/// `-v` and `--verbose` after these subcommands belong to the other program, as in `kubectl -v=6`.
+#[test]
+fn verbose_after_a_wrapping_command_is_passed_on() {
+    use clap::Parser as _;
+    use regent::cli::args::Cli;
+
+    for command in [&["kubectl"][..], &["exec"], &["exec", "ls"], &["ssh", "m1"]] {
+        for flag in ["-v", "-v=6", "-v6", "--verbose", "--v=6"] {
+            for own in [&[][..], &["-v"], &["--verbose"]] {
+                let args = [&["regent"], own, command, &[flag, "last"]].concat();
+                let cli = Cli::try_parse_from(&args).unwrap();
+                let parsed = format!("{:?}", cli.command);
+                assert!(
+                    parsed.contains(&format!("\"{flag}\", \"last\"]")),
+                    "{args:?}: {parsed}"
+                );
+                assert_eq!(cli.global.verbose, !own.is_empty(), "{args:?}");
+            }
+        }
+    }
+    assert!(
+        Cli::try_parse_from(["regent", "up", "-v"])
+            .unwrap()
+            .global
+            .verbose
+    );
+}
+
+#[test]
+fn verbose_logs_to_standard_error_unless_regent_log_overrides_it() {
+    let scratch = scratch();
+    regent(scratch.path(), &["init"]);
+    for (flags, filter, is_logged) in [
+        (&[][..], "", false),
+        (&["-v"], "", true),
+        (&["--verbose", "--json"], "", true),
+        (&["-v"], "regent=warn", false),
+        (&[], "regent::ops=debug", true),
+    ] {
+        let output = Command::cargo_bin("regent")
+            .unwrap()
+            .env("REGENT_LOG", filter)
+            .env("REGENT_STATE", scratch.path().join("state"))
+            .current_dir(scratch.path())
+            .arg("status")
+            .args(flags)
+            .output()
+            .unwrap();
+        let log = stderr(&output);
+        assert_eq!(
+            log.contains("DEBUG regent::ops"),
+            is_logged,
+            "{flags:?} {filter}: {log}"
+        );
+        assert_eq!(stdout(&output), "");
     }
 }

@@ -1,4 +1,4 @@
-//! What can be asked: the flags that every command takes, and the commands.
+//! The global options and the list of commands.
 
 use std::io;
 use std::str::FromStr;
@@ -8,48 +8,54 @@ use clap::builder::FalseyValueParser;
 use clap::{Args, Parser, Subcommand};
 
 use super::{
-    adopt, backup, completions, doctor, down, etcd, exec, init, kubeconfig, kubectl, lock, logs,
-    node, plan, probe, rehearse, replace, report, restore, rollback, rotate, schema, snapshot, ssh,
-    status, store, up, verify,
+    adopt, backup, completions, doctor, down, etcd, exec, help, init, kubeconfig, kubectl, lock,
+    logs, node, plan, probe, rehearse, replace, report, restore, rollback, rotate, schema,
+    snapshot, ssh, status, store, up, verify,
 };
 use crate::config::{KubernetesVersion, ValueError};
 use crate::file;
 use crate::infra::node::quoted;
+use crate::ops::FILE_VARIABLE;
 use crate::store::image::LOCKED_VARIABLE;
 
-/// Reads a value that is written as in `cluster.yaml`, and says what would be right.
+/// Parses a value in the syntax of `cluster.yaml`. The error says what is expected.
 pub(super) fn spelt<T: FromStr<Err = ValueError>>(text: &str) -> Result<T, String> {
     text.parse().map_err(|error: ValueError| error.in_full())
 }
 
-/// Reads where a file is to be written: what cannot be is said before the work.
+/// Parses the path of an output file, and rejects an unwritable one before any work is done.
 pub(super) fn output(path: &str) -> io::Result<Utf8PathBuf> {
     file::writable(Utf8Path::new(path))
 }
 
-/// Turns one cluster.yaml into a running, highly available kubeadm cluster on libvirt nodes, and proves that it
+/// Builds a highly available kubeadm cluster from one cluster.yaml, in a local lab or on your servers, and proves that it
 /// survives the loss of a control-plane node.
 #[derive(Debug, Parser)]
 #[command(
     name = "regent",
     version,
     max_term_width = 100,
+    help_template = help::template(),
     after_help = "\
 Examples:
   regent init                      write a commented cluster.yaml
-  regent doctor                    what does this machine lack?
-  regent up                        from cluster.yaml to a running cluster
-  regent verify                    cut the power of the etcd leader's node under load, and judge
-  regent kubectl get nodes         look at it
-  regent down                      remove the cluster; reports, snapshots and the store stay
+  regent doctor                    check that this host can run a lab
+  regent up                        create the cluster
+  regent verify                    cut the etcd leader's power under load, and measure the outage
+  regent kubectl get nodes         use the cluster
+  regent down                      delete the cluster; reports, snapshots and the store are kept
+  regent help up                   show the help of one command
 
 Exit codes:
-  0 done    1 not passed: a verdict, a comparison, or what `probe` and `doctor --cluster` found
-  2 usage or a wrong cluster.yaml    3 the machine lacks something    4 an operation failed
-  130 interrupted, after clean-up"
+  0    success
+  1    a verdict, a comparison, `probe`, `doctor --cluster` or `doctor --ssh` did not pass
+  2    wrong usage, or an invalid cluster.yaml
+  3    this host lacks something
+  4    an operation failed
+  130  interrupted, after cleaning up"
 )]
 pub struct Cli {
-    /// What every command takes.
+    /// The options that every command accepts.
     #[command(flatten)]
     pub global: Global,
     /// The command.
@@ -57,26 +63,23 @@ pub struct Cli {
     pub command: Command,
 }
 
-/// What `--file` is, unless it is given.
+/// The default of `--file`.
 const FILE: &str = "cluster.yaml";
 
-/// The variable that stands for `--file` in commands that regent runs for its user.
-pub(super) const FILE_VARIABLE: &str = "REGENT_FILE";
-
-/// What `--state` is, unless it or its variable is given.
+/// The default of `--state`.
 const STATE: &str = "/var/lib/regent";
 const STATE_VARIABLE: &str = "REGENT_STATE";
 
-/// The variable that stands for `--twin`.
+/// The variable that sets `--twin`.
 pub(super) const TWIN: &str = "REGENT_TWIN";
 
-/// The variable by which `regent rehearse upgrade` has the twin's file say another version of Kubernetes.
+/// The variable with which `regent rehearse upgrade` overrides the twin's Kubernetes version.
 pub(super) const TWIN_KUBERNETES: &str = "REGENT_TWIN_KUBERNETES";
 
-/// What every command takes.
+/// The options that every command accepts.
 #[derive(Debug, Clone, Args)]
 pub struct Global {
-    /// The cluster's file
+    /// The cluster's configuration file
     #[arg(
         short,
         long,
@@ -88,7 +91,7 @@ pub struct Global {
         help_heading = "Global options"
     )]
     pub file: Utf8PathBuf,
-    /// Work on the cluster's twin, a lab of this machine with the same nodes, addresses, versions and settings
+    /// Work on the cluster's twin: a lab on this host with the same nodes, addresses, versions and settings
     #[arg(
         long,
         global = true,
@@ -97,16 +100,16 @@ pub struct Global {
         help_heading = "Global options"
     )]
     pub twin: bool,
-    /// The version of Kubernetes that the twin's file has, whatever it says
+    /// Override the Kubernetes version in the twin's file
     #[arg(long, global = true, env = TWIN_KUBERNETES, hide = true, value_parser = spelt::<KubernetesVersion>)]
     pub twin_kubernetes: Option<KubernetesVersion>,
-    /// Write JSON: the result, or one event a line, on standard output; an error as one object on standard error
+    /// Print JSON: the result, or one event per line, on standard output, and an error on standard error
     #[arg(long, global = true, help_heading = "Global options")]
     pub json: bool,
-    /// Show every step, remote command and planner decision
+    /// Show every step, remote command and planner decision; REGENT_LOG sets another log filter
     #[arg(short, long, global = true, help_heading = "Global options")]
     pub verbose: bool,
-    /// Where labs keep their state
+    /// The directory for the state of labs and clusters
     #[arg(
         long,
         global = true,
@@ -117,7 +120,7 @@ pub struct Global {
         help_heading = "Global options"
     )]
     pub state: Utf8PathBuf,
-    /// Where built and fetched things are kept
+    /// The directory for built and downloaded artifacts
     #[arg(
         long,
         global = true,
@@ -141,7 +144,7 @@ pub struct Global {
 }
 
 impl Global {
-    /// The flags by which another command is about the same lab, a blank before them; none where it is without any.
+    /// The flags that make another command work on the same lab, with a leading space. Empty if none are needed.
     pub(super) fn same_lab(&self) -> String {
         let mut flags = Vec::new();
         if self.file != FILE {
@@ -161,11 +164,11 @@ impl Global {
     }
 }
 
-/// The commands, in the order of a cluster's life.
+/// The commands. Each also needs an entry in the groups of the top-level help.
 #[derive(Debug, Subcommand)]
 #[expect(
     missing_docs,
-    reason = "each command's help text stands at its arguments"
+    reason = "each command's help text is on its argument struct"
 )]
 pub enum Command {
     Init(init::Init),

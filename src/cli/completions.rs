@@ -7,7 +7,7 @@ use super::args::Cli;
 use super::context::Context;
 use super::failure::{Failure, Outcome};
 
-/// Print a completion script
+/// Print a shell completion script
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:

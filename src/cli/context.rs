@@ -1,169 +1,50 @@
-//! What every command shares: the global flags, the output, the wish to stop.
+//! What every command shares: the global options, the output and the interrupt token.
 
-use std::io::{self, ErrorKind, Write};
+use std::io::{self, Write};
 
+use camino::Utf8Path;
 use serde::Serialize;
 use tokio_util::sync::CancellationToken;
 
-use super::args::{FILE_VARIABLE, Global};
+use super::args::Global;
 use super::failure::{Failure, Outcome};
 use super::show::{Show, colours};
-use crate::config::{Diagnostics, KubernetesVersion, Limit, Machine};
+use crate::config::{Diagnostics, Machine};
 use crate::event::{Events, plain};
 use crate::name::ClusterName;
-use crate::ops::LockMode;
-use crate::ops::cluster_file::{self, ClusterFile, ClusterFileError, Head};
-use crate::ops::referenced_files::ReferencedFileError;
-use crate::plan::derive;
-use crate::plan::{KUBERNETES, Plan};
-use crate::verify::Operation;
+use crate::ops::cluster_file::ClusterFile;
+use crate::ops::{Frontend, LockMode, Session};
+use crate::plan::Plan;
+use crate::reconcile::{Preview, ReconcileError};
 
 /// What every command shares.
 #[derive(Debug)]
 pub struct Context {
-    /// The flags that every command takes; paths are absolute.
+    /// The global options, with absolute paths for the state directory and the store.
     pub global: Global,
-    /// Cancelled by the first signal that asks for an end.
+    /// Cancelled by the first signal that asks the command to stop.
     pub interrupt: CancellationToken,
-    /// What shows events.
+    /// The display of events.
     pub show: Show,
 }
 
 impl Context {
-    /// Reads the command's file, which must fit into `machine`.
-    ///
-    /// # Errors
-    /// When it cannot be read or is wrong.
-    pub fn file(&self, machine: &Machine) -> Result<ClusterFile, Failure> {
-        let version = self.global.twin_kubernetes.filter(|_| self.global.twin);
-        self.file_with(machine, version)
-    }
-
-    /// The same as if it had this version of Kubernetes, where one is given.
-    pub(super) fn file_with(
-        &self,
-        machine: &Machine,
-        version: Option<KubernetesVersion>,
-    ) -> Result<ClusterFile, Failure> {
-        let version = version.map(|version| (KUBERNETES.to_owned(), version.to_string()));
-        let auto = |cluster: &_| self.auto(cluster);
-        let read = ClusterFile::overridden(
-            &self.global.file,
-            machine,
-            auto,
-            &version.into_iter().collect(),
-        );
-        self.meant(read.map_err(Self::no_file)?)
-    }
-
-    /// Reads the command's file without what stands beside it.
-    pub(super) fn file_alone(&self) -> Result<ClusterFile, Failure> {
-        let auto = |cluster: &_| self.auto(cluster);
-        let read = ClusterFile::read_alone(&self.global.file, &Machine::default(), auto);
-        self.meant(read.map_err(Self::no_file)?)
-    }
-
-    /// What a file says of the cluster that the command is about: it, or its twin.
-    ///
-    /// # Errors
-    /// When it cannot have a twin.
-    pub(super) fn meant(&self, mut file: ClusterFile) -> Result<ClusterFile, Failure> {
-        if self.global.twin {
-            file.plan = derive::twin(&file.plan)?;
-        }
-        Ok(file)
-    }
-
-    /// The name of the cluster of the command's file, whatever else is wrong with that, for a command that will hold its lab so.
-    ///
-    /// # Errors
-    /// When the file cannot be read, has no name, or only describes a cluster that is to be changed.
-    pub fn name(&self, hold: LockMode) -> Result<ClusterName, Failure> {
-        let head = self.head()?;
-        if hold == LockMode::Change {
-            self.may_change(head.changes)?;
-        }
-        Ok(self.meant_name(head.name))
-    }
-
-    /// What can be read of the command's file, whatever else is wrong with it.
-    pub(super) fn head(&self) -> Result<Head, Failure> {
-        cluster_file::head(&self.global.file).map_err(Self::no_file)
-    }
-
-    /// The name of the cluster that the command is about: this one, or its twin's.
-    pub(super) fn meant_name(&self, name: ClusterName) -> ClusterName {
-        match self.global.twin {
-            true => name.twin(),
-            false => name,
+    /// The environment that the use cases in `ops` take.
+    pub(super) fn session(&self) -> Session<'_> {
+        Session {
+            file: self.global.file.clone(),
+            state: self.global.state.clone(),
+            store: self.global.store.clone(),
+            twin: self.global.twin,
+            twin_kubernetes: self.global.twin_kubernetes,
+            json: self.global.json,
+            events: self.events(),
+            interrupt: self.interrupt.clone(),
+            frontend: self,
         }
     }
 
-    fn no_file(error: ClusterFileError) -> Failure {
-        match error {
-            ClusterFileError::Wrong(diagnostics) => Failure::wrong_file(diagnostics),
-            ClusterFileError::Lab(error) => error.into(),
-            ClusterFileError::Beside(ReferencedFileError::Own(_)) => Failure::usage(error)
-                .hint("give them a directory of their own beside it, such as `manifests`"),
-            ClusterFileError::Beside(_) => {
-                Failure::usage(error).hint("nothing was built or changed")
-            }
-            ClusterFileError::Read { ref source, .. } if source.kind() == ErrorKind::NotFound => {
-                Failure::usage(error).hint("`regent init` writes a cluster's file")
-            }
-            ClusterFileError::Read { .. } => Failure::usage(error),
-        }
-    }
-
-    /// The plan of the command's file, wherever it would run.
-    ///
-    /// # Errors
-    /// As for [`file`](Self::file).
-    pub fn plan(&self) -> Result<Plan, Failure> {
-        Ok(self.file(&Machine::default())?.plan)
-    }
-
-    /// Labs need root from the first step on; better said before an image is built.
-    ///
-    /// # Errors
-    /// When the process is not root's.
-    pub fn need_root(&self) -> Result<(), Failure> {
-        if rustix::process::geteuid().is_root() {
-            Ok(())
-        } else {
-            Err(Failure::machine("labs are root's, and this process is not")
-                .hint("run it with sudo"))
-        }
-    }
-
-    /// Prepares a command of the user's, in which `regent` is this program, and about the same cluster. Call it before this process's threads enter
-    /// a lab's network.
-    ///
-    /// # Errors
-    /// When there is no thread to be had.
-    pub(super) fn operation(
-        &self,
-        command: &str,
-        more: &[(&str, String)],
-        limit: Limit,
-    ) -> Result<Operation, Failure> {
-        let own = std::env::current_exe()?;
-        let own = own.parent().unwrap_or(&own).to_string_lossy();
-        let path = std::env::var("PATH").unwrap_or_default();
-        let Global {
-            file, state, store, ..
-        } = &self.global;
-        let environment = [
-            (FILE_VARIABLE, camino::absolute_utf8(file)?.into_string()),
-            ("REGENT_STATE", state.to_string()),
-            ("REGENT_STORE", store.to_string()),
-            ("PATH", format!("{own}:{path}")),
-        ];
-        let environment = [&environment[..], more].concat();
-        Ok(Operation::prepare(command, &environment, limit.0)?)
-    }
-
-    /// Shows what the user should look at in the command's file.
+    /// Shows the warnings about `cluster.yaml`.
     pub fn warn(&self, warnings: &Diagnostics) {
         if self.global.json {
             for warning in warnings {
@@ -172,17 +53,17 @@ impl Context {
         } else if !warnings.is_empty() {
             self.show.flush();
             let text = warnings.render(colours());
-            // Nobody is left to tell when standard error is closed.
+            // A closed standard error cannot be reported anywhere.
             let _ = writeln!(io::stderr(), "{text}\n");
         }
     }
 
-    /// Where the library's events go.
+    /// The sink for the library's events.
     pub fn events(&self) -> Events {
         self.show.events()
     }
 
-    /// Writes a result to standard output: `text` without what a terminal would take for a command, or with `--json` `value` on one line.
+    /// Writes a result to standard output: `text` without terminal control codes, or with `--json` `value` on one line.
     ///
     /// # Errors
     /// When standard output cannot be written; [`Kind::BrokenPipe`](super::failure::Kind) when its reader has gone.
@@ -198,7 +79,7 @@ impl Context {
         Ok(stdout.flush()?)
     }
 
-    /// Prints what a command has to say at its end.
+    /// Prints the result of a command that succeeded.
     ///
     /// # Errors
     /// As for [`print`](Self::print).
@@ -207,7 +88,7 @@ impl Context {
         Ok(Outcome::Done)
     }
 
-    /// Writes to standard output what has one form only, such as a schema.
+    /// Writes output that is the same with and without `--json`, such as a schema.
     ///
     /// # Errors
     /// As for [`print`](Self::print).
@@ -218,11 +99,72 @@ impl Context {
         Ok(stdout.flush()?)
     }
 
-    /// Runs `work` on a thread of its own and waits for it, or for an interrupt: then the thread is left behind,
-    /// to end with the process, and the failure's hint is `left`.
+    /// Prints the steps of a dry run. Fails if the preview contains refusals.
+    pub(super) fn print_preview(&self, preview: Preview) -> Result<Outcome, Failure> {
+        self.print(&self.show.led(&preview.to_string()), &preview)?;
+        match preview.refusals.is_empty() {
+            true => Ok(Outcome::Done),
+            false => Err(ReconcileError::Refused(preview.refusals).into()),
+        }
+    }
+}
+
+impl Frontend for Context {
+    fn file_warnings(&self, warnings: &Diagnostics) {
+        self.warn(warnings);
+    }
+
+    fn record_events(&self, path: &Utf8Path) {
+        self.show.record(path);
+    }
+
+    fn flush(&self) {
+        self.show.flush();
+    }
+
+    fn twin_events(&self) -> Events {
+        self.show.of_lab(" --twin").events()
+    }
+}
+
+/// Methods of release 0.1.0, which forward to the session.
+impl Context {
+    /// Reads `cluster.yaml`. The cluster must fit into `machine`.
     ///
     /// # Errors
-    /// What `work` returns, or [`Kind::Interrupted`](super::failure::Kind).
+    /// When the file cannot be read or is invalid.
+    pub fn file(&self, machine: &Machine) -> Result<ClusterFile, Failure> {
+        Ok(self.session().read_file(machine)?)
+    }
+
+    /// The cluster's name, even if the rest of the file is invalid.
+    ///
+    /// # Errors
+    /// When the file cannot be read or has no name, or refuses changes and `hold` is [`LockMode::Change`].
+    pub fn name(&self, hold: LockMode) -> Result<ClusterName, Failure> {
+        Ok(self.session().cluster_name(hold)?)
+    }
+
+    /// The file's plan, without checking that it fits this host.
+    ///
+    /// # Errors
+    /// As for [`file`](Self::file).
+    pub fn plan(&self) -> Result<Plan, Failure> {
+        Ok(self.session().plan()?)
+    }
+
+    /// Checks that the process runs as root, which labs need.
+    ///
+    /// # Errors
+    /// When it does not.
+    pub fn need_root(&self) -> Result<(), Failure> {
+        Ok(self.session().require_root()?)
+    }
+
+    /// Runs `work` on its own thread and waits for it. An interrupt abandons the thread, and fails with the hint `left`.
+    ///
+    /// # Errors
+    /// The error of `work`, or [`Kind::Interrupted`](super::failure::Kind).
     pub fn blocking<T, E>(
         &self,
         left: &str,
@@ -232,48 +174,35 @@ impl Context {
         T: Send + 'static,
         E: Into<Failure> + Send + 'static,
     {
-        let (sender, receiver) = tokio::sync::oneshot::channel();
-        std::thread::Builder::new()
-            .name("command".into())
-            .spawn(move || drop(sender.send(work())))?;
-        self.wait(left, async move {
-            match receiver.await {
-                Ok(result) => result.map_err(Into::into),
-                Err(_) => Err(Failure::operation("the command's thread panicked")),
-            }
-        })
+        self.session().blocking(left, work)?.map_err(Into::into)
     }
 
-    /// Waits for `future` on a small runtime, or for an interrupt.
+    /// Runs `future` on a single-threaded runtime. An interrupt drops it, and fails with the hint `left`.
     ///
     /// # Errors
-    /// What `future` returns, or [`Kind::Interrupted`](super::failure::Kind).
+    /// The error of `future`, or [`Kind::Interrupted`](super::failure::Kind).
     pub fn wait<T>(
         &self,
         left: &str,
         future: impl Future<Output = Result<T, Failure>>,
     ) -> Result<T, Failure> {
-        let mut runtime = tokio::runtime::Builder::new_current_thread();
-        let runtime = runtime.enable_all().build()?;
-        let done = runtime.block_on(self.or_interrupt(left, future));
-        // A name that is looked up, or a login, must not keep the command from ending.
-        runtime.shutdown_background();
-        done
+        self.session().wait(left, future)?
     }
 
-    /// Drops `future` at an interrupt; the failure's hint is then `left`.
+    /// Awaits `future`. An interrupt drops it, and fails with the hint `left`.
     ///
     /// # Errors
-    /// What `future` returns, or [`Kind::Interrupted`](super::failure::Kind).
+    /// The error of `future`, or [`Kind::Interrupted`](super::failure::Kind).
     pub async fn or_interrupt<T, E: Into<Failure>>(
         &self,
         left: &str,
         future: impl Future<Output = Result<T, E>>,
     ) -> Result<T, Failure> {
-        tokio::select! {
-            result = future => result.map_err(Into::into),
-            () = self.interrupt.cancelled() => Err(Failure::interrupted(left)),
-        }
+        let session = self.session();
+        session
+            .or_interrupt(left, future)
+            .await?
+            .map_err(Into::into)
     }
 }
 
@@ -289,16 +218,16 @@ mod tests {
     use super::super::show::OutputFormat;
     use super::*;
 
-    /// `regent doctor --cluster` went on for as long as nobody knew the name of the cluster's server.
+    /// A DNS lookup blocks a thread, and must not delay the exit.
     #[test]
-    fn an_interrupt_waits_for_nothing_that_blocks() {
+    fn an_interrupt_does_not_wait_for_blocking_tasks() {
         let context = Context {
             global: Cli::try_parse_from(["regent", "schema"]).unwrap().global,
             interrupt: CancellationToken::new(),
             show: Show::start(OutputFormat::Plain).unwrap(),
         };
         let begun = Instant::now();
-        let told = context.wait("nothing was changed", async {
+        let result = context.wait("nothing was changed", async {
             let (begins, blocks) = oneshot::channel();
             let blocking = tokio::task::spawn_blocking(|| {
                 let _ = begins.send(());
@@ -309,7 +238,7 @@ mod tests {
             let _ = blocking.await;
             Ok(())
         });
-        assert_eq!(told.unwrap_err().kind(), Kind::Interrupted);
+        assert_eq!(result.unwrap_err().kind(), Kind::Interrupted);
         assert!(begun.elapsed() < Duration::from_secs(20));
     }
 }

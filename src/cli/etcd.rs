@@ -6,14 +6,13 @@ use serde_json::json;
 use super::context::Context;
 use super::failure::{Failure, Outcome};
 use crate::event::mebibytes;
-use crate::ops::LockMode;
-use crate::reconcile;
+use crate::ops::etcd;
 
-/// Look after the cluster's etcd
+/// Maintain the cluster's etcd
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
-  regent etcd defrag               when `regent status` names the alarm NOSPACE, or the database has grown")]
+  regent etcd defrag               after a NOSPACE alarm, or when the database has grown")]
 pub struct Etcd {
     #[command(subcommand)]
     verb: Verb,
@@ -21,19 +20,16 @@ pub struct Etcd {
 
 #[derive(Debug, Subcommand)]
 enum Verb {
-    /// Make etcd's databases as small as what is in them, and end its space alarm
+    /// Compact and defragment etcd, and clear its NOSPACE alarm
     ///
-    /// The history is forgotten first; then one member after the other writes its database anew, the leader last, each only
-    /// while the others have a quorum without it. A member answers nobody meanwhile.
+    /// Compacts the history, then defragments one member at a time, the leader last. A member serves no requests
+    /// meanwhile, so it is defragmented only while the others have a quorum without it.
     #[command(after_help = "\
 Examples:
   regent etcd defrag
-  regent verify --during 'regent etcd defrag'    and what it costs clients")]
+  regent verify --during 'regent etcd defrag'    measure the effect on clients")]
     Defrag,
 }
-
-/// What an interrupted one leaves.
-const LEFT: &str = "members that had their turn keep it; `regent etcd defrag` begins anew";
 
 impl Etcd {
     pub(super) fn run(self, context: &Context) -> Result<Outcome, Failure> {
@@ -44,21 +40,19 @@ impl Etcd {
 }
 
 fn defrag(context: &Context) -> Result<Outcome, Failure> {
-    let (members, alarms) = context.on_site(LEFT, LockMode::Change, async |site| {
-        Ok(reconcile::defragment(&site).await?)
-    })?;
+    let (members, alarms) = etcd::defragment(&context.session())?;
     let bytes: u64 = members
         .iter()
         .map(|member| member.before.saturating_sub(member.after))
         .sum();
-    let ended = match alarms {
+    let cleared = match alarms {
         0 => String::new(),
-        1 => ", 1 alarm ended".to_owned(),
-        alarms => format!(", {alarms} alarms ended"),
+        1 => ", 1 alarm cleared".to_owned(),
+        alarms => format!(", {alarms} alarms cleared"),
     };
     context.done(
         &format!(
-            "{} members, {} given back{ended}\n",
+            "defragmented {} members, freed {}{cleared}\n",
             members.len(),
             mebibytes(bytes)
         ),

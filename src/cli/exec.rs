@@ -1,9 +1,7 @@
-//! `regent exec`
+//! `regent exec`, and what it shares with `kubectl` and `ssh`: running another program in regent's place.
 
-use std::ffi::OsStr;
 use std::io;
 use std::os::unix::process::{CommandExt, ExitStatusExt};
-use std::process::Command;
 
 use clap::Args;
 
@@ -11,18 +9,17 @@ use super::context::Context;
 use super::failure::{Failure, Outcome};
 use super::interrupt;
 use crate::infra::host_checks;
-use crate::infra::lab::Lab;
-use crate::ops::LockMode;
+use crate::ops::programs::{self, Program};
 
 /// Run a program inside the lab's network, with KUBECONFIG set
 ///
-/// The program takes regent's place: signals reach it directly, and its exit code is the exit code.
+/// The program replaces regent's process: it receives signals directly, and its exit code is the command's.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
   regent exec -- helm list -A
   regent exec -- kubectl get --raw '/readyz?verbose'
-  regent exec -- bash              a shell in the lab's network")]
+  regent exec -- bash              open a shell in the lab's network")]
 pub struct Exec {
     /// The program and its arguments
     #[arg(
@@ -32,44 +29,49 @@ pub struct Exec {
         allow_hyphen_values = true
     )]
     command: Vec<String>,
+    #[command(flatten)]
+    _verbose: PassVerboseOn,
+}
+
+/// Shadows the global `-v` and `--verbose`, so that after the subcommand they reach the other program.
+///
+/// clap does not add a global option to a subcommand that has an argument of the same id.
+#[derive(Debug, Args)]
+pub(super) struct PassVerboseOn {
+    #[arg(id = "verbose", long = "regent-verbose", hide = true)]
+    _verbose: bool,
 }
 
 impl Exec {
     pub(super) fn run(self, context: &Context) -> Result<Outcome, Failure> {
-        let lab = context.opened(LockMode::Look)?.lab;
-        context.warn_of_expiry(lab.paths());
         let mut words = self.command.into_iter();
-        let program = words.next().unwrap_or_default();
-        become_program(&lab, lab.command(&program), words)
+        let program = programs::exec(&context.session(), &words.next().unwrap_or_default())?;
+        become_program(context, program, words)
     }
 }
 
-/// Replaces this process by a program, such as one in the [lab's network](Lab::command), with `KUBECONFIG` set, so that signals and the exit
-/// code need no forwarding; returns only if that failed. Nodes that are elsewhere are reached through this process: there
-/// the program runs below it, is told what signals tell this process, and its exit code is passed on.
+/// Replaces this process by the program, so that signals and the exit code need no forwarding.
+///
+/// Remote nodes are reached through this process, so it must stay. The program then runs as a child, and this process
+/// forwards signals to it and passes its exit code on.
 pub(super) fn become_program(
-    lab: &Lab,
-    mut command: Command,
-    args: impl IntoIterator<Item = impl AsRef<OsStr>>,
+    context: &Context,
+    Program { mut command, lab }: Program,
+    args: impl IntoIterator<Item = String>,
 ) -> Result<Outcome, Failure> {
     let program = command.get_program().to_string_lossy().into_owned();
     let failed = |error: io::Error| Failure::operation(format!("cannot run `{program}`: {error}"));
-    command
-        .args(args)
-        .env("KUBECONFIG", lab.paths().kubeconfig());
-    for variable in host_checks::PROXIES {
-        // Proxies are for downloads: no lab is reached through one.
-        command.env_remove(variable);
-    }
-    // The user's own, for the user's program.
+    command.args(args);
+    context.show.flush();
+    // The user's program gets the user's umask.
     host_checks::restore_umask();
     if !lab.is_remote() {
         return Err(failed(command.exec()));
     }
-    let mut program = command.spawn().map_err(failed)?;
-    interrupt::stand_for(&program);
-    let status = program.wait().map_err(failed)?;
-    // As a shell tells of a program that a signal has ended.
+    let mut child = command.spawn().map_err(failed)?;
+    interrupt::forward_signals_to(&child);
+    let status = child.wait().map_err(failed)?;
+    // Like a shell, report death by a signal as 128 plus its number.
     let code = status.code().or(status.signal().map(|signal| 128 + signal));
     let code = code.and_then(|code| u8::try_from(code).ok());
     Ok(Outcome::Program(code.unwrap_or(u8::MAX)))

@@ -1,5 +1,7 @@
-//! What can go wrong, seen from the outside: every library error mapped to a kind, hints and an exit code.
+//! Maps every library error to a kind with its exit code, and to hints for the user.
 
+mod backup_version;
+mod commands;
 mod lab;
 mod mapping;
 mod servers;
@@ -15,14 +17,14 @@ use super::show::colours;
 use crate::config::Diagnostics;
 use crate::event::plain;
 
-/// How a command ended that did not fail.
+/// The result of a command that did not fail.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Outcome {
-    /// Done what was asked: exit code 0.
+    /// Success: exit code 0.
     Done,
     /// A verdict is `fail` or `void`: exit code 1.
     NotPassed,
-    /// A program that was run in place of this one ended with this exit code.
+    /// The exit code of a program that regent ran for the user.
     Program(u8),
 }
 
@@ -30,15 +32,15 @@ pub enum Outcome {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Kind {
-    /// A wrong command line or a wrong `cluster.yaml`: 2.
+    /// Wrong usage or an invalid `cluster.yaml`: 2.
     Usage,
-    /// The machine lacks something: 3.
+    /// The host or a server lacks something: 3.
     Machine,
     /// An operation failed: 4.
     Operation,
-    /// The user interrupted it, and it was cleaned up: 130.
+    /// The user interrupted the command, and it cleaned up: 130.
     Interrupted,
-    /// Whoever read our output has gone. That is no failure: 0.
+    /// The reader of standard output has exited, which is not an error: 0.
     BrokenPipe,
 }
 
@@ -61,9 +63,9 @@ pub struct Failure {
     kind: Kind,
     error: Box<dyn Error + Send + Sync>,
     hints: Vec<String>,
-    /// What commands need to be about the same lab: flags, a blank before them.
+    /// The flags to add to suggested commands, with a leading space.
     flags: String,
-    /// What is wrong with `cluster.yaml`, where that is the failure; it shows itself.
+    /// The errors in `cluster.yaml`, if those are the failure.
     diagnostics: Option<Box<Diagnostics>>,
 }
 
@@ -79,24 +81,24 @@ impl Failure {
         }
     }
 
-    /// A wrong command line or file.
+    /// Wrong usage or an invalid input file.
     pub fn usage(error: impl Into<Box<dyn Error + Send + Sync>>) -> Self {
         Self::new(Kind::Usage, error)
     }
 
-    /// A wrong `cluster.yaml`.
+    /// An invalid `cluster.yaml`.
     pub fn wrong_file(diagnostics: Diagnostics) -> Self {
         let errors = diagnostics.errors();
         Self {
             diagnostics: Some(diagnostics.into()),
             ..Self::usage(match errors {
-                1 => "the cluster's file has a mistake".to_owned(),
-                _ => format!("the cluster's file has {errors} mistakes"),
+                1 => "the cluster's file has an error".to_owned(),
+                _ => format!("the cluster's file has {errors} errors"),
             })
         }
     }
 
-    /// The machine lacks something.
+    /// The host or a server lacks something.
     pub fn machine(error: impl Into<Box<dyn Error + Send + Sync>>) -> Self {
         Self::new(Kind::Machine, error)
     }
@@ -105,12 +107,14 @@ impl Failure {
     pub fn operation(error: impl Into<Box<dyn Error + Send + Sync>>) -> Self {
         let failure = Self::new(Kind::Operation, error);
         match disk_is_full(&*failure.error) {
-            true => failure.hint("make room, or set REGENT_STATE and REGENT_STORE to another disk"),
+            true => failure.hint(
+                "free some disk space, or point REGENT_STATE and REGENT_STORE at another disk",
+            ),
             false => failure,
         }
     }
 
-    /// Several operations failed, each on its own: all of them in order, and every hint once.
+    /// Combines independent failures: all their messages in order, and each hint once.
     pub fn several(failures: impl IntoIterator<Item = Self>) -> Self {
         let (mut lines, mut hints) = (Vec::new(), Vec::new());
         for failure in failures {
@@ -123,7 +127,7 @@ impl Failure {
         hints.into_iter().fold(failure, Self::hint)
     }
 
-    /// The user interrupted it; `left` says what the world looks like now.
+    /// The user interrupted the command. `left` describes the state that remains.
     pub fn interrupted(left: impl Into<String>) -> Self {
         Self::new(Kind::Interrupted, "interrupted").hint(left)
     }
@@ -135,52 +139,51 @@ impl Failure {
         self
     }
 
-    /// It as a failure of the lab that these flags name, such as ` --twin`: whoever copies a command from it would do that to another
-    /// one otherwise.
+    /// Adds flags such as ` --twin` to every suggested command, so that a copied command acts on the same lab.
     #[must_use]
     pub(super) fn of_lab(mut self, flags: &str) -> Self {
         self.flags.insert_str(0, flags);
         self
     }
 
-    /// It with those flags in what it says so far, and in no hint that it gets from now on.
+    /// Applies the flags to the text so far. Hints that are added later do not get them.
     #[must_use]
     pub(super) fn out_of_lab(self) -> Self {
         Self {
             error: self.summary().into(),
-            hints: self.led_hints(),
-            diagnostics: self.led_diagnostics().map(Box::new),
+            hints: self.hints_with_flags(),
+            diagnostics: self.diagnostics_with_flags().map(Box::new),
             flags: String::new(),
             ..self
         }
     }
 
-    /// A line in which every command has the failure's flags.
-    fn led(&self, line: &str) -> String {
+    /// Adds the failure's flags to every command in `line`.
+    fn with_flags(&self, line: &str) -> String {
         led(line, &self.flags)
     }
 
-    /// The hints, likewise; one may be nothing but a command.
-    fn led_hints(&self) -> Vec<String> {
+    /// The hints with the flags added. A hint may be a bare command, without backticks.
+    fn hints_with_flags(&self) -> Vec<String> {
         let led = |hint: &String| match hint.strip_prefix("regent ") {
             Some(command) => format!("regent{} {command}", self.flags),
-            None => self.led(hint),
+            None => self.with_flags(hint),
         };
         self.hints.iter().map(led).collect()
     }
 
-    /// What is wrong with the file, likewise.
-    fn led_diagnostics(&self) -> Option<Diagnostics> {
+    /// The diagnostics with the flags added to their hints.
+    fn diagnostics_with_flags(&self) -> Option<Diagnostics> {
         let diagnostics = self.diagnostics.as_deref().cloned()?;
-        Some(diagnostics.with_hints(|hint| self.led(hint)))
+        Some(diagnostics.with_hints(|hint| self.with_flags(hint)))
     }
 
-    /// Its kind.
+    /// The failure's kind.
     pub fn kind(&self) -> Kind {
         self.kind
     }
 
-    /// What to do about it, line by line.
+    /// The hints, one per line.
     pub fn hints(&self) -> &[String] {
         &self.hints
     }
@@ -192,10 +195,10 @@ impl Failure {
 
     /// The error and its causes, outermost first; a cause that only repeats the line above it is left out.
     fn chain(&self) -> Vec<String> {
-        let mut chain = vec![self.led(&self.error.to_string())];
+        let mut chain = vec![self.with_flags(&self.error.to_string())];
         let mut source = self.error.source();
         while let Some(error) = source {
-            let line = self.led(&error.to_string());
+            let line = self.with_flags(&error.to_string());
             if chain.last().is_some_and(|above| !above.ends_with(&line)) {
                 chain.push(line);
             }
@@ -204,11 +207,11 @@ impl Failure {
         chain
     }
 
-    /// Shows it on standard error, as text or as one JSON object, and returns the exit code.
+    /// Prints the failure on standard error, as text or as one JSON object, and returns the exit code.
     pub fn report(&self, json: bool) -> u8 {
         if self.kind != Kind::BrokenPipe {
             let text = if json { self.json() } else { self.text() };
-            // Nobody is left to tell when standard error is closed.
+            // A closed standard error cannot be reported anywhere.
             let _ = io::stderr().write_all(text.as_bytes());
         }
         self.kind.exit_code()
@@ -216,7 +219,7 @@ impl Failure {
 
     fn text(&self) -> String {
         let mut chain = self.chain().into_iter().map(|line| plain(&line));
-        let mut text = match self.led_diagnostics() {
+        let mut text = match self.diagnostics_with_flags() {
             Some(diagnostics) => format!("{}\n\n", diagnostics.render(colours())),
             None => String::new(),
         };
@@ -224,7 +227,7 @@ impl Failure {
         for cause in chain {
             text.push_str(&format!("caused by: {cause}\n"));
         }
-        for hint in self.led_hints() {
+        for hint in self.hints_with_flags() {
             text.push_str(&format!("hint: {}\n", plain(&hint)));
         }
         text
@@ -236,11 +239,11 @@ impl Failure {
         let mut object = json!({
             "error": error,
             "causes": chain,
-            "hints": self.led_hints(),
+            "hints": self.hints_with_flags(),
             "kind": self.kind,
             "exitCode": self.kind.exit_code(),
         });
-        if let Some(diagnostics) = self.led_diagnostics() {
+        if let Some(diagnostics) = self.diagnostics_with_flags() {
             object["diagnostics"] = diagnostics.iter().map(|item| json!(item)).collect();
         }
         format!("{object}\n")
@@ -257,8 +260,9 @@ impl From<io::Error> for Failure {
     }
 }
 
-/// A text in which every command has these flags, a blank before them. One that names its file is another regent's, such as of a command under
-/// load, and has its own.
+/// Inserts `flags`, which start with a space, into every `regent` command in backticks.
+///
+/// A command that starts with `-f` already names its lab, as in the output of a command that ran under load.
 pub(super) fn led(text: &str, flags: &str) -> String {
     let mut commands = text.split("`regent ");
     let before = commands.next().unwrap_or_default().to_owned();

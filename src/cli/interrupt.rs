@@ -1,4 +1,4 @@
-//! Signals that ask a command to stop: the first asks it to clean up, the second ends the process at once.
+//! Signal handling: the first signal asks the command to clean up, and the second exits at once.
 
 use std::convert::Infallible;
 use std::ffi::c_int;
@@ -13,49 +13,47 @@ use rustix::process::{self, Pid};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 
-/// What the process exits with when it was interrupted.
+/// The exit code after an interrupt.
 const INTERRUPTED: u8 = 130;
 
-/// How long it is waited until something is said, which takes no time where somebody reads it.
-const SAID: Duration = Duration::from_millis(300);
+/// How long to wait for a message to be written. It takes no time unless the reader has stalled.
+const WRITE_TIMEOUT: Duration = Duration::from_millis(300);
 
-/// The program that this process stands for, if there is one: signals are its affair then.
+/// The child to which signals are forwarded, if this process only wraps another program.
 static PROGRAM: OnceLock<Pid> = OnceLock::new();
 
-/// Ctrl-C, Ctrl-\, a service manager's wish, a terminal that has gone, and a reader of our output that has.
+/// Ctrl-C, Ctrl-\, SIGTERM, a closed terminal, and a closed output pipe.
 #[derive(Debug)]
 struct Signals {
     interrupt: Signal,
     quit: Signal,
     terminate: Signal,
-    /// None where whoever started this process wants it to outlive the terminal, as `nohup` does.
+    /// `None` if the parent process ignores SIGHUP, as `nohup` does.
     hang_up: Option<Signal>,
     pipe: Signal,
 }
 
-/// Who asked.
+/// The kind of request to stop.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Wish {
-    /// Somebody at the terminal, which tells its whole group, or who tells this process alone what is typed there; who may ask again.
-    Typed,
-    /// Somebody who tells this process alone, and may ask again.
-    Told,
-    /// A terminal that has gone. It says so several times: its shell does, and then the kernel.
+enum StopRequest {
+    /// SIGINT or SIGQUIT, from the terminal to its whole foreground group, or sent to this process alone.
+    Keyboard,
+    /// SIGTERM, sent to this process alone.
+    Terminate,
+    /// The terminal has closed. SIGHUP arrives more than once: from the shell, and then from the kernel.
     HungUp,
-    /// A reader has gone, perhaps of our output. It comes again with everything that is written, and there is no one to
-    /// tell.
-    Unread,
+    /// SIGPIPE, possibly from our output. It repeats with every write, and no message could be read.
+    BrokenPipe,
 }
 
-impl Wish {
-    /// What a program that this process stands for has to be told, since it does not hear of it itself: what is typed it does where both are
-    /// `in_front`.
-    fn to_program(self, in_front: bool) -> Option<process::Signal> {
+impl StopRequest {
+    /// The signal to forward to the child. In the foreground, the child already gets keyboard signals from the terminal.
+    fn to_forward(self, in_foreground: bool) -> Option<process::Signal> {
         match self {
-            Self::Typed if !in_front => Some(process::Signal::INT),
-            Self::Told => Some(process::Signal::TERM),
+            Self::Keyboard if !in_foreground => Some(process::Signal::INT),
+            Self::Terminate => Some(process::Signal::TERM),
             Self::HungUp => Some(process::Signal::HUP),
-            Self::Typed | Self::Unread => None,
+            Self::Keyboard | Self::BrokenPipe => None,
         }
     }
 }
@@ -75,7 +73,7 @@ impl Signals {
         })
     }
 
-    async fn next(&mut self) -> Wish {
+    async fn next(&mut self) -> StopRequest {
         let hang_up = async {
             match &mut self.hang_up {
                 Some(hang_up) => hang_up.recv().await,
@@ -83,23 +81,23 @@ impl Signals {
             }
         };
         tokio::select! {
-            _ = self.interrupt.recv() => Wish::Typed,
-            _ = self.quit.recv() => Wish::Typed,
-            _ = self.terminate.recv() => Wish::Told,
-            _ = hang_up => Wish::HungUp,
-            _ = self.pipe.recv() => Wish::Unread,
+            _ = self.interrupt.recv() => StopRequest::Keyboard,
+            _ = self.quit.recv() => StopRequest::Keyboard,
+            _ = self.terminate.recv() => StopRequest::Terminate,
+            _ = hang_up => StopRequest::HungUp,
+            _ = self.pipe.recv() => StopRequest::BrokenPipe,
         }
     }
 }
 
-/// Whether what is written there reaches nobody: a pipe or a socket whose other end is closed.
-fn is_unread(output: BorrowedFd<'_>) -> bool {
+/// Whether `output` is a pipe or socket whose other end is closed.
+fn has_no_reader(output: BorrowedFd<'_>) -> bool {
     let mut asked = [PollFd::from_borrowed_fd(output, PollFlags::empty())];
     let at_once = Timespec {
         tv_sec: 0,
         tv_nsec: 0,
     };
-    // What cannot be asked is not known to be closed.
+    // If polling fails, assume that it is open.
     let answered = poll(&mut asked, Some(&at_once)).unwrap_or(0);
     answered > 0
         && asked[0]
@@ -107,13 +105,13 @@ fn is_unread(output: BorrowedFd<'_>) -> bool {
             .intersects(PollFlags::ERR | PollFlags::HUP)
 }
 
-/// Whether the text of `/proc/PID/stat` says that a terminal tells the process's group what is typed there.
-fn is_in_front(stat: &str) -> bool {
-    // Behind the program's name: state, parent, group, session, terminal, and the group that the terminal tells.
+/// Whether the text of `/proc/PID/stat` shows the process in its terminal's foreground group.
+fn is_in_foreground(stat: &str) -> bool {
+    // The fields after the program's name: state, parent, group, session, terminal, foreground group.
     let (_, rest) = stat.rsplit_once(')').unwrap_or_default();
     let mut fields = rest.split_whitespace().skip(2);
-    let (own, told) = (fields.next(), fields.nth(2));
-    own.is_some() && own == told
+    let (own, foreground) = (fields.next(), fields.nth(2));
+    own.is_some() && own == foreground
 }
 
 fn own_status() -> String {
@@ -129,10 +127,10 @@ fn is_ignored(status: &str, kind: SignalKind) -> bool {
     mask.is_some_and(|mask| mask >> (kind.as_raw_value() - 1) & 1 == 1)
 }
 
-/// Listens from now on and returns the token that the first signal cancels; says so on standard error unless `quiet`.
+/// Installs the handlers, and returns the token that the first signal cancels. Prints a message then, unless `quiet`.
 ///
 /// # Errors
-/// When the listening thread or its signal handlers cannot be made.
+/// When the listening thread or its signal handlers cannot be created.
 pub fn listen(quiet: bool) -> io::Result<CancellationToken> {
     let token = CancellationToken::new();
     let runtime = tokio::runtime::Builder::new_current_thread()
@@ -150,61 +148,60 @@ pub fn listen(quiet: bool) -> io::Result<CancellationToken> {
     Ok(token)
 }
 
-/// Has signals end a child from now on, and not this process, which ends with it.
-pub(super) fn stand_for(child: &Child) {
-    // No process stands for two.
+/// From now on forwards signals to `child` instead of handling them. This process exits when the child does.
+pub(super) fn forward_signals_to(child: &Child) {
+    // A process wraps at most one child.
     let _ = PROGRAM.set(Pid::from_child(child));
 }
 
 async fn wait(mut signals: Signals, cancel: CancellationToken, quiet: bool) {
     let mut asked = false;
     loop {
-        let wish = signals.next().await;
+        let request = signals.next().await;
         if let Some(program) = PROGRAM.get() {
             let stat = std::fs::read_to_string("/proc/self/stat").unwrap_or_default();
-            if let Some(signal) = wish.to_program(is_in_front(&stat)) {
-                // Fails where it has ended, and then so does this process.
+            if let Some(signal) = request.to_forward(is_in_foreground(&stat)) {
+                // This fails if the child has exited, and then this process exits too.
                 let _ = process::kill_process(*program, signal);
             }
             continue;
         }
-        if wish == Wish::HungUp && asked {
+        if request == StopRequest::HungUp && asked {
             continue;
         }
-        if wish == Wish::Unread {
-            // A library that writes to a peer that has died raises the same signal: libvirt's client does.
-            if is_unread(io::stdout().as_fd()) || is_unread(io::stderr().as_fd()) {
+        if request == StopRequest::BrokenPipe {
+            // Writing to any dead peer raises SIGPIPE, as libvirt's client does, so check our own output.
+            if has_no_reader(io::stdout().as_fd()) || has_no_reader(io::stderr().as_fd()) {
                 cancel.cancel();
             }
             continue;
         }
         if asked {
-            say(
-                "interrupted again: leaving at once; nodes, a fault or a half-done step may be left: `regent status` shows them",
+            print_notice(
+                "interrupted again: exiting now; nodes, an active fault or an unfinished step may remain, so check `regent status`",
             );
             end(INTERRUPTED);
         }
         asked = true;
         if !quiet {
-            say("interrupted: cleaning up (again to leave at once)");
+            print_notice("interrupted: cleaning up (interrupt again to exit at once)");
         }
         cancel.cancel();
     }
 }
 
-/// Ends the process once its output is written: no destructor, no handler of any library and no other thread is waited for. What was to be
-/// done is done, and whatever hangs in a library has nothing to say any more.
+/// Flushes the output and exits, without waiting for destructors, exit handlers or other threads, which may hang.
 pub fn leave(code: u8) -> ! {
-    // Nobody is left to tell when they are closed.
+    // A closed stream cannot be reported anywhere.
     let _ = io::stdout().flush();
     let _ = io::stderr().flush();
     end(code)
 }
 
-/// Ends the process, now. Its output may wait for a reader for ever.
+/// Exits without flushing, because a flush can wait forever for a stalled reader.
 #[expect(
     unsafe_code,
-    reason = "the standard library's `exit` runs what libraries have registered, which may hang"
+    reason = "the standard library's `exit` runs the libraries' exit handlers, which may hang"
 )]
 fn end(code: u8) -> ! {
     unsafe extern "C" {
@@ -214,18 +211,18 @@ fn end(code: u8) -> ! {
     unsafe { _exit(code.into()) }
 }
 
-/// Says a line on a thread of its own, for which nobody waits long: where a reader has stopped to read, as `less` does after a page, whoever shows
-/// events holds standard error until he goes on.
-fn say(line: &'static str) {
-    let (saying, said) = mpsc::channel::<Infallible>();
+/// Prints a line from another thread, and waits only briefly. If the reader has stalled, as `less` does after a page,
+/// the display thread holds the lock on standard error.
+fn print_notice(line: &'static str) {
+    let (writing, written) = mpsc::channel::<Infallible>();
     let _ = std::thread::Builder::new()
         .name("interrupted".into())
         .spawn(move || {
-            let _saying = saying;
-            // Nobody is left to tell when standard error is closed.
+            let _writing = writing;
+            // A closed standard error cannot be reported anywhere.
             let _ = writeln!(io::stderr(), "{line}");
         });
-    let _ = said.recv_timeout(SAID);
+    let _ = written.recv_timeout(WRITE_TIMEOUT);
 }
 
 #[cfg(test)]
@@ -244,46 +241,54 @@ mod tests {
         assert!(!is_ignored("", hang_up));
     }
 
-    /// What a terminal tells its whole group a program would hear twice.
+    /// A forwarded keyboard signal would reach a child in the foreground twice.
     #[test]
-    fn a_program_is_told_what_only_regent_hears() {
-        let told = |in_front| {
-            let wishes = [Wish::Typed, Wish::Told, Wish::HungUp, Wish::Unread];
-            wishes.map(|wish| wish.to_program(in_front))
+    fn only_signals_that_the_child_misses_are_forwarded() {
+        let forwarded = |in_foreground| {
+            let requests = [
+                StopRequest::Keyboard,
+                StopRequest::Terminate,
+                StopRequest::HungUp,
+                StopRequest::BrokenPipe,
+            ];
+            requests.map(|request| request.to_forward(in_foreground))
         };
         let (terminate, hang_up) = (process::Signal::TERM, process::Signal::HUP);
-        assert_eq!(told(true), [None, Some(terminate), Some(hang_up), None]);
-        assert_eq!(told(false)[0], Some(process::Signal::INT));
-        for (stat, in_front) in [
+        assert_eq!(
+            forwarded(true),
+            [None, Some(terminate), Some(hang_up), None]
+        );
+        assert_eq!(forwarded(false)[0], Some(process::Signal::INT));
+        for (stat, in_foreground) in [
             ("9 (regent) S 1 9 7 34816 9 4194304", true),
             ("9 (a) S (b) S 1 9 7 34816 9 4194304", true),
             ("9 (regent) S 1 9 7 34816 8 4194304", false),
             ("9 (regent) S 1 9 7 0 -1 4194304", false),
             ("", false),
         ] {
-            assert_eq!(is_in_front(stat), in_front, "{stat}");
+            assert_eq!(is_in_foreground(stat), in_foreground, "{stat}");
         }
     }
 
     #[test]
-    fn only_an_output_whose_reader_has_gone_is_unread() {
+    fn a_closed_pipe_is_detected() {
         let (reader, writer) = io::pipe().unwrap();
-        assert!(!is_unread(writer.as_fd()));
+        assert!(!has_no_reader(writer.as_fd()));
         drop(reader);
-        assert!(is_unread(writer.as_fd()));
+        assert!(has_no_reader(writer.as_fd()));
         let file = tempfile::tempfile().unwrap();
-        assert!(!is_unread(file.as_fd()));
+        assert!(!has_no_reader(file.as_fd()));
     }
 
-    /// `regent verify --times 100 2>&1 | less`: no interrupt was heard any more, and a fault stayed in force.
+    /// With `regent verify --times 100 2>&1 | less`, an interrupt must still be handled, so that the fault is reverted.
     #[test]
-    fn who_has_stopped_to_read_is_not_waited_for() {
+    fn a_stalled_reader_does_not_block_the_notice() {
         let _shown = io::stderr().lock();
-        let (told, heard) = mpsc::channel();
+        let (sender, receiver) = mpsc::channel();
         std::thread::spawn(move || {
-            say("said by a test, late");
-            told.send(())
+            print_notice("said by a test, late");
+            sender.send(())
         });
-        assert_eq!(heard.recv_timeout(Duration::from_secs(30)), Ok(()));
+        assert_eq!(receiver.recv_timeout(Duration::from_secs(30)), Ok(()));
     }
 }

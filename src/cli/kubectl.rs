@@ -3,13 +3,13 @@
 use clap::Args;
 
 use super::context::Context;
-use super::exec::become_program;
+use super::exec::{PassVerboseOn, become_program};
 use super::failure::{Failure, Outcome};
-use super::lab;
-use crate::ops::LockMode;
-use crate::program;
+use crate::ops::programs;
 
-/// Run the cluster's own kubectl inside the lab's network
+/// Run kubectl against the cluster
+///
+/// Uses the kubectl of the nodes' version and the admin kubeconfig, inside the lab's network.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -24,21 +24,12 @@ pub struct Kubectl {
         allow_hyphen_values = true
     )]
     args: Vec<String>,
+    #[command(flatten)]
+    _verbose: PassVerboseOn,
 }
 
 impl Kubectl {
     pub(super) fn run(self, context: &Context) -> Result<Outcome, Failure> {
-        let opened = context.opened(LockMode::Look)?;
-        // The one that the nodes have, from the store that they were made of; for nodes that somebody else has made the user's own.
-        let image = opened.record.image.as_ref();
-        let kubectl = image.map(|image| image.root.join("usr/bin/kubectl"));
-        let Some(kubectl) = kubectl.or_else(|| program::find("kubectl")) else {
-            let missing = Failure::operation("there is no kubectl on this machine");
-            return Err(missing.hint("install one, or wait for the first `regent up` that makes a node: it builds one, with all else that nodes are made of"));
-        };
-        lab::kubeconfig(opened.lab.paths())?;
-        context.warn_of_expiry(opened.lab.paths());
-        let kubectl = opened.lab.command(kubectl.as_str());
-        become_program(&opened.lab, kubectl, self.args)
+        become_program(context, programs::kubectl(&context.session())?, self.args)
     }
 }

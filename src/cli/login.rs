@@ -1,31 +1,28 @@
-//! How machines are logged in to that are named on the command line.
+//! SSH options for servers that are named on the command line.
 
 use camino::Utf8PathBuf;
 use clap::Args;
 
 use crate::config::{Destination, Jump, SshSpec};
 
-/// What `[USER@]HOST[:PORT]` does not say.
+/// The SSH settings that `[USER@]HOST[:PORT]` cannot express.
 #[derive(Debug, Args)]
 pub(super) struct LoginFlags {
-    /// The private key that machines and jump hosts are shown, instead of the agent's or the usual ones
+    /// SSH identity file for servers and jump hosts, instead of the agent's or default keys
     #[arg(long, value_name = "FILE", value_parser = existing)]
     key: Option<Utf8PathBuf>,
-    /// Jump hosts before the machines, as `ssh -J` takes them
+    /// SSH jump hosts, as for `ssh -J`
     #[arg(long, value_name = "[USER@]HOST[:PORT]")]
     jump: Option<Jump>,
 }
 
 impl LoginFlags {
-    /// These hosts, each logged in to so.
-    pub(super) fn to<'a>(
-        &self,
-        hosts: impl IntoIterator<Item = &'a Destination>,
-    ) -> Vec<Destination> {
-        hosts.into_iter().map(|host| host.or(&self.ssh())).collect()
+    /// The hosts with these settings filled in.
+    pub(super) fn apply_to(&self, hosts: &[Destination]) -> Vec<Destination> {
+        hosts.iter().map(|host| host.or(&self.ssh())).collect()
     }
 
-    /// The same as a file would say it.
+    /// These settings as the `ssh` key of `cluster.yaml`.
     pub(super) fn ssh(&self) -> SshSpec {
         SshSpec {
             key: self.key.clone(),
@@ -35,7 +32,7 @@ impl LoginFlags {
     }
 }
 
-/// A path that leads to the same file from wherever a cluster's file is.
+/// Checks that a file exists, and makes its path absolute so that it is valid in any `cluster.yaml`.
 fn existing(path: &str) -> std::io::Result<Utf8PathBuf> {
     std::fs::metadata(path)?;
     camino::absolute_utf8(path)

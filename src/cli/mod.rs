@@ -1,12 +1,12 @@
-//! The command line: one file a subcommand. The only place that prints.
+//! The command line, with one file per subcommand. Only this layer prints.
 //!
-//! [`args`] says what can be asked, [`failure`] what can go wrong and how the process ends, [`show`] how
-//! events look, [`context`] what every command shares. The commands call the library and decide nothing.
+//! A command parses its arguments, calls one use case in [`crate::ops`], and prints the result. [`args`] defines the
+//! options, [`context`] holds what commands share, [`show`] displays events, and [`failure`] maps errors to exit codes
+//! and hints.
 
 pub mod args;
 pub mod context;
 pub mod failure;
-mod gone;
 pub mod interrupt;
 pub mod run;
 pub mod show;
@@ -19,6 +19,7 @@ mod doctor;
 mod down;
 mod etcd;
 mod exec;
+mod help;
 mod init;
 mod kubeconfig;
 mod kubectl;
@@ -29,7 +30,6 @@ mod logs;
 mod node;
 mod overrides;
 mod plan;
-mod preflight;
 mod probe;
 mod rehearse;
 mod replace;

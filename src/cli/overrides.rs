@@ -55,7 +55,7 @@ mod tests {
     use super::data_name;
 
     #[test]
-    fn data_is_given_up_by_name_only() {
+    fn discarded_data_must_be_named_exactly() {
         assert_eq!(data_name("w1:/srv/db/").as_deref(), Ok("w1:/srv/db"));
         assert_eq!(data_name("pv/data").as_deref(), Ok("pv/data"));
         for vague in ["w1", "all", "/srv/db", "pv/", "w1:/", ""] {

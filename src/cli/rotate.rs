@@ -7,23 +7,21 @@ use serde_json::json;
 use super::context::Context;
 use super::failure::{Failure, Outcome};
 use crate::config::long_duration;
-use crate::ops::LockMode;
-use crate::reconcile;
-use crate::reconcile::preflight::{Rotation, require_for_rotation};
+use crate::ops::rotate;
 
-/// Put a new key in the place of one that the cluster has
+/// Rotate the CAs, the Secrets encryption key or the service account key
 ///
-/// The cluster goes on meanwhile. Interrupted, the same command goes on where it was.
+/// The cluster keeps serving meanwhile. After an interruption, run the same command to resume.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
-  regent rotate ca                     new certificate authorities; run again, it takes the old ones away
-  regent rotate secrets-key            a new key for Secrets in etcd; three to four minutes
-  regent rotate service-account-key    a new key for service accounts' tokens; run again a day later, it removes the old one")]
+  regent rotate ca                     issue new CAs; a second run removes the old ones
+  regent rotate secrets-key            re-encrypt all Secrets; takes three to four minutes
+  regent rotate service-account-key    add a new signing key; a run a day later removes the old one")]
 pub struct Rotate {
-    /// Which
+    /// The key to rotate
     #[arg(value_name = "WHAT")]
-    what: What,
+    what: Rotation,
     /// For `service-account-key`: keep the old key for this long, such as `48h` or `30d`
     ///
     /// The default is the longest token lifetime in the cluster, and at least 24 hours. Set a longer one if you have issued tokens with
@@ -37,58 +35,50 @@ fn lifetime(text: &str) -> Result<SignedDuration, &'static str> {
 }
 
 #[derive(Debug, Clone, Copy, ValueEnum)]
-enum What {
-    /// The certificate authorities of the cluster, of etcd and of the front proxy, and every certificate that nodes have by them. The old ones are
-    /// trusted as before, for the kubeconfigs that people have; the same command takes them away when it is run again
+enum Rotation {
+    /// The cluster, etcd and front proxy CAs, and all node certificates that they signed. The old CAs stay trusted, so
+    /// existing kubeconfigs work until a second run removes them
     Ca,
-    /// What API servers encrypt Secrets with (`encryption.secrets`): they get a new key, write every Secret by it, and forget the old one
+    /// The key that encrypts Secrets in etcd (`encryption.secrets`). Rewrites every Secret, then removes the old key
     SecretsKey,
-    /// What service accounts' tokens are signed with: API servers start again with a new key, one after the other. The old key stays valid
-    /// until its tokens have expired, for at least 24 hours; then the same command removes it
+    /// The key that signs service account tokens. Restarts the API servers one at a time. The old key stays valid until
+    /// its tokens have expired, for at least 24 hours; a second run then removes it
     ServiceAccountKey,
 }
 
 impl Rotate {
     pub(super) fn run(self, context: &Context) -> Result<Outcome, Failure> {
         match self.what {
-            What::Ca | What::SecretsKey if self.token_lifetime.is_some() => Err(Failure::usage(
-                "--token-lifetime applies only to `regent rotate service-account-key`",
-            )),
-            What::Ca => authorities(context),
-            What::SecretsKey => secrets_key(context),
-            What::ServiceAccountKey => service_account_key(context, self.token_lifetime),
+            Rotation::Ca | Rotation::SecretsKey if self.token_lifetime.is_some() => {
+                Err(Failure::usage(
+                    "--token-lifetime applies only to `regent rotate service-account-key`",
+                ))
+            }
+            Rotation::Ca => authorities(context),
+            Rotation::SecretsKey => secrets_key(context),
+            Rotation::ServiceAccountKey => service_account_key(context, self.token_lifetime),
         }
     }
 }
 
 fn authorities(context: &Context) -> Result<Outcome, Failure> {
-    let left = "every certificate is good; `regent rotate ca` goes on";
-    let authorities = context.on_site(left, LockMode::Change, async |site| {
-        reconcile::check_whole(&site)?;
-        require_for_rotation(&site, Rotation::Authorities).await?;
-        Ok(reconcile::rotate_authorities(&site).await?)
-    })?;
+    let authorities = rotate::authorities(&context.session())?;
     let old = match authorities.old_trusted {
         true => {
-            "kubeconfigs that people have are good until `regent rotate ca` is run again; `regent kubeconfig` has others"
+            "existing kubeconfigs work until you run `regent rotate ca` again; get new ones with `regent kubeconfig`"
         }
-        false => "the old ones are gone",
+        false => "the old CAs are removed",
     };
     let new = authorities.new.join(", ");
-    let text = format!("every certificate is by new authorities ({new}); {old}\n");
+    let text = format!("all certificates are signed by new CAs ({new}); {old}\n");
     context.done(&context.show.led(&text), &json!(authorities))
 }
 
 fn secrets_key(context: &Context) -> Result<Outcome, Failure> {
-    let left = "every Secret can be read; `regent rotate secrets-key` goes on";
-    let rotated = context.on_site(left, LockMode::Change, async |site| {
-        reconcile::check_whole(&site)?;
-        require_for_rotation(&site, Rotation::SecretsKey).await?;
-        Ok(reconcile::rotate_secrets_key(&site).await?)
-    })?;
+    let rotated = rotate::secrets_key(&context.session())?;
     context.done(
         &format!(
-            "Secrets are encrypted by key{}, {} of them written anew; the old key is gone, but from earlier backups\n",
+            "Secrets are encrypted by key{} ({} rewritten); the old key remains only in earlier backups\n",
             rotated.key, rotated.rewritten
         ),
         &json!(rotated),
@@ -99,16 +89,12 @@ fn service_account_key(
     context: &Context,
     token_lifetime: Option<SignedDuration>,
 ) -> Result<Outcome, Failure> {
-    let left = "every token is good; `regent rotate service-account-key` goes on";
-    let signed = context.on_site(left, LockMode::Change, async |site| {
-        reconcile::check_whole(&site)?;
-        Ok(reconcile::rotate_service_account_key_with(&site, token_lifetime).await?)
-    })?;
+    let signed = rotate::service_account_key(&context.session(), token_lifetime)?;
     let old = match signed.old_until {
         Some(until) => format!(
             "the old key stays valid until {until}; run `regent rotate service-account-key` again after that to remove it"
         ),
-        None => "the old key is gone".to_owned(),
+        None => "the old key is removed".to_owned(),
     };
     let text = format!("tokens are signed by key{}; {old}\n", signed.key);
     context.done(&context.show.led(&text), &json!(signed))

@@ -1,4 +1,4 @@
-//! From arguments to an exit code.
+//! Parses the arguments, runs the command, and turns its result into an exit code.
 
 use std::ffi::OsString;
 
@@ -13,10 +13,10 @@ use super::show::{OutputFormat, Show};
 use crate::program;
 use crate::store::image::LOCKED_VARIABLE;
 
-/// Parses `args`, runs the command, shows what went wrong, and returns the process's exit code.
+/// Parses `args`, runs the command, reports any error, and returns the process's exit code.
 pub fn run(args: impl IntoIterator<Item = OsString>) -> u8 {
     let args: Vec<OsString> = args.into_iter().collect();
-    // Parsing itself may fail, and even then the error must have the form that was asked for.
+    // Even a parse error must be JSON if `--json` was given.
     let json = args.iter().any(|arg| arg == "--json");
     let cli = match Cli::try_parse_from(args) {
         Ok(cli) => cli,
@@ -37,13 +37,13 @@ pub fn run(args: impl IntoIterator<Item = OsString>) -> u8 {
     }
 }
 
-/// Help and version are no failure, and go to standard output.
+/// Reports a parse error. `--help` and `--version` are not errors, and go to standard output.
 fn parse_failure(error: clap::Error, json: bool) -> u8 {
     if json && error.use_stderr() {
         let text = error.render().to_string();
         return Failure::usage(text.trim_start_matches("error: ").trim_end()).report(json);
     }
-    // Nobody is left to tell when the stream is closed.
+    // A closed stream cannot be reported anywhere.
     let _ = error.print();
     u8::try_from(error.exit_code()).unwrap_or(2)
 }
@@ -51,33 +51,36 @@ fn parse_failure(error: clap::Error, json: bool) -> u8 {
 fn context(global: Global, same_lab: &str) -> Result<Context, Failure> {
     let absolute = |path: &Utf8PathBuf, name: &str| {
         camino::absolute_utf8(path)
-            .map_err(|error| Failure::usage(format!("{name}, `{path}`, is no path: {error}")))
+            .map_err(|error| Failure::usage(format!("invalid path `{path}` in {name}: {error}")))
     };
     if global.twin {
-        // Whatever is begun is about the twin too. There is no other thread yet.
+        // Child commands work on the twin too. No other thread exists yet.
         program::pass_on(TWIN, "true");
     }
     if global.locked {
         // The library reads the variable, and so do the commands that regent starts.
         program::pass_on(LOCKED_VARIABLE, "true");
     }
-    Ok(Context {
+    let context = Context {
         global: Global {
-            state: real(&absolute(&global.state, "REGENT_STATE or --state")?),
+            state: canonical(&absolute(&global.state, "REGENT_STATE or --state")?),
             store: absolute(&global.store, "REGENT_STORE or --store")?,
             ..global
         },
         interrupt: interrupt::listen(global.json)?,
         show: Show::start(OutputFormat::choose(global.json))?.of_lab(same_lab),
-    })
+    };
+    context.show.capture_logs(context.global.verbose);
+    Ok(context)
 }
 
-/// The one name of a directory, which need not exist yet, whatever symbolic links lead to it: a lab's processes, mounts and
-/// registration are found by it.
-fn real(path: &Utf8Path) -> Utf8PathBuf {
+/// Resolves the symbolic links in the path of a directory that need not exist yet.
+///
+/// A lab's processes, mounts and registration are found by this path, so it must be unique.
+fn canonical(path: &Utf8Path) -> Utf8PathBuf {
     let known = path.ancestors().find_map(|above| {
         let rest = path.strip_prefix(above).ok()?;
-        // Joined to nothing it would end in a slash.
+        // Collecting the components drops the slash that joining an empty path adds.
         let joined = above.canonicalize_utf8().ok()?.join(rest);
         Some(joined.components().collect())
     });
@@ -122,7 +125,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_directory_has_one_name() {
+    fn symbolic_links_resolve_to_one_path() {
         let scratch = tempfile::tempdir().unwrap();
         let root = Utf8Path::from_path(scratch.path()).unwrap();
         let root = root.canonicalize_utf8().unwrap();
@@ -134,7 +137,10 @@ mod tests {
             ("state", "state"),
             ("nowhere/labs", "nowhere/labs"),
         ] {
-            assert_eq!(real(&root.join(path)).as_str(), root.join(name).as_str());
+            assert_eq!(
+                canonical(&root.join(path)).as_str(),
+                root.join(name).as_str()
+            );
         }
     }
 }

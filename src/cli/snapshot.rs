@@ -1,7 +1,6 @@
 //! `regent snapshot`
 
 use std::fmt::Write as _;
-use std::sync::Arc;
 use std::time::Instant;
 
 use clap::{Args, Subcommand};
@@ -10,19 +9,19 @@ use serde_json::json;
 use super::context::Context;
 use super::failure::{Failure, Outcome};
 use super::show::duration;
-use crate::infra::lab;
 use crate::name::SnapshotName;
-use crate::ops::{self, LockMode};
+use crate::ops::snapshot;
 
-/// Keep the whole lab as it is now, and bring it back later
+/// Save and restore the state of a whole lab
 ///
-/// A snapshot is of every node's disk at one moment, with the lab's keys. Brought back, virtual machines go on with the memory that they had, and
-/// containers start as after a power cut. `regent down` leaves it; `regent backup` is what a cluster needs that is to outlive this machine.
+/// A snapshot holds every node's disk at one moment, and the lab's keys. After a restore, VMs resume with their saved
+/// memory, and containers boot as after a power cut. Snapshots survive `regent down`, but stay on this host: to survive
+/// its loss, use `regent backup`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
-  regent snapshot save before-upgrade       the nodes stand still for some seconds
-  regent snapshot restore before-upgrade    what the lab has now is gone
+  regent snapshot save before-upgrade       pauses the nodes for a few seconds
+  regent snapshot restore before-upgrade    discards the lab's current state
   regent snapshot list
   regent snapshot rm before-upgrade")]
 pub struct Snapshot {
@@ -32,25 +31,25 @@ pub struct Snapshot {
 
 #[derive(Debug, Subcommand)]
 enum Verb {
-    /// Keep the lab as it is now
+    /// Save the lab's current state
     #[command(after_help = "Example:\n  regent snapshot save before-upgrade")]
     Save {
-        /// What to call it
+        /// A name for the new snapshot
         name: SnapshotName,
     },
-    /// Have the lab be as it was; what it has now is gone
+    /// Restore a snapshot, discarding the lab's current state
     #[command(after_help = "Example:\n  regent snapshot restore before-upgrade")]
     Restore {
-        /// Which
+        /// The snapshot to restore
         name: SnapshotName,
     },
-    /// Show what is kept of this lab
+    /// List the lab's snapshots
     #[command(after_help = "Example:\n  regent snapshot list --json | jq .")]
     List,
     /// Remove a snapshot
     #[command(after_help = "Example:\n  regent snapshot rm before-upgrade")]
     Rm {
-        /// Which
+        /// The snapshot to remove
         name: SnapshotName,
     },
 }
@@ -62,38 +61,32 @@ impl Snapshot {
             Verb::Restore { name } => restore(context, &name),
             Verb::List => list(context),
             Verb::Rm { name } => {
-                context.need_root()?;
-                let paths = context.paths(&context.name(LockMode::Look)?);
-                lab::Snapshot::remove(&paths, &name)?;
-                context.done(&format!("`{name}` is gone\n"), &json!({ "removed": name }))
+                snapshot::remove(&context.session(), &name)?;
+                context.done(
+                    &format!("removed snapshot `{name}`\n"),
+                    &json!({ "removed": name }),
+                )
             }
         }
     }
 }
 
 fn save(context: &Context, name: &SnapshotName) -> Result<Outcome, Failure> {
-    let opened = context.opened(LockMode::Change)?;
-    // An interrupt waits until the nodes go on.
-    let (snapshot, still) = context.on_opened(opened, async |site| {
-        Ok(ops::save(&site, &context.global.store, name).await?)
-    })?;
+    let (snapshot, paused) = snapshot::create(&context.session(), name)?;
     let text = format!(
-        "`{name}` has the lab as it is now; its nodes stood still for {}\n",
-        duration(still)
+        "saved snapshot `{name}`; the nodes were paused for {}\n",
+        duration(paused)
     );
-    let value = json!({ "snapshot": snapshot, "stillSeconds": still.as_secs_f64() });
+    let value = json!({ "snapshot": snapshot, "stillSeconds": paused.as_secs_f64() });
     context.done(&text, &value)
 }
 
-/// What an interrupted one leaves.
-const LEFT: &str = "the snapshot is as it was: `regent snapshot restore` again, or `regent up` where the nodes have begun to start";
-
 fn restore(context: &Context, name: &SnapshotName) -> Result<Outcome, Failure> {
-    let begin = Instant::now();
-    let answered = bring_back(context, name)?;
-    let (api, all) = (answered.duration_since(begin), begin.elapsed());
+    let start = Instant::now();
+    let answered = snapshot::restore(&context.session(), name)?;
+    let (api, all) = (answered.duration_since(start), start.elapsed());
     let text = format!(
-        "the lab is as `{name}` has it: its API answered after {}, and every check held after {}\n",
+        "restored snapshot `{name}`: the API answered after {}, and the cluster was healthy after {}\n",
         duration(api),
         duration(all)
     );
@@ -102,25 +95,13 @@ fn restore(context: &Context, name: &SnapshotName) -> Result<Outcome, Failure> {
     context.done(&text, &value)
 }
 
-/// Has the lab be as a snapshot has it, until every check holds; returns when its API first answered. This thread stays in the lab's network.
+#[allow(dead_code, reason = "callers are moving away from it")]
 pub(super) fn bring_back(context: &Context, name: &SnapshotName) -> Result<Instant, Failure> {
-    context.need_root()?;
-    let paths = context.paths(&context.name(LockMode::Change)?);
-    let (lab, plan, image) = {
-        let (store, name, events) = (context.global.store.clone(), name.clone(), context.events());
-        let paths = paths.clone();
-        context.blocking(LEFT, move || ops::put_back(&paths, &store, &name, &events))?
-    };
-    context.show.record(&paths.events());
-    context.on_lab(Arc::new(lab), plan, image.parts.clone(), async |site| {
-        let resumed = ops::resume(&site, &image);
-        context.or_interrupt(LEFT, resumed).await
-    })
+    Ok(snapshot::restore(&context.session(), name)?)
 }
 
 fn list(context: &Context) -> Result<Outcome, Failure> {
-    context.need_root()?;
-    let (all, damaged) = lab::Snapshot::all(&context.paths(&context.name(LockMode::Look)?));
+    let (all, damaged) = snapshot::list(&context.session())?;
     let mut text = String::new();
     for snapshot in &all {
         let made = snapshot.made.strftime("%F %T UTC");
@@ -143,9 +124,9 @@ mod tests {
     use camino::Utf8Path;
 
     use super::*;
-    use crate::infra::lab::LabPaths;
+    use crate::infra::lab::{self, LabPaths};
 
-    /// It said that `regent down` removes the lab, which is sound, and showed none of the others.
+    /// The hint for a damaged snapshot must not advise `regent down`: the lab itself is intact.
     #[test]
     fn case_secrets_a_damaged_snapshot_is_not_taken_for_the_lab() {
         let scratch = tempfile::tempdir().unwrap();
@@ -160,11 +141,11 @@ mod tests {
             }
             let (all, mut damaged) = lab::Snapshot::all(&lab);
             assert_eq!((all.len(), damaged.len()), (0, 1));
-            let told = Failure::from(damaged.remove(0));
-            assert!(told.summary().contains(kept.record().as_str()));
-            let hints = told.hints().join("; ");
-            let mends = hints.contains("`regent snapshot rm then`") && !hints.contains("down");
-            assert!(mends, "{hints}");
+            let failure = Failure::from(damaged.remove(0));
+            assert!(failure.summary().contains(kept.record().as_str()));
+            let hints = failure.hints().join("; ");
+            let is_right = hints.contains("`regent snapshot rm then`") && !hints.contains("down");
+            assert!(is_right, "{hints}");
         }
         lab::Snapshot::remove(&lab, &name).unwrap();
         assert!(lab::Snapshot::all(&lab).1.is_empty());

@@ -6,35 +6,31 @@ use super::context::Context;
 use super::failure::{Failure, Outcome};
 use crate::infra::lab::ActiveFault;
 use crate::name::NodeName;
-use crate::ops::{self, LockMode, Report};
+use crate::ops::{self, Report};
 use crate::plan::NodeRole;
 use crate::reconcile;
 
-/// Show the nodes, the load balancer's servers and the etcd members
+/// Show the nodes, the load balancer's backends and the etcd members
 ///
-/// Shows what can be seen: a dead node or API server leaves gaps, not an error.
+/// A dead node or API server leaves gaps in the output; it is not an error.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
-  regent status                        a table
-  regent status --json | jq .nodes     the same for programs")]
+  regent status                        print a table
+  regent status --json | jq .nodes     print JSON")]
 pub struct Status {}
 
 impl Status {
     pub(super) fn run(self, context: &Context) -> Result<Outcome, Failure> {
-        let (opened, differs) = context.opened_quietly(LockMode::Look)?;
-        let record = opened.record.clone();
-        let report = context.on_opened(opened, async |site| {
-            let report = async { Ok::<_, Failure>(ops::report(&site, &record, differs).await) };
-            context.or_interrupt("nothing was changed", report).await
-        })?;
+        let report = ops::status::run(&context.session())?;
         context.print(&context.show.led(&text(&report)), &report)?;
         Ok(Outcome::Done)
     }
 }
 
-/// The table, and below it what is on record that explains it. Commands that were given stand without backquotes: those that are to come get the
-/// lab's flags.
+/// The table, followed by the recorded facts that explain it.
+///
+/// Past commands appear without backticks, because every command in backticks gets the lab's flags.
 fn text(report: &Report) -> String {
     let mut text = table(&report.status);
     for fault in &report.faults {
@@ -47,10 +43,10 @@ fn text(report: &Report) -> String {
         } = fault;
         let since = since.strftime("%F %T UTC");
         text.push_str(&format!(
-            "fault    {node}: {fault}, in force since {since} ({by}); `{revert}` reverts it\n"
+            "fault    {node}: {fault}, active since {since} ({by}); `{revert}` reverts it\n"
         ));
     }
-    for (word, line) in [("begun", &report.operation), ("differs", &report.differs)] {
+    for (word, line) in [("pending", &report.operation), ("differs", &report.differs)] {
         if let Some(line) = line {
             text.push_str(&format!("{word:<8} {line}\n"));
         }
@@ -71,9 +67,9 @@ fn table(status: &reconcile::Status) -> String {
             role(node.role).to_owned(),
             node.address.to_string(),
             node.domain.to_string(),
-            known(node.ready),
+            yes_no(node.ready),
             node.etcd.unwrap_or("-").to_owned(),
-            known(node.balanced),
+            yes_no(node.balanced),
         ]
     }));
     let mut text = columns(&rows);
@@ -85,12 +81,12 @@ fn table(status: &reconcile::Status) -> String {
     }) = &status.endpoint
     {
         let holders: Vec<_> = holders.iter().map(NodeName::as_str).collect();
-        let has = match (external, holders.is_empty()) {
-            (true, _) => "a load balancer has that was there already".to_owned(),
-            (false, true) => "nobody is seen to have".to_owned(),
-            (false, false) => format!("{} has", holders.join(" and ")),
+        let holder = match (external, holders.is_empty()) {
+            (true, _) => "on an external load balancer".to_owned(),
+            (false, true) => "not seen on any load balancer".to_owned(),
+            (false, false) => format!("on {}", holders.join(" and ")),
         };
-        text.push_str(&format!("endpoint {address}, which {has}\n"));
+        text.push_str(&format!("endpoint {address}, {holder}\n"));
         if let Some(warning) = warning {
             text.push_str(&format!("note     {warning}\n"));
         }
@@ -108,37 +104,37 @@ fn table(status: &reconcile::Status) -> String {
     text.push_str(&expiries(&status.certificates, ""));
     text.push_str(&expiries(
         &status.authorities,
-        "; `regent rotate ca` makes others",
+        "; run `regent rotate ca` to replace it",
     ));
     for node in &status.behind {
         text.push_str(&format!(
-            "note     CoreDNS and kube-proxy stay of an earlier version for {node}, which the file does not have: upgrade it, or `regent kubectl delete node {node}` if it is gone\n"
+            "note     CoreDNS and kube-proxy stay at an older version because of {node}, which is not in cluster.yaml; upgrade that node, or run `regent kubectl delete node {node}` if it is gone\n"
         ));
     }
     if let Some(backups) = &status.backups {
-        text.push_str(&kept(backups));
+        text.push_str(&backup_lines(backups));
     }
     text
 }
 
-/// Each certificate that ends within the month, with what helps; else the first to end.
-fn expiries(all: &[reconcile::Expiry], mend: &str) -> String {
-    let line = |one: &reconcile::Expiry, when: &str, mend: &str| {
+/// One line for each certificate that expires within a month, with `remedy`; otherwise one for the first to expire.
+fn expiries(all: &[reconcile::Expiry], remedy: &str) -> String {
+    let line = |one: &reconcile::Expiry, when: &str, remedy: &str| {
         let reconcile::Expiry {
             node, subject, end, ..
         } = one;
         let end = end.strftime("%F");
-        format!("expires  {end}{when}: {subject} on {node}{mend}\n")
+        format!("expires  {end}{when}: {subject} on {node}{remedy}\n")
     };
     let soon = all.iter().filter(|one| one.soon);
-    let soon: String = soon.map(|one| line(one, "", mend)).collect();
+    let soon: String = soon.map(|one| line(one, "", remedy)).collect();
     match all.iter().min_by_key(|one| one.end) {
         Some(first) if soon.is_empty() => line(first, " at the earliest", ""),
         _ => soon,
     }
 }
 
-fn kept(backups: &reconcile::Backups) -> String {
+fn backup_lines(backups: &reconcile::Backups) -> String {
     let newest = match (&backups.newest, &backups.node) {
         (Some(name), Some(node)) => format!("the newest is {name}, on {node}"),
         _ => "none yet".to_owned(),
@@ -146,7 +142,7 @@ fn kept(backups: &reconcile::Backups) -> String {
     let mut text = format!("backups  {newest}\n");
     for node in &backups.failed {
         text.push_str(&format!(
-            "backups  {node}: the last try failed: `regent logs {node} --unit regent-backup` says why\n"
+            "backups  {node}: the last backup failed; see `regent logs {node} --unit regent-backup`\n"
         ));
     }
     text
@@ -161,7 +157,7 @@ fn role(role: NodeRole) -> &'static str {
     }
 }
 
-fn known(fact: Option<bool>) -> String {
+fn yes_no(fact: Option<bool>) -> String {
     fact.map_or("-", |fact| if fact { "yes" } else { "no" })
         .to_owned()
 }
@@ -192,9 +188,9 @@ mod tests {
     use super::*;
     use crate::cli::failure::led;
 
-    /// Whoever copied `regent node resume m1` from the status of one lab had it done to another.
+    /// A command that is copied from the status must act on the same lab.
     #[test]
-    fn only_commands_to_come_are_led_to_the_lab() {
+    fn only_suggested_commands_get_the_lab_s_flags() {
         let fault = ActiveFault {
             by: "regent node pause m1 -f edge.yaml".to_owned(),
             ..ActiveFault::now("m1".parse().unwrap(), "pause", "regent node resume m1")
@@ -214,32 +210,32 @@ mod tests {
             operation: None,
             differs: None,
         };
-        let told = led(&text(&report), " -f edge.yaml");
+        let output = led(&text(&report), " -f edge.yaml");
         for command in [
             "`regent -f edge.yaml kubectl delete node w9`",
             "(regent node pause m1 -f edge.yaml); `regent -f edge.yaml node resume m1`",
         ] {
-            assert!(told.contains(command), "{told}");
+            assert!(output.contains(command), "{output}");
         }
     }
 
     #[test]
-    fn what_ends_soon_is_told_and_else_what_ends_first() {
+    fn certificates_that_expire_soon_or_first_are_listed() {
         let ends = |subject: &str, day: u8, soon: bool| reconcile::Expiry {
             node: "m1".parse().unwrap(),
             subject: format!("CN={subject}"),
             end: format!("2027-01-0{day}T00:00:00Z").parse().unwrap(),
             soon,
         };
-        let told = |all: &[reconcile::Expiry]| expiries(all, "; mend it");
-        assert_eq!(told(&[]), "");
+        let output = |all: &[reconcile::Expiry]| expiries(all, "; renew it");
+        assert_eq!(output(&[]), "");
         assert_eq!(
-            told(&[ends("b", 9, false), ends("a", 8, false)]),
+            output(&[ends("b", 9, false), ends("a", 8, false)]),
             "expires  2027-01-08 at the earliest: CN=a on m1\n"
         );
         assert_eq!(
-            told(&[ends("a", 2, true), ends("b", 3, true), ends("c", 9, false)]),
-            "expires  2027-01-02: CN=a on m1; mend it\nexpires  2027-01-03: CN=b on m1; mend it\n"
+            output(&[ends("a", 2, true), ends("b", 3, true), ends("c", 9, false)]),
+            "expires  2027-01-02: CN=a on m1; renew it\nexpires  2027-01-03: CN=b on m1; renew it\n"
         );
     }
 }

@@ -6,18 +6,17 @@ use clap::{Args, Subcommand};
 
 use super::context::Context;
 use super::failure::{Failure, Outcome};
-use crate::config::{Driver, Versions};
-use crate::event::{Events, mebibytes};
-use crate::store::image::{self, Lock, Selector};
-use crate::store::{self, Checked};
+use crate::event::mebibytes;
+use crate::ops::store;
+use crate::store::Checked;
 
-/// Look after the store of built and fetched things
+/// Manage the store of built and downloaded artifacts
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
-  regent store build               everything the cluster's nodes boot
-  regent store build --check       build it again and compare the bits
-  regent store verify              is every path what it was?
+  regent store build               build the cluster's node image
+  regent store build --check       rebuild it, and check that the result is identical
+  regent store verify              check every path against its hash
   regent store gc                  remove what no lab and no lock file needs")]
 pub struct Store {
     #[command(subcommand)]
@@ -26,23 +25,23 @@ pub struct Store {
 
 #[derive(Debug, Subcommand)]
 enum Verb {
-    /// Build what the cluster's nodes boot
+    /// Build the cluster's node image
     #[command(after_help = "\
 Examples:
   regent store build
-  regent store build --check       build again, compare the bits; exit code 4 if they differ")]
+  regent store build --check       rebuild and compare; exits with code 4 if they differ")]
     Build {
-        /// Build again what is there, and compare the bits
+        /// Rebuild every part, and check that it is identical to the stored one
         #[arg(long)]
         check: bool,
     },
-    /// List what is there
+    /// List the store's paths and their sizes
     #[command(after_help = "Example:\n  regent store list --json | jq .")]
     List,
-    /// Compare every path with its hash; remove the damaged ones
+    /// Check every path against its hash, and remove damaged ones
     #[command(after_help = "Example:\n  regent store verify")]
     Verify,
-    /// Remove what nothing needs
+    /// Remove paths that no lab and no lock file needs
     #[command(after_help = "Example:\n  regent store gc")]
     Gc,
 }
@@ -59,11 +58,8 @@ impl Store {
     }
 }
 
-/// What an interrupted store command leaves.
-const LEFT: &str = "what was done is kept, nothing is half-made; the same command goes on";
-
 fn build(context: &Context) -> Result<Outcome, Failure> {
-    let image = context.image(&context.plan()?)?;
+    let image = store::build(&context.session())?;
     let mut text = String::new();
     for (name, path) in &image.parts {
         // Writing to a String cannot fail.
@@ -73,12 +69,7 @@ fn build(context: &Context) -> Result<Outcome, Failure> {
 }
 
 fn check(context: &Context) -> Result<Outcome, Failure> {
-    let plan = context.plan()?;
-    let checked = on_store(context, move |store, events| {
-        let lock = Selector::new(store.root()).select()?.lock;
-        let all = image::parts(&lock, plan.kubernetes, plan.driver)?.closure();
-        Ok(store.check(&all, events)?)
-    })?;
+    let checked = store::check_reproducible(&context.session())?;
     let mut text = String::new();
     let mut differing = 0;
     for Checked {
@@ -98,14 +89,14 @@ fn check(context: &Context) -> Result<Outcome, Failure> {
     match differing {
         0 => Ok(Outcome::Done),
         _ => Err(Failure::operation(format!(
-            "{differing} of {} paths have other bits when they are built again",
+            "{differing} of {} paths differ when they are rebuilt",
             checked.len()
         ))),
     }
 }
 
 fn list(context: &Context) -> Result<Outcome, Failure> {
-    let all = on_store(context, |store, _| Ok(store.list()?))?;
+    let all = store::list(&context.session())?;
     let mut text = String::new();
     for path in &all {
         let _ = writeln!(text, "{:>13}  {}", mebibytes(path.bytes), path.path);
@@ -114,12 +105,12 @@ fn list(context: &Context) -> Result<Outcome, Failure> {
 }
 
 fn verify(context: &Context) -> Result<Outcome, Failure> {
-    let findings = on_store(context, |store, events| Ok(store.verify(events)?))?;
+    let findings = store::verify(&context.session())?;
     let mut text = String::new();
     let mut damaged = 0;
     for finding in &findings {
         let word = if finding.sound {
-            "sound"
+            "ok"
         } else {
             damaged += 1;
             "damaged"
@@ -131,35 +122,13 @@ fn verify(context: &Context) -> Result<Outcome, Failure> {
         0 => Ok(Outcome::Done),
         _ => Err(
             Failure::operation(format!("{damaged} damaged paths were removed"))
-                .hint("`regent store build` makes them again"),
+                .hint("run `regent store build` to rebuild them"),
         ),
     }
 }
 
 fn collect(context: &Context) -> Result<Outcome, Failure> {
-    let collected = on_store(context, |store, events| {
-        // Both stay: `--locked` needs the pinned packages, which may be on no mirror any more.
-        let (pinned, _) = Lock::current()?;
-        let resolved = Selector::new(store.root()).resolved()?;
-        let mut keep = Vec::new();
-        for lock in resolved
-            .map(|resolved| resolved.lock)
-            .iter()
-            .chain([&pinned])
-        {
-            for version in Versions::known().built.keys() {
-                for driver in [Driver::Lxc, Driver::Qemu] {
-                    let all = image::parts(lock, *version, driver)?.closure();
-                    keep.extend(all.iter().map(|derivation| derivation.path().clone()));
-                }
-            }
-        }
-        for patch in image::PatchImage::all() {
-            let all = store::Derivation::closure(&[patch.derivation(&pinned)?]);
-            keep.extend(all.iter().map(|derivation| derivation.path().clone()));
-        }
-        Ok(store.collect(&keep, events)?)
-    })?;
+    let collected = store::collect_garbage(&context.session())?;
     context.done(
         &format!(
             "removed {} paths, {}\n",
@@ -168,13 +137,4 @@ fn collect(context: &Context) -> Result<Outcome, Failure> {
         ),
         &collected,
     )
-}
-
-/// Opens the store and works on it, on a thread that an interrupt leaves behind.
-fn on_store<T: Send + 'static>(
-    context: &Context,
-    work: impl FnOnce(&store::Store, &Events) -> Result<T, Failure> + Send + 'static,
-) -> Result<T, Failure> {
-    let (root, events) = (context.global.store.clone(), context.events());
-    context.blocking(LEFT, move || work(&store::Store::open(&root)?, &events))
 }

@@ -1,4 +1,4 @@
-//! Why a use case could not be begun.
+//! Errors of opening, entering and saving a lab.
 
 use camino::Utf8PathBuf;
 
@@ -9,64 +9,64 @@ use crate::name::{ClusterName, NodeName};
 use crate::reconcile::ReconcileError;
 use crate::store::image::ImageError;
 
-/// Why a use case could not be begun. Nothing was changed then.
+/// Why a lab could not be opened, entered or saved. The cluster was not changed.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum OpsError {
-    /// The lab could not be found, held or entered.
+    /// The lab could not be found, locked or entered.
     #[error(transparent)]
     Lab(#[from] LabError),
-    /// There is no such lab, or it has ended.
+    /// There is no such lab, or it has stopped.
     #[error("no lab `{0}` is running")]
     NotRunning(ClusterName),
-    /// The plan is not one that the running cluster can become.
+    /// The running cluster cannot be changed to the plan.
     #[error(transparent)]
     Recipe(#[from] ReconcileError),
-    /// What nodes would boot cannot be found out.
+    /// The node image cannot be determined or built.
     #[error(transparent)]
     Image(#[from] ImageError),
-    /// A node could not be paused, or go on.
+    /// A node could not be paused or resumed.
     #[error(transparent)]
     Fault(Box<FaultError>),
-    /// A snapshot would have a fault for good.
-    #[error("{node} has a fault, which a snapshot would keep; `{revert}` reverts it")]
+    /// A snapshot would preserve an active fault.
+    #[error("{node} has an active fault, which a snapshot would keep; run `{revert}` first")]
     Faulty {
         /// The node.
         node: NodeName,
         /// The command that reverts it.
         revert: String,
     },
-    /// Their disks are not the lab's own.
-    #[error("the lab's nodes are in {0}: a snapshot is of nodes that are in the lab's own libvirt")]
+    /// The nodes run in a shared libvirt or on servers, so the lab does not own their disks.
+    #[error("cannot snapshot nodes in {0}: snapshots need the lab's private libvirt")]
     Elsewhere(String),
-    /// A component would not start.
-    #[error("`kubeadm.extraArgs` has what Kubernetes {version} does not take: {}", .refused.join("; "))]
+    /// A component rejects a flag, and would not start.
+    #[error("Kubernetes {version} rejects flags in `kubeadm.extraArgs`: {}", .refused.join("; "))]
     Flags {
-        /// Its version.
+        /// The Kubernetes version that was asked.
         version: KubernetesVersion,
-        /// What each component says.
+        /// Each component's own message.
         refused: Vec<String>,
     },
-    /// The running nodes boot something else than this regent and this lock file would make.
+    /// The nodes' image is gone from the store, and this regent and lock file would build a different one.
     #[error(
-        "the lab's nodes boot what {recorded} made; {current} makes other ones of {}; nothing was changed", .parts.join(", ")
+        "the nodes' image, built by {recorded}, is not in the store, and {current} builds a different {}; nothing was changed", .parts.join(", ")
     )]
     OtherImage {
         /// The parts that differ.
         parts: Vec<String>,
-        /// Whose image they boot.
+        /// The regent and lock file that built the nodes' image.
         recorded: String,
-        /// Whose they would boot now.
+        /// The regent and lock file in use now.
         current: String,
     },
-    /// The running nodes boot what was in another store, by its path there.
+    /// The nodes' disks refer to an image in another store, by its absolute path.
     #[error(
-        "the lab's nodes boot what was in the store {recorded}, and this one is {current}; nothing was changed"
+        "the nodes' image was in the store {recorded}, but the store is now {current}; nothing was changed"
     )]
     OtherStore {
-        /// Where it was.
+        /// The store that held the image.
         recorded: Utf8PathBuf,
-        /// Where this one is.
+        /// The store in use now.
         current: Utf8PathBuf,
     },
 }
@@ -77,8 +77,8 @@ impl From<FaultError> for OpsError {
     }
 }
 
-/// A regent and a lock file, in words.
-pub(super) fn maker(regent: &str, lock: Option<&LockFile>) -> String {
+/// Names a regent version and its lock file, for messages.
+pub(super) fn describe_builder(regent: &str, lock: Option<&LockFile>) -> String {
     let Some(LockFile { path, sha256 }) = lock else {
         return format!("regent {regent}");
     };

@@ -1,5 +1,6 @@
-//! The file's flags, asked of the programs that they are for. A component that does not know one would not start, and kubeadm would wait for it
-//! for minutes.
+//! Validates `kubeadm.extraArgs` by running each component with its flags.
+//!
+//! A component does not start with an unknown flag, and kubeadm would wait minutes for it.
 
 use std::collections::BTreeMap;
 use std::process::{Command, Stdio};
@@ -9,13 +10,13 @@ use camino::Utf8Path;
 use crate::plan::Plan;
 use crate::store::image::NodeImage;
 
-/// What components of an image do not take of a plan's flags, each with its key. Who cannot be asked here takes all.
+/// The message of each component that rejects its flags, after its key. A binary that cannot run here accepts all.
 pub(super) fn refused(image: &NodeImage, plan: &Plan) -> Vec<String> {
     let components = plan.extra_args.components().into_iter();
     let refused = components.filter_map(|(key, program, flags)| {
         let path = image.binary(program).filter(|_| !flags.is_empty())?;
         let end = match program {
-            "kubelet" => NO_FILE,
+            "kubelet" => IMPOSSIBLE_CONFIG,
             _ => "--version",
         };
         Some(format!("{key}: {}", refusal(path, flags, end)?))
@@ -23,13 +24,14 @@ pub(super) fn refused(image: &NodeImage, plan: &Plan) -> Vec<String> {
     refused.collect()
 }
 
-/// kubelet tells its version before it looks at feature gates. Its file it reads after them, and before it does anything: there can be none here.
-const NO_FILE: &str = "--config=/dev/null/none";
+/// kubelet handles `--version` before it validates feature gates. It reads its config file after them and before it
+/// does any work, so an impossible path stops it at the right point.
+const IMPOSSIBLE_CONFIG: &str = "--config=/dev/null/none";
 
-/// How it then says that it has found nothing wrong until there.
-const NO_FURTHER: &str = "failed to load kubelet config file";
+/// kubelet's message for that path, which means that all flags were valid.
+const CONFIG_NOT_LOADED: &str = "failed to load kubelet config file";
 
-/// Why a program does not take flags, in its own words; none where it does. With `end` it reads all of them, and does nothing.
+/// The program's own message if it rejects the flags. The flag `end` makes it exit after parsing them.
 fn refusal(program: &Utf8Path, flags: &BTreeMap<String, String>, end: &str) -> Option<String> {
     let flags = flags
         .iter()
@@ -41,20 +43,20 @@ fn refusal(program: &Utf8Path, flags: &BTreeMap<String, String>, end: &str) -> O
         .stdin(Stdio::null())
         .output()
         .ok()?;
-    let said = String::from_utf8_lossy(&output.stderr);
-    let taken = output.status.success() || said.contains(NO_FURTHER);
-    reason(&said).filter(|_| !taken)
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    let taken = output.status.success() || stderr.contains(CONFIG_NOT_LOADED);
+    reason(&stderr).filter(|_| !taken)
 }
 
-/// The line that says why: Kubernetes' components mark it, behind their usage, and etcd begins with it.
-fn reason(said: &str) -> Option<String> {
+/// Finds the error line. Kubernetes components mark it and print it after their usage; etcd prints it first.
+fn reason(stderr: &str) -> Option<String> {
     let marked = |line: &str| {
         let logged = || line.split_once(" err=").map(|(_, why)| why);
         let why = line.strip_prefix("Error: ").or_else(logged)?;
         Some(why.trim_matches('"').to_owned())
     };
-    let first = || Some(said.lines().next()?.to_owned());
-    said.lines().find_map(marked).or_else(first)
+    let first = || Some(stderr.lines().next()?.to_owned());
+    stderr.lines().find_map(marked).or_else(first)
 }
 
 #[cfg(test)]
@@ -63,8 +65,8 @@ mod tests {
     use crate::plan::derive::tests::planned;
 
     #[test]
-    fn every_component_s_words_are_understood() {
-        for (said, why) in [
+    fn each_component_s_error_line_is_found() {
+        for (stderr, why) in [
             // kube-apiserver
             ("Error: unknown flag: --foo\n", "unknown flag: --foo"),
             // kube-scheduler
@@ -83,7 +85,7 @@ mod tests {
                 "failed to parse kubelet flag: unknown flag: --foo",
             ),
         ] {
-            assert_eq!(reason(said).as_deref(), Some(why));
+            assert_eq!(reason(stderr).as_deref(), Some(why));
         }
         assert_eq!(reason(""), None);
     }
@@ -100,9 +102,9 @@ mod tests {
         }
     }
 
-    /// `sort` stands for etcd: it too reads all flags before it tells its version.
+    /// `sort` stands in for etcd: it also parses all flags before it prints its version.
     #[test]
-    fn a_program_is_asked_itself() {
+    fn flags_are_checked_by_running_the_binary() {
         let image = image(&[
             ("etcdctl-3.7.0", "/store/etcdctl"),
             ("etcd-3.7.0", "/usr/bin/sort"),
@@ -117,14 +119,16 @@ mod tests {
             refused(&image, &plan)
         };
         assert_eq!(asked("key"), [""; 0]);
-        let told = asked("foo");
+        let refusals = asked("foo");
         assert!(
-            told.len() == 1 && told[0].starts_with("etcd: ") && told[0].contains("--foo"),
-            "{told:?}"
+            refusals.len() == 1
+                && refusals[0].starts_with("etcd: ")
+                && refusals[0].contains("--foo"),
+            "{refusals:?}"
         );
     }
 
-    /// As kubelet 1.37.2 says it.
+    /// Imitates kubelet 1.37.2.
     const KUBELET: &str = r#"#!/bin/sh
 case "$*" in
 *--version*) exit ;;
@@ -135,9 +139,9 @@ echo "E1223 09:20:17.754828   22394 run.go:72] \"command failed\" err=\"$why\"" 
 exit 1
 "#;
 
-    /// It told its version, and then started on no node.
+    /// `kubelet --version` succeeds even with an unknown feature gate.
     #[test]
-    fn kubelet_is_asked_for_its_feature_gates_too() {
+    fn kubelet_feature_gates_are_checked() {
         let scratch = tempfile::tempdir().unwrap();
         let kubelet = scratch.path().join("kubelet");
         crate::program::make(&[(&kubelet, KUBELET)]);
@@ -150,10 +154,10 @@ exit 1
             refused(&image, &plan)
         };
         assert_eq!(asked("NodeSwap"), [""; 0]);
-        let told = asked("NoSuchGate");
+        let refusals = asked("NoSuchGate");
         assert!(
-            told.len() == 1 && told[0].ends_with("unrecognized feature gate: NoSuchGate"),
-            "{told:?}"
+            refusals.len() == 1 && refusals[0].ends_with("unrecognized feature gate: NoSuchGate"),
+            "{refusals:?}"
         );
     }
 }

@@ -1,22 +1,50 @@
-//! The use cases: which lab, held how strongly, and what is done with it. The command line and `vmtests` call the same.
+//! The use cases: one function per command, with its locking, its checks and the order of its steps.
 //!
-//! Every command but `up` works on what is recorded of a lab, and needs of `cluster.yaml` nothing but the name. What
-//! changes a cluster holds its lab from start to end, and nobody else does meanwhile; looking is free.
+//! A use case takes a `Session` and its options, reports progress as events, and returns a typed result or a
+//! `CommandError`. It never prints.
+//!
+//! Most commands work on the lab's record and need only the name from `cluster.yaml`. A command that changes a cluster
+//! holds the lab's lock from start to end; a command that only reads takes no lock.
 
+pub(crate) mod adopt;
+pub(crate) mod backup;
 pub mod cluster_file;
+mod command_error;
+pub(crate) mod doctor;
+pub(crate) mod down;
+mod enter;
 mod error;
+pub(crate) mod etcd;
 mod flags;
+pub(crate) mod init;
+pub(crate) mod kubeconfig;
+pub(crate) mod lock_file;
+mod nodes;
 mod open;
+pub(crate) mod plan;
+pub(crate) mod programs;
 pub mod referenced_files;
-mod snapshot;
-mod status;
-mod up;
+pub(crate) mod replace;
+pub(crate) mod restore;
+pub(crate) mod rollback;
+pub(crate) mod rotate;
+mod servers;
+mod session;
+pub(crate) mod snapshot;
+pub(crate) mod status;
+pub(crate) mod store;
+pub(crate) mod up;
 
+pub(crate) use command_error::{CommandError, NOTHING_CHANGED};
+pub use enter::{check, enter, kept_image, retain};
 pub use error::OpsError;
+pub(crate) use kubeconfig::admin_kubeconfig;
+pub(crate) use nodes::{boot_image, journal, known_nodes, resolve_node, site_node};
 pub use open::{LockMode, Opened, open};
+pub(crate) use restore::BackupSource;
+pub(crate) use session::{FILE_VARIABLE, Frontend, Session, on_own_thread};
 pub use snapshot::{put_back, resume, save};
 pub use status::{Report, report};
-pub use up::{check, enter, kept_image, retain};
 
-// A name of release 0.1.0.
+// The name in release 0.1.0.
 pub use LockMode as Hold;

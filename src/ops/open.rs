@@ -1,4 +1,4 @@
-//! Opening a lab by its name, to look at it or to change it.
+//! Opens a running lab, with or without its lock.
 
 use std::sync::Arc;
 
@@ -10,31 +10,32 @@ use crate::name::NodeName;
 use crate::plan::{NodePlan, Plan, difference};
 use crate::reconcile;
 
-/// How strongly a lab is held.
+/// Whether a command locks the lab.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LockMode {
-    /// To look: anybody may do anything meanwhile.
+    /// Read only, without the lock. Other processes may change the lab meanwhile.
     Look,
-    /// To change it: nobody else changes it meanwhile.
+    /// With the exclusive lock, to change the lab.
     Change,
 }
 
-/// A lab that runs, and what is recorded of it.
+/// A running lab and its record.
 #[derive(Debug, Clone)]
 pub struct Opened {
     /// The lab.
     pub lab: Arc<Lab>,
-    /// What is recorded of it.
+    /// The record, as read when the lab was opened.
     pub record: Record,
-    /// The plan that stands for what runs.
+    /// The plan of the running cluster.
     pub plan: Plan,
 }
 
 /// Opens the running lab at `paths`.
 ///
 /// # Errors
-/// When there is none, a file of it is damaged, or somebody else holds it.
+/// When no lab runs there, one of its files is damaged, or another process holds its lock.
 pub fn open(paths: &LabPaths, hold: LockMode) -> Result<Opened, OpsError> {
+    tracing::debug!(directory = %paths.root(), locked = hold == LockMode::Change, "opening the lab");
     let found = match hold {
         LockMode::Look => Lab::find(paths)?,
         LockMode::Change => Lab::hold(paths)?,
@@ -52,7 +53,7 @@ pub fn open(paths: &LabPaths, hold: LockMode) -> Result<Opened, OpsError> {
 }
 
 impl Opened {
-    /// Has the lab lead to all that `wanted` has, too, for a command that may bring the cluster there while this process waits for it.
+    /// Makes the nodes of `wanted` reachable too, because a child command may add them while this process waits.
     ///
     /// # Errors
     /// When this process does not hold the lab, or can no longer find it.
@@ -65,13 +66,13 @@ impl Opened {
         Ok(())
     }
 
-    /// What the nodes are made of, for the evidence.
+    /// The store paths of the node image, for the evidence.
     pub fn parts(&self) -> Vec<(String, Utf8PathBuf)> {
         let image = self.record.image.as_ref();
         image.map(|image| image.parts.clone()).unwrap_or_default()
     }
 
-    /// As much of a wanted plan as can be looked at: nodes that the lab has a key for.
+    /// The part of `wanted` that can be observed: the nodes whose host keys the lab has.
     pub fn known(&self, wanted: &Plan) -> Plan {
         let hosts = &self.lab.secrets().hosts;
         let mut known = wanted.clone();
@@ -79,13 +80,14 @@ impl Opened {
         known
     }
 
-    /// The node of that name, of what runs or of what an `up` that has not ended well was adding.
+    /// The node of that name, including one that an unfinished `up` was adding.
     pub fn node(&self, name: &NodeName) -> Option<&NodePlan> {
         self.record.node(name)
     }
 
-    /// Where what a file asks for differs from what runs, in one line; none where it does not. What stands beside the
-    /// file, which is not read for this, is left out.
+    /// Describes in one line how `wanted` differs from the running cluster, if it does.
+    ///
+    /// Manifests, patches and image archives are not compared.
     pub fn differs(&self, wanted: &Plan) -> Option<String> {
         differs(&self.record, &self.plan, wanted)
     }
@@ -102,21 +104,22 @@ fn differs(record: &Record, running: &Plan, wanted: &Plan) -> Option<String> {
     if changes.is_empty() {
         if let Some([old, _]) = record.other_ways(&wanted).next() {
             return Some(format!(
-                "the file has another way to {old}, which counts after `regent up`"
+                "cluster.yaml has new SSH settings for {old}; run `regent up` to apply them"
             ));
         }
         return record.plan.is_none().then(|| {
-            "the cluster has not been brought to what the file says yet: `regent up` goes on"
-                .to_owned()
+            "the cluster does not match cluster.yaml yet; run `regent up` to resume".to_owned()
         });
     }
-    let way = match reconcile::unreachable(record, &wanted).is_empty() {
-        true => "`regent up --dry-run` shows the way there",
-        false => "a running cluster cannot become that",
+    let advice = match reconcile::unreachable(record, &wanted).is_empty() {
+        true => "run `regent up --dry-run` to see the steps",
+        false => "this cannot be changed in a running cluster",
     };
     let changes: Vec<_> = changes.iter().map(ToString::to_string).collect();
     let changes = changes.join(", ");
-    Some(format!("the file differs from what runs: {changes}; {way}"))
+    Some(format!(
+        "cluster.yaml differs from the running cluster: {changes}; {advice}"
+    ))
 }
 
 #[cfg(test)]
@@ -127,39 +130,39 @@ mod tests {
     use crate::plan::derive::tests::planned as plan;
 
     #[test]
-    fn the_file_s_wish_is_told_in_one_line() {
+    fn a_difference_is_described_in_one_line() {
         let running = plan(|_| {});
         let record = recorded(Some(&running), None);
-        let said = |wanted: &Plan| differs(&record, &running, wanted);
-        assert_eq!(said(&running), None);
+        let message = |wanted: &Plan| differs(&record, &running, wanted);
+        assert_eq!(message(&running), None);
         let three = plan(|spec| spec.workers.count = 3);
         assert_eq!(
-            said(&three).unwrap(),
-            "the file differs from what runs: workers.count: 2 → 3; `regent up --dry-run` shows the way there"
+            message(&three).unwrap(),
+            "cluster.yaml differs from the running cluster: workers.count: 2 → 3; run `regent up --dry-run` to see the steps"
         );
-        // What the file says of manifests is not known here.
+        // Manifests are not compared.
         let mut manifests = running.clone();
         manifests.manifests = vec![("a.yaml".to_owned(), String::new())];
-        assert_eq!(said(&manifests), None);
+        assert_eq!(message(&manifests), None);
     }
 
     #[test]
-    fn what_runs_is_not_what_another_file_says() {
+    fn an_impossible_change_is_named_as_such() {
         let running = plan(|_| {});
         let record = recorded(Some(&running), None);
         let other = plan(|spec| spec.load_balancer.tuning = Tuning::KubeadmDocs);
-        let said = differs(&record, &running, &other).unwrap();
-        assert!(said.contains("loadBalancer.tuning: fast → kubeadm-docs"));
-        assert!(said.ends_with("a running cluster cannot become that"));
-        // The plan that counts is the recorded one, with its own budgets.
+        let message = differs(&record, &running, &other).unwrap();
+        assert!(message.contains("loadBalancer.tuning: fast → kubeadm-docs"));
+        assert!(message.ends_with("this cannot be changed in a running cluster"));
+        // Commands use the recorded plan, with its own budgets.
         assert_eq!(record.running().unwrap().budgets, running.budgets);
     }
 
     #[test]
-    fn a_first_up_that_has_not_ended_is_told_too() {
+    fn an_unfinished_first_up_is_reported() {
         let target = plan(|_| {});
         let record = recorded(None, Some(&target));
-        let said = differs(&record, record.running().unwrap(), &target).unwrap();
-        assert!(said.contains("`regent up` goes on"), "{said}");
+        let message = differs(&record, record.running().unwrap(), &target).unwrap();
+        assert!(message.contains("run `regent up` to resume"), "{message}");
     }
 }

@@ -1,18 +1,19 @@
-//! A lab's state kept under a name, and brought back.
+//! `regent snapshot`: saves a whole lab under a name, and restores it.
 
 use std::error::Error;
 use std::pin::pin;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use camino::Utf8Path;
 use futures::future::{Either, join_all, select};
 use tokio::time::{sleep, timeout};
 
-use super::OpsError;
+use super::{CommandError, LockMode, OpsError, Session};
 use crate::clients::kubernetes::Kubernetes;
 use crate::event::{Events, chain};
 use crate::infra::fault::{self, Fault, FaultError};
-use crate::infra::lab::{ActiveFault, Lab, LabPaths, Record, Snapshot};
+use crate::infra::lab::{ActiveFault, Lab, LabError, LabPaths, Record, Snapshot};
 use crate::infra::provider::{self, DomainState};
 use crate::infra::site::Site;
 use crate::name::SnapshotName;
@@ -20,11 +21,55 @@ use crate::plan::Plan;
 use crate::reconcile::{self, ReconcileError, UpOptions};
 use crate::store::image::{self, NodeImage};
 
-/// Makes a snapshot; its nodes stand still meanwhile, so that all of them are as they were at one moment. Returns it, and for how long they did.
-/// Killed in the middle, it leaves nodes that `up` has go on.
+/// Saves a snapshot of the session's lab. Returns it, and how long the nodes were paused.
+pub(crate) fn create(
+    session: &Session,
+    name: &SnapshotName,
+) -> Result<(Snapshot, Duration), CommandError> {
+    // An interrupt must not drop this work while the nodes are paused.
+    session.on_opened(session.open(LockMode::Change)?, async |site| {
+        Ok(save(&site, &session.store, name).await?)
+    })
+}
+
+/// Restores a snapshot and waits until the cluster is healthy. Returns when its API first answered.
+///
+/// The calling thread stays in the lab's network.
+pub(crate) fn restore(session: &Session, name: &SnapshotName) -> Result<Instant, CommandError> {
+    let left = "the snapshot is intact; run `regent snapshot restore` again, or `regent up` if the nodes have begun to start";
+    session.require_root()?;
+    let paths = session.paths(&session.cluster_name(LockMode::Change)?);
+    let (lab, plan, image) = {
+        let (paths, store) = (paths.clone(), session.store.clone());
+        let (name, events) = (name.clone(), session.events.clone());
+        session.blocking(left, move || put_back(&paths, &store, &name, &events))??
+    };
+    session.frontend.record_events(&paths.events());
+    session.on_lab(Arc::new(lab), plan, image.parts.clone(), async |site| {
+        Ok(session.or_interrupt(left, resume(&site, &image)).await??)
+    })
+}
+
+/// The lab's snapshots, and an error for each one that is damaged.
+pub(crate) fn list(session: &Session) -> Result<(Vec<Snapshot>, Vec<LabError>), CommandError> {
+    session.require_root()?;
+    Ok(Snapshot::all(
+        &session.paths(&session.cluster_name(LockMode::Look)?),
+    ))
+}
+
+pub(crate) fn remove(session: &Session, name: &SnapshotName) -> Result<(), CommandError> {
+    session.require_root()?;
+    let paths = session.paths(&session.cluster_name(LockMode::Look)?);
+    Ok(Snapshot::remove(&paths, name)?)
+}
+
+/// Saves a snapshot with all nodes paused, so that it shows one moment. Returns it, and the length of the pause.
+///
+/// If the process is killed meanwhile, `up` resumes the paused nodes.
 ///
 /// # Errors
-/// When the nodes are not here, one of them has a fault, or a snapshot has that name.
+/// When the nodes are not in the lab's private libvirt, a node has an active fault, or the name is taken.
 pub async fn save(
     site: &Site,
     store: &Utf8Path,
@@ -49,26 +94,30 @@ pub async fn save(
     let run: Vec<_> = run.map(|(node, _)| node).collect();
     let began = Instant::now();
     let pause = Fault::Outside(provider::Fault::Pause);
-    // To its end, whatever fails: a pause that came after the healing would stay.
+    // Await every pause even if one fails: a pause that took effect after the resume would stay.
     let paused = join_all(run.iter().map(|node| fault::inject(site, node, pause))).await;
     let paused: Result<Vec<_>, _> = paused.into_iter().collect();
     let copied = match paused {
         Ok(_) => {
             let saved = run.iter().map(|node| site.provider.save_memory(node));
             let saved = join_all(saved).await;
-            warn(site, "a node will come back as after a power cut", saved);
-            // Nothing else is to be done meanwhile.
+            warn(
+                site,
+                "cannot save a node's memory, so it will be restored as after a power cut",
+                saved,
+            );
+            // Blocking is fine here: nothing else runs while the nodes are paused.
             tokio::task::block_in_place(|| Snapshot::copy(paths)).map_err(OpsError::from)
         }
         Err(error) => Err(error.into()),
     };
-    // Also when nothing was copied.
+    // Resume even if the copy failed.
     let resumed = join_all(run.iter().map(|node| site.provider.heal(node))).await;
     let still = began.elapsed();
     let mut failed = None;
     for (node, resumed) in run.iter().zip(resumed) {
         match resumed {
-            // A machine goes on with the memory that it had.
+            // The node kept its memory, so this is no restart.
             Ok(()) => drop(fault::reverted(site, node, false)?),
             Err(error) => failed = Some(FaultError::from(error)),
         }
@@ -76,29 +125,30 @@ pub async fn save(
     failed.map_or(Ok(()), Err)?;
     let nodes = run.iter().filter_map(|node| site.node(node));
     let set = join_all(nodes.map(|node| fault::set_clock(node, site.plan.driver))).await;
-    warn(site, "a node's clock is late", set);
+    warn(site, "cannot correct a node's clock after the pause", set);
     copied?;
     let path = Snapshot::path(paths, name);
     let retain = || image::retain(store, record.images(), &path);
     retain()?;
     let snapshot = Snapshot::keep(&site.lab, name)?;
-    // A collection that came before the directory has forgotten it.
+    // A garbage collection that ran before the directory existed has dropped its root.
     retain()?;
     Ok((snapshot, still))
 }
 
-/// Tells what follows from whatever did not work, where a snapshot is made all the same.
-fn warn<E: Error>(site: &Site, follows: &str, done: Vec<Result<(), E>>) {
-    for error in done.into_iter().filter_map(Result::err) {
-        site.events.warn(format!("{follows}: {}", chain(&error)));
+/// Warns of each error that does not prevent the snapshot.
+fn warn<E: Error>(site: &Site, problem: &str, results: Vec<Result<(), E>>) {
+    for error in results.into_iter().filter_map(Result::err) {
+        site.events.warn(format!("{problem}: {}", chain(&error)));
     }
 }
 
-/// Has the lab be as it was when the snapshot was made, its nodes still off, and takes it. What runs of it now is taken down. Returns what to bring
-/// it to.
+/// Takes the lab down, puts the snapshot's files in its place, and locks it. The nodes stay off.
+///
+/// Returns the lab with the plan and image to start it with.
 ///
 /// # Errors
-/// When there is no such snapshot, or the lab is held by somebody.
+/// When there is no such snapshot, or another process holds the lab.
 pub fn put_back(
     paths: &LabPaths,
     store: &Utf8Path,
@@ -116,29 +166,29 @@ pub fn put_back(
     Ok((lab, plan, image))
 }
 
-/// Has a lab that was [put back](put_back) run again, until every check holds. Returns when its API first answered.
+/// Starts a lab after [`put_back`], and waits until it is healthy. Returns when its API first answered.
 ///
 /// # Errors
 /// As for [`reconcile::up`].
 pub async fn resume(site: &Site, image: &NodeImage) -> Result<Instant, ReconcileError> {
     let accepted = UpOptions::default();
     let up = pin!(reconcile::up(site, image, &accepted));
-    match select(up, pin!(answers(site))).await {
+    match select(up, pin!(api_answers(site))).await {
         Either::Left((up, _)) => up.map(|_| Instant::now()),
         Either::Right((answered, up)) => up.await.map(|_| answered),
     }
 }
 
-/// How long the API has for an answer, and how long after it is asked again.
-const ANSWER: (Duration, Duration) = (Duration::from_secs(1), Duration::from_millis(300));
+const API_TIMEOUT: Duration = Duration::from_secs(1);
+const API_RETRY_INTERVAL: Duration = Duration::from_millis(300);
 
-/// Waits until the API shows the cluster's nodes; returns when it did.
-async fn answers(site: &Site) -> Instant {
+/// Waits until the API lists the cluster's nodes, and returns that moment.
+async fn api_answers(site: &Site) -> Instant {
     loop {
         let asked = async { Kubernetes::connect(&site.kubeconfig()).await?.nodes().await };
-        if let Ok(Ok(_)) = timeout(ANSWER.0, asked).await {
+        if let Ok(Ok(_)) = timeout(API_TIMEOUT, asked).await {
             return Instant::now();
         }
-        sleep(ANSWER.1).await;
+        sleep(API_RETRY_INTERVAL).await;
     }
 }

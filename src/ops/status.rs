@@ -1,29 +1,41 @@
-//! A lab at a glance: what is seen, and what is on record that explains it.
+//! `regent status`: the observed state of a cluster, and the recorded facts that explain it.
 
 use serde::Serialize;
 
+use super::{CommandError, LockMode, NOTHING_CHANGED, Session};
 use crate::clients::kubernetes::Kubernetes;
 use crate::event::chain;
 use crate::infra::lab::{ActiveFault, Record};
 use crate::infra::site::Site;
 use crate::reconcile::{self, Status};
 
-/// A lab at a glance.
+/// The status of a cluster.
 #[derive(Debug, Clone, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Report {
-    /// What is seen.
+    /// The observed state.
     #[serde(flatten)]
     pub status: Status,
     /// The faults that were injected and not reverted, each with the command that reverts it.
     pub faults: Vec<ActiveFault>,
-    /// What is being done to the cluster, or was begun and has not ended well.
+    /// The operation that is running, or that did not finish.
     pub operation: Option<String>,
-    /// Where the file differs from what runs.
+    /// How `cluster.yaml` differs from the running cluster.
     pub differs: Option<String>,
 }
 
-/// Looks at everything; what does not answer is left out, not waited for. Runs on the lab's runtime.
+/// The status of the session's cluster.
+pub(crate) fn run(session: &Session) -> Result<Report, CommandError> {
+    let (opened, differs) = session.open_quietly(LockMode::Look)?;
+    let record = opened.record.clone();
+    session.on_opened(opened, async |site| {
+        session
+            .or_interrupt(NOTHING_CHANGED, report(&site, &record, differs))
+            .await
+    })
+}
+
+/// Observes the cluster, omitting the parts that do not answer in time. Must run on the lab's runtime.
 pub async fn report(site: &Site, record: &Record, differs: Option<String>) -> Report {
     let kubernetes = match site.kubeconfig().exists() {
         true => Some(Kubernetes::connect(&site.kubeconfig()).await),
@@ -36,7 +48,7 @@ pub async fn report(site: &Site, record: &Record, differs: Option<String>) -> Re
     };
     let mut status = reconcile::status(site, kubernetes.as_ref()).await;
     if let Some(refused) = refused {
-        // Without a client the recipe takes it that there is no kubeconfig, and there is one.
+        // Without a client the check blames a missing kubeconfig. Report why the existing one failed.
         for check in &mut status.checks {
             if check.is(crate::reconcile::CheckKind::Api) && check.missing.is_some() {
                 check.missing = Some(refused.clone());
@@ -51,14 +63,14 @@ pub async fn report(site: &Site, record: &Record, differs: Option<String>) -> Re
     }
 }
 
-/// What is on record as being done, in words; the command as it was given.
+/// Describes the recorded operation, quoting its command line as it was typed.
 fn operation(record: &Record) -> Option<String> {
     let operation = record.operation.as_ref()?;
     let since = operation.since.strftime("%F %T UTC");
     Some(match operation.is_running() {
-        true => format!("{} is at work since {since}", operation.what),
+        true => format!("{} has been running since {since}", operation.what),
         false => format!(
-            "{}, begun {since}, has not ended well: `regent up` goes on",
+            "{}, started {since}, did not finish; run `regent up` to resume",
             operation.what
         ),
     })

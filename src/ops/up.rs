@@ -1,313 +1,305 @@
-//! `up`, up to where the recipe begins: what cannot be is refused before anything is built or touched.
+//! `regent up`: checks the host, the servers and the change, builds the image, and reconciles the cluster.
 
-use camino::{Utf8Path, Utf8PathBuf};
+mod host;
+mod lost_servers;
 
-use super::error::maker;
-use super::{OpsError, flags};
-use crate::config::KubernetesVersion;
-use crate::event::Events;
-use crate::infra::lab::{Lab, LabPaths, LockFile, Record};
-use crate::plan::Plan;
-use crate::reconcile;
-use crate::store::image::{self, ImageError, NodeImage};
+use std::sync::Arc;
 
-/// The image that a lab's nodes boot, where that is another than this regent would make: by another lock file, or by another regent. They go on with
-/// it until the cluster goes to another version of Kubernetes, which is said; none if it is gone from the store.
-///
-/// # Errors
-/// When the record is damaged, or the lock file does not fit.
-pub fn kept_image(
-    paths: &LabPaths,
-    store: &Utf8Path,
-    plan: &Plan,
-    events: &Events,
-) -> Result<Option<NodeImage>, OpsError> {
-    let other = other_image(paths, store, plan)?;
-    let Some((record, image, parts)) = other.filter(|(_, image, _)| image.is_there()) else {
-        return Ok(None);
-    };
-    if parts.is_empty() {
-        let place = image.root.parent().unwrap_or(&image.root);
-        events.note(format!(
-            "nodes go on with what is in the store {place}, which has to stay there"
-        ));
-        return Ok(Some(image));
+use camino::Utf8PathBuf;
+
+pub(crate) use host::HostSetup;
+pub(crate) use lost_servers::LostServerError;
+
+use super::{
+    BackupSource, CommandError, LockMode, NOTHING_CHANGED, OpsError, Session, known_nodes,
+    on_own_thread, servers,
+};
+use crate::config::{Connect, DriverChoice, KubernetesVersion, Machine};
+use crate::infra::lab::{LabPaths, Record};
+use crate::infra::provider::Capabilities;
+use crate::infra::site::{Overrides, SkippableCheck};
+use crate::name::NodeName;
+use crate::ops;
+use crate::ops::cluster_file::ClusterFile;
+use crate::plan::{Plan, difference};
+use crate::reconcile::{self, Preview, ReconcileError, ReconcileProgress, UpOptions};
+
+const INTERRUPTED: &str =
+    "progress is kept; run `regent up` to resume, or `regent down` to remove the cluster";
+
+/// With a backup, plain `up` cannot resume until the backup's data is in etcd.
+const INTERRUPTED_WITH_BACKUP: &str = "progress is kept; run the same command to resume, or `regent up` once etcd has a quorum; \
+    `regent down` removes the cluster";
+
+/// The options of `regent up`.
+#[derive(Debug)]
+pub(crate) struct Options {
+    pub(crate) dry_run: bool,
+    /// Nodes whose etcd data the user gives up.
+    pub(crate) accept_data_loss: Vec<NodeName>,
+    /// Nodes whose servers are permanently lost.
+    pub(crate) lost_servers: Vec<NodeName>,
+    pub(crate) accept_removed_apis: bool,
+    /// Whether to recreate nodes that boot an outdated image.
+    pub(crate) renew: bool,
+    pub(crate) backup: Option<BackupSource>,
+    pub(crate) overrides: Overrides,
+}
+
+/// The result of `regent up`.
+#[derive(Debug)]
+pub(crate) enum Outcome {
+    /// The steps that a dry run found.
+    Preview(Preview),
+    /// The cluster matches the file and is healthy.
+    Applied {
+        changed: bool,
+        /// Whether the nodes are on existing servers, not in a lab.
+        on_servers: bool,
+    },
+}
+
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum UpError {
+    #[error("{0} is not a regular file, and can be read only once")]
+    NotAFile(Utf8PathBuf),
+    /// This host lacks something that the lab needs.
+    #[error("{what}")]
+    Host {
+        what: String,
+        remedy: String,
+        setup: HostSetup,
+    },
+    /// An upgrade failed, and `regent rollback` can return to `previous`.
+    #[error("{error}")]
+    DuringUpgrade {
+        error: Box<CommandError>,
+        previous: KubernetesVersion,
+    },
+}
+
+/// Makes the cluster match `cluster.yaml`, or previews that. The calling thread ends up in the lab's network.
+pub(crate) fn run(session: &Session, options: Options) -> Result<Outcome, CommandError> {
+    let (file, is_new) = read_file(session, &options)?;
+    let (plan, driver) = (file.plan, file.driver);
+    let paths = session.paths(&plan.cluster);
+    session.frontend.file_warnings(&file.warnings);
+    session.require_root()?;
+    if !options.dry_run {
+        servers::record_ssh_settings(session, &paths, &plan)?;
     }
-    let [recorded, current] = makers(&record, store)?;
-    events.note(format!(
-        "nodes go on with what {recorded} made, until they go to another version of Kubernetes or `regent up --renew`; {current} makes other ones of {}",
-        parts.join(", ")
+    let mut lost = known_nodes(&plan, options.accept_data_loss)?;
+    lost.extend(lost_servers::forget(
+        session,
+        &paths,
+        &plan,
+        options.lost_servers,
+    )?);
+    servers::check_new(session, &paths, &plan)?;
+    host::check(session, &plan, is_new)?;
+    ops::check(&paths, &session.store, &plan)?;
+    session.events.note(format!(
+        "using the {} driver: {}",
+        driver.driver, driver.reason
     ));
-    Ok(Some(image))
-}
 
-/// The record of a lab whose nodes go on with another image than this regent would make, that image, and the parts in which it is another: none
-/// where it is the same in another store.
-fn other_image(
-    paths: &LabPaths,
-    store: &Utf8Path,
-    plan: &Plan,
-) -> Result<Option<(Record, NodeImage, Vec<String>)>, OpsError> {
-    let record = Record::read(paths)?;
-    let Some(mut record) = record.filter(|record| !record.is_upgraded_by(plan)) else {
-        return Ok(None);
-    };
-    let Some(image) = record.image.take() else {
-        return Ok(None);
-    };
-    let wanted = image::names(store, plan.kubernetes, plan.driver)?;
-    let parts = differing(&image.parts, &wanted);
-    let other = !parts.is_empty() || image.root.parent() != Some(store);
-    Ok(other.then_some((record, image, parts)))
-}
-
-/// Refuses what the lab's running cluster cannot become, and another image than its nodes boot if that is gone.
-///
-/// # Errors
-/// When it is refused, or a file of the lab is damaged.
-pub fn check(paths: &LabPaths, store: &Utf8Path, plan: &Plan) -> Result<(), OpsError> {
-    reconcile::check_reachable(paths, plan)?;
-    let other = other_image(paths, store, plan)?;
-    let Some((record, image, parts)) = other.filter(|(_, image, _)| !image.is_there()) else {
-        return Ok(());
-    };
-    // Its name says what it is, wherever that lies.
-    let is_here = |name: &str| parts.is_empty() || store.join(name).exists();
-    if let Some(place) = image.root.parent()
-        && place != store
-        && image.root.file_name().is_some_and(is_here)
-    {
-        return Err(OpsError::OtherStore {
-            recorded: place.to_owned(),
-            current: store.to_owned(),
-        });
+    if options.dry_run {
+        let progress = ReconcileProgress {
+            lost,
+            backup: options.backup.is_some(),
+            removed_apis: options.accept_removed_apis,
+            ..ReconcileProgress::default()
+        };
+        return preview(session, &paths, &plan, progress, options.overrides).map(Outcome::Preview);
     }
-    let [recorded, current] = makers(&record, store)?;
-    Err(OpsError::OtherImage {
-        parts,
-        recorded,
-        current,
+    let accepted = UpOptions {
+        lost,
+        removed_apis: options.accept_removed_apis,
+        renewal: options.renew,
+    };
+    let backup = options.backup.as_ref();
+    let left = match backup {
+        Some(_) => INTERRUPTED_WITH_BACKUP,
+        None => {
+            preflight_before_build(session, &paths, &plan, &accepted, &options.overrides)?;
+            INTERRUPTED
+        }
+    };
+    let on_servers = Capabilities::of(&plan).existing_servers;
+    let outcome = apply(
+        session,
+        &paths,
+        plan,
+        (&accepted, options.overrides),
+        backup,
+        left,
+    );
+    let outcome = outcome.map_err(|error| match rollback_version(&paths) {
+        Some(previous) => {
+            let error = Box::new(error);
+            UpError::DuringUpgrade { error, previous }.into()
+        }
+        None => error,
+    })?;
+    Ok(Outcome::Applied {
+        changed: outcome == reconcile::Outcome::Changed,
+        on_servers,
     })
 }
 
-/// Who made the image that a lab's nodes boot, and who would make it now.
-fn makers(record: &Record, store: &Utf8Path) -> Result<[String; 2], OpsError> {
-    let lock_file = LockFile::of_store(store).map_err(ImageError::from)?;
-    Ok([
-        maker(&record.regent, record.lock_file.as_ref()),
-        maker(env!("CARGO_PKG_VERSION"), Some(&lock_file)),
-    ])
+/// Reads the file, and returns whether its lab is new. A new lab must also fit into this host's memory.
+fn read_file(session: &Session, options: &Options) -> Result<(ClusterFile, bool), CommandError> {
+    let file = session.read_file(&Machine::default())?;
+    session.require_consent(file.changes)?;
+    if let Some(backup) = &options.backup {
+        backup.check()?;
+    }
+    if session.paths(&file.plan.cluster).root().exists() {
+        // A running lab already has its memory.
+        return Ok((file, false));
+    }
+    if !session.file.is_file() {
+        return Err(UpError::NotAFile(session.file.clone()).into());
+    }
+    let driver_is_open = file.choice == DriverChoice::Auto && file.plan.connect == Connect::Private;
+    if driver_is_open && !options.dry_run {
+        session.require_root()?;
+        session.probe_virtualisation()?;
+    }
+    Ok((session.read_file(&Machine::observe())?, true))
 }
 
-/// Makes the lab exist and takes it, to bring it to `plan`: records what its nodes boot, and keeps that in the store
-/// until the lab is down.
-///
-/// # Errors
-/// When a component does not know a flag of the plan, somebody else holds the lab, a file of it is damaged, or the machine lacks something.
-pub fn enter(
+/// Runs the preflight of a changed plan before its image is built, which can take minutes.
+fn preflight_before_build(
+    session: &Session,
     paths: &LabPaths,
-    store: &Utf8Path,
-    plan: &Plan,
-    image: &NodeImage,
-    events: &Events,
-) -> Result<Lab, OpsError> {
-    check_flags(image, plan, plan.kubernetes)?;
-    // On the way to a later version nodes have them before they have that.
-    let before = before(paths, store, plan, events)?;
-    if let Some((version, image)) = &before {
-        check_flags(image, plan, *version)?;
-    }
-    if let Some(record) = Record::read(paths)? {
-        reconcile::build_etcd_patch(&record, plan, image, events)?;
-    }
-    let lab = Lab::enter(paths, plan, events)?;
-    // Who held it until now may have changed what was looked at before.
-    check(paths, store, plan)?;
-    if let Some((_, image)) = &before {
-        retain(&lab, store, image)?;
-    }
-    retain(&lab, store, image)?;
-    Ok(lab)
-}
-
-/// The version from which a plan leads a lab's cluster on, and its image. One that was only adopted has none yet: it is built.
-fn before(
-    paths: &LabPaths,
-    store: &Utf8Path,
-    plan: &Plan,
-    events: &Events,
-) -> Result<Option<(KubernetesVersion, NodeImage)>, OpsError> {
-    let now = Record::read(paths)?.and_then(|record| Some((record.plan?.kubernetes, record.image)));
-    let Some((version, image)) = now.filter(|(version, _)| *version < plan.kubernetes) else {
-        return Ok(None);
+    wanted: &Plan,
+    accepted: &UpOptions,
+    overrides: &Overrides,
+) -> Result<(), CommandError> {
+    let Some(record) = Record::read(paths)? else {
+        let mut refusals = reconcile::preflight::check_new_cluster(wanted);
+        refusals.retain(|_| !overrides.skip.contains(&SkippableCheck::Flags));
+        return match refusals.is_empty() {
+            true => Ok(()),
+            false => Err(ReconcileError::Refused(refusals).into()),
+        };
     };
-    let built = || image::realise(store, version, plan.driver, events);
-    Ok(Some((version, image.map_or_else(built, Ok)?)))
-}
-
-/// Keeps an image in the store until a lab is down, and records it as the lab's where that has none: nodes that there are boot what they do until the
-/// recipe says that their time has come.
-///
-/// # Errors
-/// When this process does not hold the lab, or the store cannot be written.
-pub fn retain(lab: &Lab, store: &Utf8Path, image: &NodeImage) -> Result<(), OpsError> {
-    if lab.record().image.is_none() {
-        let lock_file = LockFile::of_store(store).map_err(ImageError::from)?;
-        lab.boots(image, Some(&lock_file))?;
+    if record
+        .plan
+        .is_none_or(|now| difference(&now, wanted).is_empty())
+    {
+        return Ok(());
     }
-    let record = lab.record();
-    Ok(image::retain(
-        store,
-        record.images().chain([image]),
-        lab.paths().root(),
-    )?)
-}
-
-/// Refuses flags of a plan that a component of an image, which is of this version, does not take.
-fn check_flags(image: &NodeImage, plan: &Plan, version: KubernetesVersion) -> Result<(), OpsError> {
-    let refused = flags::refused(image, plan);
-    match refused.is_empty() {
-        true => Ok(()),
-        false => Err(OpsError::Flags { version, refused }),
-    }
-}
-
-/// The names of the parts that are not the same in both, in order. In which store they are does not matter.
-fn differing(recorded: &[(String, Utf8PathBuf)], wanted: &[(String, Utf8PathBuf)]) -> Vec<String> {
-    let has = |parts: &[(String, Utf8PathBuf)], (name, path): &(String, Utf8PathBuf)| {
-        let mut parts = parts.iter();
-        parts.any(|(known, at)| known == name && at.file_name() == path.file_name())
-    };
-    let all = recorded.iter().chain(wanted);
-    let only_in_one = all.filter(|part| !(has(recorded, part) && has(wanted, part)));
-    let mut names: Vec<String> = only_in_one.map(|(name, _)| name.clone()).collect();
-    names.sort();
-    names.dedup();
-    names
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::config::Versions;
-    use crate::infra::lab::tests::recorded;
-    use crate::plan::derive::tests::planned;
-    use crate::store::Store;
-
-    /// m1 was made anew of the version before, with a flag that only the next one knows, and did not start. `sort` stands for etcd.
-    #[test]
-    fn a_flag_of_the_next_version_comes_after_it() {
-        let scratch = tempfile::tempdir().unwrap();
-        let state = Utf8Path::from_path(scratch.path()).unwrap();
-        let versions: Vec<_> = Versions::known().built.keys().copied().collect();
-        let (old, new) = (versions[0], versions[1]);
-        let now = planned(|spec| spec.kubernetes = old);
-        let paths = LabPaths::new(state, &now.cluster);
-        std::fs::create_dir_all(paths.root()).unwrap();
-        let image = |etcd: &str| NodeImage {
-            root: "/store/root".into(),
-            containerd: "/store/containerd".into(),
-            machine: None,
-            parts: vec![("etcd-3".to_owned(), etcd.into())],
+    on_own_thread(|| {
+        // `apply` starts a stopped lab, and reports a busy one.
+        let Ok(opened) = ops::open(paths, LockMode::Change) else {
+            return Ok(());
         };
-        let mut record = recorded(Some(&now), None);
-        record.image = Some(image("/usr/bin/sort"));
-        crate::file::write_json(&paths.record(), &record).unwrap();
-        let wanted = planned(|spec| {
-            spec.kubernetes = new;
-            spec.kubeadm.extra_args.etcd = [("foo".to_owned(), "2".to_owned())].into();
+        let (known, parts) = (opened.known(wanted), opened.parts());
+        let screened = session.on_lab(opened.lab, known, parts, async |mut site| {
+            site.overrides = overrides.clone();
+            let screened = reconcile::screen(&site, wanted, accepted);
+            session.or_interrupt(NOTHING_CHANGED, screened).await
         });
-        let next = image("/store/gone");
-        let told = enter(
-            &paths,
-            &state.join("store"),
-            &wanted,
-            &next,
-            &Events::none(),
-        );
-        let told = told.unwrap_err().to_string();
-        assert!(
-            told.contains(&old.to_string()) && told.contains("--foo"),
-            "{told}"
-        );
-        assert_eq!(Record::read(&paths).unwrap(), Some(record));
-    }
-
-    /// The running nodes' lower directories and backing files are what they boot, whatever lies in the current directory.
-    #[test]
-    fn case_gc() {
-        let scratch = tempfile::tempdir().unwrap();
-        let state = Utf8Path::from_path(scratch.path()).unwrap();
-        let store = state.join("store");
-        let plan = planned(|_| {});
-        let paths = LabPaths::new(state, &plan.cluster);
-        std::fs::create_dir_all(paths.root()).unwrap();
-        check(&paths, &store, &plan).unwrap();
-
-        let mut record = recorded(Some(&plan), None);
-        let write = |record: &Record| {
-            crate::file::write_json(&paths.record(), record).unwrap();
-        };
-        let made_of = |parts: &[(String, Utf8PathBuf)]| NodeImage {
-            root: parts[0].1.clone(),
-            containerd: parts[1].1.clone(),
-            machine: None,
-            parts: parts.to_vec(),
-        };
-        let mut parts = image::names(&store, plan.kubernetes, plan.driver).unwrap();
-        record.image = Some(made_of(&parts));
-        write(&record);
-        check(&paths, &store, &plan).unwrap();
-        let kept = |events: &Events| kept_image(&paths, &store, &plan, events).unwrap();
-        assert_eq!(kept(&Events::none()), None);
-
-        // The store was moved to a larger disk, and every part was called another one.
-        let moved = state.join("disk/store");
-        let refused = check(&paths, &moved, &plan);
-        let places = matches!(
-            &refused,
-            Err(OpsError::OtherStore { recorded, current }) if *recorded == store && *current == moved
-        );
-        assert!(places, "{refused:?}");
-
-        parts[0].1 = store.join(format!("{}-other", "ab".repeat(16)));
-        let name = parts[0].0.clone();
-        let other = made_of(&parts);
-        record.image = Some(other.clone());
-        record.regent = "0.0.1".to_owned();
-        record.lock_file = Some(LockFile {
-            path: Some("/elsewhere/regent.lock".into()),
-            sha256: "ab".repeat(32),
-        });
-        write(&record);
-        let named = |said: &str| {
-            for what in [&*name, "regent 0.0.1", "/elsewhere/regent.lock"] {
-                assert!(said.contains(what), "{said}");
+        match screened {
+            Ok(Err(error @ (ReconcileError::Refused(_) | ReconcileError::DataAtRisk(_)))) => {
+                Err(error.into())
             }
-        };
-        named(&check(&paths, &store, &plan).unwrap_err().to_string());
-        assert_eq!(kept(&Events::none()), None);
-        // It only looked: nothing was made, least of all a store.
-        assert!(!store.exists());
-        assert_eq!(Record::read(&paths).unwrap(), Some(record));
-
-        // While the store has it, they go on with it, and the store keeps it for as long as there is the lab.
-        for part in [&other.root, &other.containerd] {
-            std::fs::create_dir_all(part).unwrap();
+            Err(error) if error.is_interrupted() => Err(error),
+            // The lab's libvirt may be dead. `apply` restarts it, and then runs the preflight itself.
+            _ => Ok(()),
         }
-        check(&paths, &store, &plan).unwrap();
-        let (told, said) = std::sync::mpsc::channel();
-        let events = Events::new(move |event| told.send(event).unwrap());
-        assert_eq!(kept(&events), Some(other.clone()));
-        named(&format!("{:?}", said.recv().unwrap()));
-        image::retain(&store, [&other].into_iter(), paths.root()).unwrap();
-        let collect = || {
-            let store = Store::open(&store).unwrap();
-            store.collect(&[], &Events::none()).unwrap().removed.len()
-        };
-        assert_eq!(collect(), 0);
-        assert!(other.is_there());
-        std::fs::remove_dir_all(paths.root()).unwrap();
-        assert_eq!(collect(), 2);
+    })
+}
+
+/// Builds the image, locks the lab at `paths` and reconciles its cluster to `plan`.
+///
+/// If no node has etcd data, etcd starts from `backup`. `left` is the hint after an interrupt. The calling thread
+/// stays in the lab's network.
+pub(crate) fn apply(
+    session: &Session,
+    paths: &LabPaths,
+    plan: Plan,
+    (accepted, overrides): (&UpOptions, Overrides),
+    backup: Option<&BackupSource>,
+    left: &str,
+) -> Result<reconcile::Outcome, CommandError> {
+    let kept = match accepted.renewal {
+        true => None,
+        false => ops::kept_image(paths, &session.store, &plan, &session.events)?,
+    };
+    let image = kept.map_or_else(|| session.image(&plan), Ok)?;
+    let backup = backup.map(|backup| backup.open(&image, &plan, &paths.kubeconfig()));
+    let backup = backup.transpose()?;
+    if plan.connect.remote().is_none() {
+        session.warn_of_emulation(&image)?;
+    }
+    session.frontend.record_events(&paths.events());
+    let lab = {
+        let (plan, image, events) = (plan.clone(), image.clone(), session.events.clone());
+        let (paths, store) = (paths.clone(), session.store.clone());
+        session.blocking(left, move || {
+            ops::enter(&paths, &store, &plan, &image, &events)
+        })??
+    };
+    session.on_lab(
+        Arc::new(lab),
+        plan,
+        image.parts.clone(),
+        async |mut site| {
+            site.overrides = overrides;
+            let up = async {
+                match backup {
+                    None => reconcile::up(&site, &image, accepted).await,
+                    backup => {
+                        let restored =
+                            reconcile::restore(&site, &image, &accepted.lost, backup).await;
+                        restored.map(|restored| restored.outcome)
+                    }
+                }
+            };
+            Ok(session.or_interrupt(left, up).await??)
+        },
+    )
+}
+
+/// The Kubernetes version that an unfinished upgrade can still be rolled back to.
+fn rollback_version(paths: &LabPaths) -> Option<KubernetesVersion> {
+    let record = Record::read(paths).ok()??;
+    let before = record.before()?;
+    let possible =
+        record.is_upgraded_by(before) && reconcile::check_reachable(paths, before).is_ok();
+    possible.then_some(before.kubernetes)
+}
+
+/// The steps that `up` would take towards `wanted`.
+fn preview(
+    session: &Session,
+    paths: &LabPaths,
+    wanted: &Plan,
+    progress: ReconcileProgress,
+    overrides: Overrides,
+) -> Result<Preview, CommandError> {
+    match ops::open(paths, LockMode::Look) {
+        Ok(opened) => {
+            let (known, parts) = (opened.known(wanted), opened.parts());
+            session.on_lab(opened.lab, known, parts, async |mut site| {
+                site.overrides = overrides;
+                let preview = reconcile::preview(&site, wanted, progress);
+                Ok(session.or_interrupt(NOTHING_CHANGED, preview).await??)
+            })
+        }
+        Err(OpsError::NotRunning(_)) => {
+            let record = Record::read(paths)?;
+            if record.as_ref().and_then(Record::running).is_none() {
+                return Ok(Preview::of_first(wanted, progress));
+            }
+            session
+                .events
+                .note("the nodes are stopped; further steps can be planned only once they run");
+            Ok(Preview::of_stopped(wanted))
+        }
+        Err(error) => Err(error.into()),
     }
 }

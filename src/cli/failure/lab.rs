@@ -1,4 +1,4 @@
-//! Errors of a lab and its files: which kind each is, and what its user can do about it.
+//! Exit codes and hints for errors of a lab and its files.
 
 use std::io::ErrorKind;
 
@@ -18,32 +18,32 @@ impl From<ReadError> for Failure {
         };
         let hint = match (&error, path.file_name().unwrap_or_default()) {
             (ReadError::Io { source, .. }, _) if source.kind() == ErrorKind::PermissionDenied => {
-                return Self::machine(error).hint("labs are root's: run it with sudo");
+                return Self::machine(error).hint("labs need root; run it with sudo");
             }
             (ReadError::Io { .. }, _) => return Self::operation(error),
-            (ReadError::Later { .. }, _) => "use the regent that wrote it, or a later one".to_owned(),
+            (ReadError::Later { .. }, _) => "use the regent version that wrote it, or a newer one".to_owned(),
             (_, "lab.json" | "secrets.json") => {
-                "nothing was written; put back a copy of the file if there is one, else `regent down` removes the lab"
+                "nothing was written; restore a copy of the file, or remove the lab with `regent down`"
                     .to_owned()
             }
             (_, "boot.json") => {
-                "nothing was written; put back a copy of the file (nodes of one role that were made together have the same), or \
-                 `regent replace NODE` makes the node anew"
+                "nothing was written; restore a copy of the file (nodes of one role that were created together have the same one), or \
+                 recreate the node with `regent replace NODE`"
                     .to_owned()
             }
-            (_, TRIAL) => format!("`rm {path}`: it is only the memory of a trial, which is done again"),
+            (_, TRIAL) => format!("run `rm {path}`; it only caches the virtualisation test, which will run again"),
             (_, "settings.json") => format!(
-                "`rm {path}`, after which raised settings of this machine stay as they are"
+                "run `rm {path}`; host settings that regent has raised will then not be reverted"
             ),
-            // What the machine knows of a lab, and what the store keeps for it.
+            // The host's registration of a lab, and the lab's garbage collection root in the store.
             _ if is_in("labs") => {
-                format!("if that lab is this one, `rm {path}`, and `regent up` writes it anew")
+                format!("if the file belongs to this lab, run `rm {path}`, and `regent up` recreates it")
             }
             _ if is_in(".roots") => format!(
-                "`regent up` writes it anew for the lab that it is of; if there is none any more, `rm {path}`"
+                "`regent up` recreates it for its lab; if that lab no longer exists, run `rm {path}`"
             ),
             _ => format!(
-                "nothing was written; put back a copy of the file, or `rm {path}` if nothing that it stands for runs any more"
+                "nothing was written; restore a copy of the file, or run `rm {path}` if nothing that it describes is still running"
             ),
         };
         Self::operation(error).hint(hint)
@@ -55,7 +55,7 @@ impl From<LabError> for Failure {
         match error {
             LabError::File(error) => error.into(),
             LabError::Incomplete { .. } => Self::operation(error).hint(
-                "nothing was written; put back a copy of the file if there is one, else `regent down` removes the lab",
+                "nothing was written; restore a copy of the file, or remove the lab with `regent down`",
             ),
             LabError::OtherLab {
                 ref path,
@@ -63,66 +63,66 @@ impl From<LabError> for Failure {
             } => {
                 let directory = path.parent().unwrap_or(path);
                 let copied = format!(
-                    "nothing was touched; if {directory} is a copy, `rm -r {directory}` removes that alone; if it was renamed, call it `{cluster}` again"
+                    "nothing was changed; if {directory} is a copy, `rm -r {directory}` removes only the copy; if it was renamed, rename it back to `{cluster}`"
                 );
                 Self::operation(error).hint(copied).hint(
-                    "if only this file came from there, put back the lab's own, or remove it: `regent down` then goes by what the machine remembers",
+                    "if only this file was copied, restore the lab's own or delete it; `regent down` then uses the host's registration of the lab",
                 )
             }
             LabError::Copy { ref copy, ref root } => {
                 let moved = format!(
-                    "nothing was touched; if the lab has moved to {copy} for good, `mv {root} {root}.moved`, and again"
+                    "nothing was changed; if the lab has permanently moved to {copy}, run `mv {root} {root}.moved` and try again"
                 );
                 let copied = format!(
-                    "if {root} still has the lab, `--state` names where that is, and `rm -r {copy}` removes the copy alone"
+                    "if the lab is still in {root}, select its state directory with `--state`; `rm -r {copy}` removes only the copy"
                 );
                 Self::operation(error).hint(moved).hint(copied)
             }
             LabError::Foreign { .. } => Self::operation(error).hint(
-                "nothing in it was touched; move it away, or name another directory for labs with `--state`",
+                "nothing in it was changed; move it away, or choose another state directory with `--state`",
             ),
             LabError::NoKey { .. } => Self::operation(error).hint(
-                "nothing was written; put back a later copy of the file if there is one, else `regent down` removes the lab",
+                "nothing was written; restore a newer copy of the file, or remove the lab with `regent down`",
             ),
             LabError::Snapshot { ref name, .. } => {
-                let hint = format!("the lab itself is as it was; `regent snapshot rm {name}` removes the snapshot");
+                let hint = format!("the lab itself is intact; `regent snapshot rm {name}` removes the snapshot");
                 Self::operation(error).hint(hint)
             }
             LabError::NoSnapshot(_) | LabError::SnapshotTaken(_) => {
-                Self::operation(error).hint("`regent snapshot list` shows those that there are")
+                Self::operation(error).hint("run `regent snapshot list` to see the existing snapshots")
             }
             LabError::Missing { package, .. } => {
-                Self::machine(error).hint(format!("apt-get install {package}"))
+                Self::machine(error).hint(format!("install it: `apt-get install {package}`"))
             }
             LabError::Io { ref source, .. } if source.kind() == ErrorKind::PermissionDenied => {
-                Self::machine(error).hint("labs are root's: run it with sudo")
+                Self::machine(error).hint("labs need root; run it with sudo")
             }
             LabError::Busy { .. } => Self::operation(error)
-                .hint("wait for it, or end it; `down` then works from any state"),
+                .hint("wait for that command or stop it; `regent down` then works from any state"),
             LabError::NameTaken { .. } => Self::operation(error)
-                .hint("give this cluster another `name`, or take the other one down"),
+                .hint("give this cluster another `name`, or remove the other one first"),
             LabError::Holder { .. } | LabError::Daemon { .. } => {
-                Self::operation(error).hint("`regent doctor` looks at what a lab needs")
+                Self::operation(error).hint("run `regent doctor` to check this host")
             }
             LabError::Shared { ref adopted, .. } => {
                 let hint = format!(
-                    "nothing was removed; to end the cluster as a whole, take {adopted} out of `adopted` first and `regent up`"
+                    "nothing was removed; to delete the whole cluster, first remove {adopted} from `adopted` in cluster.yaml and run `regent up`"
                 );
                 Self::operation(error).hint(hint)
             }
             LabError::Inherited(ref name) => Self::usage(error.to_string())
-                .hint(format!("nothing was removed; if you mean it: --i-know-this-is {name}")),
+                .hint(format!("nothing was removed; to confirm, add --i-know-this-is {name}")),
             LabError::SnapshotImage(_) => Self::operation(error).hint(
-                "nothing was changed; `regent store build` makes it again, with the regent, the lock file, the version of Kubernetes and the `--store` of then",
+                "nothing was changed; rebuild it with `regent store build`, using the same regent, lock file, Kubernetes version and `--store` as for the snapshot",
             ),
             LabError::SnapshotElsewhere(_) => Self::operation(error)
-                .hint("nothing was changed; `regent down` first, if they are to go"),
+                .hint("nothing was changed; to remove those nodes, run `regent down` first"),
             LabError::Remote(error) => error.into(),
             LabError::Libvirt { source, .. } => match *source {
                 ProviderError::Left(ref left) => {
                     let nodes: Vec<_> = left.keys().map(NodeName::as_str).collect();
                     let hint = format!(
-                        "the others are gone; `regent down` again goes on once the machine answers, and with `--lost {}` forgets what is gone for good",
+                        "the other nodes are removed; run `regent down` again once the server answers, or add `--lost {}` if it is permanently lost",
                         nodes.join(",")
                     );
                     Self::operation(source).hint(hint)
@@ -138,11 +138,11 @@ impl From<LabError> for Failure {
 mod tests {
     use super::*;
 
-    /// Of a lab that ran nobody could put back what only regent writes, and `up` refused for ever.
+    /// Users have no copy of a file that only regent writes, so each hint must offer a way that works without one.
     #[test]
     fn case_secrets_every_damaged_file_has_a_way_out() {
-        for (path, way) in [
-            ("/state/labs/demo/secrets.json", "put back a copy"),
+        for (path, hint) in [
+            ("/state/labs/demo/secrets.json", "restore a copy"),
             (
                 "/state/labs/demo/nodes/m1/boot.json",
                 "`regent replace NODE`",
@@ -151,16 +151,16 @@ mod tests {
                 "/run/regent/labs/demo.json",
                 "`rm /run/regent/labs/demo.json`, and `regent up`",
             ),
-            ("/store/.roots/ab.json", "`regent up` writes it anew"),
+            ("/store/.roots/ab.json", "`regent up` recreates it"),
             (
                 "/state/guest-trial.json",
-                "`rm /state/guest-trial.json`: it is only",
+                "`rm /state/guest-trial.json`; it only caches",
             ),
         ] {
             let why = "it is cut short".to_owned();
             let path = path.into();
             let failure = Failure::from(ReadError::Damaged { path, why });
-            assert!(failure.hints()[0].contains(way), "{:?}", failure.hints());
+            assert!(failure.hints()[0].contains(hint), "{:?}", failure.hints());
         }
     }
 }

@@ -1,4 +1,4 @@
-//! The library's errors: which kind each is, and what its user can do about it.
+//! Exit codes and hints for the errors of the lower layers.
 
 use std::io::ErrorKind;
 
@@ -19,8 +19,8 @@ use crate::store::image::{ImageError, LockError, NewVersionError, ResolveError};
 use crate::store::{FetchError, FileError, StoreError};
 use crate::verify::{EvidenceError, MatrixError, VerifyError};
 
-/// What helps where a node has other keys than the lab: to start it again does not.
-const OTHER_KEYS: &str = "the lab's secrets.json is not the one that the node was made with: put that back, else `regent replace NODE` makes the node anew";
+/// The hint for a node whose SSH keys differ from the lab's. Restarting the node does not help.
+const OTHER_KEYS: &str = "the lab's secrets.json is not the one that the node was created with; restore that file, or recreate the node with `regent replace NODE`";
 
 impl From<NodeError> for Failure {
     fn from(error: NodeError) -> Self {
@@ -33,7 +33,7 @@ impl From<NodeError> for Failure {
 
 impl From<NoTwin> for Failure {
     fn from(error: NoTwin) -> Self {
-        Self::usage(format!("the cluster can have no twin: {error}"))
+        Self::usage(format!("cannot create a twin of this cluster: {error}"))
     }
 }
 
@@ -41,41 +41,41 @@ impl From<ProviderError> for Failure {
     fn from(error: ProviderError) -> Self {
         match error {
             ProviderError::DaemonDead | ProviderError::DaemonDied { .. } => {
-                Self::operation(error).hint("regent up")
+                Self::operation(error).hint("run `regent up` to restart it")
             }
             ProviderError::File(error) => error.into(),
             ProviderError::Remote(error) => error.into(),
             ProviderError::NoQemu { ref host, .. } => {
-                let hint = format!("on {host}: apt-get install qemu-system-x86 qemu-utils");
+                let hint = format!("on {host}, run `apt-get install qemu-system-x86 qemu-utils`");
                 Self::machine(error).hint(hint)
             }
             ProviderError::QemuOwner { ref host, .. } => {
                 let hint = format!(
-                    "on {host}, in /etc/libvirt/qemu.conf: user = \"root\", group = \"root\", security_driver = \"none\"; then systemctl restart libvirtd"
+                    "on {host}, set these in /etc/libvirt/qemu.conf: user = \"root\", group = \"root\", security_driver = \"none\"; then run `systemctl restart libvirtd`"
                 );
                 Self::machine(error).hint(hint)
             }
             ProviderError::ForeignPool { ref host, ref pool } => {
-                let hint = format!("on {host}: `virsh pool-dumpxml {pool}` shows it; rename it");
+                let hint = format!("on {host}, inspect the pool with `virsh pool-dumpxml {pool}`, and rename it");
                 Self::operation(error).hint(hint)
             }
             ProviderError::Connect { ref uri, .. } if uri.contains("+ssh:") => {
                 Self::operation(error).hint(
-                    "libvirt must run there: apt-get install libvirt-daemon-system qemu-system-x86 qemu-utils",
+                    "libvirt must run on that host: `apt-get install libvirt-daemon-system qemu-system-x86 qemu-utils`",
                 )
             }
             ProviderError::Connect { .. } => Self::operation(error).hint(
-                "start it, such as with `systemctl start libvirtd`, or have a libvirt of the lab's own: `connect: private`",
+                "start libvirt, for example with `systemctl start libvirtd`, or set `connect: private` to give the lab its own",
             ),
             ProviderError::Lost { .. } => Self::operation(error)
-                .hint("the nodes live on as long as their host does: `regent up` goes on"),
+                .hint("the nodes keep running while their host is up; run `regent up` to resume"),
             ProviderError::Foreign { .. } | ProviderError::ForeignNetwork(_) => Self::operation(error)
-                .hint("give the cluster another `name` in its file; or that one, if it is yours"),
+                .hint("change `name` in cluster.yaml, or rename the other one if it is yours"),
             ProviderError::Silent { .. } => Self::operation(error)
-                .hint("`regent up` starts a libvirt of the lab's own again that hangs; the nodes live on"),
+                .hint("`regent up` restarts a lab's private libvirt if it hangs; the nodes keep running"),
             ProviderError::Taken { .. } => Self::operation(error).hint(
-                "if nobody needs that one, nor what was set aside of it: on the machine, as root, `sh /var/lib/regent-node/node/node.sh sweep`, or \
-                 `rm -r /var/lib/regent-node` where that file is missing",
+                "if that node and its set-aside disks are no longer needed, run as root on the server `sh /var/lib/regent-node/node/node.sh sweep`, or \
+                 `rm -r /var/lib/regent-node` if that script is missing",
             ),
             ProviderError::State { .. } => {
                 Self::operation(error).hint("`regent status` shows every node's state")
@@ -100,14 +100,14 @@ impl From<RemoteError> for Failure {
     fn from(error: RemoteError) -> Self {
         match error {
             RemoteError::Program { .. } => {
-                Self::machine(error).hint("apt-get install openssh-client util-linux")
+                Self::machine(error).hint("install it: `apt-get install openssh-client util-linux`")
             }
             RemoteError::Login { ref attempt, .. } => {
-                let hint = format!("as root, this must work without a question: {attempt}");
+                let hint = format!("as root, this must work without a prompt: {attempt}");
                 Self::operation(error).hint(hint)
             }
             RemoteError::NotRoot { ref host } => {
-                let hint = format!("write `qemu+ssh://root@{host}/system`");
+                let hint = format!("connect as root: `qemu+ssh://root@{host}/system`");
                 Self::operation(error).hint(hint)
             }
             _ => Self::operation(error),
@@ -123,21 +123,21 @@ impl From<OpsError> for Failure {
             OpsError::Image(error) => error.into(),
             OpsError::Fault(error) => (*error).into(),
             OpsError::Faulty { .. } | OpsError::Elsewhere(_) => Self::operation(error),
-            OpsError::NotRunning(_) => Self::operation(error).hint("regent up"),
+            OpsError::NotRunning(_) => Self::operation(error).hint("run `regent up` to start it"),
             OpsError::Flags { .. } => Self::usage(error).hint(
-                "nothing was changed; mend it in the file, then `regent up`; what only the next version takes can be added once the cluster has that",
+                "nothing was changed; correct the flags in cluster.yaml and run `regent up`. Add flags that only the next version accepts after the upgrade",
             ),
             OpsError::OtherStore {
                 ref recorded,
                 ref current,
             } => {
                 let hint = format!(
-                    "the nodes' disks name it by that path; if the store was moved: `mkdir -p {recorded} && mount --bind {current} {recorded}`, and a line in /etc/fstab; else `--store {recorded}` makes it again"
+                    "the nodes' disks refer to the image by its path. If the store was moved, run `mkdir -p {recorded} && mount --bind {current} {recorded}` and add that mount to /etc/fstab; otherwise pass `--store {recorded}` to rebuild it there"
                 );
                 Self::usage(error).hint(hint)
             }
             OpsError::OtherImage { .. } => Self::usage(error).hint(
-                "use the regent and the lock file that made the lab (a `regent.lock` in the current directory counts before the built-in one), or `regent down` and `regent up` for a new cluster",
+                "use the regent and the lock file that created the lab (a `regent.lock` in the current directory overrides the built-in one), or create a new cluster with `regent down` and `regent up`",
             ),
         }
     }
@@ -156,13 +156,13 @@ impl From<VerifyError> for Failure {
     fn from(error: VerifyError) -> Self {
         match error {
             VerifyError::Kubeconfig { .. } | VerifyError::Endpoint(_) => {
-                Self::operation(error).hint("`regent up` fetches another kubeconfig")
+                Self::operation(error).hint("run `regent up` to fetch a new kubeconfig")
             }
             VerifyError::Api(ref denied) if denied.is_policy_denial() => Self::operation(error)
                 .hint("if the policy requires labels, pass them with `--label KEY=VALUE`"),
             VerifyError::Api(ref denied) if denied.is_denial() => Self::operation(error),
             VerifyError::Api(_) => Self::operation(error).hint(
-                "the kubeconfig's user has to be allowed to make namespaces, and to reach the API server from here",
+                "the API server must be reachable from here, and the kubeconfig's user must be allowed to create namespaces",
             ),
             _ => Self::operation(error),
         }
@@ -179,10 +179,11 @@ impl From<EvidenceError> for Failure {
     fn from(error: EvidenceError) -> Self {
         match error {
             EvidenceError::Write { .. } => Self::operation(error),
-            EvidenceError::Read { .. } => Self::usage(error)
-                .hint("name the directory of one run: `regent verify` makes them below `evidence`"),
+            EvidenceError::Read { .. } => Self::usage(error).hint(
+                "name the directory of one run: `regent verify` creates them under `evidence`",
+            ),
             EvidenceError::Schema { .. } => {
-                Self::usage(error).hint("the regent that recorded it judges it")
+                Self::usage(error).hint("judge it with the regent version that recorded it")
             }
             _ => Self::usage(error),
         }
@@ -200,8 +201,8 @@ impl From<ImageError> for Failure {
     }
 }
 
-/// Whether a store's owner keeps this process out. Where root may not do something there is another reason, such as a container that may do little.
-fn is_kept_out(file: &FileError) -> bool {
+/// Whether sudo would help. If root is denied, the cause is different, such as an unprivileged container.
+fn needs_root(file: &FileError) -> bool {
     file.source.kind() == ErrorKind::PermissionDenied && !geteuid().is_root()
 }
 
@@ -211,14 +212,14 @@ impl From<StoreError> for Failure {
         match error {
             StoreError::Tool { mend, .. } => Self::machine(error).hint(mend),
             StoreError::Foreign { .. } => Self::usage(error)
-                .hint("nothing in it was touched; have REGENT_STORE or `--store` name a directory that is the store's alone"),
+                .hint("nothing in it was changed; point REGENT_STORE or `--store` at a directory that holds only the store"),
             StoreError::Fetch(error) => error.into(),
             StoreError::Record(error) => error.into(),
-            StoreError::File(ref file) if is_kept_out(file) => {
-                Self::machine(error).hint("a store lets only its owner in: run it with sudo")
+            StoreError::File(ref file) if needs_root(file) => {
+                Self::machine(error).hint("only the store's owner can use it; run the command with sudo")
             }
             _ if full => Self::new(Kind::Operation, error)
-                .hint("make room, or put the store elsewhere: REGENT_STORE; what is whole is kept"),
+                .hint("free some disk space, or point REGENT_STORE at another disk; finished builds are kept"),
             _ => Self::operation(error),
         }
     }
@@ -237,9 +238,8 @@ impl From<LockError> for Failure {
     fn from(error: LockError) -> Self {
         match error {
             LockError::File(_) => Self::usage(error),
-            LockError::Parse { .. } => Self::usage(error).hint(
-                "put the file back, or remove it: the lock file that is built in counts then",
-            ),
+            LockError::Parse { .. } => Self::usage(error)
+                .hint("restore the file, or delete it to use the built-in lock file"),
         }
     }
 }
@@ -268,7 +268,7 @@ impl From<SiteError> for Failure {
             SiteError::Provider(error) => error.into(),
             SiteError::Node(error) => error.into(),
             SiteError::NoHostKey(_) => {
-                Self::operation(error).hint("`regent up` makes what the lab lacks")
+                Self::operation(error).hint("run `regent up` to create the missing key")
             }
         }
     }
@@ -277,16 +277,16 @@ impl From<SiteError> for Failure {
 impl From<BackupError> for Failure {
     fn from(error: BackupError) -> Self {
         let hint = match error {
-            BackupError::Read { .. } => "nothing was done",
+            BackupError::Read { .. } => "nothing was changed",
             BackupError::Sealed { .. } => {
-                "nothing was done; `--identity` is the file that `age-keygen -o` wrote for the recipient in the cluster's file"
+                "nothing was changed; `--identity` must be the file that `age-keygen -o` wrote for `backup.recipient`"
             }
             BackupError::Damaged { .. } => {
-                "nothing was done; control-plane nodes keep more of them, in the file's `backup.to`"
+                "nothing was changed; control-plane nodes keep other backups in the directory `backup.to`"
             }
-            BackupError::Other { .. } => "nothing was done",
+            BackupError::Other { .. } => "nothing was changed",
             BackupError::Earlier { .. } => {
-                "nothing was done; `regent down`, then `regent up` with this backup makes that cluster in the place of this one"
+                "nothing was changed; to replace this cluster by the backup's, run `regent down`, and then `regent up` with this backup"
             }
         };
         Self::operation(error).hint(hint)
@@ -299,23 +299,23 @@ impl From<ReconcileError> for Failure {
             ReconcileError::Node(error) => error.into(),
             ReconcileError::Lab(error) => (*error).into(),
             ReconcileError::Archive { .. } => Self::operation(error)
-                .hint("put it back, or name another one in the file; then `regent up`"),
+                .hint("restore the archive or name another one in cluster.yaml, then run `regent up`"),
             ReconcileError::Boot { .. } => Self::operation(error)
-                .hint("all that it said is in nodes/NODE/console.log of the lab's directory, or on another host in /var/lib/regent/volumes"),
+                .hint("the full console output is in nodes/NODE/console.log in the lab's directory, or on a remote host in /var/lib/regent/volumes"),
             ReconcileError::Provider(error) => error.into(),
             ReconcileError::Image(error) => (*error).into(),
             ReconcileError::Changed(ref changes) if changes.iter().all(|change| change.key == KUBERNETES) => {
                 Self::usage(error).hint(
-                    "a cluster comes from one minor version to the next, without a step left out, and never back: put the next one in the file",
+                    "upgrades go one minor version at a time, and downgrades are not supported; set the next minor version in cluster.yaml",
                 )
             }
             ReconcileError::Changed(ref changes) if changes.iter().all(|change| change.key.ends_with("machines")) => {
                 Self::usage(error).hint(
-                    "where the server of a node is gone for good, `regent up --lost NODE` has another one in its place",
+                    "if a node's server is permanently lost, run `regent up --lost NODE` to move the node to the new one",
                 )
             }
             ReconcileError::Changed(_) => Self::usage(error).hint(
-                "put it back in the file, or make a new cluster of the changed one: `regent down`, `regent up`",
+                "revert the change in cluster.yaml, or create a new cluster with `regent down` and `regent up`",
             ),
             ReconcileError::Several(errors) => Self::several(errors.into_iter().map(Self::from)),
             ReconcileError::Silent { ref source, .. } if source.is_of_other_keys() => {
@@ -323,7 +323,7 @@ impl From<ReconcileError> for Failure {
             }
             ReconcileError::Silent { ref node, .. } => {
                 let hint = format!(
-                    "`regent node cut {node}` and `regent up` boot it anew, from its disk"
+                    "to reboot it from its disk, run `regent node cut {node}` and `regent up`"
                 );
                 Self::operation(error).hint(hint)
             }
@@ -332,46 +332,46 @@ impl From<ReconcileError> for Failure {
                 Self::operation(error).hint(hint)
             }
             ReconcileError::Behind { ref node, .. } => {
-                let hint = format!("`regent status` shows etcd's members, `regent logs {node}` what its own says");
+                let hint = format!("`regent status` shows etcd's members, `regent logs {node}` shows this member's log");
                 Self::operation(error).hint(hint)
             }
             ReconcileError::Kept { .. } => Self::operation(error)
-                .hint("nothing was removed; mend that, or start the control-plane nodes that are off (`regent status` shows them), then `regent up` again"),
+                .hint("nothing was removed; fix that, or start the control-plane nodes that are off (see `regent status`), then run `regent up` again"),
             ReconcileError::Unbalanced { endpoint, ref servers } => {
                 let hint = format!(
-                    "have it lead port {}, on layer 4, to port 6443 of {servers}, as far as they answer; then `regent up` goes on",
+                    "configure it to forward TCP port {} to port 6443 of {servers}, with health checks; then run `regent up` to resume",
                     endpoint.port()
                 );
                 Self::operation(error).hint(hint)
             }
             ReconcileError::Manifests { .. } => Self::operation(error)
-                .hint("the cluster goes on as it is; mend the files, and `regent up` applies them again"),
+                .hint("the cluster keeps running; correct the manifests, and run `regent up` to apply them again"),
             ReconcileError::Unregistered { ref node, .. } => {
-                let hint = format!("its kubelet says why: `regent logs {node} --unit kubelet`");
+                let hint = format!("see the kubelet's log: `regent logs {node} --unit kubelet`");
                 Self::operation(error).hint(hint)
             }
             ReconcileError::WouldLose { .. } => Self::usage(error).hint(
-                "the node is as it was; delete them if they are not needed, then run the same again; a node that the file has no more can also be put back into it",
+                "the node was not changed; delete them if they are not needed, then run the same command again. To keep a removed node, add it back to cluster.yaml",
             ),
             ReconcileError::DataAtRisk(_) | ReconcileError::Volumes { .. } => Self::usage(error),
             ReconcileError::Finalizers { .. } => Self::operation(error).hint(
-                "its controller takes its finalizer away when it has done its work; if that is gone for good: `regent kubectl edit node NODE`",
+                "a controller removes its finalizer when it is done; if the controller no longer exists, remove the finalizer with `regent kubectl edit node NODE`",
             ),
             ReconcileError::Drain { .. } => Self::operation(error).hint(
                 "run the same command to resume, or `regent up` with the node in cluster.yaml to keep it; `drainTimeout` there sets the limit",
             ),
             _ if error.has_unhealthy_etcd_member() => {
                 Self::operation(error).hint(
-                    "etcd goes on without that member, and `regent logs NODE` says what its own says; if it never comes back, \
-                     `regent replace NODE` makes the node anew, with the others' data",
+                    "etcd keeps running without that member; see its log with `regent logs NODE`. If it does not recover, \
+                     `regent replace NODE` recreates the node, which copies the data from the other members",
                 )
             }
             ReconcileError::Connectivity(_) => Self::operation(error)
-                .hint("`regent status` shows each node, `regent up` tries again"),
+                .hint("check the nodes with `regent status`, and run `regent up` to try again"),
             ReconcileError::Unhealthy { .. } | ReconcileError::NotConverging { .. } => {
                 Self::operation(error)
-                    .hint("`regent status` shows each node, `regent logs NODE` says why, `regent up` tries again")
-                    .hint("where nothing else helps, `regent replace NODE` makes a sick node anew")
+                    .hint("check the nodes with `regent status` and `regent logs NODE`, and run `regent up` to try again")
+                    .hint("if nothing else helps, recreate an unhealthy node with `regent replace NODE`")
             }
             _ => Self::operation(error),
         }

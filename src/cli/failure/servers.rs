@@ -1,4 +1,4 @@
-//! What goes wrong as servers and their clusters are looked at, as failures.
+//! Exit codes and hints for errors from inspecting servers and existing clusters.
 
 use super::Failure;
 use crate::adopt::{AdoptError, InventoryError};
@@ -12,13 +12,13 @@ impl From<AdoptError> for Failure {
             AdoptError::Inventory(error) => error.into(),
             AdoptError::Closed(_) => Self::operation(error)
                 .hint(LOG_IN)
-                .hint("`regent adopt --ssh USER@HOST` names one of them, and who logs in there; `--inventory` all"),
+                .hint("name one node and its login with `regent adopt --ssh USER@HOST`, or all nodes with `--inventory`"),
             AdoptError::Silent(error) => Self::operation(error).hint(
-                "`kubectl --kubeconfig /etc/kubernetes/admin.conf get nodes` has to work there; `kubeadm certs check-expiration` tells whether \
-                 certificates have ended, with which an API server does not start again: then `kubeadm certs renew all` there",
+                "`kubectl --kubeconfig /etc/kubernetes/admin.conf get nodes` must work on that node. An API server does not start with expired \
+                 certificates: check them with `kubeadm certs check-expiration`, and renew them with `kubeadm certs renew all`",
             ),
             AdoptError::Beyond(_) => Self::operation(error).hint(
-                "nothing was changed; `regent doctor --cluster` says what the loss of a node would mean there",
+                "nothing was changed; `regent doctor --cluster` still shows how the cluster would cope with losing a node",
             ),
             AdoptError::Unread { .. } | AdoptError::Yaml(_) => Self::operation(error),
         }
@@ -30,7 +30,7 @@ impl From<LookError> for Failure {
         match error {
             LookError::Jump(error) => error.into(),
             LookError::NoInterface { .. } => Self::usage(error)
-                .hint("without `--interface` the one is taken that reaches the others"),
+                .hint("omit `--interface` to use the one that reaches the other servers"),
             other => Self::operation(other).hint(LOG_IN),
         }
     }
@@ -40,10 +40,10 @@ impl From<InventoryError> for Failure {
     fn from(error: InventoryError) -> Self {
         match error {
             InventoryError::Ansible(..) | InventoryError::Empty(..) => Self::usage(error)
-                .hint("where Ansible works, `ansible-inventory -i … --list >hosts.json` writes a file that regent reads by itself"),
-            InventoryError::Missing(_) => Self::usage(error).hint("`--inventory` takes what Ansible's `-i` does"),
+                .hint("on a host where Ansible works, run `ansible-inventory -i … --list >hosts.json`; regent reads that file without Ansible"),
+            InventoryError::Missing(_) => Self::usage(error).hint("`--inventory` takes the same paths as Ansible's `-i`"),
             InventoryError::Host { .. } => Self::usage(error)
-                .hint("`--key` and `--jump` count before the inventory; without one, all is as root's ~/.ssh/config has it"),
+                .hint("`--key` and `--jump` override the inventory; without an inventory, root's ~/.ssh/config applies"),
         }
     }
 }
@@ -51,9 +51,8 @@ impl From<InventoryError> for Failure {
 impl From<DescribeError> for Failure {
     fn from(error: DescribeError) -> Self {
         match error {
-            DescribeError::Apart(_) => {
-                Self::machine(error).hint("nodes have to reach one another without a router")
-            }
+            DescribeError::Apart(_) => Self::machine(error)
+                .hint("all nodes must be in one subnet, with no router between them"),
             DescribeError::Yaml(_) => Self::operation(error),
         }
     }

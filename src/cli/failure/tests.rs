@@ -11,16 +11,16 @@ fn failure() -> Failure {
 }
 
 #[test]
-fn text_names_the_error_its_causes_and_the_way_out() {
+fn text_has_the_error_its_causes_and_the_hints() {
     assert_eq!(
         failure().text(),
         "error: m2: no answer on port 22\ncaused by: connection refused\nhint: see what the node says: regent logs m2\n"
     );
 }
 
-/// Whose certificates had ended was told to look after `ssh`.
+/// Expired certificates must not be reported as an SSH problem.
 #[test]
-fn a_cluster_that_does_not_answer_on_its_own_node_is_no_matter_of_ssh() {
+fn an_api_failure_on_the_node_gets_no_ssh_hint() {
     let refused = || crate::infra::server_checks::LookError::Refused {
         host: "root@192.0.2.11".to_owned(),
         said: "x509: certificate has expired".to_owned(),
@@ -32,28 +32,28 @@ fn a_cluster_that_does_not_answer_on_its_own_node_is_no_matter_of_ssh() {
     assert!(closed.contains("ssh"), "{closed}");
 }
 
-/// Why a node could not be healed stands in a hint.
+/// Hints can contain a node's output, such as why it could not be healed.
 #[test]
-fn hints_give_the_terminal_no_commands() {
-    let told = failure().hint("m2 said \u{1b}[2Jno").text();
-    assert!(told.ends_with("hint: m2 said no\n"), "{told:?}");
+fn hints_contain_no_terminal_control_codes() {
+    let output = failure().hint("m2 said \u{1b}[2Jno").text();
+    assert!(output.ends_with("hint: m2 said no\n"), "{output:?}");
 }
 
-/// Root, who may do little in some containers, was told to take sudo.
+/// Root can be denied too, in some containers; sudo does not help then.
 #[test]
-fn only_who_is_not_root_is_told_to_become_it() {
+fn sudo_is_suggested_only_to_other_users() {
     let refused = crate::store::FileError {
         path: "/var/lib/regent/store".into(),
         source: ErrorKind::PermissionDenied.into(),
     };
-    let told = Failure::from(crate::store::StoreError::File(refused)).text();
+    let output = Failure::from(crate::store::StoreError::File(refused)).text();
     let is_root = rustix::process::geteuid().is_root();
-    assert_eq!(told.contains("sudo"), !is_root, "{told}");
+    assert_eq!(output.contains("sudo"), !is_root, "{output}");
 }
 
-/// Waiting for a member whose data is spoilt ends in the same place each time.
+/// Retrying does not help a member with corrupt data, so the hints must offer more.
 #[test]
-fn damage_that_waiting_does_not_mend_has_a_way_out() {
+fn an_unhealthy_cluster_suggests_logs_and_replace() {
     let unhealthy = |check: &str| {
         let error = crate::reconcile::ReconcileError::Unhealthy {
             after: std::time::Duration::from_secs(180),
@@ -61,19 +61,19 @@ fn damage_that_waiting_does_not_mend_has_a_way_out() {
         };
         Failure::from(error).text()
     };
-    let member = unhealthy("etcd: no healthy voting member: m2");
-    assert!(member.contains("etcd goes on without"), "{member}");
+    let member = unhealthy(&format!("etcd: {}: m2", crate::reconcile::SICK_MEMBER));
+    assert!(member.contains("etcd keeps running without"), "{member}");
     let node = unhealthy("nodes: not ready: w1");
-    assert!(!node.contains("etcd goes on"), "{node}");
-    for told in [member, node] {
+    assert!(!node.contains("etcd keeps running"), "{node}");
+    for output in [member, node] {
         for way in ["`regent logs NODE`", "`regent replace NODE`"] {
-            assert!(told.contains(way), "{told}");
+            assert!(output.contains(way), "{output}");
         }
     }
 }
 
 #[test]
-fn a_late_drain_names_the_pods_and_the_ways_on() {
+fn a_drain_timeout_names_the_pods_and_the_next_steps() {
     let why = "default/app may not leave: Cannot evict pod as it would violate the pod's disruption budget";
     let error = crate::reconcile::ReconcileError::Drain {
         node: "w2".parse().unwrap(),
@@ -91,37 +91,37 @@ fn a_late_drain_names_the_pods_and_the_ways_on() {
 }
 
 #[test]
-fn a_version_that_would_be_skipped_comes_first() {
+fn skipping_a_minor_version_suggests_the_next_one() {
     let of = |version: &str| planned(|spec| spec.kubernetes = version.parse().unwrap());
     let changes = crate::plan::difference(&of("1.34"), &of("1.36"));
     let text = Failure::from(crate::reconcile::ReconcileError::Changed(changes)).text();
     assert!(text.contains("kubernetes: 1.34."), "{text}");
-    assert!(text.contains("put the next one in the file"), "{text}");
+    assert!(text.contains("set the next minor version"), "{text}");
 }
 
-/// Whoever had moved the store was told to take the cluster down.
+/// A moved store can be mounted at its old path, so the hint must not suggest `regent down`.
 #[test]
-fn a_store_that_was_moved_costs_nobody_a_cluster() {
-    let told = Failure::from(crate::ops::OpsError::OtherStore {
+fn a_moved_store_suggests_a_bind_mount() {
+    let output = Failure::from(crate::ops::OpsError::OtherStore {
         recorded: "/var/lib/regent/store".into(),
         current: "/disk/store".into(),
     });
-    let told = told.text();
+    let output = output.text();
     let way = "mount --bind /disk/store /var/lib/regent/store`";
-    assert!(told.contains(way) && !told.contains("down"), "{told}");
+    assert!(output.contains(way) && !output.contains("down"), "{output}");
 }
 
-/// `regent -f edge.yaml status` had the user take down the lab of `cluster.yaml`.
+/// A hint from `regent -f edge.yaml status` must not make the user delete the lab of `cluster.yaml`.
 #[test]
-fn a_command_that_is_told_is_about_the_same_lab() {
+fn suggested_commands_act_on_the_same_lab() {
     let failure = || {
         let lost = Failure::operation("m2 is lost: `regent restore` goes on (regent up)");
         lost.hint("put it back, else `regent down`")
             .hint("regent up")
     };
-    let told = failure().of_lab(" --twin").of_lab(" -f edge.yaml").text();
+    let output = failure().of_lab(" --twin").of_lab(" -f edge.yaml").text();
     assert_eq!(
-        told,
+        output,
         "error: m2 is lost: `regent -f edge.yaml --twin restore` goes on (regent up)\n\
          hint: put it back, else `regent -f edge.yaml --twin down`\n\
          hint: regent -f edge.yaml --twin up\n"
@@ -131,8 +131,8 @@ fn a_command_that_is_told_is_about_the_same_lab() {
     assert_eq!(led(others, " -f edge.yaml"), others);
     let file = "apiVersion: regent/v1\nname: demo\ncontrolPlane: {endpoint: none}\n";
     let wrong = crate::config::load(file, "edge.yaml", &Default::default()).unwrap_err();
-    let told = Failure::wrong_file(wrong).of_lab(" -f edge.yaml").json();
-    assert!(told.contains("`regent -f edge.yaml up` then"), "{told}");
+    let output = Failure::wrong_file(wrong).of_lab(" -f edge.yaml").json();
+    assert!(output.contains("`regent -f edge.yaml up` then"), "{output}");
 }
 
 #[test]
@@ -146,7 +146,7 @@ fn json_is_one_object_on_one_line() {
 }
 
 #[test]
-fn a_cause_already_told_is_not_repeated() {
+fn a_cause_in_the_message_is_not_repeated() {
     #[derive(Debug, thiserror::Error)]
     #[error("cannot read x: {0}")]
     struct Telling(#[source] io::Error);
@@ -155,7 +155,7 @@ fn a_cause_already_told_is_not_repeated() {
 }
 
 #[test]
-fn of_several_failures_each_is_told_and_every_hint_once() {
+fn several_failures_keep_every_message_and_each_hint_once() {
     let other = Failure::operation("w1: kubeadm join failed").hint("regent logs w1");
     assert_eq!(
         Failure::several([failure(), other, failure()]).text(),

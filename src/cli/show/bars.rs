@@ -1,25 +1,26 @@
-//! Events on a terminal: a bar for what is going on, a line above the bars for what is done.
+//! The terminal display: a spinner or bar for each running activity, and finished lines above them.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use indicatif::{MultiProgress, ProgressBar, ProgressDrawTarget, ProgressStyle};
 
-use super::consumer::Stamped;
-use super::line::{line, prefix};
+use super::line::prefix;
 use crate::event::Event;
 
-/// How often a spinner turns: often enough to be seen alive, rarely enough to cost nothing.
+/// The spinners' interval: short enough to look alive, long enough to cost no CPU time.
 const TICK: Duration = Duration::from_millis(120);
 
 pub(super) struct Bars {
     multi: MultiProgress,
-    /// What is going on, by the text that stands at its bar.
+    /// The bars of steps, builds and transfers, by their text.
     active: BTreeMap<String, ProgressBar>,
+    /// The spinners of phases, by the phase's name.
+    phases: BTreeMap<&'static str, ProgressBar>,
 }
 
 impl Bars {
-    /// Whether there can be any: standard error is a terminal, and one that moves its cursor. Elsewhere they swallow lines, too.
+    /// Whether standard error is a terminal that can move its cursor. Elsewhere indicatif also drops printed lines.
     pub(super) fn are_shown() -> bool {
         !ProgressDrawTarget::stderr().is_hidden()
     }
@@ -28,11 +29,13 @@ impl Bars {
         Self {
             multi: MultiProgress::with_draw_target(ProgressDrawTarget::stderr()),
             active: BTreeMap::new(),
+            phases: BTreeMap::new(),
         }
     }
 
-    pub(super) fn show(&mut self, stamped: &Stamped) {
-        match &stamped.event {
+    /// Adds, advances or removes the bar that an event is about.
+    pub(super) fn update(&mut self, event: &Event) {
+        match event {
             Event::BuildStarted { derivation } => self.spin(format!("build {derivation}")),
             Event::BuildFinished { derivation, .. } => self.end(&format!("build {derivation}")),
             Event::StepStarted { step, node } => self.spin(format!("{}{step}", prefix(node))),
@@ -42,32 +45,45 @@ impl Bars {
             Event::Progress { what, done, total } => self.advance(what, *done, *total),
             _ => {}
         }
-        let begins = matches!(
-            stamped.event,
-            Event::BuildStarted { .. } | Event::StepStarted { .. }
-        );
-        if !begins && let Some(line) = line(&stamped.event) {
-            let seconds = stamped.since.as_secs_f64();
-            // What the terminal refuses is dropped: showing must never break the work.
-            let _ = self.multi.println(format!("{seconds:>7.1}s  {line}"));
-        }
     }
 
-    /// Takes every bar off the screen.
+    /// Shows one spinner for each of these phases, and removes those of other phases.
+    pub(super) fn set_phases(&mut self, phases: impl Iterator<Item = (&'static str, String)>) {
+        let mut previous = std::mem::take(&mut self.phases);
+        for (name, text) in phases {
+            let bar = previous.remove(name).unwrap_or_else(|| self.spinner());
+            bar.set_message(text);
+            self.phases.insert(name, bar);
+        }
+        previous.values().for_each(ProgressBar::finish_and_clear);
+    }
+
+    /// Prints a line above the bars. Errors are ignored: the display must never break the work.
+    pub(super) fn print(&self, line: &str) {
+        let _ = self.multi.println(line);
+    }
+
+    /// Removes every bar from the screen.
     pub(super) fn clear(&mut self) {
+        self.set_phases(std::iter::empty());
         for (_, bar) in std::mem::take(&mut self.active) {
             bar.finish_and_clear();
         }
         let _ = self.multi.clear();
     }
 
-    fn spin(&mut self, text: String) {
+    fn spinner(&self) -> ProgressBar {
         let bar = self.multi.add(ProgressBar::new_spinner());
-        if let Ok(style) = ProgressStyle::with_template("{elapsed:>8}  {spinner} {msg}") {
+        if let Ok(style) = ProgressStyle::with_template("{elapsed:>8}  {spinner} {wide_msg}") {
             bar.set_style(style);
         }
-        bar.set_message(text.clone());
         bar.enable_steady_tick(TICK);
+        bar
+    }
+
+    fn spin(&mut self, text: String) {
+        let bar = self.spinner();
+        bar.set_message(text.clone());
         self.active.insert(text, bar);
     }
 

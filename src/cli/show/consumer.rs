@@ -1,4 +1,4 @@
-//! The thread that shows events, so that whoever emits one never waits for a terminal or a disk.
+//! The display thread. Code that emits an event never waits for the terminal or the disk.
 
 use std::fmt;
 use std::io::{self, Write};
@@ -11,23 +11,25 @@ use serde::Serialize;
 
 use super::bars::Bars;
 use super::line::line;
-use super::record::Record;
+use super::log;
+use super::phases::Phases;
+use super::record::EventLog;
 use crate::cli::failure::led;
-use crate::event::{Event, Events};
+use crate::event::{Event, Events, plain};
 
-/// How events look.
+/// How events are displayed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum OutputFormat {
-    /// Bars on standard error, which is a terminal that can have them.
+    /// Progress bars on standard error, which is a terminal.
     Bars,
-    /// One line an event on standard error.
+    /// One line per event on standard error.
     Plain,
-    /// One JSON object an event on standard output.
+    /// One JSON object per event on standard output.
     Json,
 }
 
 impl OutputFormat {
-    /// The face for this process.
+    /// The format for this process's options and terminal.
     pub fn choose(json: bool) -> Self {
         match (json, Bars::are_shown()) {
             (true, _) => Self::Json,
@@ -37,7 +39,7 @@ impl OutputFormat {
     }
 }
 
-/// An event with the moment when it was emitted, as it stands in JSON.
+/// An event with its time, as written in JSON.
 #[derive(Debug, Serialize)]
 pub(super) struct Stamped {
     /// Wall clock.
@@ -49,18 +51,21 @@ pub(super) struct Stamped {
     pub(super) event: Event,
 }
 
-enum Message {
+pub(super) enum Message {
     Event(Stamped),
     Record(Utf8PathBuf),
+    /// A `tracing` record, and its time since the command began.
+    Log(Duration, String),
+    GroupIntoPhases,
     /// Answered when everything sent before is shown.
     Flush(Sender<()>),
 }
 
-/// Shows events until the process ends.
+/// A handle to the display thread, which runs until the process exits.
 pub struct Show {
     messages: Sender<Message>,
     begin: Instant,
-    /// What commands need to be about the same lab: flags, a blank before them.
+    /// The flags to add to suggested commands, with a leading space.
     flags: String,
 }
 
@@ -71,15 +76,15 @@ impl fmt::Debug for Show {
 }
 
 impl Show {
-    /// Starts the thread that shows.
+    /// Starts the display thread.
     ///
     /// # Errors
     /// When the thread cannot be started.
-    pub fn start(face: OutputFormat) -> io::Result<Self> {
+    pub fn start(format: OutputFormat) -> io::Result<Self> {
         let (messages, receiver) = mpsc::channel();
         std::thread::Builder::new()
             .name("show".into())
-            .spawn(move || consume(face, &receiver))?;
+            .spawn(move || consume(format, &receiver))?;
         Ok(Self {
             messages,
             begin: Instant::now(),
@@ -87,7 +92,7 @@ impl Show {
         })
     }
 
-    /// The same for what is said of the lab that these flags name besides, such as ` --twin`.
+    /// A handle that adds more flags, such as ` --twin`, to suggested commands.
     pub(in crate::cli) fn of_lab(&self, flags: &str) -> Self {
         Self {
             messages: self.messages.clone(),
@@ -96,12 +101,22 @@ impl Show {
         }
     }
 
-    /// A text in which every command is about that lab.
+    /// Adds the lab's flags to every `regent` command in `text`.
     pub(in crate::cli) fn led(&self, text: &str) -> String {
         led(text, &self.flags)
     }
 
-    /// Where the library's events go. Commands in notes and warnings are about the lab, too.
+    /// From now on shows phases instead of single steps. JSON output and the event log are not affected.
+    pub(in crate::cli) fn group_into_phases(&self) {
+        let _ = self.messages.send(Message::GroupIntoPhases);
+    }
+
+    /// Shows `tracing` records on standard error, as selected by `REGENT_LOG` or else by `verbose`.
+    pub(in crate::cli) fn capture_logs(&self, verbose: bool) {
+        log::install(self.messages.clone(), self.begin, verbose);
+    }
+
+    /// The sink for the library's events. It adds the lab's flags to commands in notes and warnings.
     pub fn events(&self) -> Events {
         let (messages, begin, flags) = (self.messages.clone(), self.begin, self.flags.clone());
         Events::new(move |event| {
@@ -109,18 +124,17 @@ impl Show {
             let _ = messages.send(Message::Event(Stamped {
                 at: Timestamp::now(),
                 since: begin.elapsed(),
-                event: led_event(event, &flags),
+                event: with_lab_flags(event, &flags),
             }));
         })
     }
 
-    /// From now on also appends every event to the file at `path`, the ones before included, as soon as its
-    /// directory exists.
+    /// Appends all events, earlier ones included, to the file at `path` as soon as its directory exists.
     pub fn record(&self, path: &Utf8Path) {
         let _ = self.messages.send(Message::Record(path.to_owned()));
     }
 
-    /// Returns when everything emitted so far is shown, and no bar is in the way of other output.
+    /// Returns when everything emitted so far is shown, and the progress bars are cleared.
     pub fn flush(&self) {
         let (done, wait) = mpsc::channel();
         if self.messages.send(Message::Flush(done)).is_ok() {
@@ -129,7 +143,7 @@ impl Show {
     }
 }
 
-fn led_event(event: Event, flags: &str) -> Event {
+fn with_lab_flags(event: Event, flags: &str) -> Event {
     match event {
         Event::Note { text } => Event::Note {
             text: led(&text, flags),
@@ -141,44 +155,87 @@ fn led_event(event: Event, flags: &str) -> Event {
     }
 }
 
-fn consume(face: OutputFormat, messages: &Receiver<Message>) {
-    let mut bars = (face == OutputFormat::Bars).then(Bars::new);
-    let mut record = Record::default();
+fn consume(format: OutputFormat, messages: &Receiver<Message>) {
+    let mut display = Display {
+        bars: (format == OutputFormat::Bars).then(Bars::new),
+        phases: None,
+    };
+    let (mut event_log, mut latest) = (EventLog::default(), Duration::ZERO);
     for message in messages {
         match message {
             Message::Event(stamped) => {
-                match (&mut bars, face) {
-                    (Some(bars), _) => bars.show(&stamped),
-                    (None, OutputFormat::Json) => write_json(&stamped),
-                    (None, _) => write_plain(&stamped),
+                match format {
+                    OutputFormat::Json => write_json(&stamped),
+                    OutputFormat::Bars | OutputFormat::Plain => display.event(&stamped),
                 }
-                record.append(&stamped);
+                event_log.append(&stamped);
+                latest = stamped.since;
             }
-            Message::Record(path) => record.begin(path),
+            Message::Record(path) => event_log.begin(path),
+            Message::Log(since, text) => display.print(since, &text),
+            Message::GroupIntoPhases => display.phases = Some(Phases::new(display.bars.is_some())),
             Message::Flush(done) => {
-                if let Some(bars) = &mut bars {
-                    bars.clear();
-                }
+                display.clear(latest);
                 let _ = done.send(());
             }
         }
     }
 }
 
-/// What cannot be shown is dropped: showing must never break the work.
-fn write_json(stamped: &Stamped) {
-    if let Ok(json) = serde_json::to_string(stamped) {
-        let _ = writeln!(io::stdout(), "{json}");
+/// The text on standard error. Write errors are ignored: the display must never break the work.
+struct Display {
+    bars: Option<Bars>,
+    /// Present if steps are grouped into phases.
+    phases: Option<Phases>,
+}
+
+impl Display {
+    fn event(&mut self, Stamped { since, event, .. }: &Stamped) {
+        let is_start = matches!(
+            event,
+            Event::BuildStarted { .. } | Event::StepStarted { .. }
+        );
+        let lines = match &mut self.phases {
+            Some(phases) => phases.take(event, *since),
+            // A spinner shows the start.
+            None if is_start && self.bars.is_some() => Vec::new(),
+            None => line(event).into_iter().collect(),
+        };
+        if let Some(bars) = &mut self.bars {
+            match &self.phases {
+                Some(phases) if !matches!(event, Event::Progress { .. }) => {
+                    bars.set_phases(phases.spinners());
+                }
+                _ => bars.update(event),
+            }
+        }
+        for line in lines {
+            self.print(*since, &line);
+        }
+    }
+
+    fn print(&self, since: Duration, text: &str) {
+        let line = format!("{:>7.1}s  {}", since.as_secs_f64(), plain(text));
+        match &self.bars {
+            Some(bars) => bars.print(&line),
+            None => drop(writeln!(io::stderr(), "{line}")),
+        }
+    }
+
+    /// Ends the open phases and removes the bars.
+    fn clear(&mut self, since: Duration) {
+        for line in self.phases.as_mut().map(Phases::close).unwrap_or_default() {
+            self.print(since, &line);
+        }
+        if let Some(bars) = &mut self.bars {
+            bars.clear();
+        }
     }
 }
 
-fn write_plain(stamped: &Stamped) {
-    if let Some(line) = line(&stamped.event) {
-        let _ = writeln!(
-            io::stderr(),
-            "{:>7.1}s  {line}",
-            stamped.since.as_secs_f64()
-        );
+fn write_json(stamped: &Stamped) {
+    if let Ok(json) = serde_json::to_string(stamped) {
+        let _ = writeln!(io::stdout(), "{json}");
     }
 }
 
@@ -187,12 +244,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_command_in_a_note_is_about_the_same_lab() {
-        let told = |text: &str| {
+    fn commands_in_notes_get_the_lab_s_flags() {
+        let events = |text: &str| {
             let text = text.to_owned();
             [Event::Note { text: text.clone() }, Event::Warning { text }]
         };
-        let noted = told("`regent up` brings it there").map(|event| led_event(event, " --twin"));
-        assert_eq!(noted, told("`regent --twin up` brings it there"));
+        let noted =
+            events("`regent up` brings it there").map(|event| with_lab_flags(event, " --twin"));
+        assert_eq!(noted, events("`regent --twin up` brings it there"));
     }
 }

@@ -1,11 +1,11 @@
-//! An event as one line of text. Pure; readable without colour.
+//! Formats an event as one line of text, without colour.
 
 use std::time::Duration;
 
 use crate::event::{Event, plain};
 use crate::name::NodeName;
 
-/// Returns the line for an event; none for what only a bar can show.
+/// The line for an event, or `None` for progress that only a bar shows.
 pub fn line(event: &Event) -> Option<String> {
     let line = match event {
         Event::BuildStarted { derivation } => format!("build {derivation} …"),
@@ -32,14 +32,14 @@ pub fn line(event: &Event) -> Option<String> {
     Some(plain(&line))
 }
 
-/// The node that a step works on, before the step's name.
+/// The prefix of a step's name, such as `m1: `. Empty for a step of the whole cluster.
 pub(super) fn prefix(node: &Option<NodeName>) -> String {
     node.as_ref()
         .map(|node| format!("{node}: "))
         .unwrap_or_default()
 }
 
-/// A duration as a human reads it: `0.24 s`, `12.3 s`, `2 min 05 s`.
+/// Formats a duration: `0.24 s`, `12.3 s`, `2 min 05 s`.
 pub fn duration(elapsed: Duration) -> String {
     let seconds = elapsed.as_secs_f64();
     if seconds < 9.995 {
@@ -83,7 +83,7 @@ mod tests {
     }
 
     #[test]
-    fn plain_output_tells_only_the_end_of_a_progress() {
+    fn plain_output_shows_only_completed_progress() {
         let progress = |done| Event::Progress {
             what: "fetch".into(),
             done,

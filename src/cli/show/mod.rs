@@ -1,19 +1,21 @@
-//! The one consumer of events, with three faces: bars on a terminal, plain lines otherwise, JSON lines with
-//! `--json`. Also appends every event to the lab's record.
+//! Displays events: as progress bars on a terminal, as plain lines elsewhere, or as JSON lines with `--json`.
+//! Also appends them to the lab's `events.jsonl`.
 
 mod bars;
 mod consumer;
 mod line;
+mod log;
+mod phases;
 mod record;
 
 pub use consumer::{OutputFormat, Show};
 pub use line::{duration, line};
 
-/// Whether standard error may have colours: it is more than a plain terminal, and nobody has refused them (<https://no-color.org>).
+/// Whether to colour standard error: it is a capable terminal, and `NO_COLOR` is not set (<https://no-color.org>).
 pub(super) fn colours() -> bool {
     let refused = std::env::var_os("NO_COLOR").is_some_and(|value| !value.is_empty());
     !refused && bars::Bars::are_shown()
 }
 
-// A name of release 0.1.0.
+// The name in release 0.1.0.
 pub use OutputFormat as Face;

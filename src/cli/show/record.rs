@@ -1,4 +1,4 @@
-//! The lab's record: every event of every command on it, one JSON object a line.
+//! The lab's `events.jsonl`: the events of the commands that ran on it, one JSON object per line.
 
 use std::fs::{File, OpenOptions};
 use std::io::Write;
@@ -8,32 +8,32 @@ use camino::Utf8PathBuf;
 
 use super::consumer::Stamped;
 
-/// How many events are kept until the lab's directory exists; a first `up` emits some hundred.
-const PENDING: usize = 10_000;
+/// The number of events to buffer until the lab's directory exists. A first `up` emits a few hundred.
+const MAX_PENDING: usize = 10_000;
 
-/// Appends to the record. Nothing that goes wrong here may break a run, so it is silent.
+/// Appends events to the file. Ignores errors, because they must not break the command.
 #[derive(Debug, Default)]
-pub(super) struct Record {
+pub(super) struct EventLog {
     path: Option<Utf8PathBuf>,
     file: Option<File>,
     pending: Vec<u8>,
     lines: usize,
 }
 
-impl Record {
+impl EventLog {
     pub(super) fn begin(&mut self, path: Utf8PathBuf) {
         self.path = Some(path);
     }
 
     pub(super) fn append(&mut self, stamped: &Stamped) {
-        if self.lines < PENDING && serde_json::to_writer(&mut self.pending, stamped).is_ok() {
+        if self.lines < MAX_PENDING && serde_json::to_writer(&mut self.pending, stamped).is_ok() {
             self.pending.push(b'\n');
             self.lines += 1;
         }
         if self.file.is_none()
             && let Some(path) = &self.path
         {
-            // The directory is the lab's; a record alone must not bring it into being.
+            // Only the lab may create its directory.
             self.file = OpenOptions::new()
                 .append(true)
                 .create(true)
@@ -67,11 +67,14 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let lab = Utf8PathBuf::try_from(dir.path().join("lab")).unwrap();
         let path = lab.join("events.jsonl");
-        let mut record = Record::default();
+        let mut record = EventLog::default();
         record.append(&note("one"));
         record.begin(path.clone());
         record.append(&note("two"));
-        assert!(!lab.exists(), "a record must not make the lab's directory");
+        assert!(
+            !lab.exists(),
+            "the event log must not create the lab's directory"
+        );
         std::fs::create_dir(&lab).unwrap();
         record.append(&note("three"));
         let text = std::fs::read_to_string(path).unwrap();

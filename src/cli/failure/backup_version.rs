@@ -4,10 +4,11 @@ use camino::Utf8Path;
 
 use crate::config::{KubernetesVersion, Versions};
 use crate::infra::node::quoted;
+use crate::ops::backup::{Unbuildable, buildable};
 use crate::plan::Plan;
 
 /// A restore that was refused because of its version.
-pub(super) struct Refused<'a> {
+pub(super) struct RestoreSteps<'a> {
     /// The backup's version, such as `v1.36.3`.
     pub(super) version: &'a str,
     pub(super) from: &'a Utf8Path,
@@ -17,12 +18,12 @@ pub(super) struct Refused<'a> {
     pub(super) lab_exists: bool,
 }
 
-impl Refused<'_> {
+impl RestoreSteps<'_> {
     /// The hints to print, in order.
     pub(super) fn hints(&self) -> Vec<String> {
         let version = match buildable(self.version) {
             Ok(version) => version,
-            Err(hint) => return vec!["nothing was changed".to_owned(), hint],
+            Err(reason) => return vec!["nothing was changed".to_owned(), unbuildable_hint(reason)],
         };
         let first = format!(
             "nothing was changed; a backup is restored at its own version. To recreate `{}` at {version}:",
@@ -65,16 +66,15 @@ impl Refused<'_> {
     }
 }
 
-/// The version that a backup is labelled with, if this regent can build it; otherwise a hint.
-pub(in crate::cli) fn buildable(label: &str) -> Result<KubernetesVersion, String> {
-    match KubernetesVersion::any(label) {
-        Some(version) if Versions::known().built.contains_key(&version) => Ok(version),
-        Some(version) => Err(format!(
+/// How to restore a backup whose version this regent cannot build.
+pub(super) fn unbuildable_hint(reason: Unbuildable) -> String {
+    match reason {
+        Unbuildable::NoRecipe(version) => format!(
             "restoring it needs a regent that builds Kubernetes {version}: in a checkout of regent, `regent lock --update --kubernetes {version}` adds it"
-        )),
-        None => Err(
-            "the backup names no Kubernetes version: decrypt it with age, and restore etcd.db with `etcdutl snapshot restore`".to_owned(),
         ),
+        Unbuildable::NoVersion => {
+            "the backup names no Kubernetes version: decrypt it with age, and restore etcd.db with `etcdutl snapshot restore`".to_owned()
+        }
     }
 }
 
@@ -94,14 +94,14 @@ mod tests {
     use crate::plan::derive::tests::planned;
 
     fn hints(version: &str, plan: &Plan, lab_exists: bool) -> Vec<String> {
-        let refused = Refused {
+        let steps = RestoreSteps {
             version,
             from: "my backup.age".into(),
             identity: "key.txt".into(),
             plan,
             lab_exists,
         };
-        refused.hints().split_off(1)
+        steps.hints().split_off(1)
     }
 
     fn plan(version: &str) -> Plan {

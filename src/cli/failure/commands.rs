@@ -1,0 +1,203 @@
+//! Exit codes and hints for the errors of the use cases.
+
+use std::io::ErrorKind;
+
+use super::backup_version::{RestoreSteps, unbuildable_hint};
+use super::{Failure, Kind};
+use crate::infra::server_checks::LOG_IN;
+use crate::name::NodeName;
+use crate::ops::CommandError;
+use crate::ops::adopt::AdoptRefusal;
+use crate::ops::backup::BackupFailure;
+use crate::ops::cluster_file::ClusterFileError;
+use crate::ops::down::DownError;
+use crate::ops::init::{InitError, NOTHING_WRITTEN};
+use crate::ops::referenced_files::ReferencedFileError;
+use crate::ops::restore::VersionMismatch;
+use crate::ops::rollback::RollbackError;
+use crate::ops::up::{HostSetup, LostServerError, UpError};
+
+impl From<CommandError> for Failure {
+    fn from(error: CommandError) -> Self {
+        match error {
+            CommandError::Interrupted { left } => Self::interrupted(left),
+            CommandError::Panicked | CommandError::NoImage => Self::operation(error),
+            CommandError::NotRoot => Self::machine(error).hint("run it with sudo"),
+            CommandError::ChangesRefused(_) => Self::usage(error)
+                .hint("if `regent adopt` wrote the file, the comment at its top lists what regent does not support in this cluster")
+                .hint("`regent doctor --cluster` and `regent probe` need only a kubeconfig"),
+            CommandError::UnknownLab { error, others } => Self::from(*error).hint(others),
+            CommandError::NoSuchNode { ref nodes, .. } => {
+                let names: Vec<_> = nodes.iter().map(NodeName::as_str).collect();
+                let hint = format!("its nodes are {}", names.join(", "));
+                Self::usage(error).hint(hint)
+            }
+            CommandError::NoKubectl => Self::operation(error)
+                .hint("install kubectl; the first `regent up` that creates a node also builds one, as part of the node image"),
+            // These paths are the user's, so the hint of `operation` for a full state directory does not apply.
+            CommandError::Write { .. } | CommandError::Remove { .. } => Self::new(Kind::Operation, error),
+            CommandError::SshSettings(_) => Self::machine(error)
+                .hint("nothing was changed; the previous SSH settings still work, so check the new ones in cluster.yaml"),
+            CommandError::ServersNotReady { ref remedies, .. } => {
+                let remedies = remedies.clone();
+                remedies.into_iter().fold(Self::machine(error), Self::hint)
+            }
+            CommandError::Journal(error) => Self::from(*error).hint("run `regent status` to see whether the node is running"),
+            CommandError::AdminKubeconfig(error) => Self::operation(error).hint("run `regent up`, which fetches it once the API answers"),
+            CommandError::Render(error) => Self::operation(*error),
+            CommandError::BackupVersion(error) => (*error).into(),
+            CommandError::Up(error) => error.into(),
+            CommandError::LostServer(error) => error.into(),
+            CommandError::Down(error) => error.into(),
+            CommandError::Init(error) => error.into(),
+            CommandError::AdoptRefused(error) => error.into(),
+            CommandError::Rollback(error) => error.into(),
+            CommandError::BackupFailed(error) => error.into(),
+            CommandError::Adopt(error) => (*error).into(),
+            CommandError::Backup(error) => (*error).into(),
+            CommandError::ClusterFile(error) => (*error).into(),
+            CommandError::Describe(error) => (*error).into(),
+            CommandError::Image(error) => (*error).into(),
+            CommandError::Inventory(error) => (*error).into(),
+            CommandError::Io(error) => error.into(),
+            CommandError::Kubernetes(error) => (*error).into(),
+            CommandError::Lab(error) => (*error).into(),
+            CommandError::LockFile(error) => (*error).into(),
+            CommandError::NewVersion(error) => (*error).into(),
+            CommandError::Node(error) => (*error).into(),
+            CommandError::NoTwin(error) => (*error).into(),
+            CommandError::Ops(error) => (*error).into(),
+            CommandError::Provider(error) => (*error).into(),
+            CommandError::Read(error) => (*error).into(),
+            CommandError::Reconcile(error) => (*error).into(),
+            CommandError::Resolve(error) => (*error).into(),
+            CommandError::ServerCheck(error) => (*error).into(),
+            CommandError::Site(error) => (*error).into(),
+            CommandError::Store(error) => (*error).into(),
+        }
+    }
+}
+
+impl From<ClusterFileError> for Failure {
+    fn from(error: ClusterFileError) -> Self {
+        match error {
+            ClusterFileError::Wrong(diagnostics) => Self::wrong_file(diagnostics),
+            ClusterFileError::Lab(error) => error.into(),
+            ClusterFileError::Beside(ReferencedFileError::Own(_)) => Self::usage(error).hint(
+                "move them into their own directory next to cluster.yaml, such as `manifests`",
+            ),
+            ClusterFileError::Beside(_) => Self::usage(error).hint("nothing was built or changed"),
+            ClusterFileError::Read { ref source, .. } if source.kind() == ErrorKind::NotFound => {
+                Self::usage(error)
+                    .hint("run `regent init` to create it, or name another file with `-f`")
+            }
+            ClusterFileError::Read { .. } => Self::usage(error),
+        }
+    }
+}
+
+impl From<UpError> for Failure {
+    fn from(error: UpError) -> Self {
+        match error {
+            UpError::NotAFile(_) => Self::usage(error).hint("`regent up` reads it twice for a new lab; save it to a file first"),
+            UpError::Host { what, remedy, setup } => Self::machine(what).hint(remedy).hint(match setup {
+                HostSetup::Labs => "`./setup` installs everything that a lab needs",
+                HostSetup::VirtualMachines => "`REGENT_QEMU=1 ./setup` installs everything that VMs need",
+                HostSetup::StateDirectory => "run `regent doctor` to check this host",
+            }),
+            UpError::DuringUpgrade { error, previous } => Self::from(*error).hint(format!(
+                "nodes at Kubernetes {previous} keep serving; run `regent rollback` to return to that version"
+            )),
+        }
+    }
+}
+
+impl From<LostServerError> for Failure {
+    fn from(error: LostServerError) -> Self {
+        let hint = match &error {
+            LostServerError::NoCluster | LostServerError::UnknownNode(_) => return Self::usage(error),
+            LostServerError::NotOnServers => "to recreate a lab's node, run `regent up --accept-data-loss NODE`".to_owned(),
+            LostServerError::StillListed { node, .. } => format!("name another server for `{node}`, or remove its entry"),
+            LostServerError::Answers(_) => "omit `--lost` to remove its node normally, or switch the server off permanently".to_owned(),
+            LostServerError::ServerTaken(_) => "nodes are named by their position in the list; put a new server at the position of the lost one".to_owned(),
+        };
+        Self::usage(error).hint(hint)
+    }
+}
+
+impl From<DownError> for Failure {
+    fn from(error: DownError) -> Self {
+        match error {
+            DownError::NoName(error) => Self::from(*error)
+                .hint("`regent down --name CLUSTER` removes a lab without its file"),
+            DownError::WrongConfirmation { .. } => Self::usage(error).hint("nothing was removed"),
+        }
+    }
+}
+
+impl From<InitError> for Failure {
+    fn from(error: InitError) -> Self {
+        match error {
+            InitError::Exists(_) => {
+                Self::usage(error).hint("`--force` overwrites it, and `-f` names another file")
+            }
+            InitError::Login(_) => Self::machine(error).hint(LOG_IN),
+            InitError::Invalid(diagnostics) => Self::wrong_file(*diagnostics).hint(NOTHING_WRITTEN),
+        }
+    }
+}
+
+impl From<AdoptRefusal> for Failure {
+    fn from(error: AdoptRefusal) -> Self {
+        let hint = match error {
+            AdoptRefusal::Twin => {
+                "adopt the cluster without `--twin`; its twin is available afterwards"
+            }
+            AdoptRefusal::FileExists(_) => {
+                "nothing was changed; move it away, or name another file with `-f`"
+            }
+            AdoptRefusal::NameTaken(_) => "choose another name with `--name`",
+        };
+        Self::usage(error).hint(hint)
+    }
+}
+
+impl From<RollbackError> for Failure {
+    fn from(error: RollbackError) -> Self {
+        let hint = match error {
+            RollbackError::NeverApplied => {
+                "run `regent up` to resume, or `regent down` to remove the cluster"
+            }
+            RollbackError::Finished => "to undo a change, edit cluster.yaml and run `regent up`",
+        };
+        Self::usage(error).hint(hint)
+    }
+}
+
+impl From<BackupFailure> for Failure {
+    fn from(error: BackupFailure) -> Self {
+        match error {
+            BackupFailure::NoRecipient => Self::usage(error).hint(
+                "`age-keygen -o key.txt` (Debian package `age`) creates a key and prints its recipient; \
+                 add `backup: {recipient: age1…}` to cluster.yaml, then run `regent up`",
+            ),
+            BackupFailure::NotRestorable { reason, .. } => Self::operation(error).hint(unbuildable_hint(reason)),
+        }
+    }
+}
+
+impl From<VersionMismatch> for Failure {
+    fn from(mismatch: VersionMismatch) -> Self {
+        let steps = RestoreSteps {
+            version: &mismatch.version,
+            from: &mismatch.backup.from,
+            identity: &mismatch.backup.identity,
+            plan: &mismatch.plan,
+            lab_exists: mismatch.lab_exists,
+        };
+        steps
+            .hints()
+            .into_iter()
+            .fold(Self::operation(mismatch.error), Self::hint)
+    }
+}

@@ -1,0 +1,80 @@
+//! `regent backup`: has a control-plane node make a backup, and copies it to this host.
+
+use camino::Utf8PathBuf;
+
+use super::{CommandError, LockMode, Session};
+use crate::config::{KubernetesVersion, Versions};
+use crate::file;
+use crate::name::NodeName;
+use crate::reconcile::{self, Backup};
+
+const INTERRUPTED: &str = "the unfinished backup is not usable; run `regent backup` again";
+
+/// A backup that was written to this host.
+#[derive(Debug)]
+pub(crate) struct Saved {
+    pub(crate) file: Utf8PathBuf,
+    pub(crate) bytes: u64,
+    /// The node that made the backup and keeps a copy.
+    pub(crate) node: NodeName,
+    pub(crate) backup: Backup,
+}
+
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum BackupFailure {
+    #[error("cannot encrypt a backup: the cluster has no `backup.recipient`")]
+    NoRecipient,
+    #[error("wrote {file}, but this regent cannot restore it: {node} runs Kubernetes {version}")]
+    NotRestorable {
+        file: Utf8PathBuf,
+        node: NodeName,
+        version: String,
+        reason: Unbuildable,
+    },
+}
+
+/// Why this regent cannot build the Kubernetes version of a backup.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Unbuildable {
+    NoRecipe(KubernetesVersion),
+    NoVersion,
+}
+
+/// Makes a backup and writes it to `out`, by default under its own name in the current directory.
+pub(crate) fn run(session: &Session, out: Option<Utf8PathBuf>) -> Result<Saved, CommandError> {
+    let ((node, backup, content), planned) =
+        session.on_site(INTERRUPTED, LockMode::Change, async |site| {
+            if site.plan.backup.is_none() {
+                return Err(CommandError::from(BackupFailure::NoRecipient));
+            }
+            Ok((reconcile::back_up(&site).await?, site.plan.kubernetes))
+        })?;
+    let file = out.unwrap_or_else(|| backup.path.file_name().unwrap_or("backup.age").into());
+    file::write_whole(&file, &content, 0o600).map_err(CommandError::cannot_write(&file))?;
+    let version = buildable(&backup.kubernetes).map_err(|reason| BackupFailure::NotRestorable {
+        file: file.clone(),
+        node: node.clone(),
+        version: backup.kubernetes.clone(),
+        reason,
+    })?;
+    if version != planned {
+        session.events.warn(format!(
+            "{node} runs Kubernetes {version}, not {planned}: restoring {file} needs `kubernetes: {version}` in cluster.yaml"
+        ));
+    }
+    Ok(Saved {
+        file,
+        bytes: content.len() as u64,
+        node,
+        backup,
+    })
+}
+
+/// The version that a backup is labelled with, if this regent can build it.
+pub(crate) fn buildable(label: &str) -> Result<KubernetesVersion, Unbuildable> {
+    match KubernetesVersion::any(label) {
+        Some(version) if Versions::known().built.contains_key(&version) => Ok(version),
+        Some(version) => Err(Unbuildable::NoRecipe(version)),
+        None => Err(Unbuildable::NoVersion),
+    }
+}

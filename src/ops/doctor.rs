@@ -1,0 +1,117 @@
+//! `regent doctor`: checks this host, a cluster, or servers that are to become nodes.
+
+use camino::Utf8Path;
+use jiff::Timestamp;
+
+use super::{CommandError, LockMode, NOTHING_CHANGED, Session, servers};
+use crate::clients::kubernetes::{Access, check_admin_kubeconfig};
+use crate::config::Destination;
+use crate::infra::host_checks::{self, Finding};
+use crate::infra::provider::examine_host;
+use crate::infra::server_checks;
+use crate::reconcile::{self, ObserveTimeouts};
+use crate::verify::availability;
+
+/// The result of checking the hosts that run labs.
+#[derive(Debug)]
+pub(crate) struct HostReport {
+    /// The findings about this host.
+    pub(crate) findings: Vec<Finding>,
+    /// If `cluster.yaml` names a remote libvirt host: its description, or why it cannot be used.
+    pub(crate) remote: Option<Result<String, CommandError>>,
+}
+
+/// Checks what labs need on this host, and on the file's remote libvirt host if it has one.
+pub(crate) fn host(session: &Session) -> Result<HostReport, CommandError> {
+    if session.require_root().is_ok()
+        && let Err(error) = session.probe_virtualisation()
+    {
+        if error.is_interrupted() {
+            return Err(error);
+        }
+        let why = error.summary();
+        session
+            .events
+            .warn(format!("cannot test hardware virtualisation: {why}"));
+    }
+    let findings = host_checks::examine(&session.state, &session.store);
+    let uri = session
+        .plan()
+        .ok()
+        .and_then(|plan| plan.connect.remote().cloned());
+    let remote = uri.map(|uri| Ok(session.blocking(NOTHING_CHANGED, move || examine_host(&uri))??));
+    Ok(HostReport { findings, remote })
+}
+
+/// Checks how a cluster would cope with the loss of a node.
+///
+/// If neither `access` nor `KUBECONFIG` names a cluster and the file's cluster is up, checks that one, with its disks.
+pub(crate) fn cluster(session: &Session, access: Access<'_>) -> Result<Vec<Finding>, CommandError> {
+    let is_named = access.kubeconfig.is_some()
+        || access.context.is_some()
+        || std::env::var_os("KUBECONFIG").is_some();
+    let has_lab = |name| session.paths(&name).kubeconfig().exists();
+    if is_named || !session.cluster_name(LockMode::Look).is_ok_and(has_lab) {
+        return session.wait(NOTHING_CHANGED, examine_api(access))?;
+    }
+    session.on_site(NOTHING_CHANGED, LockMode::Look, async |site| {
+        session
+            .events
+            .note(format!("checking the cluster of {}", session.file));
+        let kubeconfig = site.kubeconfig();
+        let access = Access {
+            kubeconfig: Some(&kubeconfig),
+            context: None,
+        };
+        // If the API does not answer, the nodes' disks may show why.
+        let mut findings = examine_api(access).await.unwrap_or_else(|error| {
+            let expired = check_admin_kubeconfig(&kubeconfig).err();
+            let error = expired.map_or(error, CommandError::from);
+            let remedy = "run `regent up --dry-run` to see the repair steps";
+            vec![host_checks::finding(
+                "API",
+                host_checks::missing(error.summary(), remedy),
+            )]
+        });
+        let api = access.connect().await.ok();
+        let timeouts = ObserveTimeouts::to_act(site.plan.driver);
+        let observed = reconcile::observe(&site, api.as_ref(), timeouts).await?;
+        findings.extend(reconcile::examine_disks(&site.plan, &observed));
+        Ok(findings)
+    })
+}
+
+async fn examine_api(access: Access<'_>) -> Result<Vec<Finding>, CommandError> {
+    let (kubernetes, endpoint) = (access.connect().await?, access.endpoint().await?);
+    let seen = availability::look(&kubernetes, &endpoint).await?;
+    Ok(availability::examine(&seen, Timestamp::now()))
+}
+
+/// The options of `regent doctor --ssh`.
+#[derive(Debug)]
+pub(crate) struct ServerOptions<'a> {
+    pub(crate) hosts: &'a [Destination],
+    pub(crate) interface: Option<&'a str>,
+    pub(crate) ssh_config: Option<&'a Utf8Path>,
+    /// Whether to enable IP forwarding where it is off.
+    pub(crate) fix: bool,
+}
+
+/// Checks whether servers are ready to become nodes.
+pub(crate) fn servers(
+    session: &Session,
+    options: &ServerOptions,
+) -> Result<Vec<Finding>, CommandError> {
+    let inspect = || server_checks::look(options.hosts, options.interface, options.ssh_config);
+    let mut seen = session.wait(NOTHING_CHANGED, inspect())??;
+    if options.fix {
+        seen = session.wait("fixes that were applied stay in effect", async {
+            match server_checks::fix(&seen, options.ssh_config, &session.events).await {
+                true => inspect().await,
+                false => Ok(seen),
+            }
+        })??;
+    }
+    servers::note_interfaces(session, &seen);
+    Ok(server_checks::examine(&seen))
+}

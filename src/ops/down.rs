@@ -1,0 +1,72 @@
+//! `regent down`: removes a lab, whatever state it is in.
+
+use super::session::other_labs;
+use super::{CommandError, Session, servers};
+use crate::infra::lab::Lab;
+use crate::infra::provider::Capabilities;
+use crate::name::{ClusterName, NodeName};
+
+/// The options of `regent down`.
+#[derive(Debug)]
+pub(crate) struct Options {
+    /// The cluster to remove. The default is the file's `name`.
+    pub(crate) name: Option<ClusterName>,
+    /// Nodes whose servers are permanently lost, and are not contacted.
+    pub(crate) lost: Vec<NodeName>,
+    /// The cluster's name, as consent to delete an adopted cluster.
+    pub(crate) confirmed: Option<ClusterName>,
+}
+
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum DownError {
+    /// The cluster's name cannot be read from the file.
+    #[error(transparent)]
+    NoName(Box<CommandError>),
+    #[error("this cluster is `{name}`, not `{confirmed}`")]
+    WrongConfirmation {
+        name: ClusterName,
+        confirmed: ClusterName,
+    },
+}
+
+/// Removes the lab, and returns its name.
+pub(crate) fn run(session: &Session, options: Options) -> Result<ClusterName, CommandError> {
+    let Options {
+        name,
+        lost,
+        confirmed,
+    } = options;
+    let by_file = name.is_none() && session.file.is_file();
+    let name = session.selected_name(match name {
+        Some(name) => name,
+        None => {
+            let head = session
+                .head()
+                .map_err(|error| DownError::NoName(Box::new(error)))?;
+            session.require_consent(head.changes)?;
+            head.name
+        }
+    });
+    let is_confirmed = confirmed.is_some();
+    if let Some(confirmed) = confirmed.filter(|confirmed| *confirmed != name) {
+        return Err(DownError::WrongConfirmation { name, confirmed }.into());
+    }
+    let (paths, events) = (session.paths(&name), session.events.clone());
+    if let Some(others) = other_labs(&paths) {
+        events.warn(others);
+    }
+    // A broken file or record must not block the removal, which then uses the recorded SSH settings.
+    if let Some(Ok(file)) = by_file.then(|| session.read_file_alone())
+        && Capabilities::of(&file.plan).existing_servers
+        && let Err(error) = servers::record_ssh_settings(session, &paths, &file.plan)
+    {
+        if error.is_interrupted() {
+            return Err(error);
+        }
+        events.warn(error.summary());
+    }
+    session.blocking("run `regent down` again to finish", move || {
+        Lab::down_without(&paths, &lost, is_confirmed, &events)
+    })??;
+    Ok(name)
+}

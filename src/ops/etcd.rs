@@ -1,0 +1,13 @@
+//! `regent etcd`: maintenance of the cluster's etcd.
+
+use super::{CommandError, LockMode, Session};
+use crate::reconcile::{self, Defragmented};
+
+/// Compacts and defragments every member. Returns the members' sizes and the number of alarms cleared.
+pub(crate) fn defragment(session: &Session) -> Result<(Vec<Defragmented>, usize), CommandError> {
+    let left =
+        "finished members stay defragmented; `regent etcd defrag` starts again with the first";
+    session.on_site(left, LockMode::Change, async |site| {
+        Ok(reconcile::defragment(&site).await?)
+    })
+}

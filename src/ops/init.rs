@@ -1,0 +1,84 @@
+//! `regent init`: writes a `cluster.yaml`, for a lab or for existing servers.
+
+use std::fs::OpenOptions;
+use std::io::{ErrorKind, Write};
+use std::net::Ipv4Addr;
+
+use camino::Utf8PathBuf;
+
+use super::{CommandError, Session, servers};
+use crate::config::{self, Destination, Diagnostics, Machine, TEMPLATE};
+use crate::infra::server_checks;
+
+pub(crate) const NOTHING_WRITTEN: &str = "no file was written";
+
+/// The servers of a new cluster.
+#[derive(Debug)]
+pub(crate) struct Servers {
+    pub(crate) control_plane: Vec<Destination>,
+    pub(crate) workers: Vec<Destination>,
+    pub(crate) endpoint: Ipv4Addr,
+    /// The network interface to use. The default is the one that reaches the other servers.
+    pub(crate) interface: Option<String>,
+}
+
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum InitError {
+    #[error("{0} already exists")]
+    Exists(Utf8PathBuf),
+    /// One line per server that refused the login.
+    #[error("{}", .0.join("\n"))]
+    Login(Vec<String>),
+    #[error("the servers do not make a valid cluster.yaml")]
+    Invalid(Box<Diagnostics>),
+}
+
+/// Writes the session's file: the commented template, or a description of `servers`. Overwrites only with `force`.
+pub(crate) fn run(
+    session: &Session,
+    servers: Option<Servers>,
+    force: bool,
+) -> Result<(), CommandError> {
+    let path = &session.file;
+    let exists = || InitError::Exists(path.clone()).into();
+    let text = match servers {
+        Some(_) if !force && path.exists() => return Err(exists()),
+        Some(servers) => describe(session, servers)?,
+        None => TEMPLATE.to_owned(),
+    };
+    let mut options = OpenOptions::new();
+    options.write(true);
+    if force {
+        options.create(true).truncate(true);
+    } else {
+        options.create_new(true);
+    }
+    let written = options
+        .open(path)
+        .and_then(|mut file| file.write_all(text.as_bytes()));
+    written.map_err(|error| match error.kind() {
+        ErrorKind::AlreadyExists => exists(),
+        _ => CommandError::cannot_write(path)(error),
+    })
+}
+
+/// Inspects the servers, and returns a valid file for them.
+fn describe(session: &Session, servers: Servers) -> Result<String, CommandError> {
+    let control_plane = servers.control_plane.len();
+    let hosts = [servers.control_plane, servers.workers].concat();
+    let inspection = server_checks::look(&hosts, servers.interface.as_deref(), None);
+    let seen = session.wait(NOTHING_WRITTEN, inspection)??;
+    if !seen.closed.is_empty() {
+        let failures = seen
+            .closed
+            .iter()
+            .map(|(host, why)| format!("{host}: {why}"));
+        return Err(InitError::Login(failures.collect()).into());
+    }
+    servers::note_interfaces(session, &seen);
+    let text = server_checks::describe(&seen.machines, control_plane, servers.endpoint)?;
+    let loaded = config::load(&text, session.file.as_str(), &Machine::default());
+    let loaded = loaded.map_err(|errors| InitError::Invalid(Box::new(errors)))?;
+    session.frontend.file_warnings(&loaded.warnings);
+    Ok(text)
+}

@@ -1,0 +1,75 @@
+//! Finds the nodes that a user names, and reads their journals.
+
+use std::collections::BTreeSet;
+
+use super::{CommandError, LockMode, NOTHING_CHANGED, Session};
+use crate::infra::node::Node;
+use crate::infra::site::Site;
+use crate::name::NodeName;
+use crate::plan::Plan;
+use crate::store::image::NodeImage;
+
+/// Translates `master1` to `m1` and `worker1` to `w1`, unless the cluster `has` a node of the longer name.
+pub(crate) fn resolve_node(name: NodeName, has: impl Fn(&NodeName) -> bool) -> NodeName {
+    let shorten = |word: &str, letter: &str| {
+        let number = name.as_str().strip_prefix(word)?;
+        let short: NodeName = format!("{letter}{number}").parse().ok()?;
+        short.is_regents().then_some(short)
+    };
+    let short = shorten("master", "m").or_else(|| shorten("worker", "w"));
+    short.filter(|_| !has(&name)).unwrap_or(name)
+}
+
+/// Resolves a name, and fails unless the plan has that node.
+pub(super) fn known_node(plan: &Plan, name: NodeName) -> Result<NodeName, CommandError> {
+    let name = resolve_node(name, |name| plan.node(name).is_some());
+    match plan.node(&name) {
+        Some(_) => Ok(name),
+        None => Err(CommandError::no_such_node(plan, &name)),
+    }
+}
+
+/// Resolves names, and fails unless the plan has all those nodes.
+pub(crate) fn known_nodes(
+    plan: &Plan,
+    names: Vec<NodeName>,
+) -> Result<BTreeSet<NodeName>, CommandError> {
+    names
+        .into_iter()
+        .map(|name| known_node(plan, name))
+        .collect()
+}
+
+/// The node of that name, including one that an unfinished `up` was adding.
+pub(crate) fn site_node<'a>(site: &'a Site, name: &NodeName) -> Result<&'a Node, CommandError> {
+    site.node(name)
+        .ok_or_else(|| CommandError::no_such_node(&site.plan, name))
+}
+
+/// The image that the nodes of a running lab boot.
+pub(crate) fn boot_image(site: &Site) -> Result<NodeImage, CommandError> {
+    site.lab.record().image.ok_or(CommandError::NoImage)
+}
+
+/// `regent logs`: the last `lines` of a node's journal, limited to `units` if any are given.
+pub(crate) fn journal(
+    session: &Session,
+    node: NodeName,
+    units: &[String],
+    lines: u32,
+) -> Result<String, CommandError> {
+    let mut command = vec![
+        "journalctl".to_owned(),
+        "--no-pager".to_owned(),
+        format!("--lines={lines}"),
+    ];
+    command.extend(units.iter().map(|unit| format!("--unit={unit}")));
+    if session.json {
+        command.push("--output=json".to_owned());
+    }
+    session.on_site(NOTHING_CHANGED, LockMode::Look, async |site| {
+        let name = resolve_node(node, |name| site.node(name).is_some());
+        let journal = site_node(&site, &name)?.command(&command).run().await;
+        journal.map_err(|error| CommandError::Journal(Box::new(error)))
+    })
+}

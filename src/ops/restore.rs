@@ -1,0 +1,154 @@
+//! `regent restore`: recovers from the permanent loss of etcd's quorum, from a surviving member or a backup.
+
+use std::fs;
+use std::io::ErrorKind;
+
+use camino::{Utf8Path, Utf8PathBuf};
+
+use super::{CommandError, LockMode, NOTHING_CHANGED, Session, boot_image, known_nodes};
+use crate::clients::kubernetes;
+use crate::infra::lab::Record;
+use crate::name::NodeName;
+use crate::ops;
+use crate::plan::Plan;
+use crate::reconcile::{self, BackupError, OpenedBackup, Preview, Restored};
+use crate::store::image::NodeImage;
+
+const INTERRUPTED: &str =
+    "progress is kept; run `regent restore` again to resume, or `regent up` once etcd has a quorum";
+
+/// An encrypted backup and its key.
+#[derive(Debug, Clone)]
+pub(crate) struct BackupSource {
+    pub(crate) from: Utf8PathBuf,
+    /// The age identity file.
+    pub(crate) identity: Utf8PathBuf,
+    /// A kubeconfig of the cluster that the backup must belong to. The default is the lab's own.
+    pub(crate) known_by: Option<Utf8PathBuf>,
+}
+
+/// A valid backup of another Kubernetes version than the plan's, with the facts that the hints need.
+#[derive(Debug, thiserror::Error)]
+#[error("{error}")]
+pub(crate) struct VersionMismatch {
+    pub(crate) error: BackupError,
+    /// The backup's version, such as `v1.36.3`.
+    pub(crate) version: String,
+    pub(crate) backup: BackupSource,
+    pub(crate) plan: Plan,
+    pub(crate) lab_exists: bool,
+}
+
+impl BackupSource {
+    /// Checks that both files exist, before an image is built. Opens neither, because a pipe can be read only once.
+    pub(crate) fn check(&self) -> Result<(), BackupError> {
+        for path in [&self.from, &self.identity] {
+            let exists = fs::metadata(path).and_then(|file| match file.is_dir() {
+                true => Err(ErrorKind::IsADirectory.into()),
+                false => Ok(()),
+            });
+            exists.map_err(|source| BackupError::Read {
+                path: path.clone(),
+                source,
+            })?;
+        }
+        Ok(())
+    }
+
+    /// Decrypts and validates the backup. The CA in the lab's `kubeconfig` shows whether it is of the same cluster.
+    pub(super) fn open(
+        &self,
+        image: &NodeImage,
+        plan: &Plan,
+        kubeconfig: &Utf8Path,
+    ) -> Result<OpenedBackup, CommandError> {
+        let trusted = kubernetes::authority(self.known_by.as_deref().unwrap_or(kubeconfig));
+        // The version is checked last: its hints must not advise removing a cluster for a backup that is of no use.
+        let backup = OpenedBackup::open_any_version(
+            &self.from,
+            &self.identity,
+            image,
+            plan,
+            trusted.as_deref(),
+        )?;
+        let Err(error) = backup.check_version(&self.from, plan) else {
+            return Ok(backup);
+        };
+        Err(CommandError::BackupVersion(Box::new(VersionMismatch {
+            error,
+            version: backup.about.kubernetes.clone(),
+            backup: self.clone(),
+            plan: plan.clone(),
+            lab_exists: kubeconfig.parent().is_some_and(Utf8Path::exists),
+        })))
+    }
+}
+
+/// The options of `regent restore`.
+#[derive(Debug)]
+pub(crate) struct Options {
+    /// Nodes whose etcd data the user gives up.
+    pub(crate) accept_data_loss: Vec<NodeName>,
+    pub(crate) backup: Option<BackupSource>,
+}
+
+/// Restores etcd's quorum, and then reconciles the cluster.
+pub(crate) fn run(session: &Session, options: Options) -> Result<Restored, CommandError> {
+    let built = build_missing_image(session)?;
+    session.on_site(INTERRUPTED, LockMode::Change, async |site| {
+        if let Some(image) = &built {
+            ops::retain(&site.lab, &session.store, image)?;
+        }
+        let image = boot_image(&site)?;
+        let open = |backup: BackupSource| backup.open(&image, &site.plan, &site.kubeconfig());
+        let backup = options.backup.map(open).transpose()?;
+        let lost = known_nodes(&site.plan, options.accept_data_loss)?;
+        Ok(reconcile::restore(&site, &image, &lost, backup).await?)
+    })
+}
+
+/// The steps that [`run`] would take.
+pub(crate) fn preview(session: &Session, options: Options) -> Result<Preview, CommandError> {
+    let built = build_missing_image(session)?;
+    session.on_site(NOTHING_CHANGED, LockMode::Look, async |site| {
+        let image = built.map_or_else(|| boot_image(&site), Ok)?;
+        let open = |backup: BackupSource| backup.open(&image, &site.plan, &site.kubeconfig());
+        let backup = options.backup.map(open).transpose()?;
+        let lost = known_nodes(&site.plan, options.accept_data_loss)?;
+        Ok(reconcile::preview_restore(&site, lost, backup.is_some()).await?)
+    })
+}
+
+/// Builds an image for a cluster that was only adopted, and so has none.
+fn build_missing_image(session: &Session) -> Result<Option<NodeImage>, CommandError> {
+    let record = Record::read(&session.paths(&session.cluster_name(LockMode::Look)?))?;
+    let plan = record.and_then(|record| record.plan.filter(|_| record.image.is_none()));
+    plan.map(|plan| session.image(&plan)).transpose()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_mistyped_backup_path_is_reported_early() {
+        let scratch = tempfile::tempdir().unwrap();
+        let root = Utf8PathBuf::from_path_buf(scratch.path().to_owned()).unwrap();
+        let key = root.join("key.txt");
+        fs::write(&key, "AGE-SECRET-KEY-1").unwrap();
+        let check = |from: &Utf8Path, identity: &Utf8Path| {
+            let backup = BackupSource {
+                from: from.to_owned(),
+                identity: identity.to_owned(),
+                known_by: None,
+            };
+            backup.check().map_err(|error| error.to_string())
+        };
+        assert_eq!(check(&key, &key), Ok(()));
+        let typo = root.join("typo.age");
+        let unreadable = |path: &Utf8Path| Err(format!("cannot read {path}"));
+        assert_eq!(check(&typo, &key), unreadable(&typo));
+        assert_eq!(check(&key, &typo), unreadable(&typo));
+        assert_eq!(check(&root, &key), unreadable(&root));
+    }
+}

@@ -1,0 +1,39 @@
+//! `regent rotate`: replaces the cluster's CAs or keys.
+
+use jiff::SignedDuration;
+
+use super::{CommandError, LockMode, Session};
+use crate::reconcile::preflight::{Rotation, require_for_rotation};
+use crate::reconcile::{self, Authorities, Rotated, Signed};
+
+/// Issues new CAs. A second run removes the old ones.
+pub(crate) fn authorities(session: &Session) -> Result<Authorities, CommandError> {
+    let left = "all certificates are still valid; run `regent rotate ca` to resume";
+    session.on_site(left, LockMode::Change, async |site| {
+        reconcile::check_whole(&site)?;
+        require_for_rotation(&site, Rotation::Authorities).await?;
+        Ok(reconcile::rotate_authorities(&site).await?)
+    })
+}
+
+/// Re-encrypts all Secrets with a new key.
+pub(crate) fn secrets_key(session: &Session) -> Result<Rotated, CommandError> {
+    let left = "all Secrets are still readable; run `regent rotate secrets-key` to resume";
+    session.on_site(left, LockMode::Change, async |site| {
+        reconcile::check_whole(&site)?;
+        require_for_rotation(&site, Rotation::SecretsKey).await?;
+        Ok(reconcile::rotate_secrets_key(&site).await?)
+    })
+}
+
+/// Signs service account tokens with a new key. A run after `token_lifetime` removes the old key.
+pub(crate) fn service_account_key(
+    session: &Session,
+    token_lifetime: Option<SignedDuration>,
+) -> Result<Signed, CommandError> {
+    let left = "all tokens are still valid; run `regent rotate service-account-key` to resume";
+    session.on_site(left, LockMode::Change, async |site| {
+        reconcile::check_whole(&site)?;
+        Ok(reconcile::rotate_service_account_key_with(&site, token_lifetime).await?)
+    })
+}

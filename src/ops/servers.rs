@@ -1,0 +1,136 @@
+//! Checks existing servers before regent installs anything on them or records them.
+
+use std::net::Ipv4Addr;
+
+use futures::future::{join, join_all};
+
+use super::{CommandError, NOTHING_CHANGED, Session};
+use crate::config::MachineAddress;
+use crate::event::chain;
+use crate::infra::host_checks::{Finding, State};
+use crate::infra::lab::{Lab, LabPaths, Record};
+use crate::infra::server_checks::{self, LookError, Seen};
+use crate::plan::{NodeKind, NodePlan, Plan};
+
+/// Checks the servers that are to get a new node, and reports all problems at once.
+pub(super) fn check_new(
+    session: &Session,
+    paths: &LabPaths,
+    plan: &Plan,
+) -> Result<(), CommandError> {
+    let record = Record::read(paths)?;
+    let is_recorded = |node: &NodePlan| {
+        let record = record.as_ref();
+        record.is_some_and(|record| record.node(&node.name).is_some())
+    };
+    let is_new = |node: &&NodePlan| node.kind() == NodeKind::ServerContainer && !is_recorded(node);
+    let (new, members): (Vec<_>, Vec<_>) = plan.nodes.iter().partition(is_new);
+    if new.is_empty() {
+        return Ok(());
+    }
+    let first_balancer =
+        plan.load_balancers().next().is_some() && !plan.load_balancers().any(is_recorded);
+    let address = plan.network.endpoint;
+    let inspection = inspect(&new, &members, first_balancer.then_some(address));
+    let (seen, address_in_use) = session.wait(NOTHING_CHANGED, inspection)??;
+    note_interfaces(session, &seen);
+    let (mut problems, mut remedies) = (Vec::new(), Vec::new());
+    if address_in_use {
+        problems.push(format!(
+            "{address} is already in use in the servers' network"
+        ));
+        remedies.push(
+            "set `loadBalancer.address` to a free address; a load balancer will take it".to_owned(),
+        );
+    }
+    for Finding { subject, state } in server_checks::obstacles(&seen, plan) {
+        match state {
+            State::Missing { what, mend } => {
+                problems.push(format!("{subject}: {what}"));
+                remedies.push(format!("{subject}: {mend}"));
+            }
+            State::Doubtful { what, mend } => {
+                session.events.warn(format!("{subject}: {what}; {mend}"))
+            }
+            State::Fine { .. } => {}
+        }
+    }
+    match problems.is_empty() {
+        true => Ok(()),
+        false => Err(CommandError::ServersNotReady { problems, remedies }),
+    }
+}
+
+/// Inspects servers, and tests whether `address` is in use. Both run at once: a free address takes a timeout to detect.
+async fn inspect(
+    nodes: &[&NodePlan],
+    members: &[&NodePlan],
+    address: Option<Ipv4Addr>,
+) -> Result<(Seen, bool), LookError> {
+    let first = nodes.iter().find_map(|node| node.machine.as_ref());
+    let (Some(address), Some(first)) = (address, first) else {
+        return Ok((server_checks::look_at_nodes(nodes, members).await?, false));
+    };
+    let asked = server_checks::is_taken(&first.login, address);
+    let (seen, taken) = join(server_checks::look_at_nodes(nodes, members), asked).await;
+    let seen = seen?;
+    let taken = match (taken, seen.machines.first()) {
+        (Ok(taken), _) => taken,
+        // The login to the first server failed, which `seen` reports. Ask another server.
+        (Err(_), Some(other)) => server_checks::is_taken(&other.host, address).await?,
+        (Err(_), None) => false,
+    };
+    Ok((seen, taken))
+}
+
+/// Records the file's changed SSH settings for the cluster's servers.
+///
+/// Refuses if the new settings fail where the old ones work, because every command would then see that node as off.
+/// A server that neither reaches may be dead, and does not block the change.
+pub(super) fn record_ssh_settings(
+    session: &Session,
+    paths: &LabPaths,
+    plan: &Plan,
+) -> Result<(), CommandError> {
+    let record = Record::read(paths)?;
+    let changed: Vec<_> = record
+        .iter()
+        .flat_map(|record| record.other_ways(plan))
+        .collect();
+    if changed.is_empty() {
+        return Ok(());
+    }
+    let broken = changed.into_iter().map(async |[old, new]| {
+        let why = server_checks::lets_in(new).await.err()?;
+        server_checks::lets_in(old).await.ok().map(|()| chain(&why))
+    });
+    let broken = session.wait(NOTHING_CHANGED, join_all(broken))?;
+    let broken: Vec<_> = broken.into_iter().flatten().collect();
+    match broken.is_empty() {
+        true => Ok(Lab::take_ways(paths, plan)?),
+        false => Err(CommandError::SshSettings(broken)),
+    }
+}
+
+/// Tries to log in to each server, and returns the errors.
+pub(super) fn login_failures<'a>(
+    session: &Session,
+    servers: impl Iterator<Item = &'a MachineAddress>,
+) -> Result<Vec<String>, CommandError> {
+    let logins = session.wait(
+        NOTHING_CHANGED,
+        join_all(servers.map(server_checks::lets_in)),
+    )?;
+    let failures = logins.into_iter().filter_map(Result::err);
+    Ok(failures.map(|error| chain(&error)).collect())
+}
+
+/// Notes which network interface the cluster uses on each server.
+pub(super) fn note_interfaces(session: &Session, seen: &Seen) {
+    for machine in seen.machines.iter().filter(|machine| machine.own) {
+        let (host, place) = (&machine.host, machine.place());
+        session
+            .events
+            .note(format!("{host}: the cluster uses {place}"));
+    }
+}

@@ -1,0 +1,180 @@
+//! What every use case needs: the cluster's file, the directories, the event sink and the interrupt token.
+//!
+//! This file reads `cluster.yaml`. [`labs`] opens labs and builds their images, and [`runtime`] runs interruptible work.
+
+mod labs;
+mod runtime;
+
+use camino::{Utf8Path, Utf8PathBuf};
+use tokio_util::sync::CancellationToken;
+
+pub(super) use labs::other_labs;
+pub(crate) use runtime::on_own_thread;
+
+use super::cluster_file::{self, ClusterFile, Head};
+use super::{CommandError, LockMode};
+use crate::config::{Consent, Diagnostics, KubernetesVersion, Limit, Machine};
+use crate::event::Events;
+use crate::name::ClusterName;
+use crate::plan::{KUBERNETES, Plan, derive};
+use crate::verify::Operation;
+
+/// The variable that passes `--file` to the commands that regent runs for its user.
+pub(crate) const FILE_VARIABLE: &str = "REGENT_FILE";
+
+/// The output that a use case needs in addition to events. The command line implements it.
+pub(crate) trait Frontend: Sync {
+    /// Shows the warnings about `cluster.yaml`.
+    fn file_warnings(&self, warnings: &Diagnostics);
+    /// Appends all events, earlier ones included, to the file at `path`.
+    fn record_events(&self, path: &Utf8Path);
+    /// Returns once every event so far is shown.
+    fn flush(&self);
+    /// An event sink that adds `--twin` to the commands in notes and warnings.
+    fn twin_events(&self) -> Events;
+}
+
+/// The environment of one command.
+#[derive(Clone)]
+pub(crate) struct Session<'a> {
+    /// The path of `cluster.yaml`.
+    pub(crate) file: Utf8PathBuf,
+    /// The state directory; absolute.
+    pub(crate) state: Utf8PathBuf,
+    /// The store; absolute.
+    pub(crate) store: Utf8PathBuf,
+    /// Whether the command works on the cluster's twin.
+    pub(crate) twin: bool,
+    /// Overrides the file's Kubernetes version for the twin.
+    pub(crate) twin_kubernetes: Option<KubernetesVersion>,
+    /// Whether events go to standard output as JSON. Advisory warnings are then omitted, to keep the result parsable.
+    pub(crate) json: bool,
+    pub(crate) events: Events,
+    /// Cancelled when the user interrupts the command.
+    pub(crate) interrupt: CancellationToken,
+    pub(crate) frontend: &'a dyn Frontend,
+}
+
+impl Session<'_> {
+    /// The session for the twin of this session's cluster.
+    #[allow(dead_code, reason = "callers are moving to it")]
+    pub(crate) fn for_twin(&self) -> Self {
+        Self {
+            twin: true,
+            events: self.frontend.twin_events(),
+            ..self.clone()
+        }
+    }
+
+    /// Reads `cluster.yaml` and the files that it names. The cluster must fit into `machine`.
+    pub(crate) fn read_file(&self, machine: &Machine) -> Result<ClusterFile, CommandError> {
+        self.read_file_with(machine, self.twin_kubernetes.filter(|_| self.twin))
+    }
+
+    /// Like [`read_file`](Self::read_file), with `version` overriding the file's Kubernetes version.
+    pub(crate) fn read_file_with(
+        &self,
+        machine: &Machine,
+        version: Option<KubernetesVersion>,
+    ) -> Result<ClusterFile, CommandError> {
+        let version = version.map(|version| (KUBERNETES.to_owned(), version.to_string()));
+        let overrides = version.into_iter().collect();
+        let auto = |cluster: &_| self.auto_driver(cluster);
+        self.selected(ClusterFile::overridden(
+            &self.file, machine, auto, &overrides,
+        )?)
+    }
+
+    /// Reads `cluster.yaml` without the manifests, patches and archives that it names.
+    pub(crate) fn read_file_alone(&self) -> Result<ClusterFile, CommandError> {
+        let auto = |cluster: &_| self.auto_driver(cluster);
+        self.selected(ClusterFile::read_alone(
+            &self.file,
+            &Machine::default(),
+            auto,
+        )?)
+    }
+
+    /// Replaces the file's plan by its twin's if the command works on the twin.
+    pub(crate) fn selected(&self, mut file: ClusterFile) -> Result<ClusterFile, CommandError> {
+        if self.twin {
+            file.plan = derive::twin(&file.plan)?;
+        }
+        Ok(file)
+    }
+
+    /// Returns `name`, or its twin's name if the command works on the twin.
+    pub(crate) fn selected_name(&self, name: ClusterName) -> ClusterName {
+        match self.twin {
+            true => name.twin(),
+            false => name,
+        }
+    }
+
+    /// The cluster's name, even if the rest of the file is invalid. [`LockMode::Change`] also requires consent.
+    pub(crate) fn cluster_name(&self, mode: LockMode) -> Result<ClusterName, CommandError> {
+        let head = self.head()?;
+        if mode == LockMode::Change {
+            self.require_consent(head.changes)?;
+        }
+        Ok(self.selected_name(head.name))
+    }
+
+    /// The keys that can be read even from an invalid file.
+    pub(crate) fn head(&self) -> Result<Head, CommandError> {
+        Ok(cluster_file::head(&self.file)?)
+    }
+
+    /// The file's plan, without checking that it fits this host.
+    pub(crate) fn plan(&self) -> Result<Plan, CommandError> {
+        Ok(self.read_file(&Machine::default())?.plan)
+    }
+
+    /// Fails if the file has `changes: refused`. A twin may always be changed.
+    pub(crate) fn require_consent(&self, changes: Consent) -> Result<(), CommandError> {
+        match self.twin || changes.is_allowed() {
+            true => Ok(()),
+            false => Err(CommandError::ChangesRefused(self.file.clone())),
+        }
+    }
+
+    /// Fails unless the process runs as root. Call it before a long build.
+    pub(crate) fn require_root(&self) -> Result<(), CommandError> {
+        match rustix::process::geteuid().is_root() {
+            true => Ok(()),
+            false => Err(CommandError::NotRoot),
+        }
+    }
+
+    /// Prepares a user's shell command, in which `regent` is this binary and works on the same cluster.
+    ///
+    /// Call it before the thread enters a lab's network.
+    pub(crate) fn user_command(
+        &self,
+        command: &str,
+        variables: &[(&str, String)],
+        limit: Limit,
+    ) -> Result<Operation, CommandError> {
+        let binary = std::env::current_exe()?;
+        let directory = binary.parent().unwrap_or(&binary).to_string_lossy();
+        let path = std::env::var("PATH").unwrap_or_default();
+        let environment = [
+            (
+                FILE_VARIABLE,
+                camino::absolute_utf8(&self.file)?.into_string(),
+            ),
+            ("REGENT_STATE", self.state.to_string()),
+            ("REGENT_STORE", self.store.to_string()),
+            ("PATH", format!("{directory}:{path}")),
+        ];
+        let environment = [&environment[..], variables].concat();
+        Ok(Operation::prepare(command, &environment, limit.0)?)
+    }
+
+    /// Emits a warning, unless the output is JSON.
+    pub(super) fn advise(&self, warning: impl Into<String>) {
+        if !self.json {
+            self.events.warn(warning);
+        }
+    }
+}

@@ -1,0 +1,140 @@
+//! Opens the session's lab, chooses its driver and builds its node image.
+
+use super::Session;
+use crate::config::{Driver, DriverDecision, Machine};
+use crate::infra::host_checks::{self, Guests};
+use crate::infra::lab::{Lab, LabError, LabPaths};
+use crate::name::ClusterName;
+use crate::ops::cluster_file::ClusterFile;
+use crate::ops::{self, CommandError, LockMode, Opened};
+use crate::plan::Plan;
+use crate::plan::render::libvirt::Accelerator;
+use crate::store::image::{self, MachineImage, NodeImage};
+
+const BUILD_INTERRUPTED: &str = "finished builds are kept; run the same command to build the rest";
+
+impl Session<'_> {
+    /// The paths of a cluster's lab.
+    pub(crate) fn paths(&self, cluster: &ClusterName) -> LabPaths {
+        LabPaths::new(&self.state, cluster)
+    }
+
+    /// Opens the running lab that the file names, and warns if the file differs from it.
+    pub(crate) fn open(&self, mode: LockMode) -> Result<Opened, CommandError> {
+        let (opened, differs) = self.open_quietly(mode)?;
+        if let Some(differs) = differs {
+            self.advise(differs);
+        }
+        Ok(opened)
+    }
+
+    /// Like [`open`](Self::open), but returns the warning.
+    pub(crate) fn open_quietly(
+        &self,
+        mode: LockMode,
+    ) -> Result<(Opened, Option<String>), CommandError> {
+        let paths = self.paths(&self.cluster_name(mode)?);
+        if !paths.root().exists() && self.file.is_file() {
+            // `changes: refused` may be the reason why there is no lab.
+            self.cluster_name(LockMode::Change)?;
+        }
+        let mut opened = ops::open(&paths, mode).map_err(|error| match other_labs(&paths) {
+            Some(others) => CommandError::UnknownLab {
+                error: Box::new(error),
+                others,
+            },
+            None => error.into(),
+        })?;
+        let auto = |_: &ClusterName| Ok(existing_driver(opened.plan.driver));
+        let differs = match ClusterFile::read_alone(&self.file, &Machine::default(), auto) {
+            Ok(file) => {
+                let wanted = self.selected(file)?.plan;
+                opened.plan.take_command_options(&wanted);
+                opened.differs(&wanted)
+            }
+            Err(error) => Some(format!(
+                "{error}; using only its `name`, and the running cluster's recorded settings"
+            )),
+        };
+        Ok((opened, differs))
+    }
+
+    /// Builds and records an image for a locked lab that has none, as after `adopt`. The load's clients come from it.
+    pub(crate) fn ensure_image(&self, opened: &mut Opened) -> Result<(), CommandError> {
+        if opened.record.image.is_none() {
+            ops::retain(&opened.lab, &self.store, &self.image(&opened.plan)?)?;
+            opened.record = opened.lab.record();
+        }
+        Ok(())
+    }
+
+    /// Resolves `driver: auto`: the driver of the existing lab, or else the best one for this host.
+    pub(crate) fn auto_driver(&self, cluster: &ClusterName) -> Result<DriverDecision, LabError> {
+        Ok(match Lab::driver(&self.paths(cluster))? {
+            Some(driver) => existing_driver(driver),
+            None => host_checks::guests(&self.state)?.decision(),
+        })
+    }
+
+    /// Boots a test VM to see whether KVM works, unless the answer is already known.
+    pub(crate) fn probe_virtualisation(&self) -> Result<(), CommandError> {
+        if host_checks::guests(&self.state)? != Guests::Untried {
+            return Ok(());
+        }
+        let (state, store, events) = (self.state.clone(), self.store.clone(), self.events.clone());
+        self.blocking(BUILD_INTERRUPTED, move || {
+            let (kernel, initrd) = image::realise_kernel(&store, &events)?;
+            events.note("booting a small VM to test hardware virtualisation (first run only)");
+            host_checks::try_guest(&state, &kernel, &initrd)?;
+            Ok(())
+        })?
+    }
+
+    /// The node image for a plan. Builds the parts that the store lacks.
+    pub(crate) fn image(&self, plan: &Plan) -> Result<NodeImage, CommandError> {
+        let (store, events) = (self.store.clone(), self.events.clone());
+        let (version, driver) = (plan.kubernetes, plan.driver);
+        let build = move || image::realise(&store, version, driver, &events);
+        Ok(self.blocking(BUILD_INTERRUPTED, build)??)
+    }
+
+    /// Warns if VMs will be emulated, which turns seconds into minutes.
+    pub(crate) fn warn_of_emulation(&self, image: &NodeImage) -> Result<(), CommandError> {
+        let Some(MachineImage { kernel, initrd, .. }) = image.machine.clone() else {
+            return Ok(());
+        };
+        let state = self.state.clone();
+        let accelerator = self.blocking(BUILD_INTERRUPTED, move || {
+            host_checks::accelerator(&state, &kernel, &initrd)
+        })??;
+        if accelerator == Accelerator::Emulated {
+            let guests = host_checks::guests(&self.state)?.decision();
+            let doubt = host_checks::emulation_doubt().map(|doubt| format!("; {doubt}"));
+            self.events.warn(format!(
+                "VMs are emulated, and at least ten times slower: {}{}",
+                guests.reason,
+                doubt.unwrap_or_default()
+            ));
+        }
+        Ok(())
+    }
+}
+
+fn existing_driver(driver: Driver) -> DriverDecision {
+    DriverDecision {
+        driver,
+        reason: "the existing lab uses it".to_owned(),
+    }
+}
+
+/// If the lab at `paths` does not exist, a sentence that names the labs that do. The name may be misspelt or changed.
+pub(in crate::ops) fn other_labs(paths: &LabPaths) -> Option<String> {
+    let all = paths.root().parent().filter(|_| !paths.root().exists())?;
+    let labs = all.read_dir_utf8().ok()?.flatten();
+    let labs = labs.filter(|lab| lab.path().is_dir());
+    let names = labs.filter_map(|lab| lab.file_name().parse::<ClusterName>().ok());
+    let mut names: Vec<_> = names.map(|name| format!("`{name}`")).collect();
+    names.sort();
+    let (cluster, names) = (paths.cluster(), names.join(", "));
+    (!names.is_empty()).then(|| format!("{all} has no lab `{cluster}`; it has {names}"))
+}

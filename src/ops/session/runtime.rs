@@ -1,0 +1,116 @@
+//! Runs work so that an interrupt ends it: on a thread, on a small runtime, or inside a lab's network.
+//!
+//! Each function takes `left`, the hint to show after an interrupt: what state remains, and how to resume.
+
+use std::sync::Arc;
+
+use camino::Utf8PathBuf;
+
+use super::Session;
+use crate::infra::lab::Lab;
+use crate::infra::site::Site;
+use crate::ops::{CommandError, LockMode, NOTHING_CHANGED, Opened};
+use crate::plan::Plan;
+
+impl Session<'_> {
+    /// Runs `work` on its own thread and waits for it. After an interrupt the thread runs on until the process exits.
+    pub(crate) fn blocking<T: Send + 'static>(
+        &self,
+        left: &str,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T, CommandError> {
+        let (sender, receiver) = tokio::sync::oneshot::channel();
+        std::thread::Builder::new()
+            .name("command".into())
+            .spawn(move || drop(sender.send(work())))?;
+        self.wait(left, receiver)?
+            .map_err(|_| CommandError::Panicked)
+    }
+
+    /// Runs `future` on a single-threaded runtime until it ends or is interrupted.
+    pub(crate) fn wait<T>(
+        &self,
+        left: &str,
+        future: impl Future<Output = T>,
+    ) -> Result<T, CommandError> {
+        let mut runtime = tokio::runtime::Builder::new_current_thread();
+        let runtime = runtime.enable_all().build()?;
+        let result = runtime.block_on(self.or_interrupt(left, future));
+        // A pending DNS lookup or SSH login must not keep the command from exiting.
+        runtime.shutdown_background();
+        result
+    }
+
+    /// Awaits `future`, and drops it at an interrupt.
+    pub(crate) async fn or_interrupt<T>(
+        &self,
+        left: &str,
+        future: impl Future<Output = T>,
+    ) -> Result<T, CommandError> {
+        tokio::select! {
+            output = future => Ok(output),
+            () = self.interrupt.cancelled() => Err(CommandError::interrupted(left)),
+        }
+    }
+
+    /// Opens the running lab and runs `work` as [`on_lab`](Self::on_lab) does. An interrupt drops `work`.
+    pub(crate) fn on_site<T, E: From<CommandError>>(
+        &self,
+        left: &str,
+        mode: LockMode,
+        work: impl AsyncFnOnce(Site) -> Result<T, E>,
+    ) -> Result<T, E> {
+        self.on_opened(self.open(mode)?, async |site| {
+            self.or_interrupt(left, work(site)).await?
+        })
+    }
+
+    /// Runs `work` on an opened lab as [`on_lab`](Self::on_lab) does.
+    pub(crate) fn on_opened<T, E: From<CommandError>>(
+        &self,
+        opened: Opened,
+        work: impl AsyncFnOnce(Site) -> Result<T, E>,
+    ) -> Result<T, E> {
+        let parts = opened.parts();
+        self.on_lab(opened.lab, opened.plan, parts, work)
+    }
+
+    /// Runs `work` on the lab's runtime; `work` handles interrupts itself.
+    ///
+    /// The calling thread enters the lab's network namespace and stays there. See [`on_own_thread`].
+    pub(crate) fn on_lab<T, E: From<CommandError>>(
+        &self,
+        lab: Arc<Lab>,
+        plan: Plan,
+        parts: Vec<(String, Utf8PathBuf)>,
+        work: impl AsyncFnOnce(Site) -> Result<T, E>,
+    ) -> Result<T, E> {
+        let runtime = lab.runtime().map_err(CommandError::from)?;
+        lab.enter_network().map_err(CommandError::from)?;
+        let result = runtime.block_on(async {
+            let site = Site::open(plan, lab, parts, self.events.clone());
+            let site = self.or_interrupt(NOTHING_CHANGED, site).await?;
+            let mut site = site.map_err(CommandError::from)?;
+            site.interrupt = self.interrupt.clone();
+            work(site).await
+        });
+        // A hung libvirt call must not keep the command from exiting.
+        runtime.shutdown_background();
+        result
+    }
+}
+
+/// Runs `work` on a thread that may enter a lab's network. The caller stays outside, so it can still recreate the lab.
+pub(crate) fn on_own_thread<T: Send, E: From<CommandError> + Send>(
+    work: impl FnOnce() -> Result<T, E> + Send,
+) -> Result<T, E> {
+    std::thread::scope(|scope| {
+        let thread = std::thread::Builder::new().stack_size(Lab::STACK);
+        let thread = thread
+            .spawn_scoped(scope, work)
+            .map_err(CommandError::from)?;
+        thread
+            .join()
+            .unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+    })
+}

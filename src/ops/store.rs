@@ -1,0 +1,68 @@
+//! `regent store`: builds, lists, verifies and cleans the store.
+
+use super::{CommandError, Session};
+use crate::config::{Driver, Versions};
+use crate::event::Events;
+use crate::store::image::{self, Lock, NodeImage, PatchImage, Selector};
+use crate::store::{Checked, Collected, Derivation, Finding, Registration, Store};
+
+const INTERRUPTED: &str =
+    "finished work is kept and the store is consistent; run the same command to resume";
+
+/// Builds the node image of the session's cluster.
+pub(crate) fn build(session: &Session) -> Result<NodeImage, CommandError> {
+    session.image(&session.plan()?)
+}
+
+/// Rebuilds every part of the node image, and compares it with the stored copy.
+pub(crate) fn check_reproducible(session: &Session) -> Result<Vec<Checked>, CommandError> {
+    let plan = session.plan()?;
+    on_store(session, move |store, events| {
+        let lock = Selector::new(store.root()).select()?.lock;
+        let all = image::parts(&lock, plan.kubernetes, plan.driver)?.closure();
+        Ok(store.check(&all, events)?)
+    })
+}
+
+pub(crate) fn list(session: &Session) -> Result<Vec<Registration>, CommandError> {
+    on_store(session, |store, _| Ok(store.list()?))
+}
+
+/// Compares every path with its hash, and removes the damaged ones.
+pub(crate) fn verify(session: &Session) -> Result<Vec<Finding>, CommandError> {
+    on_store(session, |store, events| Ok(store.verify(events)?))
+}
+
+/// Removes the paths that no lab and no lock file needs.
+pub(crate) fn collect_garbage(session: &Session) -> Result<Collected, CommandError> {
+    on_store(session, |store, events| {
+        // Both locks count: `--locked` needs the pinned packages, which the mirrors may have dropped.
+        let (pinned, _) = Lock::current()?;
+        let resolved = Selector::new(store.root())
+            .resolved()?
+            .map(|resolved| resolved.lock);
+        let mut keep = Vec::new();
+        for lock in resolved.iter().chain([&pinned]) {
+            for version in Versions::known().built.keys() {
+                for driver in [Driver::Lxc, Driver::Qemu] {
+                    let all = image::parts(lock, *version, driver)?.closure();
+                    keep.extend(all.iter().map(|derivation| derivation.path().clone()));
+                }
+            }
+        }
+        for patch in PatchImage::all() {
+            let all = Derivation::closure(&[patch.derivation(&pinned)?]);
+            keep.extend(all.iter().map(|derivation| derivation.path().clone()));
+        }
+        Ok(store.collect(&keep, events)?)
+    })
+}
+
+/// Opens the store and runs `work` on a thread that an interrupt abandons.
+fn on_store<T: Send + 'static>(
+    session: &Session,
+    work: impl FnOnce(&Store, &Events) -> Result<T, CommandError> + Send + 'static,
+) -> Result<T, CommandError> {
+    let (root, events) = (session.store.clone(), session.events.clone());
+    session.blocking(INTERRUPTED, move || work(&Store::open(&root)?, &events))?
+}

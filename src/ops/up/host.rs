@@ -1,0 +1,83 @@
+//! Checks that the host of a lab's nodes has what they need, before an image is built.
+
+use super::UpError;
+use crate::config::Connect;
+use crate::infra::host_checks::{self, Finding, State};
+use crate::infra::provider::{Capabilities, examine_host};
+use crate::ops::{CommandError, NOTHING_CHANGED, Session};
+use crate::plan::Plan;
+
+/// The part of the host's setup that is incomplete.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum HostSetup {
+    /// The programs that every lab needs.
+    Labs,
+    /// QEMU, which is not installed by default.
+    VirtualMachines,
+    /// A state directory that can hold overlay mounts.
+    StateDirectory,
+}
+
+pub(super) fn check(session: &Session, plan: &Plan, is_new: bool) -> Result<(), CommandError> {
+    check_programs(session, plan)?;
+    if is_new && has_local_disks(plan) {
+        require(
+            vec![host_checks::overlay(&session.state)],
+            HostSetup::StateDirectory,
+        )?;
+    }
+    Ok(())
+}
+
+/// Whether the nodes' disks are overlays in the state directory.
+fn has_local_disks(plan: &Plan) -> bool {
+    Capabilities::of(plan).local_containers
+}
+
+fn check_programs(session: &Session, plan: &Plan) -> Result<(), CommandError> {
+    let capabilities = Capabilities::of(plan);
+    if capabilities.existing_servers {
+        // `servers::check_new` has checked them.
+        return Ok(());
+    }
+    if let Some(uri) = plan.connect.remote().cloned() {
+        session.blocking(NOTHING_CHANGED, move || examine_host(&uri))??;
+        return Ok(());
+    }
+    if plan.connect == Connect::Private {
+        require(host_checks::for_labs(), HostSetup::Labs)?;
+    }
+    if capabilities.own_kernel {
+        require(host_checks::for_machines(), HostSetup::VirtualMachines)?;
+    }
+    Ok(())
+}
+
+/// Fails at the first finding that reports something missing.
+fn require(findings: Vec<Finding>, setup: HostSetup) -> Result<(), UpError> {
+    findings
+        .into_iter()
+        .try_for_each(|finding| match finding.state {
+            State::Missing { what, mend: remedy } => Err(UpError::Host {
+                what,
+                remedy,
+                setup,
+            }),
+            State::Fine { .. } | State::Doubtful { .. } => Ok(()),
+        })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::plan::derive::tests::planned;
+
+    /// regent itself may run in a container, whose file system cannot hold an overlay.
+    #[test]
+    fn nodes_on_servers_need_no_local_disks() {
+        let mut plan = planned(|_| {});
+        assert!(has_local_disks(&plan));
+        plan.connect = Connect::Machines;
+        assert!(!has_local_disks(&plan));
+    }
+}

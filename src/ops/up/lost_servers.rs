@@ -1,0 +1,130 @@
+//! `regent up --lost`: removes permanently lost servers from the record.
+
+use std::collections::BTreeSet;
+
+use crate::config::MachineAddress;
+use crate::infra::lab::{Lab, LabPaths};
+use crate::infra::provider::Capabilities;
+use crate::infra::server_checks;
+use crate::name::NodeName;
+use crate::ops::{CommandError, NOTHING_CHANGED, Session};
+use crate::plan::{NodePlan, Plan};
+
+/// Why `--lost` is refused.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum LostServerError {
+    #[error("`--lost` applies only to clusters on existing servers")]
+    NotOnServers,
+    #[error("`--lost` needs an existing cluster, and there is none")]
+    NoCluster,
+    #[error("`{0}` is not a node on a server")]
+    UnknownNode(NodeName),
+    #[error("cluster.yaml still names the lost server {server}")]
+    StillListed { node: NodeName, server: String },
+    #[error("{0} is not lost: it answers")]
+    Answers(String),
+    #[error("cluster.yaml now places `{0}` on another node's server")]
+    ServerTaken(NodeName),
+}
+
+/// Forgets the servers of the `lost` nodes, and returns those nodes that had an etcd member.
+pub(super) fn forget(
+    session: &Session,
+    paths: &LabPaths,
+    wanted: &Plan,
+    lost: Vec<NodeName>,
+) -> Result<BTreeSet<NodeName>, CommandError> {
+    let lost: BTreeSet<_> = lost.into_iter().collect();
+    if lost.is_empty() {
+        return Ok(lost);
+    }
+    if !Capabilities::of(wanted).existing_servers {
+        return Err(LostServerError::NotOnServers.into());
+    }
+    let lab = Lab::hold(paths)?.ok_or(LostServerError::NoCluster)?;
+    let record = lab.record();
+    let running = record.running();
+    let recorded = |name: &NodeName| running.and_then(|plan| plan.node(name));
+    let mut servers = Vec::new();
+    for name in &lost {
+        match recorded(name).and_then(|node| node.machine.as_ref()) {
+            Some(server) => {
+                require_lost(session, name, server, wanted)?;
+                servers.push(server.to_string());
+            }
+            // An unfinished `up` has already forgotten the server.
+            None if recorded(name).or(wanted.node(name)).is_some() => {}
+            None => return Err(LostServerError::UnknownNode(name.clone()).into()),
+        }
+        // An unfinished `up` may have created the node on another server.
+        let server_in = |plan: &Plan| plan.node(name).and_then(|node| node.machine.clone());
+        let begun = record.target().and_then(server_in);
+        if let Some(begun) = begun.filter(|_| recorded(name).is_none())
+            && server_in(wanted).is_none_or(|wanted| wanted.address != begun.address)
+        {
+            require_lost(session, name, &begun, wanted)?;
+            servers.push(begun.to_string());
+        }
+    }
+    // An unfinished `up` may have planned another replacement server.
+    let address = |node: &NodePlan| node.machine.as_ref().map(|server| server.address);
+    let has_moved = |name: &NodeName| {
+        let mut known = record.nodes().filter(|node| node.name == *name);
+        let wanted = wanted.node(name);
+        wanted.is_some_and(|wanted| known.any(|known| address(known) != address(wanted)))
+    };
+    if !servers.is_empty() || lost.iter().any(has_moved) {
+        check_list_positions(&lost, running, wanted)?;
+        lab.machines_are_gone(&lost, wanted)?;
+    }
+    if !servers.is_empty() {
+        session.events.warn(format!(
+            "regent no longer contacts {}; a lost server must never come back with its node of this cluster",
+            servers.join(", ")
+        ));
+    }
+    let had_member = |name: &&NodeName| {
+        let node = recorded(name).or(wanted.node(name));
+        node.is_some_and(NodePlan::has_member)
+    };
+    Ok(lost.iter().filter(had_member).cloned().collect())
+}
+
+/// Fails if the file still lists the server, or the server answers.
+fn require_lost(
+    session: &Session,
+    node: &NodeName,
+    server: &MachineAddress,
+    wanted: &Plan,
+) -> Result<(), CommandError> {
+    let mut listed = wanted.nodes.iter().filter_map(|node| node.machine.as_ref());
+    if listed.any(|listed| listed.address == server.address) {
+        let (node, server) = (node.clone(), server.to_string());
+        return Err(LostServerError::StillListed { node, server }.into());
+    }
+    match session.wait(NOTHING_CHANGED, server_checks::answers(server))? {
+        true => Err(LostServerError::Answers(server.to_string()).into()),
+        false => Ok(()),
+    }
+}
+
+/// Nodes are named by their position in the list, so deleting a middle entry would pass its name to the next server.
+fn check_list_positions(
+    lost: &BTreeSet<NodeName>,
+    running: Option<&Plan>,
+    wanted: &Plan,
+) -> Result<(), LostServerError> {
+    let others = running.into_iter().flat_map(|plan| &plan.nodes);
+    let others: Vec<_> = others.filter(|node| !lost.contains(&node.name)).collect();
+    let is_taken = |name: &&NodeName| {
+        let server = wanted.node(name).and_then(|node| node.machine.as_ref());
+        server.is_some_and(|server| {
+            let mut others = others.iter();
+            others.any(|node| node.kind().is_on_server() && node.address == server.address)
+        })
+    };
+    match lost.iter().find(is_taken) {
+        None => Ok(()),
+        Some(node) => Err(LostServerError::ServerTaken(node.clone())),
+    }
+}
