@@ -50,7 +50,7 @@ pub(super) fn check_new(
                 remedies.push(format!("{subject}: {mend}"));
             }
             State::Doubtful { what, mend } => {
-                session.events.warn(format!("{subject}: {what}; {mend}"))
+                session.events.warn(format!("{subject}: {what}; {mend}"));
             }
             State::Fine { .. } => {}
         }

@@ -356,7 +356,7 @@ pub fn kubectl_needs_a_kubeconfig(program: &Program) -> Seen {
     let refused = program.refuses(&["kubectl", "get", "nodes"], FAILED);
     std::fs::rename(&aside, &path)?;
     let refused = refused?;
-    let told = refused.contains("no kubeconfig") && refused.contains(" up` fetches it");
+    let told = refused.contains("no kubeconfig") && refused.contains(" up`, which fetches it");
     expect(told, refused)?;
     let whole = std::fs::read(&path)?;
     std::fs::write(&path, &whole[..whole.len() - 9])?;

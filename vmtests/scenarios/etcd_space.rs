@@ -35,7 +35,7 @@ pub fn etcd_is_out_of_space(program: &Program) -> Seen {
         format!("status names it, and what ends it: {status}"),
     )?;
     let said = program.says(&["etcd", "defrag"])?;
-    expect(said.contains("1 alarm ended"), said)?;
+    expect(said.contains("1 alarm cleared"), said)?;
     program.note("full")?;
     program.says(&["kubectl", "delete", "configmap", "full"])?;
     program.is_healthy()?;

@@ -81,7 +81,7 @@ pub fn servers_become_a_cluster(_: &NodeImage) -> Seen {
     let regent = |args: &[&str]| says(servers.regent("pi", args)?);
     let taken = servers
         .beside_a_container(|| refuses(servers.with_a_taken_endpoint("pi", &["up"])?, LACKING))?;
-    let told = ["somebody in the machines' network", "cni0 (owners)"];
+    let told = ["in use in the servers' network", "cni0 (owners)"];
     expect(told.iter().all(|told| taken.contains(told)), taken)?;
     if in_full() {
         a_begun_cluster_goes(&servers)?;
@@ -343,7 +343,7 @@ pub fn a_server_is_gone_for_good(_: &NodeImage) -> Seen {
     let regent = |args: &[&str]| says(servers.command(args)?);
     regent(&["up"])?;
     let early = refuses(servers.command(&["up", "--lost", "m2"])?, USAGE)?;
-    expect(early.contains("the file still names"), early)?;
+    expect(early.contains("still names the lost server"), early)?;
     regent(&["kubectl", "create", "configmap", "before"])?;
     servers.lose(1)?;
     servers.edit(&named(second), &named(third))?;

@@ -193,7 +193,8 @@ fn through(program: &Program, name: &str, begin: &[&str], leader: bool) -> Resul
         let ended = program.with_failpoint(words, &format!("each:{passed}"))?;
         if ended.status.success() {
             // A rotation has two halves, and the first says so.
-            let goes_on = (anew && words != begin) || said(&ended).contains("is run again");
+            let goes_on =
+                (anew && words != begin) || said(&ended).contains("kubeconfigs work until");
             if !goes_on {
                 break;
             }

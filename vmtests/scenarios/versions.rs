@@ -97,7 +97,7 @@ fn from_each_to_the_next(
     if !others.is_empty() {
         program.write(&of(*first))?;
         let refused = program.refuses(&["up"], 2)?;
-        expect(refused.contains("never back"), refused)?;
+        expect(refused.contains("downgrades are not supported"), refused)?;
     }
     program.down()?;
     is_short(longest)
@@ -263,7 +263,7 @@ pub fn a_version_that_does_not_start(_: &NodeImage) -> Seen {
 
 fn goes_back(program: &Program, before: &str) -> Seen {
     let refused = program.refuses(&["up"], 4)?;
-    expect(refused.contains(" rollback` leads back"), refused)?;
+    expect(refused.contains(" rollback` to return"), refused)?;
     // The others serve on.
     program.note("meanwhile")?;
     let begun = Instant::now();

@@ -61,7 +61,7 @@ fn an_unhealthy_cluster_suggests_logs_and_replace() {
         };
         Failure::from(error).text()
     };
-    let member = unhealthy(&format!("etcd: {}: m2", crate::reconcile::SICK_MEMBER));
+    let member = unhealthy("etcd: no healthy voting member: m2");
     assert!(member.contains("etcd keeps running without"), "{member}");
     let node = unhealthy("nodes: not ready: w1");
     assert!(!node.contains("etcd keeps running"), "{node}");
@@ -115,19 +115,19 @@ fn a_moved_store_suggests_a_bind_mount() {
 #[test]
 fn suggested_commands_act_on_the_same_lab() {
     let failure = || {
-        let lost = Failure::operation("m2 is lost: `regent restore` goes on (regent up)");
-        lost.hint("put it back, else `regent down`")
+        let lost = Failure::operation("m2 is lost: `regent restore` resumes (regent up)");
+        lost.hint("restore it, or run `regent down`")
             .hint("regent up")
     };
     let output = failure().of_lab(" --twin").of_lab(" -f edge.yaml").text();
     assert_eq!(
         output,
-        "error: m2 is lost: `regent -f edge.yaml --twin restore` goes on (regent up)\n\
-         hint: put it back, else `regent -f edge.yaml --twin down`\n\
+        "error: m2 is lost: `regent -f edge.yaml --twin restore` resumes (regent up)\n\
+         hint: restore it, or run `regent -f edge.yaml --twin down`\n\
          hint: regent -f edge.yaml --twin up\n"
     );
     assert!(failure().text().ends_with("hint: regent up\n"));
-    let others = "`regent -f /lab/edge.yaml up` goes on";
+    let others = "`regent -f /lab/edge.yaml up` resumes";
     assert_eq!(led(others, " -f edge.yaml"), others);
     let file = "apiVersion: regent/v1\nname: demo\ncontrolPlane: {endpoint: none}\n";
     let wrong = crate::config::load(file, "edge.yaml", &Default::default()).unwrap_err();

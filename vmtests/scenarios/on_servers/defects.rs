@@ -293,8 +293,8 @@ pub fn somebody_s_member_has_no_node(image: &NodeImage) -> Seen {
     servers.lose(2)?;
     let left = format!("etcd still lists a member at {}", addresses[2]);
     names(&servers, &[&left, "step `forget member`"])?;
-    let up = finish(servers.command(&["up"])?)?;
-    let is_gone = up.status.success() && said(&up).contains("server3: forget member");
+    let up = finish(servers.command(&["up", "--verbose"])?)?;
+    let is_gone = up.status.success() && said(&up).contains("server3: forget member done");
     expect(is_gone, said(&up))?;
     is_unchanged(&servers)?;
     servers.end()?;
