@@ -85,7 +85,7 @@ fn a_third_joins(servers: &Servers) -> Result<(Duration, String)> {
     );
     servers.edit("controlPlane:\n", &joins)?;
     let begun = Instant::now();
-    let up = finish(servers.command(&["up"])?)?;
+    let up = finish(up_with_steps(servers)?)?;
     expect(up.status.success(), said(&up))?;
     Ok((begun.elapsed(), said(&up)))
 }
@@ -293,7 +293,7 @@ pub fn somebody_s_member_has_no_node(image: &NodeImage) -> Seen {
     servers.lose(2)?;
     let left = format!("etcd still lists a member at {}", addresses[2]);
     names(&servers, &[&left, "step `forget member`"])?;
-    let up = finish(servers.command(&["up", "--verbose"])?)?;
+    let up = finish(up_with_steps(&servers)?)?;
     let is_gone = up.status.success() && said(&up).contains("server3: forget member done");
     expect(is_gone, said(&up))?;
     is_unchanged(&servers)?;
@@ -318,4 +318,11 @@ fn names(servers: &Servers, defects: &[&str]) -> Result<String> {
         }
         expect(begun.elapsed() < SETTLED, format!("{defects:?} in {told}"))?;
     }
+}
+
+/// `regent up`, listing each step. The debug log is off, because it also names steps that are skipped.
+fn up_with_steps(servers: &Servers) -> Result<std::process::Command> {
+    let mut up = servers.command(&["up", "--verbose"])?;
+    up.env("REGENT_LOG", "off");
+    Ok(up)
 }
