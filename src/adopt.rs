@@ -28,7 +28,7 @@ pub use describe::Description;
 pub use inventory::{Inventory, InventoryError};
 
 /// What a control-plane node shows.
-const LOOK: &str = include_str!("adopt/look.sh");
+const INSPECT_SCRIPT: &str = include_str!("adopt/look.sh");
 
 /// What there is of a cluster.
 #[derive(Debug, Clone, PartialEq, Default)]
@@ -70,7 +70,7 @@ pub enum AdoptError {
     #[error(transparent)]
     Silent(LookError),
     /// None of the machines that its API names could be looked at; why, one by one.
-    #[error("no control-plane node of the cluster can be looked at: {}", .0.join("; "))]
+    #[error("cannot inspect any control-plane node of the cluster: {}", .0.join("; "))]
     Closed(Vec<String>),
     /// Its API did not say which they are.
     #[error(transparent)]
@@ -79,7 +79,7 @@ pub enum AdoptError {
     #[error(transparent)]
     Inventory(#[from] InventoryError),
     /// What was shown is not what kubectl prints.
-    #[error("{host} did not show {what} of its cluster")]
+    #[error("cannot read the cluster's {what} from the output of {host}")]
     Unread {
         /// The machine.
         host: String,
@@ -87,7 +87,7 @@ pub enum AdoptError {
         what: &'static str,
     },
     /// It is so unlike what regent takes for granted that no file describes it; all that the file could not say.
-    #[error("the cluster has what cluster.yaml cannot say yet: {}", .0.join("; "))]
+    #[error("cluster.yaml cannot describe this cluster yet: {}", .0.join("; "))]
     Beyond(Vec<String>),
     /// Its description could not be written.
     #[error(transparent)]
@@ -100,7 +100,7 @@ pub enum AdoptError {
 /// When the machine cannot be logged in to as root, or as somebody who has `sudo` without a password, or is no such node.
 pub async fn look(machine: &Destination) -> Result<Cluster, AdoptError> {
     let host = machine.to_string();
-    let said = match server_checks::run(machine, None, LOOK).await {
+    let said = match server_checks::run(machine, None, INSPECT_SCRIPT).await {
         Ok(said) => said,
         Err(error) => {
             let lets_in = server_checks::run(machine, None, "true").await.is_ok();
@@ -136,16 +136,16 @@ pub async fn find(
     });
     let machines: Vec<_> = machines.collect::<Result<_, _>>()?;
     if machines.is_empty() || pods.is_empty() {
-        let others = "API servers that kubeadm has not made, or that have no IPv4 address";
+        let others = "its API servers were not created by kubeadm, or have no IPv4 address";
         return Err(AdoptError::Beyond(vec![others.to_owned()]));
     }
     let pods: BTreeSet<String> = pods.into_iter().map(|pod| pod.uid).collect();
-    through_first(machines, &pods, look).await
+    inspect_first_reachable(machines, &pods, look).await
 }
 
 /// Looks at one machine after the other until one shows a pod with one of these identifiers: from here an address may lead to another network's
 /// machine, which has another cluster.
-async fn through_first(
+async fn inspect_first_reachable(
     machines: Vec<Destination>,
     pods: &BTreeSet<String>,
     look: impl AsyncFn(&Destination) -> Result<Cluster, AdoptError>,
@@ -154,7 +154,9 @@ async fn through_first(
     for machine in machines {
         match look(&machine).await {
             Ok(cluster) if cluster.has_one_of(pods) => return Ok((machine, cluster)),
-            Ok(_) => closed.push(format!("{machine}: from here that is another cluster's")),
+            Ok(_) => closed.push(format!(
+                "{machine}: from here, this address leads to a node of another cluster"
+            )),
             Err(AdoptError::Look(error @ LookError::Refused { .. })) => {
                 closed.push(error.to_string());
             }
@@ -242,11 +244,11 @@ mod tests {
 
     async fn found(pod: &str, on: &[&str]) -> Result<(Destination, Cluster), AdoptError> {
         let machines = on.iter().map(|machine| machine.parse().unwrap());
-        through_first(machines.collect(), &BTreeSet::from([pod.to_owned()]), shown).await
+        inspect_first_reachable(machines.collect(), &BTreeSet::from([pod.to_owned()]), shown).await
     }
 
     #[tokio::test]
-    async fn a_cluster_is_looked_at_through_its_first_node_that_lets_regent_in() {
+    async fn cluster_is_inspected_through_the_first_reachable_node() {
         let all = ["192.0.2.10", "192.0.2.11", "192.0.2.12", "192.0.2.13"];
         for (pod, wanted) in [("pod-12", all[2]), ("pod-13", all[3])] {
             let (through, _) = found(pod, &all).await.unwrap();

@@ -5,48 +5,49 @@ use serde_json::Value;
 
 /// What the file says of a cluster of one control-plane node.
 pub(super) const HIGHLY_AVAILABLE: &str = "\
-# To make it highly available, name servers for two further control-plane nodes and a free address of the network, take `endpoint: none`
-# out, and call `regent up`:
+# To make the cluster highly available, add servers for two more control-plane nodes and a free address in the network,
+# remove `endpoint: none`, and run `regent up`:
 #
 #   controlPlane:
 #     machines: [root@ADDRESS, root@ADDRESS]
 #   loadBalancer: {on: controlPlane, address: FREE-ADDRESS, tuning: kubeadm-docs}
 #
-# A name by which clients know the cluster can lead to that address when API servers have it: `extraSans: [NAME]` below `network`.
+# To reach that address by a DNS name, add the name to the API servers' certificates: `extraSans: [NAME]` under `network`.
 ";
 
 /// What the file says of a cluster of several, of which everybody knows one.
 pub(super) const BEHIND_ONE: &str = "\
-# Everybody knows one node's own address, and without that node nobody finds the other API servers. To give them a load balancer that is there already,
-# take `endpoint: none` out, write this in the place of what stands below `loadBalancer`, and call `regent up`:
+# The control plane endpoint is one node's own address, so the API is unreachable while that node is down. To use an
+# existing load balancer, remove `endpoint: none`, replace the `loadBalancer` section with this, and run `regent up`:
 #
 #   loadBalancer: {external: ADDRESS, tuning: kubeadm-docs}
 #
-# Or have two servers become load balancers, which take a free address of the network:
+# Or let regent run load balancers on two servers, with a free address in the network:
 #
 #   loadBalancer: {machines: [root@ADDRESS, root@ADDRESS], address: FREE-ADDRESS, tuning: kubeadm-docs}
 #
-# Where `machines: [root@ADDRESS]` below `controlPlane` names servers for further control-plane nodes, `on: controlPlane` in the place of `machines` has these
-# be the load balancers.
+# If you add control-plane nodes with `machines: [root@ADDRESS]` under `controlPlane`, they can run the load balancers:
+# write `on: controlPlane` instead of `machines` under `loadBalancer`.
 ";
 
 /// What the file says of a cluster that has a load balancer.
 pub(super) const FURTHER_NODES: &str = "\
-# Further control-plane nodes join with `regent up` when the file names servers for them, `machines: [root@ADDRESS]` below `controlPlane`;
-# the load balancer has to lead to them too. Who is taken out of `adopted` leaves.
+# To add control-plane nodes, list their servers as `machines: [root@ADDRESS]` under `controlPlane`, add them to the load
+# balancer, and run `regent up`. A node that you remove from `adopted` leaves the cluster.
 ";
 
 /// What the file says before that where new nodes would not be as the others.
 const REFUSED: &str = "\
-# So no node joins: `joining: refused`. Take that line out if new nodes may do without. Or mend the cluster, and have it described anew:
-# `regent down` only forgets it, then move this file away, and `regent adopt`.
+# `joining: refused` therefore keeps new nodes out. Remove that line if they can do without these. Or fix the cluster and
+# adopt it again: run `regent down` (which only forgets it), move this file away, and run `regent adopt`.
 #
 ";
 
 /// What it says in the place of a next step where regent would go astray.
 const ONLY_DESCRIBED: &str = "\
-# So it only describes the cluster: `changes: refused`. Without that line regent would look in the wrong place, or mend wrongly. Once the cluster is
-# otherwise, move this file away and call `regent adopt`. `regent doctor --cluster` and `regent probe` work as it is.
+# `changes: refused` therefore keeps regent from changing the cluster: it would check the wrong places or make wrong
+# repairs. `regent doctor --cluster` and `regent probe` still work. After you have changed these settings, move this file
+# away and run `regent adopt` again.
 ";
 
 /// The keys of kubeadm's configuration that the file has words for, or whose other values are named by themselves; sections by all below.
@@ -103,30 +104,31 @@ impl Comment<'_> {
             self.through
         ));
         if let Some(network) = &self.network {
-            text += &line(&format!("Its pods have their network from {network}."));
+            text += &line(&format!("Its CNI plugin is the DaemonSet {network}."));
         }
         if let Some(ends) = self.ends {
             let day = ends.strftime("%F");
             text += &line(&format!(
-                "The last day of its API server's certificate is {day}; `regent up` renews from a month before."
+                "Its API server certificate expires on {day}. `regent up` renews it in the last month."
             ));
         }
         text += "#\n";
         text += &list(
-            "What only some static pods have, may be secret or needs their server stays there; nodes that join and twins are without it:",
+            "New nodes and twins do not get these static pod settings, which differ between nodes, may be secret or \
+             depend on the server:",
             self.patched,
         );
         text += &list(
-            "This file has no words for more in the ConfigMap kubeadm-config, which stays there as it is:",
+            "This file cannot express these keys of the ConfigMap kubeadm-config, which stay unchanged:",
             &undescribed("", self.configuration),
         );
         text += &list(
-            "This file has no words for what nodes that join would lack:",
+            "This file cannot express these settings, which new nodes would lack:",
             self.lacking,
         );
         if !self.beyond.is_empty() {
             let heading =
-                "This file has no words for what is otherwise than regent takes for granted:";
+                "This file cannot express these differences from the setup that regent supports:";
             return text + &list(heading, self.beyond) + ONLY_DESCRIBED;
         }
         if !self.lacking.is_empty() {

@@ -6,7 +6,7 @@ use ipnet::Ipv4Net;
 use serde_json::{Map, Value, json};
 
 use super::comment::{BEHIND_ONE, Comment, FURTHER_NODES, HIGHLY_AVAILABLE};
-use super::endpoint::Place;
+use super::endpoint::ControlPlaneEndpoint;
 use super::members::Member;
 use super::patches::Patched;
 use super::{AdoptError, Cluster, Inventory, secrets_key, static_pods, tuning};
@@ -17,21 +17,21 @@ use crate::config::{Consent, Destination, Machine, SECRETS_FLAG, is_settled, loa
 use crate::name::ClusterName;
 
 /// kubeadm's defaults, which the file cannot change: place in its configuration, value, what it is.
-const SETTLED: [(&str, &str, &str); 3] = [
+const REQUIRED_DEFAULTS: [(&str, &str, &str); 3] = [
     (
         "/apiVersion",
         "kubeadm.k8s.io/v1beta4",
-        "the format of kubeadm's configuration, which `kubeadm config migrate` renews,",
+        "the format of kubeadm's configuration (`kubeadm config migrate` updates it)",
     ),
     (
         "/certificatesDir",
         "/etc/kubernetes/pki",
-        "the directory of certificates",
+        "the certificate directory",
     ),
     (
         "/etcd/local/dataDir",
         "/var/lib/etcd",
-        "the directory of etcd's data",
+        "etcd's data directory",
     ),
 ];
 
@@ -81,11 +81,11 @@ impl Cluster {
         let members = self.members(&mut beyond);
         self.settled(&mut beyond);
         let place = self.place(&members, &mut beyond);
-        lacking.extend(self.uncertified(&members, place.as_ref()));
+        lacking.extend(self.unrecorded_sans(&members, place.as_ref()));
         lacking.extend(place.iter().filter_map(|place| self.virtual_address(place)));
         let network = self.network(through, &members, &mut beyond);
         let flags = self.flags(&mut beyond, &mut lacking);
-        beyond.extend(self.key_astray(flags.get("apiServer").and_then(Value::as_object)));
+        beyond.extend(self.encryption_obstacle(flags.get("apiServer").and_then(Value::as_object)));
         let etcd = self.etcd(&members, place.as_ref(), &mut beyond);
         let name = self.name(name, &mut beyond);
         let refused = |reasons: &[String]| (!reasons.is_empty()).then(|| json!(Consent::Refused));
@@ -116,7 +116,7 @@ impl Cluster {
         ];
         let comment = Comment {
             through: &through.host,
-            network: self.network_of_pods(),
+            network: self.cni_daemon_set(),
             ends: self.ends,
             patched: &patched,
             configuration: &self.configuration,
@@ -140,8 +140,9 @@ impl Cluster {
     fn patches(&self, told: &Map<String, Value>) -> Result<(Vec<File>, Vec<String>), yaml::Error> {
         let (mut files, mut named) = (Vec::new(), Vec::new());
         let mut write = |name: String, place: &str, patch: &Value| {
-            let head =
-                format!("# What `regent adopt` found in {place}, and kubeadm does not give it.\n");
+            let head = format!(
+                "# `regent adopt` found these settings in {place}. They are not kubeadm's defaults.\n"
+            );
             yaml::to_string(patch).map(|patch| files.push((name, head + &patch)))
         };
         for (component, section, program) in COMPONENTS {
@@ -176,7 +177,8 @@ impl Cluster {
         let name = given.map_or(own, ClusterName::as_str);
         if name.parse::<ClusterName>().is_err() {
             beyond.push(format!(
-                "it is called {name}, and `--name` gives it a shorter name here, of letters, digits and `-`"
+                "its name {name} is not a valid name for regent; choose a short one of letters, digits and `-` with \
+                 `--name`"
             ));
         }
         name
@@ -185,12 +187,13 @@ impl Cluster {
     /// What nodes that join would lack of its network.
     fn lacking(&self) -> Vec<String> {
         let mut lacking = Vec::new();
-        if self.network_of_pods().is_none() {
-            lacking.push("a network for pods, which no DaemonSet brings".to_owned());
+        if self.cni_daemon_set().is_none() {
+            lacking.push("a CNI plugin: no DaemonSet installs one".to_owned());
         }
         if self.proxy["mode"] == "ipvs" {
             lacking.push(
-                "the modules for ipvs, by which its kube-proxy works (`mode: nftables` in the ConfigMap kube-proxy, then other pods)"
+                "the kernel modules for kube-proxy's ipvs mode (set `mode: nftables` in the ConfigMap kube-proxy and \
+                 restart its pods)"
                     .to_owned(),
             );
         }
@@ -205,13 +208,13 @@ impl Cluster {
 
     /// Names what is otherwise than the file can say.
     fn settled(&self, beyond: &mut Vec<String>) {
-        for (place, usual, what) in SETTLED {
+        for (place, usual, what) in REQUIRED_DEFAULTS {
             if let Some(other) = self.text(place).filter(|value| *value != usual) {
                 beyond.push(format!("{what} is {other}"));
             }
         }
         for (node, place) in static_pods::data_elsewhere(&self.pods) {
-            beyond.push(format!("the directory of etcd's data on {node} is {place}"));
+            beyond.push(format!("etcd's data directory on {node} is {place}"));
         }
     }
 
@@ -223,12 +226,14 @@ impl Cluster {
     ) -> Value {
         let range = self.range(members);
         if range.is_none() {
-            beyond.push(format!("no address of {through} is a control-plane node's"));
+            beyond.push(format!(
+                "no address of {through} belongs to a control-plane node"
+            ));
         }
         let named = |daemons: &Value| daemons["metadata"]["name"] == "kube-proxy";
         if !self.daemons.iter().any(named) {
             beyond.push(
-                "it has no kube-proxy, and what is there instead knows an API server's address that regent does not change"
+                "it has no kube-proxy, and regent cannot update the API server address in its replacement"
                     .to_owned(),
             );
         }
@@ -236,7 +241,9 @@ impl Cluster {
         for (key, whose) in [("podSubnet", "pods"), ("serviceSubnet", "Services")] {
             if let Some(range) = self.text(&format!("/networking/{key}")) {
                 if range.parse::<Ipv4Net>().is_err() {
-                    beyond.push(format!("{whose} have {range}, and not one range of IPv4"));
+                    beyond.push(format!(
+                        "the subnet for {whose} is {range}, which is not a single IPv4 range"
+                    ));
                 }
                 if let Some(own) = range.split(',').find(|one| one.parse::<Ipv4Net>().is_ok()) {
                     network[key] = json!(own);
@@ -274,7 +281,7 @@ impl Cluster {
     }
 
     /// The DaemonSet that puts the configuration of pods' networks on every node.
-    fn network_of_pods(&self) -> Option<String> {
+    fn cni_daemon_set(&self) -> Option<String> {
         let found = self.daemons.iter().find(|one| brings_network(one))?;
         let names =
             ["namespace", "name"].map(|key| found["metadata"][key].as_str().unwrap_or_default());
@@ -306,7 +313,8 @@ impl Cluster {
                     true => beyond.push(settled_flag(program, flag)),
                     false if patched.contains_key(flag) => {}
                     false => lacking.push(format!(
-                        "--{flag} of {program}, which is in its static pod, and not so in the ConfigMap kubeadm-config"
+                        "--{flag} of {program}, which is set in its static pod but is missing or different in the \
+                         ConfigMap kubeadm-config"
                     )),
                 }
             }
@@ -320,11 +328,14 @@ impl Cluster {
 }
 
 fn settled_flag(of: &str, flag: &str) -> String {
-    format!("{of} has the flag --{flag}, which regent sets itself, or could not work with")
+    format!("{of} has the flag --{flag}, which regent sets itself or does not support")
 }
 
 /// The sections of the control plane and of its load balancer, and the next step for such a cluster.
-fn control_plane(nodes: Map<String, Value>, place: Option<&Place>) -> (Value, Value, &'static str) {
+fn control_plane(
+    nodes: Map<String, Value>,
+    place: Option<&ControlPlaneEndpoint>,
+) -> (Value, Value, &'static str) {
     let several = nodes.len() > 1;
     let mut control_plane = json!({ "adopted": nodes });
     // Its components have the stock timers.
@@ -343,7 +354,7 @@ fn control_plane(nodes: Map<String, Value>, place: Option<&Place>) -> (Value, Va
         }
         _ => HIGHLY_AVAILABLE,
     };
-    if let Some(Place { address, name, .. }) = place
+    if let Some(ControlPlaneEndpoint { address, name, .. }) = place
         && name.to_string() != SocketAddrV4::new(*address, API_PORT).to_string()
     {
         load_balancer["name"] = json!(name);

@@ -9,7 +9,7 @@ use super::members::Member;
 use crate::config::EndpointName;
 
 /// The control plane endpoint.
-pub(super) struct Place {
+pub(super) struct ControlPlaneEndpoint {
     pub(super) address: Ipv4Addr,
     /// Whether that is a control-plane node's own.
     pub(super) own: bool,
@@ -25,17 +25,21 @@ impl Cluster {
     }
 
     /// What new nodes would lack where the endpoint is a further address of that machine.
-    pub(super) fn virtual_address(&self, place: &Place) -> Option<String> {
+    pub(super) fn virtual_address(&self, place: &ControlPlaneEndpoint) -> Option<String> {
         (!place.own && self.has(place.address)).then(|| {
             format!(
-                "what holds {}, the control plane endpoint, such as kube-vip or keepalived",
+                "the service that holds the control plane endpoint {}, such as kube-vip or keepalived",
                 place.address
             )
         })
     }
 
     /// The names of the API server's certificate that those of new nodes would lack: `kubeadm init phase certs` keeps no record of what it is told.
-    pub(super) fn uncertified(&self, members: &[Member], place: Option<&Place>) -> Option<String> {
+    pub(super) fn unrecorded_sans(
+        &self,
+        members: &[Member],
+        place: Option<&ControlPlaneEndpoint>,
+    ) -> Option<String> {
         let told = self.configuration["apiServer"]["certSANs"].as_array();
         let services = self.text("/networking/serviceSubnet").unwrap_or_default();
         let services = services
@@ -55,20 +59,25 @@ impl Cluster {
         let names: Vec<_> = names.filter(|name| !is_known(name)).collect();
         (!names.is_empty()).then(|| {
             format!(
-                "{} in their API servers' certificates (`network.extraSans` here)",
+                "{} in their API server certificates (add the names to `network.extraSans`)",
                 names.join(", ")
             )
         })
     }
 
     /// Where the control plane endpoint is; none where nobody has named one.
-    pub(super) fn place(&self, members: &[Member], beyond: &mut Vec<String>) -> Option<Place> {
+    pub(super) fn place(
+        &self,
+        members: &[Member],
+        beyond: &mut Vec<String>,
+    ) -> Option<ControlPlaneEndpoint> {
         let control_plane = members.iter().filter(|member| member.control_plane);
         let control_plane: Vec<_> = control_plane.collect();
         let Some(endpoint) = self.text("/controlPlaneEndpoint") else {
             if control_plane.len() > 1 {
                 beyond.push(
-                    "it has several control-plane nodes, and its ConfigMap kubeadm-config no `controlPlaneEndpoint`: write there what kubeconfigs name"
+                    "it has several control-plane nodes but no `controlPlaneEndpoint` in the ConfigMap \
+                     kubeadm-config; set it to the server in the kubeconfigs"
                         .to_owned(),
                 );
             }
@@ -100,12 +109,12 @@ impl Cluster {
         });
         if owner.is_none() && itself {
             beyond.push(format!(
-                "its control plane endpoint is {endpoint}, by which the machine that was looked at finds itself: `--ssh` of another control-plane node \
-                 may tell whose address it is"
+                "its control plane endpoint {endpoint} resolves to the inspected node itself; pass another \
+                 control-plane node with `--ssh` to find its real address"
             ));
             return None;
         }
-        Some(Place {
+        Some(ControlPlaneEndpoint {
             address: owner.map_or(address, |owner| owner.address),
             own: owner.is_some(),
             name,
@@ -120,7 +129,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_name_that_only_the_certificate_has_is_told_from_kubeadm_s() {
+    fn unrecorded_sans_exclude_kubeadm_defaults() {
         let names = "kubernetes kubernetes.default.svc.cluster.local 10.96.0.1 server1 192.0.2.11 told.example vpn.example 203.0.113.7";
         let cluster = Cluster {
             configuration: json!({ "apiServer": { "certSANs": ["told.example"] }, "networking": { "serviceSubnet": "10.96.0.0/12" } }),
@@ -132,7 +141,7 @@ mod tests {
             address: Ipv4Addr::new(192, 0, 2, 11),
             control_plane: true,
         };
-        let said = cluster.uncertified(&[member], None).unwrap();
+        let said = cluster.unrecorded_sans(&[member], None).unwrap();
         assert!(said.starts_with("203.0.113.7, vpn.example in "), "{said}");
     }
 
@@ -144,7 +153,7 @@ mod tests {
         };
         for (last, own, held) in [(9, false, false), (10, false, true), (11, true, false)] {
             let (address, name) = (Ipv4Addr::new(192, 0, 2, last), "api:6443".parse().unwrap());
-            let said = cluster.virtual_address(&Place { address, own, name });
+            let said = cluster.virtual_address(&ControlPlaneEndpoint { address, own, name });
             assert_eq!(said.is_some(), held, "{address}");
         }
     }

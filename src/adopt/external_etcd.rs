@@ -5,7 +5,7 @@ use std::net::Ipv4Addr;
 use serde_json::{Value, json};
 
 use super::Cluster;
-use super::endpoint::Place;
+use super::endpoint::ControlPlaneEndpoint;
 use super::members::Member;
 use crate::clients::etcd::Identity;
 use crate::config::EtcdEndpoint;
@@ -15,7 +15,7 @@ impl Cluster {
     pub(super) fn etcd(
         &self,
         members: &[Member],
-        place: Option<&Place>,
+        place: Option<&ControlPlaneEndpoint>,
         beyond: &mut Vec<String>,
     ) -> Option<Value> {
         let external = self.configuration.pointer("/etcd/external")?;
@@ -45,7 +45,7 @@ fn endpoints(
     {
         if external[key] != usual {
             beyond.push(format!(
-                "the {key} of its external etcd is {}, and not {usual}",
+                "the {key} of its external etcd is {}, not {usual}",
                 external[key]
             ));
         }
@@ -54,7 +54,7 @@ fn endpoints(
     for named in external["endpoints"].as_array().into_iter().flatten() {
         let Some(Ok(endpoint)) = named.as_str().map(str::parse::<EtcdEndpoint>) else {
             beyond.push(format!(
-                "its external etcd is at {named}, and not at `https://ADDRESS:PORT`"
+                "the endpoint {named} of its external etcd is not of the form `https://ADDRESS:PORT`"
             ));
             continue;
         };

@@ -13,7 +13,7 @@ use tokio::process::Command;
 use crate::config::{Destination, Jump, MachineAddress, SshSpec, ValueError};
 
 /// A plugin may ask a cloud.
-const PATIENCE: Duration = Duration::from_secs(120);
+const ANSIBLE_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// What is known of the ways to nodes.
 #[derive(Debug, Clone, Default)]
@@ -29,16 +29,16 @@ pub struct Inventory {
 #[non_exhaustive]
 pub enum InventoryError {
     /// There is none.
-    #[error("there is no inventory {0}")]
+    #[error("the inventory {0} does not exist")]
     Missing(Utf8PathBuf),
     /// Ansible is not there, or does not end.
-    #[error("cannot have ansible-inventory read {0}")]
+    #[error("cannot run ansible-inventory on {0}")]
     Ansible(Utf8PathBuf, #[source] io::Error),
     /// Ansible finds no host in it; what it said.
-    #[error("{0} is no inventory with a host: {1}")]
+    #[error("the inventory {0} has no hosts: {1}")]
     Empty(Utf8PathBuf, String),
     /// It says something of a node that `ssh` cannot be told.
-    #[error("the inventory's {host}: {why}")]
+    #[error("inventory host {host}: {why}")]
     Host {
         /// What it calls the node.
         host: String,
@@ -79,7 +79,7 @@ impl Inventory {
     ) -> Result<MachineAddress, InventoryError> {
         let login = match self.host(name, address) {
             Some((host, variables)) => {
-                let mut way = self.way_by(host, variables)?;
+                let mut way = self.destination_of(host, variables)?;
                 // Ansible's own configuration may name him.
                 way.ssh.user = way.ssh.user.or_else(|| otherwise.user.clone());
                 way
@@ -101,12 +101,12 @@ impl Inventory {
         let Some((host, variables)) = found.or_else(|| self.at(&named.host)) else {
             return Ok(named.or(&self.given));
         };
-        let mut way = self.way_by(host, variables)?;
+        let mut way = self.destination_of(host, variables)?;
         way.ssh = named.ssh.clone().or(&way.ssh);
         Ok(way)
     }
 
-    fn way_by(&self, host: &str, variables: &Value) -> Result<Destination, InventoryError> {
+    fn destination_of(&self, host: &str, variables: &Value) -> Result<Destination, InventoryError> {
         let (way, host) = (self.login(host, variables), host.to_owned());
         way.map_err(|why| InventoryError::Host { host, why })
     }
@@ -135,7 +135,9 @@ impl Inventory {
         let said = |what: &str| {
             let mut names = ["ansible_ssh_", "ansible_"].into_iter();
             match names.find_map(|prefix| text(&variables[format!("{prefix}{what}")])) {
-                Some(text) if text.contains("{{") => Err(format!("its {what} is a template")),
+                Some(text) if text.contains("{{") => Err(format!(
+                    "its {what} is a template, which regent cannot evaluate"
+                )),
                 text => Ok(text),
             }
         };
@@ -164,7 +166,7 @@ async fn listed(path: &Utf8Path) -> Result<BTreeMap<String, Value>, InventoryErr
     let mut command = Command::new("ansible-inventory");
     command.arg("--list").arg(format!("--inventory={path}"));
     let output = command.stdin(Stdio::null()).kill_on_drop(true).output();
-    let output = tokio::time::timeout(PATIENCE, output).await;
+    let output = tokio::time::timeout(ANSIBLE_TIMEOUT, output).await;
     let output = output.unwrap_or_else(|late| Err(late.into()));
     let output = output.map_err(|error| InventoryError::Ansible(path.to_owned(), error))?;
     // It ends well also where it has understood nothing. What it says after the first line may quote the file, and a password.
@@ -173,7 +175,7 @@ async fn listed(path: &Utf8Path) -> Result<BTreeMap<String, Value>, InventoryErr
         let first = said
             .lines()
             .next()
-            .unwrap_or("ansible-inventory lists none");
+            .unwrap_or("ansible-inventory listed none");
         InventoryError::Empty(path.to_owned(), first.to_owned())
     })
 }
@@ -198,7 +200,8 @@ fn text(value: &Value) -> Option<String> {
 
 /// The jump hosts among arguments of `ssh`: by `-J`, by `ProxyJump`, or by a `ProxyCommand` that is no more than `ssh -W %h:%p HOST`.
 fn jump(arguments: &str) -> Result<Option<Jump>, String> {
-    let unknown = || "regent does not understand the way there".to_owned();
+    let unknown =
+        || "regent cannot interpret its SSH arguments; name the jump host with `--jump`".to_owned();
     let mut words = shlex::split(arguments).ok_or_else(unknown)?.into_iter();
     while let Some(word) = words.next() {
         let mut value = |attached: &str| match attached {
@@ -273,7 +276,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_user_names_and_what_the_inventory_says_add_up() {
+    fn user_options_and_inventory_are_merged() {
         let variables = json!({ "ansible_host": "10.0.0.1", "ansible_port": 2 });
         let inventory = Inventory {
             hosts: [("a".to_owned(), variables)].into(),
@@ -286,12 +289,12 @@ mod tests {
     }
 
     #[test]
-    fn what_only_ansible_understands_is_named_unless_the_user_says_it() {
+    fn templates_are_refused_unless_overridden() {
         let key = json!({ "ansible_ssh_private_key_file": "{{ home }}/key" });
         let refused = found("a", "a", key.clone(), SshSpec::default());
         assert_eq!(
             refused.unwrap_err(),
-            "the inventory's a: its private_key_file is a template"
+            "inventory host a: its private_key_file is a template, which regent cannot evaluate"
         );
         let given = SshSpec {
             key: Some("/key".into()),
@@ -309,7 +312,7 @@ mod tests {
         let read = Inventory::read(Some("hots.ini".into()), SshSpec::default()).await;
         assert_eq!(
             read.unwrap_err().to_string(),
-            "there is no inventory hots.ini"
+            "the inventory hots.ini does not exist"
         );
     }
 

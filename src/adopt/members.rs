@@ -18,7 +18,7 @@ pub(super) struct Member {
 }
 
 impl Cluster {
-    /// Its nodes. What keeps the file from naming one is added to `beyond`.
+    /// The cluster's nodes. Unsupported settings are added to `beyond`.
     pub(super) fn members(&self, beyond: &mut Vec<String>) -> Vec<Member> {
         let version = &self.configuration["kubernetesVersion"];
         let mut members = Vec::new();
@@ -28,29 +28,32 @@ impl Cluster {
             let info = &status["nodeInfo"];
             if info["kubeletVersion"] != *version {
                 beyond.push(format!(
-                    "{name} is of Kubernetes {}, the cluster of {version}",
+                    "{name} runs Kubernetes {}, but the cluster runs {version}",
                     info["kubeletVersion"]
                 ));
             }
             let runtime = info["containerRuntimeVersion"].as_str().unwrap_or_default();
             if !runtime.starts_with("containerd://") {
-                beyond.push(format!("{name} runs containers by {runtime}"));
+                beyond.push(format!(
+                    "{name} uses the container runtime {runtime}, not containerd"
+                ));
             }
             if let Some(other) = info["architecture"].as_str().filter(|its| *its != "amd64") {
                 beyond.push(format!(
-                    "{name} is {other}, and regent's programs are for amd64"
+                    "{name} is {other}, but regent's binaries are for amd64"
                 ));
             }
             if name.parse::<NodeName>().is_ok_and(|name| name.is_regents()) {
                 beyond.push(format!(
-                    "{name} is a name that regent gives nodes of its own (it has to join anew under another host name)"
+                    "{name} is a name that regent reserves for its own nodes (rejoin the node under another host \
+                     name)"
                 ));
             }
             let server = static_pods::server(&self.pods, name);
             let port = server.map_or(API_PORT, |server| server.port());
             if port != API_PORT {
                 beyond.push(format!(
-                    "the API server of {name} has port {port}, and not {API_PORT}"
+                    "the API server of {name} has port {port}, not {API_PORT}"
                 ));
             }
             // Of several interfaces kubelet may have taken another one.
@@ -65,7 +68,7 @@ impl Cluster {
                 .filter(|other| internal(other) == Some(address));
             if server.is_none() && alike.count() > 1 {
                 beyond.push(format!(
-                    "{name} is at {address}, as another node is: its kubelet needs `--node-ip`"
+                    "{name} shares the address {address} with another node: its kubelet needs `--node-ip`"
                 ));
             }
             members.push(Member {
@@ -130,7 +133,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_way_that_was_gone_is_its_node_s_unless_it_moves() {
+    fn ssh_destination_is_kept_unless_it_is_the_endpoint() {
         let cluster = Cluster {
             addresses: vec!["192.0.2.1/24".to_owned()],
             endpoint: "192.0.2.9".parse().ok(),

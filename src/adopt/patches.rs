@@ -77,7 +77,7 @@ impl Patched {
         let (mut common, mut left) = (Vec::new(), Vec::new());
         for setting in each.iter().flat_map(|(_, settings)| settings) {
             let everywhere = each.iter().all(|(_, own)| own.contains(setting));
-            let holds = each.iter().all(|(pod, _)| setting.holds_beyond(pod));
+            let holds = each.iter().all(|(pod, _)| setting.is_portable(pod));
             match written.as_ref().filter(|_| everywhere) {
                 Some(written) if !written.contains(&setting.to_string()) => {}
                 Some(_) if holds => common.push(setting),
@@ -149,7 +149,7 @@ fn named(list: &Value) -> impl Iterator<Item = (&str, &Value)> {
 
 impl Setting<'_> {
     /// Whether it can be written down, and needs nothing of the machine that this pod is on: a file, an image, a device, its name or address.
-    fn holds_beyond(&self, pod: &Value) -> bool {
+    fn is_portable(&self, pod: &Value) -> bool {
         match self {
             Self::Resource(_, resource, _) => matches!(*resource, "cpu" | "memory"),
             Self::Timer(..) => true,

@@ -7,20 +7,22 @@ use crate::config::SECRETS_FLAG;
 
 impl Cluster {
     /// Why not every node that joins, and every backup, would have it; `flags` are those of API servers in kubeadm's configuration.
-    pub(super) fn key_astray(&self, flags: Option<&Map<String, Value>>) -> Option<String> {
+    pub(super) fn encryption_obstacle(&self, flags: Option<&Map<String, Value>>) -> Option<String> {
         let path = flags?.get(SECRETS_FLAG)?.as_str().unwrap_or_default();
         let why = if self.key.iter().any(|line| line == "kms") {
-            "names a KMS plugin, which nodes that join would lack"
+            "names a KMS plugin, which new nodes would lack"
         } else if self.key.first().is_none_or(|there| there != path) {
-            "is not a file by that path on the node, or not the one that its API server has"
+            "is not a file at that path on the node, or not the one that its API server uses"
         } else if !path.starts_with("/etc/kubernetes/") {
-            "is not below /etc/kubernetes, which is what backups have"
+            "is outside /etc/kubernetes, so backups would not include it"
         } else if !self.servers_see(path) {
-            "is in no volume of the same path that the ConfigMap kubeadm-config has for API servers"
+            "is in no volume that the ConfigMap kubeadm-config mounts at the same path for the API server"
         } else {
             return None;
         };
-        Some(format!("the key for its Secrets, {path}, {why}"))
+        Some(format!(
+            "its Secret encryption configuration, {path}, {why}"
+        ))
     }
 
     fn servers_see(&self, path: &str) -> bool {
@@ -36,8 +38,8 @@ impl Cluster {
 /// What is said of one that only a static pod names.
 pub(super) fn by_hand() -> String {
     format!(
-        "only the static pod of kube-apiserver has the flag --{SECRETS_FLAG}: add it and its volume to the ConfigMap kubeadm-config, without \
-         which `kubeadm upgrade` would drop it too"
+        "only the static pod of kube-apiserver has the flag --{SECRETS_FLAG}: add it and its volume to the ConfigMap \
+         kubeadm-config, or `kubeadm upgrade` would drop it too"
     )
 }
 
@@ -53,18 +55,18 @@ mod tests {
             { "hostPath": "/etc/kubernetes/enc", "mountPath": "/etc/kubernetes/enc" },
             { "hostPath": "/srv/keys", "mountPath": "/etc/kubernetes/keys" },
         ]);
-        let astray = |path: &str, seen: &[&str]| {
+        let obstacle = |path: &str, seen: &[&str]| {
             let cluster = Cluster {
                 configuration: json!({ "apiServer": { "extraVolumes": volumes } }),
                 key: seen.iter().map(|line| line.replace("SAME", path)).collect(),
                 ..Cluster::default()
             };
             let flags = json!({ SECRETS_FLAG: path });
-            cluster.key_astray(flags.as_object())
+            cluster.encryption_obstacle(flags.as_object())
         };
         let usual = "/etc/kubernetes/enc/enc.yaml";
-        assert_eq!(astray(usual, &["SAME"]), None);
-        assert_eq!(astray("/etc/kubernetes/pki/enc.yaml", &["SAME"]), None);
+        assert_eq!(obstacle(usual, &["SAME"]), None);
+        assert_eq!(obstacle("/etc/kubernetes/pki/enc.yaml", &["SAME"]), None);
         for (path, seen, why) in [
             (usual, &["SAME", "kms"][..], "KMS"),
             (usual, &[], "not a file"),
@@ -73,7 +75,7 @@ mod tests {
             ("/etc/kubernetes/keys/enc.yaml", &["SAME"], "no volume"),
             ("/etc/kubernetes/enc.yaml", &["SAME"], "no volume"),
         ] {
-            let said = astray(path, seen).unwrap();
+            let said = obstacle(path, seen).unwrap();
             assert!(said.contains(why), "{why} in {said}");
         }
     }

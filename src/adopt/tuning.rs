@@ -116,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn what_nobody_has_set_of_kubelet_is_left_out() {
+    fn unset_kubelet_settings_are_left_out() {
         let configuration = json!({
             "healthzPort": 10248,
             "kubeAPIQPS": 0,

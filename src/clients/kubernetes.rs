@@ -19,9 +19,9 @@ mod lease;
 mod node_metadata;
 mod object;
 mod pages;
-mod patience;
 mod peers;
 mod removed;
+mod retry;
 mod secrets;
 mod serving;
 mod status;
@@ -45,9 +45,9 @@ pub(crate) use inventory::{BlockedDrain, Confidence, DataKind, Inventory, LocalD
 pub use kubeconfig::{authority, certificate_ended, examine, trusted, whole};
 pub use labels::LabelsAndTaints;
 pub use lease::Lease;
-pub use patience::patiently;
 pub(crate) use peers::Peers;
 pub use removed::RemovedApi;
+pub use retry::patiently;
 #[cfg(test)]
 pub(crate) use serving::tests::request as serving_request;
 pub use status::{NodeStatus, PodStatus, Rollout};
@@ -106,7 +106,7 @@ impl Kubernetes {
 
     /// What an API server tells of itself, in Prometheus' text format.
     async fn metrics(&self) -> Result<String, KubernetesError> {
-        let what = failed("tell its metrics");
+        let what = failed("return its metrics");
         let request = http_get("/metrics").map_err(|error| what(kube::Error::HttpError(error)))?;
         self.0.request_text(request).await.map_err(what)
     }
@@ -159,13 +159,15 @@ impl Kubernetes {
         let asks_again = std::mem::take(&mut config.default_retry);
         let client = ClientBuilder::try_from(config).or_else(|error| {
             expiry.check()?;
-            Err(failed("take a client")(error))
+            Err(failed("get a request, because the kubeconfig is unusable")(
+                error,
+            ))
         })?;
         Ok(Self(match asks_again {
             false => client.with_layer(&explain_expiry).build(),
             true => client
                 .with_layer(&BufferLayer::<hyper::Request<Body>>::new(QUEUE))
-                .with_layer(&RetryLayer::new(patience::again()))
+                .with_layer(&RetryLayer::new(retry::again()))
                 .with_layer(&explain_expiry)
                 .build(),
         }))
@@ -185,7 +187,7 @@ impl Kubernetes {
         let found = api
             .get_opt("coredns")
             .await
-            .map_err(failed("show a deployment"))?;
+            .map_err(failed("return a Deployment"))?;
         Ok(found.map(Rollout::of))
     }
 
@@ -223,7 +225,7 @@ impl Kubernetes {
             ..LogParams::default()
         };
         let log = api.logs(pod, &recent).await;
-        log.map_err(failed("show a pod's log"))
+        log.map_err(failed("return a pod's log"))
     }
 
     /// Returns the flags of a component that runs as a static pod, by node; none where there is no such pod.
@@ -256,7 +258,7 @@ impl Kubernetes {
     /// The finalizers for which a Node that was deleted is still there; none where nothing holds it.
     pub async fn holds_node(&self, name: &str) -> Result<Vec<String>, KubernetesError> {
         let api: Api<Node> = Api::all(self.0.clone());
-        let node = api.get_opt(name).await.map_err(failed("show a node"))?;
+        let node = api.get_opt(name).await.map_err(failed("return a Node"))?;
         let deleted = node.filter(|node| node.metadata.deletion_timestamp.is_some());
         Ok(deleted
             .and_then(|node| node.metadata.finalizers)
@@ -274,7 +276,7 @@ impl Kubernetes {
         let map = api
             .get_opt(name)
             .await
-            .map_err(failed("show a ConfigMap"))?;
+            .map_err(failed("return a ConfigMap"))?;
         Ok(map
             .and_then(|map| map.data)
             .and_then(|mut data| data.remove(key)))
@@ -299,7 +301,7 @@ impl Kubernetes {
                 &Patch::Apply(map),
             )
             .await;
-        patched.map(drop).map_err(failed("take a ConfigMap"))
+        patched.map(drop).map_err(failed("update a ConfigMap"))
     }
 
     /// Whether the API server that answers says it is ready (`/readyz`).

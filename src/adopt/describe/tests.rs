@@ -216,7 +216,7 @@ fn an_external_etcd_is_described_by_where_it_answers() {
 
 /// Somebody has named the address of the first, and others have joined.
 #[test]
-fn several_nodes_may_be_behind_one_s_own_address() {
+fn endpoint_may_be_one_of_several_nodes() {
     let mut cluster = with_a_second();
     let mut described = |endpoint: &str, known: &str| {
         cluster.configuration["controlPlaneEndpoint"] = json!(endpoint);
@@ -240,9 +240,17 @@ fn several_nodes_may_be_behind_one_s_own_address() {
         assert_eq!(plan.control_plane_endpoint().as_deref(), Some(endpoint));
     }
     for (endpoint, known, word) in [
-        ("api.example.org:6443", "127.0.0.1", "finds itself"),
+        (
+            "api.example.org:6443",
+            "127.0.0.1",
+            "resolves to the inspected node",
+        ),
         // There may be a load balancer, past which each node is led to itself.
-        ("api.example.org:6443", "192.0.2.11", "finds itself"),
+        (
+            "api.example.org:6443",
+            "192.0.2.11",
+            "resolves to the inspected node",
+        ),
         ("", "", "no `controlPlaneEndpoint`"),
     ] {
         let said = described(endpoint, known).unwrap_err().to_string();
@@ -252,7 +260,7 @@ fn several_nodes_may_be_behind_one_s_own_address() {
 
 /// As kubeadm's guide has it of a cluster that may become highly available: a name that leads to the only node, for now.
 #[test]
-fn the_only_node_may_have_the_endpoint_s_name() {
+fn endpoint_name_may_resolve_to_the_only_node() {
     for address in ["192.0.2.11", "127.0.1.1"] {
         let mut cluster = cluster();
         cluster.configuration["controlPlaneEndpoint"] = json!("cluster-endpoint");
@@ -288,7 +296,7 @@ fn a_control_plane_node_is_where_its_etcd_is() {
 }
 
 #[test]
-fn all_that_the_file_has_no_words_for_is_named() {
+fn every_unsupported_setting_is_named() {
     let mut cluster = cluster();
     cluster.configuration["controlPlaneEndpoint"] = json!("api.example.org:6443");
     cluster.endpoint = None;
@@ -307,7 +315,7 @@ fn all_that_the_file_has_no_words_for_is_named() {
         "is arm64",
         "no DaemonSet",
         "no kube-proxy",
-        "the key for its Secrets",
+        "its Secret encryption configuration",
     ] {
         assert!(said.contains(word), "{word} in {said}");
     }
@@ -322,14 +330,14 @@ fn by_hand(cluster: &mut Cluster, program: &str, flags: &str) {
 }
 
 #[test]
-fn what_the_file_has_no_words_for_is_a_comment() {
+fn inexpressible_settings_become_comments() {
     let through = "192.0.2.11".parse().unwrap();
     let mut cluster = cluster();
     let configuration = &mut cluster.configuration;
     (configuration["dns"], configuration["imageRepository"]) =
         (json!({}), json!("registry.k8s.io"));
     let plain = cluster.file(&through).unwrap();
-    assert!(!plain.contains("no words"), "{plain}");
+    assert!(!plain.contains("cannot express"), "{plain}");
 
     let configuration = &mut cluster.configuration;
     configuration["imageRepository"] = json!("images.example.org");
@@ -365,7 +373,7 @@ fn what_the_file_has_no_words_for_is_a_comment() {
 }
 
 #[test]
-fn what_would_lead_regent_astray_is_a_comment_and_keeps_it_away() {
+fn unsupported_settings_refuse_changes() {
     let mut cluster = cluster();
     cluster.nodes[1]["status"]["nodeInfo"]["containerRuntimeVersion"] = json!("cri-o://1.36.0");
     cluster.daemons.remove(0);
@@ -397,7 +405,7 @@ fn snapshot(name: &str, text: &str) {
 
 /// Each was written into the file, or left out of it: `up` then led everybody to a port where nobody listens, or took flags away.
 #[test]
-fn what_only_shows_beside_the_configuration_is_named_too() {
+fn unsupported_settings_outside_kubeadm_config_are_named() {
     let named = |change: fn(&mut Cluster), word: &str| {
         let mut cluster = cluster();
         change(&mut cluster);

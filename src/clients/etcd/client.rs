@@ -61,7 +61,7 @@ impl std::fmt::Debug for Identity {
 #[non_exhaustive]
 pub enum EtcdError {
     /// A certificate or key is none.
-    #[error("etcd's client certificate is of no use: {0}")]
+    #[error("cannot use etcd's client certificate: {0}")]
     Identity(String),
     /// No answer within the time.
     #[error("etcd at {member} did not answer within {limit:?}")]
@@ -88,7 +88,7 @@ pub enum EtcdError {
         message: String,
     },
     /// The answer is not what it should be.
-    #[error("etcd at {member} did not answer as expected")]
+    #[error("etcd at {member} sent an invalid response")]
     Answer {
         /// Who was asked.
         member: SocketAddr,
@@ -107,7 +107,7 @@ type Kept = BTreeMap<SocketAddr, Connection>;
 #[derive(Clone)]
 pub struct Client {
     tls: Arc<ClientConfig>,
-    patience: Duration,
+    timeout: Duration,
     kept: Option<Arc<Mutex<Kept>>>,
 }
 
@@ -122,7 +122,7 @@ impl Client {
     ///
     /// # Errors
     /// When the identity is of no use.
-    pub fn new(identity: &Identity, patience: Duration) -> Result<Self> {
+    pub fn new(identity: &Identity, timeout: Duration) -> Result<Self> {
         let pem = |error: rustls::pki_types::pem::Error| EtcdError::Identity(error.to_string());
         let tls = |error: rustls::Error| EtcdError::Identity(error.to_string());
         let mut roots = RootCertStore::empty();
@@ -143,15 +143,15 @@ impl Client {
         config.alpn_protocols = vec![b"http/1.1".to_vec()];
         Ok(Self {
             tls: Arc::new(config),
-            patience,
+            timeout,
             kept: None,
         })
     }
 
     /// The same client with another patience.
-    pub fn patient(&self, patience: Duration) -> Self {
+    pub fn patient(&self, timeout: Duration) -> Self {
         Self {
-            patience,
+            timeout,
             ..self.clone()
         }
     }
@@ -313,7 +313,7 @@ impl Client {
         body: Value,
         read: impl FnOnce(&[u8]) -> serde_json::Result<T>,
     ) -> Result<T> {
-        let limit = self.patience;
+        let limit = self.timeout;
         let exchange = async {
             // It may have been ended after an answer.
             let known = match self.kept().and_then(|mut kept| kept.remove(&member)) {

@@ -117,9 +117,8 @@ pub fn peer_url(address: Ipv4Addr) -> String {
 /// A command for a member's node that prints what it tells anybody at a path, `/metrics` or `/readyz`; its status is curl's. It asks where the
 /// static pod has etcd listen, which people change for Prometheus, and without TLS if it can. `--disable` leaves out a proxy in root's `.curlrc`.
 pub(crate) fn ask_on_node(path: &str) -> String {
-    const URL: &str = r#"sed -n 's/^[^#]*--listen-metrics-urls=//p' /etc/kubernetes/manifests/etcd.yaml 2>/dev/null |
-    grep -oE 'https?://[^, ]*[0-9]' | sort | grep -m 1 . || echo http://127.0.0.1:2381"#;
-    format!(r#"curl --disable -sSf --max-time 3 "$({URL}){path}""#)
+    let script = include_str!("../scripts/get-etcd-metrics-path.sh");
+    format!("(: get-etcd-metrics-path.sh; set -- '{path}'\n{script})")
 }
 
 /// Where the member on the node of that address answers clients.

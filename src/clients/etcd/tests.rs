@@ -19,7 +19,7 @@ use crate::clients::kubernetes::authority::Authority;
 
 /// It may end each connection after an answer.
 #[tokio::test]
-async fn a_look_takes_one_connection_where_the_member_keeps_it() {
+async fn account_reuses_a_kept_alive_connection() {
     for (keeps, taken) in [(true, 1), (false, 3)] {
         let authority = Authority::new();
         let leaf = authority.leaf(vec![SanType::IpAddress(Ipv4Addr::LOCALHOST.into())], None);

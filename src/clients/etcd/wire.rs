@@ -49,7 +49,7 @@ pub(super) fn members(body: &[u8]) -> serde_json::Result<MemberList> {
 
 pub(super) fn status(body: &[u8]) -> serde_json::Result<MemberStatus> {
     #[derive(Deserialize)]
-    struct Said {
+    struct Response {
         header: Header,
         #[serde(default)]
         version: String,
@@ -66,18 +66,18 @@ pub(super) fn status(body: &[u8]) -> serde_json::Result<MemberStatus> {
         #[serde(default, rename = "dbSize", deserialize_with = "number")]
         size: u64,
     }
-    let said: Said = serde_json::from_slice(body)?;
+    let response: Response = serde_json::from_slice(body)?;
     Ok(MemberStatus {
-        id: said.header.member_id,
-        cluster: said.header.cluster_id,
-        leader: said.leader,
-        term: said.term,
-        revision: said.header.revision,
-        raft_index: said.index,
-        learner: said.learner,
-        version: said.version,
-        errors: said.errors,
-        size: said.size,
+        id: response.header.member_id,
+        cluster: response.header.cluster_id,
+        leader: response.leader,
+        term: response.term,
+        revision: response.header.revision,
+        raft_index: response.index,
+        learner: response.learner,
+        version: response.version,
+        errors: response.errors,
+        size: response.size,
     })
 }
 
@@ -165,14 +165,14 @@ mod tests {
         let body = br#"{"header":{"cluster_id":"1","member_id":"9372538179322589801","revision":"5","raft_term":"2"},
             "version":"3.6.6","dbSize":"20480","leader":"10501334649042878790","raftIndex":"9","raftTerm":"2",
             "errors":["memberID:1 alarm:NOSPACE "]}"#;
-        let said = status(body).unwrap();
+        let response = status(body).unwrap();
         assert_eq!(
-            (said.cluster, said.id, said.revision),
+            (response.cluster, response.id, response.revision),
             (1, 9_372_538_179_322_589_801, 5)
         );
-        assert_eq!(said.leader, 10_501_334_649_042_878_790);
-        assert_eq!((said.term, said.raft_index), (2, 9));
-        assert_eq!((said.errors.len(), said.size), (1, 20480));
+        assert_eq!(response.leader, 10_501_334_649_042_878_790);
+        assert_eq!((response.term, response.raft_index), (2, 9));
+        assert_eq!((response.errors.len(), response.size), (1, 20480));
         // An election is on: no leader, which the gateway leaves out.
         let electing = br#"{"header":{"member_id":"7"},"version":"3.6.6","raftTerm":"3"}"#;
         assert_eq!(status(electing).unwrap().leader, 0);

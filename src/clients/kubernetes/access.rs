@@ -86,7 +86,9 @@ async fn led_to(config: &kube::Config) -> Result<Endpoint, KubernetesError> {
     // An IPv6 address is in brackets.
     let host = url.host().unwrap_or_default().trim_matches(['[', ']']);
     let tls = config.rustls_client_config();
-    let tls = tls.map_err(failed("get a client"))?;
+    let tls = tls.map_err(failed(
+        "get a request, because the kubeconfig's TLS settings are unusable",
+    ))?;
     let found = tokio::net::lookup_host((host, url.port_u16().unwrap_or(443))).await;
     let found = found.and_then(|mut found| found.next().ok_or(io::ErrorKind::NotFound.into()));
     let address = found.map_err(|source| KubernetesError::Unresolved {

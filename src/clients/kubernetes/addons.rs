@@ -18,19 +18,20 @@ impl Kubernetes {
     /// Whether an autoscaler says how many pods a deployment of `kube-system` has: a horizontal one, or a cluster-proportional one beside it.
     pub async fn is_autoscaled(&self, name: &str) -> Result<bool, KubernetesError> {
         let horizontal = Api::<HorizontalPodAutoscaler>::namespaced(self.0.clone(), "kube-system");
-        let beside = Api::<Deployment>::namespaced(self.0.clone(), "kube-system");
+        let deployments = Api::<Deployment>::namespaced(self.0.clone(), "kube-system");
         let all = ListParams::default();
-        let (horizontal, beside) = futures::try_join!(horizontal.list(&all), beside.list(&all))
-            .map_err(failed("list autoscalers"))?;
+        let (horizontal, deployments) =
+            futures::try_join!(horizontal.list(&all), deployments.list(&all))
+                .map_err(failed("list autoscalers"))?;
         let mut horizontal = horizontal.into_iter().filter_map(|one| one.spec);
         Ok(horizontal.any(|spec| spec.scale_target_ref.name == name)
-            || beside.into_iter().any(|one| scales(one, name)))
+            || deployments.into_iter().any(|one| scales(one, name)))
     }
 
     /// Changes a deployment of `kube-system`; what the patch says already changes nothing.
     pub async fn patch_deployment(&self, name: &str, patch: Value) -> Result<(), KubernetesError> {
         let api: Api<Deployment> = Api::namespaced(self.0.clone(), "kube-system");
-        patched(&api, name, patch, "take a deployment")
+        patched(&api, name, patch, "update a Deployment")
             .await
             .map(drop)
     }
@@ -42,20 +43,22 @@ impl Kubernetes {
         patch: Value,
     ) -> Result<Rollout, KubernetesError> {
         let api: Api<DaemonSet> = Api::namespaced(self.0.clone(), "kube-system");
-        let daemons = patched(&api, name, patch, "take a daemon set").await?;
+        let daemons = patched(&api, name, patch, "update a DaemonSet").await?;
         Ok(Rollout::of_daemons(daemons))
     }
 
     /// Changes a service of `kube-system`, in the same way.
     pub async fn patch_service(&self, name: &str, patch: Value) -> Result<(), KubernetesError> {
         let api: Api<Service> = Api::namespaced(self.0.clone(), "kube-system");
-        patched(&api, name, patch, "take a service").await.map(drop)
+        patched(&api, name, patch, "update a Service")
+            .await
+            .map(drop)
     }
 
     /// Changes a ConfigMap of `kube-system`, in the same way.
     pub async fn patch_config(&self, name: &str, patch: Value) -> Result<(), KubernetesError> {
         let api: Api<ConfigMap> = Api::namespaced(self.0.clone(), "kube-system");
-        patched(&api, name, patch, "take a ConfigMap")
+        patched(&api, name, patch, "update a ConfigMap")
             .await
             .map(drop)
     }
@@ -63,7 +66,7 @@ impl Kubernetes {
     /// Changes a node's object, in the same way.
     pub async fn patch_node(&self, name: &str, patch: Value) -> Result<(), KubernetesError> {
         let api: Api<Node> = Api::all(self.0.clone());
-        patched(&api, name, patch, "take a node").await.map(drop)
+        patched(&api, name, patch, "update a Node").await.map(drop)
     }
 }
 

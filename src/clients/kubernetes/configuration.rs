@@ -18,7 +18,7 @@ pub(super) const KEY: &str = "ClusterConfiguration";
 const VERSION: &str = "/kubernetesVersion";
 
 /// What of it follows the file, by its place there.
-const FOLLOWS: [&str; 6] = [
+const MANAGED_KEYS: [&str; 6] = [
     VERSION,
     "/apiServer/certSANs",
     "/apiServer/extraArgs",
@@ -28,7 +28,7 @@ const FOLLOWS: [&str; 6] = [
 ];
 
 /// What of it says where the API servers are, and what of them follows from that.
-const PLACE: [&str; 2] = ["/controlPlaneEndpoint", ENVIRONMENT];
+const ENDPOINT_KEYS: [&str; 2] = ["/controlPlaneEndpoint", ENVIRONMENT];
 
 /// The environment of API servers, where regent has one variable, and whoever has made the cluster may have others.
 const ENVIRONMENT: &str = "/apiServer/extraEnvs";
@@ -44,7 +44,7 @@ impl KubeadmSettings {
     /// # Errors
     /// When kubeadm's configuration cannot be written.
     pub fn of(plan: &Plan) -> Result<Self, yaml::Error> {
-        Self::planned(plan, &FOLLOWS)
+        Self::planned(plan, &MANAGED_KEYS)
     }
 
     /// Where a plan has the API servers.
@@ -52,7 +52,7 @@ impl KubeadmSettings {
     /// # Errors
     /// As for [`of`](Self::of).
     pub fn place(plan: &Plan) -> Result<Self, yaml::Error> {
-        Self::planned(plan, &PLACE)
+        Self::planned(plan, &ENDPOINT_KEYS)
     }
 
     fn planned(plan: &Plan, places: &[&'static str]) -> Result<Self, yaml::Error> {
@@ -63,7 +63,7 @@ impl KubeadmSettings {
 
     /// Reads it from a `ClusterConfiguration`.
     pub(crate) fn read(configuration: &Value) -> Self {
-        Self::said(configuration, &FOLLOWS)
+        Self::said(configuration, &MANAGED_KEYS)
     }
 
     fn said(configuration: &Value, places: &[&'static str]) -> Self {
@@ -241,7 +241,7 @@ proxy: {}
 ";
 
     #[test]
-    fn what_servers_read_is_what_somebody_has_put_there() {
+    fn read_only_extra_volumes_are_needed() {
         let volumes = "extraVolumes:
   - {hostPath: /etc/kubernetes/audit.yaml, mountPath: /etc/kubernetes/audit.yaml, name: policy, readOnly: true}
   - {hostPath: /var/log/audit, mountPath: /var/log/audit, name: log, pathType: DirectoryOrCreate}
@@ -253,7 +253,7 @@ proxy: {}
     }
 
     #[test]
-    fn what_follows_the_file_is_told_and_the_rest_stays() {
+    fn managed_keys_are_updated_and_others_kept() {
         let flag = || [("v".to_owned(), "4".to_owned())].into();
         let plan = planned(|spec| {
             let flags = &mut spec.kubeadm.extra_args;
@@ -280,7 +280,7 @@ proxy: {}
 
     /// A proxy or a time zone was gone for whoever joined after the endpoint had moved.
     #[test]
-    fn variables_of_somebody_s_stay() {
+    fn user_environment_variables_are_kept() {
         let own = json!({ "name": "TZ", "value": "UTC" });
         let envs = json!([own, { "name": "NODE_ADDRESS", "value": "of another file" }]);
         let mut configuration = json!({ "apiServer": { "extraEnvs": envs } });
@@ -291,7 +291,7 @@ proxy: {}
 
     /// Without `readOnly`, which few guides have, the API servers that joined lacked their policy and did not start.
     #[test]
-    fn of_a_volume_that_is_written_to_they_read_what_flags_name() {
+    fn writable_volume_needs_only_files_named_by_flags() {
         let text = "apiServer:
   extraArgs:
   - {name: audit-policy-file, value: /audit/policy.yaml}

@@ -117,7 +117,7 @@ impl Kubernetes {
     /// Looks for what `kubeadm init` makes in the API.
     pub async fn founded(&self) -> Result<Founded, KubernetesError> {
         let maps = |namespace| Api::<ConfigMap>::namespaced(self.client(), namespace);
-        let error = failed("show what kubeadm made");
+        let error = failed("return kubeadm's objects");
         let deployments: Api<Deployment> = Api::namespaced(self.client(), "kube-system");
         let daemons: Api<DaemonSet> = Api::namespaced(self.client(), "kube-system");
         let services: Api<Service> = Api::namespaced(self.client(), "kube-system");
@@ -238,7 +238,7 @@ impl Kubernetes {
             &maps,
             name,
             json!({ "data": { key: text } }),
-            "take a ConfigMap",
+            "update a ConfigMap",
         )
         .await
         .map(drop)
@@ -277,7 +277,7 @@ mod tests {
 
     /// Without it kubeadm has nobody join.
     #[test]
-    fn several_api_servers_behind_one_s_address_have_it_as_their_endpoint() {
+    fn several_api_servers_need_a_control_plane_endpoint() {
         let plan = crate::plan::derive::tests::planned(|spec| {
             spec.control_plane.endpoint = Endpoint::None;
         });
@@ -293,7 +293,7 @@ mod tests {
 
     /// The administrator's kubeconfig leads to the address of an endpoint that nodes know by name; all else of it stays.
     #[test]
-    fn whoever_looks_after_a_cluster_need_not_know_its_names() {
+    fn admin_kubeconfig_uses_the_endpoint_address() {
         let authority = Authority::new();
         let kubeconfig =
             authority.kubeconfig("api.example.org:8443", &authority.leaf(Vec::new(), None));
@@ -322,7 +322,7 @@ mod tests {
 
     /// Whoever had taken a control-plane node over could have `regent up` run a program here, as root.
     #[test]
-    fn a_node_s_kubeconfig_has_nobody_run_or_read_anything_here() {
+    fn node_kubeconfig_cannot_run_programs_or_read_files() {
         let text = "apiVersion: v1
 kind: Config
 current-context: one
@@ -342,7 +342,7 @@ users: [{name: one, user: {client-certificate-data: Y3J0, client-key-data: a2V5,
 
     /// Somebody who has deleted the Service of cluster DNS keeps what he has edited of kube-proxy's configuration.
     #[test]
-    fn only_what_is_missing_is_written_anew() {
+    fn only_missing_objects_are_recreated() {
         let needless = |missing: &[&str]| {
             let missing = missing.iter().copied().map(str::to_owned).collect();
             let founded = Founded {

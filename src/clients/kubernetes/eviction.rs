@@ -104,7 +104,7 @@ impl Kubernetes {
     /// Takes [`leave`](Self::leave) back: who was cordoned before still is.
     pub async fn stay(&self, node: &str) -> Result<(), KubernetesError> {
         let api: Api<Node> = Api::all(self.client());
-        let now = api.get_opt(node).await.map_err(failed("show a node"))?;
+        let now = api.get_opt(node).await.map_err(failed("return a Node"))?;
         let annotations = now.and_then(|now| now.metadata.annotations);
         let cordoned = annotations.is_some_and(|all| all.contains_key(CORDONED));
         let patch = json!({
@@ -134,7 +134,7 @@ impl Kubernetes {
             match api.delete(&pod.name, &at_once).await {
                 Ok(_) => {}
                 Err(kube::Error::Api(status)) if status.code == 404 => {}
-                Err(error) => return Err(failed("delete a pod of a node that is gone")(error)),
+                Err(error) => return Err(failed("delete a pod of a deleted Node")(error)),
             }
         }
         Ok(())
@@ -144,7 +144,7 @@ impl Kubernetes {
     pub async fn servers(&self) -> Result<BTreeSet<String>, KubernetesError> {
         let api: Api<EndpointSlice> = Api::namespaced(self.client(), "default");
         let slice = api.get_opt("kubernetes").await;
-        let slice = slice.map_err(failed("show who serves it"))?;
+        let slice = slice.map_err(failed("return the endpoints of the Service kubernetes"))?;
         let endpoints = slice.into_iter().flat_map(|slice| slice.endpoints);
         Ok(endpoints.flat_map(|endpoint| endpoint.addresses).collect())
     }
@@ -217,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn whose_pod_it_is_decides_what_becomes_of_it() {
+    fn owner_decides_the_fate_of_a_pod() {
         let owned = |kind: &str| json!([{ "apiVersion": "v1", "kind": kind, "name": "x", "uid": "1", "controller": true }]);
         for (meta, phase, wanted) in [
             (
@@ -263,7 +263,7 @@ mod tests {
 
     /// A node that somebody cordoned by hand is not on its way out, and one that was made schedulable is not drained.
     #[test]
-    fn only_regent_has_a_node_leave() {
+    fn only_regents_annotation_marks_a_drain() {
         let node = |mark: Option<&str>, cordoned: bool| -> Node {
             let annotations = mark.map(|mark| json!({ LEAVING: mark }));
             let node = json!({ "metadata": { "annotations": annotations }, "spec": { "unschedulable": cordoned } });

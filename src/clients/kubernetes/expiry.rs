@@ -9,7 +9,7 @@ use kube::config::{AuthInfo, Kubeconfig};
 use tower::BoxError;
 
 use super::KubernetesError;
-use super::patience::has_ended;
+use super::retry::has_expired;
 use crate::certificate;
 
 /// When a kubeconfig's client certificate expires, if it has one.
@@ -48,7 +48,7 @@ impl Expiry {
     ) -> Result<Response<B>, BoxError> {
         let is_rejected = match &answer {
             Ok(response) => response.status() == StatusCode::UNAUTHORIZED,
-            Err(error) => has_ended(&**error),
+            Err(error) => has_expired(&**error),
         };
         if is_rejected {
             self.check()?;

@@ -19,7 +19,7 @@ impl Kubernetes {
     /// Deletes the DaemonSets that give pods their network, and then what `kubeadm init` has made for the nodes that it knew; it makes that again.
     pub async fn forget_servers(&self) -> Result<(), KubernetesError> {
         let all: Api<DaemonSet> = Api::all(self.client());
-        for daemons in self.list(all, "", "list daemon sets").await? {
+        for daemons in self.list(all, "", "list DaemonSets").await? {
             if let (true, Some(namespace)) = (brings_network(&json!(daemons)), daemons.namespace())
             {
                 self.delete::<DaemonSet>(&namespace, &daemons.name_any())
@@ -45,7 +45,9 @@ impl Kubernetes {
         match api.delete(name, &DeleteParams::background()).await {
             Ok(_) => Ok(()),
             Err(kube::Error::Api(status)) if status.code == 404 => Ok(()),
-            Err(error) => Err(failed("delete what is of other servers")(error)),
+            Err(error) => Err(failed(
+                "delete an object that belongs to the original servers",
+            )(error)),
         }
     }
 }

@@ -59,11 +59,11 @@ pub fn examine(path: &Utf8Path, endpoint: SocketAddrV4) -> Result<String, String
     if cluster.server != Some(format!("https://{endpoint}")) {
         return Err(format!("its server is not {endpoint}"));
     }
-    if has_ended(&user) {
-        return Err("its client certificate has ended, or is none".to_owned());
+    if has_expired(&user) {
+        return Err("its client certificate has expired or is invalid".to_owned());
     }
     let ca = authority_of(&cluster)?;
-    certificate::fingerprint(&ca).ok_or_else(|| "its certificate authority is none".to_owned())
+    certificate::fingerprint(&ca).ok_or_else(|| "its CA certificate is invalid".to_owned())
 }
 
 /// Reads a kubeconfig file that is whole, wherever it leads: returns its text; else what it lacks. kubectl takes one that names no
@@ -82,7 +82,7 @@ fn read(path: &Utf8Path) -> Result<(String, Cluster, AuthInfo), String> {
     let user = file.auth_infos.into_iter().next();
     match user.and_then(|named| named.auth_info) {
         Some(user) if has_key(&user) => Ok((text, cluster, user)),
-        _ => Err("it lacks its client's certificate, or the key of that".to_owned()),
+        _ => Err("its client certificate or key is missing or damaged".to_owned()),
     }
 }
 
@@ -115,8 +115,8 @@ pub fn authority(path: &Utf8Path) -> Option<Vec<u8>> {
 fn authority_of(cluster: &Cluster) -> Result<Vec<u8>, String> {
     let data = cluster.certificate_authority_data.as_deref();
     STANDARD
-        .decode(data.ok_or("it has no certificate authority")?.trim())
-        .map_err(|error| format!("its certificate authority: {error}"))
+        .decode(data.ok_or("it has no CA certificate")?.trim())
+        .map_err(|error| format!("its CA certificate is invalid: {error}"))
 }
 
 /// Whether the client certificate of a kubeconfig has ended, or is none.
@@ -125,11 +125,11 @@ pub fn certificate_ended(kubeconfig: &[u8]) -> bool {
         let file = Kubeconfig::from_yaml(std::str::from_utf8(kubeconfig).ok()?).ok()?;
         file.auth_infos.into_iter().next()?.auth_info
     };
-    user().is_none_or(|user| has_ended(&user))
+    user().is_none_or(|user| has_expired(&user))
 }
 
 /// Whether the certificate of a client has ended, or is none.
-fn has_ended(user: &AuthInfo) -> bool {
+fn has_expired(user: &AuthInfo) -> bool {
     let ends = || {
         let data = user.client_certificate_data.as_deref()?;
         certificate::end(&STANDARD.decode(data.trim()).ok()?)

@@ -176,7 +176,7 @@ impl Kubernetes {
     ) -> Result<(), KubernetesError> {
         let api: Api<Node> = Api::all(self.client());
         let known = api.get(node.name.as_str()).await;
-        let known = known.map_err(failed("show a node"))?;
+        let known = known.map_err(failed("return a Node"))?;
         let before = before.map(by_file);
         let before = before.as_ref();
         let labels = before.into_iter().flat_map(|before| &before.labels);
@@ -219,7 +219,7 @@ impl Kubernetes {
         let mut retries = CONFLICT_RETRIES;
         loop {
             let known = api.get_opt(node.as_str()).await;
-            let Some(known) = known.map_err(failed("show a node"))? else {
+            let Some(known) = known.map_err(failed("return a Node"))? else {
                 return Ok(false);
             };
             let Some(patch) = missing(old, &known, planned) else {

@@ -38,7 +38,7 @@ impl Kubernetes {
     /// notices a dead node. It is what client-go's leader election does at an end in peace (`release` in its leaderelection.go).
     pub async fn release_leases(&self, node: &str) -> Result<(), KubernetesError> {
         let api: Api<coordination::Lease> = Api::namespaced(self.0.clone(), "kube-system");
-        let failed = failed("give up a lease");
+        let failed = failed("release a Lease");
         for name in ["kube-controller-manager", "kube-scheduler"] {
             let Some(lease) = api.get_opt(name).await.map_err(failed)? else {
                 continue;

@@ -66,7 +66,7 @@ impl Kubernetes {
 
     /// Returns the objects that somebody wrote through an API, each with who did: `kube-system/demo (kubectl-create)`.
     pub async fn written_through(&self, api: &RemovedApi) -> Result<Vec<String>, KubernetesError> {
-        let what = failed("list what was written through an API that has an end");
+        let what = failed("list the objects of a deprecated API");
         let path = format!("/apis/{}/{}/{}", api.group, api.version, api.resource);
         let request = http_get(&path).map_err(|error| what(kube::Error::HttpError(error)))?;
         let list: List = self.0.request(request).await.map_err(what)?;
@@ -112,7 +112,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_server_says_what_it_was_asked_for_that_has_an_end() {
+    fn deprecated_api_metric_is_parsed() {
         let api = |line: &str| requested(line).map(|api| (api.to_string(), api.removed));
         let line = "apiserver_requested_deprecated_apis{group=\"networking.k8s.io\",removed_release=\"1.37\",\
                     resource=\"servicecidrs\",subresource=\"\",version=\"v1beta1\"} 1";
@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn who_wrote_an_object_through_an_api_is_named() {
+    fn field_manager_of_a_deprecated_api_is_named() {
         let object = |version: &str| {
             let text = format!(
                 r#"{{"name": "spare", "managedFields": [{{"apiVersion": "{version}", "manager": "kubectl-create"}}]}}"#

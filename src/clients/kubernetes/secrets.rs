@@ -47,7 +47,7 @@ impl Kubernetes {
                 match api.replace(name, &PostParams::default(), secret).await {
                     Ok(_) => written += 1,
                     Err(kube::Error::Api(status)) if matches!(status.code, 404 | 409) => {}
-                    Err(error) => return Err(failed("write a Secret anew")(error)),
+                    Err(error) => return Err(failed("rewrite a Secret")(error)),
                 }
             }
             match list.metadata.continue_.filter(|next| !next.is_empty()) {
@@ -61,7 +61,9 @@ impl Kubernetes {
     pub async fn has_uploaded_keys(&self) -> Result<bool, KubernetesError> {
         let api: Api<Secret> = Api::namespaced(self.client(), "kube-system");
         let found = api.get_metadata_opt("kubeadm-certs").await;
-        Ok(found.map_err(failed("look for kubeadm's keys"))?.is_some())
+        Ok(found
+            .map_err(failed("return the Secret kubeadm-certs"))?
+            .is_some())
     }
 
     /// Deletes every Secret, also one that a finalizer holds, without reading what is in it; returns how many.

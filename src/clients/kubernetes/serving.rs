@@ -149,7 +149,7 @@ impl Kubernetes {
             return Ok(false);
         };
         let api: Api<Node> = Api::all(self.client());
-        let node = api.get_opt(name).await.map_err(failed("show a node"))?;
+        let node = api.get_opt(name).await.map_err(failed("return a Node"))?;
         Ok(node.is_some_and(|node| !request.predates(&node)))
     }
 

@@ -47,7 +47,7 @@ impl Kubernetes {
             let api: Api<Secret> = Api::namespaced(self.client(), &namespace);
             let without = Patch::Merge(json!({ "data": { "token": null } }));
             let patched = api.patch(&name, &PatchParams::default(), &without).await;
-            patched.map_err(failed("take a token out of a Secret"))?;
+            patched.map_err(failed("remove a token from a Secret"))?;
         }
         Ok(others)
     }

@@ -4,10 +4,10 @@ use std::net::SocketAddrV4;
 
 use crate::clients::kubernetes::{Kubernetes, NodeStatus, certificate_ended, patiently, trusted};
 use crate::config::UpgradeStrategy;
-use crate::infra::node::NodeFile;
+use crate::infra::node::{NodeFile, script_file};
 use crate::infra::site::Site;
 use crate::name::NodeName;
-use crate::plan::{ImageArchive, NodePlan, Plan};
+use crate::plan::{ImageArchive, NodeKind, NodePlan, Plan};
 use crate::reconcile::actions::control_plane::{CA, is_foreign};
 use crate::reconcile::actions::endpoint_reachability::TRIES;
 use crate::reconcile::actions::load_balancer::NOTICED;
@@ -25,8 +25,11 @@ pub(in crate::reconcile) async fn lend(
     node: &NodeName,
     programs: &[&str],
 ) -> Result<(), ReconcileError> {
-    let none =
-        || ReconcileError::Mismatch("no image is on record yet: `regent up` builds it".to_owned());
+    let none = || {
+        ReconcileError::Mismatch(
+            "no node image is recorded yet; run `regent up` to build it".to_owned(),
+        )
+    };
     let image = site.lab.record().image.ok_or_else(none)?;
     for name in programs {
         in_place::give(site, &image, node, name, &format!("{LENT}/{name}")).await?;
@@ -49,7 +52,7 @@ pub(in crate::reconcile) async fn with_etcdutl(
     node: &NodeName,
     script: &str,
 ) -> Result<String, ReconcileError> {
-    if !known(site, node)?.adopted {
+    if known(site, node)?.kind().has_regent_image() {
         return Ok(script.to_owned());
     }
     lend(site, node, &["etcdutl"]).await?;
@@ -64,35 +67,41 @@ pub(in crate::reconcile) fn refusal(now: &Plan, wanted: &Plan) -> Option<Refusal
         let before = now.node(&node.name);
         before.is_some_and(|before| now.settings_on(before) != node.settings)
     };
-    let changed = wanted.adopted().find(changes).map(stays);
+    let changed = wanted.adopted().find(changes).map(not_recreatable);
     let replaced = now.kubernetes < wanted.kubernetes && wanted.upgrade != UpgradeStrategy::InPlace;
-    let replaced = wanted.adopted().next().filter(|_| replaced).map(stays);
+    let replaced = wanted
+        .adopted()
+        .next()
+        .filter(|_| replaced)
+        .map(not_recreatable);
     let replaced = replaced.map(|Refusal { node, seen, mend }| Refusal {
         node,
         seen,
         mend: format!(
-            "`upgrade: {{strategy: in-place}}` in the file has nodes upgraded where they are; or {mend}"
+            "set `upgrade: {{strategy: in-place}}` in cluster.yaml to upgrade the nodes in place; or {mend}"
         ),
     });
-    changed.or(replaced).or_else(|| occupied(now, wanted))
+    changed
+        .or(replaced)
+        .or_else(|| address_conflict(now, wanted))
 }
 
 /// Why a node is not made anew.
-pub(in crate::reconcile) fn stays(node: &NodePlan) -> Refusal {
+pub(in crate::reconcile) fn not_recreatable(node: &NodePlan) -> Refusal {
     let NodePlan { name, address, .. } = node;
     Refusal {
         node: Some(name.clone()),
         seen: format!(
-            "it is what somebody has installed on {address}, and regent makes only nodes of its own anew"
+            "this is an adopted node on {address}, and regent recreates only nodes that it created"
         ),
         mend: format!(
-            "have one of these in its place, with the file otherwise as it was: take `{name}` out of `adopted` and `regent up`, then name \
-             {address} under `machines` and `regent up`"
+            "replace it in two steps, with no other change to cluster.yaml: remove `{name}` from `adopted` and run \
+             `regent up`, then add {address} to `machines` and run `regent up`"
         ),
     }
 }
 
-fn occupied(now: &Plan, wanted: &Plan) -> Option<Refusal> {
+fn address_conflict(now: &Plan, wanted: &Plan) -> Option<Refusal> {
     let taken = |node: &NodePlan| {
         let mut adopted = now.adopted();
         let other = adopted.find(|old| old.address == node.address && old.name != node.name);
@@ -106,9 +115,10 @@ fn occupied(now: &Plan, wanted: &Plan) -> Option<Refusal> {
     ) = wanted.nodes.iter().find_map(taken)?;
     Some(Refusal {
         node: Some(name),
-        seen: format!("its machine {address} is {old}, which is in the cluster"),
+        seen: format!("its server {address} is the adopted node {old}, which is in the cluster"),
         mend: format!(
-            "take `{old}` out of `adopted` first, without naming {address} elsewhere, and `regent up`; then name it for a node"
+            "first remove `{old}` from `adopted` and run `regent up`, with {address} nowhere else in cluster.yaml; \
+             then add {address} for the new node"
         ),
     })
 }
@@ -145,10 +155,10 @@ pub(in crate::reconcile) async fn check_gone(
     member: &NodeName,
     peer: &str,
 ) -> Result<(), ReconcileError> {
-    let stays = |does: &str, mend: &str| {
+    let refused = |does: &str, mend: &str| {
         ReconcileError::Refused(vec![Refusal {
             node: Some(member.clone()),
-            seen: format!("the cluster has no such node, and its member of etcd {does} at {peer}"),
+            seen: format!("the cluster has no such Node, but its etcd member {does} at {peer}"),
             mend: format!("nothing was removed; {mend}"),
         }])
     };
@@ -157,9 +167,9 @@ pub(in crate::reconcile) async fn check_gone(
         .split_once("://")
         .and_then(|(_, place)| place.parse::<SocketAddrV4>().ok());
     let place = place.ok_or_else(|| {
-        stays(
-            "may still be",
-            "if it is gone, `etcdctl member remove` takes it out",
+        refused(
+            "may still run",
+            "if the member is permanently lost, remove it with `etcdctl member remove`",
         )
     })?;
     let script = format!("place={}/{}{TRIES}", place.ip(), place.port());
@@ -171,9 +181,9 @@ pub(in crate::reconcile) async fn check_gone(
         .contains("closed")
     {
         true => Ok(()),
-        false => Err(stays(
+        false => Err(refused(
             "still listens",
-            "`kubeadm reset` there takes it out, or its kubelet, started again, brings the node back",
+            "run `kubeadm reset` on that server to remove the member, or start its kubelet to bring the Node back",
         )),
     }
 }
@@ -183,7 +193,7 @@ pub(in crate::reconcile) async fn is_elsewhere(
     site: &Site,
     node: &NodePlan,
 ) -> Result<bool, ReconcileError> {
-    if !node.adopted {
+    if node.kind() != NodeKind::Adopted {
         return Ok(false);
     }
     let read = session(site, &node.name)?.script(format!("[ ! -e {CA} ] || cat {CA}"));
@@ -210,7 +220,7 @@ pub(in crate::reconcile) async fn come_back(site: &Site) -> Result<(), Reconcile
     }
     for NodeStatus { name, .. } in &gone {
         patiently(NOTICED, || kubernetes.delete_node(name)).await?;
-        let note = format!("{name} is a control-plane node no more: the file does not name it");
+        let note = format!("deleted the control-plane Node {name}: it is not in cluster.yaml");
         site.events.note(note);
     }
     Ok(())
@@ -231,20 +241,17 @@ pub(in crate::reconcile) async fn spare_proxy(
     if !site.plan.may_be_somebodys() {
         return Ok(());
     }
-    let own = own_proxy(image::references(site.plan.kubernetes)?, &site.plan.images);
+    let own = preloaded_proxy_images(image::references(site.plan.kubernetes)?, &site.plan.images);
     if own.is_empty() || takes_own_proxy(site).await? {
         return Ok(());
     }
-    let script = format!(
-        "systemctl start containerd\nctr --namespace k8s.io images remove {}",
-        own.join(" ")
-    );
+    let script = script_file!("../scripts/remove-preloaded-images.sh").with(own);
     session(site, node)?.script(script).run().await?;
     Ok(())
 }
 
 /// Of the images that nodes have the kube-proxy that is regent's: one that the file names has taken its place, and may be in no registry.
-fn own_proxy(mut references: Vec<String>, named: &[ImageArchive]) -> Vec<String> {
+fn preloaded_proxy_images(mut references: Vec<String>, named: &[ImageArchive]) -> Vec<String> {
     let is_named = |image: &String| named.iter().any(|archive| archive.names.contains(image));
     references.retain(|image| image.contains("/kube-proxy:") && !is_named(image));
     references
@@ -267,7 +274,7 @@ mod tests {
     }
 
     #[test]
-    fn who_was_set_up_by_somebody_else_is_not_made_anew_or_overrun() {
+    fn adopted_node_is_neither_recreated_nor_overwritten() {
         let now = plan(|_| {});
         let said = |wanted: &Plan| refusal(&now, wanted).map(|refusal| refusal.to_string());
         assert_eq!(said(&now), None);
@@ -297,7 +304,7 @@ mod tests {
     fn a_kube_proxy_that_the_file_names_stays() {
         let image = |name: &str| format!("registry.k8s.io/{name}:v1.36.3");
         let own = |named: &[ImageArchive]| {
-            own_proxy(["kube-apiserver", "kube-proxy"].map(image).into(), named)
+            preloaded_proxy_images(["kube-apiserver", "kube-proxy"].map(image).into(), named)
         };
         assert_eq!(own(&[]), [image("kube-proxy")]);
         let named = ImageArchive {

@@ -14,7 +14,7 @@ use crate::reconcile::observe::state::Etcd;
 const API_RETRY: Duration = Duration::from_secs(2);
 
 /// Passes on the result of an operation. After an error it first uncordons nodes and reports the cluster's state.
-pub(in crate::reconcile) async fn wind_up<T>(
+pub(in crate::reconcile) async fn clean_up_on_error<T>(
     site: &Site,
     result: Result<T, ReconcileError>,
 ) -> Result<T, ReconcileError> {

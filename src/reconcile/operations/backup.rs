@@ -23,14 +23,14 @@ use crate::reconcile::{ReconcileError, Refusal};
 use crate::sha256::Sha256;
 
 /// A snapshot of a lab's etcd takes a second; one of several gigabytes, on a slow disk, minutes.
-const MADE: Duration = Duration::from_secs(600);
+const BACKUP_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// Has the timer begin anew, and so make a backup within a minute or two: none from before is of use any more. Somebody else's nodes have none.
 pub(in crate::reconcile) const BACK_UP_SOON: &str =
     "systemctl try-restart regent-backup.timer || true\n";
 
 /// How every file that age wrote begins (age-encryption.org/v1).
-const AGE: &[u8] = b"age-encryption.org/v1\n";
+const AGE_HEADER: &[u8] = b"age-encryption.org/v1\n";
 
 /// A backup that was made, and is whole.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -54,10 +54,10 @@ pub struct Backup {
 pub async fn back_up(site: &Site) -> Result<(NodeName, Backup, Vec<u8>), ReconcileError> {
     let (node, backup) = make(site, None).await?;
     let read = session(site, &node)?.command(["cat", backup.path.as_str()]);
-    let read = read.deadline(MADE).at_most(usize::MAX);
+    let read = read.deadline(BACKUP_TIMEOUT).at_most(usize::MAX);
     let file = read.run_bytes().await?;
-    if Sha256::of(&file).to_string() != backup.sha256 || !file.starts_with(AGE) {
-        let what = format!("the backup that {node} made did not arrive as it was made");
+    if Sha256::of(&file).to_string() != backup.sha256 || !file.starts_with(AGE_HEADER) {
+        let what = format!("the backup from {node} was corrupted in transfer");
         return Err(ReconcileError::Mismatch(what));
     }
     Ok((node, backup, file))
@@ -68,10 +68,10 @@ pub async fn back_up(site: &Site) -> Result<(NodeName, Backup, Vec<u8>), Reconci
 async fn make(site: &Site, but: Option<&NodeName>) -> Result<(NodeName, Backup), ReconcileError> {
     let path = site.lab.paths().record();
     let record = std::fs::read(&path).map_err(|source| ReconcileError::File { path, source })?;
-    let mut makers = makers(&site.plan, but)?.into_iter();
+    let mut backup_nodes = backup_nodes(&site.plan, but)?.into_iter();
     let mut failed = None;
     loop {
-        let node = match control_plane::member_of(site, makers.by_ref()).await {
+        let node = match control_plane::member_of(site, backup_nodes.by_ref()).await {
             Ok(node) => node,
             Err(error) => return Err(failed.unwrap_or(error)),
         };
@@ -85,16 +85,22 @@ async fn make(site: &Site, but: Option<&NodeName>) -> Result<(NodeName, Backup),
 /// Makes a backup on one node and runs the restore's checks on it. Older backups are deleted only after it has passed.
 async fn make_on(site: &Site, node: &NodeName, record: &[u8]) -> Result<Backup, ReconcileError> {
     let Some(plan) = &site.plan.backup else {
-        return Err(ReconcileError::Mismatch("no backup is planned".to_owned()));
+        return Err(ReconcileError::Mismatch(
+            "cluster.yaml has no `backup` section".to_owned(),
+        ));
     };
     let cluster = &site.plan.cluster;
     let made = command(site, node, plan).await?.stdin(record);
     // The output contains the cluster's keys; `run_bytes` keeps it out of errors.
-    let output = made.deadline(MADE).at_most(usize::MAX).run_bytes().await?;
+    let output = made
+        .deadline(BACKUP_TIMEOUT)
+        .at_most(usize::MAX)
+        .run_bytes()
+        .await?;
     let (archive, last_line) = split(&output);
-    let mut backup = described(&String::from_utf8_lossy(last_line), cluster).map_err(|why| {
+    let mut backup = parse_result(&String::from_utf8_lossy(last_line), cluster).map_err(|why| {
         ReconcileError::Mismatch(format!(
-            "the backup that {node} made is not described: {why}"
+            "cannot read the result of the backup script on {node}: {why}"
         ))
     })?;
     let name = backup.path.file_name().unwrap_or_default();
@@ -125,7 +131,7 @@ async fn command(
     node: &NodeName,
     plan: &BackupPlan,
 ) -> Result<Command, ReconcileError> {
-    if planned(site, node)?.adopted {
+    if !planned(site, node)?.kind().has_regent_image() {
         adopted::lend(site, node, &["age", "etcdctl", "etcdutl"]).await?;
     }
     let script = adopted::lent("backup", script(&site.plan.cluster, &[], plan).into());
@@ -159,7 +165,7 @@ fn check(site: &Site, name: &str, archive: &[u8]) -> Result<String, BackupError>
 
 /// Reads the last line of the script. The backup has its name on this machine too, so it must be one that the script gives: whoever has taken the
 /// node over would have another file replaced.
-fn described(said: &str, cluster: &ClusterName) -> Result<Backup, String> {
+fn parse_result(said: &str, cluster: &ClusterName) -> Result<Backup, String> {
     let last = said.lines().last().unwrap_or_default();
     let backup: Backup = serde_json::from_str(last).map_err(|error| error.to_string())?;
     let name = backup.path.file_name().unwrap_or_default();
@@ -171,23 +177,27 @@ fn described(said: &str, cluster: &ClusterName) -> Result<Backup, String> {
     };
     match own.is_some_and(plain) {
         true => Ok(backup),
-        false => Err(format!("its name is {name:?}")),
+        false => Err(format!("unexpected file name {name:?}")),
     }
 }
 
 /// The nodes that can make one: first those that have the script, then somebody else's.
-fn makers<'a>(plan: &'a Plan, but: Option<&NodeName>) -> Result<Vec<&'a NodePlan>, ReconcileError> {
+fn backup_nodes<'a>(
+    plan: &'a Plan,
+    but: Option<&NodeName>,
+) -> Result<Vec<&'a NodePlan>, ReconcileError> {
     let others = plan.control_plane().filter(|node| Some(&node.name) != but);
-    let mut makers: Vec<_> = others
-        .filter(|node| !node.adopted || node.has_member())
+    let mut backup_nodes: Vec<_> = others
+        .filter(|node| node.kind().has_regent_image() || node.has_member())
         .collect();
-    makers.sort_by_key(|node| node.adopted);
-    match makers.is_empty() {
-        false => Ok(makers),
+    backup_nodes.sort_by_key(|node| !node.kind().has_regent_image());
+    match backup_nodes.is_empty() {
+        false => Ok(backup_nodes),
         true => Err(ReconcileError::Refused(vec![Refusal {
             node: None,
-            seen: "a control-plane node makes backups, and there is none to do it".to_owned(),
-            mend: "name a server for one in the file, then `regent up`".to_owned(),
+            seen: "no control-plane node can make a backup".to_owned(),
+            mend: "add a server for a control-plane node to cluster.yaml, then run `regent up`"
+                .to_owned(),
         }])),
     }
 }
@@ -198,10 +208,14 @@ pub(in crate::reconcile) async fn keep_one_elsewhere(site: &Site, node: &NodeNam
         return;
     }
     let said = match make(site, Some(node)).await {
-        Ok((other, _)) => format!("{other} has made a backup: those on {node} go with it"),
+        Ok((other, _)) => {
+            format!("{other} has made a backup, because those on {node} are deleted with the node")
+        }
         Err(error) => {
             let why = chain(&error);
-            let said = format!("the backups on {node} go with it, and nobody makes another: {why}");
+            let said = format!(
+                "the backups on {node} are deleted with the node, and no other node could make one: {why}"
+            );
             return site.events.warn(said);
         }
     };

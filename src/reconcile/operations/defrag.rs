@@ -14,16 +14,16 @@ use crate::reconcile::observe::{ObserveTimeouts, client, look_at_etcd};
 use crate::reconcile::{ReconcileError, Refusal, wait};
 
 /// A member writes its whole database anew, some ten megabytes a second on a slow disk; etcd advises against more than 8 GB.
-const DEFRAGMENT: Duration = Duration::from_secs(900);
+const DEFRAGMENT_TIMEOUT: Duration = Duration::from_secs(900);
 
 /// A member that has answered nobody for so long has much to catch up on, and does within seconds.
-const CAUGHT_UP: Duration = Duration::from_secs(60);
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Between two looks.
 const PAUSE: Duration = Duration::from_millis(200);
 
 /// How far behind the leader a member may be: what is written while it is looked at.
-const BEHIND: u64 = 100;
+const MAX_LAG: u64 = 100;
 
 /// What became of a member's database.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -46,14 +46,14 @@ pub async fn defragment(site: &Site) -> Result<(Vec<Defragmented>, usize), Recon
     if site.plan.existing_etcd.is_some() {
         return Err(ReconcileError::Refused(vec![Refusal {
             node: None,
-            seen: "regent only looks at an etcd that it has not made".to_owned(),
-            mend: "`etcdctl defrag`, with its own endpoints and certificates, does it".to_owned(),
+            seen: "regent does not change an external etcd that it did not create".to_owned(),
+            mend: "run `etcdctl defrag` with that etcd's endpoints and certificates".to_owned(),
         }]));
     }
     let seen = look_at_etcd(site, &[]).await;
     let client = client(site, ObserveTimeouts::to_act(site.plan.driver).etcd).await?;
     let Some(leader) = leader(site, &seen).filter(|_| seen.quorum) else {
-        return Err(refused(None, "etcd has no quorum now"));
+        return Err(refused(None, "etcd has no quorum"));
     };
     let newest = seen
         .statuses
@@ -61,7 +61,7 @@ pub async fn defragment(site: &Site) -> Result<(Vec<Defragmented>, usize), Recon
         .map_or(0, |status| status.revision);
     // All revisions are gone through, a thousand at a time.
     client
-        .patient(DEFRAGMENT)
+        .patient(DEFRAGMENT_TIMEOUT)
         .compact(client_address(leader.address), newest)
         .await?;
     // Who is to join a full etcd cannot, before this has made room.
@@ -73,7 +73,7 @@ pub async fn defragment(site: &Site) -> Result<(Vec<Defragmented>, usize), Recon
         .filter(counted);
     let mut done = Vec::new();
     for node in followers.chain([leader]) {
-        done.push(one(site, &client, node).await?);
+        done.push(defragment_member(site, &client, node).await?);
     }
     let alarms = client.disarm(client_address(leader.address)).await?;
     Ok((done, alarms))
@@ -85,14 +85,14 @@ fn leader<'a>(site: &'a Site, seen: &Etcd) -> Option<&'a NodePlan> {
 }
 
 /// One member, while the others have a quorum without it.
-async fn one(
+async fn defragment_member(
     site: &Site,
     client: &Client,
     node: &NodePlan,
 ) -> Result<Defragmented, ReconcileError> {
     let seen = look_at_etcd(site, &[]).await;
     let member = seen.member(node);
-    let member = member.ok_or_else(|| refused(Some(node), "etcd does not count it"))?;
+    let member = member.ok_or_else(|| refused(Some(node), "the node is not an etcd member"))?;
     seen.can_miss(member)
         .map_err(|why| refused(Some(node), &why))?;
     let before = seen
@@ -100,10 +100,10 @@ async fn one(
         .get(&node.name)
         .map_or(0, |status| status.size);
     let at = client_address(node.address);
-    client.patient(DEFRAGMENT).defragment(at).await?;
+    client.patient(DEFRAGMENT_TIMEOUT).defragment(at).await?;
     let after = caught_up(client, node, &seen).await?;
     site.events.note(format!(
-        "{}: etcd's database had {} and has {}",
+        "{}: defragmented etcd's database from {} to {}",
         node.name,
         mebibytes(before),
         mebibytes(after)
@@ -122,11 +122,14 @@ pub(in crate::reconcile) async fn caught_up(
     before: &Etcd,
 ) -> Result<u64, ReconcileError> {
     let indices = before.statuses.values().map(|status| status.raft_index);
-    let wanted = indices.max().unwrap_or(0).saturating_sub(BEHIND);
-    let caught_up = wait::until(CAUGHT_UP, PAUSE, async || {
+    let wanted = indices.max().unwrap_or(0).saturating_sub(MAX_LAG);
+    let caught_up = wait::until(CATCH_UP_TIMEOUT, PAUSE, async || {
         match client.status(client_address(node.address)).await {
             Ok(status) if status.leader != 0 && status.raft_index >= wanted => Ok(status.size),
-            Ok(status) => Err(format!("it is at entry {} of {wanted}", status.raft_index)),
+            Ok(status) => Err(format!(
+                "it is at Raft index {} of {wanted}",
+                status.raft_index
+            )),
             Err(error) => Err(chain(&error)),
         }
     });
@@ -136,7 +139,7 @@ pub(in crate::reconcile) async fn caught_up(
 fn refused(node: Option<&NodePlan>, why: &str) -> ReconcileError {
     ReconcileError::Refused(vec![Refusal {
         node: node.map(|node| node.name.clone()),
-        seen: format!("etcd is not defragmented now: {why}"),
-        mend: "`regent up` brings the other members back first".to_owned(),
+        seen: format!("cannot defragment etcd: {why}"),
+        mend: "run `regent up` first to repair the other members".to_owned(),
     }])
 }

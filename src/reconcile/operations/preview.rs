@@ -30,13 +30,13 @@ pub struct Preview {
 impl Preview {
     /// From nothing, nothing but a backup, or a cluster that somebody else has made.
     pub fn of_first(wanted: &Plan, run: ReconcileProgress) -> Self {
-        let world = ObservedState {
+        let observed = ObservedState {
             run,
             ..planner::before_up(wanted)
         };
-        let mut preview = Self::from(wanted, None, &world);
+        let mut preview = Self::from(wanted, None, &observed);
         // A backup brings the files that flags name.
-        if !world.run.backup {
+        if !observed.run.backup {
             preview
                 .refusals
                 .extend(preflight::check_new_cluster(wanted));
@@ -48,13 +48,13 @@ impl Preview {
     pub(in crate::reconcile) fn of_replacement(
         plan: &Plan,
         node: &NodeName,
-        mut world: ObservedState,
+        mut observed: ObservedState,
     ) -> Self {
         let mut without = plan.clone();
         without.nodes.retain(|kept| kept.name != *node);
-        let refusals = next(&without, Some(plan), &world).refusals;
-        let mut rounds = planner::foresee(&without, Some(plan), &mut world);
-        rounds.extend(planner::foresee(plan, Some(plan), &mut world));
+        let refusals = next(&without, Some(plan), &observed).refusals;
+        let mut rounds = planner::foresee(&without, Some(plan), &mut observed);
+        rounds.extend(planner::foresee(plan, Some(plan), &mut observed));
         Self { rounds, refusals }
     }
 
@@ -67,7 +67,7 @@ impl Preview {
         }
     }
 
-    fn from(wanted: &Plan, recorded: Option<&Plan>, world: &ObservedState) -> Self {
+    fn from(wanted: &Plan, recorded: Option<&Plan>, observed: &ObservedState) -> Self {
         let others = recreation::others(recorded, wanted);
         if let Some(refusal) = recreation::only_copy(&others, wanted) {
             return Self {
@@ -76,22 +76,23 @@ impl Preview {
             };
         }
         let mut step = match recorded {
-            Some(now) => recreation::as_they_are(now, wanted),
+            Some(now) => recreation::with_current_settings(now, wanted),
             None => wanted.clone(),
         };
-        let refusals = next(&step, recorded, world).refusals;
-        let mut after = world.clone();
+        let refusals = next(&step, recorded, observed).refusals;
+        let mut after = observed.clone();
         let mut rounds = planner::foresee(&step, recorded, &mut after);
         let known = after.api.seen().map_or(&[][..], |api| &api.nodes);
         let outdated = upgrade::outdated(wanted, known);
         // Who is to be made with something else leaves and comes back.
-        let anew = |node: &&NodePlan| others.contains(&node.name) || outdated.contains(&node.name);
-        for node in wanted.nodes.iter().filter(anew) {
+        let to_recreate =
+            |node: &&NodePlan| others.contains(&node.name) || outdated.contains(&node.name);
+        for node in wanted.nodes.iter().filter(to_recreate) {
             let before = step.clone();
             step.nodes.retain(|kept| kept.name != node.name);
             rounds.extend(planner::foresee(&step, Some(&before), &mut after));
             step = before;
-            recreation::as_wanted(&mut step, &[node]);
+            recreation::apply_wanted_settings(&mut step, &[node]);
             rounds.extend(planner::foresee(&step, Some(&step), &mut after));
         }
         Self { rounds, refusals }
@@ -110,18 +111,18 @@ pub async fn preview(
 ) -> Result<Preview, ReconcileError> {
     check_reachable(site.lab.paths(), wanted)?;
     let recorded = recorded(site)?;
-    let world = ObservedState {
+    let observed = ObservedState {
         run,
         ..dispatch::look(site).await?
     };
-    let mut preview = Preview::from(wanted, recorded.as_ref(), &world);
+    let mut preview = Preview::from(wanted, recorded.as_ref(), &observed);
     if let Some(now) = &recorded {
-        let obstacles = upgrade::obstacles_now(site, now, wanted, world.run.removed_apis).await;
+        let obstacles = upgrade::obstacles_now(site, now, wanted, observed.run.removed_apis).await;
         preview.refusals.extend(obstacles);
         crate::reconcile::actions::etcd_patch::announce(site, now, wanted).await;
     }
     let operation = Operation {
-        lost: world.run.lost,
+        lost: observed.run.lost,
         ..Operation::to(wanted)
     };
     let report = Box::pin(preflight::check(site, &operation)).await?;
@@ -148,7 +149,7 @@ impl fmt::Display for Preview {
             writeln!(f, "  !  {refusal}")?;
         }
         if self.rounds.is_empty() && self.refusals.is_empty() {
-            writeln!(f, "the cluster is as planned, nothing is to be done")?;
+            writeln!(f, "the cluster matches cluster.yaml; nothing to do")?;
         }
         Ok(())
     }
@@ -208,13 +209,13 @@ mod tests {
     #[test]
     fn a_preview_is_what_is_still_to_do() {
         let (two, three) = (plan(2), plan(3));
-        let world = after_up(&two);
-        let nothing = Preview::from(&two, Some(&two), &world);
+        let observed = after_up(&two);
+        let nothing = Preview::from(&two, Some(&two), &observed);
         assert_eq!(
             nothing.to_string(),
-            "the cluster is as planned, nothing is to be done\n"
+            "the cluster matches cluster.yaml; nothing to do\n"
         );
-        let text = Preview::from(&three, Some(&two), &world).to_string();
+        let text = Preview::from(&three, Some(&two), &observed).to_string();
         assert!(text.starts_with("  1  w3: start\n"), "{text}");
         assert!(text.contains("w3: kubeadm join, as worker"), "{text}");
         assert!(!text.contains("m1: kubeadm"), "{text}");
@@ -229,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn who_is_to_have_another_size_leaves_and_comes_back() {
+    fn resized_node_is_recreated() {
         let wanted = planned(|spec| spec.workers.memory = Memory::gib(3));
         let now = plan(2);
         let text = Preview::from(&wanted, Some(&now), &after_up(&now)).to_string();
@@ -247,7 +248,7 @@ mod tests {
 
     /// It was said that nothing is to be done.
     #[test]
-    fn who_cannot_be_made_anew_is_named() {
+    fn node_that_cannot_be_recreated_is_named() {
         let plan =
             |cpus| planned(|spec| (spec.control_plane.count, spec.control_plane.cpus) = (1, cpus));
         let (now, wanted) = (plan(2), plan(4));
@@ -258,14 +259,14 @@ mod tests {
 
     /// What `up` would do in a cluster that is as planned, but for the version.
     fn upgraded(now: &Plan, wanted: &Plan) -> String {
-        let mut world = after_up(now);
-        let Api::Answers(api) = &mut world.api else {
-            panic!("{:?}", world.api)
+        let mut observed = after_up(now);
+        let Api::Answers(api) = &mut observed.api else {
+            panic!("{:?}", observed.api)
         };
         api.told = Some(KubeadmSettings::of(now).unwrap());
         let proxy = format!("registry.k8s.io/kube-proxy:v{}", now.kubernetes);
         api.addons = [("kube-proxy".to_owned(), proxy)].into();
-        Preview::from(wanted, Some(now), &world).to_string()
+        Preview::from(wanted, Some(now), &observed).to_string()
     }
 
     #[test]
@@ -286,7 +287,7 @@ mod tests {
     }
 
     #[test]
-    fn who_stays_is_upgraded_and_used_again_before_the_next() {
+    fn in_place_upgrade_uncordons_each_node_before_the_next() {
         let mut wanted = of("1.36");
         (wanted.upgrade, wanted.workers_at_once) = (UpgradeStrategy::InPlace, 2);
         let text = upgraded(&of("1.35"), &wanted);
@@ -318,7 +319,7 @@ mod tests {
 
     /// Nothing is left of the machines: the keys and the data are the backup's, and the rest is made of them.
     #[test]
-    fn a_first_cluster_may_be_a_backup_s() {
+    fn first_cluster_can_come_from_a_backup() {
         let run = ReconcileProgress {
             backup: true,
             ..ReconcileProgress::default()
@@ -342,7 +343,7 @@ mod tests {
     }
 
     #[test]
-    fn programs_read_it_action_by_action() {
+    fn json_lists_each_action() {
         let first = serde_json::to_value(Preview::of_first(&plan(0), ReconcileProgress::default()))
             .unwrap();
         assert_eq!(first["rounds"][0][0]["action"], "start");

@@ -7,7 +7,7 @@ use crate::plan::{NodePlan, NodeRole, Plan};
 use crate::reconcile::Refusal;
 
 /// What a node of a plan is made with.
-fn made_with(plan: &Plan, node: &NodePlan) -> (Memory, u8, String, SecretsCipher) {
+fn creation_settings(plan: &Plan, node: &NodePlan) -> (Memory, u8, String, SecretsCipher) {
     (node.memory, node.cpus, plan.settings_on(node), node.secrets)
 }
 
@@ -16,20 +16,21 @@ fn made_with(plan: &Plan, node: &NodePlan) -> (Memory, u8, String, SecretsCipher
 pub(in crate::reconcile) fn others(recorded: Option<&Plan>, wanted: &Plan) -> Vec<NodeName> {
     let only = wanted.nodes_with(NodeRole::LoadBalancer).count() == 1;
     let others = wanted.nodes.iter().filter(|node| {
-        let now = recorded.and_then(|plan| Some(made_with(plan, plan.node(&node.name)?)));
-        let differs = now.is_some_and(|now| now != made_with(wanted, node));
+        let now = recorded.and_then(|plan| Some(creation_settings(plan, plan.node(&node.name)?)));
+        let differs = now.is_some_and(|now| now != creation_settings(wanted, node));
         differs && !(only && node.role == NodeRole::LoadBalancer)
     });
     others.map(|node| node.name.clone()).collect()
 }
 
 /// The wanted plan, in which nodes are made with what they have now.
-pub(in crate::reconcile) fn as_they_are(now: &Plan, wanted: &Plan) -> Plan {
+pub(in crate::reconcile) fn with_current_settings(now: &Plan, wanted: &Plan) -> Plan {
     let mut plan = wanted.clone();
     for node in &mut plan.nodes {
         match now.node(&node.name) {
             Some(before) => {
-                (node.memory, node.cpus, node.settings, node.secrets) = made_with(now, before);
+                (node.memory, node.cpus, node.settings, node.secrets) =
+                    creation_settings(now, before);
             }
             // Who comes is one of those that are there, until all of them encrypt Secrets.
             None if node.role == NodeRole::ControlPlane => node.secrets = now.secrets(),
@@ -40,7 +41,7 @@ pub(in crate::reconcile) fn as_they_are(now: &Plan, wanted: &Plan) -> Plan {
 }
 
 /// Has nodes of a plan on the way be as wanted.
-pub(in crate::reconcile) fn as_wanted(plan: &mut Plan, wanted: &[&NodePlan]) {
+pub(in crate::reconcile) fn apply_wanted_settings(plan: &mut Plan, wanted: &[&NodePlan]) {
     for node in &mut plan.nodes {
         if let Some(wanted) = wanted.iter().find(|wanted| wanted.name == node.name) {
             node.clone_from(wanted);
@@ -58,16 +59,17 @@ pub(in crate::reconcile) fn only_copy(others: &[NodeName], wanted: &Plan) -> Opt
     let (node, mend) = match only(NodeRole::Etcd) {
         Some(node) => (
             node,
-            "leave them as they are: etcd on a single node has them for life",
+            "undo the change: a single etcd node cannot be recreated",
         ),
         None => (
             only(NodeRole::ControlPlane)?,
-            "have three control-plane nodes in the file, with these as they are, then `regent up`; then change them",
+            "undo the change, scale to three control-plane nodes with `regent up`, then make the change again",
         ),
     };
     Some(Refusal {
         node: Some(node.name.clone()),
-        seen: "the file has another size, other flags or patches, or another `encryption` for it, for which a node is made anew, and it has the only copy of the cluster's data"
+        seen: "cluster.yaml changes its size, flags, patches or `encryption`, which requires recreating the node, but it \
+         has the only copy of the cluster's data"
             .to_owned(),
         mend: mend.to_owned(),
     })
@@ -79,7 +81,7 @@ mod tests {
     use crate::plan::derive::tests::planned as plan;
 
     #[test]
-    fn who_stays_and_changes_is_made_anew() {
+    fn node_with_changed_settings_is_recreated() {
         let now = plan(|_| {});
         let wanted = plan(|spec| {
             spec.workers.memory = Memory::gib(3);
@@ -100,7 +102,7 @@ mod tests {
         assert_eq!(names(Some(&two(2)), &two(1)), ["lb1", "lb2"]);
         assert_eq!(names(None, &wanted), [""; 0]);
         assert_eq!(names(Some(&wanted), &wanted), [""; 0]);
-        let step = as_they_are(&now, &wanted);
+        let step = with_current_settings(&now, &wanted);
         assert_eq!(names(Some(&now), &step), [""; 0]);
         assert_eq!(
             step.node(&"w3".parse().unwrap()).unwrap().memory,

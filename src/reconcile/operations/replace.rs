@@ -1,6 +1,7 @@
 //! A node that is sick, replaced by a new one of the same name.
 
-use crate::config::{Connect, UpgradeStrategy};
+use crate::config::UpgradeStrategy;
+use crate::infra::provider::Capabilities;
 use crate::infra::site::Site;
 use crate::name::NodeName;
 use crate::plan::{NodePlan, NodeRole, Plan};
@@ -10,7 +11,7 @@ use crate::reconcile::actions::{etcd_patch, images};
 use crate::reconcile::control_loop::{Outcome, Worked, bring, drive, recorded};
 use crate::reconcile::lookup::planned;
 use crate::reconcile::observe::state::ObservedState;
-use crate::reconcile::operations::after_failure::wind_up;
+use crate::reconcile::operations::after_failure::clean_up_on_error;
 use crate::reconcile::operations::{adopted, upgrade};
 use crate::reconcile::preflight::{self, Operation};
 use crate::reconcile::{Action, Preview, ReconcileError, Refusal};
@@ -18,15 +19,15 @@ use crate::store::image::NodeImage;
 
 /// A site that a node leaves to come back. What the cluster lacks without it, the new one brings: nothing waits for that
 /// meanwhile.
-struct Without<'a>(Reconciler<'a>);
+struct DuringRemoval<'a>(Reconciler<'a>);
 
-impl Worked for Without<'_> {
+impl Worked for DuringRemoval<'_> {
     async fn look(&self) -> Result<ObservedState, ReconcileError> {
-        let mut world = self.0.look().await?;
-        for check in &mut world.checks {
+        let mut observed = self.0.look().await?;
+        for check in &mut observed.checks {
             check.missing = None;
         }
-        Ok(world)
+        Ok(observed)
     }
 
     async fn act(&self, action: &Action) -> Result<Outcome, ReconcileError> {
@@ -47,12 +48,12 @@ pub async fn replace(
 ) -> Result<(), ReconcileError> {
     let nodes = std::slice::from_ref(node);
     check_replaceable(site, image, nodes)?;
-    spare_others(site).await?;
+    refuse_unrecorded_nodes(site).await?;
     Box::pin(preflight::require(site, &operation(site, node), Vec::new())).await?;
     let mut step = site.clone();
     let images = upgrade::images_of_addons(site, NOTICED).await?;
     step.plan.images.extend(images);
-    wind_up(site, Box::pin(make_anew(&step, image, nodes)).await).await?;
+    clean_up_on_error(site, Box::pin(recreate(&step, image, nodes)).await).await?;
     // An upgrade that is under way still is, and has its way back.
     Ok(site.lab.came_to(&site.plan)?)
 }
@@ -64,9 +65,9 @@ pub(crate) async fn preview_replace(
     node: &NodeName,
 ) -> Result<Preview, ReconcileError> {
     check_replaceable(site, image, std::slice::from_ref(node))?;
-    spare_others(site).await?;
-    let world = dispatch::look(site).await?;
-    let mut preview = Preview::of_replacement(&site.plan, node, world);
+    refuse_unrecorded_nodes(site).await?;
+    let observed = dispatch::look(site).await?;
+    let mut preview = Preview::of_replacement(&site.plan, node, observed);
     let report = Box::pin(preflight::check(site, &operation(site, node))).await?;
     preview.refusals.extend(report.conclude(site));
     Ok(preview)
@@ -101,7 +102,7 @@ fn check_replaceable(
 }
 
 /// Recreates nodes on the way to another plan. They leave and come back together.
-pub(in crate::reconcile) async fn make_anew(
+pub(in crate::reconcile) async fn recreate(
     site: &Site,
     image: &NodeImage,
     nodes: &[NodeName],
@@ -113,7 +114,7 @@ pub(in crate::reconcile) async fn make_anew(
     // Meanwhile nobody is upgraded in place: etcd would miss two members.
     without.plan.upgrade = UpgradeStrategy::Replace;
     let recorded = recorded(site)?;
-    let run = Without(Reconciler::new(&without, image));
+    let run = DuringRemoval(Reconciler::new(&without, image));
     let left = drive(&without.plan, recorded.as_ref(), &run).await;
     if let Err(error) = left {
         let there = run.look().await?.domains;
@@ -133,7 +134,7 @@ pub(in crate::reconcile) async fn make_anew(
 }
 
 /// Refuses while nodes are there that are on no record: they would go as what nobody has asked for.
-async fn spare_others(site: &Site) -> Result<(), ReconcileError> {
+async fn refuse_unrecorded_nodes(site: &Site) -> Result<(), ReconcileError> {
     let there = site.provider.nodes().await?;
     let others = there.iter().map(|(name, _)| name);
     let others = others.filter(|name| site.plan.node(name).is_none());
@@ -144,10 +145,10 @@ async fn spare_others(site: &Site) -> Result<(), ReconcileError> {
     Err(ReconcileError::Refused(vec![Refusal {
         node: None,
         seen: format!(
-            "{} would go, too: the `regent up` before this has not come to its end",
+            "{} would be deleted too, because the previous `regent up` did not finish",
             others.join(", ")
         ),
-        mend: "nothing was done; `regent up` first, or `regent rollback`".to_owned(),
+        mend: "nothing was changed; run `regent up` or `regent rollback` first".to_owned(),
     }]))
 }
 
@@ -158,15 +159,15 @@ pub(in crate::reconcile) fn need(
     plan: &Plan,
     earlier: &[NodeImage],
 ) -> Result<(), ReconcileError> {
-    let kept = plan.connect == Connect::Machines && earlier.is_empty();
+    let kept = Capabilities::of(plan).keeps_images && earlier.is_empty();
     if kept || image.is_there() {
         return Ok(());
     }
     Err(ReconcileError::Refused(vec![Refusal {
         node: None,
-        seen: "the store has lost what a new node would boot; nothing was done".to_owned(),
+        seen: "the image for a new node is missing from the store; nothing was changed".to_owned(),
         mend: format!(
-            "`regent up`, with Kubernetes {} in the file, makes it again",
+            "run `regent up` with Kubernetes {} in cluster.yaml to rebuild it",
             plan.kubernetes
         ),
     }]))
@@ -174,8 +175,8 @@ pub(in crate::reconcile) fn need(
 
 /// Why a node cannot leave to come back: somebody else has set it up, or it is the only one of its role.
 pub(in crate::reconcile) fn refusal(plan: &Plan, node: &NodePlan) -> Option<Refusal> {
-    if node.adopted {
-        return Some(adopted::stays(node));
+    if !node.kind().is_recreatable() {
+        return Some(adopted::not_recreatable(node));
     }
     if plan.nodes_with(node.role).count() > 1 {
         return None;
@@ -183,19 +184,20 @@ pub(in crate::reconcile) fn refusal(plan: &Plan, node: &NodePlan) -> Option<Refu
     let name = &node.name;
     let (seen, mend) = match node.role {
         NodeRole::LoadBalancer => (
-            "nobody reaches the API without a load balancer",
+            "the API is unreachable without its only load balancer",
             format!(
-                "have two in the file, then `regent up`; or boot it anew, from its disk: `regent node cut {name}` and `regent up`"
+                "add a second one to cluster.yaml and run `regent up`; or reboot it from its disk with `regent node \
+                 cut {name}` and `regent up`"
             ),
         ),
         NodeRole::ControlPlane => (
             "it has the only copy of the cluster's data or keys",
-            "have more control-plane nodes in the file, then `regent up`, then replace it"
+            "add control-plane nodes to cluster.yaml and run `regent up`, then replace it"
                 .to_owned(),
         ),
         NodeRole::Etcd => (
             "it has the only copy of the cluster's data",
-            "a cluster whose etcd has three nodes can have each of them replaced".to_owned(),
+            "etcd nodes can be replaced only in a cluster that has three of them".to_owned(),
         ),
         NodeRole::Worker => return None,
     };
@@ -209,11 +211,12 @@ pub(in crate::reconcile) fn refusal(plan: &Plan, node: &NodePlan) -> Option<Refu
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::config::Connect;
     use crate::plan::derive::tests::planned;
 
     /// A store that was cleared on this machine kept a cluster on servers from being restored.
     #[test]
-    fn servers_have_what_their_nodes_were_made_of() {
+    fn servers_keep_the_image_that_the_store_has_lost() {
         let lost = NodeImage {
             root: "/nowhere".into(),
             containerd: "/nowhere".into(),

@@ -5,19 +5,18 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use crate::clients::kubernetes::Kubernetes;
-use crate::infra::provider::Boot;
+use crate::infra::provider::{Boot, Capabilities};
 use crate::infra::site::Site;
 use crate::name::NodeName;
 use crate::plan::{NodePlan, NodeRole, Plan};
 use crate::reconcile::actions::dispatch::Reconciler;
 use crate::reconcile::actions::etcd_patch;
 use crate::reconcile::actions::load_balancer::NOTICED;
-use crate::reconcile::actions::membership::served;
 use crate::reconcile::control_loop::{
     Outcome, Worked, bring, check_reachable, recorded, until_it_answers,
 };
-use crate::reconcile::operations::after_failure::wind_up;
-use crate::reconcile::operations::replace::{self, make_anew};
+use crate::reconcile::operations::after_failure::clean_up_on_error;
+use crate::reconcile::operations::replace::{self, recreate};
 use crate::reconcile::operations::{recreation, rotate, upgrade};
 use crate::reconcile::preflight::{self, Operation};
 use crate::reconcile::{Action, ReconcileError, Refusal};
@@ -42,31 +41,31 @@ pub struct UpOptions {
 pub async fn up(
     site: &Site,
     image: &NodeImage,
-    accepted: &UpOptions,
+    options: &UpOptions,
 ) -> Result<Outcome, ReconcileError> {
     check_reachable(site.lab.paths(), &site.plan)?;
-    let mut operation = accepted.operation(&site.plan);
-    if accepted.renewal {
+    let mut operation = options.operation(&site.plan);
+    if options.renewal {
         let (_, replaceable) = on_other_images(site, image).await?;
         operation.recreate = replaceable.iter().map(|node| node.name.clone()).collect();
     }
     // This comes before any repair: an API server that is recreated forgets which removed APIs clients asked for.
-    let obstacles = obstacles(site, &site.plan, accepted).await;
+    let obstacles = obstacles(site, &site.plan, options).await;
     Box::pin(preflight::require(site, &operation, obstacles)).await?;
-    let result = Box::pin(carry_out(site, image, accepted, &operation)).await;
-    wind_up(site, result).await
+    let result = Box::pin(carry_out(site, image, options, &operation)).await;
+    clean_up_on_error(site, result).await
 }
 
 /// Refuses what [`up`] would refuse for the `wanted` plan until the user acts. Needs no image, and changes nothing.
 pub(crate) async fn screen(
     site: &Site,
     wanted: &Plan,
-    accepted: &UpOptions,
+    options: &UpOptions,
 ) -> Result<(), ReconcileError> {
-    let obstacles = obstacles(site, wanted, accepted).await;
+    let obstacles = obstacles(site, wanted, options).await;
     Box::pin(preflight::screen(
         site,
-        &accepted.operation(wanted),
+        &options.operation(wanted),
         obstacles,
     ))
     .await
@@ -83,11 +82,11 @@ impl UpOptions {
 }
 
 /// What speaks against the wanted plan itself, whatever runs in the cluster's pods.
-async fn obstacles(site: &Site, wanted: &Plan, accepted: &UpOptions) -> Vec<Refusal> {
+async fn obstacles(site: &Site, wanted: &Plan, options: &UpOptions) -> Vec<Refusal> {
     let Some(now) = site.lab.record().plan else {
         return Vec::new();
     };
-    let mut obstacles = upgrade::obstacles_now(site, &now, wanted, accepted.removed_apis).await;
+    let mut obstacles = upgrade::obstacles_now(site, &now, wanted, options.removed_apis).await;
     obstacles.extend(recreation::only_copy(
         &recreation::others(Some(&now), wanted),
         wanted,
@@ -99,7 +98,7 @@ async fn obstacles(site: &Site, wanted: &Plan, accepted: &UpOptions) -> Vec<Refu
 async fn carry_out(
     site: &Site,
     image: &NodeImage,
-    accepted: &UpOptions,
+    options: &UpOptions,
     operation: &Operation<'_>,
 ) -> Result<Outcome, ReconcileError> {
     let record = site.lab.record();
@@ -110,12 +109,12 @@ async fn carry_out(
         Some((now, before)) => {
             // The way back is taken where the way forward fails.
             let forward = now.kubernetes < site.plan.kubernetes;
-            let mut lost = accepted.lost.clone();
+            let mut lost = options.lost.clone();
             if forward {
                 let mut as_it_is = site.clone();
                 as_it_is.plan.kubernetes = now.kubernetes;
-                Box::pin(reach(&as_it_is, &before, &std::mem::take(&mut lost))).await?;
-                let seen = upgrade::obstacles(&as_it_is, &site.plan, accepted.removed_apis).await?;
+                Box::pin(roll_out(&as_it_is, &before, &std::mem::take(&mut lost))).await?;
+                let seen = upgrade::obstacles(&as_it_is, &site.plan, options.removed_apis).await?;
                 // The repairs may have brought back an API that the first preflight could not ask.
                 Box::pin(preflight::require(site, operation, seen)).await?;
                 Box::pin(etcd_patch::before_upgrade(&as_it_is, &site.plan, image)).await?;
@@ -126,11 +125,11 @@ async fn carry_out(
                 run.act(&Action::Configuration).await?;
             }
             upgrade::begin(site, image)?;
-            Box::pin(reach(site, image, &lost)).await?
+            Box::pin(roll_out(site, image, &lost)).await?
         }
-        None => Box::pin(reach(site, image, &accepted.lost)).await?,
+        None => Box::pin(roll_out(site, image, &options.lost)).await?,
     };
-    if accepted.renewal && Box::pin(renew(site, image)).await? == Outcome::Changed {
+    if options.renewal && Box::pin(renew(site, image)).await? == Outcome::Changed {
         outcome = Outcome::Changed;
     }
     site.lab.brought_to(&site.plan)?;
@@ -159,7 +158,7 @@ async fn renew(site: &Site, image: &NodeImage) -> Result<Outcome, ReconcileError
     let (only, old) = on_other_images(site, image).await?;
     for node in only {
         site.events.warn(format!(
-            "{} goes on with the image that it has: no other node could do its work while it is made anew",
+            "{} keeps its old image: no other node could take over while it is recreated",
             node.name
         ));
     }
@@ -171,14 +170,14 @@ async fn renew(site: &Site, image: &NodeImage) -> Result<Outcome, ReconcileError
     }
     for together in batches(old.into_iter(), site.plan.workers_at_once) {
         let names: Vec<_> = together.iter().map(|node| node.name.clone()).collect();
-        make_anew(site, image, &names).await?;
+        recreate(site, image, &names).await?;
     }
     Ok(Outcome::Changed)
 }
 
 /// Everything else first, with what nodes are made with now; then one node after the other leaves as one that is replaced, and comes back as
 /// planned. What each has is on record, or known to the API, as soon as it has it, so that a run that is killed goes on.
-async fn reach(
+async fn roll_out(
     site: &Site,
     image: &NodeImage,
     lost: &BTreeSet<NodeName>,
@@ -186,53 +185,55 @@ async fn reach(
     let before = recorded(site)?;
     let mut step = site.clone();
     if let Some(now) = &before {
-        step.plan = recreation::as_they_are(now, &site.plan);
+        step.plan = recreation::with_current_settings(now, &site.plan);
     }
     let mut left = upgrade::left(site, Duration::ZERO).await;
-    let (mut mended, mut patience) = (false, NOTICED);
+    let (mut repaired, mut timeout) = (false, NOTICED);
     if left.is_err() {
         // Only the API knows who is left, and which images new nodes need.
-        if let Some(outcome) = mend_api(&step, image, before.as_ref()).await? {
-            (mended, patience) = (outcome == Outcome::Changed, served(site.plan.driver));
+        if let Some(outcome) = repair_api(&step, image, before.as_ref()).await? {
+            repaired = outcome == Outcome::Changed;
+            timeout = Capabilities::of(&site.plan).timeouts.api_start;
         }
-        left = upgrade::left(site, patience).await;
+        left = upgrade::left(site, timeout).await;
     }
     step.plan
         .images
-        .extend(upgrade::images_of_addons(site, patience).await?);
+        .extend(upgrade::images_of_addons(site, timeout).await?);
     let mut outside = left.unwrap_or_default().outside;
     if let Some(now) = &before {
-        outside.extend(half_made(site, now).await);
+        outside.extend(joining_with_old_flags(site, now).await);
     }
     for name in &outside {
-        make_anew(&step, image, std::slice::from_ref(name)).await?;
+        recreate(&step, image, std::slice::from_ref(name)).await?;
     }
     let outcome = bring(&Reconciler::without(&step, image, lost)).await?;
     // Whoever came is one of them.
     let others = recreation::others(recorded(site)?.as_ref(), &site.plan);
     let left = upgrade::left(site, NOTICED).await?;
     let outdated = left.outdated;
-    let anew = |node: &&NodePlan| others.contains(&node.name) || outdated.contains(&node.name);
-    let mut anew: Vec<_> = site.plan.nodes.iter().filter(anew).collect();
+    let to_recreate =
+        |node: &&NodePlan| others.contains(&node.name) || outdated.contains(&node.name);
+    let mut to_recreate: Vec<_> = site.plan.nodes.iter().filter(to_recreate).collect();
     if left.back {
         // No kubelet may be newer than an API server.
-        anew.sort_by_key(|node| node.role != NodeRole::Worker);
+        to_recreate.sort_by_key(|node| node.role != NodeRole::Worker);
     }
-    for together in batches(anew.into_iter(), site.plan.workers_at_once) {
-        recreation::as_wanted(&mut step.plan, &together);
+    for together in batches(to_recreate.into_iter(), site.plan.workers_at_once) {
+        recreation::apply_wanted_settings(&mut step.plan, &together);
         let names: Vec<_> = together.iter().map(|node| node.name.clone()).collect();
-        make_anew(&step, image, &names).await?;
+        recreate(&step, image, &names).await?;
     }
     let sealed = rotate::seal(site).await?;
-    let anew = [others, outdated, outside].concat();
-    match anew.is_empty() && !sealed && !mended {
+    let to_recreate = [others, outdated, outside].concat();
+    match to_recreate.is_empty() && !sealed && !repaired {
         true => Ok(outcome),
         false => Ok(Outcome::Changed),
     }
 }
 
 /// Works on a site until its API answers; none where it does not come so far. What fails now fails again, and is told then.
-async fn mend_api(
+async fn repair_api(
     site: &Site,
     image: &NodeImage,
     before: Option<&Plan>,
@@ -244,7 +245,7 @@ async fn mend_api(
 
 /// Nodes that were on their way into the cluster with other flags than the file has now, and that the API does not know: a component may not
 /// start with those.
-async fn half_made(site: &Site, now: &Plan) -> Vec<NodeName> {
+async fn joining_with_old_flags(site: &Site, now: &Plan) -> Vec<NodeName> {
     let others = site.plan.nodes.iter().filter(|node| {
         let stays = node.joins() && now.node(&node.name).is_some();
         stays && now.settings(node) != site.plan.settings(node)
@@ -283,7 +284,7 @@ mod tests {
     use crate::plan::derive::tests::planned;
 
     #[test]
-    fn so_many_workers_go_together_and_all_others_alone() {
+    fn only_workers_are_recreated_in_batches() {
         let plan = planned(|spec| spec.workers.count = 5);
         let names = |workers| -> Vec<String> {
             let nodes = plan.nodes.iter().filter(|node| node.joins());

@@ -18,7 +18,7 @@ pub use service_account_key::{Signed, rotate_service_account_key};
 pub(in crate::reconcile) use trust::trust;
 
 use crate::clients::kubernetes::{Kubernetes, patiently};
-use crate::config::Connect;
+use crate::infra::provider::Capabilities;
 use crate::infra::site::Site;
 use crate::plan::{NodePlan, Plan};
 use crate::reconcile::actions::load_balancer::NOTICED;
@@ -32,16 +32,18 @@ use crate::reconcile::{ReconcileError, Refusal};
 /// # Errors
 /// When these `keys`, which are in a file at `path`, are of no rotation.
 fn next(orders: &[Vec<u32>], keys: &str, path: &str) -> Result<Vec<u32>, ReconcileError> {
-    after(orders).ok_or_else(|| {
+    next_order(orders).ok_or_else(|| {
         refused(
-            &format!("control-plane nodes have {keys} that regent has not given them"),
-            &format!("see that {path} is the same on each"),
+            &format!(
+                "the control-plane nodes have {keys} that match no step of a rotation by regent"
+            ),
+            &format!("make {path} identical on all of them"),
         )
     })
 }
 
 /// First all can read by the new key, then they write by it, then the old one is of no use.
-fn after(orders: &[Vec<u32>]) -> Option<Vec<u32>> {
+fn next_order(orders: &[Vec<u32>]) -> Option<Vec<u32>> {
     let all = || orders.iter().flatten().copied();
     let (old, new) = (all().min()?, all().max()?);
     if old == new {
@@ -73,10 +75,10 @@ pub fn check_whole(site: &Site) -> Result<(), ReconcileError> {
         true => Ok(()),
         false => Err(refused(
             &format!(
-                "{} may have joined, and `regent up` has not come to its end",
+                "{} may have joined during a `regent up` that did not finish",
                 new.join(", ")
             ),
-            "`regent up` first: they need the same keys",
+            "run `regent up` first: these nodes need the same keys",
         )),
     }
 }
@@ -84,15 +86,15 @@ pub fn check_whole(site: &Site) -> Result<(), ReconcileError> {
 /// On servers people add and move nodes by hand. With other authorities one that the file does not name would be locked out, and one that is of
 /// another cluster now would be locked out of that.
 async fn check_nodes(site: &Site) -> Result<(), ReconcileError> {
-    if site.plan.connect != Connect::Machines {
+    if !Capabilities::of(&site.plan).existing_servers {
         return Ok(());
     }
     for node in site.plan.adopted() {
         if adopted::is_elsewhere(site, node).await? {
-            let seen = format!("{} is of another cluster now", node.name);
+            let seen = format!("{} now belongs to another cluster", node.name);
             return Err(refused(
                 &seen,
-                "take it out of `adopted`, and `regent up` first",
+                "remove it from `adopted` and run `regent up` first",
             ));
         }
     }
@@ -109,10 +111,10 @@ async fn check_nodes(site: &Site) -> Result<(), ReconcileError> {
         true => Ok(()),
         false => Err(refused(
             &format!(
-                "{} would be locked out: the file does not name every node",
+                "{} would be locked out: cluster.yaml does not list every Node",
                 unnamed.join(", ")
             ),
-            "name each below `adopted`, and `regent up` first; or delete the Node of one that is gone",
+            "add each to `adopted` and run `regent up` first; or delete the Node if its server is gone",
         )),
     }
 }
@@ -126,7 +128,7 @@ fn refused(seen: &str, mend: &str) -> ReconcileError {
 }
 
 /// Says to tests that a node has a step of a rotation behind it.
-fn passed(step: &str, node: &NodePlan) {
+fn pass_failpoint(step: &str, node: &NodePlan) {
     failpoint::pass(&format_args!("{step} {}", node.name), Moment::After);
 }
 
@@ -138,11 +140,11 @@ async fn written(site: &Site, node: &NodePlan, path: &str) -> Result<f64, Reconc
 
 #[cfg(test)]
 mod tests {
-    use super::after;
+    use super::next_order;
 
     /// Wherever it was left, it goes on forwards; nobody is ever without a key that another writes by.
     #[test]
-    fn a_rotation_goes_on_where_it_was_left() {
+    fn rotation_resumes_from_any_step() {
         let (a, ab, ba, b) = (vec![1], vec![1, 2], vec![2, 1], vec![2]);
         for (orders, wanted) in [
             ([&a, &a], Some(&ab)),
@@ -158,7 +160,7 @@ mod tests {
             ([&ab, &vec![3]], None),
         ] {
             let orders = orders.map(Clone::clone);
-            assert_eq!(after(&orders).as_ref(), wanted, "{orders:?}");
+            assert_eq!(next_order(&orders).as_ref(), wanted, "{orders:?}");
         }
     }
 }

@@ -108,36 +108,39 @@ pub struct NodeStatus {
 
 /// Looks at everything; what does not answer at once is left out, not waited for.
 pub async fn status(site: &Site, kubernetes: Option<&Kubernetes>) -> Status {
-    let patience = ObserveTimeouts::to_tell(site.plan.driver);
-    let mut seen = observe(site, kubernetes, patience).await;
-    if seen.as_ref().is_ok_and(|world| is_late(&site.plan, world)) {
+    let timeouts = ObserveTimeouts::to_tell(site.plan.driver);
+    let mut seen = observe(site, kubernetes, timeouts).await;
+    if seen
+        .as_ref()
+        .is_ok_and(|observed| etcd_may_be_slow(&site.plan, observed))
+    {
         let etcd = ObserveTimeouts::to_act(site.plan.driver).etcd;
-        seen = observe(site, kubernetes, ObserveTimeouts { etcd, ..patience }).await;
+        seen = observe(site, kubernetes, ObserveTimeouts { etcd, ..timeouts }).await;
     }
     match seen {
-        Ok(world) => of(&site.plan, &world),
+        Ok(observed) => of(&site.plan, &observed),
         Err(error) => silent(&error),
     }
 }
 
 /// Whether etcd may have been too slow for a look: enough of its members answer, and they did not agree in time, or another one was silent
 /// whose node answers. On a busy machine a healthy one takes longer than anybody waits for who is dead.
-fn is_late(plan: &Plan, world: &ObservedState) -> bool {
-    let etcd = &world.etcd;
+fn etcd_may_be_slow(plan: &Plan, observed: &ObservedState) -> bool {
+    let etcd = &observed.etcd;
     let answering = etcd.voters().filter(|member| etcd.answers(member)).count();
     let silent = |node: &NodePlan| {
         let member = etcd.member(node);
-        world.guest(&node.name).is_some() && member.is_some_and(|member| !etcd.answers(member))
+        observed.guest(&node.name).is_some() && member.is_some_and(|member| !etcd.answers(member))
     };
     let missing = !etcd.quorum || plan.etcd_nodes().any(silent);
     missing && answering > etcd.voters().count() / 2
 }
 
-fn of(plan: &Plan, world: &ObservedState) -> Status {
-    let balanced = balanced(world);
+fn of(plan: &Plan, observed: &ObservedState) -> Status {
+    let balanced = balanced(observed);
     let nodes = plan.nodes.iter().map(|node| {
         let control_plane = node.role == NodeRole::ControlPlane;
-        let (domain, api) = (world.domain(&node.name), world.api.seen());
+        let (domain, api) = (observed.domain(&node.name), observed.api.seen());
         let ready = api.and_then(|api| Some(api.node(&node.name)?.ready));
         NodeStatus {
             name: node.name.clone(),
@@ -145,7 +148,7 @@ fn of(plan: &Plan, world: &ObservedState) -> Status {
             address: node.address,
             domain,
             ready: ready.map(|ready| ready && domain == DomainState::Running),
-            etcd: etcd_role(node, world),
+            etcd: etcd_role(node, observed),
             balanced: balanced
                 .as_ref()
                 .filter(|_| control_plane)
@@ -157,25 +160,25 @@ fn of(plan: &Plan, world: &ObservedState) -> Status {
         endpoint: (plan.endpoint == config::Endpoint::LoadBalancer).then(|| Endpoint {
             address: plan.endpoint(),
             external: plan.external_balancer(),
-            holders: world.endpoint_holders().cloned().collect(),
+            holders: observed.endpoint_holders().cloned().collect(),
             warning: plan.warning(),
         }),
-        etcd: existing(plan, world),
-        checks: world.checks.clone(),
-        certificates: expiries(world, |guest| &guest.certificates).collect(),
-        authorities: authorities(world),
-        behind: behind(plan, world),
-        backups: plan.backup.as_ref().map(|_| backups(world)),
+        etcd: existing(plan, observed),
+        checks: observed.checks.clone(),
+        certificates: expiries(observed, |guest| &guest.certificates).collect(),
+        authorities: authorities(observed),
+        behind: behind(plan, observed),
+        backups: plan.backup.as_ref().map(|_| backups(observed)),
     }
 }
 
 /// When what nodes have ends, node by node.
 fn expiries(
-    world: &ObservedState,
+    observed: &ObservedState,
     of: fn(&NodeObservation) -> &[(String, Timestamp)],
 ) -> impl Iterator<Item = Expiry> {
-    let guests = world.nodes.keys();
-    let guests = guests.filter_map(|name| Some((name, world.guest(name)?)));
+    let guests = observed.nodes.keys();
+    let guests = guests.filter_map(|name| Some((name, observed.guest(name)?)));
     guests.flat_map(move |(name, guest)| {
         of(guest).iter().map(|(subject, end)| Expiry {
             node: name.clone(),
@@ -187,15 +190,15 @@ fn expiries(
 }
 
 /// All nodes have the same, unless a rotation is under way.
-fn authorities(world: &ObservedState) -> Vec<Expiry> {
+fn authorities(observed: &ObservedState) -> Vec<Expiry> {
     let mut known = BTreeSet::new();
-    let all = expiries(world, |guest| &guest.authorities);
+    let all = expiries(observed, |guest| &guest.authorities);
     all.filter(|one| known.insert((one.subject.clone(), one.end)))
         .collect()
 }
 
-fn behind(plan: &Plan, world: &ObservedState) -> Vec<String> {
-    let Some(api) = world.api.seen() else {
+fn behind(plan: &Plan, observed: &ObservedState) -> Vec<String> {
+    let Some(api) = observed.api.seen() else {
         return Vec::new();
     };
     if addons::outdated(plan, &api.addons).is_empty() {
@@ -209,10 +212,10 @@ fn behind(plan: &Plan, world: &ObservedState) -> Vec<String> {
     others.map(|node| node.name.clone()).collect()
 }
 
-fn backups(world: &ObservedState) -> Backups {
+fn backups(observed: &ObservedState) -> Backups {
     let guests = || {
-        let names = world.nodes.keys();
-        names.filter_map(|name| Some((name, &world.guest(name)?.backups)))
+        let names = observed.nodes.keys();
+        names.filter_map(|name| Some((name, &observed.guest(name)?.backups)))
     };
     let newest = guests().max_by_key(|(_, kept)| &kept.newest);
     let newest = newest.filter(|(_, kept)| kept.newest.is_some());
@@ -238,21 +241,21 @@ fn silent(error: &ReconcileError) -> Status {
 }
 
 /// The servers that get connections now: of who has the endpoint's address.
-fn balanced(world: &ObservedState) -> Option<&BTreeSet<NodeName>> {
-    Some(&world.guest(world.endpoint_holders().next()?)?.servers)
+fn balanced(observed: &ObservedState) -> Option<&BTreeSet<NodeName>> {
+    Some(&observed.guest(observed.endpoint_holders().next()?)?.servers)
 }
 
-fn etcd_role(node: &NodePlan, world: &ObservedState) -> Option<&'static str> {
-    let member = world.etcd.member(node)?;
-    let status = world.etcd.statuses.get(&node.name);
+fn etcd_role(node: &NodePlan, observed: &ObservedState) -> Option<&'static str> {
+    let member = observed.etcd.member(node)?;
+    let status = observed.etcd.statuses.get(&node.name);
     Some(member_role(status.filter(|status| status.id == member.id)))
 }
 
-fn existing(plan: &Plan, world: &ObservedState) -> BTreeMap<String, &'static str> {
+fn existing(plan: &Plan, observed: &ObservedState) -> BTreeMap<String, &'static str> {
     let members = plan.members().into_iter();
     let members = members.filter(|_| plan.existing_etcd.is_some());
     let role = |(name, at)| {
-        let role = member_role(world.etcd.statuses.get(&name));
+        let role = member_role(observed.etcd.statuses.get(&name));
         (format!("https://{at}"), role)
     };
     members.map(role).collect()
@@ -276,19 +279,19 @@ mod tests {
     use crate::reconcile::planner::after_up;
 
     #[test]
-    fn etcd_that_is_late_is_looked_at_again_and_one_that_is_lost_is_not() {
+    fn slow_etcd_is_observed_again_but_dead_etcd_is_not() {
         let plan = planned(|_| {});
         let late = |silent: &[&str], dead: bool, quorum: bool| {
-            let mut world = after_up(&plan);
-            world.etcd.quorum = quorum;
+            let mut observed = after_up(&plan);
+            observed.etcd.quorum = quorum;
             for name in silent {
                 let name = name.parse().unwrap();
-                world.etcd.statuses.remove(&name);
+                observed.etcd.statuses.remove(&name);
                 if dead {
-                    world.nodes.remove(&name);
+                    observed.nodes.remove(&name);
                 }
             }
-            is_late(&plan, &world)
+            etcd_may_be_slow(&plan, &observed)
         };
         assert!(!late(&[], false, true));
         assert!(late(&[], false, false));
@@ -299,11 +302,11 @@ mod tests {
 
     /// For a Node that somebody has joined by hand CoreDNS and kube-proxy stayed as they were, and nobody said so.
     #[test]
-    fn who_keeps_the_addons_behind_is_named() {
+    fn node_that_holds_back_the_addons_is_named() {
         let plan = planned(|_| {});
-        let mut world = after_up(&plan);
-        let Api::Answers(api) = &mut world.api else {
-            panic!("{:?}", world.api)
+        let mut observed = after_up(&plan);
+        let Api::Answers(api) = &mut observed.api else {
+            panic!("{:?}", observed.api)
         };
         let stranger = |kubelet: &str| kubernetes::NodeStatus {
             name: "stranger".to_owned(),
@@ -313,30 +316,30 @@ mod tests {
         api.nodes.push(stranger("v1.2.3"));
         let old = "registry.k8s.io/kube-proxy:v1.2.3";
         api.addons = [("kube-proxy".to_owned(), old.to_owned())].into();
-        assert_eq!(of(&plan, &world).behind, ["stranger"]);
-        if let Api::Answers(api) = &mut world.api {
+        assert_eq!(of(&plan, &observed).behind, ["stranger"]);
+        if let Api::Answers(api) = &mut observed.api {
             api.nodes.pop();
             api.nodes.push(stranger(&plan.kubernetes.tag()));
         }
-        assert_eq!(of(&plan, &world).behind, [""; 0]);
+        assert_eq!(of(&plan, &observed).behind, [""; 0]);
     }
 
     #[test]
-    fn every_certificate_is_told_and_each_authority_once() {
+    fn lists_every_certificate_and_each_ca_once() {
         let plan = planned(|_| {});
-        let mut world = after_up(&plan);
+        let mut observed = after_up(&plan);
         let now = Timestamp::constant(1_764_000_000, 0);
         let ends = |days: i64| now + jiff::SignedDuration::from_hours(days * 24);
-        for inside in world.nodes.values_mut() {
+        for inside in observed.nodes.values_mut() {
             if let Inside::Answers(guest) = inside {
                 guest.past = Some(now);
                 guest.certificates = vec![("CN=a".into(), ends(10)), ("CN=b".into(), ends(300))];
                 guest.authorities = vec![("CN=kubernetes".into(), ends(3000))];
             }
         }
-        let status = of(&plan, &world);
+        let status = of(&plan, &observed);
         let soon = status.certificates.iter().filter(|one| one.soon);
-        let nodes = world.nodes.len();
+        let nodes = observed.nodes.len();
         assert_eq!(
             (status.certificates.len(), soon.count()),
             (2 * nodes, nodes)

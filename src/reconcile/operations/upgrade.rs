@@ -15,11 +15,11 @@ use camino::Utf8Path;
 use futures::future::try_join_all;
 
 use crate::clients::kubernetes::{Kubernetes, KubernetesError, NodeStatus, patiently};
-use crate::config::{Connect, KubernetesVersion, UpgradeStrategy};
+use crate::config::{KubernetesVersion, UpgradeStrategy};
 use crate::event::chain;
 use crate::infra::lab::LockFile;
 use crate::infra::node::Command;
-use crate::infra::provider::Boot;
+use crate::infra::provider::{Boot, Capabilities};
 use crate::infra::site::Site;
 use crate::name::NodeName;
 use crate::plan::{ImageArchive, NodePlan, Plan};
@@ -53,24 +53,31 @@ pub(in crate::reconcile) fn refusal(now: &Plan, wanted: &Plan) -> Option<Refusal
     let stays = is_in_place(wanted, now.kubernetes);
     let (seen, mend) = match (stays, wanted.control_plane().count()) {
         // Whether an adopted one has yet to go back it tells itself.
-        (false, 1) if wanted.control_plane().all(|node| !node.adopted) => (
-            "every node is made anew, and one has the only copy of the cluster's data or keys",
-            "forwards, `upgrade: {strategy: in-place}` leaves it where it is",
-        ),
+        (false, 1)
+            if wanted
+                .control_plane()
+                .all(|node| node.kind().is_recreatable()) =>
+        {
+            (
+                "every node is recreated, but the control-plane node has the only copy of the cluster's data or keys",
+                "for an upgrade, set `upgrade: {strategy: in-place}` to keep the node",
+            )
+        }
         (true, 2) if wanted.control_plane().all(NodePlan::has_member) => (
-            "nodes are upgraded where they are, and etcd has two members: neither can be missed while the other is upgraded",
-            "leave `upgrade: {strategy: in-place}` out, since new nodes cost no outage",
+            "nodes are upgraded in place, but etcd has two members and loses its quorum while either is upgraded",
+            "remove `upgrade: {strategy: in-place}`, because recreating the nodes causes no outage",
         ),
         _ => return None,
     };
     Some(Refusal {
         node: None,
         seen: format!(
-            "from Kubernetes {} to {} {seen}",
+            "cannot change Kubernetes {} to {}: {seen}",
             now.kubernetes, wanted.kubernetes
         ),
         mend: format!(
-            "{mend}; or have three control-plane nodes in the file, with the version as it was, then `regent up`; then change the version"
+            "{mend}; or keep the version, scale to three control-plane nodes with `regent up`, then change the \
+             version"
         ),
     })
 }
@@ -82,7 +89,7 @@ pub(in crate::reconcile) fn outdated(wanted: &Plan, nodes: &[NodeStatus]) -> Vec
         let known = nodes.iter().find(|known| known.name == node.name.as_str());
         known.is_some_and(|known| {
             let ahead = KubernetesVersion::any(&known.kubelet) > Some(wanted.kubernetes);
-            known.kubelet != version && !(node.adopted && ahead)
+            known.kubelet != version && (node.kind().is_recreatable() || !ahead)
         })
     };
     let outdated = wanted.nodes.iter().filter(is_outdated);
@@ -104,16 +111,16 @@ pub(in crate::reconcile) struct Left {
 /// registers again.
 pub(in crate::reconcile) async fn left(
     site: &Site,
-    patience: Duration,
+    timeout: Duration,
 ) -> Result<Left, ReconcileError> {
     let record = site.lab.record();
     let Some(image) = record.image.filter(|_| !record.earlier.is_empty()) else {
         return Ok(Left::default());
     };
     let kubernetes = Kubernetes::connect(&site.kubeconfig()).await?;
-    let nodes = patiently(patience, || kubernetes.nodes()).await?;
+    let nodes = patiently(timeout, || kubernetes.nodes()).await?;
     let wanted = site.plan.kubernetes;
-    let is_mended = |node: &NodePlan| {
+    let settings_changed = |node: &NodePlan| {
         let now = record.plan.as_ref();
         now.is_some_and(|now| now.settings(node) != site.plan.settings(node))
     };
@@ -121,16 +128,16 @@ pub(in crate::reconcile) async fn left(
     let joins = site.plan.nodes.iter().filter(|node| node.joins());
     let asked = joins.map(async |node| {
         let known = nodes.iter().find(|known| known.name == node.name.as_str());
-        let begins_anew = match known {
+        let must_recreate = match known {
             Some(known) if known.ready => false,
             Some(known) => {
                 let kubelet = session(site, &node.name)?.script("kubelet --version");
                 let own = version(kubelet.deadline(ASK)).await;
-                own.is_some_and(|own| is_stuck(known, own, wanted, is_mended(node)))
+                own.is_some_and(|own| is_stuck(known, own, wanted, settings_changed(node)))
             }
             None => is_of_another(site, &image, node).await?,
         };
-        Ok::<_, ReconcileError>(begins_anew.then(|| node.name.clone()))
+        Ok::<_, ReconcileError>(must_recreate.then(|| node.name.clone()))
     });
     let outside = try_join_all(asked).await?;
     let is_later = |node: &NodeStatus| {
@@ -167,11 +174,11 @@ fn is_stuck(
     known: &NodeStatus,
     own: KubernetesVersion,
     wanted: KubernetesVersion,
-    is_mended: bool,
+    settings_changed: bool,
 ) -> bool {
     let is_half_way = own == wanted && known.kubelet != wanted.tag();
     // With the flags and patches that it was given it may only be late.
-    own > wanted || (is_half_way && is_mended)
+    own > wanted || (is_half_way && settings_changed)
 }
 
 /// The version that a program on a node says last, as in `Kubernetes v1.36.3`; none where it does not say.
@@ -184,7 +191,7 @@ async fn version(program: Command) -> Option<KubernetesVersion> {
 /// answer says nothing of the next.
 pub(in crate::reconcile) async fn images_of_addons(
     site: &Site,
-    patience: Duration,
+    timeout: Duration,
 ) -> Result<Vec<ImageArchive>, ReconcileError> {
     let earlier = site.lab.record().earlier;
     if earlier.is_empty() {
@@ -195,7 +202,7 @@ pub(in crate::reconcile) async fn images_of_addons(
         let by_nftables = kubernetes.proxies_by_nftables().await?;
         Ok::<_, KubernetesError>((kubernetes.founded().await?, by_nftables))
     };
-    let asked = wait::until(patience, PAUSE, async || {
+    let asked = wait::until(timeout, PAUSE, async || {
         ask().await.map_err(|error| chain(&error))
     });
     let Ok((founded, by_nftables)) = asked.await else {
@@ -205,7 +212,7 @@ pub(in crate::reconcile) async fn images_of_addons(
     // Else nodes have the registry's (`adopted::spare_proxy`).
     let brought = |addon: &&String| by_nftables || *addon != addons::PROXY;
     // Servers pull what the store has lost.
-    let pulls = site.plan.connect == Connect::Machines;
+    let pulls = Capabilities::of(&site.plan).outside_network;
     let images = outdated.keys().filter(brought).filter_map(|addon| {
         let reference = founded.addons.get(addon)?;
         let earlier = earlier.iter().rev();
@@ -247,7 +254,7 @@ pub(in crate::reconcile) mod tests {
     }
 
     #[test]
-    fn who_is_of_another_version_is_made_anew_control_plane_nodes_first() {
+    fn outdated_nodes_are_listed_control_plane_first() {
         let newest = Versions::known().built.keys().last().unwrap();
         let wanted = of(&newest.to_string());
         let node = |name: &str, kubelet: &str| NodeStatus {
@@ -281,7 +288,7 @@ pub(in crate::reconcile) mod tests {
     fn a_node_that_did_not_come_up_is_stuck() {
         let versions: Vec<_> = Versions::known().built.keys().copied().collect();
         let (old, new) = (versions[0], versions[1]);
-        for (shown, own, wanted, is_mended, stuck) in [
+        for (shown, own, wanted, settings_changed, stuck) in [
             // Back.
             (old, new, old, false, true),
             (new, new, old, false, true),
@@ -296,13 +303,13 @@ pub(in crate::reconcile) mod tests {
                 kubelet: shown.tag(),
                 ..NodeStatus::default()
             };
-            let told = is_stuck(&known, own, wanted, is_mended);
-            assert_eq!(told, stuck, "{shown}, {own}, {wanted}, {is_mended}");
+            let told = is_stuck(&known, own, wanted, settings_changed);
+            assert_eq!(told, stuck, "{shown}, {own}, {wanted}, {settings_changed}");
         }
     }
 
     #[test]
-    fn one_control_plane_node_cannot_leave_to_come_back() {
+    fn single_control_plane_node_cannot_be_recreated() {
         let plan = |count, version| {
             planned(|spec| (spec.control_plane.count, spec.kubernetes) = (count, version))
         };

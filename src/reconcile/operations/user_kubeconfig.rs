@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use crate::infra::node::{ScriptFile, script_file};
 use crate::infra::site::Site;
 use crate::reconcile::ReconcileError;
 use crate::reconcile::actions::control_plane::{addressed, member};
@@ -10,14 +11,7 @@ use crate::reconcile::lookup::session;
 /// Whose members may do everything: kubeadm binds it to the role `cluster-admin`.
 pub const ADMINISTRATORS: &str = "kubeadm:cluster-admins";
 
-/// kubeadm asks the cluster nothing here; what it must know stands in its own configuration. Arguments: a name, a group, and seconds.
-const SIGN: &str = r#"
-config=$(mktemp)
-trap 'rm -f "$config"' EXIT
-kubectl --kubeconfig=/etc/kubernetes/admin.conf --namespace=kube-system get configmap kubeadm-config \
-    --output='jsonpath={.data.ClusterConfiguration}' >"$config"
-kubeadm kubeconfig user --config="$config" --client-name="$1" --org="$2" --validity-period="$3s"
-"#;
+const ISSUE: ScriptFile = script_file!("../scripts/issue-user-kubeconfig.sh");
 
 /// Returns a kubeconfig by which `user`, of `group`, reaches the cluster for so long. Its key is made for it, on a control-plane node, and
 /// kept nowhere. Kubernetes revokes no certificate: before its end only the group's or the user's rights can be taken away.
@@ -32,7 +26,7 @@ pub async fn kubeconfig(
 ) -> Result<String, ReconcileError> {
     let node = member(site).await?;
     let seconds = lives.as_secs().to_string();
-    let words = ["sh", "-eu", "-c", SIGN, "sign", user, group, &seconds];
-    let signed = session(site, &node)?.command(words).run_bytes().await?;
+    let script = ISSUE.with([user, group, &seconds]);
+    let signed = session(site, &node)?.script(script).run_bytes().await?;
     addressed(site, &node, &signed)
 }

@@ -3,7 +3,7 @@ use crate::plan::derive::tests::planned;
 
 /// A tutorial's only node ran the application, the two that joined took none of it, and when the first was lost it ran nowhere.
 #[test]
-fn who_joins_a_control_plane_that_takes_pods_takes_them_too() {
+fn new_node_of_an_untainted_control_plane_is_untainted() {
     let node = |label: &str, taint: &str| LabelsAndTaints {
         labels: [(label.to_owned(), String::new())].into(),
         taints: vec![taint.to_owned()],
@@ -31,7 +31,7 @@ fn who_joins_a_control_plane_that_takes_pods_takes_them_too() {
 }
 
 #[test]
-fn what_people_gave_a_node_its_successor_gets() {
+fn successor_gets_user_labels_and_taints() {
     let node = |labels: Value, taints: &[&str]| -> Node {
         let taints: Vec<_> = taints.iter().filter_map(|words| taint_of(words)).collect();
         let spec = json!({ "taints": taints });
@@ -78,7 +78,7 @@ fn what_people_gave_a_node_its_successor_gets() {
 }
 
 #[test]
-fn what_is_planned_is_there_and_what_was_is_gone() {
+fn planned_labels_are_present_and_dropped_ones_absent() {
     let node = |labels: &[(&str, &str)], taints: &[&str]| {
         let label = |(key, value): &(&str, &str)| ((*key).to_owned(), (*value).to_owned());
         let taint = |key: &&str| Taint {

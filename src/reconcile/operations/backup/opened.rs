@@ -54,7 +54,7 @@ pub enum BackupError {
         source: io::Error,
     },
     /// age does not decrypt it.
-    #[error("age does not decrypt {path}: {said}")]
+    #[error("age cannot decrypt {path}: {said}")]
     Sealed {
         /// The file.
         path: Utf8PathBuf,
@@ -70,7 +70,7 @@ pub enum BackupError {
         what: String,
     },
     /// It is another cluster's, or of another version.
-    #[error("{path} is of {what}")]
+    #[error("{path} is a backup from {what}")]
     Other {
         /// The file.
         path: Utf8PathBuf,
@@ -79,7 +79,8 @@ pub enum BackupError {
     },
     /// It is of a cluster that had this one's name, or of this one as it had another CA: nodes that are left would not trust it.
     #[error(
-        "{path} is of an earlier cluster {cluster}, or from before `regent rotate ca`: its CA is not the one that this lab knows"
+        "{path} is from an earlier cluster named {cluster}, or from before `regent rotate ca`: its CA differs from \
+         this cluster's"
     )]
     Earlier {
         /// The file.
@@ -148,8 +149,8 @@ impl OpenedBackup {
     /// One of a cluster whose keys are these.
     #[cfg(test)]
     pub(in crate::reconcile) fn of(plan: &Plan, key: impl Fn(&str) -> Vec<u8>) -> Self {
-        let held = files::held(plan).into_iter();
-        let files = held.map(|name| (format!("kubernetes/{name}"), key(name)));
+        let required_keys = files::required_keys(plan).into_iter();
+        let files = required_keys.map(|name| (format!("kubernetes/{name}"), key(name)));
         Self {
             about: About {
                 version: FORMAT.current(),
@@ -193,15 +194,15 @@ impl OpenedBackup {
             let found = files.iter().find(|(known, _)| known == name);
             found
                 .map(|(_, content)| content)
-                .ok_or_else(|| damaged(format!("it has no {name}")))
+                .ok_or_else(|| damaged(format!("{name} is missing")))
         };
         let sums = String::from_utf8_lossy(file(SUMS)?);
         for line in sums.lines() {
             let (sum, name) = line
                 .split_once("  ")
-                .ok_or_else(|| damaged(format!("`{line}` in {SUMS}")))?;
+                .ok_or_else(|| damaged(format!("invalid line `{line}` in {SUMS}")))?;
             if Sha256::of(file(name)?).to_string() != sum {
-                return Err(damaged(format!("{name} is not what it was")));
+                return Err(damaged(format!("{name} does not match {SUMS}")));
             }
         }
         for name in [ABOUT, SNAPSHOT, FILES_OF_KUBEADM] {
@@ -209,7 +210,7 @@ impl OpenedBackup {
                 .lines()
                 .any(|line| line.ends_with(&format!("  {name}")))
             {
-                return Err(damaged(format!("nothing says what {name} was")));
+                return Err(damaged(format!("{SUMS} has no checksum for {name}")));
             }
         }
         if !has_valid_checksum(file(SNAPSHOT)?) {
@@ -223,11 +224,11 @@ impl OpenedBackup {
         };
         let mut about: About = FORMAT.parse(file(ABOUT)?).map_err(|error| match error {
             FormatError::Newer { version, .. } => {
-                other(format!("format {version}: a later regent made it"))
+                other(format!("a newer regent (format {version})"))
             }
             error => damaged(format!("{ABOUT}: {error}")),
         })?;
-        if let Some(what) = another(&about, plan) {
+        if let Some(what) = other_cluster(&about, plan) {
             return Err(other(what));
         }
         let kubeadm = unpacked(file(FILES_OF_KUBEADM)?)
@@ -237,7 +238,7 @@ impl OpenedBackup {
         if let Some(version) = kubeadm.kubernetes() {
             about.kubernetes = version.tag();
         }
-        if let Some(what) = kubeadm.undecrypted(plan) {
+        if let Some(what) = kubeadm.encryption_mismatch(plan) {
             return Err(other(what));
         }
         let keys = kubeadm.keys(plan).map_err(damaged)?;
@@ -265,7 +266,7 @@ impl OpenedBackup {
 }
 
 /// Of what a backup is, if not of the plan's cluster.
-fn another(about: &About, plan: &Plan) -> Option<String> {
+fn other_cluster(about: &About, plan: &Plan) -> Option<String> {
     let is_own = about.cluster == plan.cluster || about.cluster.twin() == plan.cluster;
     (!is_own).then(|| format!("the cluster {}, not {}", about.cluster, plan.cluster))
 }

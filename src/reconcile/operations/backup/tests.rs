@@ -4,13 +4,13 @@ use super::*;
 use crate::plan::derive::tests::planned;
 
 #[test]
-fn a_backup_is_called_as_the_script_calls_it() {
+fn only_the_scripts_file_names_are_accepted() {
     let cluster = "demo".parse().unwrap();
-    let described = |name: &str| {
+    let parse_result = |name: &str| {
         let last = json!({ "path": format!("/backups/{name}"), "sha256": "00", "revision": 7 });
-        described(&format!("saved\n{last}\n"), &cluster)
+        parse_result(&format!("saved\n{last}\n"), &cluster)
     };
-    described("demo-3f2a9c1b-20261127T120000Z.age").unwrap();
+    parse_result("demo-3f2a9c1b-20261127T120000Z.age").unwrap();
     for other in [
         ".bashrc",
         "cluster.yaml",
@@ -18,17 +18,17 @@ fn a_backup_is_called_as_the_script_calls_it() {
         "demo-\u{1b}c.age",
         "",
     ] {
-        described(other).unwrap_err();
+        parse_result(other).unwrap_err();
     }
 }
 
 #[test]
-fn somebody_else_s_node_is_the_last_that_is_asked_for_a_backup() {
+fn adopted_node_is_the_last_choice_for_a_backup() {
     let mut plan = planned(|_| {});
     let m1 = "m1".parse().unwrap();
     let names = |plan: &Plan, but| -> Vec<String> {
-        let makers = makers(plan, but).unwrap().into_iter();
-        makers.map(|node| node.name.to_string()).collect()
+        let backup_nodes = backup_nodes(plan, but).unwrap().into_iter();
+        backup_nodes.map(|node| node.name.to_string()).collect()
     };
     assert_eq!(names(&plan, Some(&m1)), ["m2", "m3"]);
     for node in &mut plan.nodes {
@@ -36,8 +36,11 @@ fn somebody_else_s_node_is_the_last_that_is_asked_for_a_backup() {
     }
     assert_eq!(names(&plan, None), ["m2", "m3", "m1"]);
     plan.nodes.retain(|node| node.adopted);
-    let refused = makers(&plan, Some(&m1)).unwrap_err().to_string();
-    assert!(refused.contains("there is none to do it"), "{refused}");
+    let refused = backup_nodes(&plan, Some(&m1)).unwrap_err().to_string();
+    assert!(
+        refused.contains("no control-plane node can make a backup"),
+        "{refused}"
+    );
 }
 
 #[test]

@@ -10,10 +10,10 @@ use futures::future::try_join_all;
 use serde::Serialize;
 
 use super::trust::trust;
-use super::{check_nodes, passed, refused};
+use super::{check_nodes, pass_failpoint, refused};
 use crate::certificate;
 use crate::clients::etcd::Identity;
-use crate::infra::node::NodeFile;
+use crate::infra::node::{NodeFile, ScriptFile, script_file};
 use crate::infra::site::Site;
 use crate::name::NodeName;
 use crate::plan::{NodePlan, NodeRole};
@@ -27,12 +27,12 @@ use crate::reconcile::lookup::{keys_and_certificates, session};
 pub(super) const NEXT: &str = "/etc/kubernetes/pki/next";
 
 /// Whose nodes have keys of authorities: that of an external etcd is on its own. API servers have no more than the certificate.
-const KEEPERS: [NodeRole; 2] = [NodeRole::Etcd, NodeRole::ControlPlane];
+const KEY_HOLDERS: [NodeRole; 2] = [NodeRole::Etcd, NodeRole::ControlPlane];
 
 /// Those nodes, control-plane nodes last.
-pub(super) fn keepers(site: &Site) -> impl Iterator<Item = &NodePlan> {
+pub(super) fn key_holders(site: &Site) -> impl Iterator<Item = &NodePlan> {
     let with = |role| site.plan.nodes_with(role);
-    KEEPERS.into_iter().flat_map(with)
+    KEY_HOLDERS.into_iter().flat_map(with)
 }
 
 /// The authorities whose keys a node has, by kubeadm's names of their files; [`last`] comes last.
@@ -46,102 +46,28 @@ fn authorities(node: &NodePlan) -> &'static [&'static str] {
 }
 
 /// The next authority that comes to such a node last, and so tells how far it is.
-pub(super) fn last(node: &NodePlan) -> &'static str {
+pub(super) fn marker_ca(node: &NodePlan) -> &'static str {
     match node.role {
         NodeRole::Etcd => "etcd/ca",
         _ => "ca",
     }
 }
 
-/// One after the other: what a regent began that was killed may still be at work on a node.
-pub(super) const ALONE: &str = "
-umask 077
-exec 9>/run/regent-authorities.lock
-flock 9
-";
+const LOCK: ScriptFile = script_file!("../../scripts/lock-ca-rotation.sh");
+const GENERATE: ScriptFile = script_file!("../../scripts/generate-next-cas.sh");
+const REISSUE: ScriptFile = script_file!("../../scripts/reissue-with-next-cas.sh");
+const REQUEST: ScriptFile = script_file!("../../scripts/request-same-certificate.sh");
+const SIGN_CLIENT: ScriptFile = script_file!("../../scripts/sign-client-with-next-ca.sh");
+const INSTALL_FOR_KUBELET: ScriptFile =
+    script_file!("../../scripts/install-kubelet-client-certificate.sh");
+const STAGE: ScriptFile = script_file!("../../scripts/print-ca-rotation-stage.sh");
 
-/// Draws the next authorities, where there are none. People may take a year to ask for the rest of a rotation. Their names are no others': OpenSSL would take a certificate that names its own subject as issuer for the root.
-const DRAW: &str = r#"
-cd /etc/kubernetes/pki
-[ ! -s next/LAST.crt ] || exit 0
-rm -rf next.new && mkdir -p next.new/etcd
-cat >next.new/extensions <<END
-basicConstraints=critical,CA:TRUE
-keyUsage=critical,digitalSignature,keyEncipherment,keyCertSign
-subjectKeyIdentifier=hash
-END
-now=$(date -u +%Y%m%dT%H%M%SZ)
-for ca in AUTHORITIES; do
-    new=next.new/$ca
-    subject=/serialNumber=FIRST/CN=$(echo $ca | tr / -)-$now
-    openssl genpkey -algorithm EC -pkeyopt ec_paramgen_curve:P-256 >$new.key
-    openssl pkey -in $new.key -pubout >next.new/public
-    openssl x509 -new -subj $subject -key $new.key -extfile next.new/extensions -days 3650 >$new.crt
-    openssl x509 -new -subj $subject -force_pubkey next.new/public -extfile next.new/extensions -days 3650 -CA $ca.crt -CAkey $ca.key >$new.cross
-    [ ! -s $ca.cross ] || cat $ca.cross >>$new.cross
-done
-rm -rf next next.new/public next.new/extensions
-mv next.new next
-"#;
-
-/// `sign CA` makes a certificate of a request, for the same names and uses.
-const SIGN: &str = "
-sign() {
-    openssl x509 -req -copy_extensions copyall -days 365 -CA NEXT/$1.crt -CAkey NEXT/$1.key 2>/dev/null
-    cat NEXT/$1.cross
+/// Shell text that runs `script` under the node's rotation lock, with the function `follow` defined.
+pub(super) fn locked(script: &str) -> String {
+    // Logs and errors show the first line, which names the script.
+    let title = script.lines().next().unwrap_or_default();
+    format!("{title}\n{}{FOLLOW}{script}", LOCK.text)
 }
-";
-
-/// Signs the key of a request on standard input, by the authority `$1` for the client `$2`. Nothing else of the request counts:
-/// it is the word of a node, which somebody may have taken over.
-const SIGN_CLIENT: &str = r#"
-umask 077
-uses=$(mktemp)
-trap 'rm -f "$uses"' EXIT
-cat >"$uses" <<END
-basicConstraints=critical,CA:FALSE
-keyUsage=critical,digitalSignature,keyEncipherment
-extendedKeyUsage=clientAuth
-END
-openssl x509 -req -copy_extensions none -extfile "$uses" -subj "$2" -days 365 \
-    -CA NEXT/$1.crt -CAkey NEXT/$1.key 2>/dev/null
-cat NEXT/$1.cross
-"#;
-
-/// `request CERTIFICATE KEY` asks for another certificate of the same key.
-const REQUEST: &str = "
-request() { openssl x509 -x509toreq -copy_extensions copyall -in $1 -signkey $2 2>/dev/null; }
-";
-
-/// Has everything that a node shows others signed by the next authorities whose keys it has, after [`SIGN`] and [`REQUEST`]. Each file is
-/// replaced whole, and goes with the key that was there. API servers and etcd read theirs when they need them.
-const SHOW: &str = r#"
-cd /etc/kubernetes/pki
-new=NEXT/new
-while read -r crt ca; do
-    [ -s $crt.crt ] && [ -s NEXT/$ca.key ] || continue
-    request $crt.crt $crt.key | sign $ca >$new
-    chmod 644 $new && mv -f $new $crt.crt
-done <<END
-apiserver ca
-apiserver-kubelet-client ca
-front-proxy-client front-proxy-ca
-apiserver-etcd-client etcd/ca
-etcd/server etcd/ca
-etcd/peer etcd/ca
-etcd/healthcheck-client etcd/ca
-END
-for conf in ../*.conf; do
-    of() { sed -n "s/^ *client-$1-data: //p" $conf | base64 -d; }
-    [ -s $conf ] && of key >$new.key && [ -s $new.key ] || continue
-    of certificate >$new.crt
-    request $new.crt $new.key | sign ca >$new
-    follow client-certificate-data "$(sed -n 's/^ *client-certificate-data: //p' $conf)" "$(base64 -w0 $new)"
-    sed "s|^\( *client-certificate-data: \).*|\1$(base64 -w0 $new)|" $conf >$new.conf
-    mv -f $new.conf $(readlink -f $conf)
-done
-rm -f $new*
-"#;
 
 /// Where a kubelet has its certificate and key, in one file.
 const KUBELET: &str = "/var/lib/kubelet/pki/kubelet-client-current.pem";
@@ -168,10 +94,10 @@ pub struct Authorities {
 pub async fn rotate_authorities(site: &Site) -> Result<Authorities, ReconcileError> {
     if site.plan.existing_etcd.is_some() {
         site.events.note(
-            "etcd keeps its authority: it existed before the cluster, and that is its owner's",
+            "etcd keeps its CA: regent does not change an external etcd that it did not create",
         );
     }
-    let nodes: Vec<_> = keepers(site).collect();
+    let nodes: Vec<_> = key_holders(site).collect();
     let stages = try_join_all(nodes.iter().map(|node| stage(site, node))).await?;
     let furthest = |role| {
         let of_role = nodes.iter().zip(&stages).rev();
@@ -180,7 +106,7 @@ pub async fn rotate_authorities(site: &Site) -> Result<Authorities, ReconcileErr
         let (node, _) = of_role.max_by_key(|(_, stage)| **stage)?;
         Some(*node)
     };
-    let signers: Vec<_> = KEEPERS.into_iter().filter_map(furthest).collect();
+    let signers: Vec<_> = KEY_HOLDERS.into_iter().filter_map(furthest).collect();
     let told = |old_trusted| Authorities {
         new: signers
             .iter()
@@ -192,12 +118,12 @@ pub async fn rotate_authorities(site: &Site) -> Result<Authorities, ReconcileErr
     if !stages.contains(&Stage::Trusted) {
         check_nodes(site).await?;
         for signer in &signers {
-            draw(site, signer).await?;
-            passed("draw authorities", signer);
+            generate(site, signer).await?;
+            pass_failpoint("draw authorities", signer);
         }
         // Also the second time: who has come since has certificates by the old ones.
-        show(site, &signers).await?;
-        if !stages.contains(&Stage::Shown) {
+        reissue_certificates(site, &signers).await?;
+        if !stages.contains(&Stage::Reissued) {
             return Ok(told(true));
         }
     }
@@ -207,10 +133,10 @@ pub async fn rotate_authorities(site: &Site) -> Result<Authorities, ReconcileErr
             let silent: Vec<_> = silent.iter().map(NodeName::as_str).collect();
             Err(refused(
                 &format!(
-                    "not trusted yet: the new authorities, by {}",
+                    "these nodes do not trust the new CAs yet: {}",
                     silent.join(", ")
                 ),
-                "`regent up` goes on when these nodes answer, or others are in their places",
+                "run `regent up` to resume once they are reachable or replaced",
             ))
         }
     }
@@ -220,52 +146,44 @@ pub async fn rotate_authorities(site: &Site) -> Result<Authorities, ReconcileErr
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Stage {
     /// No rotation has begun.
-    Rests,
+    NotStarted,
     /// It has the next authorities.
-    Drawn,
+    Generated,
     /// Everybody showed certificates by them. A control-plane node knows.
-    Shown,
+    Reissued,
     /// It trusts them.
     Trusted,
 }
 
 async fn stage(site: &Site, node: &NodePlan) -> Result<Stage, ReconcileError> {
-    let ca = last(node);
-    let script = format!(
-        "cd {NEXT} 2>/dev/null && [ -s {ca}.crt ] || exit 0\n\
-         if cmp -s {ca}.crt ../{ca}.crt; then echo trusted; elif [ -e shown ]; then echo shown; else echo drawn; fi"
-    );
+    let script = STAGE.with([NEXT, marker_ca(node)]);
     let said = session(site, &node.name)?.script(script).run().await?;
     Ok(match said.trim() {
         "trusted" => Stage::Trusted,
-        "shown" => Stage::Shown,
-        "drawn" => Stage::Drawn,
-        _ => Stage::Rests,
+        "shown" => Stage::Reissued,
+        "drawn" => Stage::Generated,
+        _ => Stage::NotStarted,
     })
 }
 
-async fn draw(site: &Site, node: &NodePlan) -> Result<(), ReconcileError> {
-    let (session, last) = (session(site, &node.name)?, last(node));
-    let ca = format!("/etc/kubernetes/pki/{last}.crt");
+async fn generate(site: &Site, node: &NodePlan) -> Result<(), ReconcileError> {
+    let (session, marker_ca) = (session(site, &node.name)?, marker_ca(node));
+    let ca = format!("/etc/kubernetes/pki/{marker_ca}.crt");
     let current = session.read(&ca).await?;
     // Clients may still trust only the CA from before the previous rotation.
     cross::provide(site, node, &current).await?;
     let first = certificate::fingerprint(&current);
-    let first =
-        first.ok_or_else(|| ReconcileError::Mismatch(format!("{}: {ca} is none", node.name)))?;
-    let script = DRAW
-        .replace("AUTHORITIES", &authorities(node).join(" "))
-        .replace("LAST", last)
-        .replace("FIRST", &first);
-    session.script(format!("{ALONE}{script}")).run().await?;
+    let first = first.ok_or_else(|| {
+        ReconcileError::Mismatch(format!("{}: {ca} is not a valid certificate", node.name))
+    })?;
+    let script = GENERATE.with([&[marker_ca, &first], authorities(node)].concat());
+    session.script(locked(&script)).run().await?;
     Ok(())
 }
 
 /// Has everybody show certificates by the next authorities, which these nodes have.
-async fn show(site: &Site, signers: &[&NodePlan]) -> Result<(), ReconcileError> {
-    let sign = SIGN.replace("NEXT", NEXT);
-    let everything = SHOW.replace("NEXT", NEXT);
-    let everything = format!("{ALONE}{FOLLOW}{sign}{REQUEST}{everything}");
+async fn reissue_certificates(site: &Site, signers: &[&NodePlan]) -> Result<(), ReconcileError> {
+    let reissue = locked(&REISSUE.with([NEXT]));
     let mut files: Vec<NodeFile> = Vec::new();
     for signer in signers {
         // An external etcd's key stays where it is.
@@ -279,8 +197,8 @@ async fn show(site: &Site, signers: &[&NodePlan]) -> Result<(), ReconcileError> 
         for node in site.plan.nodes_with(signer.role) {
             let to = session(site, &node.name)?;
             to.push(&files).await?;
-            to.script(&*everything).run().await?;
-            passed("show authorities", node);
+            to.script(&*reissue).run().await?;
+            pass_failpoint("show authorities", node);
         }
     }
     if let [etcd, _] = signers {
@@ -299,12 +217,9 @@ async fn show(site: &Site, signers: &[&NodePlan]) -> Result<(), ReconcileError> 
         let client = format!("/O=system:nodes/CN=system:node:{}", node.name);
         let certificate = sign_client(site, signer, ("ca", &client), (node, KUBELET, KUBELET));
         let certificate = certificate.await?;
-        let script = format!(
-            "{ALONE}{{ cat; openssl pkey -in {KUBELET}; }} >{KUBELET}.next <<END\n{certificate}END\n\
-             mv -f {KUBELET}.next $(readlink -f {KUBELET})\n{RESTART_KUBELET}"
-        );
+        let script = locked(&INSTALL_FOR_KUBELET.with([KUBELET, &certificate]));
         session(site, &node.name)?.script(script).run().await?;
-        passed("certify kubelet", node);
+        pass_failpoint("certify kubelet", node);
     }
     fetch_kubeconfig(site, &signer.name).await?;
     // What `stage` asks for.
@@ -320,10 +235,10 @@ async fn sign_client(
     (authority, client): (&str, &str),
     (node, certificate, key): (&NodePlan, &str, &str),
 ) -> Result<String, ReconcileError> {
-    let request = format!("{REQUEST}request {certificate} {key}");
+    let request = REQUEST.with([certificate, key]);
     let request = session(site, &node.name)?.script(request).run().await?;
-    let sign = SIGN_CLIENT.replace("NEXT", NEXT);
+    let sign = SIGN_CLIENT.with([&format!("{NEXT}/{authority}"), client]);
     let signer = session(site, &signer.name)?;
-    let signing = signer.command(["sh", "-eu", "-c", &sign, "sign", authority, client]);
+    let signing = signer.command(["sh", "-eu", "-c", &sign, "sign"]);
     Ok(signing.stdin(request).run().await?)
 }

@@ -5,36 +5,40 @@ use std::time::Duration;
 use super::{refused, written};
 use crate::clients::etcd;
 use crate::event::chain;
+use crate::infra::node::{ScriptFile, script_file};
+use crate::infra::provider::Capabilities;
 use crate::infra::site::Site;
 use crate::plan::NodePlan;
 use crate::reconcile::actions::load_balancer::{NOTICED, servers_up};
-use crate::reconcile::actions::membership::served;
 use crate::reconcile::lookup::{api_server, session};
 use crate::reconcile::observe::{ObserveTimeouts, client, look_at_etcd};
 use crate::reconcile::operations::defrag::caught_up;
 use crate::reconcile::{ReconcileError, wait};
 
 /// kubelet starts what has died at once, and again after 10 s, 20 s and 40 s.
-pub(super) const RESTARTED: Duration = Duration::from_secs(120);
+pub(super) const RESTART_TIMEOUT: Duration = Duration::from_secs(120);
 
 pub(super) const PAUSE: Duration = Duration::from_millis(500);
+
+const RESTART: ScriptFile = script_file!("../../scripts/restart-for-new-keys.sh");
 
 /// The kernel counts a process' start from a boot that it knows to the second.
 const ROUNDED: f64 = 1.0;
 
 /// Has a node's API server, and what else the script ends, start again where it has not since the file was written, and waits until clients
 /// are sent there as before; whether that was so.
-pub(super) async fn start_again(
+pub(super) async fn restart_if_stale(
     site: &Site,
     node: &NodePlan,
     file: &str,
-    restart: &str,
+    other_processes: &str,
 ) -> Result<bool, ReconcileError> {
     let written = written(site, node, file).await? - ROUNDED;
     let api = api_server(site, node).await?;
     if api.started().await.is_ok_and(|started| started >= written) {
         return Ok(false);
     }
+    let restart = RESTART.with([other_processes]);
     session(site, &node.name)?.script(restart).run().await?;
     await_api_server(site, node, written).await?;
     Ok(true)
@@ -47,16 +51,16 @@ pub(in crate::reconcile) async fn await_api_server(
     written: f64,
 ) -> Result<(), ReconcileError> {
     let api = api_server(site, node).await?;
-    let limit = RESTARTED.max(served(site.plan.driver));
+    let limit = RESTART_TIMEOUT.max(Capabilities::of(&site.plan).timeouts.api_start);
     let started = wait::until(limit, PAUSE, async || match api.started().await {
-        Ok(started) if started < written => Err("it is the one of before".to_owned()),
+        Ok(started) if started < written => Err("the old process is still running".to_owned()),
         Ok(_) if !api.ready().await => Err("it is not ready".to_owned()),
         Ok(_) => Ok(()),
         Err(error) => Err(chain(&error)),
     });
     let late = |late: wait::Late| {
         ReconcileError::Mismatch(format!(
-            "{}: its API server did not start again within {} s: {}",
+            "{}: the API server did not restart within {} s: {}",
             node.name,
             late.after.as_secs(),
             late.last
@@ -67,7 +71,10 @@ pub(in crate::reconcile) async fn await_api_server(
         let noticed = wait::until(NOTICED, PAUSE, async || {
             match servers_up(site, &balancer.name).await {
                 Ok(up) if up.contains(&node.name) => Ok(()),
-                Ok(_) => Err(format!("{} does not see it up", balancer.name)),
+                Ok(_) => Err(format!(
+                    "load balancer {} reports it as down",
+                    balancer.name
+                )),
                 Err(error) => Err(chain(&error)),
             }
         });
@@ -83,7 +90,7 @@ fn member_started() -> String {
 
 /// Has a member of an external etcd start again where it has not since the file was written, while the others have a quorum,
 /// and waits until it has what they have. It gives up its lead before.
-pub(super) async fn member_starts_again(
+pub(super) async fn restart_member_if_stale(
     site: &Site,
     node: &NodePlan,
     file: &str,
@@ -95,7 +102,7 @@ pub(super) async fn member_starts_again(
         let said = said.map_err(|error| chain(&error))?;
         match said.trim().parse::<f64>() {
             Ok(started) if started >= written => Ok(()),
-            Ok(_) => Err("it is the one of before".to_owned()),
+            Ok(_) => Err("the old process is still running".to_owned()),
             Err(_) => Err("it does not answer".to_owned()),
         }
     };
@@ -105,20 +112,17 @@ pub(super) async fn member_starts_again(
     let seen = look_at_etcd(site, &[]).await;
     let member = seen
         .member(node)
-        .ok_or_else(|| "etcd does not count it".to_owned());
+        .ok_or_else(|| "the node is not an etcd member".to_owned());
     let may_end = member.and_then(|member| seen.can_miss(member));
     may_end.map_err(|why| {
         refused(
-            &format!(
-                "{}: its etcd member does not start again now: {why}",
-                node.name
-            ),
-            "`regent up` brings the other members back, and goes on",
+            &format!("{}: cannot restart its etcd member: {why}", node.name),
+            "run `regent up` to repair the other members and resume",
         )
     })?;
     let end = "pkill -TERM -x --ns $$ --nslist net etcd || true";
     session.script(end).run().await?;
-    let again = wait::until(RESTARTED, PAUSE, started).await;
+    let again = wait::until(RESTART_TIMEOUT, PAUSE, started).await;
     again.map_err(|late| late.behind(&node.name))?;
     let client = client(site, ObserveTimeouts::to_act(site.plan.driver).etcd).await?;
     caught_up(&client, node, &seen).await?;

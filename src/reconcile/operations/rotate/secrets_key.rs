@@ -21,7 +21,7 @@ use crate::reconcile::operations::rotate::{next, refused, written};
 use crate::reconcile::{ReconcileError, wait};
 
 /// API servers look for another file every minute (`EncryptionConfigFileChangePollDuration`).
-const LOADED: Duration = Duration::from_secs(150);
+const RELOAD_TIMEOUT: Duration = Duration::from_secs(150);
 
 /// Between two questions whether they have.
 const PAUSE: Duration = Duration::from_secs(1);
@@ -45,7 +45,7 @@ pub async fn rotate_secrets_key(site: &Site) -> Result<Rotated, ReconcileError> 
     if site.plan.secrets().is_none() {
         return Err(refused(
             "Secrets are not encrypted in this cluster",
-            "a new one does so with `encryption: {secrets: secretbox}`",
+            "set `encryption: {secrets: secretbox}` in cluster.yaml and run `regent up` to encrypt them",
         ));
     }
     let (mut begun, mut rewritten) = (false, 0);
@@ -55,7 +55,7 @@ pub async fn rotate_secrets_key(site: &Site) -> Result<Rotated, ReconcileError> 
         try_join_all(nodes().map(|node| loaded(site, node))).await?;
         let numbers = |keys: &Vec<SecretsKey>| keys.iter().map(SecretsKey::number).collect();
         let orders: Vec<Vec<u32>> = files.iter().map(numbers).collect();
-        let next = next(&orders, "keys for Secrets", SECRETS_KEY)?;
+        let next = next(&orders, "Secret encryption keys", SECRETS_KEY)?;
         if begun && orders.iter().all(|order| order.len() == 1) {
             let key = next[0];
             return Ok(Rotated { key, rewritten });
@@ -64,14 +64,14 @@ pub async fn rotate_secrets_key(site: &Site) -> Result<Rotated, ReconcileError> 
         if next.len() == 1 && orders.iter().all(|order| order.len() > 1) {
             let api = Kubernetes::connect(&site.kubeconfig()).await?;
             rewritten = api.rewrite_secrets().await?;
-            are_by(site, next[0]).await?;
+            check_encrypted_with(site, next[0]).await?;
         }
         let keys: Result<Vec<_>, _> = next.into_iter().map(|key| known(&files, key)).collect();
         let keys = keys?;
         try_join_all(nodes().map(|node| keep(site, node, &keys))).await?;
         let names: Vec<_> = keys.iter().map(SecretsKey::name).collect();
         site.events.note(format!(
-            "API servers get {}: the first encrypts Secrets, and they look for it once a minute",
+            "giving the API servers {}; the first encrypts Secrets. API servers reload their keys once a minute",
             names.join(", ")
         ));
     }
@@ -103,7 +103,7 @@ pub(in crate::reconcile) async fn reencrypt(site: &Site) -> Result<usize, Reconc
     try_join_all(nodes().map(|node| loaded(site, node))).await?;
     let api = Kubernetes::connect(&site.kubeconfig()).await?;
     let rewritten = api.rewrite_secrets().await?;
-    are_by(site, key.number()).await?;
+    check_encrypted_with(site, key.number()).await?;
     try_join_all(nodes().map(|node| push(site, node, alone.clone().into()))).await?;
     Ok(rewritten)
 }
@@ -137,32 +137,32 @@ async fn file(site: &Site, node: &NodeName) -> Result<(String, Vec<SecretsKey>),
 async fn loaded(site: &Site, node: &NodePlan) -> Result<(), ReconcileError> {
     let written = written(site, node, SECRETS_KEY).await?;
     let api = api_server(site, node).await?;
-    let loaded = wait::until(LOADED, PAUSE, async || {
+    let loaded = wait::until(RELOAD_TIMEOUT, PAUSE, async || {
         match api.has_secrets_keys_since().await {
             Ok(since) if since >= written => Ok(()),
-            Ok(_) => Err("it has those of before".to_owned()),
+            Ok(_) => Err("it still uses the previous keys".to_owned()),
             Err(error) => Err(chain(&error)),
         }
     });
     loaded.await.map_err(|late| {
         ReconcileError::Mismatch(format!(
-            "{}: its API server has not loaded its keys for Secrets after {} s: {}",
+            "{}: the API server did not load its Secret encryption keys within {} s: {}",
             node.name,
-            LOADED.as_secs(),
+            RELOAD_TIMEOUT.as_secs(),
             late.last
         ))
     })
 }
 
 /// Sees that etcd has every Secret by this key, before another one goes.
-async fn are_by(site: &Site, key: u32) -> Result<(), ReconcileError> {
+async fn check_encrypted_with(site: &Site, key: u32) -> Result<(), ReconcileError> {
     let secrets = etcd_below(site, &format!("{}/secrets", site.plan.etcd_prefix()), 0).await?;
     let by = format!("k8s:enc:{}:v1:key{key}:", site.plan.secrets());
     let other = |secret: &&KeyValue| !secret.value.starts_with(by.as_bytes());
     match secrets.iter().filter(other).count() {
         0 => Ok(()),
         others => Err(ReconcileError::Mismatch(format!(
-            "{others} of {} Secrets in etcd are not encrypted by key{key}: the old key stays",
+            "{others} of {} Secrets in etcd are not encrypted with key{key}, so the old key is kept",
             secrets.len()
         ))),
     }

@@ -5,12 +5,13 @@ use futures::future::try_join_all;
 use jiff::{SignedDuration, Timestamp};
 use serde::Serialize;
 
-use super::restart::{PAUSE, RESTARTED, start_again};
+use super::restart::{PAUSE, RESTART_TIMEOUT, restart_if_stale};
 use super::signing::{self, SigningKey};
 use super::token_lifetime::{self, Lifetime};
 use super::{next, written};
 use crate::clients::kubernetes::Kubernetes;
 use crate::event::chain;
+use crate::infra::node::{ScriptFile, script_file};
 use crate::infra::site::Site;
 use crate::plan::NodePlan;
 use crate::reconcile::actions::control_plane::key_or_certificate;
@@ -27,15 +28,13 @@ const MARGIN: SignedDuration = SignedDuration::from_mins(10);
 /// Its modification time is a moment at which the node's API server was signing with the keys in [`PRIVATE`].
 const SIGNING: &str = "/var/lib/regent/signing-since";
 
-/// An API server that ends in peace keeps its port for up to a minute; a controller manager gives up its lease. Others of these names are in
-/// somebody's containers on the same server, with a network of their own.
-const RESTART: &str = "
-pkill -KILL -x --ns $$ --nslist net kube-apiserver || true
-pkill -TERM -x --ns $$ --nslist net kube-controller || true
-";
+/// The controller manager also reads the keys only at startup. This is its process name, cut to 15 characters.
+const ALSO_RESTARTED: &str = "kube-controller";
+
+const RECORD_SIGNING: ScriptFile = script_file!("../../scripts/record-signing-start.sh");
 
 /// `encryptionAlgorithm` in kubeadm's configuration.
-const DRAW: &str = "openssl genpkey -algorithm EC -pkeyopt ec_paramgen_curve:P-256";
+const GENERATE_KEY: &str = "openssl genpkey -algorithm EC -pkeyopt ec_paramgen_curve:P-256";
 
 /// What a rotation came to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
@@ -67,12 +66,12 @@ pub(crate) async fn rotate_service_account_key_with(
         let files = try_join_all(nodes.iter().map(|node| read(site, node))).await?;
         for (node, keys) in nodes.iter().zip(&files) {
             // The first key is no rotation's.
-            begun |= start_again(site, node, PRIVATE, RESTART).await?
+            begun |= restart_if_stale(site, node, PRIVATE, ALSO_RESTARTED).await?
                 && keys.iter().any(|key| key.number > 1);
         }
         let numbers = |keys: &Vec<SigningKey>| keys.iter().map(|key| key.number).collect();
         let orders: Vec<Vec<u32>> = files.iter().map(numbers).collect();
-        let next = next(&orders, "keys for tokens", PRIVATE)?;
+        let next = next(&orders, "service account keys", PRIVATE)?;
         if begun && orders.iter().all(|order| order.len() == 1) {
             let (key, old_until) = (orders[0][0], None);
             return Ok(Signed { key, old_until });
@@ -83,7 +82,7 @@ pub(crate) async fn rotate_service_account_key_with(
             let known = files.iter().flatten().find(|key| key.number == number);
             keys.push(match known {
                 Some(key) => key.clone(),
-                None => draw(site, nodes[0], number).await?,
+                None => generate(site, nodes[0], number).await?,
             });
         }
         if let ([key], true) = (&keys[..], orders.iter().all(|order| order.len() > 1)) {
@@ -94,7 +93,7 @@ pub(crate) async fn rotate_service_account_key_with(
                 let (key, old_until) = (key.number, Some(old_until));
                 return Ok(Signed { key, old_until });
             }
-            sign_anew(site, key).await?;
+            reissue_secret_tokens(site, key).await?;
         }
         give(site, &nodes, &keys).await?;
         let numbers: Vec<_> = keys
@@ -102,7 +101,7 @@ pub(crate) async fn rotate_service_account_key_with(
             .map(|key| format!("key{}", key.number))
             .collect();
         site.events.note(format!(
-            "API servers start again, one after the other, with {} for tokens: the first signs them",
+            "restarting the API servers one at a time with the service account keys {}; the first signs tokens",
             numbers.join(", ")
         ));
     }
@@ -126,8 +125,11 @@ async fn read(site: &Site, node: &NodePlan) -> Result<Vec<SigningKey>, Reconcile
 }
 
 /// Draws a key of the kind that the cluster's others are of, on a node.
-async fn draw(site: &Site, node: &NodePlan, number: u32) -> Result<SigningKey, ReconcileError> {
-    let pem = session(site, &node.name)?.script(DRAW).run().await?;
+async fn generate(site: &Site, node: &NodePlan, number: u32) -> Result<SigningKey, ReconcileError> {
+    let pem = session(site, &node.name)?
+        .script(GENERATE_KEY)
+        .run()
+        .await?;
     Ok(SigningKey { number, pem })
 }
 
@@ -164,12 +166,9 @@ async fn needed_until(
     let ages = try_join_all(nodes.iter().map(async |node| {
         let session = session(site, &node.name)?;
         let started = api_server(site, node).await?.started().await?;
-        // A later restart of the API server must not restart the wait.
-        let remember = format!(
-            "mkdir -p /var/lib/regent\n[ -e {SIGNING} ] && [ {SIGNING} -nt {PRIVATE} ] && [ $(stat -c %Y {SIGNING}) -le {started:.0} ] || \
-             touch -d @{started:.6} {SIGNING}"
-        );
-        session.script(remember).run().await?;
+        let (second, exact) = (format!("{started:.0}"), format!("{started:.6}"));
+        let record = RECORD_SIGNING.with([SIGNING, PRIVATE, &second, &exact]);
+        session.script(record).run().await?;
         let signing = written(site, node, SIGNING).await?;
         let since = signing.max(written(site, node, PRIVATE).await?);
         let now = session.command(["date", "+%s"]).run().await?;
@@ -183,19 +182,19 @@ async fn needed_until(
 }
 
 /// Has tokens that stand in Secrets, and never end, signed with this key.
-async fn sign_anew(site: &Site, key: &SigningKey) -> Result<(), ReconcileError> {
+async fn reissue_secret_tokens(site: &Site, key: &SigningKey) -> Result<(), ReconcileError> {
     let id = key.id().map_err(ReconcileError::Mismatch)?;
     let api = Kubernetes::connect(&site.kubeconfig()).await?;
-    let signed = wait::until(RESTARTED, PAUSE, async || {
+    let signed = wait::until(RESTART_TIMEOUT, PAUSE, async || {
         match api.renew_tokens_of_secrets(&id).await {
             Ok(0) => Ok(()),
-            Ok(left) => Err(format!("{left} are not")),
+            Ok(left) => Err(format!("{left} are left")),
             Err(error) => Err(chain(&error)),
         }
     });
     signed.await.map_err(|late| {
         ReconcileError::Mismatch(format!(
-            "the tokens in Secrets are not signed anew after {} s: {}; the old key stays",
+            "the tokens in Secrets were not reissued within {} s: {}; the old key is kept",
             late.after.as_secs(),
             late.last
         ))

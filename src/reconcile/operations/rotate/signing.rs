@@ -66,13 +66,18 @@ impl SigningKey {
 
     /// Its public half (`SubjectPublicKeyInfo`, DER).
     fn public(&self) -> Result<Vec<u8>, String> {
-        let none = |why: String| format!("key{} for tokens is none: {why}", self.number);
+        let none = |why: String| {
+            format!(
+                "the service account key key{} is invalid: {why}",
+                self.number
+            )
+        };
         let key = PrivateKeyDer::from_pem_slice(self.pem.as_bytes());
         let key = key.map_err(|error| none(error.to_string()))?;
         let key = any_supported_type(&key).map_err(|error| none(error.to_string()))?;
         let public = key.public_key();
         Ok(public
-            .ok_or_else(|| none("it has no public half".to_owned()))?
+            .ok_or_else(|| none("it has no public key".to_owned()))?
             .to_vec())
     }
 }

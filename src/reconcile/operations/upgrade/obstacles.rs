@@ -7,8 +7,9 @@ use futures::future::{join_all, try_join_all};
 
 use crate::clients::kubernetes::{Kubernetes, NodeStatus, RemovedApi};
 use crate::config::KubernetesVersion;
+use crate::infra::node::{ScriptFile, script_file};
 use crate::infra::site::Site;
-use crate::plan::{NodePlan, Plan};
+use crate::plan::{NodeKind, NodePlan, Plan};
 use crate::reconcile::actions::control_plane::ASK;
 use crate::reconcile::actions::{addons, etcd_patch};
 use crate::reconcile::lookup::{api_server, session};
@@ -28,13 +29,13 @@ pub(in crate::reconcile) async fn obstacles(
     if let Some(kubernetes) = servers.first() {
         for image in addons::foreign(wanted, &kubernetes.founded().await?.addons) {
             now.events.warn(format!(
-                "{image} stays as it is, since somebody has chosen it: see to it that it works with Kubernetes {}",
+                "{image} is a custom image and is not upgraded; check that it works with Kubernetes {}",
                 wanted.kubernetes
             ));
         }
     }
-    let seen = seen_by(&servers, wanted, removed_apis).await?;
-    Ok([seen, copies(now, wanted).await?].concat())
+    let seen = api_obstacles(&servers, wanted, removed_apis).await?;
+    Ok([seen, static_pod_copies(now, wanted).await?].concat())
 }
 
 /// The same, either way, as far as anybody answers now: what does not is mended before the version changes, and then everybody is asked.
@@ -50,86 +51,94 @@ pub(in crate::reconcile) async fn obstacles_now(
     let back = wanted.kubernetes < now.kubernetes;
     let later = wanted
         .adopted()
-        .map(|node| is_later(site, node, wanted, back));
+        .map(|node| downgrade_refusal(site, node, wanted, back));
     let later: Vec<_> = join_all(later).await.into_iter().flatten().collect();
     if !later.is_empty() {
         return later;
     }
     if back {
-        return etcd_is_later(site, wanted).await.into_iter().collect();
+        return etcd_downgrade_refusal(site, wanted)
+            .await
+            .into_iter()
+            .collect();
     }
     let servers = now.control_plane().map(async |node| {
         let server = api_server(site, node).await.ok()?;
         server.ready().await.then_some(server)
     });
     let servers: Vec<_> = join_all(servers).await.into_iter().flatten().collect();
-    let seen = seen_by(&servers, wanted, removed_apis).await;
+    let seen = api_obstacles(&servers, wanted, removed_apis).await;
     let etcd = etcd_patch::refusals(site, now, wanted).await;
-    let all = [seen, copies(site, wanted).await, Ok(etcd)];
+    let all = [seen, static_pod_copies(site, wanted).await, Ok(etcd)];
     all.into_iter()
         .flat_map(Result::unwrap_or_default)
         .collect()
 }
 
-/// Prints the files that have one of kubeadm's static pods once more. kubelet reads every one whose name does not begin with a dot.
-const COPIES: &str = r#"
-for pod in etcd kube-apiserver kube-controller-manager kube-scheduler; do
-    grep -lsx "  name: $pod" /etc/kubernetes/manifests/* | grep -v "/$pod\.yaml$" || true
-done
-"#;
+const COPIES: ScriptFile = script_file!("../../scripts/list-static-pod-copies.sh");
 
 /// Why somebody's control-plane nodes might go on with the version that they have, or with flags of long ago.
-async fn copies(site: &Site, wanted: &Plan) -> Result<Vec<Refusal>, ReconcileError> {
+async fn static_pod_copies(site: &Site, wanted: &Plan) -> Result<Vec<Refusal>, ReconcileError> {
     let mut refusals = Vec::new();
-    for node in wanted.control_plane().filter(|node| node.adopted) {
-        let found = session(site, &node.name)?.script(COPIES).deadline(ASK);
+    for node in wanted
+        .control_plane()
+        .filter(|node| node.kind() == NodeKind::Adopted)
+    {
+        let found = session(site, &node.name)?
+            .script(COPIES.plain())
+            .deadline(ASK);
         refusals.extend(found.run().await?.lines().map(|file| Refusal {
             node: Some(node.name.clone()),
-            seen: format!("{file} is a copy of a static pod, which kubelet may run in the place of the upgraded one"),
-            mend: "move it out of that directory; the pod starts again if it ran by the copy".to_owned(),
+            seen: format!("{file} is a copy of a static pod, which kubelet may run instead of the upgraded one"),
+            mend: "move it out of that directory; the pod restarts if it was running from the copy".to_owned(),
         }));
     }
     Ok(refusals)
 }
 
-/// Prints the versions of a node's kubelet and static pods; nothing while an upgrade goes on there.
-const VERSIONS: &str = r"
-if systemctl is-active --quiet regent-kubeadm; then exit; fi
-kubelet --version
-sed -n 's/^[ -]*image: .*kube-[a-z-]*:\(v[0-9.]*\).*/\1/p' /etc/kubernetes/manifests/kube-*.yaml 2>/dev/null || true
-";
+const VERSIONS: ScriptFile = script_file!("../../scripts/print-node-kubernetes-versions.sh");
 
 /// Why a node that somebody else has set up cannot come to the wanted version: the way `back` is by new nodes. For that way each has to say that it
 /// need not go it.
-async fn is_later(site: &Site, node: &NodePlan, wanted: &Plan, back: bool) -> Option<Refusal> {
+async fn downgrade_refusal(
+    site: &Site,
+    node: &NodePlan,
+    wanted: &Plan,
+    back: bool,
+) -> Option<Refusal> {
     let name = &node.name;
-    let said = site.node(name)?.script(VERSIONS).deadline(ASK).run().await;
+    let said = site
+        .node(name)?
+        .script(VERSIONS.plain())
+        .deadline(ASK)
+        .run()
+        .await;
     let said = said.unwrap_or_default();
     let versions = said.split_whitespace().filter_map(KubernetesVersion::any);
     let (has, mend) = match versions.max() {
         Some(own) if own > wanted.kubernetes => (
-            format!("it has Kubernetes {own} by now"),
-            format!("have the file name {own} or a later version"),
+            format!("it already runs Kubernetes {own}"),
+            format!("set {own} or a later version in cluster.yaml"),
         ),
         None if back => (
-            "it does not say which Kubernetes it has by now".to_owned(),
-            "again when it answers, and no upgrade goes on there".to_owned(),
+            "its Kubernetes version cannot be read".to_owned(),
+            "try again when it is reachable and no upgrade is running on it".to_owned(),
         ),
         _ => return None,
     };
     Some(Refusal {
         node: Some(name.clone()),
         seen: format!(
-            "{has}, kubeadm knows no way back, and regent makes only nodes of its own anew"
+            "{has}; kubeadm cannot downgrade a node, and regent does not recreate adopted nodes"
         ),
         mend: format!(
-            "nothing was changed; {mend}; or take `{name}` out of `adopted`, and it leaves the cluster"
+            "nothing was changed; {mend}; or remove `{name}` from `adopted` to remove it from the cluster"
         ),
     })
 }
 
 /// What these API servers know of it.
-async fn seen_by(
+async fn api_obstacles(
     servers: &[Kubernetes],
     wanted: &Plan,
     removed_apis: bool,
@@ -153,11 +162,11 @@ async fn seen_by(
 }
 
 /// So many minor versions may a kubelet be behind its API server (<https://kubernetes.io/releases/version-skew-policy/>).
-const BEHIND: u16 = 3;
+const MAX_KUBELET_SKEW: u16 = 3;
 
 /// The nodes whose kubelets the next API servers are too new for. They are none of the file's, which all have the cluster's version.
 fn too_old(nodes: &[NodeStatus], wanted: KubernetesVersion) -> Vec<Refusal> {
-    let oldest = wanted.minor.saturating_sub(BEHIND);
+    let oldest = wanted.minor.saturating_sub(MAX_KUBELET_SKEW);
     let refused = nodes.iter().filter(|node| {
         let kubelet = KubernetesVersion::any(&node.kubelet);
         kubelet.is_some_and(|kubelet| kubelet.minor < oldest)
@@ -165,17 +174,18 @@ fn too_old(nodes: &[NodeStatus], wanted: KubernetesVersion) -> Vec<Refusal> {
     let refused = refused.map(|NodeStatus { name, kubelet, .. }| Refusal {
         node: None,
         seen: format!(
-            "the kubelet of {name} is {kubelet}, and Kubernetes {wanted} works with none before 1.{oldest}"
+            "the kubelet of {name} is {kubelet}, but Kubernetes {wanted} needs 1.{oldest} or later"
         ),
         mend: format!(
-            "upgrade that node, which the file does not have; or `regent kubectl delete node {name}` if it is gone"
+            "upgrade that node, which is not in cluster.yaml; or run `regent kubectl delete node {name}` if it is \
+             gone"
         ),
     });
     refused.collect()
 }
 
 /// How many objects a refusal names.
-const NAMED: usize = 5;
+const MAX_NAMED: usize = 5;
 
 fn in_use(api: &RemovedApi, written: &[String]) -> Refusal {
     let mut seen = format!(
@@ -183,32 +193,33 @@ fn in_use(api: &RemovedApi, written: &[String]) -> Refusal {
         api.removed
     );
     if !written.is_empty() {
-        let named = &written[..written.len().min(NAMED)];
+        let named = &written[..written.len().min(MAX_NAMED)];
         seen += &format!("; written through it: {}", named.join(", "));
     }
-    if let Some(others @ 1..) = written.len().checked_sub(NAMED) {
+    if let Some(others @ 1..) = written.len().checked_sub(MAX_NAMED) {
         seen += &format!(" and {others} more");
     }
     Refusal {
         node: None,
         seen,
-        mend: "have them use a later version of that API; API servers remember who asked until they start again, so then `regent up --accept-removed-apis`"
+        mend: "move the clients to a later version of that API, then run `regent up --accept-removed-apis` (API servers \
+         report the old requests until they restart)"
             .to_owned(),
     }
 }
 
 /// Members that have just started answer within this.
-const ANSWERED: Duration = Duration::from_secs(20);
+const ETCD_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Why the way back is closed, where it is: once every member of etcd is of a later minor version the cluster is, and no earlier one starts
 /// beside them (`isCompatibleWithCluster` in its `server/etcdserver/cluster_util.go`).
-async fn etcd_is_later(site: &Site, wanted: &Plan) -> Option<Refusal> {
+async fn etcd_downgrade_refusal(site: &Site, wanted: &Plan) -> Option<Refusal> {
     let images = image::references(wanted.kubernetes).unwrap_or_default();
     let etcd = images.iter().find(|image| image.contains("/etcd:"))?;
     if wanted.existing_etcd.is_some() {
         return None;
     }
-    let answered = wait::until(ANSWERED, Duration::from_secs(1), async || {
+    let answered = wait::until(ETCD_TIMEOUT, Duration::from_secs(1), async || {
         let seen = look_at_etcd(site, &[]).await;
         match seen.statuses.is_empty() {
             true => Err("no member answers".to_owned()),
@@ -227,10 +238,10 @@ async fn etcd_is_later(site: &Site, wanted: &Plan) -> Option<Refusal> {
     Some(Refusal {
         node: None,
         seen: format!(
-            "every member of etcd is of {major}.{minor} by now, and no earlier one, as Kubernetes {} has, starts beside them",
+            "every etcd member already runs {major}.{minor}, so the older etcd of Kubernetes {} cannot join them",
             wanted.kubernetes
         ),
-        mend: "nothing was changed: the way goes on; mend what keeps `regent up` from its end"
+        mend: "nothing was changed; the upgrade can only go forward: fix what stops it, then run `regent up`"
             .to_owned(),
     })
 }
@@ -250,7 +261,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_writes_through_an_api_that_ends_is_named() {
+    fn clients_of_a_removed_api_are_named() {
         let api = RemovedApi {
             group: "networking.k8s.io".into(),
             version: "v1beta1".into(),
@@ -286,8 +297,8 @@ mod tests {
         assert_eq!(
             told,
             [
-                "the kubelet of oldest is v1.33.9, and Kubernetes 1.37.2 works with none before 1.34; upgrade that node, which the file does not \
-                 have; or `regent kubectl delete node oldest` if it is gone"
+                "the kubelet of oldest is v1.33.9, but Kubernetes 1.37.2 needs 1.34 or later; upgrade that node, \
+                 which is not in cluster.yaml; or run `regent kubectl delete node oldest` if it is gone"
             ]
         );
     }

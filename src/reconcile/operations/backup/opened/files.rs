@@ -17,7 +17,7 @@ use crate::reconcile::observe::state::kubeadm::{KEYS, SECRETS_KEY, made_on};
 pub(super) struct Files(pub(super) Vec<(String, Vec<u8>)>);
 
 /// What a control-plane node of the plan has that everything else of kubeadm's can be made of.
-pub(super) fn held(plan: &Plan) -> Vec<&'static str> {
+pub(super) fn required_keys(plan: &Plan) -> Vec<&'static str> {
     let node = plan.control_plane().next();
     node.map(|node| made_on(node, &KEYS)).unwrap_or_default()
 }
@@ -66,19 +66,19 @@ impl Files {
     }
 
     /// Of what cluster they are, where one of this plan would not read its Secrets.
-    pub(super) fn undecrypted(&self, plan: &Plan) -> Option<String> {
+    pub(super) fn encryption_mismatch(&self, plan: &Plan) -> Option<String> {
         let key = self.secrets_key()?;
         let lacks = if self.get(&key).is_none() {
-            format!("it lacks their key, {key}")
+            format!("the backup lacks their key, {key}")
         } else if !plan.secrets().is_none() || plan.extra_args.own_key() == Some(&key) {
             return None;
         } else if key.ends_with(SECRETS_KEY) {
-            "the file says nothing of `encryption`".to_owned()
+            "cluster.yaml has no `encryption` section".to_owned()
         } else {
-            format!("the file does not have `{SECRETS_FLAG}: {key}` for API servers")
+            format!("cluster.yaml does not set `{SECRETS_FLAG}: {key}` for the API server")
         };
         Some(format!(
-            "a cluster whose Secrets are encrypted, and {lacks}"
+            "a cluster whose Secrets are encrypted, but {lacks}"
         ))
     }
 
@@ -91,7 +91,7 @@ impl Files {
             let content = content.ok_or_else(|| format!("{FILES_OF_KUBEADM} has no {name}"))?;
             Ok(key_or_certificate(path.into(), content.clone()))
         };
-        let keys = held(plan).into_iter().map(key);
+        let keys = required_keys(plan).into_iter().map(key);
         let others = self
             .cross_certificate()
             .into_iter()
@@ -192,12 +192,12 @@ mod tests {
 
     /// An API server that was restored on another server did not start for want of its policy.
     #[test]
-    fn what_flags_name_comes_back() {
+    fn files_named_by_flags_are_restored() {
         let audit = ("audit-policy-file", "/etc/kubernetes/audit.yaml");
         let plan = plan(&[audit, (SECRETS_FLAG, KEY)]);
-        assert_eq!(files("").undecrypted(&plan), None);
+        assert_eq!(files("").encryption_mismatch(&plan), None);
         let keys = files("").keys(&plan).unwrap();
-        let owners = keys.iter().skip(held(&plan).len());
+        let owners = keys.iter().skip(required_keys(&plan).len());
         let owners: Vec<_> = owners.map(|file| file.path.as_str()).collect();
         let registries = "/etc/containerd/certs.d/_default/hosts.toml";
         assert_eq!(
@@ -206,7 +206,7 @@ mod tests {
         );
 
         let twin = twin(&plan).unwrap();
-        assert_eq!(files("").undecrypted(&twin), None);
+        assert_eq!(files("").encryption_mismatch(&twin), None);
         let key = files("").keys(&twin).unwrap().pop().unwrap();
         assert!(key.path.ends_with(SECRETS_KEY));
         assert_eq!(key.content, b"kubernetes/enc/enc.yaml");
@@ -253,13 +253,14 @@ mod tests {
     }
 
     #[test]
-    fn secrets_that_nobody_could_read_are_not_restored() {
-        let unnamed = files("").undecrypted(&plan(&[])).unwrap();
+    fn backup_with_undecryptable_secrets_is_refused() {
+        let unnamed = files("").encryption_mismatch(&plan(&[])).unwrap();
         assert!(
             unnamed.contains(&format!("`{SECRETS_FLAG}: {KEY}`")),
             "{unnamed}"
         );
-        let lacking = files("kubernetes/enc/enc.yaml").undecrypted(&plan(&[(SECRETS_FLAG, KEY)]));
+        let lacking =
+            files("kubernetes/enc/enc.yaml").encryption_mismatch(&plan(&[(SECRETS_FLAG, KEY)]));
         assert!(lacking.unwrap().contains("lacks their key"));
     }
 }

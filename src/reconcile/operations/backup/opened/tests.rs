@@ -68,7 +68,7 @@ fn read_by(archive: &[u8], trusted: Option<&[u8]>) -> Result<OpenedBackup, Strin
 
 /// `sudo regent backup` in root's home directory wrote a `.bashrc` that a node had thought of.
 #[test]
-fn what_was_made_is_read() {
+fn valid_backup_is_read() {
     let opened = read(&backup(&about("demo", "v1.35.4"), OWN, |_| {})).unwrap();
     assert_eq!(
         (opened.about.node.as_str(), opened.about.revision),
@@ -86,7 +86,7 @@ fn what_was_made_is_read() {
 
 /// A cluster that was made anew has the name of the one before it, and nothing else.
 #[test]
-fn an_earlier_clusters_is_refused_by_its_ca() {
+fn backup_with_another_ca_is_refused() {
     let authority = Authority::new();
     let ca = authority.pem();
     let both = format!("{ca}{}", authority.key());
@@ -96,31 +96,33 @@ fn an_earlier_clusters_is_refused_by_its_ca() {
     let forged = format!("{ca}{}", Authority::new().key());
     let forged = backup_of(forged.as_bytes(), &about("demo", "v1.35.4"), OWN, |_| {});
     assert!(read_by(&forged, Some(ca.as_bytes())).is_err());
-    let another = Authority::new().pem();
-    let refused = read_by(&made, Some(another.as_bytes())).err().unwrap();
+    let other_cluster = Authority::new().pem();
+    let refused = read_by(&made, Some(other_cluster.as_bytes()))
+        .err()
+        .unwrap();
     assert!(
-        refused.starts_with("b.age is of an earlier cluster demo"),
+        refused.starts_with("b.age is from an earlier cluster named demo"),
         "{refused}"
     );
 }
 
 /// Nothing that is not whole, or not this cluster's, is taken for a backup.
 #[test]
-fn what_is_damaged_or_anothers_is_refused() {
+fn damaged_or_foreign_backup_is_refused() {
     let own = || about("demo", "v1.35.4");
     for (archive, wanted) in [
-        (b"".to_vec(), "b.age is damaged: it has no SHA256SUMS"),
+        (b"".to_vec(), "b.age is damaged: SHA256SUMS is missing"),
         (
             backup(&own(), OWN, |files| files[1].1.push(b'!')),
-            "b.age is damaged: etcd.db is not what it was",
+            "b.age is damaged: etcd.db does not match SHA256SUMS",
         ),
         (
             backup(&own(), OWN, |files| drop(files.remove(1))),
-            "b.age is damaged: it has no etcd.db",
+            "b.age is damaged: etcd.db is missing",
         ),
         (
             backup(&own(), OWN, |files| files[3].1.clear()),
-            "b.age is damaged: nothing says what about.json was",
+            "b.age is damaged: SHA256SUMS has no checksum for about.json",
         ),
         (
             backup(&own(), &OWN[1..], |_| {}),
@@ -128,15 +130,16 @@ fn what_is_damaged_or_anothers_is_refused() {
         ),
         (
             backup(&own(), &KEYS, |_| {}),
-            "b.age is of a cluster whose Secrets are encrypted, and the file says nothing of `encryption`",
+            "b.age is a backup from a cluster whose Secrets are encrypted, but cluster.yaml has no `encryption` \
+             section",
         ),
         (
             backup(&about("other", "v1.35.4"), OWN, |_| {}),
-            "b.age is of the cluster other, not demo",
+            "b.age is a backup from the cluster other, not demo",
         ),
         (
             backup(&about("demo", "v1.34.0"), OWN, |_| {}),
-            "b.age is of Kubernetes v1.34.0, not v1.35.4",
+            "b.age is a backup from Kubernetes v1.34.0, not v1.35.4",
         ),
         (
             backup(
@@ -144,7 +147,7 @@ fn what_is_damaged_or_anothers_is_refused() {
                 OWN,
                 |_| {},
             ),
-            "b.age is of format 2: a later regent made it",
+            "b.age is a backup from a newer regent (format 2)",
         ),
     ] {
         assert_eq!(read(&archive).err().as_deref(), Some(wanted));

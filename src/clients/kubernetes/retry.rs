@@ -18,20 +18,20 @@ use super::KubernetesError;
 const PAUSE: Duration = Duration::from_millis(200);
 
 /// The first and the longest wait of [`again`], and how many there are: half a minute in all.
-const WAITS: (Duration, Duration, u32) = (Duration::from_millis(50), Duration::from_secs(5), 11);
+const BACKOFF: (Duration, Duration, u32) = (Duration::from_millis(50), Duration::from_secs(5), 11);
 
 /// How often another connection is tried, and after how long, where the certificate of the API server has ended. A load balancer goes on leading to
 /// that one as to any other.
-const OTHERS: (u32, Duration) = (20, Duration::from_millis(10));
+const EXPIRED_RETRIES: (u32, Duration) = (20, Duration::from_millis(10));
 
 /// Which requests are made again.
 #[derive(Clone)]
-pub(super) struct Again {
+pub(super) struct Retry {
     unready: RetryPolicy,
     others: u32,
 }
 
-impl<T> Policy<Request<Body>, Response<T>, BoxError> for Again {
+impl<T> Policy<Request<Body>, Response<T>, BoxError> for Retry {
     type Future = Sleep;
 
     fn retry(
@@ -40,9 +40,9 @@ impl<T> Policy<Request<Body>, Response<T>, BoxError> for Again {
         answer: &mut Result<Response<T>, BoxError>,
     ) -> Option<Sleep> {
         match answer {
-            Err(error) if self.others > 0 && has_ended(&**error) => {
+            Err(error) if self.others > 0 && has_expired(&**error) => {
                 self.others -= 1;
-                Some(tokio::time::sleep(OTHERS.1))
+                Some(tokio::time::sleep(EXPIRED_RETRIES.1))
             }
             _ => self.unready.retry(request, answer),
         }
@@ -54,7 +54,7 @@ impl<T> Policy<Request<Body>, Response<T>, BoxError> for Again {
 }
 
 /// Whether there is no connection because the server's certificate has ended.
-pub(super) fn has_ended(error: &(dyn Error + 'static)) -> bool {
+pub(super) fn has_expired(error: &(dyn Error + 'static)) -> bool {
     if let Some(error) = error.downcast_ref() {
         return matches!(
             error,
@@ -64,8 +64,8 @@ pub(super) fn has_ended(error: &(dyn Error + 'static)) -> bool {
     // It does not name what it wraps as its source.
     let wrapped = error.downcast_ref().and_then(io::Error::get_ref);
     match wrapped {
-        Some(wrapped) => has_ended(wrapped),
-        None => error.source().is_some_and(has_ended),
+        Some(wrapped) => has_expired(wrapped),
+        None => error.source().is_some_and(has_expired),
     }
 }
 
@@ -75,16 +75,16 @@ pub(super) fn has_ended(error: &(dyn Error + 'static)) -> bool {
     clippy::expect_used,
     reason = "the first wait is shorter than the longest"
 )]
-pub(super) fn again() -> Again {
-    let (first, longest, times) = WAITS;
-    Again {
+pub(super) fn again() -> Retry {
+    let (first, longest, times) = BACKOFF;
+    Retry {
         unready: RetryPolicy::new(first, longest, times, false).expect("waits in order"),
-        others: OTHERS.0,
+        others: EXPIRED_RETRIES.0,
     }
 }
 
 /// How long an API server that has just started may know nobody's rights.
-const LEARNS: Duration = Duration::from_secs(5);
+const RBAC_WARM_UP: Duration = Duration::from_secs(5);
 
 /// Asks again, for so long, where nobody is there, and for some seconds where it is forbidden. Any other refusal is an answer.
 ///
@@ -100,7 +100,7 @@ pub async fn patiently<T>(
         match ask().await {
             told if started.elapsed() >= limit => return told,
             Err(error) if error.is_nobody_there() => learns_since = Instant::now(),
-            Err(error) if error.is_forbidden() && learns_since.elapsed() < LEARNS => {}
+            Err(error) if error.is_forbidden() && learns_since.elapsed() < RBAC_WARM_UP => {}
             told => return told,
         }
         tokio::time::sleep(PAUSE).await;
@@ -130,17 +130,17 @@ mod tests {
 
     /// Seen after the API servers had been started anew: the second of two requests met a server that was not there.
     #[tokio::test]
-    async fn who_is_not_there_yet_is_asked_again_and_a_refusal_is_taken() {
-        let nobody = || kube::Error::Service("tls handshake eof".into());
-        assert_eq!(asked(0, nobody).await, (1, true));
-        assert_eq!(asked(2, nobody).await, (3, true));
+    async fn connection_errors_are_retried_but_refusals_are_not() {
+        let unreachable = || kube::Error::Service("tls handshake eof".into());
+        assert_eq!(asked(0, unreachable).await, (1, true));
+        assert_eq!(asked(2, unreachable).await, (3, true));
         let refusal = || kube::Error::LinesCodecMaxLineLengthExceeded;
         assert_eq!(asked(2, refusal).await, (1, false));
     }
 
     /// One of two API servers was of no use, and `doctor --cluster` met it with one question or another.
     #[tokio::test]
-    async fn whose_certificate_has_ended_is_no_answer() {
+    async fn expired_server_certificate_is_retried() {
         let asked = |why: rustls::Error| {
             let wrapped = io::Error::other(io::Error::new(io::ErrorKind::InvalidData, why));
             let mut answer = Err::<Response<()>, BoxError>(wrapped.into());
@@ -155,7 +155,7 @@ mod tests {
 
     /// `doctor --cluster` said nothing for minutes where a proxy before the API servers had lost them, or for as long as its answer wanted it.
     #[tokio::test]
-    async fn who_is_never_ready_is_given_up_after_half_a_minute() {
+    async fn retries_end_after_half_a_minute() {
         let mut request = Request::new(Body::empty());
         let answer = Response::builder().status(503);
         let answer = answer.header("Retry-After", "3600").body(()).unwrap();
@@ -169,7 +169,7 @@ mod tests {
 
     /// A node was back so soon that the load balancer had not missed it, and `up` ended at the first question that went there.
     #[tokio::test]
-    async fn what_is_forbidden_is_asked_again_but_not_for_long() {
+    async fn forbidden_is_retried_briefly() {
         let status = kube::core::Status::failure("", "Forbidden").with_code(403);
         let forbidden = || kube::Error::Api(Box::new(status.clone()));
         assert_eq!(asked(2, forbidden).await, (3, true));
@@ -177,7 +177,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn who_comes_late_has_as_long_to_learn() {
+    async fn rbac_warm_up_starts_when_the_server_answers() {
         let status = kube::core::Status::failure("", "Forbidden").with_code(403);
         let times = Cell::new(0);
         let why = || match times.replace(times.get() + 1) {
