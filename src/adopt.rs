@@ -1,5 +1,4 @@
-//! A cluster that somebody else has made with kubeadm: looked at by `ssh`, and described as the `cluster.yaml` that it would have. Nothing there
-//! is changed.
+//! Inspects an existing kubeadm cluster over SSH, and describes it as a `cluster.yaml`. Changes nothing in the cluster.
 
 mod comment;
 mod describe;
@@ -27,66 +26,66 @@ use crate::infra::server_checks::{self, LookError};
 pub use describe::Description;
 pub use inventory::{Inventory, InventoryError};
 
-/// What a control-plane node shows.
+/// The script that prints a cluster's configuration on a control-plane node.
 const INSPECT_SCRIPT: &str = include_str!("adopt/look.sh");
 
-/// What there is of a cluster.
+/// The facts about an existing cluster, as read on one control-plane node.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct Cluster {
     /// Every Node, as the API shows it.
     nodes: Vec<Value>,
-    /// kubeadm's own configuration of it.
+    /// kubeadm's `ClusterConfiguration`.
     configuration: Value,
     /// Every DaemonSet.
     daemons: Vec<Value>,
     /// The pods of its control plane.
     pods: Vec<Value>,
-    /// The static pods of the machine that was looked at, as its files have them.
+    /// The static pod manifests on the inspected node.
     files: Vec<Value>,
     /// kube-proxy's configuration, if there is one.
     proxy: Value,
-    /// kubelet's, as nodes that join are told it.
+    /// The kubelet configuration for joining nodes.
     kubelet: Value,
-    /// The addresses of the machine that was looked at, each with the length of its network's prefix.
+    /// The inspected node's addresses, each with its prefix length.
     addresses: Vec<String>,
-    /// The address of the control plane endpoint, as that machine knows it.
+    /// The address of the control plane endpoint, as the inspected node resolves it.
     endpoint: Option<Ipv4Addr>,
-    /// The file with the keys for Secrets there, and `kms` where a plugin has some.
+    /// The path of the Secret encryption configuration on that node, and `kms` if it names a KMS plugin.
     key: Vec<String>,
-    /// When the certificate of the API server there ends.
+    /// When that node's API server certificate expires.
     ends: Option<Timestamp>,
-    /// The names and addresses that it is for.
+    /// The names and addresses in that certificate.
     certified: BTreeSet<String>,
 }
 
-/// Why a cluster is not adopted.
+/// Why a cluster cannot be adopted.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum AdoptError {
-    /// The machine could not be looked at.
+    /// The server could not be inspected.
     #[error(transparent)]
     Look(#[from] LookError),
-    /// It lets regent in, and its cluster does not answer there.
+    /// The login works, but the cluster does not answer on that server.
     #[error(transparent)]
     Silent(LookError),
-    /// None of the machines that its API names could be looked at; why, one by one.
+    /// No control-plane node could be inspected. Holds each node's reason.
     #[error("cannot inspect any control-plane node of the cluster: {}", .0.join("; "))]
     Closed(Vec<String>),
-    /// Its API did not say which they are.
+    /// The API did not list the control-plane nodes.
     #[error(transparent)]
     Kubernetes(#[from] KubernetesError),
-    /// The way to one of its nodes is not understood.
+    /// A node's SSH settings in the inventory cannot be used.
     #[error(transparent)]
     Inventory(#[from] InventoryError),
-    /// What was shown is not what kubectl prints.
+    /// The server's output is not what kubectl prints.
     #[error("cannot read the cluster's {what} from the output of {host}")]
     Unread {
         /// The machine.
         host: String,
-        /// Which part.
+        /// The part of the output that could not be read.
         what: &'static str,
     },
-    /// It is so unlike what regent takes for granted that no file describes it; all that the file could not say.
+    /// The cluster differs so much from what regent supports that no valid file describes it. Holds every difference.
     #[error("cluster.yaml cannot describe this cluster yet: {}", .0.join("; "))]
     Beyond(Vec<String>),
     /// Its description could not be written.
@@ -94,10 +93,10 @@ pub enum AdoptError {
     Yaml(#[from] yaml::Error),
 }
 
-/// Looks at the cluster of which a machine is a control-plane node.
+/// Inspects the cluster of which `machine` is a control-plane node.
 ///
 /// # Errors
-/// When the machine cannot be logged in to as root, or as somebody who has `sudo` without a password, or is no such node.
+/// When neither root nor a user with passwordless `sudo` can log in, or the server is not a control-plane node.
 pub async fn look(machine: &Destination) -> Result<Cluster, AdoptError> {
     let host = machine.to_string();
     let said = match server_checks::run(machine, None, INSPECT_SCRIPT).await {
@@ -113,10 +112,11 @@ pub async fn look(machine: &Destination) -> Result<Cluster, AdoptError> {
     Cluster::read(&said).map_err(|what| AdoptError::Unread { host, what })
 }
 
-/// Looks at the cluster of an API, through the first of its control-plane nodes that lets regent in; returns which that is, too.
+/// Inspects the cluster behind an API, through the first control-plane node that accepts the login. Also returns that
+/// node.
 ///
 /// # Errors
-/// When the API does not answer, kubeadm has not made the cluster, or no such node can be looked at.
+/// When the API does not answer, kubeadm did not create the cluster, or no control-plane node can be inspected.
 pub async fn find(
     kubernetes: &Kubernetes,
     inventory: &Inventory,
@@ -143,8 +143,8 @@ pub async fn find(
     inspect_first_reachable(machines, &pods, look).await
 }
 
-/// Looks at one machine after the other until one shows a pod with one of these identifiers: from here an address may lead to another network's
-/// machine, which has another cluster.
+/// Inspects the servers in turn until one shows a pod with one of these UIDs. From this machine, an address may lead to
+/// a server in another network, with another cluster.
 async fn inspect_first_reachable(
     machines: Vec<Destination>,
     pods: &BTreeSet<String>,
@@ -160,7 +160,7 @@ async fn inspect_first_reachable(
             Err(AdoptError::Look(error @ LookError::Refused { .. })) => {
                 closed.push(error.to_string());
             }
-            // It is another network's and no such node, or has no kubeconfig that is good.
+            // The server is in another network and is no control-plane node, or it has no working kubeconfig.
             Err(AdoptError::Silent(error)) => silent.push(error),
             Err(error) => return Err(error),
         }
@@ -183,7 +183,7 @@ impl Cluster {
         })
     }
 
-    /// Reads a look; the part that is missing otherwise.
+    /// Parses the output of [`INSPECT_SCRIPT`]. The error names the missing part.
     fn read(said: &str) -> Result<Self, &'static str> {
         let part = |name: &'static str| {
             let rest = said.split_once(&format!("--- {name}\n")).ok_or(name);
@@ -226,7 +226,7 @@ mod tests {
 
     use super::*;
 
-    /// The first machine has no cluster, the second lets nobody in; each of the others has a cluster of its own.
+    /// The first server has no cluster, the second refuses the login, and each of the others has its own cluster.
     async fn shown(machine: &Destination) -> Result<Cluster, AdoptError> {
         let refused = |said: &str| LookError::Refused {
             host: machine.to_string(),
@@ -262,7 +262,7 @@ mod tests {
         ] {
             assert!(refused.contains(said), "{said} in {refused}");
         }
-        // `ssh` is not to blame.
+        // This is not reported as an SSH failure.
         let silent = found("pod-1", &all[..1]).await.unwrap_err();
         assert!(matches!(silent, AdoptError::Silent(_)), "{silent:?}");
     }

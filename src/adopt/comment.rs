@@ -1,9 +1,9 @@
-//! What stands above a cluster's description: what the file has no words for, and the next step.
+//! The comment at the top of an adopted cluster's file: the settings that the file cannot express, and the next step.
 
 use jiff::Timestamp;
 use serde_json::Value;
 
-/// What the file says of a cluster of one control-plane node.
+/// The next step for a cluster with one control-plane node.
 pub(super) const HIGHLY_AVAILABLE: &str = "\
 # To make the cluster highly available, add servers for two more control-plane nodes and a free address in the network,
 # remove `endpoint: none`, and run `regent up`:
@@ -15,7 +15,7 @@ pub(super) const HIGHLY_AVAILABLE: &str = "\
 # To reach that address by a DNS name, add the name to the API servers' certificates: `extraSans: [NAME]` under `network`.
 ";
 
-/// What the file says of a cluster of several, of which everybody knows one.
+/// The next step for several control-plane nodes whose endpoint is one node's address.
 pub(super) const BEHIND_ONE: &str = "\
 # The control plane endpoint is one node's own address, so the API is unreachable while that node is down. To use an
 # existing load balancer, remove `endpoint: none`, replace the `loadBalancer` section with this, and run `regent up`:
@@ -30,27 +30,28 @@ pub(super) const BEHIND_ONE: &str = "\
 # write `on: controlPlane` instead of `machines` under `loadBalancer`.
 ";
 
-/// What the file says of a cluster that has a load balancer.
+/// The next step for a cluster that has a load balancer.
 pub(super) const FURTHER_NODES: &str = "\
 # To add control-plane nodes, list their servers as `machines: [root@ADDRESS]` under `controlPlane`, add them to the load
 # balancer, and run `regent up`. A node that you remove from `adopted` leaves the cluster.
 ";
 
-/// What the file says before that where new nodes would not be as the others.
+/// The paragraph before the next step if new nodes would differ from the existing ones.
 const REFUSED: &str = "\
 # `joining: refused` therefore keeps new nodes out. Remove that line if they can do without these. Or fix the cluster and
 # adopt it again: run `regent down` (which only forgets it), move this file away, and run `regent adopt`.
 #
 ";
 
-/// What it says in the place of a next step where regent would go astray.
+/// The paragraph that replaces the next step if regent must not change the cluster.
 const ONLY_DESCRIBED: &str = "\
 # `changes: refused` therefore keeps regent from changing the cluster: it would check the wrong places or make wrong
 # repairs. `regent doctor --cluster` and `regent probe` still work. After you have changed these settings, move this file
 # away and run `regent adopt` again.
 ";
 
-/// The keys of kubeadm's configuration that the file has words for, or whose other values are named by themselves; sections by all below.
+/// The keys of kubeadm's configuration that the file expresses, or that are reported separately. A section includes all
+/// its keys.
 const DESCRIBED: [&str; 14] = [
     "apiServer.certSANs",
     "apiServer.extraArgs",
@@ -68,7 +69,7 @@ const DESCRIBED: [&str; 14] = [
     "scheduler.extraArgs",
 ];
 
-/// What kubeadm writes there when it is told nothing (`app/apis/kubeadm/v1beta4/defaults.go`).
+/// kubeadm's default values (`app/apis/kubeadm/v1beta4/defaults.go`).
 const DEFAULTS: [(&str, &str); 4] = [
     ("caCertificateValidityPeriod", "87600h0m0s"),
     ("certificateValidityPeriod", "8760h0m0s"),
@@ -76,28 +77,28 @@ const DEFAULTS: [(&str, &str); 4] = [
     ("imageRepository", "registry.k8s.io"),
 ];
 
-/// What is said of a cluster beside its description.
+/// The content of the comment.
 pub(super) struct Comment<'a> {
-    /// The machine that was looked at.
+    /// The inspected server.
     pub(super) through: &'a str,
-    /// The DaemonSet that gives pods their network.
+    /// The CNI plugin's DaemonSet.
     pub(super) network: Option<String>,
-    /// When the certificate of its API server ends.
+    /// When the API server certificate expires.
     pub(super) ends: Option<Timestamp>,
-    /// What its static pods have by patches, or by hand, and no patch gives a new node.
+    /// The static pod settings that no generated patch gives to a new node.
     pub(super) patched: &'a [String],
     /// kubeadm's configuration.
     pub(super) configuration: &'a Value,
-    /// What its nodes have, and those that join would not.
+    /// The settings that new nodes would lack.
     pub(super) lacking: &'a [String],
-    /// What would lead regent astray.
+    /// The unsupported settings.
     pub(super) beyond: &'a [String],
     /// The next step.
     pub(super) then: &'static str,
 }
 
 impl Comment<'_> {
-    /// Its lines, each of which begins with `#`, whatever a node has said.
+    /// The comment's text. Every line starts with `#`, whatever names the cluster contains.
     pub(super) fn text(&self) -> String {
         let mut text = line(&format!(
             "The cluster of {}, as `regent adopt` found it.",
@@ -138,7 +139,8 @@ impl Comment<'_> {
     }
 }
 
-/// The keys at and below a place of kubeadm's configuration that somebody has set, and the file has no words for. Their values may be secret.
+/// The non-default keys at and below `place` in kubeadm's configuration that the file cannot express. Their values may
+/// be secret and are left out.
 fn undescribed(place: &str, value: &Value) -> Vec<String> {
     let is_default = |(key, default): &(&str, &str)| *key == place && value == default;
     if DESCRIBED.contains(&place) || DEFAULTS.iter().any(is_default) {
@@ -153,7 +155,7 @@ fn undescribed(place: &str, value: &Value) -> Vec<String> {
     below.collect()
 }
 
-/// A paragraph; nothing without items.
+/// A heading with a list, or nothing if there are no items.
 fn list(heading: &str, items: &[String]) -> String {
     if items.is_empty() {
         return String::new();
@@ -162,7 +164,7 @@ fn list(heading: &str, items: &[String]) -> String {
     format!("{}{}#\n", line(heading), items.collect::<String>())
 }
 
-/// One line of it. Names are the cluster's, and a line break in one would begin what the file says.
+/// One comment line. Names come from the cluster, and a line break in one would inject keys into the file.
 fn line(text: &str) -> String {
     let text = text.replace(|one: char| one != ' ' && !one.is_ascii_graphic(), "?");
     format!("# {text}\n")

@@ -1,4 +1,4 @@
-//! The `cluster.yaml` of a cluster that somebody else has made.
+//! Generates the `cluster.yaml` of an existing cluster.
 
 use std::net::SocketAddrV4;
 
@@ -16,7 +16,7 @@ use crate::config::yaml;
 use crate::config::{Consent, Destination, Machine, SECRETS_FLAG, is_settled, load};
 use crate::name::ClusterName;
 
-/// kubeadm's defaults, which the file cannot change: place in its configuration, value, what it is.
+/// kubeadm's defaults that `cluster.yaml` cannot change: JSON pointer, value and description.
 const REQUIRED_DEFAULTS: [(&str, &str, &str); 3] = [
     (
         "/apiVersion",
@@ -35,7 +35,7 @@ const REQUIRED_DEFAULTS: [(&str, &str, &str); 3] = [
     ),
 ];
 
-/// The sections of components in kubeadm's configuration, by their keys in the file, and their programs.
+/// Each component's key in `cluster.yaml`, its section in kubeadm's configuration, and its binary.
 const COMPONENTS: [(&str, &str, &str); 4] = [
     ("apiServer", "/apiServer", "kube-apiserver"),
     (
@@ -50,26 +50,27 @@ const COMPONENTS: [(&str, &str, &str); 4] = [
 /// The name of a file, and its text.
 type File = (String, String);
 
-/// The file of a cluster.
+/// The generated `cluster.yaml` and its patches.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Description {
     /// Its text.
     pub text: String,
     /// The patches that give a new node what the static pods have. The text names their directory if there is any.
     pub patches: Vec<File>,
-    /// What the cluster's nodes have, and those that join would lack. The text names it too, and has nobody join while there is any.
+    /// The settings that new nodes would lack. If there are any, the text lists them and sets `joining: refused`.
     pub lacking: Vec<String>,
-    /// What is otherwise than regent takes for granted wherever it looks at a cluster, or mends one. The text names it too, and has nothing changed while
-    /// there is any.
+    /// The settings that would mislead regent's checks and repairs. If there are any, the text lists them and sets
+    /// `changes: refused`.
     pub beyond: Vec<String>,
 }
 
 impl Cluster {
-    /// Writes the file that describes it; `through` is the machine that was looked at, like which those are logged in to that the inventory lacks. What the file has no words for
-    /// stands in a comment. Patches are to be in `directory`, beside the file.
+    /// Generates the cluster's file. `through` is the inspected server; its SSH settings apply to the nodes that are
+    /// not in the inventory. A comment lists the settings that the file cannot express. Patches belong in `directory`,
+    /// next to the file.
     ///
     /// # Errors
-    /// When what is left without that is no file of a cluster.
+    /// When the remaining settings do not make a valid `cluster.yaml`.
     pub fn describe(
         &self,
         through: &Destination,
@@ -136,7 +137,8 @@ impl Cluster {
         })
     }
 
-    /// What it has beside kubeadm's configuration, whose flags are `told`: the files of patches, and the names of what these lack beside flags.
+    /// Returns the patch files for the settings outside kubeadm's configuration, and the names of the settings, other
+    /// than flags, that they leave out. `told` has the flags of that configuration.
     fn patches(&self, told: &Map<String, Value>) -> Result<(Vec<File>, Vec<String>), yaml::Error> {
         let (mut files, mut named) = (Vec::new(), Vec::new());
         let mut write = |name: String, place: &str, patch: &Value| {
@@ -171,7 +173,7 @@ impl Cluster {
         Ok((files, named))
     }
 
-    /// What it is called here: as the user says, or as kubeadm does.
+    /// The cluster's name: the user's choice, or else kubeadm's `clusterName`.
     fn name<'a>(&'a self, given: Option<&'a ClusterName>, beyond: &mut Vec<String>) -> &'a str {
         let own = self.text("/clusterName").unwrap_or("kubernetes");
         let name = given.map_or(own, ClusterName::as_str);
@@ -184,7 +186,7 @@ impl Cluster {
         name
     }
 
-    /// What nodes that join would lack of its network.
+    /// The network components that new nodes would lack.
     fn lacking(&self) -> Vec<String> {
         let mut lacking = Vec::new();
         if self.cni_daemon_set().is_none() {
@@ -200,13 +202,13 @@ impl Cluster {
         lacking
     }
 
-    /// What kubeadm's configuration says at a place, if it says something.
+    /// The non-empty string at a JSON pointer in kubeadm's configuration.
     pub(super) fn text(&self, place: &str) -> Option<&str> {
         let text = self.configuration.pointer(place)?.as_str()?;
         (!text.is_empty()).then_some(text)
     }
 
-    /// Names what is otherwise than the file can say.
+    /// Reports each deviation from [`REQUIRED_DEFAULTS`].
     fn settled(&self, beyond: &mut Vec<String>) {
         for (place, usual, what) in REQUIRED_DEFAULTS {
             if let Some(other) = self.text(place).filter(|value| *value != usual) {
@@ -260,7 +262,8 @@ impl Cluster {
         network
     }
 
-    /// The network that the machine and all members are in. Clouds give a machine an address that has no other beside it.
+    /// The smallest network that contains the inspected node's subnet and all members. Clouds often assign a /32, which
+    /// counts as a /24.
     fn range(&self, members: &[Member]) -> Option<Ipv4Net> {
         let is_server = |address| {
             let mut servers = members.iter().filter(|member| member.control_plane);
@@ -280,7 +283,7 @@ impl Cluster {
         ranges.find(holds).map(|range| range.trunc())
     }
 
-    /// The DaemonSet that puts the configuration of pods' networks on every node.
+    /// The DaemonSet that installs the CNI configuration on every node.
     fn cni_daemon_set(&self) -> Option<String> {
         let found = self.daemons.iter().find(|one| brings_network(one))?;
         let names =

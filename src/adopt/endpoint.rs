@@ -1,4 +1,4 @@
-//! Where a cluster's nodes and clients find its API servers.
+//! Identifies the control plane endpoint of an existing cluster.
 
 use std::net::{IpAddr, Ipv4Addr};
 
@@ -11,20 +11,21 @@ use crate::config::EndpointName;
 /// The control plane endpoint.
 pub(super) struct ControlPlaneEndpoint {
     pub(super) address: Ipv4Addr,
-    /// Whether that is a control-plane node's own.
+    /// Whether the address is a control-plane node's own.
     pub(super) own: bool,
-    /// What the cluster calls it.
+    /// The endpoint as kubeadm's configuration names it.
     pub(super) name: EndpointName,
 }
 
 impl Cluster {
-    /// Whether the machine that was looked at has an address.
+    /// True if the inspected node has this address.
     fn has(&self, address: Ipv4Addr) -> bool {
         let mut own = self.addresses.iter();
         own.any(|one| one.split('/').next() == Some(&*address.to_string()))
     }
 
-    /// What new nodes would lack where the endpoint is a further address of that machine.
+    /// Reports an endpoint that is a virtual address on the inspected node. New nodes would lack the service that holds
+    /// it.
     pub(super) fn virtual_address(&self, place: &ControlPlaneEndpoint) -> Option<String> {
         (!place.own && self.has(place.address)).then(|| {
             format!(
@@ -34,7 +35,8 @@ impl Cluster {
         })
     }
 
-    /// The names of the API server's certificate that those of new nodes would lack: `kubeadm init phase certs` keeps no record of what it is told.
+    /// The names in the API server certificate that new nodes would lack. `kubeadm init phase certs` does not record
+    /// its arguments.
     pub(super) fn unrecorded_sans(
         &self,
         members: &[Member],
@@ -65,7 +67,7 @@ impl Cluster {
         })
     }
 
-    /// Where the control plane endpoint is; none where nobody has named one.
+    /// The control plane endpoint, or none if the cluster has no usable one.
     pub(super) fn place(
         &self,
         members: &[Member],
@@ -93,14 +95,15 @@ impl Cluster {
             ));
             return None;
         };
-        // A machine may know its own name by another address than others do, and each may be led to itself, past a load balancer.
+        // A node may resolve its own name differently from other nodes, and each may resolve the endpoint to itself,
+        // bypassing a load balancer.
         let named = name.host.parse::<Ipv4Addr>().is_err();
         let alone = control_plane.len() == 1;
         let itself = address.is_loopback() || (named && !alone && self.has(address));
         let first = |name: &str| name.split('.').next().map(str::to_owned);
         let mut members = control_plane.iter();
         let owner = members.find(|member| !itself && member.address == address);
-        // Of several networks the name may lead to another one than its API server's.
+        // On a node with several networks, the name may resolve to another address than the API server's.
         let owner = owner.or_else(|| {
             control_plane.iter().find(|member| {
                 let named = alone || first(&member.name) == first(&name.host);

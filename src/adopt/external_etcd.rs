@@ -1,4 +1,4 @@
-//! An etcd that is not kubeadm's, as kubeadm's configuration names it.
+//! Describes the external etcd in kubeadm's configuration.
 
 use std::net::Ipv4Addr;
 
@@ -11,7 +11,7 @@ use crate::clients::etcd::Identity;
 use crate::config::EtcdEndpoint;
 
 impl Cluster {
-    /// The section of an external etcd. It names no files: what API servers show that etcd stays on their nodes.
+    /// The `etcd` section of the file. It names no certificate files, which stay on the control-plane nodes.
     pub(super) fn etcd(
         &self,
         members: &[Member],
@@ -31,14 +31,14 @@ impl Cluster {
     }
 }
 
-/// Where the members answer, given the section `etcd.external` of that configuration and the nodes with their addresses. What the file could not
-/// say, or regent not look after, is added to `beyond`.
+/// The endpoints in `external`, which is `etcd.external` of kubeadm's configuration. Unsupported settings are added to
+/// `beyond`.
 fn endpoints(
     external: &Value,
     nodes: &[(&str, Ipv4Addr)],
     beyond: &mut Vec<String>,
 ) -> Vec<EtcdEndpoint> {
-    // There regent reads them, and puts them on a node that joins.
+    // regent reads the files at these paths, and copies them to joining nodes.
     for (key, usual) in ["caFile", "certFile", "keyFile"]
         .into_iter()
         .zip(Identity::FILES)
@@ -58,7 +58,7 @@ fn endpoints(
             ));
             continue;
         };
-        // A node that leaves is reset, and such a member may have its certificates and its static pod among kubeadm's.
+        // Removing a node resets it, which could delete such a member's certificates and static pod.
         let address = *endpoint.0.ip();
         let mut nodes = nodes.iter();
         if let Some((node, _)) = nodes.find(|(_, own)| *own == address || address.is_loopback()) {

@@ -1,4 +1,5 @@
-//! How the nodes of somebody's cluster are logged in to, by an inventory of Ansible's. Ansible reads that itself, with its groups, ranges and plugins.
+//! Reads the nodes' SSH settings from an Ansible inventory. `ansible-inventory` resolves its groups, ranges and
+//! plugins.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -12,35 +13,35 @@ use tokio::process::Command;
 
 use crate::config::{Destination, Jump, MachineAddress, SshSpec, ValueError};
 
-/// A plugin may ask a cloud.
+/// An inventory plugin may query a cloud.
 const ANSIBLE_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// What is known of the ways to nodes.
+/// The SSH settings of a cluster's nodes.
 #[derive(Debug, Clone, Default)]
 pub struct Inventory {
     /// The variables of each host.
     hosts: BTreeMap<String, Value>,
-    /// What the user says of all, which counts before these.
+    /// The user's settings for all hosts, which take precedence.
     given: SshSpec,
 }
 
-/// Why an inventory is of no use.
+/// Why an inventory cannot be used.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum InventoryError {
-    /// There is none.
+    /// The file does not exist.
     #[error("the inventory {0} does not exist")]
     Missing(Utf8PathBuf),
-    /// Ansible is not there, or does not end.
+    /// `ansible-inventory` is not installed, or timed out.
     #[error("cannot run ansible-inventory on {0}")]
     Ansible(Utf8PathBuf, #[source] io::Error),
-    /// Ansible finds no host in it; what it said.
+    /// Ansible found no host. Holds its message.
     #[error("the inventory {0} has no hosts: {1}")]
     Empty(Utf8PathBuf, String),
-    /// It says something of a node that `ssh` cannot be told.
+    /// A host has a setting that cannot be passed to `ssh`.
     #[error("inventory host {host}: {why}")]
     Host {
-        /// What it calls the node.
+        /// The host's name in the inventory.
         host: String,
         /// What is wrong.
         why: String,
@@ -48,10 +49,11 @@ pub enum InventoryError {
 }
 
 impl Inventory {
-    /// Reads what `ansible-inventory --list` has printed, or has that read anything else. Without a path it knows only what is `given`.
+    /// Reads the output of `ansible-inventory --list`, or runs that command on any other inventory. Without a path,
+    /// only the `given` settings apply.
     ///
     /// # Errors
-    /// When it is not there, or Ansible is needed and is not, or there is no host.
+    /// When the inventory does not exist or has no host, or Ansible is needed and missing.
     pub async fn read(path: Option<&Utf8Path>, given: SshSpec) -> Result<Self, InventoryError> {
         let hosts = match path {
             None => BTreeMap::new(),
@@ -67,10 +69,11 @@ impl Inventory {
         Ok(Self { hosts, given })
     }
 
-    /// The machine of a Node. One that the inventory lacks is logged in to at its address, as `otherwise` says, which also has the user where it names none.
+    /// The server of a Node. A Node that is not in the inventory is reached at its address with the `otherwise`
+    /// settings. These also supply the user if the inventory names none.
     ///
     /// # Errors
-    /// When it is there with something that only Ansible understands, such as a template.
+    /// When the host has a setting that only Ansible can evaluate, such as a template.
     pub(super) fn machine(
         &self,
         name: &str,
@@ -80,7 +83,7 @@ impl Inventory {
         let login = match self.host(name, address) {
             Some((host, variables)) => {
                 let mut way = self.destination_of(host, variables)?;
-                // Ansible's own configuration may name him.
+                // The user may be set in Ansible's own configuration, which regent does not read.
                 way.ssh.user = way.ssh.user.or_else(|| otherwise.user.clone());
                 way
             }
@@ -92,10 +95,10 @@ impl Inventory {
         Ok(MachineAddress { address, login })
     }
 
-    /// The way to a host that the user names, which may be one of the inventory's.
+    /// The SSH settings for a host that the user names, completed from the inventory.
     ///
     /// # Errors
-    /// When it is there with something that only Ansible understands.
+    /// When the host has a setting that only Ansible can evaluate.
     pub fn way_to(&self, named: &Destination) -> Result<Destination, InventoryError> {
         let found = self.hosts.get_key_value(&named.host);
         let Some((host, variables)) = found.or_else(|| self.at(&named.host)) else {
@@ -111,7 +114,8 @@ impl Inventory {
         way.map_err(|why| InventoryError::Host { host, why })
     }
 
-    /// The only host at an address (`ip` is Kubespray's): several are behind ports of one.
+    /// The host at an address, if there is exactly one: several may share it on different ports. `ip` is Kubespray's
+    /// variable.
     fn at(&self, address: &str) -> Option<(&String, &Value)> {
         let mut there = self.hosts.iter().filter(|(host, variables)| {
             let mut named = ["ansible_host", "ansible_ssh_host", "ip"].into_iter();
@@ -130,7 +134,7 @@ impl Inventory {
         named.or_else(|| self.at(&address.to_string())).or(only)
     }
 
-    /// By the variables of Ansible's connection plugin `ssh`, each of which has two names.
+    /// Reads the variables of Ansible's `ssh` connection plugin, each of which has two names.
     fn login(&self, host: &str, variables: &Value) -> Result<Destination, String> {
         let said = |what: &str| {
             let mut names = ["ansible_ssh_", "ansible_"].into_iter();
@@ -143,7 +147,7 @@ impl Inventory {
         };
         let mut ssh = self.given.clone();
         if let (None, Some(key)) = (&ssh.key, said("private_key_file").transpose()) {
-            // Ansible takes it from where it is called.
+            // Ansible resolves the path against the working directory.
             ssh.key = Some(crate::file::key_path(".".into(), key?.as_ref()));
         }
         if ssh.jump.is_none() {
@@ -169,7 +173,8 @@ async fn listed(path: &Utf8Path) -> Result<BTreeMap<String, Value>, InventoryErr
     let output = tokio::time::timeout(ANSIBLE_TIMEOUT, output).await;
     let output = output.unwrap_or_else(|late| Err(late.into()));
     let output = output.map_err(|error| InventoryError::Ansible(path.to_owned(), error))?;
-    // It ends well also where it has understood nothing. What it says after the first line may quote the file, and a password.
+    // Ansible exits with 0 even if it parsed nothing. Only its first line is shown: the rest may quote a password from
+    // the file.
     hosts(&output.stdout).ok_or_else(|| {
         let said = String::from_utf8_lossy(&output.stderr);
         let first = said
@@ -180,7 +185,7 @@ async fn listed(path: &Utf8Path) -> Result<BTreeMap<String, Value>, InventoryErr
     })
 }
 
-/// Reads what `ansible-inventory --list` prints. A host without variables stands only in its groups.
+/// Parses the output of `ansible-inventory --list`. A host without variables appears only in its groups.
 fn hosts(list: &[u8]) -> Option<BTreeMap<String, Value>> {
     let list: BTreeMap<String, Value> = serde_json::from_slice(list).ok()?;
     let variables = &list.get("_meta")?["hostvars"];

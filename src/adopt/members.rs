@@ -56,7 +56,7 @@ impl Cluster {
                     "the API server of {name} has port {port}, not {API_PORT}"
                 ));
             }
-            // Of several interfaces kubelet may have taken another one.
+            // On a node with several interfaces, kubelet may report another address than the API server's.
             let address = server.map(|server| *server.ip()).or(internal(node));
             let Some(address) = address else {
                 beyond.push(format!("{name} has no IPv4 address"));
@@ -80,14 +80,14 @@ impl Cluster {
         members
     }
 
-    /// What the file says of the way to all of these nodes, and below `adopted` of the control plane and of the workers.
+    /// The shared `ssh` section, and the `adopted` entries of the control plane and of the workers.
     pub(super) fn adopted(
         &self,
         members: &[Member],
         through: &Destination,
         inventory: &Inventory,
     ) -> Result<(SshSpec, [Map<String, Value>; 2]), InventoryError> {
-        // Tomorrow the endpoint leads to another one.
+        // The endpoint may lead to another node later, so it is not recorded as this node's SSH host.
         let called = self
             .text("/controlPlaneEndpoint")
             .and_then(|name| name.split(':').next());
@@ -119,7 +119,7 @@ impl Cluster {
     }
 }
 
-/// The address by which kubelet has made a node known.
+/// A Node's IPv4 `InternalIP`.
 fn internal(node: &Value) -> Option<Ipv4Addr> {
     let addresses = node["status"]["addresses"].as_array()?.iter();
     let mut internal = addresses.filter(|address| address["type"] == "InternalIP");

@@ -1,5 +1,5 @@
-//! kubeadm keeps no record of the patches that it was given. What they, or an editor, have left in static pods is made patches again, as far as it
-//! holds on any machine: nodes that join and twins then have it too.
+//! Reconstructs kubeadm patches from the static pods, because kubeadm does not record them. Settings that are valid on
+//! any server become patches, so that new nodes and twins get them too.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -8,7 +8,8 @@ use serde_json::{Value, json};
 
 use super::static_pods::of;
 
-/// What kubeadm 1.34 to 1.37 has a program ask for (`app/phases/controlplane/manifests.go` and `app/phases/etcd/local.go`).
+/// The resource requests of kubeadm 1.34 to 1.37 (`app/phases/controlplane/manifests.go` and
+/// `app/phases/etcd/local.go`).
 const REQUESTS: [(&str, &str, &str); 5] = [
     ("etcd", "cpu", "100m"),
     ("etcd", "memory", "100Mi"),
@@ -17,7 +18,7 @@ const REQUESTS: [(&str, &str, &str); 5] = [
     ("kube-scheduler", "cpu", "100m"),
 ];
 
-/// What says when a probe asks, and when it has failed.
+/// The timing fields of a probe.
 const TIMERS: [&str; 4] = [
     "initialDelaySeconds",
     "periodSeconds",
@@ -25,14 +26,14 @@ const TIMERS: [&str; 4] = [
     "failureThreshold",
 ];
 
-/// Those of each probe, as kubeadm has them (`app/util/staticpod/utils.go`).
+/// kubeadm's values of [`TIMERS`] for each probe (`app/util/staticpod/utils.go`).
 const PROBES: [(&str, [u64; 4]); 3] = [
     ("livenessProbe", [10, 10, 15, 8]),
     ("readinessProbe", [0, 1, 15, 3]),
     ("startupProbe", [10, 10, 15, 24]),
 ];
 
-/// The volumes that kubeadm gives pods by itself, beside those for the system's certificates (`app/phases/controlplane/volumes.go`).
+/// kubeadm's default volumes, other than those for system certificates (`app/phases/controlplane/volumes.go`).
 const VOLUMES: [&str; 7] = [
     "ca-certs",
     "etcd-certs",
@@ -43,7 +44,8 @@ const VOLUMES: [&str; 7] = [
     "kubeconfig",
 ];
 
-/// What begins the names of variables that tune a program: Go's own, the time zone, Kubernetes' and etcd's. Any other may be a secret.
+/// Prefixes of the environment variables for tuning: Go's, the time zone, Kubernetes' and etcd's. Any other may be a
+/// secret.
 const TUNING: [&str; 7] = [
     "GOGC",
     "GODEBUG",
@@ -54,18 +56,19 @@ const TUNING: [&str; 7] = [
     "ETCD_",
 ];
 
-/// What a program's static pods have beside flags that kubeadm has not given them.
+/// The settings of a component's static pods, other than flags, that do not come from kubeadm.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Patched {
-    /// What all of them have, and any node can, as a strategic merge patch.
+    /// The portable settings that all pods share, as a strategic merge patch.
     pub(super) patch: Option<Value>,
     /// The rest, by name only.
     pub(super) left: BTreeSet<String>,
 }
 
 impl Patched {
-    /// Looks at the pods of a program, whose section of kubeadm's configuration is `told`. The API shows what its own admission has added too, such as the
-    /// limits of a LimitRange, which nothing that runs has: `files` are the static pods of one node as kubelet reads them.
+    /// Compares a component's pods with `told`, its section of kubeadm's configuration. The API also shows additions by
+    /// admission, such as a LimitRange's limits, which do not apply to the running containers. `files`, the manifests
+    /// of one node, rule those out.
     pub(super) fn of(pods: &[Value], files: &[Value], program: &str, told: &Value) -> Self {
         let each: Vec<_> = of(pods, program)
             .map(|pod| (pod, settings(pod, program, told)))
@@ -96,12 +99,12 @@ impl Patched {
     }
 }
 
-/// One thing that a pod has otherwise than kubeadm gives it.
+/// One setting in which a pod differs from kubeadm's default.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Setting<'a> {
-    /// Of `limits` or `requests`: the resource, and how much.
+    /// `limits` or `requests`, the resource, and the amount.
     Resource(&'a str, &'a str, &'a Value),
-    /// Of a probe: one of [`TIMERS`].
+    /// The probe, one of [`TIMERS`], and its value.
     Timer(&'a str, &'a str, u64),
     /// An item of `env`, by its name.
     Variable(&'a str, &'a Value),
@@ -148,7 +151,8 @@ fn named(list: &Value) -> impl Iterator<Item = (&str, &Value)> {
 }
 
 impl Setting<'_> {
-    /// Whether it can be written down, and needs nothing of the machine that this pod is on: a file, an image, a device, its name or address.
+    /// True if the setting is not secret and does not depend on the pod's server: on a file, an image, a device, its
+    /// name or its address.
     fn is_portable(&self, pod: &Value) -> bool {
         match self {
             Self::Resource(_, resource, _) => matches!(*resource, "cpu" | "memory"),
@@ -169,7 +173,7 @@ impl Setting<'_> {
         }
     }
 
-    /// Has a patch's container have it, unless it does.
+    /// Adds the setting to a patch's container.
     fn put_into(&self, container: &mut Value) {
         match *self {
             Self::Resource(kind, resource, amount) => {
@@ -264,7 +268,7 @@ mod tests {
         );
     }
 
-    /// Whoever joined would have had that limit indeed.
+    /// A patch would impose a limit on new nodes that the existing containers do not have.
     #[test]
     fn what_the_api_alone_shows_is_no_patch() {
         let (files, mut pods) = ([pod("server1")], [pod("server1")]);

@@ -1,4 +1,5 @@
-//! A key for Secrets that the cluster's owner has given it. An API server without it reads none, and writes them in the clear.
+//! Checks an existing cluster's Secret encryption configuration. An API server without it cannot read Secrets, and
+//! writes them unencrypted.
 
 use serde_json::{Map, Value};
 
@@ -6,7 +7,8 @@ use super::Cluster;
 use crate::config::SECRETS_FLAG;
 
 impl Cluster {
-    /// Why not every node that joins, and every backup, would have it; `flags` are those of API servers in kubeadm's configuration.
+    /// Explains why new nodes or backups would lack the configuration. `flags` are the API server's, from kubeadm's
+    /// configuration.
     pub(super) fn encryption_obstacle(&self, flags: Option<&Map<String, Value>>) -> Option<String> {
         let path = flags?.get(SECRETS_FLAG)?.as_str().unwrap_or_default();
         let why = if self.key.iter().any(|line| line == "kms") {
@@ -35,7 +37,7 @@ impl Cluster {
     }
 }
 
-/// What is said of one that only a static pod names.
+/// The message for a configuration that only a static pod names.
 pub(super) fn by_hand() -> String {
     format!(
         "only the static pod of kube-apiserver has the flag --{SECRETS_FLAG}: add it and its volume to the ConfigMap \

@@ -1,16 +1,15 @@
-//! What the control plane's static pods have that kubeadm's configuration does not: somebody has edited their files, or patched them. Nodes that join
-//! are given what stands in that configuration.
+//! Finds edits and patches in the control plane's static pods. New nodes get only what kubeadm's configuration says.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddrV4;
 
 use serde_json::{Map, Value};
 
-/// The annotation by which kubeadm has an API server's pod say where that is, `ADDRESS:PORT`.
+/// kubeadm's annotation with an API server's `ADDRESS:PORT`.
 pub(super) const ADVERTISED: &str =
     "kubeadm.kubernetes.io/kube-apiserver.advertise-address.endpoint";
 
-/// Where the API server of a node, and the member of etcd beside it, says that it is.
+/// The advertised address of a node's API server, which its etcd member shares.
 pub(super) fn server(pods: &[Value], node: &str) -> Option<SocketAddrV4> {
     let mut own = pods.iter().filter(|pod| pod["spec"]["nodeName"] == node);
     own.find_map(|pod| {
@@ -19,10 +18,10 @@ pub(super) fn server(pods: &[Value], node: &str) -> Option<SocketAddrV4> {
     })
 }
 
-/// Where etcd has its data on every node, as kubeadm has it.
+/// kubeadm's default data directory for etcd.
 const DATA: &str = "/var/lib/etcd";
 
-/// The nodes on which somebody has etcd keep its data elsewhere, in its pod or on the node's disk, and where.
+/// The nodes whose etcd has another data directory, in the pod or on the host, and that directory.
 pub(super) fn data_elsewhere(pods: &[Value]) -> impl Iterator<Item = (&str, &str)> {
     of(pods, "etcd").filter_map(|pod| {
         let spec = &pod["spec"];
@@ -36,7 +35,8 @@ pub(super) fn data_elsewhere(pods: &[Value]) -> impl Iterator<Item = (&str, &str
     })
 }
 
-/// What kubeadm gives those of its flags that decide what a cluster allows and does: servers that differ in one answer the same request differently.
+/// kubeadm's values of the flags that decide what a cluster allows and does. API servers that differ in one answer the
+/// same request differently.
 const VALUES: [(&str, &str); 6] = [
     ("allow-privileged", "true"),
     ("authorization-mode", "Node,RBAC"),
@@ -49,10 +49,10 @@ const VALUES: [(&str, &str); 6] = [
     ("requestheader-allowed-names", "front-proxy-client"),
 ];
 
-/// Who kubeadm has issue the tokens of service accounts, before the cluster's domain.
+/// kubeadm's default issuer of service account tokens, without the cluster domain.
 const ISSUER: &str = "https://kubernetes.default.svc.";
 
-/// The flags of a program that neither kubeadm gives it by itself nor its configuration has, of which these are `told`, or with other values.
+/// The flags of a component that differ from kubeadm's defaults and from `told`, the flags in its configuration.
 pub(super) fn by_hand<'a>(
     pods: &'a [Value],
     program: &str,
@@ -72,7 +72,7 @@ pub(super) fn by_hand<'a>(
         .collect()
 }
 
-/// The flags of a pod's program and their values, in their order.
+/// The flags and values of a pod's first container, in order.
 pub(super) fn flags(pod: &Value) -> impl Iterator<Item = (&str, &str)> {
     let words = pod["spec"]["containers"][0]["command"].as_array();
     words.into_iter().flatten().filter_map(|word| {
@@ -81,13 +81,13 @@ pub(super) fn flags(pod: &Value) -> impl Iterator<Item = (&str, &str)> {
     })
 }
 
-/// The pods of a program.
+/// The pods of a component.
 pub(super) fn of<'a>(pods: &'a [Value], program: &str) -> impl Iterator<Item = &'a Value> {
     let is_its = move |pod: &&Value| pod["metadata"]["labels"]["component"] == program;
     pods.iter().filter(is_its)
 }
 
-/// The flags that kubeadm 1.34 to 1.37 gives a program by itself (`app/phases/controlplane/manifests.go` and `app/phases/etcd/local.go`).
+/// The default flags of kubeadm 1.34 to 1.37 (`app/phases/controlplane/manifests.go` and `app/phases/etcd/local.go`).
 pub(super) fn kubeadms(program: &str) -> &'static [&'static str] {
     match program {
         "kube-apiserver" => &[
@@ -178,7 +178,7 @@ mod tests {
 
     use super::*;
 
-    /// Two of three API servers would have let in what the first refuses.
+    /// New API servers would otherwise admit requests that the first one rejects.
     #[test]
     fn a_value_that_was_edited_is_found() {
         let told = Map::from_iter([("v".to_owned(), json!("2"))]);
@@ -206,7 +206,7 @@ mod tests {
         }
     }
 
-    /// Of three API servers two could not read the Secrets that the first had encrypted.
+    /// New API servers would otherwise be unable to read the Secrets that the first one encrypted.
     #[test]
     fn flags_that_nodes_which_join_would_lack_are_found() {
         let command = [

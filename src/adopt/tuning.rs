@@ -1,5 +1,5 @@
-//! Timers and limits that somebody has set where `cluster.yaml` has no word for them. They decide how long an outage lasts, so a twin without them would
-//! rehearse another cluster; and a number or a time is no secret, and holds on any machine.
+//! Finds timers and limits that `cluster.yaml` has no keys for. They decide how long an outage lasts, so a twin needs
+//! them. A number or a duration is not secret, and is valid on any server.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,8 @@ use serde_json::{Map, Value, json};
 
 use super::static_pods::{self, flags, kubeadms};
 
-/// Those of kubelet (`KubeletConfiguration`, v1beta1) by which a node starts on any machine, also a smaller one: reserves and thresholds of eviction are not among them.
+/// The `KubeletConfiguration` (v1beta1) keys that are safe on any server, even a smaller one. Reservations and eviction
+/// thresholds are not.
 const KUBELET: [&str; 8] = [
     "fileCheckFrequency",
     "kubeAPIBurst",
@@ -19,7 +20,7 @@ const KUBELET: [&str; 8] = [
     "syncFrequency",
 ];
 
-/// What kubelet's configuration has of them. kubeadm writes a zero for what nobody has set.
+/// The values of [`KUBELET`] that are set. kubeadm writes a zero for an unset value.
 pub(super) fn of_kubelet(configuration: &Value) -> Map<String, Value> {
     let all = KUBELET.iter().map(|key| (*key, &configuration[key]));
     all.filter(|(_, value)| !value.is_null() && **value != 0 && **value != "0s")
@@ -27,8 +28,8 @@ pub(super) fn of_kubelet(configuration: &Value) -> Map<String, Value> {
         .collect()
 }
 
-/// The flags that were added to every static pod of a program, with the same number or time. None of them takes the place of one that kubeadm gives,
-/// by itself or as it is `told`.
+/// The flags with a number or a duration that all static pods of a component share. kubeadm's default flags, and those
+/// in `told`, are left out.
 pub(super) fn of_pods<'a>(
     pods: &'a [Value],
     program: &str,
@@ -47,7 +48,7 @@ pub(super) fn of_pods<'a>(
     common
 }
 
-/// The JSON patch that adds flags to a static pod's program.
+/// The JSON patch that adds flags to a static pod's command.
 pub(super) fn adding(flags: &BTreeMap<&str, &str>) -> Value {
     let words = flags
         .iter()
@@ -56,7 +57,7 @@ pub(super) fn adding(flags: &BTreeMap<&str, &str>) -> Value {
     words.map(add).collect()
 }
 
-/// Whether a value is a number, or a time as Go writes it: `8589934592`, `0.001`, `1m30s`.
+/// True for a number or a Go duration: `8589934592`, `0.001`, `1m30s`.
 fn is_amount(value: &str) -> bool {
     let mut units = value.split(|one: char| one.is_ascii_digit());
     value.starts_with(|one: char| one.is_ascii_digit())
@@ -64,7 +65,7 @@ fn is_amount(value: &str) -> bool {
         && units.all(|unit| matches!(unit, "" | "." | "ms" | "s" | "m" | "h"))
 }
 
-/// Whether a flag's number says where something is, or what it is called: regent has to know that itself, and does not read patches.
+/// True if a flag's number is an address or an identifier. regent must know those itself, and does not read patches.
 fn is_place(flag: &str) -> bool {
     flag.split('-')
         .any(|word| matches!(word, "cidr" | "id" | "port" | "prefix"))

@@ -1,5 +1,5 @@
-//! The cluster's API as regent needs it to orchestrate: the only user of `kube`. (The probes of
-//! [`crate::verify`] speak HTTP themselves: a client library's pooling and retrying would hide what they measure.)
+//! The Kubernetes client for orchestration, and the only user of `kube`. The probes of [`crate::verify`] speak HTTP
+//! themselves, because a library's pooling and retries would hide what they measure.
 
 mod access;
 mod addons;
@@ -72,7 +72,7 @@ use crate::plan::Plan;
 /// to a dead control-plane node after 1 to 2 s, and kube's own default is to wait for ever.
 const ANSWER: Duration = Duration::from_secs(5);
 
-/// Requests of a client that may wait for their turn, as in kube's own.
+/// How many requests of one client may be queued, as in kube's default client.
 const QUEUE: usize = 1024;
 
 /// A client of the cluster's API, through the load balancer. Must be used on the lab's runtime. Cheap to clone.
@@ -85,7 +85,7 @@ impl Kubernetes {
         Self::connected(path, true, None).await
     }
 
-    /// The same client, of one API server, whichever the load balancer would take.
+    /// Makes a client of one API server, bypassing the load balancer.
     pub async fn connect_to(
         path: &Utf8Path,
         server: SocketAddrV4,
@@ -93,18 +93,18 @@ impl Kubernetes {
         Self::connected(path, true, Some((server, None))).await
     }
 
-    /// The same client, through a plan's endpoint, wherever the kubeconfig leads.
+    /// Makes a client that uses a plan's endpoint instead of the kubeconfig's server.
     pub async fn connect_through(path: &Utf8Path, plan: &Plan) -> Result<Self, KubernetesError> {
         let server = (plan.endpoint(), plan.called_host());
         Self::connected(path, true, Some(server)).await
     }
 
-    /// The same client, which hands on "not now" (429) as an answer, and does not ask again by itself.
+    /// Makes a client that does not retry, so that the caller sees a 429 for a blocked eviction.
     pub async fn connect_to_evict(path: &Utf8Path) -> Result<Self, KubernetesError> {
         Self::connected(path, false, None).await
     }
 
-    /// What an API server tells of itself, in Prometheus' text format.
+    /// The API server's metrics, in the Prometheus text format.
     async fn metrics(&self) -> Result<String, KubernetesError> {
         let what = failed("return its metrics");
         let request = http_get("/metrics").map_err(|error| what(kube::Error::HttpError(error)))?;
@@ -181,7 +181,7 @@ impl Kubernetes {
         Ok(list.into_iter().map(NodeStatus::of).collect())
     }
 
-    /// Looks at CoreDNS's deployment; none if it does not exist.
+    /// Returns the rollout of the CoreDNS Deployment, or none if it does not exist.
     pub async fn dns(&self) -> Result<Option<Rollout>, KubernetesError> {
         let api: Api<Deployment> = Api::namespaced(self.0.clone(), "kube-system");
         let found = api
@@ -212,7 +212,7 @@ impl Kubernetes {
         Ok(pods.into_iter().map(PodStatus::of).collect())
     }
 
-    /// Returns what a pod has said in the last seconds.
+    /// Returns a pod's log for the last `seconds`.
     pub async fn recent_log(
         &self,
         namespace: &str,
@@ -255,7 +255,7 @@ impl Kubernetes {
         }
     }
 
-    /// The finalizers for which a Node that was deleted is still there; none where nothing holds it.
+    /// Returns the finalizers that keep a deleted Node from disappearing.
     pub async fn holds_node(&self, name: &str) -> Result<Vec<String>, KubernetesError> {
         let api: Api<Node> = Api::all(self.0.clone());
         let node = api.get_opt(name).await.map_err(failed("return a Node"))?;

@@ -81,7 +81,7 @@ impl Cluster {
     }
 }
 
-/// What regent reads in a file that it has written.
+/// Loads a generated file.
 fn read(text: &str) -> ClusterSpec {
     let loaded = load(text, "cluster.yaml", &Machine::default());
     loaded.unwrap().spec
@@ -109,7 +109,7 @@ fn a_cluster_is_described_by_a_file_that_regent_takes() {
     );
     assert_eq!(spec.kubeadm.extra_args.api_server["v"], "2");
     assert!(text.contains("kube-flannel/kube-flannel-ds"), "{text}");
-    // What was told whoever joins is what the file says.
+    // The plan's kubeadm settings equal the cluster's.
     let plan = crate::plan::derive::plan(&spec, crate::config::Driver::Lxc, Default::default());
     let told = crate::clients::kubernetes::KubeadmSettings::of(&plan).unwrap();
     assert_eq!(
@@ -118,7 +118,7 @@ fn a_cluster_is_described_by_a_file_that_regent_takes() {
     );
 }
 
-/// What a node says is not what the file says.
+/// Text from the cluster cannot add keys to the file.
 #[test]
 fn a_name_of_several_lines_stays_in_its_comment() {
     let mut cluster = cluster();
@@ -129,7 +129,7 @@ fn a_name_of_several_lines_stays_in_its_comment() {
     assert_eq!(read(&text).manifests, None);
 }
 
-/// The same with another control-plane node.
+/// The test cluster with a second control-plane node.
 fn with_a_second() -> Cluster {
     let mut cluster = cluster();
     let mut second = node(
@@ -214,7 +214,7 @@ fn an_external_etcd_is_described_by_where_it_answers() {
     }
 }
 
-/// Somebody has named the address of the first, and others have joined.
+/// The endpoint is the first node's address, and other nodes have joined since.
 #[test]
 fn endpoint_may_be_one_of_several_nodes() {
     let mut cluster = with_a_second();
@@ -245,7 +245,7 @@ fn endpoint_may_be_one_of_several_nodes() {
             "127.0.0.1",
             "resolves to the inspected node",
         ),
-        // There may be a load balancer, past which each node is led to itself.
+        // `/etc/hosts` may point each node to itself, bypassing a load balancer.
         (
             "api.example.org:6443",
             "192.0.2.11",
@@ -258,7 +258,8 @@ fn endpoint_may_be_one_of_several_nodes() {
     }
 }
 
-/// As kubeadm's guide has it of a cluster that may become highly available: a name that leads to the only node, for now.
+/// kubeadm's guide recommends this for a cluster that may become highly available: a name that resolves to the only
+/// node for now.
 #[test]
 fn endpoint_name_may_resolve_to_the_only_node() {
     for address in ["192.0.2.11", "127.0.1.1"] {
@@ -274,8 +275,8 @@ fn endpoint_name_may_resolve_to_the_only_node() {
     }
 }
 
-/// kubelet has taken the address of the default route, as on each of a tutorial's virtual machines, or the cloud gives addresses without a
-/// network.
+/// kubelet may report the default route's address, which is the same on all VMs of a tutorial. A cloud may assign /32
+/// addresses.
 #[test]
 fn a_control_plane_node_is_where_its_etcd_is() {
     let mut cluster = cluster();
@@ -321,7 +322,7 @@ fn every_unsupported_setting_is_named() {
     }
 }
 
-/// Somebody has written flags into a static pod.
+/// Writes flags into a static pod, as a manual edit would.
 fn by_hand(cluster: &mut Cluster, program: &str, flags: &str) {
     let command: Vec<_> = [program].into_iter().chain(flags.split(' ')).collect();
     let pod = &mut cluster.pods[0];
@@ -403,7 +404,7 @@ fn snapshot(name: &str, text: &str) {
     });
 }
 
-/// Each was written into the file, or left out of it: `up` then led everybody to a port where nobody listens, or took flags away.
+/// If one of these went unnoticed, `up` would point nodes to a closed port, or remove flags.
 #[test]
 fn unsupported_settings_outside_kubeadm_config_are_named() {
     let named = |change: fn(&mut Cluster), word: &str| {
@@ -422,7 +423,7 @@ fn unsupported_settings_outside_kubeadm_config_are_named() {
         by_hand(cluster, "kube-apiserver", "--encryption-provider-config=/k");
     };
     named(key, "add it and its volume to the ConfigMap");
-    // Whoever looks for it where kubeadm has it takes the member for one that has lost it.
+    // regent would check kubeadm's default directory, and conclude that the member has lost its data.
     let data = |cluster: &mut Cluster| {
         let pod = &mut cluster.pods[0];
         pod["metadata"]["labels"] = json!({ "component": "etcd" });
@@ -448,7 +449,7 @@ fn unsupported_settings_outside_kubeadm_config_are_named() {
     named(name, "`--name`");
     let regents = |cluster: &mut Cluster| cluster.nodes[1]["metadata"]["name"] = json!("w1");
     named(regents, "w1 is a name");
-    // As each of a tutorial's virtual machines is to itself.
+    // All VMs of a tutorial may have the same NAT address.
     let alike = |cluster: &mut Cluster| {
         for node in &mut cluster.nodes {
             node["status"]["addresses"][0]["address"] = json!("10.0.2.15");

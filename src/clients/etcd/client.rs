@@ -1,4 +1,5 @@
-//! One question, one connection, but for a client that [keeps](Client::keeping) them: nothing is retried, so an answer is of now.
+//! The etcd client. Each request has its own connection, unless the client [keeps](Client::keeping) them. Nothing is
+//! retried, so every answer is current.
 
 use std::collections::BTreeMap;
 use std::error::Error;
@@ -26,15 +27,15 @@ use tokio_util::task::AbortOnDropHandle;
 use super::wire;
 use super::{Consistency, KeyValue, MemberList, MemberStatus};
 
-/// A page of keys with their values is bounded by the caller; this bounds what a member may send by mistake.
+/// The limit for a response, in case a member misbehaves. Callers limit the size of a page themselves.
 const MAX_ANSWER: usize = 64 << 20;
 
-/// A member that works on its database says nothing for minutes, and neither does one whose node has lost power: its kernel answers these, or nobody.
+/// TCP keepalives tell a member that is busy for minutes from one whose node has lost power.
 const KEEPALIVE: Duration = Duration::from_secs(5);
 const KEEPALIVES: u32 = 3;
 
-/// Who asks: a certificate authority to trust, a certificate with its key to show. All PEM. Every control-plane node has its API
-/// server's, wherever etcd is.
+/// The client's TLS identity, in PEM: the CA, a certificate and its key. Every control-plane node has its API server's,
+/// for stacked and external etcd alike.
 #[derive(Clone)]
 pub struct Identity {
     /// etcd's certificate authority.
@@ -46,7 +47,7 @@ pub struct Identity {
 }
 
 impl Identity {
-    /// Where the three files are on a control-plane node, and on nodes of an external etcd: authority, certificate, key.
+    /// The paths of the CA, certificate and key on control-plane and external etcd nodes.
     pub const FILES: [&str; 3] = crate::config::layout::ETCD_CLIENT_FILES;
 }
 
@@ -56,25 +57,25 @@ impl std::fmt::Debug for Identity {
     }
 }
 
-/// Why a member did not answer as hoped.
+/// Why a request to a member failed.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum EtcdError {
-    /// A certificate or key is none.
+    /// A certificate or key is invalid.
     #[error("cannot use etcd's client certificate: {0}")]
     Identity(String),
-    /// No answer within the time.
+    /// The request timed out.
     #[error("etcd at {member} did not answer within {limit:?}")]
     Silent {
-        /// Who was asked.
+        /// The member's address.
         member: SocketAddr,
-        /// How long was waited.
+        /// The timeout.
         limit: Duration,
     },
-    /// No connection, or it ended.
+    /// The connection failed or was closed.
     #[error("etcd at {member}: {why}")]
     Connection {
-        /// Who was asked.
+        /// The member's address.
         member: SocketAddr,
         /// What went wrong.
         why: String,
@@ -82,15 +83,15 @@ pub enum EtcdError {
     /// It answered with an error.
     #[error("etcd at {member} refused: {message}")]
     Refused {
-        /// Who was asked.
+        /// The member's address.
         member: SocketAddr,
-        /// etcd's words.
+        /// etcd's message.
         message: String,
     },
-    /// The answer is not what it should be.
+    /// The response could not be parsed.
     #[error("etcd at {member} sent an invalid response")]
     Answer {
-        /// Who was asked.
+        /// The member's address.
         member: SocketAddr,
         /// What is wrong with it.
         #[source]
@@ -100,7 +101,7 @@ pub enum EtcdError {
 
 type Result<T> = std::result::Result<T, EtcdError>;
 
-/// The connections on which members have answered, while no question is on them.
+/// The idle connections, by member.
 type Kept = BTreeMap<SocketAddr, Connection>;
 
 /// A client of the members of one cluster. Cheap to clone.
@@ -118,10 +119,10 @@ impl std::fmt::Debug for Client {
 }
 
 impl Client {
-    /// Makes a client that waits for each answer for `patience`.
+    /// Creates a client that waits up to `timeout` for each response.
     ///
     /// # Errors
-    /// When the identity is of no use.
+    /// When the identity is invalid.
     pub fn new(identity: &Identity, timeout: Duration) -> Result<Self> {
         let pem = |error: rustls::pki_types::pem::Error| EtcdError::Identity(error.to_string());
         let tls = |error: rustls::Error| EtcdError::Identity(error.to_string());
@@ -148,7 +149,7 @@ impl Client {
         })
     }
 
-    /// The same client with another patience.
+    /// A copy of the client with another timeout.
     pub fn patient(&self, timeout: Duration) -> Self {
         Self {
             timeout,
@@ -156,7 +157,7 @@ impl Client {
         }
     }
 
-    /// The same for questions that follow each other: a connection costs both sides more than many of them, so it is kept while it is answered on.
+    /// A copy of the client that reuses its connections. A TLS handshake costs both sides more than many requests.
     pub fn keeping(&self) -> Self {
         Self {
             kept: Some(Arc::default()),
@@ -168,10 +169,10 @@ impl Client {
         self.kept.as_ref()?.lock().ok()
     }
 
-    /// Asks a member who the members are.
+    /// Lists the members.
     ///
     /// # Errors
-    /// When it does not say; without a quorum, for [`Consistency::Linearizable`].
+    /// When the member does not answer, or has no quorum for [`Consistency::Linearizable`].
     pub async fn members(&self, at: SocketAddr, how: Consistency) -> Result<MemberList> {
         let body = json!({ "linearizable": how == Consistency::Linearizable });
         self.ask(at, "/v3/cluster/member/list", body, wire::members)
@@ -181,20 +182,20 @@ impl Client {
     /// Asks a member for its status.
     ///
     /// # Errors
-    /// When it does not say.
+    /// When the member does not answer.
     pub async fn status(&self, at: SocketAddr) -> Result<MemberStatus> {
         self.ask(at, "/v3/maintenance/status", json!({}), wire::status)
             .await
     }
 
-    /// Asks a member for its status, and who the members are: by its own word, then by a quorum's. All on one connection.
-    /// What it does not say is none.
+    /// Returns a member's status and its serializable and linearizable member lists, over one connection. A failed
+    /// request gives none.
     pub async fn account(&self, at: SocketAddr) -> (Option<MemberStatus>, [Option<MemberList>; 2]) {
         let (own, mut lists) = (self.keeping(), [None, None]);
         let status = own.status(at).await.ok();
         let ways = [Consistency::Serializable, Consistency::Linearizable];
         for (list, how) in lists.iter_mut().zip(ways) {
-            // Who was silent once is not waited for again.
+            // After a timeout the connection is gone, and the member is not asked again.
             if own.kept().is_some_and(|kept| kept.contains_key(&at)) {
                 *list = own.members(at, how).await.ok();
             }
@@ -202,7 +203,7 @@ impl Client {
         (status, lists)
     }
 
-    /// Has a member take another, or itself, out of the cluster.
+    /// Removes a member from the cluster.
     ///
     /// # Errors
     /// When the cluster refuses, or has no quorum.
@@ -213,7 +214,7 @@ impl Client {
             .await
     }
 
-    /// Has a member take another one in, as a learner, which has no vote yet; returns the members with it.
+    /// Adds a learner, and returns the new member list.
     ///
     /// # Errors
     /// When the cluster refuses: it takes one at a time, and only while it is healthy.
@@ -223,7 +224,7 @@ impl Client {
             .await
     }
 
-    /// Gives a learner its vote.
+    /// Promotes a learner to a voting member.
     ///
     /// # Errors
     /// When it has not caught up with the leader yet, or the cluster has no quorum.
@@ -233,7 +234,7 @@ impl Client {
             .await
     }
 
-    /// Has the leader hand its office to another member.
+    /// Transfers leadership from the member at `at` to the member `to`.
     ///
     /// # Errors
     /// When that member does not lead, or the other one cannot.
@@ -243,7 +244,7 @@ impl Client {
             .await
     }
 
-    /// Has the cluster forget every revision before this one; one that is forgotten already is fine.
+    /// Compacts the history before this revision. An already compacted revision is not an error.
     ///
     /// # Errors
     /// When the cluster refuses, or has no quorum.
@@ -257,16 +258,16 @@ impl Client {
         }
     }
 
-    /// Has a member give back what its database does not need. It answers nobody meanwhile.
+    /// Defragments a member's database. The member serves no requests meanwhile.
     ///
     /// # Errors
-    /// When it does not.
+    /// When the request fails.
     pub async fn defragment(&self, at: SocketAddr) -> Result<()> {
         self.ask(at, "/v3/maintenance/defragment", json!({}), |_| Ok(()))
             .await
     }
 
-    /// Ends every alarm of every member; how many there were.
+    /// Disarms every alarm of every member, and returns their number.
     ///
     /// # Errors
     /// When the cluster refuses, or has no quorum.
@@ -283,8 +284,8 @@ impl Client {
         Ok(alarms.len())
     }
 
-    /// Reads the keys from `from` (inclusive) to `to` (exclusive), at most `limit` of them (0: all), at a revision
-    /// (0: the newest), as a quorum or as this member has them; the revision that the answer is of comes with it.
+    /// Reads up to `limit` keys (0: all) from `from` (inclusive) to `to` (exclusive), at a revision (0: the newest).
+    /// Also returns the revision in the response's header.
     ///
     /// # Errors
     /// When the member does not answer.
@@ -315,7 +316,7 @@ impl Client {
     ) -> Result<T> {
         let limit = self.timeout;
         let exchange = async {
-            // It may have been ended after an answer.
+            // The member may have closed the connection after its last response.
             let known = match self.kept().and_then(|mut kept| kept.remove(&member)) {
                 Some(mut known) => known.sender.ready().await.is_ok().then_some(known),
                 None => None,
@@ -357,7 +358,7 @@ impl Client {
             .await?;
         let (sender, connection) = http1::handshake(TokioIo::new(tls)).await?;
         let driver = AbortOnDropHandle::new(tokio::spawn(async move {
-            // How it ends shows in the request that is on it.
+            // An error here also fails the pending request.
             let _ = connection.await;
         }));
         Ok(Connection {
@@ -369,7 +370,7 @@ impl Client {
 
 type Failure = Box<dyn Error + Send + Sync>;
 
-/// A connection to a member, for questions that follow each other.
+/// A reusable connection to a member.
 struct Connection {
     sender: http1::SendRequest<Full<Bytes>>,
     _driver: AbortOnDropHandle<()>,

@@ -1,5 +1,5 @@
-//! The cluster's etcd, asked directly: each member through its JSON gateway, so that the loss of any of them leaves
-//! the others' answers. The only client of etcd.
+//! regent's only etcd client. It calls each member's JSON gateway directly, so that the loss of one member does not
+//! affect requests to the others.
 //!
 //! ```text
 //! Identity ─▶ Client ─ members, status, remove, range, compact, … ─▶ Member, MemberStatus, KeyValue
@@ -19,12 +19,12 @@ pub use client::{Client, EtcdError, Identity};
 /// etcd's port for clients.
 pub const PORT: u16 = crate::config::layout::ETCD_PORT;
 
-/// Where its members hear each other.
+/// etcd's port for peers.
 pub const PEER_PORT: u16 = crate::config::layout::ETCD_PEER_PORT;
 
 /// Returns the range of all keys below a path, which has no slash at its end.
 pub fn below(path: &str) -> [String; 2] {
-    // The first key after all that begin so: `0` follows `/`.
+    // `0` follows `/` in ASCII, so it ends the range.
     [format!("{path}/"), format!("{path}0")]
 }
 
@@ -43,7 +43,7 @@ pub struct Member {
 }
 
 impl Member {
-    /// Where it answers clients: on the node of its peer URL.
+    /// The member's client address, on the host of its peer URL.
     pub fn client_address(&self) -> Option<SocketAddr> {
         let peer: SocketAddrV4 = self.peer.strip_prefix("https://")?.parse().ok()?;
         Some(client_address(*peer.ip()))
@@ -55,17 +55,17 @@ impl Member {
 pub struct MemberList {
     /// The cluster's identifier.
     pub cluster: u64,
-    /// Every member, also those that do not live.
+    /// Every member, including dead ones.
     pub members: Vec<Member>,
 }
 
-/// What a member says of itself.
+/// The status that a member reports.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct MemberStatus {
     /// Its identifier.
     pub id: u64,
-    /// The identifier of its cluster: one that was begun anew by mistake has another.
+    /// The identifier of its cluster. A member that was bootstrapped again by mistake has another.
     pub cluster: u64,
     /// The identifier of the leader that it follows; 0 for none.
     pub leader: u64,
@@ -100,12 +100,12 @@ pub struct KeyValue {
     pub version: u64,
 }
 
-/// How a question is answered.
+/// The consistency of a read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Consistency {
-    /// By what a quorum agrees on now; no answer without one.
+    /// Confirmed by a quorum. Fails without one.
     Linearizable,
-    /// By what the member that is asked has itself.
+    /// From the member's local state.
     Serializable,
 }
 
@@ -114,14 +114,14 @@ pub fn peer_url(address: Ipv4Addr) -> String {
     format!("https://{address}:{PEER_PORT}")
 }
 
-/// A command for a member's node that prints what it tells anybody at a path, `/metrics` or `/readyz`; its status is curl's. It asks where the
-/// static pod has etcd listen, which people change for Prometheus, and without TLS if it can. `--disable` leaves out a proxy in root's `.curlrc`.
+/// A shell command for a member's node that prints an unauthenticated etcd path, `/metrics` or `/readyz`. Its exit
+/// status is that of curl. `path` is a constant, without quotes.
 pub(crate) fn ask_on_node(path: &str) -> String {
     let script = include_str!("../scripts/get-etcd-metrics-path.sh");
     format!("(: get-etcd-metrics-path.sh; set -- '{path}'\n{script})")
 }
 
-/// Where the member on the node of that address answers clients.
+/// The client address of the member on the node with this address.
 pub fn client_address(address: Ipv4Addr) -> SocketAddr {
     SocketAddr::from((address, PORT))
 }

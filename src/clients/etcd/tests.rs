@@ -1,4 +1,4 @@
-//! The client, asking a member that is stood in for.
+//! Tests of the client against a fake member.
 
 use std::net::Ipv4Addr;
 use std::sync::Arc;
@@ -17,7 +17,7 @@ use tokio::net::TcpListener;
 use super::{Client, Identity};
 use crate::clients::kubernetes::authority::Authority;
 
-/// It may end each connection after an answer.
+/// A member may close the connection after each response.
 #[tokio::test]
 async fn account_reuses_a_kept_alive_connection() {
     for (keeps, taken) in [(true, 1), (false, 3)] {

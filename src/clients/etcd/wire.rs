@@ -1,4 +1,4 @@
-//! The gateway's JSON: 64-bit numbers are text, bytes are base64, and what is zero or empty is left out.
+//! Parses the gateway's JSON: 64-bit numbers are strings, bytes are base64, and zero or empty values are omitted.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -81,7 +81,7 @@ pub(super) fn status(body: &[u8]) -> serde_json::Result<MemberStatus> {
     })
 }
 
-/// Which members have which alarms.
+/// The active alarms, each with its member.
 pub(super) fn alarms(body: &[u8]) -> serde_json::Result<Vec<(u64, String)>> {
     #[derive(Deserialize)]
     struct List {
@@ -134,7 +134,7 @@ pub(super) fn range(body: &[u8]) -> serde_json::Result<(u64, Vec<KeyValue>)> {
     ))
 }
 
-/// etcd's own words in an error; the body as it is where there are none.
+/// etcd's message in an error response, or else the whole body.
 pub(super) fn message(body: &[u8]) -> String {
     #[derive(Deserialize)]
     struct Refusal {

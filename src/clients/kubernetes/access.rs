@@ -1,4 +1,4 @@
-//! Kubeconfigs of clusters that need not be regent's.
+//! Loads a user's kubeconfig, for any cluster.
 
 use std::io;
 
@@ -10,7 +10,7 @@ use regent_load::Endpoint;
 use super::kubeconfig::without_lines;
 use super::{ANSWER, Expiry, Kubernetes, KubernetesError, failed};
 
-/// Which cluster, as kubectl's flags of these names say it.
+/// A choice of cluster, as with kubectl's flags of the same names.
 #[derive(Debug, Clone, Copy)]
 pub struct Access<'a> {
     /// A kubeconfig; without one those that kubectl would take.
@@ -20,19 +20,19 @@ pub struct Access<'a> {
 }
 
 impl Access<'_> {
-    /// Where it leads, for clients that speak HTTP themselves. A name is looked up once: whoever measures a cluster does not want to measure
-    /// names.
+    /// The endpoint for clients that speak HTTP themselves. Its name is resolved once, so that DNS does not affect
+    /// measurements.
     ///
     /// # Errors
-    /// When there is no such kubeconfig, or it leads nowhere.
+    /// When the kubeconfig cannot be loaded, or its server does not resolve.
     pub async fn endpoint(self) -> Result<Endpoint, KubernetesError> {
         led_to(&self.config().await?).await
     }
 
-    /// The same for clients of a load, who show nothing but a certificate.
+    /// The endpoint for load clients, which authenticate only with a certificate.
     ///
     /// # Errors
-    /// As for [`endpoint`](Self::endpoint), and when the user has none, or the way is through a proxy.
+    /// As for [`endpoint`](Self::endpoint), and when the user has no certificate or the kubeconfig names a proxy.
     pub async fn endpoint_for_load(self) -> Result<Endpoint, KubernetesError> {
         let config = self.config().await?;
         if let Some(host) = config.proxy_url.as_ref().and_then(|proxy| proxy.host()) {
@@ -80,7 +80,7 @@ impl Access<'_> {
     }
 }
 
-/// Where a configuration leads.
+/// Resolves a configuration's server.
 async fn led_to(config: &kube::Config) -> Result<Endpoint, KubernetesError> {
     let url = &config.cluster_url;
     // An IPv6 address is in brackets.
@@ -99,11 +99,11 @@ async fn led_to(config: &kube::Config) -> Result<Endpoint, KubernetesError> {
     Ok(Endpoint::named(address, name, tls)?)
 }
 
-/// What a kubeconfig names as its proxy while kube loads it, if it names none itself.
+/// A placeholder proxy, which keeps kube from reading the environment's.
 const NO_PROXY: &str = "none";
 
-/// What kube makes of a kubeconfig, without the environment's proxy, which is meant for downloads: kube would take it, and fail on what it
-/// cannot read. A proxy that the kubeconfig itself names stays.
+/// Loads a kubeconfig without the environment's proxy, which is meant for downloads: kube would use it, or fail to
+/// parse it. A proxy in the kubeconfig itself is kept.
 pub(super) async fn loaded(
     mut file: Kubeconfig,
     options: &KubeConfigOptions,
@@ -115,7 +115,7 @@ pub(super) async fn loaded(
     }
     let mut config = kube::Config::from_custom_kubeconfig(file, options).await?;
     config.proxy_url = config.proxy_url.filter(|url| url != NO_PROXY);
-    // A program that gives credentials may be told of the cluster.
+    // A credential plugin may be given the cluster's settings too.
     let exec = config.auth_info.exec.as_mut();
     if let Some(told) = exec.and_then(|exec| exec.cluster.as_mut()) {
         told.proxy_url = told.proxy_url.take().filter(|url| url != NO_PROXY);
@@ -150,7 +150,7 @@ users: [{{name: one, user: {{exec: {{command: login, provideClusterInfo: true}}}
         }
     }
 
-    /// It was said that nobody answers.
+    /// The error names the proxy, instead of reporting an unreachable API.
     #[tokio::test]
     async fn a_load_goes_through_no_proxy() {
         let file = tempfile::NamedTempFile::new().unwrap();
@@ -168,7 +168,7 @@ users: [{name: one, user: {}}]
         assert!(refused.contains("the proxy proxy,"), "{refused}");
     }
 
-    /// The same where the environment names one, which only another process can have without the other tests.
+    /// Runs the proxy test in a child process, so that its environment does not affect other tests.
     #[test]
     fn case_proxy_of_the_environment() {
         let test = "clients::kubernetes::access::tests::only_the_kubeconfig_names_a_proxy";

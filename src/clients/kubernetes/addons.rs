@@ -1,4 +1,4 @@
-//! What regent changes of the objects that kubeadm made.
+//! Reads and patches the objects that kubeadm created.
 
 use k8s_openapi::api::apps::v1::{DaemonSet, Deployment};
 use k8s_openapi::api::autoscaling::v1::HorizontalPodAutoscaler;
@@ -9,13 +9,13 @@ use serde_json::Value;
 use super::{Kubernetes, KubernetesError, Rollout, configuration, failed};
 
 impl Kubernetes {
-    /// Whether kube-proxy works by nftables, as regent has it; also where nothing says how it does.
+    /// True if kube-proxy uses nftables, as in regent's clusters, or has no configuration.
     pub async fn proxies_by_nftables(&self) -> Result<bool, KubernetesError> {
         let config = self.config_value("kube-system", "kube-proxy", "config.conf");
         Ok(config.await?.as_deref().is_none_or(by_nftables))
     }
 
-    /// Whether an autoscaler says how many pods a deployment of `kube-system` has: a horizontal one, or a cluster-proportional one beside it.
+    /// True if a horizontal or a cluster-proportional autoscaler scales this Deployment in `kube-system`.
     pub async fn is_autoscaled(&self, name: &str) -> Result<bool, KubernetesError> {
         let horizontal = Api::<HorizontalPodAutoscaler>::namespaced(self.0.clone(), "kube-system");
         let deployments = Api::<Deployment>::namespaced(self.0.clone(), "kube-system");
@@ -28,7 +28,7 @@ impl Kubernetes {
             || deployments.into_iter().any(|one| scales(one, name)))
     }
 
-    /// Changes a deployment of `kube-system`; what the patch says already changes nothing.
+    /// Applies a strategic merge patch to a Deployment in `kube-system`.
     pub async fn patch_deployment(&self, name: &str, patch: Value) -> Result<(), KubernetesError> {
         let api: Api<Deployment> = Api::namespaced(self.0.clone(), "kube-system");
         patched(&api, name, patch, "update a Deployment")
@@ -36,7 +36,7 @@ impl Kubernetes {
             .map(drop)
     }
 
-    /// Changes a daemon set of `kube-system`, in the same way; returns how far its pods follow.
+    /// Patches a DaemonSet in `kube-system`, and returns its rollout.
     pub async fn patch_daemons(
         &self,
         name: &str,
@@ -47,7 +47,7 @@ impl Kubernetes {
         Ok(Rollout::of_daemons(daemons))
     }
 
-    /// Changes a service of `kube-system`, in the same way.
+    /// Patches a Service in `kube-system`.
     pub async fn patch_service(&self, name: &str, patch: Value) -> Result<(), KubernetesError> {
         let api: Api<Service> = Api::namespaced(self.0.clone(), "kube-system");
         patched(&api, name, patch, "update a Service")
@@ -55,7 +55,7 @@ impl Kubernetes {
             .map(drop)
     }
 
-    /// Changes a ConfigMap of `kube-system`, in the same way.
+    /// Patches a ConfigMap in `kube-system`.
     pub async fn patch_config(&self, name: &str, patch: Value) -> Result<(), KubernetesError> {
         let api: Api<ConfigMap> = Api::namespaced(self.0.clone(), "kube-system");
         patched(&api, name, patch, "update a ConfigMap")
@@ -63,15 +63,15 @@ impl Kubernetes {
             .map(drop)
     }
 
-    /// Changes a node's object, in the same way.
+    /// Patches a Node.
     pub async fn patch_node(&self, name: &str, patch: Value) -> Result<(), KubernetesError> {
         let api: Api<Node> = Api::all(self.0.clone());
         patched(&api, name, patch, "update a Node").await.map(drop)
     }
 }
 
-/// Whether this is a cluster-proportional autoscaler of the deployment `name`, by its flag ("Autoscale the DNS Service in a Cluster", in Kubernetes'
-/// documentation, which has it switched off by having no replicas).
+/// True if a Deployment is a cluster-proportional autoscaler of the Deployment `name`. Zero replicas disable it
+/// ("Autoscale the DNS Service in a Cluster" in the Kubernetes documentation).
 fn scales(autoscaler: Deployment, name: &str) -> bool {
     let running = autoscaler.spec.filter(|spec| spec.replicas != Some(0));
     let pod = running
@@ -89,7 +89,7 @@ fn scales(autoscaler: Deployment, name: &str) -> bool {
     })
 }
 
-/// Without a mode it takes iptables.
+/// Without a mode, kube-proxy uses iptables.
 fn by_nftables(config: &str) -> bool {
     configuration::parsed(config).is_some_and(|config| config["mode"] == "nftables")
 }

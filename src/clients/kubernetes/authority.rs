@@ -1,4 +1,4 @@
-//! For tests that stand in for servers: an authority, what it signs, and the kubeconfig of who trusts it.
+//! A CA for tests with fake servers, which issues certificates and kubeconfigs.
 
 use std::sync::Arc;
 
@@ -41,7 +41,7 @@ impl Authority {
         self.0.key().serialize_pem()
     }
 
-    /// Signs an API server's certificate for these names, good until a day, or for ever.
+    /// Issues an API server certificate for these names, with an optional expiry day.
     pub(crate) fn leaf(&self, names: Vec<SanType>, until: Option<Date>) -> Leaf {
         let key = KeyPair::generate().unwrap();
         let mut params = CertificateParams::new(Vec::new()).unwrap();
@@ -56,7 +56,7 @@ impl Authority {
         Leaf { certificate, key }
     }
 
-    /// What a server shows; `clients` must show a certificate of this authority's, or need none.
+    /// A TLS acceptor for a server. With `clients`, it requires a client certificate from this CA.
     pub(crate) fn acceptor(&self, server: &Leaf, clients: bool) -> TlsAcceptor {
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let config = builder(&provider);
@@ -96,7 +96,7 @@ fn builder(provider: &Arc<CryptoProvider>) -> ConfigBuilder<ServerConfig, WantsV
         .unwrap()
 }
 
-/// What a server shows that has these files: its certificate with what stands behind it, and its key.
+/// A TLS acceptor for a certificate chain and its key.
 pub(crate) fn acceptor(certificates: &[u8], key: &[u8]) -> TlsAcceptor {
     let chain = CertificateDer::pem_slice_iter(certificates);
     let key = PrivateKeyDer::from_pem_slice(key).unwrap();

@@ -1,4 +1,4 @@
-//! kubeadm's own configuration of the cluster, which stands in the API for whoever joins.
+//! kubeadm's `ClusterConfiguration`, which joining nodes read from the ConfigMap kubeadm-config.
 
 use std::collections::BTreeMap;
 
@@ -17,7 +17,7 @@ pub(super) const KEY: &str = "ClusterConfiguration";
 
 const VERSION: &str = "/kubernetesVersion";
 
-/// What of it follows the file, by its place there.
+/// The JSON pointers of the keys that follow `cluster.yaml`.
 const MANAGED_KEYS: [&str; 6] = [
     VERSION,
     "/apiServer/certSANs",
@@ -27,19 +27,19 @@ const MANAGED_KEYS: [&str; 6] = [
     "/etcd/local/extraArgs",
 ];
 
-/// What of it says where the API servers are, and what of them follows from that.
+/// The JSON pointers of the keys that depend on the control plane endpoint.
 const ENDPOINT_KEYS: [&str; 2] = ["/controlPlaneEndpoint", ENVIRONMENT];
 
-/// The environment of API servers, where regent has one variable, and whoever has made the cluster may have others.
+/// The API server's environment. regent owns one variable in it, and users may have set others.
 const ENVIRONMENT: &str = "/apiServer/extraEnvs";
 
-/// What whoever joins is told of the cluster, as far as it follows the file: the version of Kubernetes, names in certificates, flags.
-/// By its place in kubeadm's configuration; of what is none nothing is said.
+/// The part of kubeadm's configuration that follows `cluster.yaml`: the Kubernetes version, certificate names and
+/// flags. The keys are JSON pointers, and none means that a key is absent.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct KubeadmSettings(BTreeMap<&'static str, Option<Value>>);
 
 impl KubeadmSettings {
-    /// As a plan wants it.
+    /// The settings of a plan.
     ///
     /// # Errors
     /// When kubeadm's configuration cannot be written.
@@ -47,7 +47,7 @@ impl KubeadmSettings {
         Self::planned(plan, &MANAGED_KEYS)
     }
 
-    /// Where a plan has the API servers.
+    /// The settings of a plan that depend on its endpoint.
     ///
     /// # Errors
     /// As for [`of`](Self::of).
@@ -79,12 +79,12 @@ impl KubeadmSettings {
         Self(said.collect())
     }
 
-    /// The version of Kubernetes that whoever joins has to be of.
+    /// The Kubernetes version that joining nodes must have.
     pub fn version(&self) -> Option<KubernetesVersion> {
         KubernetesVersion::any(self.0.get(VERSION)?.as_ref()?.as_str()?)
     }
 
-    /// Writes it into a `ClusterConfiguration`, of which the rest stays.
+    /// Writes the settings into a `ClusterConfiguration`, and keeps its other keys.
     fn put_into(&self, configuration: &mut Value) {
         for (place, value) in &self.0 {
             let value = match *place {
@@ -110,7 +110,7 @@ impl KubeadmSettings {
     }
 }
 
-/// The variables that are there, but for regent's, and the planned ones.
+/// The existing variables without regent's own, followed by the planned ones.
 fn environment(there: Option<&Value>, planned: Option<&Value>) -> Option<Value> {
     let all = |variables: Option<&Value>| -> Vec<Value> {
         let variables = variables.and_then(Value::as_array);
@@ -122,7 +122,7 @@ fn environment(there: Option<&Value>, planned: Option<&Value>) -> Option<Value> 
     (!kept.is_empty()).then(|| kept.into())
 }
 
-/// What static pods read of their nodes' disks, beside what kubeadm makes there: a policy for the API server's log, or keys.
+/// The host paths that static pods read and kubeadm does not create, such as an audit policy or keys.
 fn read_by_servers(configuration: &Value) -> Vec<String> {
     let mut read = Vec::new();
     for component in ["apiServer", "controllerManager", "scheduler"] {
@@ -138,8 +138,8 @@ fn read_by_servers(configuration: &Value) -> Vec<String> {
     read
 }
 
-/// What is read of a volume: all of it, since a file may name its neighbours; only the files that flags name where it has logs too, or what is
-/// each node's own.
+/// The paths that are read from a volume. This is the whole volume, because one file may refer to others. If it also
+/// holds logs or node-specific files, only the files that flags name count.
 fn read_in<'a>(volume: &Value, flags: impl Iterator<Item = &'a Value>) -> Vec<Utf8PathBuf> {
     let Some(whole) = volume["hostPath"].as_str().map(Utf8Path::new) else {
         return Vec::new();
@@ -160,7 +160,7 @@ fn read_in<'a>(volume: &Value, flags: impl Iterator<Item = &'a Value>) -> Vec<Ut
     files.filter(|file| !is_kubeadms(file)).collect()
 }
 
-/// Reads the text of a `ClusterConfiguration`; none where it is none.
+/// Parses a `ClusterConfiguration`, or returns none if the text is not a YAML mapping.
 pub(super) fn parsed(text: &str) -> Option<Value> {
     let documents = yaml::documents(text).ok()?;
     let first = documents.into_iter().next()?.value;
@@ -178,7 +178,7 @@ pub(super) fn endpoint(configuration: &Value) -> Option<String> {
 }
 
 impl Kubernetes {
-    /// Returns the paths that whoever joins the control plane has to have, and that kubeadm does not bring.
+    /// Returns the paths that a joining control-plane node needs and that kubeadm does not copy.
     ///
     /// # Errors
     /// When the API does not answer.
@@ -197,7 +197,8 @@ impl Kubernetes {
         Ok(text.as_deref().and_then(parsed).unwrap_or_default())
     }
 
-    /// Has whoever joins from now on be told this. The rest of kubeadm's configuration stays; where it cannot be read it is the plan's.
+    /// Writes these settings into kubeadm's configuration and keeps the rest. An unreadable configuration is replaced
+    /// by the plan's.
     ///
     /// # Errors
     /// When the API does not answer.
@@ -268,7 +269,7 @@ proxy: {}
         assert_eq!(read(&text), Some(told));
         assert_eq!(configuration["etcd"]["local"]["dataDir"], "/var/lib/etcd");
         assert_eq!(configuration["scheduler"]["extraArgs"][0]["value"], "4");
-        // What the file does not say any more goes.
+        // A setting that `cluster.yaml` no longer has is removed.
         let before = read(KEPT).unwrap();
         before.put_into(&mut configuration);
         assert_eq!(read(KEPT), read(&yaml::to_string(&configuration).unwrap()));
@@ -278,7 +279,7 @@ proxy: {}
         assert_eq!(version("kind: ClusterConfiguration"), None);
     }
 
-    /// A proxy or a time zone was gone for whoever joined after the endpoint had moved.
+    /// Moving the endpoint must not drop a proxy or a time zone for later nodes.
     #[test]
     fn user_environment_variables_are_kept() {
         let own = json!({ "name": "TZ", "value": "UTC" });
@@ -289,7 +290,7 @@ proxy: {}
         assert_eq!(configuration["apiServer"]["extraEnvs"], json!([own]));
     }
 
-    /// Without `readOnly`, which few guides have, the API servers that joined lacked their policy and did not start.
+    /// Few guides set `readOnly`, and a joining API server does not start without its policy.
     #[test]
     fn writable_volume_needs_only_files_named_by_flags() {
         let text = "apiServer:

@@ -1,4 +1,4 @@
-//! Where the cluster's own objects say that its API servers are.
+//! The objects that `kubeadm init` creates, and the control plane endpoint in them.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddrV4;
@@ -17,22 +17,22 @@ use super::{KubeadmSettings, Kubernetes, KubernetesError, configuration, failed}
 use crate::config::yaml;
 use crate::plan::Plan;
 
-/// What of `kubeadm init`'s work is in the API.
+/// The state of the objects that `kubeadm init` creates.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Founded {
-    /// What is missing: an `init` that was interrupted stops before it.
+    /// The missing objects, for example after an interrupted `init`.
     pub missing: Vec<String>,
-    /// What is there names this place.
+    /// The endpoint in the existing objects.
     pub endpoint: Named,
-    /// What kubeadm's configuration has for who joins.
+    /// The settings in kubeadm's configuration.
     pub told: Option<KubeadmSettings>,
     /// The images of CoreDNS and kube-proxy, by the names of their containers.
     pub addons: BTreeMap<String, String>,
 }
 
 impl Founded {
-    /// The phases of `kubeadm init` that would only write over what somebody may have edited since: all that they make is there. None where
-    /// kubeadm's last object is missing, since an `init` that was interrupted may have left a phase half done.
+    /// The phases of `kubeadm init` whose objects all exist, and that would only overwrite a user's edits. Empty if
+    /// kubeadm's last object is missing, because an interrupted `init` may have left a phase half done.
     pub fn needless(&self) -> Vec<&'static str> {
         const PHASES: [(&str, &str); 4] = [
             ("upload-config/kubeadm", "kubeadm-config"),
@@ -47,7 +47,7 @@ impl Founded {
     }
 }
 
-/// The place of the API servers, as the objects that kubeadm makes name it.
+/// The control plane endpoint, as kubeadm's objects name it.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Named {
     /// `controlPlaneEndpoint` of kubeadm's configuration, `ADDRESS:6443`. Without one kubeadm joins no further control-plane
@@ -60,7 +60,7 @@ pub struct Named {
 }
 
 impl Named {
-    /// As a plan wants it.
+    /// The values for a plan.
     pub fn of(plan: &Plan) -> Self {
         let server = Some(server(plan));
         Self {
@@ -70,7 +70,8 @@ impl Named {
         }
     }
 
-    /// Whether it is what a plan wants. A cluster may say in so many words that its only API server stands for itself.
+    /// True if the values match a plan. A plan without an endpoint also accepts its only API server as
+    /// `controlPlaneEndpoint`.
     pub fn fits(&self, plan: &Plan) -> bool {
         let mut named = self.clone();
         let own = plan.called_endpoint();
@@ -82,16 +83,16 @@ impl Named {
     }
 }
 
-/// Where a plan's API servers are reached, as nodes' kubeconfigs write it.
+/// The server URL in the kubeconfigs of a plan's nodes.
 pub fn server(plan: &Plan) -> String {
     format!("https://{}", plan.called_endpoint())
 }
 
-/// Returns what a node's kubeconfig is for other machines. It leads to the endpoint's address where the cluster calls that by a name: who looks after
-/// a cluster need not know its names. It has no client run a program, read a file or leave a certificate unchecked.
+/// Adapts a node's kubeconfig for use on other machines. An endpoint name is replaced by its address, because the name
+/// may resolve only on the nodes. Settings that run a program, read a file or skip TLS verification are removed.
 ///
 /// # Errors
-/// Why it is none.
+/// When the text is not a kubeconfig.
 pub fn addressed(kubeconfig: &str, plan: &Plan) -> Result<String, String> {
     let mut file = parse(kubeconfig).map_err(|error| error.to_string())?;
     if let Some(host) = plan.called_host() {
@@ -101,7 +102,7 @@ pub fn addressed(kubeconfig: &str, plan: &Plan) -> Result<String, String> {
     yaml::to_string(&file).map_err(|error| error.to_string())
 }
 
-/// Has a kubeconfig lead to a server, whose certificate has this name, or else its address.
+/// Points a kubeconfig to a server. Its certificate must have `name`, or else the server's address.
 pub(super) fn lead(file: &mut Kubeconfig, server: SocketAddrV4, name: Option<&str>) {
     let clusters = file.clusters.iter_mut();
     for cluster in clusters.filter_map(|named| named.cluster.as_mut()) {
@@ -114,7 +115,7 @@ const PROXY: &str = "kube-proxy";
 const DISCOVERY: &str = "cluster-info";
 
 impl Kubernetes {
-    /// Looks for what `kubeadm init` makes in the API.
+    /// Reads the objects that `kubeadm init` creates.
     pub async fn founded(&self) -> Result<Founded, KubernetesError> {
         let maps = |namespace| Api::<ConfigMap>::namespaced(self.client(), namespace);
         let error = failed("return kubeadm's objects");
@@ -178,12 +179,12 @@ impl Kubernetes {
         })
     }
 
-    /// Has kube-proxy, and whoever joins from now on, find the API servers at `server`. Running proxies are replaced, node by
-    /// node, as their DaemonSet is told to.
+    /// Points kube-proxy and joining nodes to `server`. The DaemonSet replaces the running kube-proxy pods node by
+    /// node.
     pub async fn point_to(&self, server: &str) -> Result<(), KubernetesError> {
         self.point("kube-system", PROXY, "kubeconfig.conf", server)
             .await?;
-        // They read their file once.
+        // kube-proxy reads its kubeconfig only at startup.
         let annotation = json!({ "metadata": { "annotations": { "regent/endpoint": server } } });
         let template = json!({ "spec": { "template": annotation } });
         self.patch_daemons(PROXY, template).await?;
@@ -206,7 +207,7 @@ impl Kubernetes {
         self.rewrite(namespace, name, key, to).await
     }
 
-    /// Has whoever joins from now on trust the CA with this certificate (PEM).
+    /// Writes this CA certificate (PEM) into `cluster-info`, so that joining nodes trust it.
     pub async fn vouch_for(&self, ca: &[u8]) -> Result<(), KubernetesError> {
         const TRUSTED: &str = "certificate-authority-data: ";
         let ca = STANDARD.encode(ca);
@@ -219,7 +220,7 @@ impl Kubernetes {
             .await
     }
 
-    /// Rewrites what a ConfigMap has, where it is there and that makes another text of it.
+    /// Rewrites one value of a ConfigMap, if it exists and `to` changes it.
     async fn rewrite(
         &self,
         namespace: &str,
@@ -275,7 +276,7 @@ mod tests {
         assert!(!named(Some("198.18.0.10:6443")).fits(&plan));
     }
 
-    /// Without it kubeadm has nobody join.
+    /// Without `controlPlaneEndpoint`, kubeadm joins no control-plane node.
     #[test]
     fn several_api_servers_need_a_control_plane_endpoint() {
         let plan = crate::plan::derive::tests::planned(|spec| {
@@ -291,7 +292,7 @@ mod tests {
         assert!(!without.fits(&plan));
     }
 
-    /// The administrator's kubeconfig leads to the address of an endpoint that nodes know by name; all else of it stays.
+    /// Only the server changes, from the endpoint's name to its address.
     #[test]
     fn admin_kubeconfig_uses_the_endpoint_address() {
         let authority = Authority::new();
@@ -315,12 +316,12 @@ mod tests {
             after.contains("server: https://198.18.0.10:8443"),
             "{after}"
         );
-        // What is cut short lacks its key.
+        // The key comes last, so that a truncated file lacks it.
         let last = after.lines().last().unwrap().trim_start();
         assert!(last.starts_with("client-key-data: "), "{last}");
     }
 
-    /// Whoever had taken a control-plane node over could have `regent up` run a program here, as root.
+    /// A compromised control-plane node must not make `regent up` run a program as root on this machine.
     #[test]
     fn node_kubeconfig_cannot_run_programs_or_read_files() {
         let text = "apiVersion: v1
@@ -340,7 +341,7 @@ users: [{name: one, user: {client-certificate-data: Y3J0, client-key-data: a2V5,
         addressed("clusters: [", &plan).unwrap_err();
     }
 
-    /// Somebody who has deleted the Service of cluster DNS keeps what he has edited of kube-proxy's configuration.
+    /// Recreating a deleted DNS Service must keep the user's edits to kube-proxy's configuration.
     #[test]
     fn only_missing_objects_are_recreated() {
         let needless = |missing: &[&str]| {
@@ -368,7 +369,7 @@ users: [{name: one, user: {client-certificate-data: Y3J0, client-key-data: a2V5,
             needless(&[proxy, "ConfigMap kube-system/kubelet-config"]),
             ["upload-config/kubeadm", "addon/coredns"]
         );
-        // As an `init` leaves it that was interrupted.
+        // The state after an interrupted `init`.
         assert_eq!(
             needless(&[proxy, "DaemonSet kube-system/kube-proxy"]),
             [""; 0]

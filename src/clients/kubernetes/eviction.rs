@@ -1,4 +1,4 @@
-//! A node on its way out of the cluster: nothing new comes to it, and its pods leave as their disruption budgets allow.
+//! Cordons and drains Nodes. Evictions respect PodDisruptionBudgets.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -11,22 +11,21 @@ use serde_json::json;
 
 use super::{Kubernetes, KubernetesError, failed};
 
-/// The annotation of a Node that regent is taking out. Who cordons a node by hand does not set it, so that what regent
-/// began it can also take back.
+/// The annotation of a Node that regent is draining. A manual cordon does not set it, so regent can undo only its own.
 const LEAVING: &str = "regent/leaving";
 
-/// The annotation of one that somebody had cordoned before.
+/// The annotation of a Node that was already cordoned before the drain.
 const CORDONED: &str = "regent/cordoned";
 
-/// How the namespaces of verifications begin. What a killed one leaves there nobody misses.
+/// The prefix of the namespaces of `verify`. Pods that an interrupted run leaves there are disposable.
 pub(crate) const VERIFICATION: &str = "regent-verify-";
 
-/// How far a Node is on its way out.
+/// The progress of a Node's drain.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Leaving {
     /// Its pods are being evicted.
     Draining,
-    /// They are gone, and nothing that the others ask for runs there any more.
+    /// Its pods are evicted, and other nodes no longer depend on it.
     Drained,
 }
 
@@ -38,7 +37,7 @@ impl Leaving {
         }
     }
 
-    /// Reads it from a Node. One that was made schedulable since is on its way no longer.
+    /// Reads the progress from a Node. A Node that was uncordoned since no longer counts as drained.
     pub(crate) fn of(node: &Node) -> Option<Self> {
         let annotations = node.metadata.annotations.as_ref()?;
         let cordoned = node.spec.as_ref()?.unschedulable == Some(true);
@@ -49,16 +48,16 @@ impl Leaving {
     }
 }
 
-/// A pod on a node, for whoever wants it to leave.
+/// A pod on a node that is to be drained.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct HostedPod {
     /// Its namespace.
     pub namespace: String,
     /// Its name.
     pub name: String,
-    /// What tells it from a later one of that name.
+    /// Its UID, which tells it from a later pod of the same name.
     pub uid: String,
-    /// What becomes of it when it is evicted.
+    /// The effect of evicting it.
     pub fate: Fate,
     /// How long it may take to terminate.
     pub grace_period: Duration,
@@ -70,24 +69,23 @@ impl fmt::Display for HostedPod {
     }
 }
 
-/// What becomes of a pod that is evicted.
+/// The effect of evicting a pod.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Fate {
-    /// It belongs to its node, as a daemon's or a static one, or has ended.
+    /// It is not evicted: it is a DaemonSet or static pod, or has finished.
     Stays,
     /// Its controller makes another one elsewhere.
     Replaced,
-    /// It has no controller: it would be gone for good.
+    /// It has no controller, so it would be permanently lost.
     Lost,
-    /// It is leaving already.
+    /// It is already terminating.
     Leaves,
-    /// It is CoreDNS, and leaving: all that it still does is to answer those who have not heard of that, for 5 s (`lameduck` in
-    /// kubeadm's Corefile).
+    /// It is a terminating CoreDNS pod, which answers remaining clients for 5 s (`lameduck` in kubeadm's Corefile).
     Lingers,
 }
 
 impl Kubernetes {
-    /// Cordons a Node and notes how far it is on its way out.
+    /// Cordons a Node and records the progress of its drain.
     pub async fn leave(&self, node: &str, leaving: Leaving) -> Result<(), KubernetesError> {
         let mut patch = json!({
             "metadata": { "annotations": { LEAVING: leaving.word() } },
@@ -101,7 +99,7 @@ impl Kubernetes {
         self.patch_node(node, patch).await
     }
 
-    /// Takes [`leave`](Self::leave) back: who was cordoned before still is.
+    /// Undoes [`leave`](Self::leave). A Node that was cordoned before stays cordoned.
     pub async fn stay(&self, node: &str) -> Result<(), KubernetesError> {
         let api: Api<Node> = Api::all(self.client());
         let now = api.get_opt(node).await.map_err(failed("return a Node"))?;
@@ -124,8 +122,9 @@ impl Kubernetes {
         }
     }
 
-    /// Deletes the pods that belong to a node, which is no more: Services would send clients there until the garbage collector comes, 40 s later.
-    /// The others are left to that: until it is certain that they have ended, none may begin elsewhere.
+    /// Deletes the DaemonSet and static pods of a deleted Node. Services would route to them until the garbage
+    /// collector runs, 40 s later. Other pods are left to it: no replacement may start before they have certainly
+    /// stopped.
     pub async fn forget_daemons(&self, node: &str) -> Result<(), KubernetesError> {
         let at_once = DeleteParams::default().grace_period(0);
         let pods = self.hosted(node).await?.into_iter();
@@ -140,7 +139,7 @@ impl Kubernetes {
         Ok(())
     }
 
-    /// Returns the addresses of the API servers that the `kubernetes` Service sends clients inside to.
+    /// Returns the API server addresses behind the `kubernetes` Service.
     pub async fn servers(&self) -> Result<BTreeSet<String>, KubernetesError> {
         let api: Api<EndpointSlice> = Api::namespaced(self.client(), "default");
         let slice = api.get_opt("kubernetes").await;
@@ -149,7 +148,7 @@ impl Kubernetes {
         Ok(endpoints.flat_map(|endpoint| endpoint.addresses).collect())
     }
 
-    /// Asks for a pod to leave; returns why it may not now, where a disruption budget forbids it.
+    /// Evicts a pod. If a PodDisruptionBudget blocks that, returns the reason.
     pub async fn evict(
         &self,
         namespace: &str,
@@ -159,7 +158,7 @@ impl Kubernetes {
         match api.evict(pod, &EvictParams::default()).await {
             Ok(_) => Ok(None),
             Err(kube::Error::Api(status)) if status.code == 404 => Ok(None),
-            // 500 where several budgets are about it, or a webhook does not answer: the others may go all the same.
+            // 500 means that several budgets match the pod, or that a webhook is down. Other pods can still be evicted.
             Err(kube::Error::Api(status)) if matches!(status.code, 429 | 500) => {
                 Ok(Some(status.message.trim_end_matches('.').to_owned()))
             }
@@ -261,7 +260,7 @@ mod tests {
         }
     }
 
-    /// A node that somebody cordoned by hand is not on its way out, and one that was made schedulable is not drained.
+    /// A manual cordon is not a drain, and an uncordoned Node is not drained.
     #[test]
     fn only_regents_annotation_marks_a_drain() {
         let node = |mark: Option<&str>, cordoned: bool| -> Node {

@@ -1,4 +1,4 @@
-//! What is in the API of a cluster that somebody else has made, and works on his servers alone.
+//! The objects of an adopted cluster that work only on its original servers.
 
 use k8s_openapi::api::apps::v1::{DaemonSet, Deployment};
 use k8s_openapi::api::core::v1::ConfigMap;
@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use super::{Kubernetes, KubernetesError, configuration, failed};
 
-/// Whether a DaemonSet puts the configuration of pods' networks on every node.
+/// True if a DaemonSet installs the CNI configuration on every node.
 pub fn brings_network(daemons: &Value) -> bool {
     let volumes = daemons.pointer("/spec/template/spec/volumes");
     let volumes = volumes.and_then(Value::as_array).into_iter().flatten();
@@ -16,7 +16,8 @@ pub fn brings_network(daemons: &Value) -> bool {
 }
 
 impl Kubernetes {
-    /// Deletes the DaemonSets that give pods their network, and then what `kubeadm init` has made for the nodes that it knew; it makes that again.
+    /// Deletes the CNI plugin's DaemonSets, and the objects that `kubeadm init` made for the original nodes. `kubeadm
+    /// init` creates the latter again.
     pub async fn forget_servers(&self) -> Result<(), KubernetesError> {
         let all: Api<DaemonSet> = Api::all(self.client());
         for daemons in self.list(all, "", "list DaemonSets").await? {
@@ -35,7 +36,7 @@ impl Kubernetes {
         Ok(())
     }
 
-    /// Does nothing where there is none.
+    /// Deletes an object if it exists.
     async fn delete<K>(&self, namespace: &str, name: &str) -> Result<(), KubernetesError>
     where
         K: Resource<Scope = k8s_openapi::NamespaceResourceScope, DynamicType = ()>,

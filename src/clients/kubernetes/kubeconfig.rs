@@ -1,4 +1,4 @@
-//! A kubeconfig file: whether it is whole, and whose cluster it is of.
+//! Checks a kubeconfig file: whether it is complete, and which CA it trusts.
 
 use std::net::SocketAddrV4;
 
@@ -17,7 +17,7 @@ pub(super) fn parse(text: &str) -> Result<Kubeconfig, KubeconfigError> {
     Kubeconfig::from_yaml(text).map_err(without_lines)
 }
 
-/// The same for an error of kube's own reading.
+/// Removes the file's content from one of kube's parse errors.
 pub(super) fn without_lines(error: KubeconfigError) -> KubeconfigError {
     match error {
         KubeconfigError::Parse(error) => {
@@ -27,8 +27,8 @@ pub(super) fn without_lines(error: KubeconfigError) -> KubeconfigError {
     }
 }
 
-/// Where a kubeconfig leads and whom it lets in, and nothing else of it. A node's own is the word of whoever has taken that node over, and clients run
-/// programs and read files here where a kubeconfig has them do so. The key comes last: it is the first that is missing of what was cut short.
+/// Reduces a kubeconfig to its servers, contexts and embedded certificates. It may come from a compromised node, and
+/// other settings can make a client run programs or read files. The key comes last, so that a truncated file lacks it.
 pub(super) fn plain(file: &Kubeconfig) -> serde_json::Result<Value> {
     let file = serde_json::to_value(file)?;
     let all = |list: &str, what: &str, keys: &[&str]| -> Value {
@@ -52,8 +52,8 @@ pub(super) fn plain(file: &Kubeconfig) -> serde_json::Result<Value> {
     }))
 }
 
-/// Examines a kubeconfig file: returns the fingerprint of the CA certificate that it trusts, if its server is
-/// `endpoint` and its client certificate is valid now; else why it is of no use.
+/// Returns the fingerprint of a kubeconfig's CA, if its server is `endpoint` and its client certificate is valid now.
+/// Otherwise says why it cannot be used.
 pub fn examine(path: &Utf8Path, endpoint: SocketAddrV4) -> Result<String, String> {
     let (_, cluster, user) = read(path)?;
     if cluster.server != Some(format!("https://{endpoint}")) {
@@ -66,8 +66,8 @@ pub fn examine(path: &Utf8Path, endpoint: SocketAddrV4) -> Result<String, String
     certificate::fingerprint(&ca).ok_or_else(|| "its CA certificate is invalid".to_owned())
 }
 
-/// Reads a kubeconfig file that is whole, wherever it leads: returns its text; else what it lacks. kubectl takes one that names no
-/// cluster for one of a cluster on this machine.
+/// Returns the text of a complete kubeconfig, whatever its server, or says what is missing. Given a file without a
+/// cluster, kubectl would connect to localhost.
 pub fn whole(path: &Utf8Path) -> Result<String, String> {
     read(path).map(|(text, ..)| text)
 }
@@ -86,10 +86,10 @@ fn read(path: &Utf8Path) -> Result<(String, Cluster, AuthInfo), String> {
     }
 }
 
-/// Whether a client has the key of its certificate: that comes last in a kubeconfig, and is the first that one lacks which was cut short.
+/// True if the user has the key of its certificate. The key comes last in a kubeconfig, so this detects truncation.
 fn has_key(user: &AuthInfo) -> bool {
     let has = || {
-        // Only so it gives the key away.
+        // kube exposes the key only through serialization.
         let user = serde_json::to_value(user).ok()?;
         let pem = |name: &str| STANDARD.decode(user[name].as_str()?.trim()).ok();
         let (key, certificate) = (pem("client-key-data")?, pem("client-certificate-data")?);
@@ -103,7 +103,7 @@ pub fn trusted(path: &Utf8Path) -> Option<String> {
     certificate::fingerprint(&authority(path)?)
 }
 
-/// The same certificate (PEM).
+/// The CA certificate (PEM) that a kubeconfig file trusts.
 pub fn authority(path: &Utf8Path) -> Option<Vec<u8>> {
     let text = std::fs::read_to_string(path).ok()?;
     let file = Kubeconfig::from_yaml(&text).ok()?;
@@ -111,7 +111,7 @@ pub fn authority(path: &Utf8Path) -> Option<Vec<u8>> {
     authority_of(&cluster).ok()
 }
 
-/// The PEM text of the CA certificate that a kubeconfig has for a cluster; why there is none.
+/// The CA certificate (PEM) of a kubeconfig's cluster.
 fn authority_of(cluster: &Cluster) -> Result<Vec<u8>, String> {
     let data = cluster.certificate_authority_data.as_deref();
     STANDARD
@@ -119,7 +119,7 @@ fn authority_of(cluster: &Cluster) -> Result<Vec<u8>, String> {
         .map_err(|error| format!("its CA certificate is invalid: {error}"))
 }
 
-/// Whether the client certificate of a kubeconfig has ended, or is none.
+/// True if a kubeconfig's client certificate has expired or is invalid.
 pub fn certificate_ended(kubeconfig: &[u8]) -> bool {
     let user = || {
         let file = Kubeconfig::from_yaml(std::str::from_utf8(kubeconfig).ok()?).ok()?;
@@ -128,7 +128,7 @@ pub fn certificate_ended(kubeconfig: &[u8]) -> bool {
     user().is_none_or(|user| has_expired(&user))
 }
 
-/// Whether the certificate of a client has ended, or is none.
+/// True if a user's client certificate has expired or is invalid.
 fn has_expired(user: &AuthInfo) -> bool {
     let ends = || {
         let data = user.client_certificate_data.as_deref()?;
@@ -142,7 +142,7 @@ mod tests {
     use super::*;
     use crate::clients::kubernetes::authority::Authority;
 
-    /// One that was cut short in its last line was taken for usable: no client could be made of it, and `up` failed for ever.
+    /// A truncated file must count as unusable, or `up` would keep it and fail every time.
     #[test]
     fn case_secrets_a_kubeconfig_that_was_cut_short_anywhere_is_of_no_use() {
         let scratch = tempfile::tempdir().unwrap();
@@ -159,7 +159,7 @@ mod tests {
             (examine(&path, endpoint).is_ok(), whole(&path).is_ok())
         };
         assert_eq!(examined(&text), (true, true));
-        // A newline is no loss.
+        // Only the final newline may be missing.
         for cut in (0..text.len() - 1).step_by(97).chain([text.len() - 9]) {
             assert_eq!(examined(&text[..cut]), (false, false), "{cut}");
         }
@@ -167,12 +167,12 @@ mod tests {
         let others = key(&authority.kubeconfig("198.18.0.10:6443", &other));
         let swapped = text.replace(&key(&text), &others);
         assert_eq!(examined(&swapped), (false, false));
-        // What is wrong with it is said without it.
+        // The error does not quote the key.
         let spoilt = format!("{text}- name: [\n");
         std::fs::write(&path, &spoilt).unwrap();
         let said = whole(&path).unwrap_err();
         assert!(!said.contains(&key(&text)[30..60]), "{said}");
-        // Where it leads is another matter.
+        // A file with another server is still complete.
         assert_eq!(
             examined(&text.replace("198.18.0.10", "198.18.0.11")),
             (false, true)

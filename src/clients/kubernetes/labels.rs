@@ -1,4 +1,4 @@
-//! Labels and taints of Nodes, as the file has them. What somebody else gave a Node stays.
+//! Applies the labels and taints of `cluster.yaml` to Nodes, and keeps those from other sources.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
@@ -20,17 +20,17 @@ fn written(taint: &Taint) -> String {
     taint_in_words(&taint.key, &taint.value, &taint.effect)
 }
 
-/// A label that kubeadm gives control-plane nodes, and the file may name too: by it a cloud's load balancers leave them out.
+/// kubeadm's label that excludes control-plane nodes from cloud load balancers. `cluster.yaml` may name it too.
 pub(super) const UNBALANCED: &str = "node.kubernetes.io/exclude-from-external-load-balancers";
 
-/// How the keys of Kubernetes' own taints begin, which say how a node is.
+/// The prefix of the taints with which Kubernetes reports a node's condition.
 const CONDITIONS: &str = "node.kubernetes.io/";
 
 /// How often a patch is retried after a conflict. Several controllers write to a Node in its first seconds.
 const CONFLICT_RETRIES: u32 = 10;
 
-/// A node as the file alone has it. What kubeadm gives control-plane nodes is not the file's to take away: without their taint they
-/// would take all pods.
+/// A node's plan without kubeadm's default label and taint. Removing them from `cluster.yaml` must not remove them from
+/// a control-plane node, which would then accept all pods.
 pub(super) fn by_file(node: &NodePlan) -> NodePlan {
     let mut node = node.clone();
     if node.role == NodeRole::ControlPlane {
@@ -126,8 +126,8 @@ impl LabelsAndTaints {
         bound.map(|(key, _)| key.clone()).collect()
     }
 
-    /// What a control-plane node takes over that comes to Nodes which bear this: where somebody has let pods onto every one of the control plane, they
-    /// may have no other, and would have nowhere to go when one is lost. None where it stays as kubeadm makes it.
+    /// The settings for a control-plane node that joins these Nodes, or none to keep kubeadm's defaults. If all
+    /// control-plane nodes are untainted, the new one is too: their pods may have nowhere else to run after a loss.
     pub fn of_newcomer<'a>(others: impl IntoIterator<Item = &'a Self>) -> Option<Self> {
         let others = others.into_iter();
         let others = others.filter(|node| node.labels.contains_key(CONTROL_PLANE));
@@ -143,7 +143,7 @@ impl LabelsAndTaints {
 }
 
 impl NodeStatus {
-    /// Whether a Node has what is planned, and nothing that was planned `before` and is no more.
+    /// True if a Node has the planned labels and taints, and none that were dropped since the plan `before`.
     pub fn bears(&self, node: &NodePlan, before: Option<&NodePlan>) -> bool {
         let before = before.map(by_file);
         let label = |(key, value): (&String, _)| self.labels.get(key) == Some(value);
@@ -157,7 +157,7 @@ impl NodeStatus {
         node.labels.iter().all(label) && node.taints.iter().all(taint) && !left
     }
 
-    /// Has it bear what is planned.
+    /// Sets the planned labels and taints.
     pub(crate) fn bear(&mut self, node: &NodePlan) {
         self.labels.clone_from(&node.labels);
         self.taints = node.taints.iter().map(written).collect();
@@ -165,7 +165,7 @@ impl NodeStatus {
 }
 
 impl Kubernetes {
-    /// Has a Node bear what is planned, and nothing that was planned `before` and is no more.
+    /// Gives a Node the planned labels and taints, and removes those that were dropped since the plan `before`.
     ///
     /// # Errors
     /// When the API does not answer, or the Node was changed at the same moment.
@@ -196,7 +196,7 @@ impl Kubernetes {
         let taints: Vec<_> = taints
             .chain(node.taints.iter().map(|taint| json!(taint)))
             .collect();
-        // Taints are written as a whole: only over those that were read.
+        // Taints are replaced as a whole, so the patch applies only to the version that was read.
         let version = known.metadata.resource_version;
         let patch = json!({
             "metadata": { "labels": labels, "resourceVersion": version },

@@ -1,4 +1,4 @@
-//! Leases: who lives, and who leads.
+//! The Leases of kubelets and of leader elections.
 
 use std::collections::BTreeMap;
 
@@ -11,9 +11,9 @@ use super::{Kubernetes, KubernetesError, failed};
 /// A lease that a kubelet renews.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Lease {
-    /// When it was renewed last, by the clock of who holds it.
+    /// The last renewal, by the holder's clock.
     pub renewed: Option<Timestamp>,
-    /// For how long that counts.
+    /// How long a renewal is valid.
     pub seconds: i32,
 }
 
@@ -33,9 +33,9 @@ impl Kubernetes {
         Ok(leases.into_iter().map(read).collect())
     }
 
-    /// Gives up what the controller manager and the scheduler of a node lead that has ended for certain: the others take over within
-    /// two seconds, and need not wait until the lease runs out, 15 s in which nobody signs a certificate, schedules a pod or
-    /// notices a dead node. It is what client-go's leader election does at an end in peace (`release` in its leaderelection.go).
+    /// Releases the controller manager's and the scheduler's Leases of a node that has certainly stopped. Other nodes
+    /// then take over within 2 s. Expiry would take 15 s, in which no certificate is signed, no pod scheduled and no
+    /// dead node noticed. client-go does the same on a graceful shutdown (`release` in its leaderelection.go).
     pub async fn release_leases(&self, node: &str) -> Result<(), KubernetesError> {
         let api: Api<coordination::Lease> = Api::namespaced(self.0.clone(), "kube-system");
         let failed = failed("release a Lease");
@@ -53,7 +53,7 @@ impl Kubernetes {
             });
             let patch = Patch::Merge(given_up);
             match api.patch(name, &PatchParams::default(), &patch).await {
-                // Somebody has taken it meanwhile.
+                // Another node has acquired it meanwhile.
                 Err(kube::Error::Api(status)) if status.code == 409 => {}
                 told => drop(told.map_err(failed)?),
             }

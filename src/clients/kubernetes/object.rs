@@ -11,14 +11,14 @@ use serde_json::Value;
 
 use super::Kubernetes;
 
-/// How many are asked for at once. An answer takes a millisecond or two.
+/// The number of concurrent requests. Each takes a millisecond or two.
 const AT_ONCE: usize = 32;
 
 type Kinds = HashMap<GroupVersionKind, kube::Result<(ApiResource, Scope)>>;
 
 impl Kubernetes {
-    /// Whether the API server says of any of these objects that there is none. Where it cannot say, because a kind's own server
-    /// is down or does not answer in time, nothing counts as missing.
+    /// True if the API server reports any of these objects as missing. An object does not count if its aggregated API
+    /// server is down or slow.
     pub async fn lacks_any(&self, objects: &[Value]) -> bool {
         let named: HashSet<_> = objects.iter().filter_map(kind).collect();
         let mut kinds = Kinds::new();
@@ -66,7 +66,7 @@ fn kind(object: &Value) -> Option<GroupVersionKind> {
     ))
 }
 
-/// Whether an answer is that there is no such thing.
+/// True if an error means that the object or its kind does not exist.
 fn says_none(error: &kube::Error) -> bool {
     match error {
         kube::Error::Api(status) => status.code == 404,

@@ -1,4 +1,4 @@
-//! APIs that a later version of Kubernetes serves no more, and who uses them.
+//! Finds the clients of APIs that a later Kubernetes version removes.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -7,10 +7,10 @@ use serde::Deserialize;
 
 use super::{Kubernetes, KubernetesError, failed, http_get};
 
-/// An API that somebody asked for, and that has an end.
+/// A deprecated API that a client has requested.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct RemovedApi {
-    /// Its group, such as `networking.k8s.io`; empty for the core's.
+    /// Its group, such as `networking.k8s.io`; empty for the core group.
     pub group: String,
     /// Its version, such as `v1beta1`.
     pub version: String,
@@ -64,7 +64,8 @@ impl Kubernetes {
         Ok(requested.filter(|api| api.removed <= minor).collect())
     }
 
-    /// Returns the objects that somebody wrote through an API, each with who did: `kube-system/demo (kubectl-create)`.
+    /// Returns the objects that were written through an API, each with its field manager: `kube-system/demo
+    /// (kubectl-create)`.
     pub async fn written_through(&self, api: &RemovedApi) -> Result<Vec<String>, KubernetesError> {
         let what = failed("list the objects of a deprecated API");
         let path = format!("/apis/{}/{}/{}", api.group, api.version, api.resource);
@@ -78,7 +79,7 @@ impl Kubernetes {
     }
 }
 
-/// An object's name and who wrote it through a version of its API, if somebody did.
+/// An object's name and field manager, if it was written through this API version.
 fn written(object: Metadata, version: &str) -> Option<String> {
     let mut managed = object.managed_fields.into_iter();
     let by = managed.find(|managed| managed.api_version == version)?;
@@ -91,7 +92,7 @@ fn written(object: Metadata, version: &str) -> Option<String> {
     ))
 }
 
-/// Reads a line of the gauge. One without a release has no end yet.
+/// Parses a line of the gauge. An API without a removal release is skipped.
 fn requested(line: &str) -> Option<RemovedApi> {
     let (labels, _) = line.strip_prefix(REQUESTED)?.rsplit_once('}')?;
     let label = |name: &str| {

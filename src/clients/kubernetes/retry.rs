@@ -1,4 +1,4 @@
-//! Questions to an API whose servers may just be starting.
+//! Retries requests while API servers start or are unhealthy.
 
 use std::error::Error;
 use std::io;
@@ -14,17 +14,17 @@ use tower::retry::Policy;
 
 use super::KubernetesError;
 
-/// Between two tries.
+/// The pause between two tries.
 const PAUSE: Duration = Duration::from_millis(200);
 
-/// The first and the longest wait of [`again`], and how many there are: half a minute in all.
+/// The first and the longest pause of [`again`], and the number of retries: half a minute in all.
 const BACKOFF: (Duration, Duration, u32) = (Duration::from_millis(50), Duration::from_secs(5), 11);
 
-/// How often another connection is tried, and after how long, where the certificate of the API server has ended. A load balancer goes on leading to
-/// that one as to any other.
+/// The number of retries, and their pause, after an expired API server certificate. A load balancer keeps using such a
+/// server, but the next connection may reach another.
 const EXPIRED_RETRIES: (u32, Duration) = (20, Duration::from_millis(10));
 
-/// Which requests are made again.
+/// The retry policy of a client.
 #[derive(Clone)]
 pub(super) struct Retry {
     unready: RetryPolicy,
@@ -53,7 +53,7 @@ impl<T> Policy<Request<Body>, Response<T>, BoxError> for Retry {
     }
 }
 
-/// Whether there is no connection because the server's certificate has ended.
+/// True if a connection failed because the server's certificate has expired.
 pub(super) fn has_expired(error: &(dyn Error + 'static)) -> bool {
     if let Some(error) = error.downcast_ref() {
         return matches!(
@@ -61,7 +61,7 @@ pub(super) fn has_expired(error: &(dyn Error + 'static)) -> bool {
             rustls::Error::InvalidCertificate(Expired | ExpiredContext { .. })
         );
     }
-    // It does not name what it wraps as its source.
+    // `io::Error` does not return the error that it wraps as its source.
     let wrapped = error.downcast_ref().and_then(io::Error::get_ref);
     match wrapped {
         Some(wrapped) => has_expired(wrapped),
@@ -69,8 +69,8 @@ pub(super) fn has_expired(error: &(dyn Error + 'static)) -> bool {
     }
 }
 
-/// How a request is made again that an API server has no time for, or is not ready for (429, 503, 504), or that meets one whose certificate has ended.
-/// kube's own way takes five minutes, and longer where the answer says so: that may be the word of a proxy that has lost the cluster.
+/// The policy that retries after 429, 503, 504 and an expired server certificate. kube's default takes five minutes, or
+/// longer with `Retry-After`, which may come from a proxy that has lost the cluster.
 #[expect(
     clippy::expect_used,
     reason = "the first wait is shorter than the longest"
@@ -83,13 +83,14 @@ pub(super) fn again() -> Retry {
     }
 }
 
-/// How long an API server that has just started may know nobody's rights.
+/// How long a starting API server may answer 403, until it has loaded the RBAC rules.
 const RBAC_WARM_UP: Duration = Duration::from_secs(5);
 
-/// Asks again, for so long, where nobody is there, and for some seconds where it is forbidden. Any other refusal is an answer.
+/// Retries a request for up to `limit` while no API server answers, and for a few seconds after a 403. Any other error
+/// is returned at once.
 ///
 /// # Errors
-/// What the last try met.
+/// The error of the last try.
 pub async fn patiently<T>(
     limit: Duration,
     ask: impl AsyncFn() -> Result<T, KubernetesError>,
@@ -113,7 +114,7 @@ mod tests {
 
     use super::*;
 
-    /// How often was asked, and whether it succeeded, of an API that fails so at first.
+    /// The number of tries, and whether the last succeeded, for a request that fails `fails` times.
     async fn asked(fails: u32, why: impl Fn() -> kube::Error) -> (u32, bool) {
         let times = Cell::new(0);
         let ask = || {
@@ -128,7 +129,7 @@ mod tests {
         (times.get(), told.is_ok())
     }
 
-    /// Seen after the API servers had been started anew: the second of two requests met a server that was not there.
+    /// After a restart of the API servers, one request may succeed and the next reach a server that is still down.
     #[tokio::test]
     async fn connection_errors_are_retried_but_refusals_are_not() {
         let unreachable = || kube::Error::Service("tls handshake eof".into());
@@ -138,7 +139,7 @@ mod tests {
         assert_eq!(asked(2, refusal).await, (1, false));
     }
 
-    /// One of two API servers was of no use, and `doctor --cluster` met it with one question or another.
+    /// With two API servers, any request may reach the one whose certificate has expired.
     #[tokio::test]
     async fn expired_server_certificate_is_retried() {
         let asked = |why: rustls::Error| {
@@ -153,7 +154,8 @@ mod tests {
         )));
     }
 
-    /// `doctor --cluster` said nothing for minutes where a proxy before the API servers had lost them, or for as long as its answer wanted it.
+    /// A proxy that has lost its API servers must not block `doctor --cluster` for minutes, whatever its `Retry-After`
+    /// says.
     #[tokio::test]
     async fn retries_end_after_half_a_minute() {
         let mut request = Request::new(Body::empty());
@@ -167,7 +169,7 @@ mod tests {
         assert!((25..36).contains(&waited.as_secs()), "{waited:?}");
     }
 
-    /// A node was back so soon that the load balancer had not missed it, and `up` ended at the first question that went there.
+    /// A node can restart before the load balancer notices, and then gets requests before it has loaded the RBAC rules.
     #[tokio::test]
     async fn forbidden_is_retried_briefly() {
         let status = kube::core::Status::failure("", "Forbidden").with_code(403);

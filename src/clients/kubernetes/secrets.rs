@@ -1,4 +1,4 @@
-//! Secrets, as far as it matters how etcd has them.
+//! The Secret operations for encryption at rest and its key rotation.
 
 use k8s_openapi::api::core::v1::Secret;
 use kube::api::{Api, DeleteParams, ListParams, Patch, PatchParams, PostParams};
@@ -6,20 +6,20 @@ use serde_json::json;
 
 use super::{Kubernetes, KubernetesError, failed};
 
-/// How many are read at once.
+/// The page size for listing Secrets.
 const PAGE: u32 = 100;
 
-/// When an API server started: it has what was on its disk then.
+/// The metric of an API server's start, when it read its keys.
 const STARTED: &str = "process_start_time_seconds";
 
-/// The same, and when it has last loaded other keys for Secrets.
+/// The metrics of the moments at which an API server loads its Secret encryption keys.
 const LOADED: [&str; 2] = [
     "apiserver_encryption_config_controller_automatic_reload_last_timestamp_seconds",
     STARTED,
 ];
 
 impl Kubernetes {
-    /// Returns since when this API server has the keys for Secrets that it has: Unix time by its node's clock, in seconds.
+    /// Returns when this API server last loaded its Secret encryption keys, in Unix seconds by its node's clock.
     pub async fn has_secrets_keys_since(&self) -> Result<f64, KubernetesError> {
         Ok(latest(&self.metrics().await?, &LOADED))
     }
@@ -29,8 +29,8 @@ impl Kubernetes {
         Ok(latest(&self.metrics().await?, &[STARTED]))
     }
 
-    /// Writes every Secret as it is, so that etcd has it by the key that API servers encrypt with now; returns how many. What somebody
-    /// else writes or deletes meanwhile needs it no more.
+    /// Rewrites every Secret unchanged, so that etcd stores it with the current key. Returns their number. A Secret
+    /// that is changed or deleted meanwhile needs no rewrite.
     pub async fn rewrite_secrets(&self) -> Result<usize, KubernetesError> {
         let all: Api<Secret> = Api::all(self.client());
         let mut page = ListParams::default().limit(PAGE);
@@ -57,7 +57,7 @@ impl Kubernetes {
         }
     }
 
-    /// Whether kubeadm has the cluster's keys there for control-plane nodes that join (`--upload-certs`). They are not read.
+    /// True if the Secret kubeadm-certs exists (`--upload-certs`). Its content is not read.
     pub async fn has_uploaded_keys(&self) -> Result<bool, KubernetesError> {
         let api: Api<Secret> = Api::namespaced(self.client(), "kube-system");
         let found = api.get_metadata_opt("kubeadm-certs").await;
@@ -93,7 +93,7 @@ impl Kubernetes {
     }
 }
 
-/// The latest of these moments. A load that failed is none.
+/// The latest of these timestamp metrics, ignoring failed reloads.
 fn latest(metrics: &str, moments: &[&str]) -> f64 {
     let of = |line: &str| {
         let (name, value) = line.rsplit_once(' ')?;

@@ -1,4 +1,4 @@
-//! What the API shows of nodes, deployments and pods, as far as regent needs it.
+//! The parts of Nodes, Deployments and pods that regent reads.
 
 use std::collections::BTreeMap;
 
@@ -16,11 +16,11 @@ pub struct NodeStatus {
     pub name: String,
     /// Whether its condition `Ready` is `True`.
     pub ready: bool,
-    /// Since when, as the API's RFC 3339 text.
+    /// The last transition of `Ready`, in RFC 3339.
     pub since: Option<String>,
     /// kubelet's reason, where it is not ready.
     pub reason: Option<String>,
-    /// Whether that is because nothing gives its pods a network.
+    /// Whether it is not ready because it has no CNI plugin.
     pub without_network: bool,
     /// `InternalIP`.
     pub address: Option<String>,
@@ -38,7 +38,7 @@ pub struct NodeStatus {
     pub pod_cidr: Option<String>,
     /// Its conditions other than `Ready` that are `True`, such as `MemoryPressure`.
     pub conditions: Vec<String>,
-    /// How far regent has brought it on its way out of the cluster.
+    /// The progress of regent's drain.
     pub leaving: Option<Leaving>,
     /// Its annotations, without the state that controllers keep there.
     pub annotations: BTreeMap<String, String>,
@@ -46,7 +46,7 @@ pub struct NodeStatus {
     pub cordoned_by_user: bool,
 }
 
-/// As [`NodeStatus::taints`] has one.
+/// Formats a taint as in [`NodeStatus::taints`].
 pub(super) fn taint_in_words(key: &str, value: &str, effect: &str) -> String {
     format!("{key}={value}:{effect}")
 }
@@ -117,7 +117,7 @@ pub struct Rollout {
     pub available: i32,
     /// Whether the controller has reported since the deployment was changed last.
     pub observed: bool,
-    /// Whether a deployment says on which nodes its pods have to run, beyond their being Linux's.
+    /// Whether a Deployment restricts its pods to certain nodes, other than by operating system.
     pub pinned: bool,
 }
 
@@ -159,7 +159,7 @@ impl Rollout {
         self.complete_but(0)
     }
 
-    /// The same where so many find no node.
+    /// Whether every wanted replica is there, except for `homeless` replicas that no node can run.
     pub fn complete_but(self, homeless: usize) -> bool {
         let available = usize::try_from(self.available).unwrap_or(0);
         let wanted = usize::try_from(self.wanted).unwrap_or(0);

@@ -24,8 +24,8 @@ impl Kubernetes {
             .max())
     }
 
-    /// Takes away each that is not signed by the key with this name: the controller manager makes another one. Returns how many there were, and
-    /// those that it has not made yet.
+    /// Removes from Secrets each token that was not signed by the key with this ID, so that the controller manager
+    /// issues a new one. Returns the number of Secrets that had no token of that key.
     pub async fn renew_tokens_of_secrets(&self, key: &str) -> Result<usize, KubernetesError> {
         let all: Api<Secret> = Api::all(self.client());
         let tokens = ListParams::default().fields("type=kubernetes.io/service-account-token");
@@ -77,7 +77,7 @@ fn requested_by_driver(driver: CSIDriver) -> Option<(i64, String)> {
     Some((seconds.max()?, name))
 }
 
-/// The name of the key that a token says it is signed by.
+/// The key ID (`kid`) in a token's header.
 fn signed_by(token: &[u8]) -> Option<String> {
     let head = token.split(|byte| *byte == b'.').next()?;
     let head: Value = serde_json::from_slice(&URL_SAFE_NO_PAD.decode(head).ok()?).ok()?;

@@ -1,4 +1,4 @@
-//! Nodes that somebody else has set up: what they keep a cluster from, and how one of them comes under regent's care.
+//! Adopted nodes: adoption itself, the changes that they rule out, and the binaries that regent lends them.
 
 use std::net::SocketAddrV4;
 
@@ -16,10 +16,11 @@ use crate::reconcile::lookup::{known, session};
 use crate::reconcile::{Preview, ReconcileError, ReconcileProgress, Refusal, preview};
 use crate::store::image;
 
-/// Where a node has programs of regent's for as long as a backup, a restore or an upgrade takes. What is in `/run` may not be run.
+/// The directory for binaries that regent lends a node during a backup, a restore or an upgrade. `/run` may be mounted
+/// `noexec`.
 pub(in crate::reconcile) const LENT: &str = "/var/lib/regent/lent";
 
-/// Puts programs of the lab's image, which are linked statically, into [`LENT`] on a node. Whoever runs them takes them away.
+/// Copies statically linked binaries from the lab's image into [`LENT`] on a node. The caller removes them.
 pub(in crate::reconcile) async fn lend(
     site: &Site,
     node: &NodeName,
@@ -37,7 +38,7 @@ pub(in crate::reconcile) async fn lend(
     Ok(())
 }
 
-/// A program there.
+/// An executable file in [`LENT`].
 pub(in crate::reconcile) fn lent(name: &str, content: Vec<u8>) -> NodeFile {
     NodeFile {
         path: format!("{LENT}/{name}").into(),
@@ -46,7 +47,7 @@ pub(in crate::reconcile) fn lent(name: &str, content: Vec<u8>) -> NodeFile {
     }
 }
 
-/// A script that calls `etcdutl`, as a node can run it: somebody else's is lent that for so long.
+/// Makes `etcdutl` available to a script. An adopted node borrows it until the script exits.
 pub(in crate::reconcile) async fn with_etcdutl(
     site: &Site,
     node: &NodeName,
@@ -61,7 +62,7 @@ pub(in crate::reconcile) async fn with_etcdutl(
     ))
 }
 
-/// Why a cluster cannot become another one: somebody has installed what a node runs, or runs it where another node is to be.
+/// Refuses a plan that would recreate an adopted node, or put another node on its server.
 pub(in crate::reconcile) fn refusal(now: &Plan, wanted: &Plan) -> Option<Refusal> {
     let changes = |node: &&NodePlan| {
         let before = now.node(&node.name);
@@ -86,7 +87,7 @@ pub(in crate::reconcile) fn refusal(now: &Plan, wanted: &Plan) -> Option<Refusal
         .or_else(|| address_conflict(now, wanted))
 }
 
-/// Why a node is not made anew.
+/// The refusal to recreate an adopted node.
 pub(in crate::reconcile) fn not_recreatable(node: &NodePlan) -> Refusal {
     let NodePlan { name, address, .. } = node;
     Refusal {
@@ -123,13 +124,12 @@ fn address_conflict(now: &Plan, wanted: &Plan) -> Option<Refusal> {
     })
 }
 
-/// Has the lab know a cluster that somebody else has made, as its administrator does; what `up` would do there. Nothing on its nodes is
-/// changed.
+/// Records an existing cluster and its admin kubeconfig in the lab, and returns what `up` would do. Changes no node.
 ///
 /// # Errors
 /// When no control-plane node answers, or the lab's directory cannot be written.
 pub async fn adopt(site: &Site) -> Result<Preview, ReconcileError> {
-    // Any of them may lack it, or have one that has ended, which is for `up` to renew.
+    // Any node's admin.conf may be missing or expired. `up` renews an expired one.
     let (mut found, mut lacking) = (None, None);
     for node in site.plan.control_plane() {
         match session(site, &node.name)?.read(control_plane::ADMIN).await {
@@ -148,8 +148,8 @@ pub async fn adopt(site: &Site) -> Result<Preview, ReconcileError> {
     preview(site, &site.plan, ReconcileProgress::default()).await
 }
 
-/// Fails where a member of somebody's still listens at its `peer` URL, or does again within ten tries: it may be joining, or be meant to have no node.
-/// Another member's node asks, since a firewall may let nobody else.
+/// Fails if an etcd member without a Node listens at its `peer` URL within ten tries: it may be joining, or be meant to
+/// have no Node. The check runs on another member's node, because a firewall may admit only members.
 pub(in crate::reconcile) async fn check_gone(
     site: &Site,
     member: &NodeName,
@@ -162,7 +162,7 @@ pub(in crate::reconcile) async fn check_gone(
             mend: format!("nothing was removed; {mend}"),
         }])
     };
-    // A name that is not found would look like a member that is gone.
+    // A host name that does not resolve would look like a dead member.
     let place = peer
         .split_once("://")
         .and_then(|(_, place)| place.parse::<SocketAddrV4>().ok());
@@ -188,7 +188,7 @@ pub(in crate::reconcile) async fn check_gone(
     }
 }
 
-/// Whether a node's owner has had it join or begin another cluster since it was adopted, by the CA that it has now. Nothing may be done to it then.
+/// True if an adopted node now has another cluster's CA. regent must not touch such a node.
 pub(in crate::reconcile) async fn is_elsewhere(
     site: &Site,
     node: &NodePlan,
@@ -201,8 +201,8 @@ pub(in crate::reconcile) async fn is_elsewhere(
     Ok(!ca.is_empty() && is_foreign(trusted(&site.kubeconfig()).as_deref(), &ca))
 }
 
-/// Has the node on which somebody's cluster was restored be as one that has joined, in the place of the control-plane nodes that the backup knows and the
-/// file does not: the data that they had is gone, and their pods have to run somewhere.
+/// Finishes the restore of an adopted cluster on a new node. The node inherits the settings of the control-plane Nodes
+/// that are in the backup but not in the plan. Those Nodes are deleted, so that their pods can run elsewhere.
 pub(in crate::reconcile) async fn come_back(site: &Site) -> Result<(), ReconcileError> {
     let first = control_plane::member(site).await?;
     spare_proxy(site, &first).await?;
@@ -226,14 +226,14 @@ pub(in crate::reconcile) async fn come_back(site: &Site) -> Result<(), Reconcile
     Ok(())
 }
 
-/// Whether the cluster's kube-proxy works by nftables. regent's image of it has no more than that needs: without iptables, which is kubeadm's default,
-/// it ends at once, and Services are dead on the node.
+/// True if kube-proxy uses nftables, the only mode that regent's kube-proxy image supports. In iptables mode, kubeadm's
+/// default, that image exits at once and Services do not work on the node.
 pub(in crate::reconcile) async fn takes_own_proxy(site: &Site) -> Result<bool, ReconcileError> {
     let kubernetes = Kubernetes::connect(&site.kubeconfig()).await?;
     Ok(patiently(NOTICED, || kubernetes.proxies_by_nftables()).await?)
 }
 
-/// Has a node get kube-proxy's image where the others have it from, unless regent's own of the same name will do.
+/// Removes regent's kube-proxy image from a node if it cannot work in this cluster, so that the node pulls upstream's.
 pub(in crate::reconcile) async fn spare_proxy(
     site: &Site,
     node: &NodeName,
@@ -250,7 +250,8 @@ pub(in crate::reconcile) async fn spare_proxy(
     Ok(())
 }
 
-/// Of the images that nodes have the kube-proxy that is regent's: one that the file names has taken its place, and may be in no registry.
+/// regent's kube-proxy among a node's images. An image from `cluster.yaml` has replaced it and may be in no registry,
+/// so it is not listed.
 fn preloaded_proxy_images(mut references: Vec<String>, named: &[ImageArchive]) -> Vec<String> {
     let is_named = |image: &String| named.iter().any(|archive| archive.names.contains(image));
     references.retain(|image| image.contains("/kube-proxy:") && !is_named(image));
@@ -299,7 +300,7 @@ mod tests {
         assert_eq!(said(&own("192.0.2.12")), None);
     }
 
-    /// Without a registry the file has it, and `kubeadm join` ended where it was forgotten again.
+    /// Without a registry, `kubeadm join` depends on the image from `cluster.yaml`.
     #[test]
     fn a_kube_proxy_that_the_file_names_stays() {
         let image = |name: &str| format!("registry.k8s.io/{name}:v1.36.3");

@@ -1,4 +1,4 @@
-//! Backups: made on a control-plane node, read again on this machine.
+//! Backups, which are made on a control-plane node and checked on this machine.
 
 mod opened;
 
@@ -25,32 +25,33 @@ use crate::sha256::Sha256;
 /// A snapshot of a lab's etcd takes a second; one of several gigabytes, on a slow disk, minutes.
 const BACKUP_TIMEOUT: Duration = Duration::from_secs(600);
 
-/// Has the timer begin anew, and so make a backup within a minute or two: none from before is of use any more. Somebody else's nodes have none.
+/// Restarts the backup timer, which then makes a backup within two minutes. Used when older backups become useless.
+/// Adopted nodes have no timer.
 pub(in crate::reconcile) const BACK_UP_SOON: &str =
     "systemctl try-restart regent-backup.timer || true\n";
 
-/// How every file that age wrote begins (age-encryption.org/v1).
+/// The first line of every file that age encrypts (age-encryption.org/v1).
 const AGE_HEADER: &[u8] = b"age-encryption.org/v1\n";
 
-/// A backup that was made, and is whole.
+/// A complete backup on a node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Backup {
-    /// Where it is on the node.
+    /// Its path on the node.
     pub path: Utf8PathBuf,
     /// SHA-256 of the file.
     pub sha256: String,
-    /// The revision of etcd's that it has.
+    /// The etcd revision of its snapshot.
     pub revision: u64,
     /// The version of Kubernetes at which it can be restored, such as `v1.35.4`.
     #[serde(default)]
     pub kubernetes: String,
 }
 
-/// Has a control-plane node make a backup now; which node, what it made, and the file. The lab's record is in it.
+/// Makes a backup on a control-plane node, including the lab's record. Returns the node, the backup and its content.
 ///
 /// # Errors
-/// When no control-plane node is whole, it cannot be made or read, or a restore would refuse its contents.
+/// When no control-plane node is fully joined, the backup cannot be made or read, or a restore would refuse it.
 pub async fn back_up(site: &Site) -> Result<(NodeName, Backup, Vec<u8>), ReconcileError> {
     let (node, backup) = make(site, None).await?;
     let read = session(site, &node)?.command(["cat", backup.path.as_str()]);
@@ -63,8 +64,8 @@ pub async fn back_up(site: &Site) -> Result<(NodeName, Backup, Vec<u8>), Reconci
     Ok((node, backup, file))
 }
 
-/// Has a control-plane node make one and keep it, but not the node `but`. Where the first cannot, whose disk may be full or its etcd sick, the next
-/// does.
+/// Makes and keeps a backup on a control-plane node other than `but`. If one node fails, for example because its disk
+/// is full or its etcd is unhealthy, the next one is tried.
 async fn make(site: &Site, but: Option<&NodeName>) -> Result<(NodeName, Backup), ReconcileError> {
     let path = site.lab.paths().record();
     let record = std::fs::read(&path).map_err(|source| ReconcileError::File { path, source })?;
@@ -163,8 +164,8 @@ fn check(site: &Site, name: &str, archive: &[u8]) -> Result<String, BackupError>
     })
 }
 
-/// Reads the last line of the script. The backup has its name on this machine too, so it must be one that the script gives: whoever has taken the
-/// node over would have another file replaced.
+/// Parses the script's last line. The backup keeps its name on this machine, so only the script's own names are
+/// accepted: a compromised node could otherwise overwrite another file.
 fn parse_result(said: &str, cluster: &ClusterName) -> Result<Backup, String> {
     let last = said.lines().last().unwrap_or_default();
     let backup: Backup = serde_json::from_str(last).map_err(|error| error.to_string())?;
@@ -181,7 +182,7 @@ fn parse_result(said: &str, cluster: &ClusterName) -> Result<Backup, String> {
     }
 }
 
-/// The nodes that can make one: first those that have the script, then somebody else's.
+/// The nodes that can make a backup, with adopted nodes last.
 fn backup_nodes<'a>(
     plan: &'a Plan,
     but: Option<&NodeName>,
@@ -202,7 +203,7 @@ fn backup_nodes<'a>(
     }
 }
 
-/// Before a control-plane node goes, and with it the backups that it has made, another one makes one. Where none can, the node goes all the same.
+/// Makes a backup on another node before `node` and its backups are deleted. A failure is only a warning.
 pub(in crate::reconcile) async fn keep_one_elsewhere(site: &Site, node: &NodeName) {
     if site.plan.backup.is_none() {
         return;

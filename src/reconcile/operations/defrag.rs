@@ -1,4 +1,4 @@
-//! etcd's databases, made as small as what is in them.
+//! Compacts and defragments etcd's databases.
 
 use std::time::Duration;
 
@@ -13,19 +13,19 @@ use crate::reconcile::observe::state::Etcd;
 use crate::reconcile::observe::{ObserveTimeouts, client, look_at_etcd};
 use crate::reconcile::{ReconcileError, Refusal, wait};
 
-/// A member writes its whole database anew, some ten megabytes a second on a slow disk; etcd advises against more than 8 GB.
+/// A member rewrites its database at about 10 MB/s on a slow disk, and etcd advises against more than 8 GB.
 const DEFRAGMENT_TIMEOUT: Duration = Duration::from_secs(900);
 
-/// A member that has answered nobody for so long has much to catch up on, and does within seconds.
+/// A member serves no requests while it defragments, and then catches up within seconds.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Between two looks.
+/// The pause between two status requests.
 const PAUSE: Duration = Duration::from_millis(200);
 
-/// How far behind the leader a member may be: what is written while it is looked at.
+/// How many Raft entries a member may lag, to allow for writes during the check.
 const MAX_LAG: u64 = 100;
 
-/// What became of a member's database.
+/// The result of defragmenting one member.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Defragmented {
@@ -37,11 +37,11 @@ pub struct Defragmented {
     pub after: u64,
 }
 
-/// Has etcd forget its history, and one voting member after the other give back what it does not need, the leader last; then ends its
-/// alarms. Returns what became of each, and how many alarms there were.
+/// Compacts etcd, defragments the voting members one at a time with the leader last, and disarms all alarms. Returns
+/// each member's result and the number of alarms.
 ///
 /// # Errors
-/// When the others have no quorum without a member whose turn it is, or it does not come back.
+/// When etcd would lose its quorum without the next member, or a member does not catch up.
 pub async fn defragment(site: &Site) -> Result<(Vec<Defragmented>, usize), ReconcileError> {
     if site.plan.existing_etcd.is_some() {
         return Err(ReconcileError::Refused(vec![Refusal {
@@ -59,12 +59,12 @@ pub async fn defragment(site: &Site) -> Result<(Vec<Defragmented>, usize), Recon
         .statuses
         .get(&leader.name)
         .map_or(0, |status| status.revision);
-    // All revisions are gone through, a thousand at a time.
+    // Compaction walks all revisions, a thousand at a time, so it needs the long timeout.
     client
         .patient(DEFRAGMENT_TIMEOUT)
         .compact(client_address(leader.address), newest)
         .await?;
-    // Who is to join a full etcd cannot, before this has made room.
+    // Nodes that are not voting members yet are skipped: they cannot join a full etcd until this has freed space.
     let counted = |node: &&NodePlan| seen.member(node).is_some_and(|member| !member.learner);
     let followers = site
         .plan
@@ -84,7 +84,7 @@ fn leader<'a>(site: &'a Site, seen: &Etcd) -> Option<&'a NodePlan> {
     site.plan.etcd_nodes().find(leads)
 }
 
-/// One member, while the others have a quorum without it.
+/// Defragments one member, if the others have a quorum without it.
 async fn defragment_member(
     site: &Site,
     client: &Client,
@@ -115,7 +115,7 @@ async fn defragment_member(
     })
 }
 
-/// Waits until a member has what the cluster had before; the size of its database then.
+/// Waits until a member has reached the Raft index that the cluster had `before`. Returns the size of its database.
 pub(in crate::reconcile) async fn caught_up(
     client: &Client,
     node: &NodePlan,

@@ -16,19 +16,19 @@ use crate::reconcile::planner::{self, Refusal, next};
 use crate::reconcile::preflight::{self, Operation};
 use crate::reconcile::{Action, ReconcileError};
 
-/// What [`up`](crate::reconcile::up()) would do, and what it would not.
+/// The actions that [`up`](crate::reconcile::up()) would run, and its refusals.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Preview {
-    /// Round by round, as far as it can be foreseen; the actions of a round are done at the same time.
+    /// The foreseeable actions, round by round. The actions of one round run concurrently.
     #[serde(serialize_with = "rounds")]
     pub rounds: Vec<Vec<Action>>,
-    /// What it would refuse now.
+    /// The refusals in the current state.
     #[serde(serialize_with = "words")]
     pub refusals: Vec<Refusal>,
 }
 
 impl Preview {
-    /// From nothing, nothing but a backup, or a cluster that somebody else has made.
+    /// The preview of the first `up`: of a new cluster, a restore from a backup, or an adopted cluster.
     pub fn of_first(wanted: &Plan, run: ReconcileProgress) -> Self {
         let observed = ObservedState {
             run,
@@ -58,7 +58,8 @@ impl Preview {
         Self { rounds, refusals }
     }
 
-    /// From a cluster none of whose nodes runs, as after a boot of the host: what else there is to do is seen once they do.
+    /// The preview for a cluster whose nodes are all off, as after a reboot of the host. Further actions show only once
+    /// they run.
     pub fn of_stopped(wanted: &Plan) -> Self {
         let nodes = wanted.nodes.iter();
         Self {
@@ -84,7 +85,7 @@ impl Preview {
         let mut rounds = planner::foresee(&step, recorded, &mut after);
         let known = after.api.seen().map_or(&[][..], |api| &api.nodes);
         let outdated = upgrade::outdated(wanted, known);
-        // Who is to be made with something else leaves and comes back.
+        // Nodes with changed settings or an old version are removed and join again.
         let to_recreate =
             |node: &&NodePlan| others.contains(&node.name) || outdated.contains(&node.name);
         for node in wanted.nodes.iter().filter(to_recreate) {
@@ -99,11 +100,11 @@ impl Preview {
     }
 }
 
-/// What [`up`](crate::reconcile::up()) would do for this plan, with what `run` knows before its first look. Looks at the nodes of the site, of
-/// which `wanted` may have more; changes nothing.
+/// Returns what [`up`](crate::reconcile::up()) would do for the `wanted` plan, starting with the progress in `run`.
+/// Observes the site's nodes, of which `wanted` may have more. Changes nothing.
 ///
 /// # Errors
-/// When the running cluster cannot become that, or libvirt does not answer.
+/// When the running cluster cannot be changed to that plan, or libvirt does not answer.
 pub async fn preview(
     site: &Site,
     wanted: &Plan,
@@ -164,7 +165,7 @@ fn rounds<S: Serializer>(rounds: &[Vec<Action>], serializer: S) -> Result<S::Ok,
     list.end()
 }
 
-/// An action as programs read it.
+/// An action in the JSON output.
 struct Described<'a>(&'a Action);
 
 impl Serialize for Described<'_> {
@@ -197,7 +198,7 @@ mod tests {
         planned(|spec| spec.workers.count = workers)
     }
 
-    /// Each is said, and first where it is after the one before.
+    /// Asserts that the texts first occur in this order.
     fn assert_in_order(text: &str, order: &[&str]) {
         let at = |what: &&str| {
             text.find(*what)
@@ -221,7 +222,7 @@ mod tests {
         assert!(!text.contains("m1: kubeadm"), "{text}");
     }
 
-    /// It ended after forty rounds, without a word of the rest.
+    /// The number of rounds has no limit.
     #[test]
     fn a_preview_goes_to_the_end_however_many_leave() {
         let (large, small) = (plan(25), plan(2));
@@ -246,7 +247,6 @@ mod tests {
         assert!(!text.contains("m1: kubeadm"), "{text}");
     }
 
-    /// It was said that nothing is to be done.
     #[test]
     fn node_that_cannot_be_recreated_is_named() {
         let plan =
@@ -257,7 +257,7 @@ mod tests {
         assert!(text.contains("the only copy"), "{text}");
     }
 
-    /// What `up` would do in a cluster that is as planned, but for the version.
+    /// The preview for a cluster that differs from its plan only in the version.
     fn upgraded(now: &Plan, wanted: &Plan) -> String {
         let mut observed = after_up(now);
         let Api::Answers(api) = &mut observed.api else {
@@ -308,7 +308,7 @@ mod tests {
             "10  upgrade CoreDNS and kube-proxy, one pod at a time".to_owned(),
         ];
         assert_eq!(lines, expected);
-        // There is no way back for kubeadm.
+        // kubeadm cannot downgrade in place.
         (wanted.kubernetes, wanted.upgrade) = (of("1.35").kubernetes, UpgradeStrategy::InPlace);
         let text = upgraded(&of("1.36"), &wanted);
         assert!(
@@ -317,7 +317,7 @@ mod tests {
         );
     }
 
-    /// Nothing is left of the machines: the keys and the data are the backup's, and the rest is made of them.
+    /// With no node left, the keys and data come from the backup and everything else is derived from them.
     #[test]
     fn first_cluster_can_come_from_a_backup() {
         let run = ReconcileProgress {

@@ -1,18 +1,18 @@
-//! What a node is made with: memory, processors, what kubeadm is told besides, and whether it encrypts Secrets. Who is to have others is
-//! made anew.
+//! The settings that are fixed when a node is created: memory, CPUs, kubeadm flags and patches, and Secret encryption.
+//! Changing one recreates the node.
 
 use crate::config::{Memory, SecretsCipher};
 use crate::name::NodeName;
 use crate::plan::{NodePlan, NodeRole, Plan};
 use crate::reconcile::Refusal;
 
-/// What a node of a plan is made with.
+/// The settings with which a plan creates a node.
 fn creation_settings(plan: &Plan, node: &NodePlan) -> (Memory, u8, String, SecretsCipher) {
     (node.memory, node.cpus, plan.settings_on(node), node.secrets)
 }
 
-/// The nodes that stay and are made with something else in the wanted plan, in its order. The only load balancer is none of them: nobody
-/// would reach the API meanwhile.
+/// The existing nodes whose creation settings differ in the wanted plan, in its order. A single load balancer is left
+/// out, because the API would be unreachable while it is recreated.
 pub(in crate::reconcile) fn others(recorded: Option<&Plan>, wanted: &Plan) -> Vec<NodeName> {
     let only = wanted.nodes_with(NodeRole::LoadBalancer).count() == 1;
     let others = wanted.nodes.iter().filter(|node| {
@@ -23,7 +23,7 @@ pub(in crate::reconcile) fn others(recorded: Option<&Plan>, wanted: &Plan) -> Ve
     others.map(|node| node.name.clone()).collect()
 }
 
-/// The wanted plan, in which nodes are made with what they have now.
+/// The wanted plan, with the current creation settings for existing nodes.
 pub(in crate::reconcile) fn with_current_settings(now: &Plan, wanted: &Plan) -> Plan {
     let mut plan = wanted.clone();
     for node in &mut plan.nodes {
@@ -32,7 +32,7 @@ pub(in crate::reconcile) fn with_current_settings(now: &Plan, wanted: &Plan) -> 
                 (node.memory, node.cpus, node.settings, node.secrets) =
                     creation_settings(now, before);
             }
-            // Who comes is one of those that are there, until all of them encrypt Secrets.
+            // A new control-plane node matches the existing ones until all of them encrypt Secrets.
             None if node.role == NodeRole::ControlPlane => node.secrets = now.secrets(),
             None => {}
         }
@@ -40,7 +40,7 @@ pub(in crate::reconcile) fn with_current_settings(now: &Plan, wanted: &Plan) -> 
     plan
 }
 
-/// Has nodes of a plan on the way be as wanted.
+/// Gives these nodes their wanted settings in an intermediate plan.
 pub(in crate::reconcile) fn apply_wanted_settings(plan: &mut Plan, wanted: &[&NodePlan]) {
     for node in &mut plan.nodes {
         if let Some(wanted) = wanted.iter().find(|wanted| wanted.name == node.name) {
@@ -49,7 +49,7 @@ pub(in crate::reconcile) fn apply_wanted_settings(plan: &mut Plan, wanted: &[&No
     }
 }
 
-/// The only node with the cluster's data, or with its keys, cannot leave to come back.
+/// Refuses to recreate the only node that has the cluster's data or keys.
 pub(in crate::reconcile) fn only_copy(others: &[NodeName], wanted: &Plan) -> Option<Refusal> {
     let only = |role| {
         let mut nodes = wanted.nodes_with(role);
@@ -97,7 +97,7 @@ mod tests {
             let names = others(now, wanted).into_iter();
             names.map(|name| name.to_string()).collect()
         };
-        // Who comes has its size at once.
+        // A new node is created with the wanted size.
         assert_eq!(names(Some(&now), &wanted), ["w1", "w2"]);
         assert_eq!(names(Some(&two(2)), &two(1)), ["lb1", "lb2"]);
         assert_eq!(names(None, &wanted), [""; 0]);

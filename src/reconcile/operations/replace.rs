@@ -1,4 +1,4 @@
-//! A node that is sick, replaced by a new one of the same name.
+//! Replaces a node with a new one of the same name.
 
 use crate::config::UpgradeStrategy;
 use crate::infra::provider::Capabilities;
@@ -17,8 +17,7 @@ use crate::reconcile::preflight::{self, Operation};
 use crate::reconcile::{Action, Preview, ReconcileError, Refusal};
 use crate::store::image::NodeImage;
 
-/// A site that a node leaves to come back. What the cluster lacks without it, the new one brings: nothing waits for that
-/// meanwhile.
+/// The reconciler while a node is being removed. It ignores failing health checks, which the new node will fix.
 struct DuringRemoval<'a>(Reconciler<'a>);
 
 impl Worked for DuringRemoval<'_> {
@@ -35,12 +34,12 @@ impl Worked for DuringRemoval<'_> {
     }
 }
 
-/// Has a node leave as one that the file has no more, with its disk, and then makes it anew. Killed in between, `up` makes
-/// what is missing. Runs on the lab's runtime.
+/// Removes a node and its disk, then creates it again. If this is interrupted, `up` creates the missing node. Runs on
+/// the lab's runtime.
 ///
 /// # Errors
-/// When the node is needed: by its pods' disruption budgets, by etcd's quorum, as the only load balancer; or what the new one would boot, or
-/// an archive of images that it needs, cannot be had; or others would go with it.
+/// When a PodDisruptionBudget, etcd's quorum or the endpoint needs the node; when the new node's image or an image
+/// archive is missing; or when other nodes would be deleted too.
 pub async fn replace(
     site: &Site,
     image: &NodeImage,
@@ -54,7 +53,7 @@ pub async fn replace(
     let images = upgrade::images_of_addons(site, NOTICED).await?;
     step.plan.images.extend(images);
     clean_up_on_error(site, Box::pin(recreate(&step, image, nodes)).await).await?;
-    // An upgrade that is under way still is, and has its way back.
+    // An unfinished upgrade stays on record, and can still be rolled back.
     Ok(site.lab.came_to(&site.plan)?)
 }
 
@@ -111,7 +110,7 @@ pub(in crate::reconcile) async fn recreate(
     preflight::require_rejoin(site, nodes).await?;
     Box::pin(etcd_patch::before_replacement(site, nodes)).await?;
     let mut without = site.without(nodes);
-    // Meanwhile nobody is upgraded in place: etcd would miss two members.
+    // No node may be upgraded in place meanwhile: etcd would be without two members.
     without.plan.upgrade = UpgradeStrategy::Replace;
     let recorded = recorded(site)?;
     let run = DuringRemoval(Reconciler::new(&without, image));
@@ -121,7 +120,7 @@ pub(in crate::reconcile) async fn recreate(
         if nodes.iter().any(|node| there.contains_key(node)) {
             return Err(error);
         }
-        // They are gone, and something is wrong elsewhere: that is told again when the new ones are there.
+        // The nodes are gone, so the error has another cause. It is reported again once the new nodes exist.
     }
     let run = Reconciler::new(site, image);
     let secrets = async {
@@ -133,7 +132,7 @@ pub(in crate::reconcile) async fn recreate(
     came.map(drop)
 }
 
-/// Refuses while nodes are there that are on no record: they would go as what nobody has asked for.
+/// Refuses while nodes exist that are not in the record: the planner would delete them as unplanned.
 async fn refuse_unrecorded_nodes(site: &Site) -> Result<(), ReconcileError> {
     let there = site.provider.nodes().await?;
     let others = there.iter().map(|(name, _)| name);
@@ -152,8 +151,8 @@ async fn refuse_unrecorded_nodes(site: &Site) -> Result<(), ReconcileError> {
     }]))
 }
 
-/// Refuses where the store has lost what new nodes boot: nobody could come in the place of who goes. Servers keep what was sent to them, which is
-/// the same unless their nodes were made of `earlier` images.
+/// Refuses if the image for new nodes is missing from the store. Servers keep their own copy, which is the right one
+/// unless their nodes were created from `earlier` images.
 pub(in crate::reconcile) fn need(
     image: &NodeImage,
     plan: &Plan,
@@ -173,7 +172,7 @@ pub(in crate::reconcile) fn need(
     }]))
 }
 
-/// Why a node cannot leave to come back: somebody else has set it up, or it is the only one of its role.
+/// Refuses to recreate an adopted node, or the only node of a role other than worker.
 pub(in crate::reconcile) fn refusal(plan: &Plan, node: &NodePlan) -> Option<Refusal> {
     if !node.kind().is_recreatable() {
         return Some(adopted::not_recreatable(node));
@@ -214,7 +213,7 @@ mod tests {
     use crate::config::Connect;
     use crate::plan::derive::tests::planned;
 
-    /// A store that was cleared on this machine kept a cluster on servers from being restored.
+    /// A cluster on servers can be restored even if the local store was cleared.
     #[test]
     fn servers_keep_the_image_that_the_store_has_lost() {
         let lost = NodeImage {

@@ -1,5 +1,5 @@
-//! The way to a plan for which nodes are made anew, one after the other: of another size, with other flags, of another version of
-//! Kubernetes, or of another image.
+//! `up` as a whole: reconciles the cluster, then recreates, one at a time, the nodes whose size, flags, Kubernetes
+//! version or image has changed.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -22,22 +22,22 @@ use crate::reconcile::preflight::{self, Operation};
 use crate::reconcile::{Action, ReconcileError, Refusal};
 use crate::store::image::NodeImage;
 
-/// What a user gives up, or takes upon himself, to have a cluster as planned.
+/// The losses and risks that the user accepts for one `up`.
 #[derive(Debug, Clone, Default)]
 pub struct UpOptions {
-    /// Nodes whose etcd members do not answer are given up, where the others have a quorum: new ones take their places.
+    /// Nodes to replace if their etcd members do not answer and the others have a quorum.
     pub lost: BTreeSet<NodeName>,
-    /// Whoever still uses an API that the next version of Kubernetes does not serve.
+    /// Whether to upgrade although clients use an API that the next Kubernetes version does not serve.
     pub removed_apis: bool,
-    /// Nodes that boot another image than the given one are made anew, although they are as planned.
+    /// Whether to recreate nodes that match the plan but boot another image.
     pub renewal: bool,
 }
 
-/// Brings the cluster to what the site's plan says, from wherever it is: everything else first, with the version of Kubernetes that it
-/// has. `image` is of the plan's version. Runs on the lab's runtime.
+/// Brings the cluster from any state to the site's plan. All other changes come before an upgrade. `image` has the
+/// plan's version. Runs on the lab's runtime.
 ///
 /// # Errors
-/// When something fails, or a node is to be made anew that cannot be replaced.
+/// When a step fails, or a node that needs recreating cannot be replaced.
 pub async fn up(
     site: &Site,
     image: &NodeImage,
@@ -81,7 +81,7 @@ impl UpOptions {
     }
 }
 
-/// What speaks against the wanted plan itself, whatever runs in the cluster's pods.
+/// The refusals that follow from the wanted plan, regardless of the cluster's workloads.
 async fn obstacles(site: &Site, wanted: &Plan, options: &UpOptions) -> Vec<Refusal> {
     let Some(now) = site.lab.record().plan else {
         return Vec::new();
@@ -107,7 +107,7 @@ async fn carry_out(
         .filter(|now| now.kubernetes != site.plan.kubernetes);
     let mut outcome = match now.zip(record.image) {
         Some((now, before)) => {
-            // The way back is taken where the way forward fails.
+            // A rollback follows a failed upgrade, so it cannot wait for a healthy cluster first.
             let forward = now.kubernetes < site.plan.kubernetes;
             let mut lost = options.lost.clone();
             if forward {
@@ -120,7 +120,8 @@ async fn carry_out(
                 Box::pin(etcd_patch::before_upgrade(&as_it_is, &site.plan, image)).await?;
                 site.lab.begins_from(&as_it_is.plan)?;
             } else if site.plan.adopted().next().is_some() {
-                // Afterwards the later version would be taken for the work of the cluster's owner, which stays.
+                // Done first: later, the newer version would look like an upgrade by the cluster's owner, which is
+                // kept.
                 let run = Reconciler::new(site, image);
                 run.act(&Action::Configuration).await?;
             }
@@ -152,8 +153,8 @@ async fn on_other_images<'a>(
     Ok(old.into_iter().partition(only))
 }
 
-/// Has every node boot this image, one after the other. What each boots is asked of the provider, so that a run that was killed is gone on
-/// with by the next. The only one of a role cannot leave to come back.
+/// Recreates the nodes that boot another image, batch by batch. The provider reports each node's image, so an
+/// interrupted run can resume. The only node of a role is skipped.
 async fn renew(site: &Site, image: &NodeImage) -> Result<Outcome, ReconcileError> {
     let (only, old) = on_other_images(site, image).await?;
     for node in only {
@@ -175,8 +176,8 @@ async fn renew(site: &Site, image: &NodeImage) -> Result<Outcome, ReconcileError
     Ok(Outcome::Changed)
 }
 
-/// Everything else first, with what nodes are made with now; then one node after the other leaves as one that is replaced, and comes back as
-/// planned. What each has is on record, or known to the API, as soon as it has it, so that a run that is killed goes on.
+/// Reconciles the cluster with its nodes' current settings, then recreates the changed nodes batch by batch. The record
+/// or the API shows each node's progress at once, so an interrupted run can resume.
 async fn roll_out(
     site: &Site,
     image: &NodeImage,
@@ -190,7 +191,7 @@ async fn roll_out(
     let mut left = upgrade::left(site, Duration::ZERO).await;
     let (mut repaired, mut timeout) = (false, NOTICED);
     if left.is_err() {
-        // Only the API knows who is left, and which images new nodes need.
+        // Only the API knows which nodes are outdated, and which images new nodes need.
         if let Some(outcome) = repair_api(&step, image, before.as_ref()).await? {
             repaired = outcome == Outcome::Changed;
             timeout = Capabilities::of(&site.plan).timeouts.api_start;
@@ -208,7 +209,7 @@ async fn roll_out(
         recreate(&step, image, std::slice::from_ref(name)).await?;
     }
     let outcome = bring(&Reconciler::without(&step, image, lost)).await?;
-    // Whoever came is one of them.
+    // The record now includes the nodes that were just added.
     let others = recreation::others(recorded(site)?.as_ref(), &site.plan);
     let left = upgrade::left(site, NOTICED).await?;
     let outdated = left.outdated;
@@ -232,7 +233,8 @@ async fn roll_out(
     }
 }
 
-/// Works on a site until its API answers; none where it does not come so far. What fails now fails again, and is told then.
+/// Reconciles until the API answers, or returns none. An error is dropped here, because it recurs and is reported
+/// later.
 async fn repair_api(
     site: &Site,
     image: &NodeImage,
@@ -243,8 +245,8 @@ async fn repair_api(
     Ok(until_it_answers(&run, before).await.ok())
 }
 
-/// Nodes that were on their way into the cluster with other flags than the file has now, and that the API does not know: a component may not
-/// start with those.
+/// The nodes that began to join with other flags than `cluster.yaml` now has, and that have no Node yet. The old flags
+/// may keep a component from starting.
 async fn joining_with_old_flags(site: &Site, now: &Plan) -> Vec<NodeName> {
     let others = site.plan.nodes.iter().filter(|node| {
         let stays = node.joins() && now.node(&node.name).is_some();
@@ -262,7 +264,7 @@ async fn joining_with_old_flags(site: &Site, now: &Plan) -> Vec<NodeName> {
     others
 }
 
-/// Who is made anew together: so many workers, anybody else alone.
+/// Groups the nodes to recreate: up to `workers` workers at a time, and every other node alone.
 fn batches<'a>(nodes: impl Iterator<Item = &'a NodePlan>, workers: u8) -> Vec<Vec<&'a NodePlan>> {
     let mut batches: Vec<Vec<&NodePlan>> = Vec::new();
     for node in nodes {

@@ -1,5 +1,5 @@
-//! A new key in the place of one that all control-plane nodes have, while the cluster goes on: everybody can read by it, then writes by it,
-//! then the old one is gone. Killed anywhere, the same command goes on with the rotation that was begun.
+//! Rotates a key that all control-plane nodes share, without an outage. First all nodes accept the new key, then they
+//! use it, then the old key is removed. After an interruption, the same command resumes the rotation.
 
 mod authorities;
 mod restart;
@@ -27,10 +27,10 @@ use crate::reconcile::lookup::session;
 use crate::reconcile::operations::adopted;
 use crate::reconcile::{ReconcileError, Refusal};
 
-/// What every control-plane node is to have next, by the numbers of the keys that each has, in their order: it writes by the first.
+/// Returns the next list of key numbers for all control-plane nodes, given each node's list. The first key writes.
 ///
 /// # Errors
-/// When these `keys`, which are in a file at `path`, are of no rotation.
+/// When the lists match no step of a rotation. `keys` and `path` name the keys and their file in the message.
 fn next(orders: &[Vec<u32>], keys: &str, path: &str) -> Result<Vec<u32>, ReconcileError> {
     next_order(orders).ok_or_else(|| {
         refused(
@@ -42,7 +42,7 @@ fn next(orders: &[Vec<u32>], keys: &str, path: &str) -> Result<Vec<u32>, Reconci
     })
 }
 
-/// First all can read by the new key, then they write by it, then the old one is of no use.
+/// The next step of the sequence `[old]`, `[old, new]`, `[new, old]`, `[new]`.
 fn next_order(orders: &[Vec<u32>]) -> Option<Vec<u32>> {
     let all = || orders.iter().flatten().copied();
     let (old, new) = (all().min()?, all().max()?);
@@ -57,15 +57,16 @@ fn next_order(orders: &[Vec<u32>]) -> Option<Vec<u32>> {
     match last - first {
         0 => steps.get(last + 1).cloned(),
         1 => Some(steps[last].clone()),
-        // They could not read each other's.
+        // Nodes that are two steps apart could not read each other's data.
         _ => None,
     }
 }
 
-/// Refuses to rotate anything while control-plane nodes may be in the cluster that are not on record yet: they would be left out.
+/// Refuses a rotation while the cluster may have control-plane nodes that are not in the record: they would be left
+/// out.
 ///
 /// # Errors
-/// When an `up` that adds some has not come to its end.
+/// When an `up` that adds such nodes did not finish.
 pub fn check_whole(site: &Site) -> Result<(), ReconcileError> {
     let record = site.lab.record();
     let target = record.target().into_iter().flat_map(Plan::control_plane);
@@ -83,8 +84,8 @@ pub fn check_whole(site: &Site) -> Result<(), ReconcileError> {
     }
 }
 
-/// On servers people add and move nodes by hand. With other authorities one that the file does not name would be locked out, and one that is of
-/// another cluster now would be locked out of that.
+/// Refuses a CA rotation that would lock out a node. On servers, users add and move nodes by hand: a Node may be
+/// missing from `cluster.yaml`, or an adopted node may now belong to another cluster.
 async fn check_nodes(site: &Site) -> Result<(), ReconcileError> {
     if !Capabilities::of(&site.plan).existing_servers {
         return Ok(());
@@ -127,12 +128,12 @@ fn refused(seen: &str, mend: &str) -> ReconcileError {
     }])
 }
 
-/// Says to tests that a node has a step of a rotation behind it.
+/// Passes the failpoint after a node's step of a rotation.
 fn pass_failpoint(step: &str, node: &NodePlan) {
     failpoint::pass(&format_args!("{step} {}", node.name), Moment::After);
 }
 
-/// When a file of a node was written: Unix time by the node's clock, in seconds.
+/// The modification time of a node's file, in Unix seconds by the node's clock.
 async fn written(site: &Site, node: &NodePlan, path: &str) -> Result<f64, ReconcileError> {
     let written = session(site, &node.name)?.command(["stat", "--format=%.6Y", path]);
     Ok(written.run().await?.trim().parse().unwrap_or(f64::MAX))
@@ -142,7 +143,7 @@ async fn written(site: &Site, node: &NodePlan, path: &str) -> Result<f64, Reconc
 mod tests {
     use super::next_order;
 
-    /// Wherever it was left, it goes on forwards; nobody is ever without a key that another writes by.
+    /// A rotation only moves forward, and no node ever lacks a key that another node writes with.
     #[test]
     fn rotation_resumes_from_any_step() {
         let (a, ab, ba, b) = (vec![1], vec![1, 2], vec![2, 1], vec![2]);

@@ -28,17 +28,18 @@ pub struct Status {
     /// The control plane endpoint, where there is one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub endpoint: Option<Endpoint>,
-    /// The members of an etcd that existed before the cluster, by their endpoints: as `etcd` of a node.
+    /// The members of an external etcd that regent did not create, by endpoint. The values are those of a node's
+    /// `etcd`.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub etcd: BTreeMap<String, &'static str>,
     /// Every health check.
     pub checks: Vec<Check>,
     /// Every certificate that kubeadm and kubelets made, node by node.
     pub certificates: Vec<Expiry>,
-    /// Those of the authorities that signed them, each once. A renewal leaves them as they are; `regent rotate ca` makes others.
+    /// The CA certificates, each listed once. A renewal keeps them; `regent rotate ca` replaces them.
     pub authorities: Vec<Expiry>,
-    /// Nodes that the file does not have, and for which CoreDNS and kube-proxy stay of an earlier version: they follow once every Node is of
-    /// the cluster's.
+    /// The Nodes outside `cluster.yaml` that hold CoreDNS and kube-proxy at an earlier version. The add-ons are
+    /// upgraded once every Node has the cluster's version.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub behind: Vec<String>,
     /// Backups, where the plan has any.
@@ -50,17 +51,17 @@ pub struct Status {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Endpoint {
-    /// Where it is.
+    /// Its address and port.
     pub address: SocketAddrV4,
-    /// Whether a load balancer has it that is not regent's.
+    /// Whether an external load balancer serves it.
     pub external: bool,
-    /// The load balancers that are seen to have its address; one, if all is well.
+    /// The load balancers that hold its address. A healthy cluster has exactly one.
     pub holders: Vec<NodeName>,
-    /// What it means that there is only one load balancer.
+    /// The warning about having only one load balancer.
     pub warning: Option<&'static str>,
 }
 
-/// When a certificate ends.
+/// A certificate's expiry.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Expiry {
@@ -68,13 +69,13 @@ pub struct Expiry {
     pub node: NodeName,
     /// Its subject.
     pub subject: String,
-    /// When.
+    /// When it expires.
     pub end: Timestamp,
-    /// Whether it has, or will within the month.
+    /// Whether it has expired, or expires within a month.
     pub soon: bool,
 }
 
-/// Backups, as far as nodes that answer keep them.
+/// The backups on the reachable nodes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Backups {
@@ -86,19 +87,19 @@ pub struct Backups {
     pub failed: Vec<NodeName>,
 }
 
-/// One node. What could not be found out is none.
+/// The status of one node. Unknown values are none.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct NodeStatus {
     /// Its name.
     pub name: NodeName,
-    /// What it is for.
+    /// Its role.
     pub role: NodeRole,
     /// Its address.
     pub address: Ipv4Addr,
     /// libvirt's view.
     pub domain: DomainState,
-    /// Whether it runs and the API shows it as Ready: of a node that has just died the API says so for a while.
+    /// Whether it runs and is Ready. The API alone shows a dead node as Ready for a while.
     pub ready: Option<bool>,
     /// Its etcd member: `leader`, `follower`, `learner`, `silent`.
     pub etcd: Option<&'static str>,
@@ -106,7 +107,7 @@ pub struct NodeStatus {
     pub balanced: Option<bool>,
 }
 
-/// Looks at everything; what does not answer at once is left out, not waited for.
+/// Observes the cluster. Anything that does not answer promptly is left out.
 pub async fn status(site: &Site, kubernetes: Option<&Kubernetes>) -> Status {
     let timeouts = ObserveTimeouts::to_tell(site.plan.driver);
     let mut seen = observe(site, kubernetes, timeouts).await;
@@ -123,8 +124,8 @@ pub async fn status(site: &Site, kubernetes: Option<&Kubernetes>) -> Status {
     }
 }
 
-/// Whether etcd may have been too slow for a look: enough of its members answer, and they did not agree in time, or another one was silent
-/// whose node answers. On a busy machine a healthy one takes longer than anybody waits for who is dead.
+/// True if etcd may only have been too slow for the short timeout: a majority answers, but there was no quorum in time
+/// or a reachable node's member did not answer. On a busy host, a healthy member can take that long.
 fn etcd_may_be_slow(plan: &Plan, observed: &ObservedState) -> bool {
     let etcd = &observed.etcd;
     let answering = etcd.voters().filter(|member| etcd.answers(member)).count();
@@ -172,7 +173,7 @@ fn of(plan: &Plan, observed: &ObservedState) -> Status {
     }
 }
 
-/// When what nodes have ends, node by node.
+/// The expiry dates of each node's certificates.
 fn expiries(
     observed: &ObservedState,
     of: fn(&NodeObservation) -> &[(String, Timestamp)],
@@ -189,7 +190,7 @@ fn expiries(
     })
 }
 
-/// All nodes have the same, unless a rotation is under way.
+/// The distinct CAs. All nodes have the same ones, except during a rotation.
 fn authorities(observed: &ObservedState) -> Vec<Expiry> {
     let mut known = BTreeSet::new();
     let all = expiries(observed, |guest| &guest.authorities);
@@ -229,7 +230,7 @@ fn backups(observed: &ObservedState) -> Backups {
     }
 }
 
-/// Without libvirt nothing is known of any node.
+/// The status when libvirt does not answer, and nothing is known about any node.
 fn silent(error: &ReconcileError) -> Status {
     Status {
         checks: vec![Check {
@@ -240,7 +241,7 @@ fn silent(error: &ReconcileError) -> Status {
     }
 }
 
-/// The servers that get connections now: of who has the endpoint's address.
+/// The API servers to which the load balancer that holds the endpoint's address sends connections.
 fn balanced(observed: &ObservedState) -> Option<&BTreeSet<NodeName>> {
     Some(&observed.guest(observed.endpoint_holders().next()?)?.servers)
 }
@@ -300,7 +301,7 @@ mod tests {
         assert!(!late(&["m2", "m3"], false, false));
     }
 
-    /// For a Node that somebody has joined by hand CoreDNS and kube-proxy stayed as they were, and nobody said so.
+    /// A Node that joined by hand keeps CoreDNS and kube-proxy at the old version.
     #[test]
     fn node_that_holds_back_the_addons_is_named() {
         let plan = planned(|_| {});

@@ -1,9 +1,9 @@
-//! Another version of Kubernetes: nodes are made anew of its image, so that kubelet, containerd and Debian come with it, or upgraded
-//! [where they are](crate::reconcile::in_place).
+//! Changes the Kubernetes version. Nodes are either recreated from the new image, which also renews kubelet, containerd
+//! and Debian, or upgraded [in place](crate::reconcile::actions::in_place).
 //!
-//! Until the record says otherwise the cluster is of the version before, and the file may go back to that. From then on who comes is of the
-//! new one, and the API tells who is not yet. CoreDNS and kube-proxy stay as they are until every node is new, so new nodes have their
-//! images too.
+//! Until the record changes, the cluster has the old version and `cluster.yaml` may return to it. After that, new nodes
+//! get the new version, and the API shows which nodes are outdated. CoreDNS and kube-proxy are upgraded last, so new
+//! nodes also get their old images.
 
 mod obstacles;
 
@@ -32,27 +32,26 @@ use crate::store::image::NodeImage;
 
 const PAUSE: Duration = Duration::from_millis(500);
 
-/// From now on the cluster is of the version that the site's plan says.
+/// Records that the cluster now has the version of the site's plan.
 pub(in crate::reconcile) fn begin(site: &Site, image: &NodeImage) -> Result<(), ReconcileError> {
     let lock_file = LockFile::of_store(image.root.parent().unwrap_or(&image.root))?;
     let version = site.plan.kubernetes;
     Ok(site.lab.upgraded(version, image, &lock_file)?)
 }
 
-/// Whether nodes of a version are upgraded where they are. kubeadm knows no way back: for that nodes are made anew.
+/// True if nodes of version `now` are upgraded in place. kubeadm cannot downgrade, so a downgrade recreates nodes.
 pub(in crate::reconcile) fn is_in_place(wanted: &Plan, now: KubernetesVersion) -> bool {
     wanted.upgrade == UpgradeStrategy::InPlace && now < wanted.kubernetes
 }
 
-/// Why a cluster cannot come to another version: its only control-plane node cannot leave to come back, or etcd has two members and would miss
-/// the one that is upgraded.
+/// Refuses a version change that would recreate the only control-plane node, or take down one of two etcd members.
 pub(in crate::reconcile) fn refusal(now: &Plan, wanted: &Plan) -> Option<Refusal> {
     if now.kubernetes == wanted.kubernetes {
         return None;
     }
     let stays = is_in_place(wanted, now.kubernetes);
     let (seen, mend) = match (stays, wanted.control_plane().count()) {
-        // Whether an adopted one has yet to go back it tells itself.
+        // Adopted nodes are checked for a downgrade separately, in `obstacles`.
         (false, 1)
             if wanted
                 .control_plane()
@@ -82,7 +81,8 @@ pub(in crate::reconcile) fn refusal(now: &Plan, wanted: &Plan) -> Option<Refusal
     })
 }
 
-/// The planned nodes that the API knows to be of another version, in the plan's order: control-plane nodes first. An adopted one that is ahead stays so.
+/// The planned nodes whose Node has another version, in the plan's order: control-plane nodes first. An adopted node
+/// with a later version is left out.
 pub(in crate::reconcile) fn outdated(wanted: &Plan, nodes: &[NodeStatus]) -> Vec<NodeName> {
     let version = wanted.kubernetes.tag();
     let is_outdated = |node: &&NodePlan| {
@@ -96,19 +96,20 @@ pub(in crate::reconcile) fn outdated(wanted: &Plan, nodes: &[NodeStatus]) -> Vec
     outdated.map(|node| node.name.clone()).collect()
 }
 
-/// The nodes of a cluster that runs which are to be made anew for its version.
+/// The nodes that a version change has yet to recreate.
 #[derive(Debug, Default)]
 pub(in crate::reconcile) struct Left {
     /// In the cluster, with another version.
     pub(in crate::reconcile) outdated: Vec<NodeName>,
-    /// With the image of another version, and not in the cluster: kubeadm would not find there what it asks for. Or in it, and [stuck](is_stuck).
+    /// Nodes that have another version's image and have not joined, so that kubeadm would not find its images; or that
+    /// have joined and are [stuck](is_stuck).
     pub(in crate::reconcile) outside: Vec<NodeName>,
-    /// Whether some are of a later version than the planned one.
+    /// Whether any Node has a later version than the plan.
     pub(in crate::reconcile) back: bool,
 }
 
-/// Looks at who is left; the API has so long to answer. Who is off and unknown to it is started for that: what has the wanted version on its disk
-/// registers again.
+/// Finds the nodes that are left, waiting up to `timeout` for the API. A node that is off and has no Node is started:
+/// with the wanted version on its disk, it registers again.
 pub(in crate::reconcile) async fn left(
     site: &Site,
     timeout: Duration,
@@ -124,7 +125,7 @@ pub(in crate::reconcile) async fn left(
         let now = record.plan.as_ref();
         now.is_some_and(|now| now.settings(node) != site.plan.settings(node))
     };
-    // All at the same time: who is off says nothing for as long as a connection may take.
+    // Nodes are checked concurrently, because one that is off takes the whole connection timeout.
     let joins = site.plan.nodes.iter().filter(|node| node.joins());
     let asked = joins.map(async |node| {
         let known = nodes.iter().find(|known| known.name == node.name.as_str());
@@ -150,7 +151,7 @@ pub(in crate::reconcile) async fn left(
     })
 }
 
-/// Whether a node's disk has another version than the planned one, whose `image` this is. With that it could not join.
+/// True if a node's disk has another version than the plan's `image`, so that it could not join.
 pub(in crate::reconcile) async fn is_of_another(
     site: &Site,
     image: &NodeImage,
@@ -161,15 +162,15 @@ pub(in crate::reconcile) async fn is_of_another(
     }
     let boots = site.provider.boots(&node.name).await?;
     let another = boots.is_some_and(|boots| boots != Boot::of(image, node));
-    // It may have been upgraded where it is; who does not start says nothing, and is no other for that.
+    // The node may have been upgraded in place. One that does not start is not assumed to differ.
     let asked = another && setup::start(site, image, &node.name).await.is_ok();
     let kubeadm = session(site, &node.name)?.script("kubeadm version --output short");
     let wanted = site.plan.kubernetes;
     Ok(asked && version(kubeadm).await.is_some_and(|own| own != wanted))
 }
 
-/// Whether a node of the cluster that is not Ready does not become so by itself, by the version of the kubelet that it has. That of a control-plane
-/// node speaks to its own API server alone: where this does not start, the API goes on to show the version before.
+/// True if a NotReady node will not recover by itself, judged by its `own` kubelet version. The kubelet of a
+/// control-plane node talks only to its own API server. If that does not start, the Node keeps showing the old version.
 fn is_stuck(
     known: &NodeStatus,
     own: KubernetesVersion,
@@ -177,18 +178,18 @@ fn is_stuck(
     settings_changed: bool,
 ) -> bool {
     let is_half_way = own == wanted && known.kubelet != wanted.tag();
-    // With the flags and patches that it was given it may only be late.
+    // With unchanged flags and patches, the node may only be slow.
     own > wanted || (is_half_way && settings_changed)
 }
 
-/// The version that a program on a node says last, as in `Kubernetes v1.36.3`; none where it does not say.
+/// The version at the end of a command's output, as in `Kubernetes v1.36.3`; none if the command fails.
 async fn version(program: Command) -> Option<KubernetesVersion> {
     let said = program.run().await.ok()?;
     KubernetesVersion::any(said.split_whitespace().last()?)
 }
 
-/// The images of add-ons that are still of an earlier version; none where the API does not say in so long a time. While API servers come back one
-/// answer says nothing of the next.
+/// The images of the add-ons that still have an earlier version; empty if the API does not answer within `timeout`. All
+/// requests are retried together, because any of them can fail while API servers restart.
 pub(in crate::reconcile) async fn images_of_addons(
     site: &Site,
     timeout: Duration,
@@ -209,9 +210,9 @@ pub(in crate::reconcile) async fn images_of_addons(
         return Ok(Vec::new());
     };
     let outdated = addons::outdated(&site.plan, &founded.addons);
-    // Else nodes have the registry's (`adopted::spare_proxy`).
+    // In other modes, nodes pull kube-proxy from the registry (`adopted::spare_proxy`).
     let brought = |addon: &&String| by_nftables || *addon != addons::PROXY;
-    // Servers pull what the store has lost.
+    // Servers pull the images that are missing from the store.
     let pulls = Capabilities::of(&site.plan).outside_network;
     let images = outdated.keys().filter(brought).filter_map(|addon| {
         let reference = founded.addons.get(addon)?;
@@ -223,7 +224,7 @@ pub(in crate::reconcile) async fn images_of_addons(
     images.collect()
 }
 
-/// An archive of the store, as one that a node is to have.
+/// Describes an archive in the store as an image for a node.
 pub(in crate::reconcile) fn archive(
     path: &Utf8Path,
     reference: &str,
@@ -248,7 +249,7 @@ pub(in crate::reconcile) mod tests {
     use crate::config::Versions;
     use crate::plan::derive::tests::planned;
 
-    /// The plan of a cluster of a version of Kubernetes.
+    /// The plan of a cluster with this Kubernetes version.
     pub(in crate::reconcile) fn of(kubernetes: &str) -> Plan {
         planned(|spec| spec.kubernetes = kubernetes.parse().unwrap())
     }
@@ -283,17 +284,17 @@ pub(in crate::reconcile) mod tests {
         assert_eq!(counts, [1, 0]);
     }
 
-    /// The API shows what it was told last, and the node has what it was given.
+    /// The API shows the last reported version, which may differ from the installed one.
     #[test]
     fn a_node_that_did_not_come_up_is_stuck() {
         let versions: Vec<_> = Versions::known().built.keys().copied().collect();
         let (old, new) = (versions[0], versions[1]);
         for (shown, own, wanted, settings_changed, stuck) in [
-            // Back.
+            // Rollback.
             (old, new, old, false, true),
             (new, new, old, false, true),
             (old, old, old, false, false),
-            // On.
+            // Upgrade.
             (old, new, new, true, true),
             (old, new, new, false, false),
             (new, new, new, true, false),
@@ -332,7 +333,7 @@ pub(in crate::reconcile) mod tests {
             .iter_mut()
             .for_each(|node| node.adopted = true);
         assert_eq!(refused(plan(1, new), adopted), None);
-        // Of two members etcd misses either.
+        // With two members, etcd loses its quorum when either is down.
         let said = refused(plan(2, old), in_place(2, new)).unwrap();
         assert!(said.contains("etcd has two members"), "{said}");
         assert_eq!(refused(plan(2, old), plan(2, new)), None);

@@ -1,4 +1,4 @@
-//! Access to the cluster for somebody, which ends by itself.
+//! Issues expiring kubeconfigs for users.
 
 use std::time::Duration;
 
@@ -8,13 +8,14 @@ use crate::reconcile::ReconcileError;
 use crate::reconcile::actions::control_plane::{addressed, member};
 use crate::reconcile::lookup::session;
 
-/// Whose members may do everything: kubeadm binds it to the role `cluster-admin`.
+/// The group that kubeadm binds to the role `cluster-admin`.
 pub const ADMINISTRATORS: &str = "kubeadm:cluster-admins";
 
 const ISSUE: ScriptFile = script_file!("../scripts/issue-user-kubeconfig.sh");
 
-/// Returns a kubeconfig by which `user`, of `group`, reaches the cluster for so long. Its key is made for it, on a control-plane node, and
-/// kept nowhere. Kubernetes revokes no certificate: before its end only the group's or the user's rights can be taken away.
+/// Returns a kubeconfig for `user` in `group` that is valid for `lives`. Its key is generated on a control-plane node
+/// and not stored. Kubernetes cannot revoke a certificate: before it expires, only the user's or group's permissions
+/// can be removed.
 ///
 /// # Errors
 /// When no control-plane node can sign it.

@@ -1,7 +1,8 @@
 use super::*;
 use crate::plan::derive::tests::planned;
 
-/// A tutorial's only node ran the application, the two that joined took none of it, and when the first was lost it ran nowhere.
+/// If the only node ran the application, added nodes must accept it too, or it has nowhere to run when that node is
+/// lost.
 #[test]
 fn new_node_of_an_untainted_control_plane_is_untainted() {
     let node = |label: &str, taint: &str| LabelsAndTaints {
@@ -13,7 +14,7 @@ fn new_node_of_an_untainted_control_plane_is_untainted() {
     let open = node(CONTROL_PLANE, "node.kubernetes.io/unreachable=:NoExecute");
     let worker = node("disk", "gpu=yes:NoSchedule");
     assert_eq!(LabelsAndTaints::of_newcomer([&worker]), None);
-    // Else it would be the only one that takes any pod.
+    // Otherwise the new node would be the only one that accepts every pod.
     for closed in [&own, "CriticalAddonsOnly=true:NoSchedule"] {
         assert_eq!(
             LabelsAndTaints::of_newcomer([&open, &node(CONTROL_PLANE, closed)]),
@@ -101,13 +102,13 @@ fn planned_labels_are_present_and_dropped_ones_absent() {
     assert!(known.bears(&disk, Some(&plain)) && known.bears(&plain, None));
     assert!(!known.bears(&plain, Some(&disk)));
     assert!(!known.bears(&node(&[("disk", "hdd")], &[]), Some(&disk)));
-    // Another one has it by hand.
+    // A user has set another value.
     known.labels.insert("disk".to_owned(), "tape".to_owned());
     known.taints.clear();
     assert!(known.bears(&plain, Some(&disk)));
 }
 
-/// Their taint, copied into the file and taken out again, opened them to all pods.
+/// Copying kubeadm's taint into `cluster.yaml` and removing it again must not untaint the nodes.
 #[test]
 fn control_plane_nodes_keep_what_kubeadm_gives_them() {
     let taint = |effect: &str| Taint {

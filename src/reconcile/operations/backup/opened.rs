@@ -1,4 +1,4 @@
-//! A backup on this machine: decrypted, checked, and held against the cluster that it is to bring back.
+//! Decrypts a backup on this machine, checks it, and compares it with the cluster to restore.
 
 mod about;
 mod files;
@@ -26,42 +26,42 @@ use crate::reconcile::actions::control_plane::CA;
 use crate::sha256::{Sha256, hex};
 use crate::store::image::NodeImage;
 
-/// Where the key of the cluster's CA is.
+/// The path of the cluster CA's key.
 const CA_KEY: &str = "/etc/kubernetes/pki/ca.key";
 
-/// A backup, decrypted and checked. It has the cluster's keys: it stays in memory.
+/// A decrypted and checked backup. It contains the cluster's keys, so it stays in memory.
 #[derive(Clone, PartialEq, Eq)]
 pub struct OpenedBackup {
-    /// What it says of itself.
+    /// The backup's description.
     pub about: About,
     /// etcd's snapshot.
     pub(in crate::reconcile) snapshot: Vec<u8>,
-    /// The keys that everything else of kubeadm's is made of, and what else of its owner's the control plane needs.
+    /// The keys from which kubeadm derives its other files, and the user's files that the control plane needs.
     pub(in crate::reconcile) keys: Vec<NodeFile>,
 }
 
-/// Why a backup is of no use.
+/// Why a backup cannot be used.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum BackupError {
-    /// It cannot be read.
+    /// The file cannot be read.
     #[error("cannot read {path}")]
     Read {
         /// The file.
         path: Utf8PathBuf,
-        /// Why.
+        /// The cause.
         #[source]
         source: io::Error,
     },
-    /// age does not decrypt it.
+    /// age cannot decrypt the file.
     #[error("age cannot decrypt {path}: {said}")]
     Sealed {
         /// The file.
         path: Utf8PathBuf,
-        /// What age says.
+        /// age's error message.
         said: String,
     },
-    /// It is not what `regent backup` makes, or not all of it.
+    /// The file is incomplete, or was not made by `regent backup`.
     #[error("{path} is damaged: {what}")]
     Damaged {
         /// The file.
@@ -69,15 +69,15 @@ pub enum BackupError {
         /// What is wrong with it.
         what: String,
     },
-    /// It is another cluster's, or of another version.
+    /// The backup is from another cluster or version.
     #[error("{path} is a backup from {what}")]
     Other {
         /// The file.
         path: Utf8PathBuf,
-        /// Of what.
+        /// The backup's origin.
         what: String,
     },
-    /// It is of a cluster that had this one's name, or of this one as it had another CA: nodes that are left would not trust it.
+    /// The backup has this cluster's name but another CA, which the remaining nodes would not trust.
     #[error(
         "{path} is from an earlier cluster named {cluster}, or from before `regent rotate ca`: its CA differs from \
          this cluster's"
@@ -85,14 +85,14 @@ pub enum BackupError {
     Earlier {
         /// The file.
         path: Utf8PathBuf,
-        /// The name of both.
+        /// The name of both clusters.
         cluster: ClusterName,
     },
 }
 
 impl OpenedBackup {
-    /// Decrypts a backup with the key in the file `identity`, by the age that nodes have too, and checks all of it. `trusted` is
-    /// the cluster's CA certificate (PEM), where the lab knows one.
+    /// Decrypts a backup with the key in the file `identity`, using the age binary of the node image, and checks it.
+    /// `trusted` is the cluster's CA certificate (PEM), if the lab knows it.
     ///
     /// # Errors
     /// When it cannot be decrypted, is damaged, or is not of this plan's cluster.
@@ -129,8 +129,8 @@ impl OpenedBackup {
         }
     }
 
-    /// Has the lab remember whose cluster it has, where it knows none yet: if this process ends before etcd has begun, no empty one is founded in its
-    /// place.
+    /// Records the backup's CA in a lab that has no kubeconfig yet. If this process dies before etcd starts, the next
+    /// `up` then does not bootstrap an empty cluster.
     pub(in crate::reconcile) fn claim(&self, site: &Site) -> Result<(), ReconcileError> {
         let path = site.kubeconfig();
         let ca = self.keys.iter().find(|file| file.path == CA);
@@ -146,7 +146,7 @@ impl OpenedBackup {
             .map_err(|source| ReconcileError::File { path, source })
     }
 
-    /// One of a cluster whose keys are these.
+    /// A backup of a cluster with the given keys.
     #[cfg(test)]
     pub(in crate::reconcile) fn of(plan: &Plan, key: impl Fn(&str) -> Vec<u8>) -> Self {
         let required_keys = files::required_keys(plan).into_iter();
@@ -166,7 +166,7 @@ impl OpenedBackup {
         }
     }
 
-    /// Reads what was decrypted.
+    /// Checks a decrypted backup.
     fn read(
         path: &Utf8Path,
         archive: &[u8],
@@ -242,7 +242,7 @@ impl OpenedBackup {
             return Err(other(what));
         }
         let keys = kubeadm.keys(plan).map_err(damaged)?;
-        // Anybody could have encrypted it: only the cluster has the key.
+        // Encrypting a backup needs only a public key, so the CA's private key is the proof of origin.
         let content = |path: &str| keys.iter().find(|file| file.path == path);
         let is_own = |trusted: &[u8]| {
             let own = content(CA).zip(content(CA_KEY));
@@ -265,7 +265,7 @@ impl OpenedBackup {
     }
 }
 
-/// Of what a backup is, if not of the plan's cluster.
+/// Names the backup's cluster if it is not the plan's.
 fn other_cluster(about: &About, plan: &Plan) -> Option<String> {
     let is_own = about.cluster == plan.cluster || about.cluster.twin() == plan.cluster;
     (!is_own).then(|| format!("the cluster {}, not {}", about.cluster, plan.cluster))
@@ -293,7 +293,7 @@ fn decrypted(
         })
     };
     let sealed = read(path)?;
-    // age's own words for it name the flag.
+    // Reports an unreadable identity here, because age's own message names a flag that the user did not pass.
     read(identity)?;
     let sealed_by = |said: String| BackupError::Sealed {
         path: path.to_owned(),
@@ -309,7 +309,7 @@ fn decrypted(
     let input = child.stdin.take();
     let writer = std::thread::spawn(move || input.map(|mut input| input.write_all(&sealed)));
     let output = child.wait_with_output();
-    // What age did not take it has a reason for.
+    // If age did not read its input, its own error says why.
     let _ = writer.join();
     let output = output.map_err(|error| sealed_by(error.to_string()))?;
     match output.status.success() {
@@ -322,7 +322,7 @@ fn decrypted(
     }
 }
 
-/// The files of a tar file, by their paths in it.
+/// The regular files of a tar archive, with their paths.
 fn unpacked(archive: &[u8]) -> io::Result<Vec<(String, Vec<u8>)>> {
     let mut archive = tar::Archive::new(archive);
     let mut files = Vec::new();

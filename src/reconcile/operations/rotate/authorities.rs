@@ -1,9 +1,10 @@
-//! New certificate authorities in the place of those that a cluster has, while it goes on.
+//! Rotates the cluster's CAs without an outage.
 //!
-//! The old authority signs a certificate for the new one's key (a cross certificate, RFC 5280, 3.2). Who shows it behind one that the new authority
-//! signed is known to whoever trusts the old one, and to whoever trusts the new one. So first everybody shows such certificates, then everybody
-//! trusts the new authority, each when its turn comes. No file ever has two authorities, with which a controller manager would not start
-//! (`expected 1 certificate` in Kubernetes' `pkg/controller/certificates/signer`), and pods that read theirs as they started go on.
+//! The old CA signs a certificate for the new CA's key (a cross certificate, RFC 5280, 3.2). A leaf of the new CA that
+//! is presented with it verifies against either CA. So first all certificates are reissued in this form, and then the
+//! nodes switch to the new CA one at a time. No file ever holds two CAs, with which the controller manager would not
+//! start (`expected 1 certificate` in Kubernetes' `pkg/controller/certificates/signer`). Pods that read the CA at
+//! startup keep working.
 
 use camino::Utf8PathBuf;
 use futures::future::try_join_all;
@@ -23,19 +24,20 @@ use crate::reconcile::actions::endpoint::FOLLOW;
 use crate::reconcile::actions::renew::cross;
 use crate::reconcile::lookup::{keys_and_certificates, session};
 
-/// Where nodes have the next authorities until every node trusts them; beside each `.crt` and `.key` its cross certificate.
+/// The directory of the next CAs until every node trusts them. Each has a `.crt`, a `.key` and a `.cross` file.
 pub(super) const NEXT: &str = "/etc/kubernetes/pki/next";
 
-/// Whose nodes have keys of authorities: that of an external etcd is on its own. API servers have no more than the certificate.
+/// The roles whose nodes have CA keys. An external etcd's key stays on its own nodes; API servers get only its
+/// certificate.
 const KEY_HOLDERS: [NodeRole; 2] = [NodeRole::Etcd, NodeRole::ControlPlane];
 
-/// Those nodes, control-plane nodes last.
+/// The nodes with CA keys, control-plane nodes last.
 pub(super) fn key_holders(site: &Site) -> impl Iterator<Item = &NodePlan> {
     let with = |role| site.plan.nodes_with(role);
     KEY_HOLDERS.into_iter().flat_map(with)
 }
 
-/// The authorities whose keys a node has, by kubeadm's names of their files; [`last`] comes last.
+/// The CAs whose keys a node has, by kubeadm's file names. The last one is [`marker_ca`].
 fn authorities(node: &NodePlan) -> &'static [&'static str] {
     match node.role {
         NodeRole::Etcd => &["etcd/ca"],
@@ -45,7 +47,7 @@ fn authorities(node: &NodePlan) -> &'static [&'static str] {
     }
 }
 
-/// The next authority that comes to such a node last, and so tells how far it is.
+/// The CA that a node gets last, and that therefore shows the node's progress.
 pub(super) fn marker_ca(node: &NodePlan) -> &'static str {
     match node.role {
         NodeRole::Etcd => "etcd/ca",
@@ -69,28 +71,28 @@ pub(super) fn locked(script: &str) -> String {
     format!("{title}\n{}{FOLLOW}{script}", LOCK.text)
 }
 
-/// Where a kubelet has its certificate and key, in one file.
+/// The file with kubelet's client certificate and key.
 const KUBELET: &str = "/var/lib/kubelet/pki/kubelet-client-current.pem";
 
-/// Its pods go on.
+/// Restarts kubelet. Its pods keep running.
 pub(super) const RESTART_KUBELET: &str = "systemctl restart kubelet";
 
-/// What a rotation came to.
+/// The result of a CA rotation.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Authorities {
-    /// The new ones, by kubeadm's names of their files.
+    /// The new CAs, by kubeadm's file names.
     pub new: Vec<&'static str>,
-    /// Whether the old ones are still trusted, for the kubeconfigs that people have.
+    /// Whether the old CAs are still trusted, so that users' kubeconfigs keep working.
     pub old_trusted: bool,
 }
 
-/// Gives the cluster's nodes certificates by new authorities. The old ones are still trusted, until the same is asked for again. Killed
-/// anywhere, it goes on with the rotation that was begun; clients of the cluster are served all the time. An etcd that existed before the
-/// cluster keeps its own.
+/// Reissues the nodes' certificates with new CAs. The old CAs stay trusted until the second call. An interrupted
+/// rotation resumes, and clients are served throughout. An external etcd that regent did not create keeps its CA.
 ///
 /// # Errors
-/// When a node does not answer, an API server or a member of an external etcd does not come back, or the others of that have no quorum.
+/// When a node does not answer, an API server or an external etcd member does not restart, or that etcd would lose its
+/// quorum.
 pub async fn rotate_authorities(site: &Site) -> Result<Authorities, ReconcileError> {
     if site.plan.existing_etcd.is_some() {
         site.events.note(
@@ -102,7 +104,7 @@ pub async fn rotate_authorities(site: &Site) -> Result<Authorities, ReconcileErr
     let furthest = |role| {
         let of_role = nodes.iter().zip(&stages).rev();
         let of_role = of_role.filter(|(node, _)| node.role == role);
-        // The first of equals.
+        // Reversed, so that the first node wins a tie.
         let (node, _) = of_role.max_by_key(|(_, stage)| **stage)?;
         Some(*node)
     };
@@ -121,7 +123,7 @@ pub async fn rotate_authorities(site: &Site) -> Result<Authorities, ReconcileErr
             generate(site, signer).await?;
             pass_failpoint("draw authorities", signer);
         }
-        // Also the second time: who has come since has certificates by the old ones.
+        // This also runs on the second call: nodes that joined in between have certificates from the old CAs.
         reissue_certificates(site, &signers).await?;
         if !stages.contains(&Stage::Reissued) {
             return Ok(told(true));
@@ -142,16 +144,16 @@ pub async fn rotate_authorities(site: &Site) -> Result<Authorities, ReconcileErr
     }
 }
 
-/// How far a node is that has keys of authorities.
+/// The progress of a node that has CA keys.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Stage {
     /// No rotation has begun.
     NotStarted,
-    /// It has the next authorities.
+    /// The node has the next CAs.
     Generated,
-    /// Everybody showed certificates by them. A control-plane node knows.
+    /// All certificates are reissued. One control-plane node records this.
     Reissued,
-    /// It trusts them.
+    /// The node trusts the next CAs.
     Trusted,
 }
 
@@ -181,7 +183,7 @@ async fn generate(site: &Site, node: &NodePlan) -> Result<(), ReconcileError> {
     Ok(())
 }
 
-/// Has everybody show certificates by the next authorities, which these nodes have.
+/// Reissues all certificates with the next CAs, which the `signers` have.
 async fn reissue_certificates(site: &Site, signers: &[&NodePlan]) -> Result<(), ReconcileError> {
     let reissue = locked(&REISSUE.with([NEXT]));
     let mut files: Vec<NodeFile> = Vec::new();
@@ -222,13 +224,13 @@ async fn reissue_certificates(site: &Site, signers: &[&NodePlan]) -> Result<(), 
         pass_failpoint("certify kubelet", node);
     }
     fetch_kubeconfig(site, &signer.name).await?;
-    // What `stage` asks for.
+    // The marker that `stage` reads.
     let shown = format!("touch {NEXT}/shown");
     session(site, &signer.name)?.script(shown).run().await?;
     Ok(())
 }
 
-/// Has a node that has an authority's key sign what another one shows as a client; returns that, with what stands behind it.
+/// Signs a node's client certificate on the node that has the CA's key. Returns it with its cross certificates.
 async fn sign_client(
     site: &Site,
     signer: &NodePlan,

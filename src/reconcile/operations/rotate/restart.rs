@@ -1,4 +1,4 @@
-//! What reads its files only as it starts starts again, one node after the other.
+//! Restarts the components that read their keys only at startup.
 
 use std::time::Duration;
 
@@ -15,18 +15,18 @@ use crate::reconcile::observe::{ObserveTimeouts, client, look_at_etcd};
 use crate::reconcile::operations::defrag::caught_up;
 use crate::reconcile::{ReconcileError, wait};
 
-/// kubelet starts what has died at once, and again after 10 s, 20 s and 40 s.
+/// kubelet restarts a dead container at once, and then after 10 s, 20 s and 40 s.
 pub(super) const RESTART_TIMEOUT: Duration = Duration::from_secs(120);
 
 pub(super) const PAUSE: Duration = Duration::from_millis(500);
 
 const RESTART: ScriptFile = script_file!("../../scripts/restart-for-new-keys.sh");
 
-/// The kernel counts a process' start from a boot that it knows to the second.
+/// The error of a process's start time: the kernel knows the boot time only to the second.
 const ROUNDED: f64 = 1.0;
 
-/// Has a node's API server, and what else the script ends, start again where it has not since the file was written, and waits until clients
-/// are sent there as before; whether that was so.
+/// Restarts a node's API server and the processes that match `other_processes`, unless the API server started after
+/// `file` was written. Waits until the load balancers use it again. Returns whether it was restarted.
 pub(super) async fn restart_if_stale(
     site: &Site,
     node: &NodePlan,
@@ -88,8 +88,8 @@ fn member_started() -> String {
     etcd::ask_on_node("/metrics") + " | sed -n 's/^process_start_time_seconds //p'"
 }
 
-/// Has a member of an external etcd start again where it has not since the file was written, while the others have a quorum,
-/// and waits until it has what they have. It gives up its lead before.
+/// Restarts an external etcd member unless it started after `file` was written, and waits until it has caught up.
+/// Refuses if the others have no quorum without it. On SIGTERM, etcd first transfers its leadership.
 pub(super) async fn restart_member_if_stale(
     site: &Site,
     node: &NodePlan,

@@ -1,5 +1,5 @@
-//! A new key for Secrets in the place of the one that there is, while API servers go on: as in Kubernetes' documentation ("Rotate a
-//! decryption key"), but that they load the file again by themselves.
+//! Rotates the Secret encryption key, as in "Rotate a decryption key" in the Kubernetes documentation. The API servers
+//! reload the file instead of restarting.
 
 use std::time::Duration;
 
@@ -20,24 +20,24 @@ use crate::reconcile::observe::etcd_below;
 use crate::reconcile::operations::rotate::{next, refused, written};
 use crate::reconcile::{ReconcileError, wait};
 
-/// API servers look for another file every minute (`EncryptionConfigFileChangePollDuration`).
+/// API servers check the file once a minute (`EncryptionConfigFileChangePollDuration`).
 const RELOAD_TIMEOUT: Duration = Duration::from_secs(150);
 
-/// Between two questions whether they have.
+/// The pause between two checks for the reload.
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// What a rotation came to.
+/// The result of a rotation of the Secret encryption key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Rotated {
-    /// The number of the key that there is now.
+    /// The number of the current key.
     pub key: u32,
-    /// How many Secrets were written anew.
+    /// How many Secrets were rewritten.
     pub rewritten: usize,
 }
 
-/// Gives API servers a new key for Secrets, has etcd's encrypted by it, and takes the old one away. Killed anywhere, it goes on with the
-/// rotation that was begun; every API server can read every Secret all the time.
+/// Gives the API servers a new Secret encryption key, rewrites all Secrets with it, and removes the old key. An
+/// interrupted rotation resumes, and every API server can read every Secret throughout.
 ///
 /// # Errors
 /// When Secrets are not encrypted, or a control-plane node does not answer: it would not know the new key.
@@ -77,8 +77,8 @@ pub async fn rotate_secrets_key(site: &Site) -> Result<Rotated, ReconcileError> 
     }
 }
 
-/// Has etcd's Secrets encrypted where every API server can read such ones and writes none; whether that was left to do. So a cluster comes
-/// to its first key.
+/// Encrypts the Secrets of a cluster whose API servers can read encrypted Secrets but do not write them yet. This is
+/// how a cluster gets its first key. Returns whether there was anything to do.
 pub(in crate::reconcile) async fn seal(site: &Site) -> Result<bool, ReconcileError> {
     let mut nodes = site.plan.control_plane();
     let Some(node) = nodes.next().filter(|node| !node.secrets.is_none()) else {
@@ -91,8 +91,8 @@ pub(in crate::reconcile) async fn seal(site: &Site) -> Result<bool, ReconcileErr
     Ok(left)
 }
 
-/// Has a new key take the place of whichever keys and ciphers somebody has for Secrets; how many there are. For a cluster that nobody uses yet: until all
-/// API servers have it, one may write what another cannot read.
+/// Replaces any existing keys and ciphers with one new key, and returns the number of Secrets. Only for a cluster that
+/// is not in use yet: until all API servers have the key, one may write what another cannot read.
 pub(in crate::reconcile) async fn reencrypt(site: &Site) -> Result<usize, ReconcileError> {
     let (nodes, any) = (|| site.plan.control_plane(), member(site).await?);
     let (text, old) = file(site, &any).await?;
@@ -108,7 +108,7 @@ pub(in crate::reconcile) async fn reencrypt(site: &Site) -> Result<usize, Reconc
     Ok(rewritten)
 }
 
-/// The key of that number, a new one where nobody has it.
+/// The key with this number, generated if no node has it.
 fn known(files: &[Vec<SecretsKey>], number: u32) -> Result<SecretsKey, ReconcileError> {
     let mut keys = files.iter().flatten();
     let key = keys.find(|key| key.number() == number);
@@ -120,7 +120,7 @@ async fn read(site: &Site, node: &NodePlan) -> Result<Vec<SecretsKey>, Reconcile
     Ok(file(site, &node.name).await?.1)
 }
 
-/// The same behind the text of their file.
+/// The text of a node's encryption configuration, and its keys.
 async fn file(site: &Site, node: &NodeName) -> Result<(String, Vec<SecretsKey>), ReconcileError> {
     let text = session(site, node)?.read(SECRETS_KEY).await?;
     let text = String::from_utf8_lossy(&text).into_owned();
@@ -133,7 +133,7 @@ async fn file(site: &Site, node: &NodeName) -> Result<(String, Vec<SecretsKey>),
     }
 }
 
-/// Waits until a node's API server has what is on its disk.
+/// Waits until a node's API server has loaded the keys on its disk.
 async fn loaded(site: &Site, node: &NodePlan) -> Result<(), ReconcileError> {
     let written = written(site, node, SECRETS_KEY).await?;
     let api = api_server(site, node).await?;
@@ -154,7 +154,7 @@ async fn loaded(site: &Site, node: &NodePlan) -> Result<(), ReconcileError> {
     })
 }
 
-/// Sees that etcd has every Secret by this key, before another one goes.
+/// Checks that every Secret in etcd is encrypted with this key, before the old key is removed.
 async fn check_encrypted_with(site: &Site, key: u32) -> Result<(), ReconcileError> {
     let secrets = etcd_below(site, &format!("{}/secrets", site.plan.etcd_prefix()), 0).await?;
     let by = format!("k8s:enc:{}:v1:key{key}:", site.plan.secrets());

@@ -1,5 +1,6 @@
-//! A new key to sign service accounts' tokens with. API servers take several to read by, and the first of a file to sign with
-//! (`--service-account-key-file`, `--service-account-signing-key-file`), but look for them only as they start: one after the other does.
+//! Rotates the key that signs service account tokens. API servers verify with several keys and sign with the first
+//! (`--service-account-key-file`, `--service-account-signing-key-file`). They read the files only at startup, so they
+//! restart one at a time.
 
 use futures::future::try_join_all;
 use jiff::{SignedDuration, Timestamp};
@@ -18,7 +19,7 @@ use crate::reconcile::actions::control_plane::key_or_certificate;
 use crate::reconcile::lookup::{api_server, session};
 use crate::reconcile::{ReconcileError, wait};
 
-/// Where kubeadm has the keys, and their public halves.
+/// kubeadm's paths for the private and the public keys.
 const PRIVATE: &str = "/etc/kubernetes/pki/sa.key";
 const PUBLIC: &str = "/etc/kubernetes/pki/sa.pub";
 
@@ -33,16 +34,16 @@ const ALSO_RESTARTED: &str = "kube-controller";
 
 const RECORD_SIGNING: ScriptFile = script_file!("../../scripts/record-signing-start.sh");
 
-/// `encryptionAlgorithm` in kubeadm's configuration.
+/// Generates a key that matches `encryptionAlgorithm` in kubeadm's configuration.
 const GENERATE_KEY: &str = "openssl genpkey -algorithm EC -pkeyopt ec_paramgen_curve:P-256";
 
-/// What a rotation came to.
+/// The result of a rotation of the service account key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Signed {
     /// The number of the key that signs now.
     pub key: u32,
-    /// When no token of the key before is left that a pod has; none if that one is gone.
+    /// When the last token of the old key expires; none if that key is removed.
     pub old_until: Option<Timestamp>,
 }
 
@@ -65,7 +66,7 @@ pub(crate) async fn rotate_service_account_key_with(
     loop {
         let files = try_join_all(nodes.iter().map(|node| read(site, node))).await?;
         for (node, keys) in nodes.iter().zip(&files) {
-            // The first key is no rotation's.
+            // A restart with only the original key is not part of a rotation.
             begun |= restart_if_stale(site, node, PRIVATE, ALSO_RESTARTED).await?
                 && keys.iter().any(|key| key.number > 1);
         }
@@ -107,7 +108,7 @@ pub(crate) async fn rotate_service_account_key_with(
     }
 }
 
-/// Has every node have these keys on its disk.
+/// Writes these keys to every node.
 async fn give(site: &Site, nodes: &[&NodePlan], keys: &[SigningKey]) -> Result<(), ReconcileError> {
     let (private, public) = signing::files(keys).map_err(ReconcileError::Mismatch)?;
     let files = [(PRIVATE, private), (PUBLIC, public)];
@@ -124,7 +125,7 @@ async fn read(site: &Site, node: &NodePlan) -> Result<Vec<SigningKey>, Reconcile
     Ok(signing::keys(&String::from_utf8_lossy(&text)))
 }
 
-/// Draws a key of the kind that the cluster's others are of, on a node.
+/// Generates a key on a node, of the same type as the cluster's other keys.
 async fn generate(site: &Site, node: &NodePlan, number: u32) -> Result<SigningKey, ReconcileError> {
     let pem = session(site, &node.name)?
         .script(GENERATE_KEY)
@@ -181,7 +182,7 @@ async fn needed_until(
     Ok(Timestamp::from_second(until).unwrap_or(Timestamp::MAX))
 }
 
-/// Has tokens that stand in Secrets, and never end, signed with this key.
+/// Reissues the non-expiring tokens in Secrets with this key.
 async fn reissue_secret_tokens(site: &Site, key: &SigningKey) -> Result<(), ReconcileError> {
     let id = key.id().map_err(ReconcileError::Mismatch)?;
     let api = Kubernetes::connect(&site.kubeconfig()).await?;

@@ -1,4 +1,4 @@
-//! The files of the keys that sign tokens, in the order of their use.
+//! Reads and writes the files of service account keys. The first key signs.
 
 use std::fmt::Write as _;
 
@@ -10,10 +10,10 @@ use rustls::pki_types::pem::PemObject as _;
 
 use crate::sha256::Sha256;
 
-/// Stands above each key in the file, where readers of PEM take it for a comment; kubeadm's own has none.
+/// The line above each key, which PEM parsers ignore. kubeadm's original key has none.
 const NUMBER: &str = "regent: key ";
 
-/// A private key with its number: a newer one has a higher.
+/// A private key and its number. Newer keys have higher numbers.
 #[derive(Clone)]
 pub(super) struct SigningKey {
     pub(super) number: u32,
@@ -38,10 +38,10 @@ pub(super) fn keys(text: &str) -> Vec<SigningKey> {
     keys
 }
 
-/// Writes the file of the keys, and that of their public halves.
+/// Returns the text of the private and of the public key file.
 ///
 /// # Errors
-/// When one is no key.
+/// When a key is invalid.
 pub(super) fn files(keys: &[SigningKey]) -> Result<(String, String), String> {
     let (mut private, mut public) = (String::new(), String::new());
     for key in keys {
@@ -59,12 +59,12 @@ pub(super) fn files(keys: &[SigningKey]) -> Result<(String, String), String> {
 }
 
 impl SigningKey {
-    /// How tokens name it (`kid`): the hash of its public half.
+    /// The key's ID in tokens (`kid`): the hash of its public key.
     pub(super) fn id(&self) -> Result<String, String> {
         Ok(URL_SAFE_NO_PAD.encode(Sha256::of(&self.public()?).as_bytes()))
     }
 
-    /// Its public half (`SubjectPublicKeyInfo`, DER).
+    /// The public key (`SubjectPublicKeyInfo`, DER).
     fn public(&self) -> Result<Vec<u8>, String> {
         let none = |why: String| {
             format!(

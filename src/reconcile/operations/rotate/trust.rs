@@ -1,4 +1,4 @@
-//! The second step of other authorities: everybody trusts them, each when its turn comes.
+//! The second step of a CA rotation: the nodes switch to the new CAs one at a time.
 
 use super::authorities::{NEXT, RESTART_KUBELET, key_holders, locked, marker_ca};
 use super::pass_failpoint;
@@ -23,12 +23,12 @@ const TRUST_IN_KUBECONFIGS: ScriptFile = script_file!("../../scripts/trust-ca-in
 /// The processes that, like the API server, read their CAs only at startup.
 const ALSO_RESTARTED: &str = "etcd|kube-controller|kube-scheduler";
 
-/// Has everybody who answers trust the next authorities, by which everybody has certificates. They are kept aside until nobody is
-/// left. Returns who did not answer.
+/// Makes every reachable node trust the next CAs, which have already issued all certificates. Their directory stays
+/// until every node has switched. Returns the unreachable nodes.
 pub(in crate::reconcile) async fn trust(site: &Site) -> Result<Vec<NodeName>, ReconcileError> {
     let without = silent(site).await?;
     let answer = |node: &&NodePlan| !without.contains(&node.name);
-    // API servers read etcd's as they start, too.
+    // etcd goes first, because API servers also read etcd's CA only at startup.
     for node in leader_last(site).await.into_iter().filter(answer) {
         if install_next_cas(site, node).await? {
             restart_member_if_stale(site, node, Identity::FILES[0]).await?;
@@ -39,7 +39,7 @@ pub(in crate::reconcile) async fn trust(site: &Site) -> Result<Vec<NodeName>, Re
     for node in site.plan.control_plane().filter(answer) {
         if install_next_cas(site, node).await? {
             first.get_or_insert(&node.name);
-            // A kubelet that starts needs its time to see what has ended.
+            // kubelet restarts afterwards: a kubelet that is starting is slow to notice dead containers.
             restart_if_stale(site, node, CA, ALSO_RESTARTED).await?;
             let session = session(site, &node.name)?;
             session.script(RESTART_KUBELET).run().await?;
@@ -50,7 +50,7 @@ pub(in crate::reconcile) async fn trust(site: &Site) -> Result<Vec<NodeName>, Re
         distribute_ca(site, first, &without).await?;
     }
     if without.is_empty() {
-        // By what control-plane nodes have this is gone on with.
+        // Control-plane nodes go last, because their directory is the sign to resume.
         for node in key_holders(site) {
             let forget = ["rm", "-rf", NEXT];
             session(site, &node.name)?.command(forget).run().await?;
@@ -59,7 +59,7 @@ pub(in crate::reconcile) async fn trust(site: &Site) -> Result<Vec<NodeName>, Re
     Ok(without)
 }
 
-/// The nodes of an external etcd that regent has made, its leader's last.
+/// The nodes of regent's external etcd, with the leader last.
 async fn leader_last(site: &Site) -> Vec<&NodePlan> {
     let mut nodes: Vec<_> = site.plan.nodes_with(NodeRole::Etcd).collect();
     if !nodes.is_empty() {
@@ -70,8 +70,8 @@ async fn leader_last(site: &Site) -> Vec<&NodePlan> {
     nodes
 }
 
-/// Has a node take the next authorities for its own; whether it has any. One that has none has yet to join, or there was nobody
-/// left when a regent died that had begun to clear up.
+/// Installs a node's next CAs, and returns whether it has any. It has none if it has not joined yet, or if an
+/// interrupted regent had already begun to clean up.
 async fn install_next_cas(site: &Site, node: &NodePlan) -> Result<bool, ReconcileError> {
     let ca = marker_ca(node);
     let has = holds(site, &node.name, format!("test -s {NEXT}/{ca}.crt")).await?;
@@ -83,7 +83,8 @@ async fn install_next_cas(site: &Site, node: &NodePlan) -> Result<bool, Reconcil
     Ok(has)
 }
 
-/// Has everybody else who answers trust the CA that a control-plane node has now.
+/// Gives the CA of the node `first` to the reachable workers and load balancers, the lab's kubeconfig and
+/// `cluster-info`.
 async fn distribute_ca(
     site: &Site,
     first: &NodeName,

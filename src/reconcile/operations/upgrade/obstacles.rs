@@ -1,4 +1,4 @@
-//! What keeps a cluster from another version of Kubernetes. That is asked before anything begins: half-way there may be no way back.
+//! The checks before a version change. They run before the first step, because a half-done upgrade may be irreversible.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -17,8 +17,7 @@ use crate::reconcile::observe::look_at_etcd;
 use crate::reconcile::{ReconcileError, Refusal, wait};
 use crate::store::image;
 
-/// What keeps the cluster of a site from the later version that is wanted. With `removed_apis` clients may go on to use what that does not
-/// serve.
+/// The refusals of an upgrade to the wanted version. With `removed_apis`, clients of APIs that it removes are accepted.
 pub(in crate::reconcile) async fn obstacles(
     now: &Site,
     wanted: &Plan,
@@ -38,7 +37,8 @@ pub(in crate::reconcile) async fn obstacles(
     Ok([seen, static_pod_copies(now, wanted).await?].concat())
 }
 
-/// The same, either way, as far as anybody answers now: what does not is mended before the version changes, and then everybody is asked.
+/// The refusals of an upgrade or a downgrade, from the nodes that answer now. The others are repaired before the
+/// version changes, and then [`obstacles`] checks all of them.
 pub(in crate::reconcile) async fn obstacles_now(
     site: &Site,
     now: &Plan,
@@ -77,7 +77,7 @@ pub(in crate::reconcile) async fn obstacles_now(
 
 const COPIES: ScriptFile = script_file!("../../scripts/list-static-pod-copies.sh");
 
-/// Why somebody's control-plane nodes might go on with the version that they have, or with flags of long ago.
+/// Refuses copies of static pods on adopted control-plane nodes, which could keep an old version or old flags running.
 async fn static_pod_copies(site: &Site, wanted: &Plan) -> Result<Vec<Refusal>, ReconcileError> {
     let mut refusals = Vec::new();
     for node in wanted
@@ -98,8 +98,8 @@ async fn static_pod_copies(site: &Site, wanted: &Plan) -> Result<Vec<Refusal>, R
 
 const VERSIONS: ScriptFile = script_file!("../../scripts/print-node-kubernetes-versions.sh");
 
-/// Why a node that somebody else has set up cannot come to the wanted version: the way `back` is by new nodes. For that way each has to say that it
-/// need not go it.
+/// Refuses to downgrade an adopted node, because a downgrade recreates nodes. In a rollback (`back`), a node whose
+/// version cannot be read is refused too.
 async fn downgrade_refusal(
     site: &Site,
     node: &NodePlan,
@@ -137,7 +137,7 @@ async fn downgrade_refusal(
     })
 }
 
-/// What these API servers know of it.
+/// The refusals that these API servers reveal: removed APIs in use, and kubelets that are too old.
 async fn api_obstacles(
     servers: &[Kubernetes],
     wanted: &Plan,
@@ -148,7 +148,7 @@ async fn api_obstacles(
     };
     let mut refusals = Vec::new();
     if !removed_apis {
-        // Each knows only who asked it, and only until it starts again.
+        // Each API server knows only its own requests, and only since it started.
         let minor = wanted.kubernetes.minor;
         let removed = servers.iter().map(|server| server.removed_apis(minor));
         let removed = try_join_all(removed).await?;
@@ -161,10 +161,12 @@ async fn api_obstacles(
     Ok(refusals)
 }
 
-/// So many minor versions may a kubelet be behind its API server (<https://kubernetes.io/releases/version-skew-policy/>).
+/// How many minor versions a kubelet may be behind its API server
+/// (<https://kubernetes.io/releases/version-skew-policy/>).
 const MAX_KUBELET_SKEW: u16 = 3;
 
-/// The nodes whose kubelets the next API servers are too new for. They are none of the file's, which all have the cluster's version.
+/// Refuses kubelets that are too old for the wanted version. Such Nodes are not in `cluster.yaml`, whose nodes all have
+/// the cluster's version.
 fn too_old(nodes: &[NodeStatus], wanted: KubernetesVersion) -> Vec<Refusal> {
     let oldest = wanted.minor.saturating_sub(MAX_KUBELET_SKEW);
     let refused = nodes.iter().filter(|node| {
@@ -211,8 +213,8 @@ fn in_use(api: &RemovedApi, written: &[String]) -> Refusal {
 /// Members that have just started answer within this.
 const ETCD_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Why the way back is closed, where it is: once every member of etcd is of a later minor version the cluster is, and no earlier one starts
-/// beside them (`isCompatibleWithCluster` in its `server/etcdserver/cluster_util.go`).
+/// Refuses a rollback once every etcd member has a later minor version. The cluster version has then risen, and an
+/// older member cannot join (`isCompatibleWithCluster` in etcd's `server/etcdserver/cluster_util.go`).
 async fn etcd_downgrade_refusal(site: &Site, wanted: &Plan) -> Option<Refusal> {
     let images = image::references(wanted.kubernetes).unwrap_or_default();
     let etcd = images.iter().find(|image| image.contains("/etcd:"))?;
@@ -226,9 +228,9 @@ async fn etcd_downgrade_refusal(site: &Site, wanted: &Plan) -> Option<Refusal> {
             false => Ok(seen),
         }
     });
-    // Where none does, as where a single one did not start, nobody has gone on.
+    // If no member answers, as when a single one failed to start, the cluster version has not risen.
     let seen = answered.await.ok()?;
-    // The cluster's version rises only once every member has said its own.
+    // The cluster version rises only after every member has reported its own.
     if !seen.silent().is_empty() {
         return None;
     }
@@ -246,7 +248,7 @@ async fn etcd_downgrade_refusal(site: &Site, wanted: &Plan) -> Option<Refusal> {
     })
 }
 
-/// The major and minor version of etcd, as it says itself (`3.6.8`) or as its image has it (`registry.k8s.io/etcd:3.6.8-0`).
+/// etcd's major and minor version, from its status (`3.6.8`) or its image (`registry.k8s.io/etcd:3.6.8-0`).
 fn minor(version: &str) -> Option<(u16, u16)> {
     let mut numbers = version.rsplit(':').next()?.split('.');
     Some((numbers.next()?.parse().ok()?, numbers.next()?.parse().ok()?))

@@ -12,7 +12,7 @@ pub(super) const FORMAT: Format = Format {
     migrations: &[],
 };
 
-/// What a backup says of itself.
+/// The description inside a backup.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct About {
     /// The version of this description.
@@ -22,11 +22,11 @@ pub struct About {
     /// The node that made it, or `unknown` if its host name is not a valid Node name.
     #[serde(deserialize_with = "node_name")]
     pub node: NodeName,
-    /// When, in the form `20261127T120000Z`.
+    /// The time of the backup, in the form `20261127T120000Z`.
     pub at: String,
     /// The version of the cluster's control plane, such as `v1.35.4`.
     pub kubernetes: String,
-    /// The revision of etcd's that it has: what was acknowledged since is not in it.
+    /// The etcd revision of the snapshot. Later writes are not in the backup.
     pub revision: u64,
     /// SHA-256 of the cluster's CA certificate.
     pub ca: String,

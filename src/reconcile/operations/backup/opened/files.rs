@@ -1,4 +1,4 @@
-//! Which of a node's files in a backup the next one gets: what cannot be made anew.
+//! Selects the files of a backup that a restored node needs and that cannot be regenerated.
 
 use camino::{Utf8Path, Utf8PathBuf};
 
@@ -13,17 +13,17 @@ use crate::reconcile::actions::renew::CERTIFICATE;
 use crate::reconcile::actions::renew::cross::CROSS;
 use crate::reconcile::observe::state::kubeadm::{KEYS, SECRETS_KEY, made_on};
 
-/// What a backup has of `/etc`, by paths below that.
+/// A backup's files from `/etc`, with paths relative to it.
 pub(super) struct Files(pub(super) Vec<(String, Vec<u8>)>);
 
-/// What a control-plane node of the plan has that everything else of kubeadm's can be made of.
+/// The keys from which kubeadm derives the other files of a control-plane node.
 pub(super) fn required_keys(plan: &Plan) -> Vec<&'static str> {
     let node = plan.control_plane().next();
     node.map(|node| made_on(node, &KEYS)).unwrap_or_default()
 }
 
 impl Files {
-    /// Those that have something in them, each where it was.
+    /// The non-empty files, with their absolute paths.
     fn all(&self) -> impl Iterator<Item = (Utf8PathBuf, &Vec<u8>)> {
         let all = self.0.iter();
         all.filter(|(name, content)| is_plain(name.as_ref()) && !content.is_empty())
@@ -51,7 +51,7 @@ impl Files {
         })
     }
 
-    /// Where the key for Secrets was, if they are encrypted.
+    /// The path of the Secret encryption configuration, if Secrets are encrypted.
     fn secrets_key(&self) -> Option<String> {
         let regents = format!("/etc/kubernetes/{SECRETS_KEY}");
         if self.get(&regents).is_some() {
@@ -65,7 +65,7 @@ impl Files {
         })
     }
 
-    /// Of what cluster they are, where one of this plan would not read its Secrets.
+    /// Explains why a cluster with this plan could not decrypt the backup's Secrets.
     pub(super) fn encryption_mismatch(&self, plan: &Plan) -> Option<String> {
         let key = self.secrets_key()?;
         let lacks = if self.get(&key).is_none() {
@@ -82,7 +82,7 @@ impl Files {
         ))
     }
 
-    /// What the first node of this plan gets. In a twin regent's key for Secrets is the one that its owner had.
+    /// The files for the plan's first node. A twin gets the original cluster's Secret encryption key at regent's path.
     pub(super) fn keys(&self, plan: &Plan) -> Result<Vec<NodeFile>, String> {
         let key = |name: &str| {
             let path = format!("/etc/kubernetes/{name}");
@@ -106,7 +106,7 @@ impl Files {
         Some(key_or_certificate(CROSS.into(), content.clone()))
     }
 
-    /// What the plan's flags name, and on servers where images come from.
+    /// The files that the plan's flags name and, on servers, containerd's registry configuration.
     fn owners(&self, plan: &Plan) -> impl Iterator<Item = NodeFile> {
         let args = &plan.extra_args;
         let read = [&args.api_server, &args.controller_manager, &args.scheduler];
@@ -150,7 +150,7 @@ mod tests {
 
     const KEY: &str = "/etc/kubernetes/enc/enc.yaml";
 
-    /// Of a cluster that somebody has given a key for its Secrets; each file has its own name in it.
+    /// The files of a cluster with a user's Secret encryption key. Each file contains its own name.
     fn files(without: &str) -> Files {
         let kubeadms = KEYS.iter().filter(|key| **key != SECRETS_KEY);
         let owners = [
@@ -190,7 +190,7 @@ mod tests {
         })
     }
 
-    /// An API server that was restored on another server did not start for want of its policy.
+    /// An API server that is restored on another server does not start without its audit policy.
     #[test]
     fn files_named_by_flags_are_restored() {
         let audit = ("audit-policy-file", "/etc/kubernetes/audit.yaml");

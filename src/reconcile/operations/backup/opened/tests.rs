@@ -23,7 +23,7 @@ fn backup(about: &str, keys: &[&str], spoil: impl FnOnce(&mut Files)) -> Vec<u8>
     backup_of(b"key", about, keys, spoil)
 }
 
-/// A backup as the script writes it, whose keys all have this content, after something was done to its files.
+/// A backup as the script writes it, with `content` in every key, after `spoil` has changed its files.
 fn backup_of(
     content: &[u8],
     about: &str,
@@ -66,7 +66,6 @@ fn read_by(archive: &[u8], trusted: Option<&[u8]>) -> Result<OpenedBackup, Strin
     opened.map_err(|error| error.to_string())
 }
 
-/// `sudo regent backup` in root's home directory wrote a `.bashrc` that a node had thought of.
 #[test]
 fn valid_backup_is_read() {
     let opened = read(&backup(&about("demo", "v1.35.4"), OWN, |_| {})).unwrap();
@@ -84,7 +83,7 @@ fn valid_backup_is_read() {
     assert_eq!(modes[1], ("/etc/kubernetes/pki/ca.key", 0o600));
 }
 
-/// A cluster that was made anew has the name of the one before it, and nothing else.
+/// A recreated cluster shares only its name with the earlier one.
 #[test]
 fn backup_with_another_ca_is_refused() {
     let authority = Authority::new();
@@ -92,7 +91,7 @@ fn backup_with_another_ca_is_refused() {
     let both = format!("{ca}{}", authority.key());
     let made = backup_of(both.as_bytes(), &about("demo", "v1.35.4"), OWN, |_| {});
     assert!(read_by(&made, Some(ca.as_bytes())).is_ok());
-    // Everybody knows the certificate.
+    // The certificate is public, so it proves nothing alone.
     let forged = format!("{ca}{}", Authority::new().key());
     let forged = backup_of(forged.as_bytes(), &about("demo", "v1.35.4"), OWN, |_| {});
     assert!(read_by(&forged, Some(ca.as_bytes())).is_err());
@@ -106,7 +105,6 @@ fn backup_with_another_ca_is_refused() {
     );
 }
 
-/// Nothing that is not whole, or not this cluster's, is taken for a backup.
 #[test]
 fn damaged_or_foreign_backup_is_refused() {
     let own = || about("demo", "v1.35.4");
