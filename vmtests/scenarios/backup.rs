@@ -225,7 +225,7 @@ fn founds(
     std::fs::write(&half, &content[..content.len() / 2])?;
     for (backup, key) in [(backup, other), (half.as_path(), key)] {
         let refused = program.refuses(&by("up", backup, key), FAILED)?;
-        expect(refused.contains("age does not decrypt"), refused)?;
+        expect(refused.contains("age cannot decrypt"), refused)?;
     }
     let begun = Instant::now();
     program.says(&by("up", backup, key))?;

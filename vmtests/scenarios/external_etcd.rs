@@ -217,13 +217,20 @@ fn existing(image: &NodeImage) -> Seen {
     program.is_as_planned()?;
     let status = program.says(&["status"])?;
     expect(status.contains("https://198.18.0.1:2379: leader"), status)?;
-    for (asked, code) in [(&["verify"][..], USAGE), (&["etcd", "defrag"], FAILED)] {
+    for (asked, code, why) in [
+        (&["verify"][..], USAGE, "regent only looks at an etcd"),
+        (
+            &["etcd", "defrag"],
+            FAILED,
+            "does not change an external etcd",
+        ),
+    ] {
         let refused = program.refuses(asked, code)?;
-        expect(refused.contains("regent only looks at an etcd"), refused)?;
+        expect(refused.contains(why), refused)?;
     }
     let rotated = program.regent(&["rotate", "ca"])?;
     let told = said(&rotated);
-    let well = rotated.status.success() && told.contains("etcd keeps its authority");
+    let well = rotated.status.success() && told.contains("etcd keeps its CA");
     expect(well, told)?;
     program.is_healthy()?;
     drop(etcd);

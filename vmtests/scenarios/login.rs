@@ -41,7 +41,7 @@ pub fn adopted_with_fish_noise_and_another_kubeconfig(image: &NodeImage) -> Seen
     let (addresses, free) = servers.addresses();
 
     let adopted = regent(&["adopt", "--ssh", &addresses[0]])?;
-    expect(adopted.contains("nothing is to be done"), adopted)?;
+    expect(adopted.contains("cluster.yaml; nothing to do"), adopted)?;
     let shell = regent(&["ssh", "server1", "echo; status current-command"])?;
     expect(shell.lines().any(|line| line == "fish"), shell)?;
 

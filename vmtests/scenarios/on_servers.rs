@@ -219,7 +219,7 @@ fn is_adopted(servers: &Servers, through: &str) -> Result {
     let begun = Instant::now();
     loop {
         let found = says(servers.command(&["adopt", "--ssh", through])?)?;
-        if found.contains("nothing is to be done") {
+        if found.contains("cluster.yaml; nothing to do") {
             let plan = says(servers.command(&["plan"])?)?;
             return expect(plan.contains("nothing to do"), plan);
         }

@@ -76,11 +76,11 @@ pub fn somebody_s_cluster_is_rehearsed_on(image: &NodeImage) -> Seen {
     let regent = |args: &[&str]| says(servers.command(args)?);
     let (addresses, _) = servers.addresses();
     let found = regent(&["adopt", "--ssh", &addresses[0]])?;
-    expect(found.contains("nothing is to be done"), found)?;
+    expect(found.contains("cluster.yaml; nothing to do"), found)?;
     // Its API leads to the same node, and so to the same file.
     let kubeconfig = regent(&["kubeconfig", "--path"])?;
     let found = regent(&["adopt", "--kubeconfig", kubeconfig.trim()])?;
-    expect(found.contains("nothing is to be done"), found)?;
+    expect(found.contains("cluster.yaml; nothing to do"), found)?;
     has_two_more(&servers)?;
     // That name would have to lead somewhere else.
     servers.edit("  name: ", "  # ")?;
@@ -245,7 +245,7 @@ fn becomes_highly_available(servers: &Servers, up: impl FnOnce(&Servers) -> Seen
     let begun = Instant::now();
     let found = regent(&["adopt", "--ssh", first])?;
     let adopted = begun.elapsed();
-    expect(found.contains("nothing is to be done"), found)?;
+    expect(found.contains("cluster.yaml; nothing to do"), found)?;
     let file = std::fs::read_to_string(servers.cluster_file()?)?;
     expect(
         !file.contains("patches") && !file.contains("static pod"),
@@ -269,7 +269,7 @@ fn becomes_highly_available(servers: &Servers, up: impl FnOnce(&Servers) -> Seen
     expect(shared.contains("this would remove m1, m2 from"), shared)?;
 
     let stays = refuses(servers.command(&["replace", "server1"])?, FAILED)?;
-    expect(stays.contains("somebody has installed"), stays)?;
+    expect(stays.contains("this is an adopted node"), stays)?;
     Ok(format!(
         "adopted in {adopted:.1?}, highly available in {took}"
     ))
@@ -321,7 +321,7 @@ pub fn somebody_s_etcd_is_external(image: &NodeImage) -> Seen {
         return Err(format!("three servers, not {addresses:?}").into());
     };
     let found = regent(&["adopt", "--ssh", first])?;
-    expect(found.contains("nothing is to be done"), found)?;
+    expect(found.contains("cluster.yaml; nothing to do"), found)?;
     is_unchanged(&servers)?;
     let told = examined(&servers)?;
     expect(told.contains("etcd"), told)?;

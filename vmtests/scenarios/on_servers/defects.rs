@@ -248,7 +248,7 @@ pub fn somebody_s_certificates_have_all_ended(image: &NodeImage) -> Seen {
     expect(to_do.contains("kubeadm certs renew"), to_do)?;
     let file = std::fs::read_to_string(servers.cluster_file()?)?;
     expect(
-        file.contains("The last day of") && !file.contains("patched"),
+        file.contains("certificate expires on") && !file.contains("patched"),
         file,
     )?;
     names(
@@ -289,7 +289,7 @@ pub fn somebody_s_member_has_no_node(image: &NodeImage) -> Seen {
     )?;
     says(servers.command(&["adopt", "--ssh", &addresses[0]])?)?;
     let lives = refuses(servers.command(&["up"])?, FAILED)?;
-    expect(lives.contains("its member of etcd still listens"), lives)?;
+    expect(lives.contains("its etcd member still listens"), lives)?;
     servers.lose(2)?;
     let left = format!("etcd still lists a member at {}", addresses[2]);
     names(&servers, &[&left, "step `forget member`"])?;

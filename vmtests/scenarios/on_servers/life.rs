@@ -36,7 +36,7 @@ pub fn somebody_s_cluster_outlives_its_first_node(image: &NodeImage) -> Seen {
     let (addresses, _) = servers.addresses();
     servers.on(0, BY_HAND)?;
     let found = regent(&["adopt", "--ssh", &addresses[0]])?;
-    expect(found.contains("nothing is to be done"), found)?;
+    expect(found.contains("cluster.yaml; nothing to do"), found)?;
     is_unchanged(&servers)?;
     servers.deploys(APP)?;
     note("adopted", regent)?;

@@ -89,7 +89,7 @@ pub fn somebody_s_nodes_are_upgraded(image: &NodeImage) -> Seen {
         expect(killed(&up), said(&up))?;
     }
     let closed = refuses(servers.command(&["rollback"])?, FAILED)?;
-    expect(closed.contains("no way back"), closed)?;
+    expect(closed.contains("kubeadm cannot downgrade"), closed)?;
     regent(&["up"])?;
     let took = begun.elapsed();
     is_of(&servers, new)?;

@@ -221,7 +221,7 @@ fn a_replacement_removes_no_other_node() {
         bench.up_without(&["w2"]).await.unwrap();
         bench.up_to(&mistaken(&bench)).await.unwrap_err();
         let told = bench.replace("w1").await.unwrap_err().to_string();
-        assert!(told.contains("w2 would go, too"), "{told}");
+        assert!(told.contains("w2 would be deleted too"), "{told}");
         bench.up().await.unwrap();
         bench.replace("w1").await.unwrap();
         assert_eq!(bench.truth.nodes().len(), 3);

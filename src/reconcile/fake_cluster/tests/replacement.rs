@@ -56,7 +56,7 @@ fn nodes_are_replaced() {
         let told = only.replace("m1").await.unwrap_err().to_string();
         assert!(told.contains("the only copy"), "{told}");
         let told = only.replace("lb1").await.unwrap_err().to_string();
-        assert!(told.contains("without a load balancer"), "{told}");
+        assert!(told.contains("without its only load balancer"), "{told}");
         assert_healthy(&only, "the only node was to be replaced").await;
     });
 }
