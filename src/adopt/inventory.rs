@@ -203,7 +203,8 @@ fn text(value: &Value) -> Option<String> {
     }
 }
 
-/// The jump hosts among arguments of `ssh`: by `-J`, by `ProxyJump`, or by a `ProxyCommand` that is no more than `ssh -W %h:%p HOST`.
+/// The jump hosts among arguments of `ssh`: by `-J`, by `ProxyJump`, or by a `ProxyCommand` that is no more than `ssh
+/// -W %h:%p HOST`.
 fn jump(arguments: &str) -> Result<Option<Jump>, String> {
     let unknown =
         || "regent cannot interpret its SSH arguments; name the jump host with `--jump`".to_owned();

@@ -167,7 +167,8 @@ pub(super) fn parsed(text: &str) -> Option<Value> {
     first.is_object().then_some(first)
 }
 
-/// Returns `controlPlaneEndpoint` of a `ClusterConfiguration`, with the port that kubeadm takes where an address has none.
+/// Returns `controlPlaneEndpoint` of a `ClusterConfiguration`, with the port that kubeadm takes where an address has
+/// none.
 pub(super) fn endpoint(configuration: &Value) -> Option<String> {
     let endpoint = configuration["controlPlaneEndpoint"].as_str()?;
     let whole = match endpoint.contains(':') {

@@ -50,8 +50,8 @@ impl Founded {
 /// The control plane endpoint, as kubeadm's objects name it.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Named {
-    /// `controlPlaneEndpoint` of kubeadm's configuration, `ADDRESS:6443`. Without one kubeadm joins no further control-plane
-    /// node.
+    /// `controlPlaneEndpoint` of kubeadm's configuration, `ADDRESS:6443`. Without one kubeadm joins no further
+    /// control-plane node.
     pub configuration: Option<String>,
     /// The server of `cluster-info`, which a node that joins takes into its kubelet's kubeconfig.
     pub discovery: Option<String>,

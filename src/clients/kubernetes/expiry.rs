@@ -40,8 +40,8 @@ impl Expiry {
         }
     }
 
-    /// Replaces a 401 by the expiry, if the certificate has expired. It also replaces the error about an expired serving certificate,
-    /// because kubeadm issues both on the same day.
+    /// Replaces a 401 by the expiry, if the certificate has expired. It also replaces the error about an expired
+    /// serving certificate, because kubeadm issues both on the same day.
     pub(super) fn explain<B>(
         self,
         answer: Result<Response<B>, BoxError>,
@@ -57,7 +57,8 @@ impl Expiry {
     }
 }
 
-/// Fails if a lab's admin kubeconfig has expired. A missing or damaged file passes: the client that reads it reports that.
+/// Fails if a lab's admin kubeconfig has expired. A missing or damaged file passes: the client that reads it reports
+/// that.
 pub(crate) fn check_admin_kubeconfig(path: &Utf8Path) -> Result<(), KubernetesError> {
     let file = Kubeconfig::read_from(path).ok();
     let user = file.and_then(|file| file.auth_infos.into_iter().next()?.auth_info);

@@ -86,8 +86,8 @@ impl From<NodeStatus> for LabelsAndTaints {
 }
 
 impl LabelsAndTaints {
-    /// Returns the part that can be applied while the node still joins, or none if nothing is urgent. kubeadm's defaults stay until it has
-    /// marked the node.
+    /// Returns the part that can be applied while the node still joins, or none if nothing is urgent. kubeadm's
+    /// defaults stay until it has marked the node.
     pub(crate) fn before_marking(mut self) -> Option<Self> {
         self.labels.remove(CONTROL_PLANE);
         self.removed_labels.clear();
@@ -205,7 +205,8 @@ impl Kubernetes {
         self.patch_node(node.name.as_str(), patch).await
     }
 
-    /// Applies the `old` settings to a new Node, except for the labels and taints that `planned` decides. Returns whether the Node exists.
+    /// Applies the `old` settings to a new Node, except for the labels and taints that `planned` decides. Returns
+    /// whether the Node exists.
     ///
     /// # Errors
     /// When the API does not answer, or rejects the change.
@@ -270,7 +271,8 @@ fn missing(old: &LabelsAndTaints, known: &Node, planned: &[&NodePlan]) -> Option
     Some(patch)
 }
 
-/// Returns the labels to set, and with no value those to remove. Of the new Node's own labels, only kubeadm's are overwritten.
+/// Returns the labels to set, and with no value those to remove. Of the new Node's own labels, only kubeadm's are
+/// overwritten.
 fn label_changes<'a>(
     old: &'a LabelsAndTaints,
     known: &Node,

@@ -1,7 +1,7 @@
 //! Separates the settings that users put on a Node from the state that controllers keep there.
 //!
-//! A stale CNI address or CSI node ID breaks a new node, so controller state is never copied. An annotation with an unknown owner counts
-//! as a user's: any API client may have set it.
+//! A stale CNI address or CSI node ID breaks a new node, so controller state is never copied. An annotation with an
+//! unknown owner counts as a user's: any API client may have set it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -82,7 +82,8 @@ pub(super) fn user_annotations(node: &Node) -> BTreeMap<String, String> {
     annotations
 }
 
-/// Returns the annotation keys that a Kubernetes component wrote, or any client through the `status` subresource, as node agents do.
+/// Returns the annotation keys that a Kubernetes component wrote, or any client through the `status` subresource, as
+/// node agents do.
 fn written_by_controllers(node: &Node) -> BTreeSet<&str> {
     let entries = node.metadata.managed_fields.iter().flatten();
     let entries = entries.filter(|entry| {
@@ -115,7 +116,8 @@ pub(super) fn is_controller_taint(key: &str) -> bool {
     starts_with_any(key, &CONTROLLER_TAINTS) || key.ends_with("/agent-not-ready")
 }
 
-/// True for the key of a label that states a machine's hardware, location or clearance. It may be false on another machine.
+/// True for the key of a label that states a machine's hardware, location or clearance. It may be false on another
+/// machine.
 pub(super) fn describes_machine(key: &str) -> bool {
     let Some((domain, _)) = key.split_once('/') else {
         return false;

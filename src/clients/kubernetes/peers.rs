@@ -37,8 +37,8 @@ impl Peers {
 
     /// Returns the settings for an added node: those on which all peers agree.
     ///
-    /// A single peer does not show whether a setting is meant for the role or for that machine. It passes on only its role labels and the
-    /// removal of kubeadm's defaults.
+    /// A single peer does not show whether a setting is meant for the role or for that machine. It passes on only its
+    /// role labels and the removal of kubeadm's defaults.
     pub(crate) fn inherited(&self) -> LabelsAndTaints {
         let several = self.0.len() > 1;
         let mut labels = self.shared(|peer| &peer.labels);
@@ -69,14 +69,15 @@ impl Peers {
         }
     }
 
-    /// True if a control-plane node with the `inherited` taints keeps kubeadm's: without it, it would accept pods that a peer rejects.
+    /// True if a control-plane node with the `inherited` taints keeps kubeadm's: without it, it would accept pods that
+    /// a peer rejects.
     fn needs_default_taint(&self, inherited: &[String]) -> bool {
         let mut taints = self.0.iter().flat_map(|peer| &peer.taints);
         !inherited.contains(&default_taint()) && taints.any(|taint| !inherited.contains(taint))
     }
 
-    /// Names the labels, annotations and taints that every peer has, with any value, and that `node` lacks. Annotation values may be
-    /// confidential and are left out.
+    /// Names the labels, annotations and taints that every peer has, with any value, and that `node` lacks. Annotation
+    /// values may be confidential and are left out.
     pub(crate) fn lacking_on(&self, node: &NodeStatus) -> Vec<String> {
         let labels = self.common(|peer| peer.labels.keys()).into_iter();
         let labels = labels.filter(|key| !node.labels.contains_key(*key));

@@ -57,7 +57,8 @@ struct Managed {
 }
 
 impl Kubernetes {
-    /// Returns the APIs that this API server was asked for since it started, and that Kubernetes 1.`minor` does not serve.
+    /// Returns the APIs that this API server was asked for since it started, and that Kubernetes 1.`minor` does not
+    /// serve.
     pub async fn removed_apis(&self, minor: u16) -> Result<BTreeSet<RemovedApi>, KubernetesError> {
         let text = self.metrics().await?;
         let requested = text.lines().filter_map(requested);

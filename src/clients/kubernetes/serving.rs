@@ -1,7 +1,8 @@
 //! Certificate signing requests (CSRs) for kubelets' serving certificates.
 //!
-//! With `serverTLSBootstrap`, a kubelet serves nothing until its CSR is approved, and Kubernetes has no approver for these. The certificate is
-//! signed by the cluster's CA, so a CSR with another name in it could impersonate the API server.
+//! With `serverTLSBootstrap`, a kubelet serves nothing until its CSR is approved, and Kubernetes has no approver for
+//! these. The certificate is signed by the cluster's CA, so a CSR with another name in it could impersonate the API
+//! server.
 
 use std::net::Ipv4Addr;
 
@@ -55,8 +56,8 @@ impl ServingRequest {
         self.0.spec.username.as_deref()?.strip_prefix(NODE_USER)
     }
 
-    /// Checks that the request comes from `node` and asks for nothing but its name and `address`. Both must come from the plan: a kubelet
-    /// can put any address into its Node's status.
+    /// Checks that the request comes from `node` and asks for nothing but its name and `address`. Both must come from
+    /// the plan: a kubelet can put any address into its Node's status.
     pub(crate) fn check(&self, node: &str, address: Ipv4Addr) -> Result<(), RequestMismatch> {
         let CertificateSigningRequestSpec {
             groups,

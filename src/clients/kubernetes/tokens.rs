@@ -1,4 +1,5 @@
-//! Service account tokens: those that objects request, and those in Secrets (`kubernetes.io/service-account-token`), which never expire.
+//! Service account tokens: those that objects request, and those in Secrets (`kubernetes.io/service-account-token`),
+//! which never expire.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -10,7 +11,8 @@ use serde_json::{Value, json};
 use super::{Kubernetes, KubernetesError, failed};
 
 impl Kubernetes {
-    /// Returns the longest token lifetime, in seconds, that a live pod or a CSI driver requests, and the name of that object.
+    /// Returns the longest token lifetime, in seconds, that a live pod or a CSI driver requests, and the name of that
+    /// object.
     pub(crate) async fn longest_requested_token(
         &self,
     ) -> Result<Option<(i64, String)>, KubernetesError> {

@@ -1,4 +1,5 @@
-//! What follows an operation that failed half-way: nodes become schedulable again, and the user learns the cluster's state.
+//! What follows an operation that failed half-way: nodes become schedulable again, and the user learns the cluster's
+//! state.
 
 use std::time::Duration;
 

@@ -124,7 +124,8 @@ async fn make_on(site: &Site, node: &NodeName, record: &[u8]) -> Result<Backup, 
     }
 }
 
-/// Copies the script to a node, and returns the command that runs and then removes it. An adopted node also gets the script's binaries.
+/// Copies the script to a node, and returns the command that runs and then removes it. An adopted node also gets the
+/// script's binaries.
 ///
 /// The timer's copy is not used: an older regent may have installed it.
 async fn command(
@@ -150,7 +151,8 @@ fn split(output: &[u8]) -> (&[u8], &[u8]) {
 
 /// Runs the restore's checks on an unencrypted backup, and returns its Kubernetes version.
 ///
-/// During an `up` the node may still match the earlier plan or already the new one. A backup that fits either can be restored.
+/// During an `up` the node may still match the earlier plan or already the new one. A backup that fits either can be
+/// restored.
 fn check(site: &Site, name: &str, archive: &[u8]) -> Result<String, BackupError> {
     let trusted = kubernetes::authority(&site.kubeconfig());
     let read = |plan: &Plan| {

@@ -79,7 +79,8 @@ fn operation<'a>(site: &'a Site, node: &NodeName) -> Operation<'a> {
     }
 }
 
-/// Refuses nodes that the cluster cannot do without, or whose successors could not be created. Returns whether any is a Node.
+/// Refuses nodes that the cluster cannot do without, or whose successors could not be created. Returns whether any is a
+/// Node.
 fn check_replaceable(
     site: &Site,
     image: &NodeImage,

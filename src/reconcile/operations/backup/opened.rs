@@ -271,7 +271,8 @@ fn other_cluster(about: &About, plan: &Plan) -> Option<String> {
     (!is_own).then(|| format!("the cluster {}, not {}", about.cluster, plan.cluster))
 }
 
-/// False if a snapshot ends with a SHA-256 that is not that of its database: `etcdutl snapshot restore` would refuse it.
+/// False if a snapshot ends with a SHA-256 that is not that of its database: `etcdutl snapshot restore` would refuse
+/// it.
 fn has_valid_checksum(snapshot: &[u8]) -> bool {
     // etcd appends 32 bytes to a database whose size is a multiple of 512.
     if snapshot.len() % 512 != 32 {

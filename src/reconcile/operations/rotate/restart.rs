@@ -44,7 +44,8 @@ pub(super) async fn restart_if_stale(
     Ok(true)
 }
 
-/// Waits until a node's API server is ready and the load balancers use it. One that started before `written`, a Unix time, does not count.
+/// Waits until a node's API server is ready and the load balancers use it. One that started before `written`, a Unix
+/// time, does not count.
 pub(in crate::reconcile) async fn await_api_server(
     site: &Site,
     node: &NodePlan,

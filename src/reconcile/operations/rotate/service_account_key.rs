@@ -47,8 +47,8 @@ pub struct Signed {
     pub old_until: Option<Timestamp>,
 }
 
-/// Gives the control plane a new key for service accounts' tokens. The old key stays valid for the longest token lifetime in the cluster, and
-/// for at least 24 hours. A call after that removes it.
+/// Gives the control plane a new key for service accounts' tokens. The old key stays valid for the longest token
+/// lifetime in the cluster, and for at least 24 hours. A call after that removes it.
 ///
 /// # Errors
 /// When a control-plane node does not answer, or its API server does not come back.
@@ -158,7 +158,8 @@ async fn lifetime(
     Ok(chosen)
 }
 
-/// When the last token of the old key expires. Ages are measured by each node's own clock, which may differ from this machine's.
+/// When the last token of the old key expires. Ages are measured by each node's own clock, which may differ from this
+/// machine's.
 async fn needed_until(
     site: &Site,
     nodes: &[&NodePlan],

@@ -12,7 +12,8 @@ use crate::reconcile::actions::load_balancer::NOTICED;
 use crate::reconcile::lookup::session;
 use crate::reconcile::{ReconcileError, Refusal};
 
-/// The minimum wait. The API keeps no record of tokens from the TokenRequest API, and Calico's CNI plugin requests one for 24 hours.
+/// The minimum wait. The API keeps no record of tokens from the TokenRequest API, and Calico's CNI plugin requests one
+/// for 24 hours.
 const DEFAULT: SignedDuration = SignedDuration::from_hours(24);
 
 const MAXIMUM: &str = "--service-account-max-token-expiration";

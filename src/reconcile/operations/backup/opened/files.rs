@@ -99,7 +99,8 @@ impl Files {
         keys.chain(others.map(Ok)).collect()
     }
 
-    /// The cross certificate of a rotated CA. Older backups have it only behind the API server's certificate, from which the repair extracts it.
+    /// The cross certificate of a rotated CA. Older backups have it only behind the API server's certificate, from
+    /// which the repair extracts it.
     fn cross_certificate(&self) -> Option<NodeFile> {
         self.get(CA).filter(|ca| certificate::is_rotated(ca))?;
         let content = self.get(CROSS).or_else(|| self.get(CERTIFICATE))?;
@@ -128,7 +129,8 @@ impl Files {
     }
 }
 
-/// The version in a manifest line such as `image: registry.k8s.io/kube-apiserver:v1.36.3`. The tag may have a vendor's suffix or a digest.
+/// The version in a manifest line such as `image: registry.k8s.io/kube-apiserver:v1.36.3`. The tag may have a vendor's
+/// suffix or a digest.
 fn image_version(line: &str, component: &str) -> Option<KubernetesVersion> {
     let image = line.trim_start_matches([' ', '-']).strip_prefix("image:")?;
     let image = image.split_whitespace().next()?.trim_matches(['"', '\'']);
