@@ -322,14 +322,6 @@ pub(in crate::reconcile) async fn await_etcd(
     Ok(())
 }
 
-/// How long the API may take to answer after etcd has a quorum.
-pub(in crate::reconcile) fn served(driver: crate::config::Driver) -> Duration {
-    match driver {
-        crate::config::Driver::Lxc => Duration::from_secs(90),
-        crate::config::Driver::Qemu => Duration::from_secs(400),
-    }
-}
-
 /// Waits until the API answers through the load balancer.
 pub(in crate::reconcile) async fn await_api(
     site: &Site,
