@@ -1,22 +1,22 @@
-//! The programs of a node that Kubernetes needs there.
+//! The Kubernetes components that a fault can target.
 
 use std::fmt;
 use std::str::FromStr;
 
 use crate::plan::{NodePlan, NodeRole};
 
-/// One of them.
+/// A Kubernetes component of a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Component {
-    /// The node's API server.
+    /// The API server.
     ApiServer,
-    /// Its member of etcd.
+    /// The etcd member.
     Etcd,
-    /// Its kubelet.
+    /// The kubelet.
     Kubelet,
-    /// What runs its containers, which live on without it.
+    /// The container runtime. Containers keep running without it.
     Containerd,
-    /// Its load balancer.
+    /// The load balancer.
     Haproxy,
 }
 
@@ -29,7 +29,12 @@ impl Component {
         Self::Haproxy,
     ];
 
-    /// The name of its process, and of its service if it has one.
+    /// The names of all components, separated by commas.
+    pub(super) fn names() -> String {
+        Self::ALL.map(Self::name).join(", ")
+    }
+
+    /// The name of the component's process, and of its service if it has one.
     pub fn name(self) -> &'static str {
         match self {
             Self::ApiServer => "kube-apiserver",
@@ -40,7 +45,7 @@ impl Component {
         }
     }
 
-    /// Whether a planned node has it.
+    /// Whether a planned node runs the component.
     pub fn runs_on(self, node: &NodePlan) -> bool {
         match self {
             Self::ApiServer => node.role == NodeRole::ControlPlane,
@@ -50,7 +55,7 @@ impl Component {
         }
     }
 
-    /// Whether systemd runs it; the others are pods of kubelet's own.
+    /// Whether the component is a systemd service. The others are static pods.
     pub fn is_service(self) -> bool {
         !matches!(self, Self::ApiServer | Self::Etcd)
     }
@@ -67,8 +72,10 @@ impl FromStr for Component {
     fn from_str(name: &str) -> Result<Self, String> {
         let known = Self::ALL.into_iter().find(|one| one.name() == name);
         known.ok_or_else(|| {
-            let names = Self::ALL.map(Self::name).join(", ");
-            format!("`{name}` is none of {names}")
+            format!(
+                "unknown component `{name}`: expected one of {}",
+                Self::names()
+            )
         })
     }
 }

@@ -1,204 +1,85 @@
-//! What makes a node's life hard from within: done by its own system, over SSH, so that it is the same for containers,
-//! virtual machines and servers as far as their kernels go.
+//! Runs the scripts of in-node faults over SSH. They are the same for containers, virtual machines and servers.
 
 use std::time::Duration;
 
-use super::{Component, Reach, script};
+use super::definition::{Measurement, Trial};
+use super::{Fault, Impairment, Reach, ServerImpact, script};
 use crate::config::Driver;
 use crate::infra::node::{Node, NodeError};
 use crate::infra::provider::{self, Strength};
 use crate::plan::NodePlan;
 
-/// A condition of a running node.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Impairment {
-    /// This share of the packets that it receives is lost, in percent, from 1 to 100.
-    PacketLoss(u8),
-    /// This share of the packets that it sends is lost, in percent, from 1 to 100.
-    OutboundLoss(u8),
-    /// Its member of etcd neither hears the others nor is heard by them. Clients, and the load balancer, still reach its API server.
-    EtcdPartition,
-    /// Every packet that it sends is this late.
-    PacketDelay(Duration),
-    /// Nothing more fits on the disk that etcd, containerd and the kubelet write to.
-    DiskFull,
-    /// What etcd keeps can be read, and nothing be written there.
-    DiskReadOnly,
-    /// Its memory is taken, but for a rest that kubelet calls pressure.
-    MemoryPressure,
-    /// Its clock is ahead by this much.
-    ClockAhead(Duration),
-    /// Its clock is behind by this much.
-    ClockBehind(Duration),
-    /// A component's processes were killed; whoever runs it starts it again.
-    ComponentKill(Component),
-    /// A component's processes stand still.
-    ComponentPause(Component),
-    /// A component that is a service was shut down, and stays so.
-    ComponentStop(Component),
-}
-
-/// Filling a disk writes next to nothing, but an emulated machine is slow at everything.
-const PATIENCE: Duration = Duration::from_secs(120);
+/// The scripts do little work, but an emulated machine is slow at everything.
+const SCRIPT_TIMEOUT: Duration = Duration::from_secs(120);
 
 impl Impairment {
-    /// How far it does to a node what its name says.
+    /// Whether the fault is unsupported on this node, or weaker than its name.
     pub fn strength(self, node: &NodePlan, reach: Reach) -> Strength {
-        use Driver::Lxc;
-        match (self, reach) {
-            (Self::DiskFull, Reach::Lab { driver: Lxc, .. }) => {
-                Strength::Missing("containers share the host's disk; this needs virtual machines")
-            }
-            (Self::ClockAhead(_) | Self::ClockBehind(_), Reach::Lab { driver: Lxc, .. }) => {
-                Strength::Missing("containers share the host's clock; this needs virtual machines")
-            }
-            (Self::DiskFull, Reach::Server { adopted: false, .. }) => {
-                Strength::Missing("the node shares its server's disk, to which others write, too")
-            }
-            (Self::ClockAhead(_) | Self::ClockBehind(_), Reach::Server { adopted: false, .. }) => {
-                Strength::Missing("the node shares its server's clock, by which others go, too")
-            }
-            (Self::MemoryPressure, Reach::Server { .. }) => {
-                Strength::Missing("others on the server need its memory, too")
-            }
-            (
-                Self::PacketLoss(_) | Self::OutboundLoss(_) | Self::PacketDelay(_),
-                Reach::Server { .. },
-            ) => Strength::Weaker(
-                "of the server's packets only those of Kubernetes' own ports are hit",
-            ),
-            (
-                Self::ComponentKill(component)
-                | Self::ComponentPause(component)
-                | Self::ComponentStop(component),
-                _,
-            ) if !component.runs_on(node) => Strength::Missing("the node has no such component"),
-            (Self::EtcdPartition | Self::DiskReadOnly, _) if !node.has_member() => {
-                Strength::Missing("no member of etcd runs there")
-            }
-            (Self::DiskReadOnly, _) => {
-                Strength::Weaker("only what etcd keeps is read-only, not the rest of the disk")
-            }
-            (Self::ComponentStop(component), _) if !component.is_service() => Strength::Missing(
-                "kubelet runs this component and would start it again; it can be killed or paused",
-            ),
-            _ => Strength::Full,
-        }
+        self.definition().strength(node, reach)
     }
 
-    /// Whether it is in force until it is lifted; who was killed is started again.
+    /// Whether the fault stays active until it is reverted. A killed component is restarted.
     pub fn lasts(self) -> bool {
-        !matches!(self, Self::ComponentKill(_))
+        Fault::Within(self).lasts()
     }
 
-    /// Imposes it on a node. What regent needs to get in and lift it is not hit. What was imposed before stays.
+    /// Whether the fault can be measured only while packets go to and from the node.
+    pub(crate) fn needs_traffic(self) -> bool {
+        self.definition().needs_traffic()
+    }
+
+    /// Injects the fault. regent's SSH connection is exempt, and earlier faults stay active.
     ///
     /// # Errors
-    /// When the node cannot be reached, or its kernel lacks what it takes.
+    /// If the node is unreachable, or its kernel lacks a feature.
     pub async fn impose(self, node: &Node, reach: Reach) -> Result<(), NodeError> {
-        run(node, script::impose(self, reach, &provider::limit())).await
+        run(node, script::inject(self, reach, &provider::limit())).await?;
+        Ok(())
     }
 
-    /// Looks whether it is in force: what was measured, and whether that shows it. Packets are lost as they come.
+    /// Measures the fault's effect. Returns a statement, and whether it holds. Packet faults show only with traffic.
     ///
     /// # Errors
-    /// When the node cannot be reached.
+    /// If the node is unreachable.
     pub async fn seen(self, node: &Node, reach: Reach) -> Result<(String, bool), NodeError> {
-        let asked = jiff::Timestamp::now().as_second();
-        let look = node.script(script::look(self, reach)).deadline(PATIENCE);
-        let figure = look.run().await?.trim().parse::<i64>().unwrap_or(-1);
-        let name = node.name();
-        Ok(match self {
-            Self::PacketLoss(_) | Self::OutboundLoss(_) | Self::EtcdPartition => {
-                (format!("{name} has dropped packets ({figure})"), figure > 0)
-            }
-            Self::PacketDelay(_) if matches!(reach, Reach::Server { .. }) => (
-                format!("{name} has held back packets ({figure})"),
-                figure > 0,
-            ),
-            Self::PacketDelay(delay) => (
-                format!("a round trip from {name} takes {figure} ms"),
-                u128::try_from(figure).is_ok_and(|figure| figure >= delay.as_millis()),
-            ),
-            Self::DiskFull => (
-                format!("{name} has {figure} free blocks"),
-                (0..16).contains(&figure),
-            ),
-            Self::DiskReadOnly => (
-                format!("nobody can write where etcd keeps its data on {name}"),
-                figure == 0,
-            ),
-            Self::MemoryPressure => (
-                format!("what was free of {name}'s memory is taken"),
-                figure == 0,
-            ),
-            Self::ClockAhead(ahead) => {
-                let by = figure - jiff::Timestamp::now().as_second();
-                (format!("{name}'s clock is {by} s ahead"), is_off(by, ahead))
-            }
-            // One that could not be read is not behind.
-            Self::ClockBehind(behind) => {
-                let by = if figure > 0 { asked - figure } else { 0 };
-                (
-                    format!("{name}'s clock is {by} s behind"),
-                    is_off(by, behind),
-                )
-            }
-            Self::ComponentKill(component) => (
-                format!("the processes that {component} had on {name} are gone"),
-                figure == 0,
-            ),
-            Self::ComponentPause(component) => (
-                format!("the processes of {component} on {name} stand still"),
-                figure == 0,
-            ),
-            Self::ComponentStop(component) => {
-                (format!("{component} on {name} does not run"), figure == 0)
-            }
-        })
+        let (fault, started) = (self.definition(), jiff::Timestamp::now().as_second());
+        let output = run(node, fault.measure(reach)).await?;
+        Ok(fault.proof(&Measurement {
+            node: node.name(),
+            reach,
+            value: output.trim().parse().unwrap_or(-1),
+            started,
+        }))
     }
 
-    /// Why a node's kernel cannot do it; none where it can, or nobody says.
+    /// Tries on the node whether it can take the fault, and returns the reason if not. No answer gives `None`.
     pub async fn lacking(self, node: &Node, reach: Reach) -> Option<&'static str> {
-        // In a network of its own, which ends with it.
-        let queue = |kind| format!("unshare --net tc qdisc add dev lo root {kind} 2>&1 || true\n");
-        let netem = "the kernel of its nodes has no netem";
-        let (trial, sign, why) = match (self, reach) {
-            (Self::PacketDelay(_), _) => (
-                queue("netem delay 1ms") + &queue("prio"),
-                "kind is unknown",
-                netem,
-            ),
-            (
-                Self::MemoryPressure,
-                Reach::Lab {
-                    driver: Driver::Lxc,
-                    ..
-                },
-            ) => (
-                script::machine_memory(),
-                "scarce",
-                "the machine has less than twice the memory left that this would take",
-            ),
-            (Self::DiskFull | Self::ClockAhead(_) | Self::ClockBehind(_), Reach::Server { .. }) => {
-                (
-                    format!("{} || echo hosted", script::ALONE),
-                    "hosted",
-                    "the server is a container, whose disk and clock are its host's",
-                )
+        let fault = self.definition();
+        let needs_real_server = fault.about().on_server == ServerImpact::WholeServer;
+        let real_server =
+            (needs_real_server && matches!(reach, Reach::Server { .. })).then(|| Trial {
+                script: format!("{} || echo hosted", script::IS_NO_CONTAINER),
+                fails_with: "hosted",
+                reason: "the server is a container, which shares its host's disk and clock",
+            });
+        for trial in real_server.into_iter().chain(fault.trial(reach)) {
+            if run(node, trial.script)
+                .await
+                .ok()?
+                .contains(trial.fails_with)
+            {
+                return Some(trial.reason);
             }
-            _ => return None,
-        };
-        let said = node.script(trial).deadline(PATIENCE).run().await.ok()?;
-        said.contains(sign).then_some(why)
+        }
+        None
     }
 
-    /// Lifts whatever was imposed on a node; the clock of a virtual machine is set to this machine's, to the second.
+    /// Reverts all in-node faults, and sets a virtual machine's clock to this machine's.
     ///
     /// # Errors
-    /// When the node cannot be reached.
+    /// If the node is unreachable.
     pub async fn lift(node: &Node, reach: Reach) -> Result<(), NodeError> {
-        run(node, script::lift()).await?;
+        run(node, script::revert_all()).await?;
         match reach {
             Reach::Lab { driver, .. } => set_clock(node, driver).await,
             Reach::Server { .. } => Ok(()),
@@ -206,39 +87,31 @@ impl Impairment {
     }
 }
 
-/// Whether a clock that is so many seconds ahead, or behind, was put there by `wanted`: an answer takes up to five seconds, and a clock that is right
-/// shows nothing.
-fn is_off(by: i64, wanted: Duration) -> bool {
-    let wanted = i64::try_from(wanted.as_secs()).unwrap_or(i64::MAX);
-    by > 0 && by + 5 > wanted
-}
-
-/// Sets a node's clock to this machine's, to the second, where it is not the same: a virtual machine's stands still with it.
+/// Sets a virtual machine's clock to this machine's, to the second. Its clock stops while it is paused.
 ///
 /// # Errors
-/// When the node cannot be reached.
+/// If the node is unreachable.
 pub async fn set_clock(node: &Node, driver: Driver) -> Result<(), NodeError> {
     if driver == Driver::Lxc {
         return Ok(());
     }
     let now = jiff::Timestamp::now().as_second();
-    run(node, format!("date --set=@{now} >/dev/null\n")).await
+    run(node, format!("date --set=@{now} >/dev/null\n")).await?;
+    Ok(())
 }
 
-async fn run(node: &Node, script: String) -> Result<(), NodeError> {
-    node.script(script).deadline(PATIENCE).run().await?;
-    Ok(())
+async fn run(node: &Node, script: String) -> Result<String, NodeError> {
+    node.script(script).deadline(SCRIPT_TIMEOUT).run().await
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::infra::fault::Fault;
     use crate::plan::derive::tests::planned;
 
-    /// What belongs to others, too, is left alone, and a node without a member of etcd has none that could suffer.
+    /// Shared disks, clocks and memory are left alone, and the etcd faults need a node with an etcd member.
     #[test]
-    fn what_is_not_the_nodes_own_is_missing() {
+    fn faults_on_shared_resources_are_unsupported() {
         let plan = planned(|_| {});
         let [m1, w1] = ["m1", "w1"].map(|name| plan.node(&name.parse().unwrap()).unwrap());
         let missing = |node: &NodePlan, reach: Reach| -> Vec<&'static str> {
@@ -275,22 +148,5 @@ mod tests {
         ];
         assert_eq!(missing(m1, server(false)), shared);
         assert_eq!(missing(m1, server(true)), ["memory-pressure"]);
-    }
-
-    #[test]
-    fn a_clock_that_is_right_is_not_off() {
-        for (by, wanted, off) in [
-            (0, 1, false),
-            (0, 4, false),
-            (-1, 3, false),
-            (1, 1, true),
-            (3, 4, true),
-            (0, 300, false),
-            (295, 300, false),
-            (296, 300, true),
-        ] {
-            let seen = is_off(by, Duration::from_secs(wanted));
-            assert_eq!(seen, off, "{by} s of {wanted} s");
-        }
     }
 }

@@ -1,19 +1,28 @@
-//! What can be done to a node to see what its cluster makes of it: one table for `regent node` and `regent verify`.
+//! The faults that `regent node`, `regent verify` and matrices inject into nodes.
 //!
-//! [`Fault`] names each, how it is injected and reverted, and where it is weaker than its name. Some are the provider's
-//! ([`provider::Fault`](crate::infra::provider::Fault)), from outside; others the node's own system does ([`Impairment`]). What is
-//! in force stands in the lab's record from before it is injected until it is reverted, so that a regent that is killed
-//! leaves nothing behind that nobody knows of.
+//! The provider injects some faults from outside ([`provider::Fault`](crate::infra::provider::Fault)). Commands on the
+//! node cause the others ([`Impairment`]). The `catalogue` module defines both kinds.
+//!
+//! A fault is in the lab's record from before its injection until it is reverted, so it is still known if regent is
+//! killed in between.
 
+mod argument;
+mod catalogue;
 mod component;
-mod force;
+mod definition;
 mod impairment;
+mod injection;
+mod naming;
 mod reach;
 mod script;
-mod table;
 
+pub(crate) use argument::{Arguments, Parameter};
+pub use catalogue::{Fault, Impairment};
 pub use component::Component;
-pub use force::{FaultError, inject, missing, revert, reverted, seen, strength, strength_within};
-pub use impairment::{Impairment, set_clock};
+pub(crate) use definition::{Effect, ServerImpact};
+pub use impairment::set_clock;
+pub(crate) use injection::strength_in_planned_lab;
+pub use injection::{
+    FaultError, inject, missing, revert, reverted, seen, strength, strength_within,
+};
 pub use reach::Reach;
-pub use table::Fault;

@@ -1,42 +1,41 @@
-//! How far a fault within a node may go.
+//! The limits of an in-node fault.
 
 use std::net::Ipv4Addr;
 
 use crate::config::Driver;
-use crate::plan::{NodePlan, Plan};
+use crate::plan::{NodeKind, NodePlan, Plan};
 
-/// What a fault within a node may hit: what is the node's alone.
+/// The resources that an in-node fault may affect: only those that the node does not share.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Reach {
-    /// All of a lab's node.
+    /// A lab node, all of which may be affected.
     Lab {
-        /// The kind of node: containers share the host's disk and clock.
+        /// The lab's driver. Containers share the host's disk and clock.
         driver: Driver,
-        /// From where regent comes by SSH to lift it again, which therefore is not hit.
+        /// The source address of regent's SSH connections, which are exempt so that the fault can be reverted.
         spared: Ipv4Addr,
     },
-    /// What is Kubernetes' on a server that exists: others are reached at the same address.
+    /// A node on an existing server, where other services use the same address.
     Server {
-        /// The address.
+        /// The server's address.
         address: Ipv4Addr,
         /// The port of the control plane endpoint.
         endpoint: u16,
-        /// Whether the node is the server itself, which somebody else has set up. Else it is a container, to which neither disk nor clock
-        /// belong.
+        /// Whether the node is the server itself. Otherwise it is a container without its own disk and clock.
         adopted: bool,
     },
 }
 
 impl Reach {
-    /// That of a fault within a planned node.
+    /// The limits for a planned node.
     pub fn of(plan: &Plan, node: &NodePlan) -> Self {
-        match node.machine {
-            Some(_) => Self::Server {
+        match node.kind() {
+            kind @ (NodeKind::ServerContainer | NodeKind::Adopted) => Self::Server {
                 address: node.address,
                 endpoint: plan.endpoint().port(),
-                adopted: node.adopted,
+                adopted: kind == NodeKind::Adopted,
             },
-            None => Self::Lab {
+            NodeKind::Lab => Self::Lab {
                 driver: plan.driver,
                 spared: plan.network.gateway,
             },

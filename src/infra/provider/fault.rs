@@ -1,32 +1,31 @@
-//! What can be done to a node from outside it.
+//! The faults that a provider injects from outside a node. `infra::fault` has their names and descriptions.
 
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-/// What can be done to a node.
+/// A fault that a provider injects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Fault {
-    /// Power cut: nothing is said to anyone, everything ends at once.
+    /// The node stops at once, and its peers get no FIN or RST.
     PowerCut,
-    /// A container's processes are killed one by one, and peers hear FIN or RST; a virtual machine
-    /// ends with QEMU, which is asked to first.
+    /// A container's processes are killed, and its peers get FIN or RST. A virtual machine's QEMU is asked to exit, and
+    /// then killed.
     Kill,
-    /// Orderly shutdown.
+    /// A clean shutdown.
     Stop,
-    /// The node's processors stop, memory stays.
+    /// The node freezes, and keeps its memory.
     Pause,
-    /// The cable is out: the node lives and hears nobody.
+    /// The node keeps running without a network.
     LinkDown,
-    /// The reset button: a new boot, without a word to anyone.
+    /// The node reboots without a shutdown.
     Reset,
-    /// The disk answers [`SLOW_DISK`] requests a second.
+    /// The disk serves [`SLOW_DISK`] requests per second.
     SlowDisk,
 }
 
-/// What is left of a slowed disk, in requests a second: a worn-out spinning disk, far below what etcd needs (its tuning
-/// guide asks for 50 sequential ones at the least).
+/// The requests per second of a slowed disk. etcd's tuning guide asks for at least 50 sequential ones.
 pub const SLOW_DISK: u64 = 10;
 
 impl Fault {
@@ -41,7 +40,7 @@ impl Fault {
         Self::SlowDisk,
     ];
 
-    /// The verb, for messages: `cut`, `kill`, `stop`…
+    /// A verb for error messages, such as `cut`, `kill` or `stop`.
     pub fn verb(self) -> &'static str {
         match self {
             Self::PowerCut => "cut",
@@ -55,29 +54,29 @@ impl Fault {
     }
 }
 
-/// When a fault on a server that exists ends by itself, should whoever does it never come back.
+/// The time after which a fault on an existing server ends by itself, in case regent never reverts it.
 pub(crate) const LIMIT: Duration = Duration::from_secs(30 * 60);
 
-/// Has it end sooner, for tests that wait for it.
-const VARIABLE: &str = "REGENT_FAULT_LIMIT";
+/// Overrides [`LIMIT`], in seconds, for tests that wait for it.
+const LIMIT_VARIABLE: &str = "REGENT_FAULT_LIMIT";
 
-/// That time, as systemd takes it.
+/// The effective limit, in systemd's notation.
 pub(crate) fn limit() -> String {
-    let set = std::env::var(VARIABLE).ok();
+    let set = std::env::var(LIMIT_VARIABLE).ok();
     let seconds = set
         .and_then(|text| text.parse().ok())
         .unwrap_or(LIMIT.as_secs());
     format!("{seconds}s")
 }
 
-/// How far a fault does on a driver what its name says.
+/// How fully a node supports a fault.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Strength {
-    /// It does.
+    /// The fault does what its name says.
     Full,
-    /// Not quite, and in which way. Stands in the evidence.
+    /// The fault is weaker than its name, in this way. The evidence records it.
     Weaker(&'static str),
-    /// It cannot be done, and why.
+    /// The fault is unsupported, for this reason.
     Missing(&'static str),
 }

@@ -1,4 +1,4 @@
-//! Faults are injected and undone, and waited for.
+//! Injects and reverts faults through libvirt, and waits for the domain's state to follow.
 
 use std::time::{Duration, Instant};
 
@@ -7,15 +7,14 @@ use crate::name::NodeName;
 
 type Result<T> = std::result::Result<T, ProviderError>;
 
-/// libvirt tells of a node's end within some ms of it; a machine that is busy starting others is slower.
-const SETTLE: Duration = Duration::from_secs(15);
+/// libvirt reports a node's end within milliseconds, but later on a host that is busy starting other nodes.
+const STATE_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// A question to libvirt takes a millisecond.
-const POLL: Duration = Duration::from_millis(25);
+/// A state query takes about a millisecond.
+const POLL_INTERVAL: Duration = Duration::from_millis(25);
 
-/// systemd gives a unit 90 s to stop before it kills it; a little more for what comes after. An emulated machine with
-/// a dozen containers took longer than the 90 s already.
-const POWER_OFF: Duration = Duration::from_secs(200);
+/// systemd gives a unit 90 s to stop, and an emulated machine with a dozen containers has needed more than that.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(200);
 
 impl Hypervisor {
     pub(super) async fn impose(&self, node: &NodeName, fault: Fault) -> Result<Instant> {
@@ -24,14 +23,16 @@ impl Hypervisor {
             .blocking(move |inner| inner.inject(&name, fault))
             .await?;
         match fault {
-            // Whoever cuts the power wants to know now; libvirt finds out by itself. The others change no state.
+            // A power cut returns at once, and libvirt notices it by itself. The others do not change the state.
             Fault::PowerCut | Fault::LinkDown | Fault::Reset | Fault::SlowDisk => {}
             Fault::Kill => self.bury(node).await?,
             Fault::Stop => {
-                self.settle(node, DomainState::Off, POWER_OFF).await?;
+                self.settle(node, DomainState::Off, SHUTDOWN_TIMEOUT)
+                    .await?;
             }
             Fault::Pause => {
-                self.settle(node, DomainState::Paused, SETTLE).await?;
+                self.settle(node, DomainState::Paused, STATE_TIMEOUT)
+                    .await?;
             }
         }
         Ok(before)
@@ -43,33 +44,34 @@ impl Hypervisor {
         self.blocking(move |inner| inner.heal(&name)).await
     }
 
-    /// Waits until libvirt has heard of the death of a node that is dead; it would not start it before. One that does not hear of it
-    /// is told: seen once in some hundred cuts, a container whose processes were gone and that libvirt had running minutes later.
+    /// Waits until libvirt has noticed that a dead node is off, because it refuses to start the node before that.
+    /// Destroys the domain if libvirt does not notice. About once in several hundred power cuts, it reports a
+    /// container as running minutes after its processes are gone.
     pub(super) async fn bury(&self, node: &NodeName) -> Result<()> {
         let name = node.clone();
-        let unheard = self
+        let unnoticed = self
             .blocking(move |inner| {
                 let domain = inner.domain(&name);
                 let state = inner.state(&domain)?;
                 Ok(state.is_active() && inner.driver.find(&inner.place, &domain)?.is_none())
             })
             .await?;
-        if !unheard {
+        if !unnoticed {
             return Ok(());
         }
-        match self.settle(node, DomainState::Off, SETTLE).await {
+        match self.settle(node, DomainState::Off, STATE_TIMEOUT).await {
             Err(ProviderError::Deadline { .. }) => {
                 let name = node.clone();
                 self.blocking(move |inner| inner.libvirt.destroy(&inner.domain(&name)))
                     .await?;
-                self.settle(node, DomainState::Off, SETTLE).await
+                self.settle(node, DomainState::Off, STATE_TIMEOUT).await
             }
-            told => told,
+            result => result,
         }
     }
 
     /// Waits for a node's domain to reach a state.
-    async fn settle(&self, node: &NodeName, wanted: DomainState, patience: Duration) -> Result<()> {
+    async fn settle(&self, node: &NodeName, wanted: DomainState, timeout: Duration) -> Result<()> {
         let begun = Instant::now();
         loop {
             let name = node.clone();
@@ -78,15 +80,15 @@ impl Hypervisor {
             if last == wanted {
                 return Ok(());
             }
-            if begun.elapsed() > patience {
+            if begun.elapsed() > timeout {
                 return Err(ProviderError::Deadline {
                     node: node.clone(),
                     wanted,
                     last,
-                    waited: patience,
+                    waited: timeout,
                 });
             }
-            tokio::time::sleep(POLL).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 }

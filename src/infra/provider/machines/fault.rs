@@ -1,4 +1,4 @@
-//! What is done to the nodes, and what to machines that are nodes themselves.
+//! Injects faults into regent's containers on servers, and into adopted servers.
 
 use std::time::Instant;
 
@@ -9,32 +9,31 @@ use crate::name::NodeName;
 
 type Result<T> = std::result::Result<T, ProviderError>;
 
-const DOING: &str = "doing a fault to its node";
+const OPERATION: &str = "injecting a fault into its node";
 
-/// How far a fault does what its name says: to a node of regent's own, or to a machine that somebody else has set up as one.
+/// How fully a fault is supported on regent's own container, or on an `adopted` server.
 pub(super) fn strength(fault: Fault, adopted: bool) -> Strength {
     match fault {
         Fault::Reset if adopted => Strength::Full,
         _ if adopted => Strength::Missing(
-            "the node is a server that somebody else has set up, and nobody would wake it again; take its reset, its packets or a component",
+            "regent could not start an adopted server again; use `reset`, a packet fault or a component fault",
         ),
         Fault::PowerCut => Strength::Weaker(
-            "the machine itself lives on: nobody hears it, and its page cache survives, so data that was written but not synced is \
-             not lost",
+            "the server is unreachable but keeps running, so its page cache survives and unsynced data is not lost",
         ),
         Fault::Kill => Strength::Weaker(
-            "the node's processes are killed and its peers are told (FIN, RST); the machine and its page cache live on",
+            "the node's processes are killed and its peers get FIN or RST; the server and its page cache survive",
         ),
         Fault::Pause => Strength::Weaker(
-            "the node's processes are frozen, while the machine's kernel goes on to answer for them",
+            "the node's processes are frozen, but the server's kernel still accepts connections for them",
         ),
-        Fault::LinkDown => Strength::Weaker("the machine still hears whoever does this to it"),
+        Fault::LinkDown => Strength::Weaker("the server still accepts regent's SSH connection"),
         Fault::Reset => {
-            Strength::Weaker("the node boots again, and not its machine, whose page cache survives")
+            Strength::Weaker("only the node reboots; the server and its page cache survive")
         }
         Fault::Stop => Strength::Full,
         Fault::SlowDisk => {
-            Strength::Missing("the node shares its server's disk, to which others write, too")
+            Strength::Missing("the node shares its server's disk with other workloads")
         }
     }
 }
@@ -65,15 +64,17 @@ impl Inner {
             });
         }
         if machine.is_adopted() {
-            if machine.call(DOING, "has_reset")?.trim() != "yes" {
-                return Err(missing("it is a container, or its kernel has no SysRq"));
+            if machine.call(OPERATION, "has_reset")?.trim() != "yes" {
+                return Err(missing(
+                    "the server is a container, or its kernel has no SysRq",
+                ));
             }
             let before = Instant::now();
-            machine.call(DOING, "reset_host")?;
+            machine.call(OPERATION, "reset_host")?;
             return Ok(before);
         }
         let limit = limit();
-        let fault_to = |what: &str| machine.call(DOING, &format!("fault {limit} {what}"));
+        let fault_to = |what: &str| machine.call(OPERATION, &format!("fault {limit} {what}"));
         let before = Instant::now();
         let change = match fault {
             Fault::PowerCut => {
@@ -84,9 +85,9 @@ impl Inner {
                 fault_to("end")?;
                 Some(("stopped", DomainState::Off))
             }
-            // It takes as long as its services.
+            // A shutdown takes as long as the node's services need to stop.
             Fault::Stop => {
-                machine.send(DOING, &["fault", &limit, "stop"], |_| Ok(()))?;
+                machine.send(OPERATION, &["fault", &limit, "stop"], |_| Ok(()))?;
                 Some(("shutdown", DomainState::Off))
             }
             Fault::Pause => {
@@ -101,7 +102,7 @@ impl Inner {
                 fault_to("reset")?;
                 None
             }
-            Fault::SlowDisk => return Err(missing("nobody has taught it how")),
+            Fault::SlowDisk => return Err(missing("it is not supported on servers")),
         };
         if let Some((change, state)) = change {
             self.tell(node, change, state);
@@ -114,9 +115,9 @@ impl Inner {
 mod tests {
     use super::*;
 
-    /// Nobody gives a server back its power, or wakes it.
+    /// regent cannot power an adopted server on, or resume it.
     #[test]
-    fn a_server_is_not_done_what_it_does_not_come_back_from() {
+    fn an_adopted_server_gets_only_faults_that_end_by_themselves() {
         let done = |adopted| {
             let done = |fault: &Fault| !matches!(strength(*fault, adopted), Strength::Missing(_));
             Fault::ALL.into_iter().filter(done).collect::<Vec<_>>()

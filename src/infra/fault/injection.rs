@@ -1,4 +1,4 @@
-//! Faults come into force and go out of it.
+//! Injects and reverts faults, and keeps the lab's record of active faults.
 
 use std::time::{Duration, Instant};
 
@@ -7,25 +7,25 @@ use tokio::sync::Mutex;
 use super::{Fault, Impairment, Reach};
 use crate::infra::lab::{ActiveFault, LabError};
 use crate::infra::node::{Node, NodeError};
-use crate::infra::provider::{self, ProviderError, Strength};
+use crate::infra::provider::{self, Capabilities, ProviderError, Strength};
 use crate::infra::site::Site;
 use crate::name::NodeName;
 use crate::plan::{NodePlan, Plan};
 
-/// How long a node that is given back may take until it answers: an emulated machine boots for a minute or more.
-const BOOT: Duration = Duration::from_secs(180);
+/// How long a healed node may take to answer. An emulated machine boots for a minute or more.
+const BOOT_TIMEOUT: Duration = Duration::from_secs(180);
 
-/// Whose turn it is to have its memory taken: whether the machine can spare it is seen once it has lost that of the node before.
-static MEMORY: Mutex<()> = Mutex::const_new(());
+/// Held while a fault that nodes must get one at a time is checked and injected.
+static SERIAL: Mutex<()> = Mutex::const_new(());
 
-/// Why a fault was not injected or reverted.
+/// Why a fault could not be injected or reverted.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum FaultError {
-    /// The provider refused.
+    /// The provider failed or refused.
     #[error(transparent)]
     Provider(#[from] ProviderError),
-    /// The node did not do it, or cannot be reached.
+    /// A command on the node failed, or the node is unreachable.
     #[error(transparent)]
     Node(#[from] NodeError),
     /// The lab's record could not be written.
@@ -34,20 +34,23 @@ pub enum FaultError {
     /// The cluster has no such node.
     #[error("the cluster has no node `{0}`")]
     NoNode(NodeName),
-    /// It cannot be done here.
-    #[error("{node}: {fault} is missing: {why}")]
+    /// The node does not support the fault.
+    #[error("cannot inject {fault} on {node}: {why}")]
     Missing {
         /// The node.
         node: NodeName,
         /// The fault's name.
         fault: &'static str,
-        /// Why it cannot.
+        /// The reason.
         why: &'static str,
     },
 }
 
-/// A node, what is planned of it, and how far a fault within it may go. An `up` that has not ended well may have been adding it.
-fn known<'a>(site: &'a Site, name: &NodeName) -> Result<(&'a Node, NodePlan, Reach), FaultError> {
+/// Finds a node in the plan, or else in the record: a failed `up` may have been adding it.
+fn find_node<'a>(
+    site: &'a Site,
+    name: &NodeName,
+) -> Result<(&'a Node, NodePlan, Reach), FaultError> {
     let planned = site.plan.node(name).cloned();
     let planned = planned.or_else(|| site.lab.record().node(name).cloned());
     match (site.node(name), planned) {
@@ -59,60 +62,69 @@ fn known<'a>(site: &'a Site, name: &NodeName) -> Result<(&'a Node, NodePlan, Rea
     }
 }
 
-/// How far a fault does to a node what its name says.
+/// Whether a fault is unsupported on a node, or weaker than its name.
 ///
 /// # Errors
-/// When the cluster has no such node.
+/// If the cluster has no such node.
 pub fn strength(site: &Site, name: &NodeName, fault: Fault) -> Result<Strength, FaultError> {
-    let (_, planned, _) = known(site, name)?;
+    let (_, planned, _) = find_node(site, name)?;
     Ok(match fault {
         Fault::Outside(fault) => site.provider.strength(name, fault),
         Fault::Within(impairment) => strength_within(&site.plan, &planned, impairment),
     })
 }
 
-/// The same of a fault within a node, which the plan tells: the cluster need not be there.
+/// The [`strength`] of an in-node fault. It follows from the plan, so the cluster need not exist.
 pub fn strength_within(plan: &Plan, node: &NodePlan, impairment: Impairment) -> Strength {
-    match impairment {
-        Impairment::EtcdPartition if node.has_member() && plan.etcd_nodes().count() < 2 => {
-            Strength::Missing("etcd has no other member")
-        }
-        _ => impairment.strength(node, Reach::of(plan, node)),
+    match impairment.definition().unsupported_in(plan, node) {
+        Some(why) => Strength::Missing(why),
+        None => impairment.strength(node, Reach::of(plan, node)),
     }
 }
 
-/// Why a fault cannot be done to a node; none where it can. What depends on the node's kernel is tried there.
+/// The [`strength`] of any fault in a lab that does not exist yet, as far as its plan shows.
+pub(crate) fn strength_in_planned_lab(plan: &Plan, node: &NodePlan, fault: Fault) -> Strength {
+    match fault {
+        Fault::Within(impairment) => strength_within(plan, node, impairment),
+        Fault::Outside(_) if Capabilities::of(plan).own_kernel => Strength::Full,
+        Fault::Outside(fault) => provider::strength_in_a_container(fault),
+    }
+}
+
+/// Why a node cannot take a fault, or `None` if it can. Requirements on the kernel are tried on the node.
 pub async fn missing(site: &Site, name: &NodeName, fault: Fault) -> Option<&'static str> {
     match (strength(site, name, fault).ok()?, fault) {
         (Strength::Missing(why), _) => Some(why),
         (_, Fault::Within(impairment)) => {
-            let (node, _, reach) = known(site, name).ok()?;
+            let (node, _, reach) = find_node(site, name).ok()?;
             impairment.lacking(node, reach).await
         }
         (_, Fault::Outside(_)) => None,
     }
 }
 
-/// Looks whether a condition of a node is in force: what was measured there, and whether that shows it.
+/// Measures an in-node fault's effect. Returns a statement, and whether it holds.
 ///
 /// # Errors
-/// When the cluster has no such node, or it cannot be reached.
+/// If the cluster has no such node, or the node is unreachable.
 pub async fn seen(
     site: &Site,
     name: &NodeName,
     impairment: Impairment,
 ) -> Result<(String, bool), FaultError> {
-    let (node, _, reach) = known(site, name)?;
+    let (node, _, reach) = find_node(site, name)?;
     Ok(impairment.seen(node, reach).await?)
 }
 
-/// Injects a fault; returns the instant just before. It is on record before it is in force.
+/// Records a fault and then injects it. Returns the instant just before the injection.
 ///
 /// # Errors
-/// When it cannot be done, or was not.
+/// If the node does not support the fault, or the injection fails.
 pub async fn inject(site: &Site, name: &NodeName, fault: Fault) -> Result<Instant, FaultError> {
     let _turn = match fault {
-        Fault::Within(Impairment::MemoryPressure) => Some(MEMORY.lock().await),
+        Fault::Within(impairment) if impairment.definition().is_serial() => {
+            Some(SERIAL.lock().await)
+        }
         _ => None,
     };
     if let Some(why) = missing(site, name, fault).await {
@@ -137,7 +149,7 @@ pub async fn inject(site: &Site, name: &NodeName, fault: Fault) -> Result<Instan
             injected.map_err(FaultError::from)
         }
         Fault::Within(impairment) => {
-            let (node, _, reach) = known(site, name)?;
+            let (node, _, reach) = find_node(site, name)?;
             let before = Instant::now();
             let imposed = impairment.impose(node, reach).await;
             imposed.map(|()| before).map_err(FaultError::from)
@@ -147,45 +159,49 @@ pub async fn inject(site: &Site, name: &NodeName, fault: Fault) -> Result<Instan
         injected
         && !recorded
     {
-        // Refused before anything was done.
+        // The provider refused before it changed anything.
         site.lab.fault_reverted(name, Some(fault.name()))?;
     }
     if injected.is_ok() && fault == Fault::Outside(provider::Fault::Reset) {
-        // It boots, and its cable and its disk are as they were.
-        over(site, name, |fault| matches!(fault, Fault::Within(_)))?;
+        // The reboot ends the in-node faults. A link that is down and a slow disk stay as they were.
+        record_ended(site, name, |fault| matches!(fault, Fault::Within(_)))?;
     }
     injected
 }
 
-/// Reverts whatever was done to a node, and returns when it answers again.
+/// Reverts all faults of a node, and waits until it answers.
 ///
 /// # Errors
-/// When it was not, or the node does not answer.
+/// If a fault cannot be reverted, or the node does not answer.
 pub async fn revert(site: &Site, name: &NodeName) -> Result<(), FaultError> {
-    let (node, _, reach) = known(site, name)?;
-    // An adopted server may still boot, and has nothing that is healed from outside.
+    let (node, _, reach) = find_node(site, name)?;
+    // An adopted server may still be booting, and has no fault for the provider to revert.
     if !matches!(reach, Reach::Server { adopted: true, .. }) {
         site.provider.heal(name).await?;
     }
-    node.wait_reachable(BOOT).await?;
+    node.wait_reachable(BOOT_TIMEOUT).await?;
     Impairment::lift(node, reach).await?;
     site.lab.fault_reverted(name, None)?;
     Ok(())
 }
 
-/// Records that a node's provider has healed it, as a start does: nothing that was done to it from outside is in force any more. Where it `booted`
-/// by that, nothing at all is: whatever a node's own system does to it ends with that. Returns whether anything was.
+/// Records that the provider has healed or started a node, which ends its outside faults. If the node `booted`, its
+/// in-node faults have ended too. Returns whether any of these faults was active.
 ///
 /// # Errors
-/// When the record cannot be written.
+/// If the record cannot be written.
 pub fn reverted(site: &Site, name: &NodeName, booted: bool) -> Result<bool, LabError> {
-    over(site, name, |fault| {
+    record_ended(site, name, |fault| {
         booted || matches!(fault, Fault::Outside(_))
     })
 }
 
-/// Records that these faults of a node are over; whether any was in force.
-fn over(site: &Site, name: &NodeName, these: impl Fn(Fault) -> bool) -> Result<bool, LabError> {
+/// Removes the matching faults of a node from the record. Returns whether any was active.
+fn record_ended(
+    site: &Site,
+    name: &NodeName,
+    these: impl Fn(Fault) -> bool,
+) -> Result<bool, LabError> {
     let mut any = false;
     for fault in Fault::ALL.into_iter().filter(|fault| these(*fault)) {
         any |= site.lab.fault_reverted(name, Some(fault.name()))?;

@@ -1,0 +1,78 @@
+//! `disk-read-only`: a read-only overlay covers etcd's directory, even if a pod mounts it for writing.
+//!
+//! etcd already has its files open, so it is killed, as its next write would have ended it.
+
+use crate::infra::fault::Reach;
+use crate::infra::fault::definition::{
+    About, Effect, InNodeFault, Measurement, Revert, ServerImpact, Stage,
+};
+use crate::infra::fault::script::STATE_DIR;
+use crate::infra::provider::Strength;
+use crate::plan::NodePlan;
+
+/// The mount source that identifies the overlay.
+const READ_ONLY: &str = "regent-read-only";
+
+pub(super) struct DiskReadOnly;
+
+impl InNodeFault for DiskReadOnly {
+    fn about(&self) -> About {
+        About {
+            name: "disk-read-only",
+            alias: Some("write-protect"),
+            help: "Make etcd's data directory read-only",
+            parameter: None,
+            effect: Effect::Degraded,
+            on_server: ServerImpact::NodeOnly,
+        }
+    }
+
+    fn describe(&self, node: &str) -> String {
+        format!("{node} has etcd's data on a read-only disk")
+    }
+
+    fn strength(&self, node: &NodePlan, _: Reach) -> Strength {
+        match node.has_member() {
+            true => Strength::Weaker(
+                "only etcd's data directory is read-only, not the rest of the disk",
+            ),
+            false => Strength::Missing("the node runs no etcd member"),
+        }
+    }
+
+    fn inject(&self, _: Reach) -> String {
+        format!(
+            "mkdir -p {STATE_DIR}/nothing\n\
+             grep -q '^{READ_ONLY} ' /proc/mounts ||\n\
+             mount -t overlay -o lowerdir=/var/lib/etcd:{STATE_DIR}/nothing {READ_ONLY} /var/lib/etcd\n\
+             pkill --signal KILL --exact --ns $$ --nslist net etcd || true\n"
+        )
+    }
+
+    fn revert(&self) -> Revert {
+        Revert {
+            stage: Stage::Disk,
+            commands: format!(
+                "! grep -q '^{READ_ONLY} ' /proc/mounts || umount --lazy /var/lib/etcd\n"
+            ),
+            ..Revert::default()
+        }
+    }
+
+    fn measure(&self, _: Reach) -> String {
+        // Counts the mount namespaces in which a write succeeds: the node's own, and that of etcd's pod.
+        "for root in '' $(pgrep --exact --ns $$ --nslist net etcd | sed 's|.*|/proc/&/root|'); do\n\
+         file=$root/var/lib/etcd/.regent-probe\n\
+         ! touch $file 2>/dev/null || { rm -f $file; echo $root; }\n\
+         done | wc -l"
+            .to_owned()
+    }
+
+    fn proof(&self, measured: &Measurement<'_>) -> (String, bool) {
+        let node = measured.node;
+        (
+            format!("etcd's data directory on {node} refuses writes"),
+            measured.value == 0,
+        )
+    }
+}
