@@ -65,6 +65,7 @@
   hold: 5s
   expect: survives
   short: true
+# `restart` is the earlier spelling of `restart-load-balancer`.
 - faults: [restart]
   targets: [lb1]
   expect: survives

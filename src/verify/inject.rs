@@ -1,22 +1,22 @@
-//! The fault of a run: whom it hits, and how it is injected. [`proof`] shows that it took effect and lasted, [`back`] reverts
-//! it and waits for the node.
+//! Resolves a run's target and injects its fault. [`proof`] shows that the fault took effect and lasted. [`revert`]
+//! reverts it and waits for the node.
 
-mod back;
 mod proof;
+mod revert;
 
 use std::time::{Duration, Instant};
 
 use futures::future::join_all;
 
 pub(super) use self::proof::BOOT_ID;
-use self::proof::{Ends, ends, fell_silent};
+use self::proof::fell_silent;
 use super::api::Api;
 use super::etcd::Etcd;
 use super::evidence::{FaultRecord, Proof};
 use super::operation::in_brief;
 use super::scenario::{Fault, Scenario, Target};
 use super::workload;
-use crate::infra::fault::{self, Component, FaultError, Impairment};
+use crate::infra::fault::{self, Component, Effect, FaultError, Impairment};
 use crate::infra::node::{Node, NodeError};
 use crate::infra::provider::{self, DomainChange, DomainState, ProviderError, Strength};
 use crate::infra::site::Site;
@@ -25,65 +25,65 @@ use crate::plan::{NodePlan, NodeRole};
 use crate::reconcile;
 use regent_load::Endpoint;
 
-/// libvirt reports a death within milliseconds to two seconds; five times that is another matter.
-const DEATH_NOTICE: Duration = Duration::from_secs(10);
+/// libvirt reports that a domain has stopped within two seconds. This allows five times as long.
+const EVENT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A living node answers a handshake in milliseconds, a busy one in a second.
-const ANSWER: Duration = Duration::from_secs(2);
+/// A running node answers a handshake in milliseconds, or in a second if it is busy.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Between two looks at a node that comes back: a small part of the seconds that it takes.
-const PAUSE: Duration = Duration::from_millis(250);
+/// The pause between two checks of a node that takes seconds to come back.
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-/// A restart of haproxy takes milliseconds; systemd kills it after 90 s at the latest.
-const RESTART: Duration = Duration::from_secs(100);
+/// haproxy restarts in milliseconds, but systemd waits up to 90 s before it kills a stuck process.
+const RESTART_TIMEOUT: Duration = Duration::from_secs(100);
 
-/// Why a fault could not be applied or undone.
+/// Why a fault could not be injected or reverted.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub(super) enum InjectError {
-    /// Nobody fits the target.
-    #[error("no node is the target `{0}` now")]
+    /// No node matches the target.
+    #[error("no node currently matches the target `{0}`")]
     NoTarget(Target),
-    /// It was not injected, or not reverted.
+    /// The injection or the revert failed.
     #[error(transparent)]
     Fault(#[from] FaultError),
-    /// The provider does not say what became of the node.
+    /// The provider did not report the node's state.
     #[error(transparent)]
     Provider(#[from] ProviderError),
     /// The load balancer's service could not be restarted.
     #[error("cannot restart the load balancer")]
     Restart(#[from] NodeError),
     /// The node did not come back.
-    #[error("{node} was not back after {} s: {missing}", back::RETURN.as_secs())]
+    #[error("{node} did not recover within {} s: {missing}", revert::RECOVERY_TIMEOUT.as_secs())]
     Return {
-        /// Which node.
+        /// The node.
         node: NodeName,
-        /// What was missing at the last look.
+        /// What was wrong at the last check.
         missing: &'static str,
     },
 }
 
-/// A fault that was applied.
+/// An injected fault.
 pub(super) struct Applied {
-    /// Just before.
+    /// The instant just before the injection.
     pub(super) before: Instant,
-    /// What shows that it bit.
+    /// The checks that it took effect.
     pub(super) proofs: Vec<Proof>,
 }
 
-/// What a fault works on.
+/// The cluster and clients that a fault is injected and checked with.
 pub(super) struct Injector<'a> {
     pub(super) site: &'a Site,
     pub(super) etcd: &'a Etcd,
     pub(super) api: &'a Api,
     pub(super) endpoint: &'a Endpoint,
     pub(super) namespace: &'a str,
-    /// Whether a command is under way, which may make the node anew that is hit.
+    /// Whether a command is running, which may recreate the target node.
     pub(super) amid_command: bool,
 }
 
 impl Injector<'_> {
-    /// Says what the scenario's fault is, now: targets such as the etcd leader are settled here.
+    /// Resolves the scenario's target, such as the etcd leader, to the nodes that match it now.
     pub(super) async fn choose(&self, scenario: &Scenario) -> Result<FaultRecord, InjectError> {
         let (fault, target) = match &scenario.fault {
             Fault::RestartLoadBalancer => {
@@ -99,17 +99,17 @@ impl Injector<'_> {
         let none = || InjectError::NoTarget(target.clone());
         let holders = reconcile::endpoint_holders(self.site).await;
         let leader = self.etcd.view().await.leader().cloned();
-        let hit = self.whom(target, &holders, leader.as_ref()).await;
+        let hit = self.resolve(target, &holders, leader.as_ref()).await;
         let (node, others) = hit.split_first().ok_or_else(none)?;
         let weakness = match fault::strength(self.site, node, fault)? {
             Strength::Weaker(how) => Some(how),
             Strength::Full | Strength::Missing(_) => None,
         };
-        let mut said = Vec::new();
+        let mut descriptions = Vec::new();
         for node in &hit {
             let planned = self.site.plan.node(node).ok_or_else(none)?;
             let (leads, holds) = (leader.as_ref() == Some(node), holders.contains(node));
-            said.push(words(planned, leads, holds, fault));
+            descriptions.push(describe(planned, leads, holds, fault));
         }
         let silent = fault.is_silent(self.site.plan.driver);
         Ok(FaultRecord {
@@ -119,12 +119,12 @@ impl Injector<'_> {
             node: Some(node.clone()),
             others: others.to_vec(),
             weakness: weakness.map(str::to_owned),
-            ..FaultRecord::of(scenario, said.join(", "))
+            ..FaultRecord::of(scenario, descriptions.join(", "))
         })
     }
 
-    /// The nodes that are a target now; none where nobody is.
-    async fn whom(
+    /// The nodes that match a target now, which may be none.
+    async fn resolve(
         &self,
         target: &Target,
         holders: &[NodeName],
@@ -171,7 +171,7 @@ impl Injector<'_> {
         one.into_iter().collect()
     }
 
-    /// Applies the fault, and looks whether it bit.
+    /// Injects the fault, and checks that it took effect.
     pub(super) async fn inject(
         &self,
         scenario: &Scenario,
@@ -180,11 +180,11 @@ impl Injector<'_> {
         let Fault::Node { fault, .. } = &scenario.fault else {
             return self.restart().await;
         };
-        // All are looked at before the first is hit, and then hit at the same moment.
-        let looks = chosen.hit().map(|node| self.was_silent(node, *fault));
-        let silent = join_all(looks).await;
+        // Check all nodes before the first injection, and then inject into all at once.
+        let checks = chosen.hit().map(|node| self.was_silent(node, *fault));
+        let silent = join_all(checks).await;
         let hit = chosen.hit().zip(silent);
-        let hit = hit.map(|(node, was_silent)| self.into(node, *fault, was_silent));
+        let hit = hit.map(|(node, was_silent)| self.inject_into(node, *fault, was_silent));
         let all = each(hit).await?;
         let before = all.iter().map(|applied| applied.before).min();
         Ok(Applied {
@@ -193,25 +193,24 @@ impl Injector<'_> {
         })
     }
 
-    /// Whether a node is silent although its link is up: then its silence proves nothing. A busy one is late now and then, so it is asked twice; a
-    /// command that is under way may have ended its API server for a moment.
+    /// Whether a node is unreachable before its link goes down, in which case its silence proves nothing. It is tried
+    /// twice, because a busy node can be late. The check is skipped during a command, which may restart the API server.
     async fn was_silent(&self, node: &NodeName, fault: fault::Fault) -> bool {
-        let unplugs =
-            matches!(fault, fault::Fault::Outside(outside) if ends(outside) == Ends::Link);
+        let unplugs = fault.about().effect == Effect::Unreachable;
         unplugs && !self.amid_command && self.silent(node).await && self.silent(node).await
     }
 
-    async fn into(
+    async fn inject_into(
         &self,
         node: &NodeName,
         fault: fault::Fault,
         was_silent: bool,
     ) -> Result<Applied, InjectError> {
         match fault {
-            fault::Fault::Outside(outside) => self.outside(node, outside, was_silent).await,
+            fault::Fault::Outside(outside) => self.inject_outside(node, outside, was_silent).await,
             fault::Fault::Within(impairment) => {
                 let before = fault::inject(self.site, node, fault).await?;
-                let proof = self.seen(node, impairment).await;
+                let proof = self.await_proof(node, impairment).await;
                 Ok(Applied {
                     before,
                     proofs: vec![proof],
@@ -220,7 +219,7 @@ impl Injector<'_> {
         }
     }
 
-    async fn outside(
+    async fn inject_outside(
         &self,
         node: &NodeName,
         fault: provider::Fault,
@@ -230,14 +229,16 @@ impl Injector<'_> {
         let mut changes = provider.changes().await?;
         let boot = provider.boot_identity(node).await?;
         let measured = self.measure(node, fault).await;
-        let ends = ends(fault);
+        let effect = fault::Fault::Outside(fault).about().effect;
         let before = fault::inject(self.site, node, fault::Fault::Outside(fault)).await?;
         let noticed = async {
             loop {
                 match changes.recv().await {
                     Ok(DomainChange {
-                        node: who, state, ..
-                    }) if who == *node && state != DomainState::Running => {
+                        node: changed,
+                        state,
+                        ..
+                    }) if changed == *node && state != DomainState::Running => {
                         return true;
                     }
                     Ok(_) | Err(tokio::sync::broadcast::error::RecvError::Lagged(_)) => {}
@@ -245,23 +246,26 @@ impl Injector<'_> {
                 }
             }
         };
-        // What leads there takes a connection before the node refuses it, which looks like an answer. The end of its process is proven below.
+        // A tunnel accepts a connection before the node refuses it, which checks like an answer. In that case the end of
+        // the node's process is the proof.
         let refuses = self.site.lab.is_remote()
             && !fault::Fault::Outside(fault).is_silent(self.site.plan.driver);
         let (silent, noticed) = futures::join!(
             async {
-                match ends {
-                    Ends::Nothing => None,
-                    Ends::Process if refuses => None,
-                    Ends::Link | Ends::Domain | Ends::Process => Some(self.silent(node).await),
+                match effect {
+                    Effect::Degraded | Effect::Momentary => None,
+                    Effect::Off if refuses => None,
+                    Effect::Unreachable | Effect::Paused | Effect::Off => {
+                        Some(self.silent(node).await)
+                    }
                 }
             },
             async {
-                // The domain of an unplugged node runs on.
-                let told = tokio::time::timeout(DEATH_NOTICE, noticed);
-                match ends {
-                    Ends::Nothing | Ends::Link => None,
-                    Ends::Domain | Ends::Process => Some(told.await.unwrap_or(false)),
+                // A node without a link keeps running.
+                let reported = tokio::time::timeout(EVENT_TIMEOUT, noticed);
+                match effect {
+                    Effect::Degraded | Effect::Momentary | Effect::Unreachable => None,
+                    Effect::Paused | Effect::Off => Some(reported.await.unwrap_or(false)),
                 }
             }
         );
@@ -271,7 +275,7 @@ impl Injector<'_> {
             what: format!("libvirt reported that {node} no longer runs"),
             holds,
         }));
-        if ends == Ends::Process {
+        if effect == Effect::Off {
             let now = provider.boot_identity(node).await?;
             proofs.push(Proof {
                 what: format!("the init process that {node} booted with is gone"),
@@ -279,7 +283,7 @@ impl Injector<'_> {
             });
         }
         if let Some(measured) = measured {
-            proofs.push(self.changed(node, fault, &measured).await);
+            proofs.push(self.await_change(node, fault, &measured).await);
         }
         Ok(Applied { before, proofs })
     }
@@ -293,11 +297,11 @@ impl Injector<'_> {
             };
             let old = invocation(node).await?;
             node.command(["systemctl", "restart", "haproxy"])
-                .deadline(RESTART)
+                .deadline(RESTART_TIMEOUT)
                 .run()
                 .await?;
             proofs.push(Proof {
-                what: format!("haproxy on {} was started anew", planned.name),
+                what: format!("haproxy on {} was restarted", planned.name),
                 holds: invocation(node).await? != old,
             });
         }
@@ -305,14 +309,14 @@ impl Injector<'_> {
     }
 }
 
-/// Does all of it at the same time, to its end whatever fails; the first failure.
+/// Runs all futures concurrently to their end, and returns the first error if there is one.
 pub(super) async fn each<T>(
     all: impl Iterator<Item = impl Future<Output = Result<T, InjectError>>>,
 ) -> Result<Vec<T>, InjectError> {
     join_all(all).await.into_iter().collect()
 }
 
-/// Returns what tells one start of haproxy from the next.
+/// systemd's invocation ID of haproxy, which changes with every start.
 async fn invocation(node: &Node) -> Result<String, NodeError> {
     let argv = [
         "systemctl",
@@ -324,8 +328,8 @@ async fn invocation(node: &Node) -> Result<String, NodeError> {
     node.command(argv).run().await
 }
 
-/// Whether the node leads etcd, and whether it has the endpoint's address, is part of what it is.
-fn words(node: &NodePlan, leads: bool, holds: bool, fault: fault::Fault) -> String {
+/// Describes a node after the fault, with its role in etcd and at the endpoint. Evidence stores this text.
+fn describe(node: &NodePlan, leads: bool, holds: bool, fault: fault::Fault) -> String {
     let role = match node.role {
         NodeRole::LoadBalancer if holds => "virtual IP's holder",
         NodeRole::LoadBalancer => "standby load balancer",

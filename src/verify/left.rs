@@ -1,4 +1,4 @@
-//! The cluster as a command has left it: by what the lab's record says then, and by the boots of its nodes.
+//! The cluster after a user's command, which may have added, removed or recreated nodes.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -8,40 +8,40 @@ use futures::future::join_all;
 
 use super::etcd::{Etcd, EtcdError};
 use super::inject::BOOT_ID;
-use crate::config::Connect;
 use crate::infra::lab::LabError;
+use crate::infra::provider::Capabilities;
 use crate::infra::site::{Site, SiteError};
 use crate::name::NodeName;
 use crate::reconcile::{self, ReconcileError};
 
-/// A node answers within a second, and on a busy machine within some; one that a command has ended never does.
-const ASKED: Duration = Duration::from_secs(10);
+/// A node answers within a few seconds, even on a busy machine. A node that the command has removed never does.
+const QUERY_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Why what was left cannot be looked at.
+/// Why the cluster cannot be observed after a command.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum LeftError {
-    /// There is no lab any more.
-    #[error("after the command there is no such cluster")]
+    /// The lab is gone.
+    #[error("the cluster no longer exists after the command")]
     Gone,
     /// A file of the lab is damaged.
-    #[error("the lab cannot be opened after the command")]
+    #[error("cannot open the lab after the command")]
     Lab(#[from] LabError),
-    /// Its provider does not answer.
-    #[error("the lab cannot be used after the command")]
+    /// The provider does not answer.
+    #[error("cannot connect to the lab after the command")]
     Site(#[from] SiteError),
-    /// No control-plane node is whole.
-    #[error("no member of the cluster can be asked after the command")]
+    /// No control-plane node is fully joined.
+    #[error("no control-plane node is usable after the command")]
     Recipe(#[from] ReconcileError),
-    /// etcd cannot be asked.
-    #[error("etcd cannot be asked after the command")]
+    /// etcd is unreachable.
+    #[error("cannot connect to etcd after the command")]
     Etcd(#[from] EtcdError),
 }
 
-/// Opens a site again, held as it was: what counts is what the lab's record says now.
+/// Opens a site again from the lab's current record, under the same lock.
 ///
 /// # Errors
-/// When the cluster is gone, or cannot be looked at.
+/// If the cluster is gone or unreachable.
 pub async fn reopen(before: &Site) -> Result<Site, LeftError> {
     let lab = before.lab.again()?.ok_or(LeftError::Gone)?;
     let record = lab.record();
@@ -52,7 +52,7 @@ pub async fn reopen(before: &Site) -> Result<Site, LeftError> {
     Ok(site)
 }
 
-/// The same, with a member of the cluster's to ask etcd through.
+/// Like [`reopen`], and also connects to etcd through one of the cluster's members.
 pub(super) async fn open(before: &Site) -> Result<(Site, Etcd), LeftError> {
     let site = reopen(before).await?;
     let member = reconcile::member(&site).await?;
@@ -61,18 +61,22 @@ pub(super) async fn open(before: &Site) -> Result<(Site, Etcd), LeftError> {
     Ok((site, etcd))
 }
 
-/// What tells the boot of each planned node from its next one; none where the node did not say it.
+/// The boot ID of each planned node, or `None` if the node did not answer.
 pub(super) type Boots = BTreeMap<NodeName, Option<String>>;
 
-/// Asks the nodes of servers for their boots: what a command does to them is told to its own process alone. Of domains libvirt tells everybody, and
-/// nobody is asked.
+/// Reads the nodes' boot IDs. This is needed only where the provider's events reach just the command's own process.
 pub(super) async fn boots(site: &Site) -> Boots {
-    if site.plan.connect != Connect::Machines {
+    if Capabilities::of(&site.plan).broadcasts_events {
         return Boots::new();
     }
     let asked = site.plan.nodes.iter().map(|planned| async move {
         let boot = match site.node(&planned.name) {
-            Some(node) => node.script(BOOT_ID).deadline(ASKED).run().await.ok(),
+            Some(node) => node
+                .script(BOOT_ID)
+                .deadline(QUERY_TIMEOUT)
+                .run()
+                .await
+                .ok(),
             None => None,
         };
         (planned.name.clone(), boot)
@@ -80,7 +84,7 @@ pub(super) async fn boots(site: &Site) -> Boots {
     join_all(asked).await.into_iter().collect()
 }
 
-/// The nodes that came, went or were made anew between two looks, and whether each is planned still. Silence shows nothing.
+/// The nodes that were added, removed or recreated, and whether each is still planned. A missing answer shows nothing.
 pub(super) fn made_anew(before: &Boots, after: &Boots) -> BTreeMap<NodeName, bool> {
     let all = before.keys().chain(after.keys());
     let other = all.filter(|node| match (before.get(*node), after.get(*node)) {
@@ -97,16 +101,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_command_s_nodes_are_those_that_have_another_boot() {
-        let boots = |said: &[(&str, Option<&str>)]| -> Boots {
-            let said = said.iter();
-            said.map(|(node, boot)| (node.parse().unwrap(), boot.map(str::to_owned)))
+    fn a_changed_boot_id_marks_a_node_as_recreated() {
+        let boots = |ids: &[(&str, Option<&str>)]| -> Boots {
+            let ids = ids.iter();
+            ids.map(|(node, boot)| (node.parse().unwrap(), boot.map(str::to_owned)))
                 .collect()
         };
         let m2 = |boot| boots(&[("m2", boot)]);
         for (what, before, after, found) in [
             ("left alone", m2(Some("a")), m2(Some("a")), None),
-            ("made anew", m2(Some("a")), m2(Some("b")), Some(true)),
+            ("recreated", m2(Some("a")), m2(Some("b")), Some(true)),
             ("gone", m2(Some("a")), boots(&[]), Some(false)),
             ("new", boots(&[]), m2(Some("a")), Some(true)),
             ("silent before", m2(None), m2(Some("a")), None),

@@ -1,4 +1,4 @@
-//! A matrix: what happens to whom, and what is expected of the cluster then. Data in, data out; who does the runs fills it in.
+//! A matrix: faults, targets, expected results and actual results. `ops::verify::matrix` runs it.
 
 mod cell;
 mod figures;
@@ -18,17 +18,17 @@ pub use self::figures::Figures;
 pub use self::grade::Grade;
 pub use self::shard::Shard;
 use super::report;
-use super::scenario::Target;
+use super::scenario::{RESTART, RESTART_STORED, Target};
 use crate::config::yaml;
 use crate::config::{Limit, Overrides};
 use crate::file::format::{Format, VersionField};
 use crate::file::{self, ReadError};
 use crate::name::ClusterName;
 
-/// The matrix that comes with regent.
+/// The built-in matrix.
 pub const DEFAULT: &str = include_str!("../../docs/matrix.yaml");
 
-/// The one of other tunings and of what changes a cluster for good, which is done to twins.
+/// The built-in matrix for twins: other tunings, and faults during permanent changes.
 pub const TWINS: &str = include_str!("../../docs/matrix-twins.yaml");
 
 /// The text before the version number in `matrix.json`.
@@ -51,7 +51,7 @@ enum Schema {
     V1,
 }
 
-/// Rows as they are written: every fault is done to every target.
+/// A row of a matrix file. Each of its faults is injected into each of its targets.
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 struct Row {
@@ -71,7 +71,7 @@ struct Row {
 fn expected<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Grade, D::Error> {
     match Grade::deserialize(deserializer)? {
         Grade::Breaks => Err(D::Error::custom(
-            "`breaks` is no expectation: what loses data is never as expected",
+            "`breaks` cannot be expected: losing data is never acceptable",
         )),
         grade => Ok(grade),
     }
@@ -81,55 +81,55 @@ fn command<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<String>,
     let command = String::deserialize(deserializer)?;
     match command.trim() {
         "" => Err(D::Error::custom(
-            "`during` is a command, such as `regent etcd defrag`",
+            "`during` must be a command, such as `regent etcd defrag`",
         )),
         command => Ok(Some(command.to_owned())),
     }
 }
 
-/// Why a matrix is of no use.
+/// Why a matrix cannot be read.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum MatrixError {
-    /// It cannot be read.
+    /// The YAML is invalid.
     #[error("{path}")]
     Yaml {
-        /// Where it is.
+        /// The file.
         path: Utf8PathBuf,
-        /// Why.
+        /// The cause.
         #[source]
         source: yaml::Error,
     },
-    /// It asks for what there is not.
+    /// The content is invalid, such as an unknown fault.
     #[error("{path}: {why}")]
     Unknown {
-        /// Where it is.
+        /// The file.
         path: Utf8PathBuf,
         /// What is wrong.
         why: String,
     },
-    /// What was found out until now cannot be read.
+    /// The results so far cannot be read.
     #[error(transparent)]
     Begun(#[from] ReadError),
 }
 
-/// See the module.
+/// The cells of a matrix, with their results so far.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Matrix {
     schema: Schema,
-    /// The cluster that it is done to; none before that is known, and in earlier files.
+    /// The cluster that it runs on. `None` before the first run, and in older files.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cluster: Option<ClusterName>,
-    /// Its cells, in the order in which they are done.
+    /// The cells, in the order in which they run.
     pub cells: Vec<Cell>,
 }
 
 impl Matrix {
-    /// Reads what is wanted from the text of the file at `path`.
+    /// Parses the text of the matrix file at `path`.
     ///
     /// # Errors
-    /// When it is not one, or asks for a fault that there is not.
+    /// If the text is not a valid matrix.
     pub fn wanted(text: &str, path: &Utf8Path) -> Result<Self, MatrixError> {
         let rows: Option<Vec<Row>> =
             yaml::from_user_file(text).map_err(|source| MatrixError::Yaml {
@@ -142,7 +142,11 @@ impl Matrix {
                 targets.map(move |target| (fault.clone(), target))
             });
             pairs.map(move |(fault, target)| Cell {
-                fault,
+                fault: if fault == RESTART {
+                    RESTART_STORED.to_owned()
+                } else {
+                    fault
+                },
                 target,
                 expect: row.expect,
                 hold: row.hold,
@@ -159,21 +163,24 @@ impl Matrix {
             path: path.to_owned(),
             why,
         };
-        // Nothing would be as expected.
+        // An empty matrix would always pass.
         if cells.is_empty() {
             let row = "- {faults: [kill], targets: [m1], expect: survives}";
-            return Err(unknown(format!("it asks for nothing; a row is `{row}`")));
+            return Err(unknown(format!(
+                "the matrix is empty; a row looks like `{row}`"
+            )));
         }
-        for (place, cell) in cells.iter().enumerate() {
+        for (index, cell) in cells.iter().enumerate() {
             cell.scenario().map_err(unknown)?;
-            let words = cell.words();
+            let words = cell.label();
             if cell.after.is_some() && cell.during.is_none() {
-                let why = "`after` is what the command of `during` says, and there is none";
+                let why =
+                    "`after` waits for output of the `during` command, but the row has no command";
                 return Err(unknown(format!("{words}: {why}")));
             }
-            let mut before = cells[..place].iter();
-            if before.any(|cell| cell.words() == words) {
-                return Err(unknown(format!("{words} stands there twice")));
+            let mut before = cells[..index].iter();
+            if before.any(|cell| cell.label() == words) {
+                return Err(unknown(format!("{words} is listed twice")));
             }
         }
         Ok(Self {
@@ -183,15 +190,15 @@ impl Matrix {
         })
     }
 
-    /// Reads one that was begun, from its directory.
+    /// Reads a started matrix from its directory.
     ///
     /// # Errors
-    /// When there is none, or it is damaged.
+    /// If the directory has no `matrix.json`, or it is damaged.
     pub fn begun(directory: &Utf8Path) -> Result<Self, MatrixError> {
         let path = Self::path(directory);
         let why = match file::read_versioned(&path, &FORMAT) {
             Ok(Some(matrix)) => return Ok(matrix),
-            Ok(None) => "there is no such file".to_owned(),
+            Ok(None) => "no such file".to_owned(),
             Err(ReadError::Later { found, .. }) => format!(
                 "its format is `{SCHEMA_PREFIX}{found}`: use the regent that wrote it, or a newer one"
             ),
@@ -200,12 +207,12 @@ impl Matrix {
         Err(MatrixError::Unknown { path, why })
     }
 
-    /// Writes down how far it is, in its directory.
+    /// Writes the results so far to the matrix's directory, as JSON, HTML, JUnit XML and Markdown.
     ///
     /// # Errors
-    /// When it cannot be written.
+    /// If a file cannot be written.
     pub fn write(&self, directory: &Utf8Path) -> std::io::Result<()> {
-        // As readable as the evidence of the runs.
+        // The same permissions as the runs' evidence.
         let json = serde_json::to_vec_pretty(self)?;
         file::write_whole(&Self::path(directory), &json, 0o644)?;
         let page = page::page(self).map_err(std::io::Error::other)?;
@@ -219,33 +226,34 @@ impl Matrix {
         directory.join("matrix.json")
     }
 
-    /// Keeps the short part of it.
+    /// Keeps only the cells marked `short`.
     pub fn shorten(&mut self) {
         self.cells.retain(|cell| cell.short);
     }
 
-    /// Keeps a part of the cells: every so many-th, since neighbours take the same time.
+    /// Keeps one shard. Cells are dealt out in turn, because neighbouring cells take a similar time.
     pub fn keep(&mut self, Shard { part, of }: Shard) {
-        let mut place = 0..;
+        let mut index = 0..;
         self.cells
-            .retain(|_| place.next().is_some_and(|place| place % of == part - 1));
+            .retain(|_| index.next().is_some_and(|index| index % of == part - 1));
     }
 
-    /// Returns the places of the open cells that are done to the cluster itself.
+    /// The indices of the open cells that run on the cluster itself.
     pub fn own(&self) -> Vec<usize> {
         let own = self.open().filter(|(_, cell)| cell.twin.is_none());
-        own.map(|(place, _)| place).collect()
+        own.map(|(index, _)| index).collect()
     }
 
-    /// Returns the twins that are needed, each with the places of its open cells. Neighbours share one, until a command may have changed it.
+    /// The twins that are needed, each with the indices of its open cells. Consecutive cells with the same overrides
+    /// share a twin, until a command may have changed it.
     pub fn twins(&self) -> Vec<(Overrides, Vec<usize>)> {
         let mut twins: Vec<(Overrides, Vec<usize>)> = Vec::new();
         let mut is_untouched = false;
-        for (place, cell) in self.open() {
+        for (index, cell) in self.open() {
             let Some(twin) = &cell.twin else { continue };
             match twins.last_mut() {
-                Some((last, places)) if is_untouched && last == twin => places.push(place),
-                _ => twins.push((twin.clone(), vec![place])),
+                Some((last, indices)) if is_untouched && last == twin => indices.push(index),
+                _ => twins.push((twin.clone(), vec![index])),
             }
             is_untouched = cell.during.is_none();
         }
@@ -257,7 +265,7 @@ impl Matrix {
         cells.filter(|(_, cell)| cell.is_open())
     }
 
-    /// Returns it as a table for a terminal, with the reasons of what is not as expected.
+    /// A table for a terminal, with the reasons for every unexpected result.
     pub fn text(&self) -> String {
         let mut text = String::new();
         let wide = self.cells.iter().map(|cell| cell.what().len()).max();
@@ -273,7 +281,7 @@ impl Matrix {
         text
     }
 
-    /// Returns how many of its cells are as expected. What cannot be done has shown nothing of the cluster.
+    /// Says how many cells are as expected. Unsupported cells are counted separately, because they prove nothing.
     pub fn headline(&self) -> String {
         let is_missing = |cell: &&Cell| matches!(cell.seen, Some(Seen::Missing(_)));
         let missing = self.cells.iter().filter(is_missing).count();
@@ -281,19 +289,19 @@ impl Matrix {
         let text = format!("{fine} of {} as expected", self.cells.len());
         match missing {
             0 => text,
-            _ => format!("{text}, {missing} cannot be done"),
+            _ => format!("{text}, {missing} unsupported"),
         }
     }
 
-    /// Whether none of them is otherwise than expected, or still to be done. Where nothing can be done nothing is shown, which is not fine either; a
-    /// part for one of more machines than there are cells has none.
+    /// Whether every cell has run and is as expected, or is unsupported. At least one cell must have a result, unless
+    /// the matrix is an empty shard.
     pub fn is_fine(&self) -> bool {
         let shows = |cell: &Cell| matches!(cell.seen, Some(Seen::Grade { .. }));
         let is_shown = self.cells.is_empty() || self.cells.iter().any(shows);
         is_shown && self.cells.iter().all(Cell::is_fine)
     }
 
-    /// What happens in it, and its victims, each once.
+    /// The distinct faults and targets: the rows and columns of the page.
     fn axes(&self) -> (Vec<String>, Vec<&Target>) {
         let mut all: Vec<String> = Vec::new();
         let mut targets: Vec<&Target> = Vec::new();

@@ -1,4 +1,4 @@
-//! A user's command as the thing that happens to a cluster.
+//! Runs a user's shell command as the disruption of a run.
 
 use std::convert::Infallible;
 use std::io::{self, BufRead as _, BufReader};
@@ -17,60 +17,60 @@ use super::scenario::{Fault, Scenario};
 use crate::event::Events;
 use crate::infra::host_checks;
 
-/// How long a command that is asked to end has, before it is killed.
-const WIND_UP: Duration = Duration::from_secs(15);
+/// The time between SIGTERM and SIGKILL.
+const GRACE_PERIOD: Duration = Duration::from_secs(15);
 
-/// How long the last words of a command that has ended may be on their way, where what it leaves running keeps its output open.
-const LAST_WORDS: Duration = Duration::from_secs(2);
+/// How long to wait for a finished command's last output, if a background process keeps the pipe open.
+const OUTPUT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// A command that is run as the user's shell would run it, as often as is asked for: in the directory, the environment and the network of the
-/// process that prepared it, whatever network its threads have entered since; unless it is [confined](Self::confined).
+/// A shell command that can be run repeatedly. It gets the directory, environment and network namespace of the process
+/// that prepared it, even after that process has entered a lab's network, unless it is [confined](Self::confined).
 #[derive(Debug, Clone)]
 pub struct Operation {
     command: String,
     environment: Vec<(String, String)>,
     limit: Duration,
-    /// What it has to have said before a fault strikes.
+    /// The text that the command must print before a fault is injected.
     pub(super) cue: Option<String>,
-    /// A thread that has stayed in this machine's network.
-    at_home: Option<mpsc::Sender<Order>>,
+    /// A thread that has stayed in this machine's network namespace.
+    host_thread: Option<mpsc::Sender<Request>>,
 }
 
-/// What the thread that runs it is told.
-struct Order {
+/// A request to the thread that starts commands.
+struct Request {
     shell: Command,
     events: Events,
     begun: oneshot::Sender<io::Result<u32>>,
     ended: oneshot::Sender<io::Result<(ExitStatus, String)>>,
 }
 
-/// How a command ended, as it stands in the evidence.
+/// How a command ended, as the evidence stores it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
 pub struct OperationRecord {
     /// The command.
     pub command: String,
-    /// Its exit status; 128 and the signal's number for one that died of a signal, none for one that was not run to its end.
+    /// Its exit status, or 128 plus the signal that killed it. `None` if regent stopped it.
     pub status: Option<i32>,
     /// The last line that it wrote.
     pub last_line: String,
 }
 
-/// A command that ended.
+/// A finished command.
 pub(super) struct Ended {
-    /// Just before it began.
+    /// The instant just before it started.
     pub(super) begun: Instant,
     pub(super) record: OperationRecord,
-    /// Why it was not run to its end by itself.
+    /// Why regent stopped it, if it did.
     pub(super) trouble: Option<String>,
 }
 
 impl Operation {
-    /// Prepares a command, with some variables more in its environment, which may take so long. Call it before this process's threads enter a
-    /// lab's network.
+    /// Prepares a command with extra environment variables and a time limit. Call this before the calling thread enters
+    /// a lab's network.
     ///
     /// # Errors
-    /// When there is no thread to be had.
+    /// If no thread can be started.
     pub fn prepare(
         command: &str,
         environment: &[(&str, String)],
@@ -84,26 +84,26 @@ impl Operation {
                 .collect(),
             limit,
             cue: None,
-            at_home: Some(performer()?),
+            host_thread: Some(spawn_runner()?),
         })
     }
 
-    /// Has it run in the network of the lab that it happens to, and reach nothing else.
+    /// Runs the command inside the lab's network, so that it can reach nothing else.
     #[must_use]
     pub fn confined(self) -> Self {
         Self {
-            at_home: None,
+            host_thread: None,
             ..self
         }
     }
 
-    /// Has a fault wait until a line of its output has these words, if there are any.
+    /// Delays a fault until a line of the command's output contains `cue`.
     #[must_use]
     pub fn with_cue(self, cue: Option<String>) -> Self {
         Self { cue, ..self }
     }
 
-    /// It as what happens to a cluster: it lasts as long as it may take.
+    /// The scenario of this command. Its hold is the command's time limit.
     pub fn scenario(&self) -> Scenario {
         Scenario {
             hold: self.limit,
@@ -111,7 +111,7 @@ impl Operation {
         }
     }
 
-    /// Runs it to its end. One that takes too long, or is interrupted, is asked to end, and killed if it does not.
+    /// Runs the command. On a timeout or an interrupt it gets SIGTERM, and later SIGKILL.
     pub(super) async fn run(
         &self,
         events: Events,
@@ -122,25 +122,29 @@ impl Operation {
         shell
             .args(["-c", &(host_checks::callers_umask() + &self.command)])
             .envs(self.environment.clone());
-        let order = Order {
+        let request = Request {
             shell,
             events,
             begun,
             ended,
         };
         let start = Instant::now();
-        let sent = self.at_home.clone().map_or_else(performer, Ok)?.send(order);
-        sent.map_err(|_| io::Error::other("its thread has ended"))?;
+        let sent = self
+            .host_thread
+            .clone()
+            .map_or_else(spawn_runner, Ok)?
+            .send(request);
+        sent.map_err(|_| io::Error::other("the thread that starts commands has ended"))?;
         let group = is_begun.await.map_err(io::Error::other)??;
         let mut has_ended = std::pin::pin!(has_ended);
         let mut trouble = tokio::select! {
             ended = &mut has_ended => return Ok(self.ended(start, ended.map_err(io::Error::other)??, None)),
-            () = tokio::time::sleep(self.limit) => format!("it had not ended after {} s", self.limit.as_secs()),
+            () = tokio::time::sleep(self.limit) => format!("it timed out after {} s", self.limit.as_secs()),
             () = interrupt.cancelled() => "it was interrupted".to_owned(),
         };
         signal(group, Signal::TERM);
-        let wound_up = tokio::time::timeout(WIND_UP, &mut has_ended).await;
-        let ended = match wound_up {
+        let terminated = tokio::time::timeout(GRACE_PERIOD, &mut has_ended).await;
+        let ended = match terminated {
             Ok(ended) => ended,
             Err(_) => {
                 trouble.push_str(", and was killed");
@@ -172,22 +176,22 @@ impl Operation {
 }
 
 impl OperationRecord {
-    /// What was wrong with it, if anything.
+    /// Describes the command's failure, if it failed.
     pub(super) fn failure(&self) -> Option<String> {
-        let said = match self.last_line.is_empty() {
+        let output = match self.last_line.is_empty() {
             true => String::new(),
             false => format!(": {}", self.last_line),
         };
         let command = in_brief(&self.command);
         match self.status {
             Some(0) => None,
-            Some(status) => Some(format!("`{command}` ended with {status}{said}")),
-            None => Some(format!("`{command}` did not come to its end{said}")),
+            Some(status) => Some(format!("`{command}` exited with status {status}{output}")),
+            None => Some(format!("`{command}` did not finish{output}")),
         }
     }
 }
 
-/// Returns a command as headings have it: of a script the first line that does something, and an ellipsis if more follows.
+/// Shortens a command for a heading: its first effective line, with an ellipsis if more follows.
 pub(super) fn in_brief(command: &str) -> String {
     const LENGTH: usize = 60;
     let sets_options = |line: &str| line.starts_with("set -") && !line.contains([';', '&']);
@@ -207,23 +211,23 @@ pub(super) fn in_brief(command: &str) -> String {
     }
 }
 
-/// A thread that performs what it is sent, in the network that the calling one has now.
-fn performer() -> io::Result<mpsc::Sender<Order>> {
-    let (go, told) = mpsc::channel();
+/// Starts a thread that runs commands in the calling thread's current network namespace.
+fn spawn_runner() -> io::Result<mpsc::Sender<Request>> {
+    let (go, received) = mpsc::channel();
     thread::Builder::new()
         .name("operation".into())
-        .spawn(move || told.into_iter().for_each(perform))?;
+        .spawn(move || received.into_iter().for_each(run_request))?;
     Ok(go)
 }
 
-/// In a group of its own, so that all of it can be ended, and nothing of it gets the terminal's signals.
-fn perform(order: Order) {
-    let Order {
+/// Runs a command in its own process group, so that regent can signal all of it and the terminal cannot.
+fn run_request(request: Request) {
+    let Request {
         shell,
         events,
         begun,
         ended,
-    } = order;
+    } = request;
     let started = start(shell);
     let (mut child, output) = match started {
         Ok(started) => started,
@@ -233,7 +237,7 @@ fn perform(order: Order) {
     let last_line = Arc::new(Mutex::new(String::new()));
     let (open, closed) = mpsc::channel::<Infallible>();
     let last = Arc::clone(&last_line);
-    // What it leaves running may hold its output open for ever, and go on writing.
+    // A background process may keep the pipe open forever, and keep writing.
     let _ = thread::Builder::new()
         .name("operation output".into())
         .spawn(move || {
@@ -248,7 +252,7 @@ fn perform(order: Order) {
             }
         });
     let status = child.wait();
-    let _ = closed.recv_timeout(LAST_WORDS);
+    let _ = closed.recv_timeout(OUTPUT_TIMEOUT);
     let last_line = last_line
         .lock()
         .unwrap_or_else(PoisonError::into_inner)
@@ -269,7 +273,7 @@ fn start(mut shell: Command) -> io::Result<(std::process::Child, io::PipeReader)
 
 fn signal(group: u32, signal: Signal) {
     let group = i32::try_from(group).ok().and_then(Pid::from_raw);
-    // One that has ended meanwhile is what was wanted.
+    // The group may have ended already, which is fine.
     let _ = group.map(|group| kill_process_group(group, signal));
 }
 
@@ -283,19 +287,19 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_command_ends_by_itself_or_is_ended() {
+    async fn a_command_exits_or_is_stopped() {
         let (long, never) = (Duration::from_secs(60), CancellationToken::new());
-        let told = ended("echo one; echo two >&2; exit 3", long, &never).await;
+        let received = ended("echo one; echo two >&2; exit 3", long, &never).await;
         assert_eq!(
-            told.record.failure().unwrap(),
-            "`echo one; echo two >&2; exit 3` ended with 3: two"
+            received.record.failure().unwrap(),
+            "`echo one; echo two >&2; exit 3` exited with status 3: two"
         );
         assert_eq!(ended("true", long, &never).await.record.failure(), None);
         assert_eq!(
             ended("kill -KILL $$", long, &never).await.record.status,
             Some(137)
         );
-        // What it leaves behind keeps nobody waiting.
+        // A background process does not delay the result.
         let left = ended("sleep 60 & echo done", long, &never).await;
         assert_eq!(
             (left.record.status, left.record.last_line.as_str()),
@@ -305,7 +309,7 @@ mod tests {
         let talks = "for n in $(seq 200); do echo more; sleep 0.1; done & exit 4";
         assert_eq!(ended(talks, long, &never).await.record.status, Some(4));
         assert!(begun.elapsed() < Duration::from_secs(10));
-        // Not everything that is written is text.
+        // The output need not be UTF-8.
         let bytes = ended("printf '\\377\\n'; sleep 0.2; echo after", long, &never).await;
         assert_eq!(
             (bytes.record.status, bytes.record.last_line.as_str()),
@@ -313,7 +317,7 @@ mod tests {
         );
 
         let late = ended("sleep 60", Duration::from_millis(50), &never).await;
-        assert_eq!(late.trouble.as_deref(), Some("it had not ended after 0 s"));
+        assert_eq!(late.trouble.as_deref(), Some("it timed out after 0 s"));
         assert_eq!(late.record.status, None);
         let interrupt = CancellationToken::new();
         interrupt.cancel();
@@ -347,11 +351,11 @@ mod tests {
         let callers = status.lines().find_map(|line| line.strip_prefix("Umask:"));
         host_checks::set_umask();
         let (long, never) = (Duration::from_secs(60), CancellationToken::new());
-        let told = ended("umask", long, &never).await.record.last_line;
-        assert_eq!(Some(told.as_str()), callers.map(str::trim));
+        let received = ended("umask", long, &never).await.record.last_line;
+        assert_eq!(Some(received.as_str()), callers.map(str::trim));
     }
 
-    /// The same where the caller keeps to himself what he writes, which only another process can do without the other tests.
+    /// The same with a strict umask. It runs in another process, so that the other tests are not affected.
     #[test]
     fn case_umask_of_a_command() {
         let test = "verify::operation::tests::a_command_has_the_caller_s_umask";
@@ -361,24 +365,24 @@ mod tests {
             .arg(test)
             .output()
             .unwrap();
-        let said = String::from_utf8(again.stdout).unwrap();
-        assert!(said.contains("1 passed"), "{said}");
+        let output = String::from_utf8(again.stdout).unwrap();
+        assert!(output.contains("1 passed"), "{output}");
     }
 
     #[tokio::test]
-    async fn a_command_is_run_as_often_as_is_asked_for() {
+    async fn a_command_can_run_repeatedly() {
         let (long, never) = (Duration::from_secs(60), CancellationToken::new());
-        let told = [("TOLD", "as before".to_owned())];
-        let operation = Operation::prepare("echo $TOLD", &told, long).unwrap();
+        let received = [("TOLD", "as before".to_owned())];
+        let operation = Operation::prepare("echo $TOLD", &received, long).unwrap();
         for _ in 0..2 {
             let ended = operation.run(Events::none(), &never).await.unwrap();
             assert_eq!(ended.record.last_line, "as before");
         }
     }
 
-    /// A thread's priority is handed down as its network is, and takes no root to change.
+    /// A child inherits a thread's priority like its network namespace, and changing it needs no root.
     #[tokio::test]
-    async fn a_confined_command_is_begun_where_it_is_run() {
+    async fn a_confined_command_inherits_from_the_thread_that_runs_it() {
         let (long, never) = (Duration::from_secs(60), CancellationToken::new());
         let operation = Operation::prepare("nice", &[], long).unwrap();
         let [before, now] = [0, 1].map(|more| rustix::process::nice(more).unwrap());

@@ -1,4 +1,4 @@
-//! What is done to a cluster, and under which load.
+//! A scenario: the fault or command of a run, its target, and its timing.
 
 use std::fmt;
 use std::str::FromStr;
@@ -12,44 +12,50 @@ use crate::infra::fault;
 use crate::infra::provider;
 use crate::name::{NameError, NodeName};
 
-/// What pods saw is in their logs, of which kubelet keeps 50 MB: those of four and a half hours.
+/// The name of [`Fault::RestartLoadBalancer`] in commands, matrices and messages.
+pub(crate) const RESTART: &str = "restart-load-balancer";
+
+/// Its name in evidence, baselines and `matrix.json`. Commands and matrices accept it too.
+pub(crate) const RESTART_STORED: &str = "restart";
+
+/// The in-cluster probes log their samples, and the kubelet keeps 50 MB of logs: about four and a half hours.
 const LONGEST_HOLD: Duration = Duration::from_secs(4 * 3600);
 
-/// Checks how long a fault is to be held.
+/// Checks the time for which a fault is held.
 ///
 /// # Errors
-/// When what pods saw before the fault would be gone by its end: such a run shows nothing.
+/// If the in-cluster samples from before the fault would be gone at its end, which makes a run void.
 pub fn checked_hold(hold: Duration) -> Result<Duration, String> {
     match hold <= LONGEST_HOLD {
         true => Ok(hold),
         false => Err(
-            "a fault can be held for four hours at most (14400 s): nodes keep no longer what pods saw before it"
+            "a fault can be held for four hours at most (14400 s): nodes do not keep the in-cluster probes' logs for longer"
                 .to_owned(),
         ),
     }
 }
 
-/// A fault, when it is healed, and the load around it.
+/// A fault, its duration, and the load around it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Scenario {
-    /// What is done.
+    /// The fault or command.
     pub fault: Fault,
-    /// The load before the fault: shows that the cluster is healthy and gives the figures to compare with.
+    /// The duration of the load before the fault. It shows that the cluster is healthy, and gives reference figures.
     pub baseline: Duration,
-    /// From the fault to its healing. Not for a lost worker: see [`Scenario::new`].
+    /// The time until the fault is reverted. It does not apply to a lost worker: see [`Scenario::new`].
     pub hold: Duration,
-    /// Whether the fault is undone afterwards; without, the run ends after `hold`.
+    /// Whether the fault is reverted. If not, the run ends after `hold`.
     pub heal: bool,
-    /// The load after the node is back.
+    /// The duration of the load after the node is back.
     pub settle: Duration,
-    /// How often clients ask, per second; unless given, as often as this machine carries.
+    /// Requests per second of each probe. `None` chooses the highest rate that this machine sustains.
     pub rate_hz: Option<u32>,
 }
 
 impl Scenario {
-    /// A scenario of `fault` with the usual times.
+    /// A scenario with the default timing.
     ///
-    /// A hold of 30 s is longer than every timer that a lost control-plane node sets off (leases and the `kubernetes`
+    /// A hold of 30 s outlasts every timer that the loss of a control-plane node starts (leases and the `kubernetes`
     /// Service: 15 s). A lost worker is held until its pods are Ready elsewhere, or well past their budget.
     pub fn new(fault: Fault) -> Self {
         let hold = match &fault {
@@ -75,7 +81,7 @@ impl Scenario {
         })
     }
 
-    /// A soft kill: a container's processes are killed one by one and its peers hear of it.
+    /// A kill. Unlike in a power cut, a container's peers see their connections close.
     pub fn kill(target: Target) -> Self {
         Self::new(Fault::Node {
             fault: fault::Fault::Outside(provider::Fault::Kill),
@@ -83,16 +89,16 @@ impl Scenario {
         })
     }
 
-    /// Returns the fault's name, as in its table, or `restart`.
+    /// The fault's name as evidence stores it: a name from the catalogue, `restart` or `during`.
     pub fn kind(&self) -> &'static str {
         match &self.fault {
-            Fault::RestartLoadBalancer => "restart",
+            Fault::RestartLoadBalancer => RESTART_STORED,
             Fault::Command(_) => "during",
             Fault::Node { fault, .. } => fault.name(),
         }
     }
 
-    /// Returns the target as it is written.
+    /// The target as the user writes it, or the command.
     pub fn target(&self) -> String {
         match &self.fault {
             Fault::RestartLoadBalancer => "load-balancer".to_owned(),
@@ -101,8 +107,8 @@ impl Scenario {
         }
     }
 
-    /// Returns the fault with everything that its figures depend on: its amount and its length where they are not the usual ones, such as
-    /// `packet-loss 30%` or `pause (5s)`.
+    /// The fault with its argument and hold where they differ from the defaults, such as `packet-loss 30%` or
+    /// `pause (5s)`. Baselines store this text.
     pub fn what(&self) -> String {
         let what = match &self.fault {
             Fault::Node { fault, .. } => fault.to_string(),
@@ -111,7 +117,23 @@ impl Scenario {
         what + &self.length()
     }
 
-    /// Returns how long it lasts, as its name says it, such as ` (5s)`: nothing where that is the usual time, or as long as a command takes.
+    /// Like [`what`](Self::what), with the name that users see.
+    pub(super) fn fault_label(&self) -> String {
+        match self.fault {
+            Fault::RestartLoadBalancer => format!("{RESTART}{}", self.length()),
+            Fault::Node { .. } | Fault::Command(_) => self.what(),
+        }
+    }
+
+    /// Like [`words`](Self::words), with the name that users see.
+    pub(crate) fn label(&self) -> String {
+        match self.fault {
+            Fault::RestartLoadBalancer => self.fault_label(),
+            Fault::Node { .. } | Fault::Command(_) => self.words(),
+        }
+    }
+
+    /// The hold as a suffix, such as ` (5s)`. It is empty for the default hold and for a command.
     pub(super) fn length(&self) -> String {
         let usual = Self::new(self.fault.clone()).hold;
         match matches!(self.fault, Fault::Command(_)) || self.hold == usual {
@@ -120,7 +142,7 @@ impl Scenario {
         }
     }
 
-    /// Returns the intention in words: `power-cut of etcd-leader`, or the command. What really happened is said by the evidence.
+    /// Describes the intent: `power-cut of etcd-leader`, or the command. The evidence says what really happened.
     pub fn words(&self) -> String {
         match &self.fault {
             Fault::Command(command) => format!("`{}`", in_brief(command)),
@@ -130,10 +152,10 @@ impl Scenario {
         }
     }
 
-    /// Returns a name for files: `power-cut-etcd-leader`, `during-regent-up`.
+    /// A name for files, such as `power-cut-etcd-leader` or `during-regent-up`.
     pub fn slug(&self) -> String {
         let target = self.target();
-        // Of a command its first words, of a path its last part, without what a name of a file should not have.
+        // Keep a command's first words, a path's last part, and only characters that are safe in a file name.
         let word = |word: &str| -> String {
             let last = word.rsplit('/').next().unwrap_or_default();
             let fit = |c: &char| c.is_ascii_alphanumeric() || matches!(c, '-' | '.');
@@ -151,54 +173,54 @@ impl Scenario {
 }
 
 impl Default for Scenario {
-    /// The power cut of the control-plane node that holds the etcd leader.
+    /// A power cut of the etcd leader's node.
     fn default() -> Self {
         Self::power_cut(Target::EtcdLeader)
     }
 }
 
-/// What is done.
+/// The disruption of a run.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Fault {
-    /// Something happens to a node.
+    /// A fault is injected into nodes.
     Node {
-        /// What.
+        /// The fault.
         fault: fault::Fault,
-        /// To which.
+        /// The nodes.
         target: Target,
     },
-    /// The load balancer's service is restarted: every connection ends, and nobody listens for a moment.
+    /// haproxy restarts, which closes every connection and briefly refuses new ones.
     RestartLoadBalancer,
-    /// A command is run.
+    /// A shell command runs.
     Command(String),
 }
 
-/// Whom a fault hits. Written `etcd-leader`, `etcd-follower`, `etcd-quorum`, `control-plane`, `host`, `controller-manager-leader`,
-/// `busiest-api-server`, `any-worker`, `virtual-ip-holder`, `virtual-ip-standby`, or a node's name.
+/// The nodes that a fault is injected into. A role is written in kebab case, such as `etcd-leader`, and is resolved just
+/// before the fault.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub enum Target {
-    /// The control-plane node that holds the etcd leader as the fault strikes.
+    /// The node of the etcd leader.
     EtcdLeader,
-    /// The first control-plane node that does not.
+    /// The first node with an etcd member that is not the leader.
     EtcdFollower,
-    /// At the same moment as many members of etcd as it cannot do without, the leader among them.
+    /// Enough etcd members at once to lose quorum, including the leader.
     EtcdQuorum,
-    /// Every control-plane node at the same moment.
+    /// All control-plane nodes at once.
     ControlPlane,
-    /// Every node of a lab at the same moment, as when the machine is lost that they are on.
+    /// All nodes of a lab at once, as if their host failed.
     Host,
-    /// The control-plane node whose controller manager acts: it holds the lease.
+    /// The control-plane node whose controller manager holds the lease.
     ControllerManagerLeader,
-    /// The control-plane node to which the load balancer has the most connections open as the fault strikes.
+    /// The control-plane node with the most open connections from the load balancer.
     BusiestApiServer,
-    /// The worker that runs the most of the verification's pods, the first among equals.
+    /// The worker that runs the most of the test's pods. The first wins a tie.
     AnyWorker,
-    /// The load balancer that has the control plane endpoint's address as the fault strikes.
+    /// The load balancer that holds the control plane endpoint's address.
     VirtualIpHolder,
-    /// The first load balancer that has not.
+    /// The first load balancer that does not hold it.
     VirtualIpStandby,
-    /// This one.
+    /// The node of this name.
     Node(NodeName),
 }
 
@@ -257,7 +279,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_run_is_named_after_what_is_done() {
+    fn a_run_is_named_after_its_fault_or_command() {
         assert_eq!(Scenario::default().slug(), "power-cut-etcd-leader");
         let during = |command: &str| Scenario::new(Fault::Command(command.to_owned())).slug();
         assert_eq!(during("regent replace m1"), "during-regent-replace-m1");

@@ -1,14 +1,15 @@
-//! What shows that a fault took effect, and that it lasts.
+//! Checks that a fault took effect, and that it lasts.
 
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use regent_load::get;
 
-use super::{ANSWER, Injector, PAUSE};
+use super::{ANSWER_TIMEOUT, Injector, POLL_INTERVAL};
 use crate::clients::etcd;
 use crate::event::chain;
-use crate::infra::fault::{self, Impairment};
+use crate::infra::fault::{self, Effect, Impairment};
+use crate::infra::node::script_file;
 use crate::infra::provider::{self, DomainState};
 use crate::name::NodeName;
 use crate::plan::NodeRole;
@@ -16,55 +17,27 @@ use crate::verify::evidence::Proof;
 use crate::verify::sample::Outcome;
 use crate::verify::scenario::{Fault, Scenario};
 
-/// How long a measurement on a node may take, and how long it is repeated: an emulated machine takes a minute to boot.
-const MEASURED: Duration = Duration::from_secs(180);
+/// How long a measurement on a node may take, and how long it is repeated. An emulated machine boots for a minute.
+const MEASURE_TIMEOUT: Duration = Duration::from_secs(180);
 
-/// What tells one boot from the next: the kernel's own, and when the first process began, for a container on a server has its kernel.
+/// Identifies a boot: the kernel's boot ID, and the start time of PID 1, because a container shares its server's kernel.
 pub(in crate::verify) const BOOT_ID: &str =
     "cat /proc/sys/kernel/random/boot_id; cut -d ' ' -f 22 /proc/1/stat";
 
-/// How long five synced writes take where etcd writes, in milliseconds.
-const SYNCED_WRITES: &str = "
-    begun=$(date +%s%N)
-    dd if=/dev/zero of=/var/lib/etcd/.regent-probe bs=4k count=5 oflag=dsync 2>/dev/null
-    rm -f /var/lib/etcd/.regent-probe
-    echo $((($(date +%s%N) - begun) / 1000000))";
-
-/// Five synced writes take longer than this on a slowed disk: it answers ten requests a second.
+/// Five synced writes take longer than this on a slowed disk, which serves ten requests per second.
 const SLOW_MS: u64 = 200;
 
-/// Who runs the nodes says within milliseconds which there are; other hosts are asked by SSH.
-const TOLD: Duration = Duration::from_secs(10);
+/// The provider lists its nodes in milliseconds, but a remote host is asked over SSH.
+const LIST_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Packets that are lost, or late, are seen with the next ones that come.
-const SEEN: Duration = Duration::from_secs(10);
+/// How long to wait for an in-node fault to show. Packet faults show with the next packets.
+const PROOF_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Between two handshakes that are made for their packets. Of the thousands within [`SEEN`] even one in a hundred is some.
-const KNOCK: Duration = Duration::from_millis(10);
+/// The pause between handshakes that generate traffic. They send thousands of packets within [`PROOF_TIMEOUT`], so even
+/// a loss of 1% shows.
+const TRAFFIC_INTERVAL: Duration = Duration::from_millis(10);
 
-/// What of a node ends with a fault.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Ends {
-    /// It lives and is heard.
-    Nothing,
-    /// It lives, and nobody hears it.
-    Link,
-    /// Its domain no longer runs.
-    Domain,
-    /// So does the process that it booted with.
-    Process,
-}
-
-pub(super) fn ends(fault: provider::Fault) -> Ends {
-    match fault {
-        provider::Fault::PowerCut | provider::Fault::Kill | provider::Fault::Stop => Ends::Process,
-        provider::Fault::Pause => Ends::Domain,
-        provider::Fault::LinkDown => Ends::Link,
-        provider::Fault::Reset | provider::Fault::SlowDisk => Ends::Nothing,
-    }
-}
-
-/// What the silence of a node proves: nothing, if it was silent before the fault, as behind a firewall.
+/// The proof that a node is unreachable. It fails if the node was unreachable before, such as behind a firewall.
 pub(super) fn fell_silent(node: &NodeName, was_silent: bool, is_silent: bool) -> Proof {
     let what = match was_silent {
         true => format!("{node} answered before the fault"),
@@ -77,25 +50,29 @@ pub(super) fn fell_silent(node: &NodeName, was_silent: bool, is_silent: bool) ->
 }
 
 impl Injector<'_> {
-    /// What is measured of a node before a fault that leaves it alive, to see the difference.
+    /// Measures a node for a fault that leaves it running. The proof compares the values before and after.
     pub(super) async fn measure(&self, node: &NodeName, fault: provider::Fault) -> Option<String> {
         let script = match fault {
-            provider::Fault::Reset => BOOT_ID,
-            provider::Fault::SlowDisk => SYNCED_WRITES,
+            provider::Fault::Reset => BOOT_ID.to_owned(),
+            provider::Fault::SlowDisk => script_file!("../scripts/time-synced-writes.sh").plain(),
             _ => return None,
         };
-        let asked = self.site.node(node)?.script(script).deadline(MEASURED);
+        let asked = self
+            .site
+            .node(node)?
+            .script(script)
+            .deadline(MEASURE_TIMEOUT);
         Some(asked.run().await.unwrap_or_default())
     }
 
-    /// Measures the same again, until it has changed or its time is over.
-    pub(super) async fn changed(
+    /// Repeats the measurement until it shows the fault, or the timeout.
+    pub(super) async fn await_change(
         &self,
         node: &NodeName,
         fault: provider::Fault,
         before: &str,
     ) -> Proof {
-        let end = Instant::now() + MEASURED;
+        let end = Instant::now() + MEASURE_TIMEOUT;
         loop {
             let now = self.measure(node, fault).await.unwrap_or_default();
             let (before, now) = (before.trim(), now.trim());
@@ -113,40 +90,40 @@ impl Injector<'_> {
             if holds || Instant::now() > end {
                 return Proof { what, holds };
             }
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
-    /// Looks until what the node's own system does is seen, or its time is over.
-    pub(super) async fn seen(&self, name: &NodeName, impairment: Impairment) -> Proof {
-        let end = Instant::now() + SEEN;
+    /// Measures an in-node fault until it shows, or the timeout.
+    pub(super) async fn await_proof(&self, name: &NodeName, impairment: Impairment) -> Proof {
+        let end = Instant::now() + PROOF_TIMEOUT;
         loop {
-            let (what, holds) = self.look(name, impairment).await;
+            let (what, holds) = self.measure_in_node(name, impairment).await;
             if holds || Instant::now() > end {
                 return Proof { what, holds };
             }
-            let _ = tokio::time::timeout(PAUSE, self.knock(name, impairment)).await;
+            let _ =
+                tokio::time::timeout(POLL_INTERVAL, self.generate_traffic(name, impairment)).await;
         }
     }
 
-    /// Has packets go to a node and back without end, where they are what shows an impairment. The load does not ask a worker, and one that is left alone
-    /// gets so few that it may lose none.
-    async fn knock(&self, name: &NodeName, impairment: Impairment) {
-        use Impairment::{OutboundLoss, PacketDelay, PacketLoss};
+    /// Sends traffic to a node forever, if the fault needs it to show. The load does not reach workers, and an idle
+    /// worker gets so few packets that it may lose none.
+    async fn generate_traffic(&self, name: &NodeName, impairment: Impairment) {
         loop {
-            if matches!(impairment, PacketLoss(_) | OutboundLoss(_) | PacketDelay(_)) {
+            if impairment.needs_traffic() {
                 self.silent(name).await;
             }
-            tokio::time::sleep(KNOCK).await;
+            tokio::time::sleep(TRAFFIC_INTERVAL).await;
         }
     }
 
-    async fn look(&self, name: &NodeName, impairment: Impairment) -> (String, bool) {
+    async fn measure_in_node(&self, name: &NodeName, impairment: Impairment) -> (String, bool) {
         let seen = fault::seen(self.site, name, impairment).await;
-        seen.unwrap_or_else(|error| (format!("{name} can be asked ({error})"), false))
+        seen.unwrap_or_else(|error| (format!("{name} can be measured ({error})"), false))
     }
 
-    /// Whether the node is still as the fault left it; what it is otherwise. A disk is measured `at_last` only, for that keeps it busy.
+    /// Checks that the fault is still active. A slow disk is measured only `at_last`, because measuring keeps it busy.
     pub(in crate::verify) async fn lasts(
         &self,
         scenario: &Scenario,
@@ -161,33 +138,35 @@ impl Injector<'_> {
                 match fault::seen(self.site, node, *impairment).await {
                     Ok((_, true)) => Ok(()),
                     Ok((what, false)) => Err(format!(
-                        "the fault did not last: not so any more that {what}"
+                        "the fault did not last: it is no longer true that {what}"
                     )),
-                    Err(error) => Err(unseen(node, &chain(&error))),
+                    Err(error) => Err(unverified(node, &chain(&error))),
                 }
             }
             fault::Fault::Outside(provider::Fault::SlowDisk) if at_last => {
                 let took = self.measure(node, provider::Fault::SlowDisk).await;
                 still_slow(node, &took.unwrap_or_default())
             }
-            fault::Fault::Outside(outside) => match ends(*outside) {
-                Ends::Nothing => Ok(()),
-                Ends::Link if self.silent(node).await => Ok(()),
-                Ends::Link => Err(revived(node)),
-                Ends::Domain | Ends::Process => {
-                    let told = tokio::time::timeout(TOLD, self.site.provider.nodes()).await;
-                    let told = told.map_err(|_| format!("no answer within {} s", TOLD.as_secs()));
+            fault::Fault::Outside(_) => match fault.about().effect {
+                Effect::Degraded | Effect::Momentary => Ok(()),
+                Effect::Unreachable if self.silent(node).await => Ok(()),
+                Effect::Unreachable => Err(revived(node)),
+                Effect::Paused | Effect::Off => {
+                    let result =
+                        tokio::time::timeout(LIST_TIMEOUT, self.site.provider.nodes()).await;
+                    let result = result
+                        .map_err(|_| format!("no answer within {} s", LIST_TIMEOUT.as_secs()));
                     still_off(
                         node,
-                        told.and_then(|told| told.map_err(|error| chain(&error))),
+                        result.and_then(|result| result.map_err(|error| chain(&error))),
                     )
                 }
             },
         }
     }
 
-    /// Whether the node leaves a TLS handshake unanswered: at its API server, its kubelet, or its etcd member. A kernel that accepts
-    /// a connection for a frozen process is no answer; a refused certificate is one.
+    /// Whether the node's API server, kubelet or etcd member leaves a TLS handshake unanswered. A kernel that accepts a
+    /// connection for a frozen process is not an answer, but a refused certificate is.
     pub(super) async fn silent(&self, node: &NodeName) -> bool {
         let Some(planned) = self.site.plan.node(node) else {
             return false;
@@ -199,9 +178,9 @@ impl Injector<'_> {
             NodeRole::LoadBalancer => (6443, "/readyz"),
         };
         let endpoint = self.endpoint.at(SocketAddr::from((planned.address, port)));
-        match tokio::time::timeout(ANSWER, get(&endpoint, path)).await {
+        match tokio::time::timeout(ANSWER_TIMEOUT, get(&endpoint, path)).await {
             Err(_) | Ok(Err(Outcome::Connect)) => true,
-            // Another host takes the connection here, and ends it once it no longer finds the node in its own network.
+            // A remote host's tunnel accepts the connection, and closes it when it cannot reach the node.
             Ok(Err(Outcome::Tls)) if self.site.plan.connect.remote().is_some() => {
                 !self.takes_commands(node).await
             }
@@ -209,10 +188,15 @@ impl Injector<'_> {
         }
     }
 
-    /// Whether the node does what it is told by SSH.
+    /// Whether the node runs a command over SSH.
     async fn takes_commands(&self, node: &NodeName) -> bool {
         match self.site.node(node) {
-            Some(node) => node.command(["true"]).deadline(ANSWER).run().await.is_ok(),
+            Some(node) => node
+                .command(["true"])
+                .deadline(ANSWER_TIMEOUT)
+                .run()
+                .await
+                .is_ok(),
             None => false,
         }
     }
@@ -222,30 +206,30 @@ fn revived(node: &NodeName) -> String {
     format!("the fault did not last: {node} runs or answers again")
 }
 
-fn unseen(node: &NodeName, why: &str) -> String {
-    format!("whether the fault lasted could not be looked at on {node}: {why}")
+fn unverified(node: &NodeName, why: &str) -> String {
+    format!("cannot check whether the fault lasted on {node}: {why}")
 }
 
-/// Whether a node does not run, by the states of all of them; silence is no proof of it.
+/// Checks in the provider's list that a node is not running. A missing list proves nothing.
 fn still_off(
     node: &NodeName,
-    told: Result<Vec<(NodeName, DomainState)>, String>,
+    result: Result<Vec<(NodeName, DomainState)>, String>,
 ) -> Result<(), String> {
-    let states = told.map_err(|why| unseen(node, &why))?;
+    let states = result.map_err(|why| unverified(node, &why))?;
     match states.contains(&(node.clone(), DomainState::Running)) {
         true => Err(revived(node)),
         false => Ok(()),
     }
 }
 
-/// Whether a disk is still slow, by the milliseconds that [`SYNCED_WRITES`] printed.
+/// Checks that a disk is still slow, from the milliseconds that five synced writes took.
 fn still_slow(node: &NodeName, took: &str) -> Result<(), String> {
     match took.trim().parse::<u64>() {
         Ok(ms) if ms > SLOW_MS => Ok(()),
         Ok(ms) => Err(format!(
             "the fault did not last: five synced writes on {node} take {ms} ms again"
         )),
-        Err(_) => Err(unseen(node, "its disk was not measured")),
+        Err(_) => Err(unverified(node, "its disk was not measured")),
     }
 }
 
@@ -253,31 +237,31 @@ fn still_slow(node: &NodeName, took: &str) -> Result<(), String> {
 mod tests {
     use super::*;
 
-    /// A firewall kept regent from a worker's kubelet, and its link counted as down before it was.
+    /// A firewall may block a worker's kubelet port, which must not count as a link that is down.
     #[test]
-    fn who_was_silent_before_a_fault_proves_nothing() {
+    fn silence_from_before_the_fault_proves_nothing() {
         let node: NodeName = "w1".parse().unwrap();
         assert!(fell_silent(&node, false, true).holds);
         assert!(!fell_silent(&node, false, false).holds);
-        let told = fell_silent(&node, true, true);
-        assert!(!told.holds);
-        assert_eq!(told.what, "w1 answered before the fault");
+        let result = fell_silent(&node, true, true);
+        assert!(!result.holds);
+        assert_eq!(result.what, "w1 answered before the fault");
     }
 
-    /// Who says nothing has not said that the fault lasts.
+    /// A check that gets no answer does not show that the fault lasts.
     #[test]
-    fn a_fault_lasts_only_as_long_as_somebody_says_so() {
+    fn a_fault_lasts_only_while_a_check_confirms_it() {
         let node: NodeName = "m1".parse().unwrap();
         let off = |state| still_off(&node, Ok(vec![(node.clone(), state)]));
         assert_eq!(off(DomainState::Off), Ok(()));
         assert_eq!(off(DomainState::Paused), Ok(()));
         assert!(off(DomainState::Running).unwrap_err().contains("m1 runs"));
         let silent = still_off(&node, Err("no answer".to_owned())).unwrap_err();
-        assert!(silent.contains("could not be looked at on m1: no answer"));
+        assert!(silent.contains("cannot check whether the fault lasted on m1: no answer"));
 
         assert_eq!(still_slow(&node, "1012\n"), Ok(()));
         assert!(still_slow(&node, "9\n").unwrap_err().contains("9 ms again"));
         let unmeasured = still_slow(&node, "").unwrap_err();
-        assert!(unmeasured.contains("could not be looked at"));
+        assert!(unmeasured.contains("cannot check"));
     }
 }

@@ -1,4 +1,4 @@
-//! One fault to one victim: what is expected, and what came of it.
+//! A cell of a matrix: one fault on one target, with its expected and actual result.
 
 use std::time::Duration;
 
@@ -8,68 +8,68 @@ use super::{Figures, Grade};
 use crate::config::{Limit, Overrides};
 use crate::verify::budget::Budget;
 use crate::verify::judge::without_excuse;
-use crate::verify::scenario::{Fault, Scenario, Target, checked_hold};
+use crate::verify::scenario::{Fault, RESTART, RESTART_STORED, Scenario, Target, checked_hold};
 use crate::verify::verdict::Verdict;
 
-/// A fault, its victim, what is expected, and what came of it.
+/// One fault on one target, with its expected and actual result.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Cell {
-    /// The fault's name, with its amount where that is not the usual one.
+    /// The fault's name, with its argument if it has one.
     pub fault: String,
-    /// The victim.
+    /// The target.
     pub target: Target,
-    /// The least that the cluster is to do.
+    /// The worst acceptable result.
     pub expect: Grade,
-    /// How long the fault lasts, where that is not its usual time.
+    /// How long the fault is held, if not for the default time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hold: Option<Limit>,
-    /// The command that is under way as the fault strikes, if one is to be.
+    /// The command that is running when the fault is injected.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub during: Option<String>,
-    /// What that has to have said before the fault strikes.
+    /// The text that the command must print before the fault is injected.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub after: Option<String>,
-    /// Where it is done to a twin of the cluster: what that has otherwise than the cluster's file says.
+    /// The keys of `cluster.yaml` to override, if the cell runs on a twin.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub twin: Option<Overrides>,
     /// Whether it belongs to the short part of the matrix.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub short: bool,
-    /// What came of it; none before.
+    /// The result, once the cell has run.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub seen: Option<Seen>,
-    /// What clients went through; none before, and where the run shows nothing.
+    /// The measurements, once the cell has a run that is not void.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub figures: Option<Figures>,
 }
 
-/// What came of a cell.
+/// The result of a cell.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Seen {
-    /// The cluster got over it like this.
+    /// The run was graded.
     Grade {
-        /// How.
+        /// The grade.
         grade: Grade,
-        /// The run's name, which its evidence has.
+        /// The run's name, which is also its directory.
         run: String,
-        /// Why it is not a pass.
+        /// Why the run did not pass.
         reasons: Vec<String>,
     },
-    /// The run shows nothing.
+    /// The run was void.
     Void {
         /// The run's name.
         run: String,
-        /// Why.
+        /// Why it was void.
         reasons: Vec<String>,
     },
-    /// It cannot be done to this cluster; why.
+    /// The cell is unsupported on this cluster, for this reason.
     Missing(String),
 }
 
 impl Seen {
-    /// What a run's verdict says.
+    /// The result that a verdict amounts to.
     pub fn of(verdict: &Verdict) -> Self {
         let (run, reasons) = (verdict.run.clone(), verdict.reasons.clone());
         match Grade::of(verdict) {
@@ -84,16 +84,21 @@ impl Seen {
 }
 
 impl Cell {
-    /// What is to be done.
+    /// The cell's scenario.
     ///
     /// # Errors
-    /// When there is no such fault, or it would be held for too long.
+    /// If the fault is unknown, or its hold is too long.
     pub fn scenario(&self) -> Result<Scenario, String> {
         let mut scenario = match &*self.fault {
-            "restart" => Scenario::restart_load_balancer(),
+            RESTART | RESTART_STORED => Scenario::restart_load_balancer(),
             text => {
-                let fault = text.parse();
-                let fault = fault.map_err(|why| format!("{why}, or `restart`"))?;
+                let name = text.split(' ').next().unwrap_or(text);
+                let fault = text
+                    .parse()
+                    .map_err(|why| match crate::infra::fault::Fault::named(name) {
+                        Some(_) => why,
+                        None => format!("{why} or {RESTART}"),
+                    })?;
                 let target = self.target.clone();
                 Scenario::new(Fault::Node { fault, target })
             }
@@ -104,8 +109,8 @@ impl Cell {
         Ok(scenario)
     }
 
-    /// Notes what a run's verdict says, which was there after so long. A busy host makes nothing better: a run that is as expected in spite of one
-    /// has shown that.
+    /// Records the result of a run that `took` so long. A busy host can only make results worse, so a run that is as
+    /// expected in spite of one counts.
     pub fn note(&mut self, verdict: &Verdict, took: Duration) {
         let is_expected = |run: &Verdict| Grade::of(run).is_some_and(|grade| grade <= self.expect);
         let in_spite = without_excuse(verdict).filter(is_expected);
@@ -117,7 +122,7 @@ impl Cell {
             ..
         } = &mut seen
         {
-            // A lost worker is held until its pods have moved, whatever the row says.
+            // A lost worker is held until its pods have moved, regardless of the row's hold.
             let moves = verdict
                 .budgets
                 .iter()
@@ -128,7 +133,7 @@ impl Cell {
         self.figures = Figures::of(verdict, took);
     }
 
-    /// What to tell where the fault is over before the outage that is expected has to be. Such a row is not refused: a shorter outage meets it.
+    /// Advice for a row whose hold is shorter than its expected outage. The row is valid: a shorter outage passes.
     pub(super) fn too_short(&self) -> Option<String> {
         let (hold, needed) = (self.scenario().ok()?.hold, self.expect.shown_after()?);
         (hold <= needed).then(|| {
@@ -137,19 +142,25 @@ impl Cell {
         })
     }
 
-    /// What happens, in which amount, for how long, during what and where: with the victim it tells one cell from another.
+    /// The fault with its argument, hold, command and twin. Together with the target, it identifies a cell.
     pub(super) fn what(&self) -> String {
-        self.named("")
+        self.describe(Scenario::fault_label, "")
     }
 
-    /// It in words, such as `power-cut of m1 during regent etcd defrag`.
+    /// Describes the cell, such as `power-cut of m1 during regent etcd defrag`. JUnit test cases have this name.
     pub fn words(&self) -> String {
-        self.named(&format!(" of {}", self.target))
+        self.describe(Scenario::what, &format!(" of {}", self.target))
     }
 
-    fn named(&self, whom: &str) -> String {
-        let scenario = self.scenario();
-        let what = scenario.map_or_else(|_| self.fault.clone(), |scenario| scenario.what());
+    /// Like [`words`](Self::words), with the fault's name that users see.
+    pub(crate) fn label(&self) -> String {
+        self.describe(Scenario::fault_label, &format!(" of {}", self.target))
+    }
+
+    fn describe(&self, name: fn(&Scenario) -> String, target: &str) -> String {
+        let what = self
+            .scenario()
+            .map_or_else(|_| self.fault.clone(), |scenario| name(&scenario));
         let during = self.during.as_ref().map(|command| {
             let words: Vec<_> = command.split_whitespace().collect();
             format!(" during {}", words.join(" "))
@@ -162,15 +173,15 @@ impl Cell {
             format!(" in a twin {{{}}}", keys.collect::<Vec<_>>().join(", "))
         });
         let more: String = [during, after, twin].into_iter().flatten().collect();
-        format!("{what}{whom}{more}")
+        format!("{what}{target}{more}")
     }
 
-    /// Whether there is something to do: a run that shows nothing is done again.
+    /// Whether the cell must still run. A void run is repeated.
     pub fn is_open(&self) -> bool {
         matches!(self.seen, None | Some(Seen::Void { .. }))
     }
 
-    /// Whether the cluster did what is expected, or cannot be asked to.
+    /// Whether the result is as expected or better, or the cell is unsupported.
     pub fn is_fine(&self) -> bool {
         match &self.seen {
             Some(Seen::Grade { grade, .. }) => *grade <= self.expect,
@@ -179,7 +190,7 @@ impl Cell {
         }
     }
 
-    /// Why it is not as expected, or cannot be done.
+    /// Why the result is not as expected, or why the cell is unsupported.
     pub fn reasons(&self) -> &[String] {
         match &self.seen {
             Some(Seen::Missing(why)) => std::slice::from_ref(why),
@@ -190,32 +201,32 @@ impl Cell {
         }
     }
 
-    /// What came of it, in a word or two.
+    /// The result in a few words.
     pub fn word(&self) -> String {
         let expect = self.expect;
-        let said = |grade: &Grade| match grade {
+        let describe = |grade: &Grade| match grade {
             Grade::Outage(Limit(time)) => format!("back after {:.1} s", time.as_secs_f64()),
             grade => grade.to_string(),
         };
         match &self.seen {
-            None => "not done".to_owned(),
-            Some(Seen::Missing(_)) => "cannot be done".to_owned(),
-            Some(Seen::Void { .. }) => "shows nothing".to_owned(),
+            None => "not run".to_owned(),
+            Some(Seen::Missing(_)) => "unsupported".to_owned(),
+            Some(Seen::Void { .. }) => "void".to_owned(),
             Some(Seen::Grade { grade, .. }) if *grade > expect => {
-                format!("{}, WORSE than {expect}", said(grade))
+                format!("{}, WORSE than {expect}", describe(grade))
             }
-            // An outage has another length each time.
+            // An outage always differs from its limit, so "better" would say nothing.
             Some(Seen::Grade { grade, .. })
                 if *grade < expect && !matches!(grade, Grade::Outage(_)) =>
             {
                 format!("{grade}, better than {expect}")
             }
-            Some(Seen::Grade { grade, .. }) => said(grade),
+            Some(Seen::Grade { grade, .. }) => describe(grade),
         }
     }
 }
 
-/// A value as a heading has it: of a long one, such as a key, the beginning.
+/// Shortens a long value, such as a key, for a heading.
 fn brief(value: &str) -> String {
     match value.char_indices().nth(20) {
         Some((end, _)) => format!("{}…", &value[..end]),

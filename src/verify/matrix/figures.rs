@@ -1,4 +1,4 @@
-//! What a cell cost clients, in a few figures.
+//! The main measurements of a cell.
 
 use std::time::Duration;
 
@@ -9,22 +9,22 @@ use crate::verify::sample::Probe;
 use crate::verify::summary::{milliseconds, seconds};
 use crate::verify::verdict::{Ruling, Verdict};
 
-/// What clients outside went through, and how long it took to find that out.
+/// The outage and latency that clients outside the cluster saw, and the duration of the cell.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Figures {
-    /// The longest outage of any kind of request; none where it did not end.
+    /// The longest outage of any kind of request. `None` if an outage did not end.
     pub outage_ms: Option<f64>,
-    /// Half of the requests from the fault until healing waited at most this for an answer.
+    /// The median latency of the requests between the fault and its revert.
     pub p50_ms: f64,
-    /// 95 of 100 of them waited at most this.
+    /// The 95th percentile of the same latencies.
     pub p95_ms: f64,
-    /// How long the cell took, with all that belongs to a run.
+    /// How long the whole run took.
     pub took_s: f64,
 }
 
 impl Figures {
-    /// Those of a run that took so long; none where it shows nothing.
+    /// The figures of a run that `took` so long. `None` for a void run.
     pub(super) fn of(verdict: &Verdict, took: Duration) -> Option<Self> {
         let answers = verdict.answers?;
         let requests = verdict.probes.keys().copied();
@@ -39,7 +39,7 @@ impl Figures {
         })
     }
 
-    /// The outage, P50 and P95 for people.
+    /// The outage, P50 and P95, formatted.
     pub(super) fn words(self) -> [String; 3] {
         let short = |ms: f64| match ms < 1000.0 {
             true => milliseconds(ms),

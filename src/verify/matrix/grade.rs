@@ -1,4 +1,4 @@
-//! How well a cluster got over a fault, in one word.
+//! Grades how well a cluster recovered from a fault.
 
 use std::fmt;
 use std::str::FromStr;
@@ -12,35 +12,35 @@ use crate::verify::clock::millis;
 use crate::verify::judge::{broken_promises, over, without};
 use crate::verify::verdict::{Ruling, Verdict};
 
-/// Requests that fail at once leave a gap between the last bad one and the revert.
-const ANY_MOMENT: Duration = Duration::from_secs(1);
+/// An outage that ends this close to the revert counts as lasting until it. Requests that fail at once leave a gap.
+const REVERT_MARGIN: Duration = Duration::from_secs(1);
 
-/// How a cluster gets over a fault, the better the smaller.
+/// How well a cluster recovers from a fault. Smaller is better.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub enum Grade {
-    /// Every budget is held. Written `survives`.
+    /// Every budget is met. Written `survives`.
     Survives,
-    /// Clients go without something for so long at most, and it comes back while the fault lasts. Written as the time, such as `12s`.
+    /// The outage lasts at most this long, and ends while the fault is still active. Written as a time, such as `12s`.
     Outage(Limit),
-    /// It comes back by itself when the fault is over. Written `returns`.
+    /// The cluster recovers by itself after the revert. Written `returns`.
     Returns,
-    /// It does not come back by itself. Written `needs-help`.
+    /// The cluster does not recover by itself. Written `needs-help`.
     NeedsHelp,
-    /// What was acknowledged is lost, or answers contradict one another. Nobody expects that.
+    /// An acknowledged write is lost, or answers are inconsistent. A matrix cannot expect this.
     Breaks,
 }
 
 impl Grade {
-    /// What a fault has to outlast for every outage that this allows to be told from [`Self::Returns`]; none where this is no time.
+    /// For an [`Outage`](Self::Outage), the hold that is needed to tell it from [`Self::Returns`].
     pub(super) fn shown_after(self) -> Option<Duration> {
         match self {
-            Self::Outage(Limit(longest)) => Some(longest.saturating_add(ANY_MOMENT)),
+            Self::Outage(Limit(longest)) => Some(longest.saturating_add(REVERT_MARGIN)),
             _ => None,
         }
     }
 
-    /// How the cluster of a run got over its fault; none where the run shows nothing.
+    /// The grade of a run. `None` for a void run.
     pub(super) fn of(verdict: &Verdict) -> Option<Self> {
         let Verdict {
             ledger,
@@ -62,7 +62,7 @@ impl Grade {
         let missed: Vec<_> = verdict.budgets.iter().filter(|one| !one.held).collect();
         let suffered = verdict.bystanders_not_ready();
         let relisted = usize::from(watch.relisted > 0);
-        // Something is not as it was, which no budget limits.
+        // A reason that is not about a duration means lasting damage.
         if verdict.reasons.len() > missed.len() + over(inside) + suffered + relisted {
             return Some(Self::NeedsHelp);
         }
@@ -70,12 +70,12 @@ impl Grade {
         let healed = healed.map(|(fault, heal)| heal.millis_from(fault));
         let is_missed = |budget: Budget| missed.iter().any(|one| one.budget == budget);
         let to_the_revert =
-            |to_ms: f64| healed.is_some_and(|healed| to_ms + millis(ANY_MOMENT) >= healed);
+            |to_ms: f64| healed.is_some_and(|healed| to_ms + millis(REVERT_MARGIN) >= healed);
         let outside = probes.iter().any(|(probe, report)| {
             is_missed(Budget::of(*probe)) && to_the_revert(report.cleared_ms)
         });
         let within = inside.iter().any(|(of, report)| {
-            // What pods went through only after the revert has a length of its own.
+            // An in-cluster outage that starts after the revert has its own duration.
             let before = healed.is_some_and(|healed| report.silence_at_ms < healed);
             let to_ms = report.silence_at_ms + report.silence_ms;
             is_missed(Budget::inside(*of)) && before && to_the_revert(to_ms)
@@ -89,7 +89,7 @@ impl Grade {
             healing.unwrap_or(probe.recovered)
         });
         let returned = returned.map(|(probe, _)| Budget::of(*probe));
-        // Pods that had nowhere to go have their node again.
+        // Pods that could not be rescheduled have their node back.
         let returned: Vec<_> = returned.chain([Budget::PodsElsewhere]).collect();
         let mut endless = missed.iter().filter(|one| one.measured_ms.is_none());
         Some(match worst {
@@ -121,7 +121,7 @@ impl FromStr for Grade {
             "needs-help" => Self::NeedsHelp,
             "breaks" => Self::Breaks,
             time => Self::Outage(time.parse().map_err(|_| {
-                format!("`{time}` is no expectation: `survives`, `returns`, `needs-help`, or the longest outage, such as `12s`")
+                format!("unknown expectation `{time}`: use `survives`, `returns`, `needs-help`, or the longest outage, such as `12s`")
             })?),
         })
     }

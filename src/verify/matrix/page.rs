@@ -1,4 +1,4 @@
-//! A matrix as a page: a colour for each cell, which leads to the report of its run.
+//! A matrix as an HTML page. Each cell is coloured by its result, and links to its run's report.
 
 use minijinja::context;
 use minijinja::value::Value;
@@ -8,7 +8,7 @@ use crate::verify::report;
 
 const TEMPLATE: &str = include_str!("page.html");
 
-/// Returns the page, which lies beside the directories of the runs.
+/// Renders the page. Its links assume that it is next to the runs' directories.
 pub(super) fn page(matrix: &Matrix) -> Result<String, minijinja::Error> {
     let (all, targets) = matrix.axes();
     let rows = all.iter().map(|what| {
@@ -24,7 +24,7 @@ pub(super) fn page(matrix: &Matrix) -> Result<String, minijinja::Error> {
     let reasons = matrix.cells.iter().flat_map(|cell| {
         let reasons = cell.reasons().iter();
         reasons.map(move |why| {
-            context! { cell => cell.words(), why }
+            context! { cell => cell.label(), why }
         })
     });
     let words = context! {

@@ -1,4 +1,4 @@
-//! A part of a matrix, for machines that share the work.
+//! A part of a matrix, so that several machines can share the work.
 
 use std::str::FromStr;
 
@@ -16,7 +16,7 @@ impl FromStr for Shard {
         let parts = parts.and_then(|(part, of)| Some((part.parse().ok()?, of.parse().ok()?)));
         match parts {
             Some((part, of)) if part >= 1 && part <= of => Ok(Self { part, of }),
-            _ => Err("write which part of how many, such as `1/4`".to_owned()),
+            _ => Err("expected PART/TOTAL, such as `1/4`".to_owned()),
         }
     }
 }

@@ -13,7 +13,7 @@ fn matrix(text: &str) -> Result<Matrix, String> {
 }
 
 #[test]
-fn every_fault_is_done_to_every_victim() {
+fn a_row_has_a_cell_for_each_fault_and_target() {
     let text = "
 - {faults: [kill, pause], targets: [etcd-leader, w1], expect: survives}
 - {faults: [restart], targets: [lb1], expect: 3s, hold: 5s}
@@ -68,7 +68,7 @@ fn a_twin_serves_until_a_command_may_have_changed_it() {
             "kill of m1 in a twin {kubernetes: 1.40}"
         ]
     );
-    // No twin is made for what is done.
+    // No twin is created for finished cells.
     for place in [0, 2, 4] {
         matrix.cells[place].seen = Some(Seen::Missing(String::new()));
     }
@@ -78,11 +78,11 @@ fn a_twin_serves_until_a_command_may_have_changed_it() {
 
 #[test]
 fn a_cue_needs_a_command() {
-    let told = matrix("- {faults: [kill], targets: [m1], after: join, expect: returns}");
-    assert!(told.unwrap_err().contains("`during`"));
+    let error = matrix("- {faults: [kill], targets: [m1], after: join, expect: returns}");
+    assert!(error.unwrap_err().contains("`during`"));
 }
 
-/// How much and how long tell cells apart, however they are written.
+/// The hold and the argument distinguish cells, however they are written.
 #[test]
 fn a_fault_has_a_cell_for_each_length_and_amount() {
     let row = |fault: &str, hold: &str| {
@@ -103,12 +103,12 @@ fn a_fault_has_a_cell_for_each_length_and_amount() {
     ];
     assert_eq!(all.axes().0, names);
     for twice in [row("pause", "5000ms"), row("packet-loss  20%", "30s")] {
-        let told = matrix(&(rows.concat() + &twice)).unwrap_err();
-        assert!(told.contains("of m2 stands there twice"), "{told}");
+        let error = matrix(&(rows.concat() + &twice)).unwrap_err();
+        assert!(error.contains("of m2 is listed twice"), "{error}");
     }
 }
 
-/// So does what is under way meanwhile, and whoever reads of a cell sees it.
+/// The command distinguishes cells too, and every output shows it.
 #[test]
 fn a_fault_has_a_cell_for_each_command_that_it_strikes() {
     let row = |during: &str| {
@@ -122,31 +122,31 @@ fn a_fault_has_a_cell_for_each_command_that_it_strikes() {
     assert_eq!(words, ["pause (5s) of m2", during]);
     let command = all.cells[1].during.as_deref();
     assert_eq!(command, Some("regent etcd  defrag | tail"));
-    let row = r"| `pause (5s) during regent etcd defrag \| tail` | `m2` | not done |";
+    let row = r"| `pause (5s) during regent etcd defrag \| tail` | `m2` | not run |";
     assert!(all.markdown().contains(row), "{}", all.markdown());
     let junit = report::of_matrix(&all).unwrap();
     assert!(junit.contains(during), "{junit}");
-    let told = matrix(&(rows + &defrag)).unwrap_err();
+    let error = matrix(&(rows + &defrag)).unwrap_err();
     assert!(
-        told.contains(&format!("{during} stands there twice")),
-        "{told}"
+        error.contains(&format!("{during} is listed twice")),
+        "{error}"
     );
 }
 
 #[test]
-fn what_is_wrong_in_a_matrix_is_named() {
+fn errors_name_the_file_and_the_cause() {
     for (text, word) in [
         (
             "- {faults: [fire], targets: [w1], expect: survives}",
-            "`fire` is no fault: power-cut",
+            "unknown fault `fire`: expected power-cut",
         ),
         (
             "- {faults: [kill], targets: [w1], expect: well}",
-            "`well` is no expectation",
+            "unknown expectation `well`",
         ),
         (
             "- {faults: [kill], targets: [w1], expect: breaks}",
-            "`breaks` is no expectation",
+            "`breaks` cannot be expected",
         ),
         (
             "- {faults: [kill], target: [w1], expect: survives}",
@@ -156,18 +156,18 @@ fn what_is_wrong_in_a_matrix_is_named() {
             "- {faults: [pause], targets: [any-worker], expect: returns, hold: 5h}",
             "`hold: 5h`: a fault can be held for four hours",
         ),
-        ("[]", "it asks for nothing"),
+        ("[]", "the matrix is empty"),
         (
             "- {faults: [], targets: [w1], expect: survives}",
-            "it asks for nothing",
+            "the matrix is empty",
         ),
         (
             "- {faults: [kill], targets: [w1], expect: survives, during: ' '}",
-            "`during` is a command",
+            "`during` must be a command",
         ),
     ] {
-        let told = matrix(text).unwrap_err();
-        assert!(told.contains(word) && told.contains("m.yaml"), "{told}");
+        let error = matrix(text).unwrap_err();
+        assert!(error.contains(word) && error.contains("m.yaml"), "{error}");
     }
 }
 
@@ -209,8 +209,8 @@ fn a_cell_is_as_expected_better_or_worse() {
 }
 
 #[test]
-fn the_matrix_that_comes_with_regent_is_one() {
-    // Containers have neither a disk nor a clock of their own, nor a second load balancer where there is one, and not every kernel has netem.
+fn the_built_in_matrix_is_valid() {
+    // Containers have no disk or clock of their own, the default cluster has one load balancer, and netem is optional.
     let lacking = [
         "reset",
         "slow-disk",
@@ -230,9 +230,9 @@ fn the_matrix_that_comes_with_regent_is_one() {
     assert_eq!((matrix.cells.len(), count(&matrix)), (20, 20));
 }
 
-/// Each is one that the file of `regent init` can have, and the upgrade is by one version.
+/// Each twin is valid for the file that `regent init` writes, and the upgrade is by one minor version.
 #[test]
-fn the_twins_that_come_with_regent_can_be_made() {
+fn the_built_in_twins_are_valid() {
     let load = |overrides: &Overrides| {
         let loaded = config::load_with(config::TEMPLATE, "c.yaml", &Machine::default(), overrides);
         loaded.unwrap_or_else(|wrong| panic!("{wrong}")).spec
@@ -246,7 +246,7 @@ fn the_twins_that_come_with_regent_can_be_made() {
     assert_eq!(twins.iter().map(behind).max(), Some(1));
 }
 
-/// A matrix of which everything has come that can.
+/// A matrix with every kind of result.
 fn filled() -> Matrix {
     let text = "
 - {faults: [power-cut], targets: [etcd-leader, w1], expect: survives}
@@ -281,12 +281,12 @@ fn filled() -> Matrix {
 }
 
 #[test]
-fn a_matrix_is_a_table_with_what_clients_went_through() {
+fn the_markdown_table_has_results_and_figures() {
     let table = filled().markdown();
     let rows = [
         "| `power-cut` | `etcd-leader` | survives | 1.85 s | 9.5 ms | 120.5 ms |",
         "| `link-down` | `etcd-leader` | needs-help, WORSE than 12s | no end | 5.00 s | 10.00 s |",
-        "| `slow-disk` | `w1` | cannot be done |  |  |  |",
+        "| `slow-disk` | `w1` | unsupported |  |  |  |",
     ];
     for row in rows {
         assert!(table.lines().any(|line| line == row), "{row} in {table}");
@@ -294,7 +294,7 @@ fn a_matrix_is_a_table_with_what_clients_went_through() {
 }
 
 #[test]
-fn a_matrix_of_which_nothing_can_be_done_shows_nothing() {
+fn a_matrix_of_only_unsupported_cells_does_not_pass() {
     let text = "- {faults: [disk-full, clock-ahead], targets: [etcd-leader], expect: returns}";
     let mut matrix = matrix(text).unwrap();
     for cell in &mut matrix.cells {
@@ -312,7 +312,7 @@ fn a_matrix_of_which_nothing_can_be_done_shows_nothing() {
     assert!(matrix.is_fine());
 }
 
-/// A run's verdict, and nothing of one that shows nothing.
+/// A void run leaves no figures.
 #[test]
 fn a_cell_has_the_figures_of_its_run() {
     let mut cell = matrix(DEFAULT).unwrap().cells.remove(0);
@@ -336,18 +336,18 @@ fn a_matrix_is_a_page_that_leads_to_its_runs() {
     snapshot("matrix.html", &page::page(&filled()).unwrap());
 }
 
-/// A cell that is as expected passes, whatever its run's own verdict is.
+/// A cell that is as expected passes, even if its run's verdict is `fail`.
 #[test]
 fn a_matrix_has_a_test_case_for_each_cell() {
     snapshot("junit-matrix.xml", &report::of_matrix(&filled()).unwrap());
 }
 
 #[test]
-fn a_matrix_of_another_format_is_not_gone_on_with() {
+fn a_matrix_of_a_newer_format_is_not_resumed() {
     let scratch = tempfile::tempdir().unwrap();
     let directory = Utf8Path::from_path(scratch.path()).unwrap();
     let mut matrix = filled();
-    // Earlier ones do not say of which cluster they are.
+    // Older files do not name their cluster.
     for cluster in [None, Some("demo".parse().unwrap())] {
         matrix.cluster = cluster;
         matrix.write(directory).unwrap();
@@ -356,8 +356,23 @@ fn a_matrix_of_another_format_is_not_gone_on_with() {
     let path = directory.join("matrix.json");
     let text = std::fs::read_to_string(&path).unwrap();
     std::fs::write(&path, text.replace("matrix/v1", "matrix/v2")).unwrap();
-    let told = crate::event::chain(&Matrix::begun(directory).unwrap_err());
-    assert!(told.contains("regent/matrix/v2"), "{told}");
+    let error = crate::event::chain(&Matrix::begun(directory).unwrap_err());
+    assert!(error.contains("regent/matrix/v2"), "{error}");
+}
+
+#[test]
+fn the_restart_has_one_name_for_users_and_its_released_name_in_files() {
+    let read = |name| {
+        matrix(&format!(
+            "- {{faults: [{name}], targets: [lb1], expect: survives}}"
+        ))
+        .unwrap()
+    };
+    let named = read("restart-load-balancer");
+    assert_eq!(named, read("restart"));
+    assert_eq!(named.cells[0].fault, "restart");
+    assert_eq!(named.cells[0].words(), "restart of lb1");
+    assert!(named.text().starts_with("restart-load-balancer lb1"));
 }
 
 #[test]

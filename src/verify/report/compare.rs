@@ -237,7 +237,7 @@ mod tests {
             reasons: Vec::new(),
         });
         let text = compare_matrices([("fast", &fast), ("stock", &stock)]).text();
-        let told = "fast: 0 of 2 as expected\nstock: 1 of 2 as expected\n\n  pause of m1: not done → back after 10.0 s\n";
+        let told = "fast: 0 of 2 as expected\nstock: 1 of 2 as expected\n\n  pause of m1: not run → back after 10.0 s\n";
         assert_eq!(text, told);
     }
 }

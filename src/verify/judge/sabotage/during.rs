@@ -53,7 +53,8 @@ fn a_command_that_the_fault_struck_has_to_end_well_in_the_end() {
     replaces(&mut again, &[4, 0]);
     let verdict = judge(&again);
     assert_eq!(verdict.verdict, Ruling::Pass, "{:?}", verdict.reasons);
-    let told = "`regent replace w2` ended with 4: no answer; it was run again after the fault";
+    let told =
+        "`regent replace w2` exited with status 4: no answer; it was run again after the fault";
     assert!(summary(&verdict).contains(told), "{}", summary(&verdict));
 
     each(&[
@@ -61,7 +62,7 @@ fn a_command_that_the_fault_struck_has_to_end_well_in_the_end() {
             "it fails without the fault, too",
             |evidence| replaces(evidence, &[4, 3]),
             Ruling::Fail,
-            "`regent replace w2` ended with 3",
+            "`regent replace w2` exited with status 3",
         ),
         (
             "it was over before",

@@ -51,13 +51,13 @@ fn a_command_that_costs_too_much_fails() {
                 (operation.status, operation.last_line) = (Some(4), "error: m2".to_owned());
             },
             Ruling::Fail,
-            "`regent up` ended with 4: error: m2",
+            "`regent up` exited with status 4: error: m2",
         ),
         (
             "the command is not run to its end",
             |evidence| operation(evidence).status = None,
             Ruling::Fail,
-            "did not come to its end",
+            "did not finish",
         ),
         (
             "reads fail for longer than the budget, long after the beginning",

@@ -11,7 +11,7 @@ use crate::verify::report::compare;
 use crate::verify::sample::{Outcome, Probe};
 use crate::verify::summary::headline;
 
-/// A verdict that fails by a budget is an outage of what was measured; one with a write lost is worse than any.
+/// An exceeded budget is an outage of the measured length. A lost write is worse than any outage.
 #[test]
 fn a_grade_is_what_a_verdict_amounts_to() {
     let mut verdict = judge(&evidence());
@@ -30,7 +30,7 @@ fn a_grade_is_what_a_verdict_amounts_to() {
     assert_eq!(Grade::of(&verdict), None);
 }
 
-/// What is worse than expected may be the host's doing, and is done again; what is not would be no worse without it.
+/// A worse result may be the host's fault, so the cell is repeated. An expected result would hold on an idle host too.
 #[test]
 fn a_cell_that_is_as_expected_in_spite_of_a_busy_host_is_done() {
     let noted = |expect: &str, spoil: fn(&mut Evidence)| {
@@ -50,7 +50,7 @@ fn a_cell_that_is_as_expected_in_spite_of_a_busy_host_is_done() {
         cell.note(&verdict, Duration::from_secs(60));
         (cell.word(), cell.figures.is_some())
     };
-    let (shown, open) = (("returns".into(), true), ("shows nothing".into(), false));
+    let (shown, open) = (("returns".into(), true), ("void".into(), false));
     assert_eq!(noted("returns", |_| ()), shown);
     assert_eq!(noted("12s", |_| ()), open);
     assert_eq!(
@@ -68,7 +68,7 @@ fn graded(spoil: fn(&mut Evidence)) -> Grade {
     Grade::of(&verdict).unwrap()
 }
 
-/// No budget limits it: there is a good answer now and then.
+/// No budget catches this, because some queries succeed.
 #[test]
 fn half_dead_dns_is_an_outage_of_half_the_time() {
     let grade = graded(|evidence| {
@@ -85,9 +85,9 @@ fn half_dead_dns_is_an_outage_of_half_the_time() {
     assert_eq!(grade, Grade::Outage(Limit::seconds(10)));
 }
 
-/// What is over when the fault is has no length of its own, and who suffered meanwhile needs no help.
+/// An outage that ends with the fault has no duration of its own, and a bystander that recovers needs no help.
 #[test]
-fn what_lasts_as_long_as_the_fault_returns_with_its_end() {
+fn an_outage_until_the_revert_is_graded_returns() {
     let unserved = graded(|evidence| {
         for sample in &mut evidence.samples {
             if sample.probe == Probe::Read && FAULT <= sample.start && sample.start < HEAL {
@@ -109,14 +109,14 @@ fn what_lasts_as_long_as_the_fault_returns_with_its_end() {
         evidence.events.push(condition(35, "True"));
     });
     assert!(suffered < Grade::Returns, "{suffered}");
-    // API servers that start anew know no place from before.
+    // A restarted API server cannot resume a watch from an earlier resource version.
     let relisted = graded(|evidence| evidence.history.deliveries[40].how = How::Relisted);
     assert!(relisted < Grade::Returns, "{relisted}");
 }
 
-/// So it is with what pods depend on, and a lost worker's pods that had nowhere else to go.
+/// The same holds for in-cluster probes, and for a lost worker's pods that could not be rescheduled.
 #[test]
-fn what_pods_lack_until_the_revert_returns_with_it() {
+fn an_in_cluster_outage_until_the_revert_is_graded_returns() {
     let silent = graded(|evidence| {
         let dead = FAULT..HEAL.after(Duration::from_secs(2));
         for asked in &mut evidence.inside {
@@ -131,9 +131,9 @@ fn what_pods_lack_until_the_revert_returns_with_it() {
     assert_eq!(homeless, Grade::Returns);
 }
 
-/// It is in every figure, and not the short outage of the fault before it.
+/// The figures show the endless outage, not the short one during the fault.
 #[test]
-fn who_is_lost_after_the_revert_has_not_returned() {
+fn an_endless_outage_after_the_revert_needs_help() {
     let lost = |evidence: &mut Evidence| {
         let from = HEAL.after(Duration::from_secs(5));
         for sample in &mut evidence.samples {
@@ -146,18 +146,18 @@ fn who_is_lost_after_the_revert_has_not_returned() {
     let mut evidence = evidence();
     lost(&mut evidence);
     let verdict = judge(&evidence);
-    let told = headline(&verdict);
-    assert!(told.contains("new connections no end"), "{told}");
+    let text = headline(&verdict);
+    assert!(text.contains("new connections no end"), "{text}");
     let figures = Figures::of(&verdict, Duration::ZERO).unwrap();
     assert_eq!(figures.outage_ms, None);
     let row = "new connections: outage              no end";
-    let beside = compare([&verdict, &verdict]).text();
-    assert!(beside.contains(row), "{beside}");
+    let comparison = compare([&verdict, &verdict]).text();
+    assert!(comparison.contains(row), "{comparison}");
 }
 
-/// A command that the fault struck has to end well, if not then, afterwards.
+/// A command that the fault disrupts must succeed, at the latest when it is repeated.
 #[test]
-fn a_command_that_never_ends_well_needs_help() {
+fn a_command_that_never_succeeds_needs_help() {
     let ended = |statuses: &[i32]| {
         let mut evidence = evidence();
         let record = |status: &i32| OperationRecord {
@@ -173,9 +173,9 @@ fn a_command_that_never_ends_well_needs_help() {
     assert_eq!(ended(&[4, 4]), Some(Grade::NeedsHelp));
 }
 
-/// An outage of 9.6 s was called worse than 10 s, in a cell that was over after 10 s.
+/// With a hold of 10 s, an outage of 9.6 s would be graded as worse than `10s`.
 #[test]
-fn faults_that_come_with_regent_outlast_the_outages_that_they_allow() {
+fn built_in_holds_outlast_their_expected_outages() {
     for text in [DEFAULT, TWINS] {
         for cell in Matrix::wanted(text, "m.yaml".into()).unwrap().cells {
             assert_eq!(cell.too_short(), None, "{}", cell.words());

@@ -1,11 +1,11 @@
-//! A fault is reverted, and the node is waited for.
+//! Reverts a fault, and waits until the node has recovered.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
-use super::{ANSWER, InjectError, Injector, PAUSE};
+use super::{ANSWER_TIMEOUT, InjectError, Injector, POLL_INTERVAL};
 use crate::config::layout::API_PORT;
 use crate::infra::fault::{self, FaultError};
 use crate::infra::provider::{DomainState, ProviderError};
@@ -15,16 +15,16 @@ use crate::reconcile;
 use crate::verify::api::Api;
 use crate::verify::observe::ready;
 
-/// A cut node was Ready after 30 to 90 s in hand trials. The budget judges; this only ends the waiting.
-pub(super) const RETURN: Duration = Duration::from_secs(240);
+/// A node was Ready 30 to 90 s after a power cut in trials. This only ends the wait: the budget decides the verdict.
+pub(super) const RECOVERY_TIMEOUT: Duration = Duration::from_secs(240);
 
 impl Injector<'_> {
-    /// Reverts the fault and waits until the node is Ready, and its kubelet has renewed its lease since. A node without a
-    /// kubelet is when it serves.
+    /// Reverts the fault, and waits until the node is Ready and its kubelet has renewed its lease. For a node without a
+    /// kubelet, waits until it serves.
     pub(in crate::verify) async fn revert(&self, node: &NodeName) -> Result<(), InjectError> {
-        let asleep = RefCell::new(self.api.heartbeat(node.as_str()).await.ok().flatten());
+        let last_renewal = RefCell::new(self.api.heartbeat(node.as_str()).await.ok().flatten());
         match fault::revert(self.site, node).await {
-            // Whatever comes in its place has no fault.
+            // The command has deleted the node, and its replacement has no fault.
             Err(FaultError::Provider(ProviderError::State {
                 state: DomainState::Undefined,
                 ..
@@ -35,30 +35,29 @@ impl Injector<'_> {
             reverted => reverted?,
         }
         let ready = async || match self.planned(node)?.role {
-            NodeRole::ControlPlane | NodeRole::Worker => self.ready(node, &asleep).await,
+            NodeRole::ControlPlane | NodeRole::Worker => self.ready(node, &last_renewal).await,
             NodeRole::LoadBalancer | NodeRole::Etcd => self.serves(node).await,
         };
-        until(node, ready).await
+        wait_until(node, ready).await
     }
 
-    /// Waits until all that the node is there for works: its own API server and etcd member answer, its load balancer uses
-    /// every control-plane node.
+    /// Waits until the node's API server and etcd member answer, and its load balancer uses every control-plane node.
     pub(in crate::verify) async fn serving(&self, node: &NodeName) -> Result<(), InjectError> {
-        until(node, async || self.serves(node).await).await
+        wait_until(node, async || self.serves(node).await).await
     }
 
     fn planned(&self, node: &NodeName) -> Result<&NodePlan, &'static str> {
         self.site.plan.node(node).ok_or("it is not in the plan")
     }
 
-    /// `asleep` is the last renewal of its lease from before.
+    /// `last_renewal` is the time on the node's lease before the revert.
     async fn ready(
         &self,
         node: &NodeName,
-        asleep: &RefCell<Option<String>>,
+        last_renewal: &RefCell<Option<String>>,
     ) -> Result<(), &'static str> {
         let heartbeat = self.api.heartbeat(node.as_str()).await.ok().flatten();
-        if !has_renewed(asleep, heartbeat) {
+        if !has_renewed(last_renewal, heartbeat) {
             return Err("its kubelet has not renewed its lease");
         }
         let nodes = self
@@ -84,7 +83,7 @@ impl Injector<'_> {
             self.follows(node).await?;
         }
         if planned.balances() {
-            // At the address of a control-plane node its own API server answers, and did above.
+            // At a control-plane node's address, the API server itself answers, which was checked above.
             let answers = planned.joins() || self.answers(planned.address).await.is_ok();
             let up = reconcile::servers_up(self.site, node).await.ok();
             let members = self.site.plan.control_plane().map(|node| &node.name);
@@ -106,7 +105,7 @@ impl Injector<'_> {
     async fn answers(&self, address: Ipv4Addr) -> Result<(), &'static str> {
         let own = Api::new(
             self.endpoint.at(SocketAddr::from((address, API_PORT))),
-            ANSWER,
+            ANSWER_TIMEOUT,
         );
         if own.ready().await {
             Ok(())
@@ -116,7 +115,7 @@ impl Injector<'_> {
     }
 }
 
-/// Whether a lease was renewed since a time, which is the first that is heard of where nobody could say it.
+/// Whether a lease was renewed after `since`. If `since` is unknown, the first time that is seen becomes `since`.
 fn has_renewed(since: &RefCell<Option<String>>, now: Option<String>) -> bool {
     let mut since = since.borrow_mut();
     let renewed = since.is_some() && now.is_some() && now != *since;
@@ -126,27 +125,27 @@ fn has_renewed(since: &RefCell<Option<String>>, now: Option<String>) -> bool {
     renewed
 }
 
-/// Looks again and again until `look` has nothing to say.
-async fn until(
+/// Repeats `check` until it succeeds.
+async fn wait_until(
     node: &NodeName,
-    look: impl AsyncFn() -> Result<(), &'static str>,
+    check: impl AsyncFn() -> Result<(), &'static str>,
 ) -> Result<(), InjectError> {
-    let mut missing = "nothing seen yet";
+    let mut missing = "no check has finished";
     let back = async {
-        while let Err(what) = look().await {
+        while let Err(what) = check().await {
             missing = what;
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     };
-    let waited = tokio::time::timeout(RETURN, back).await;
+    let waited = tokio::time::timeout(RECOVERY_TIMEOUT, back).await;
     waited.map_err(|_| InjectError::Return {
         node: node.clone(),
         missing,
     })
 }
 
-/// Whether a load balancer does its work: it hands connections on, and uses every control-plane node. `up` is none if it
-/// could not be asked.
+/// Checks that a load balancer forwards connections and uses every control-plane node. `up` is `None` if haproxy did
+/// not answer.
 fn balances<'a>(
     answers: bool,
     up: Option<&BTreeSet<NodeName>>,
