@@ -1,23 +1,23 @@
-//! The flags of commands that take any cluster.
+//! The flags that select a cluster by its kubeconfig.
 
 use camino::Utf8PathBuf;
 use clap::Args;
 
 use crate::clients::kubernetes::Access;
 
-/// A cluster that need not be regent's.
+/// A cluster that regent need not manage.
 #[derive(Debug, Args)]
 pub(super) struct AnyCluster {
-    /// A cluster's kubeconfig; without, those that kubectl takes
+    /// Kubeconfig of the cluster [default: the same as kubectl's]
     #[arg(long, value_name = "FILE")]
     kubeconfig: Option<Utf8PathBuf>,
-    /// Which of its contexts; without, the current one
+    /// Kubeconfig context [default: the current context]
     #[arg(long, value_name = "NAME")]
     context: Option<String>,
 }
 
 impl AnyCluster {
-    /// Whether it was said which.
+    /// Whether the user passed either flag.
     pub(super) fn is_named(&self) -> bool {
         self.kubeconfig.is_some() || self.context.is_some()
     }

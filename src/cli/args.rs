@@ -71,10 +71,10 @@ const STATE: &str = "/var/lib/regent";
 const STATE_VARIABLE: &str = "REGENT_STATE";
 
 /// The variable that sets `--twin`.
-pub(super) const TWIN: &str = "REGENT_TWIN";
+pub(super) const TWIN: &str = crate::ops::twin::TWIN_VARIABLE;
 
 /// The variable with which `regent rehearse upgrade` overrides the twin's Kubernetes version.
-pub(super) const TWIN_KUBERNETES: &str = "REGENT_TWIN_KUBERNETES";
+pub(super) const TWIN_KUBERNETES: &str = crate::ops::twin::TWIN_KUBERNETES_VARIABLE;
 
 /// The options that every command accepts.
 #[derive(Debug, Clone, Args)]

@@ -42,6 +42,5 @@ mod snapshot;
 mod ssh;
 mod status;
 mod store;
-mod twin;
 mod up;
 mod verify;

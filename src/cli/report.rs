@@ -9,14 +9,14 @@ use super::context::Context;
 use super::failure::{Failure, Outcome};
 use crate::verify::{self, Matrix};
 
-/// Look at the runs of `regent verify`
+/// Browse and compare the reports of `regent verify`
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
-  regent report serve              all runs in evidence/, in a browser on this machine
-  ssh -L 8080:localhost:8080 HOST  and from elsewhere
+  regent report serve              browse all runs in evidence/
+  ssh -L 8080:localhost:8080 HOST  reach that server from another machine
   regent report compare evidence/RUN evidence/OTHER
-                                   each figure of both, and what else differs")]
+                                   compare two runs")]
 pub struct Report {
     #[command(subcommand)]
     verb: Verb,
@@ -24,32 +24,32 @@ pub struct Report {
 
 #[derive(Debug, Subcommand)]
 enum Verb {
-    /// Show all runs of a directory to browsers on this machine, until Ctrl-C
+    /// Serve the reports of a directory on localhost, until Ctrl-C
     #[command(after_help = "\
 Examples:
   regent report serve
   regent report serve /srv/evidence --port 9000")]
     Serve {
-        /// Where the runs are
+        /// Directory that contains the runs
         #[arg(value_name = "DIR", default_value = "evidence")]
         directory: Utf8PathBuf,
-        /// The port, of localhost only
+        /// Port on localhost
         #[arg(long, default_value_t = 8080)]
         port: u16,
     },
-    /// Set two runs side by side: each figure of both, and what differs in fault, versions and hashes
+    /// Compare two runs or two matrices: their measurements, faults, versions and hashes
     #[command(after_help = "\
 Examples:
   regent report compare evidence/RUN evidence/OTHER
   regent report compare evidence/RUN evidence/OTHER --page compared.html")]
     Compare {
-        /// Its evidence, or a whole matrix
+        /// Directory of the first run or matrix
         #[arg(value_name = "DIR")]
         first: Utf8PathBuf,
-        /// The other's
+        /// Directory of the second run or matrix
         #[arg(value_name = "DIR")]
         second: Utf8PathBuf,
-        /// Write it into this file too, as a page for a browser
+        /// Also write the comparison to this file, as an HTML page
         #[arg(long, value_name = "FILE")]
         page: Option<Utf8PathBuf>,
     },
@@ -77,7 +77,7 @@ fn compare(
         let [first, second] = runs.map(Matrix::begun);
         verify::compare_matrices([(runs[0].as_str(), &first?), (runs[1].as_str(), &second?)])
     } else {
-        // Judged anew, so that both are by the same regent.
+        // Both verdicts are recomputed, so that they come from the same version of regent.
         let [first, second] = runs.map(verify::evaluate);
         verify::compare([&first?, &second?])
     };
@@ -91,8 +91,8 @@ fn compare(
 
 fn serve(context: &Context, directory: Utf8PathBuf, port: u16) -> Result<Outcome, Failure> {
     if !directory.is_dir() {
-        return Err(Failure::usage(format!("{directory} is no directory"))
-            .hint("`regent verify` leaves its evidence below `evidence`"));
+        return Err(Failure::usage(format!("{directory} is not a directory"))
+            .hint("`regent verify` writes its runs to `evidence` by default"));
     }
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_io()
@@ -100,14 +100,14 @@ fn serve(context: &Context, directory: Utf8PathBuf, port: u16) -> Result<Outcome
     runtime.block_on(async {
         let listener = TcpListener::bind(("127.0.0.1", port)).await;
         let listener = listener.map_err(|error| {
-            Failure::operation(format!("port {port} of localhost cannot be had: {error}"))
-                .hint("`--port` takes another one")
+            Failure::operation(format!("cannot listen on localhost:{port}: {error}"))
+                .hint("choose another port with `--port`")
         })?;
         let url = format!("http://localhost:{}/", listener.local_addr()?.port());
         context.print(&format!("{url}\n"), &json!({ "url": url }))?;
         tokio::select! {
             served = verify::serve(listener, directory) => Ok(served?),
-            // That is how it ends.
+            // Ctrl-C is the normal way to stop the server.
             () = context.interrupt.cancelled() => Ok::<_, Failure>(()),
         }
     })?;

@@ -57,6 +57,7 @@ pub(super) enum Message {
     /// A `tracing` record, and its time since the command began.
     Log(Duration, String),
     GroupIntoPhases,
+    HideObservations,
     /// Answered when everything sent before is shown.
     Flush(Sender<()>),
 }
@@ -111,6 +112,11 @@ impl Show {
         let _ = self.messages.send(Message::GroupIntoPhases);
     }
 
+    /// From now on leaves out a verification's observations. JSON output and the event log are not affected.
+    pub(in crate::cli) fn hide_observations(&self) {
+        let _ = self.messages.send(Message::HideObservations);
+    }
+
     /// Shows `tracing` records on standard error, as selected by `REGENT_LOG` or else by `verbose`.
     pub(in crate::cli) fn capture_logs(&self, verbose: bool) {
         log::install(self.messages.clone(), self.begin, verbose);
@@ -159,6 +165,7 @@ fn consume(format: OutputFormat, messages: &Receiver<Message>) {
     let mut display = Display {
         bars: (format == OutputFormat::Bars).then(Bars::new),
         phases: None,
+        hides_observations: false,
     };
     let (mut event_log, mut latest) = (EventLog::default(), Duration::ZERO);
     for message in messages {
@@ -174,6 +181,7 @@ fn consume(format: OutputFormat, messages: &Receiver<Message>) {
             Message::Record(path) => event_log.begin(path),
             Message::Log(since, text) => display.print(since, &text),
             Message::GroupIntoPhases => display.phases = Some(Phases::new(display.bars.is_some())),
+            Message::HideObservations => display.hides_observations = true,
             Message::Flush(done) => {
                 display.clear(latest);
                 let _ = done.send(());
@@ -187,10 +195,14 @@ struct Display {
     bars: Option<Bars>,
     /// Present if steps are grouped into phases.
     phases: Option<Phases>,
+    hides_observations: bool,
 }
 
 impl Display {
     fn event(&mut self, Stamped { since, event, .. }: &Stamped) {
+        if self.hides_observations && matches!(event, Event::Observed { .. }) {
+            return;
+        }
         let is_start = matches!(
             event,
             Event::BuildStarted { .. } | Event::StepStarted { .. }

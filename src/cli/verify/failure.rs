@@ -1,0 +1,173 @@
+//! The hints and exit codes of the errors of `verify`, `rehearse`, `probe` and `node`.
+
+use camino::Utf8PathBuf;
+
+use crate::cli::failure::Failure;
+use crate::name::NodeName;
+use crate::ops::verify::{Refusal, VerificationError};
+
+impl From<Refusal> for Failure {
+    fn from(refusal: Refusal) -> Self {
+        let hint = match &refusal {
+            Refusal::SeriesWithoutHeal => {
+                "drop either `--no-heal`, or `--times`, `--save` and `--against`".to_owned()
+            }
+            Refusal::Unconfirmed { cluster, .. } => {
+                format!("to confirm, add --i-know-this-is {cluster}")
+            }
+            Refusal::HoldTooLong => "use a shorter hold".to_owned(),
+            Refusal::UnmanagedEtcd(_) => "name a node instead, such as `--target m1`".to_owned(),
+            Refusal::NoFollower => "use the target `etcd-leader`".to_owned(),
+            Refusal::NoHost => "use the target `control-plane`, or name a node".to_owned(),
+            Refusal::NoWorker { remedy } | Refusal::NoStandby { remedy } => remedy.clone(),
+            Refusal::OtherCluster {
+                started_on,
+                cluster,
+            } => format!(
+                "pass the cluster.yaml of `{started_on}` with `-f`, or run `regent verify --matrix` to start a matrix on `{cluster}`"
+            ),
+            Refusal::TwinOfTwin => "run it without `--twin`".to_owned(),
+            Refusal::Sudo => "remove `sudo`: the command already runs as root".to_owned(),
+            Refusal::NoChange => {
+                "edit cluster.yaml, or name a command: `regent rehearse 'regent replace m2'`"
+                    .to_owned()
+            }
+            Refusal::SameVersion(_) => "pass the version to upgrade to with `--to`".to_owned(),
+            Refusal::NoLoadBalancer | Refusal::InvalidCell(_) => return Self::usage(refusal),
+        };
+        Self::usage(refusal).hint(hint)
+    }
+}
+
+impl From<VerificationError> for Failure {
+    fn from(error: VerificationError) -> Self {
+        use VerificationError as E;
+        match error {
+            E::Command(error) => (*error).into(),
+            E::Refused(refusal) => refusal.into(),
+            E::Run(error) => (*error).into(),
+            E::Fault(error) => (*error).into(),
+            E::Matrix(error) => (*error).into(),
+            E::ReadBaseline(_) | E::ReadMatrix { .. } => Self::usage(error),
+            // The cluster is not at fault, and the exit code says so.
+            E::OtherMachine(_) => Self::machine(error).hint(
+                "check what else is using this machine, or record a baseline on it with `--save`",
+            ),
+            E::FaultActive(ref active) => {
+                let hint = format!("run `{}` to revert it", active.revert);
+                Self::operation(error).hint(hint)
+            }
+            E::Interrupted { evidence, unhealed } => interrupted(evidence, unhealed),
+            E::Unhealthy(_) => Self::operation(error).hint("run `regent up` to repair it"),
+            E::Repair { cell, source } => {
+                Self::from(*source).hint(format!("the cluster needed this repair after {cell}"))
+            }
+            E::MatrixStopped {
+                directory,
+                restore,
+                source,
+            } => {
+                let failure = match *source {
+                    // The command that resumes the matrix must not get `--twin`.
+                    in_twin @ E::InTwin(_) => Self::from(in_twin).out_of_lab(),
+                    error => error.into(),
+                };
+                let restore = restore
+                    .map(|snapshot| format!(" --restore {snapshot}"))
+                    .unwrap_or_default();
+                failure.hint(format!(
+                    "run `regent verify --resume {directory}{restore}` to continue"
+                ))
+            }
+            E::NothingToCopy(error) => Self::from(*error)
+                .hint("a twin copies an existing cluster: create it with `regent up` first"),
+            E::TwinExists(_) => {
+                Self::operation(error).hint("run `regent --twin down` to remove it")
+            }
+            E::InTwin(error) => Self::from(*error).of_lab(" --twin"),
+            E::Reopen(_)
+            | E::WriteBaseline(_)
+            | E::WriteMatrix { .. }
+            | E::Unsupported { .. }
+            | E::StillUnhealthy(_)
+            | E::TwinPanicked => Self::operation(error),
+        }
+    }
+}
+
+/// Says where an interrupted run's evidence is, and which nodes could not be healed.
+fn interrupted(evidence: Option<Utf8PathBuf>, unhealed: Vec<(NodeName, String)>) -> Failure {
+    let evidence = match evidence {
+        Some(directory) => format!("the evidence so far is in {directory}"),
+        None => "the run left no evidence".to_owned(),
+    };
+    if unhealed.is_empty() {
+        return Failure::interrupted(format!(
+            "every node that was running is running again; {evidence}"
+        ));
+    }
+    unhealed
+        .into_iter()
+        .fold(Failure::interrupted(evidence), |failure, (node, why)| {
+            failure.hint(format!(
+                "{node} could not be healed ({why}); run `regent node heal {node}`"
+            ))
+        })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cli::failure::Kind;
+
+    /// Every node that could not be healed is named, with the command that heals it.
+    #[test]
+    fn case_sighup_an_interrupted_run_says_what_it_leaves() {
+        let clean = interrupted(Some("evidence/run".into()), vec![]);
+        assert_eq!(
+            clean.hints(),
+            [
+                "every node that was running is running again; the evidence so far is in evidence/run"
+            ]
+        );
+        let unhealed = ["m1", "w2"].map(|node| (node.parse().unwrap(), "no answer".to_owned()));
+        let failed = interrupted(None, unhealed.into());
+        assert_eq!(
+            failed.hints(),
+            [
+                "the run left no evidence",
+                "m1 could not be healed (no answer); run `regent node heal m1`",
+                "w2 could not be healed (no answer); run `regent node heal w2`",
+            ]
+        );
+    }
+
+    #[test]
+    fn a_matrix_of_another_cluster_is_a_usage_error() {
+        let [started_on, cluster] = ["edge", "demo"].map(|name| name.parse().unwrap());
+        let failure = Failure::from(Refusal::OtherCluster {
+            started_on,
+            cluster,
+        });
+        assert_eq!(failure.kind(), Kind::Usage);
+        assert!(failure.hints()[0].contains("`-f`"), "{failure:?}");
+    }
+
+    #[test]
+    fn a_matrix_that_stops_in_a_twin_is_resumed_on_the_cluster() {
+        let unhealthy = VerificationError::Unhealthy("etcd".to_owned());
+        let failure = Failure::from(VerificationError::MatrixStopped {
+            directory: "out".into(),
+            restore: None,
+            source: Box::new(VerificationError::InTwin(Box::new(unhealthy))),
+        });
+        assert_eq!(failure.kind(), Kind::Operation);
+        assert_eq!(
+            failure.hints(),
+            [
+                "run `regent --twin up` to repair it",
+                "run `regent verify --resume out` to continue"
+            ]
+        );
+    }
+}

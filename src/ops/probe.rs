@@ -1,0 +1,30 @@
+//! The use case of `regent probe`: measure the API outage of any cluster, for a fixed time or during a command.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use super::Session;
+use super::verify::VerificationError;
+use crate::clients::kubernetes::Access;
+use crate::verify::{self, Probed, Watched};
+
+/// Probes the cluster. `labels` go on every object that the probes create.
+pub(crate) fn run(
+    session: &Session<'_>,
+    cluster: Access<'_>,
+    watched: &Watched,
+    budget: Option<Duration>,
+    labels: BTreeMap<String, String>,
+) -> Result<Probed, VerificationError> {
+    let endpoint = session.wait("no probe had started", cluster.endpoint_for_load())??;
+    let endpoint = endpoint.with_labels(labels);
+    let probed = verify::probe(
+        &endpoint,
+        watched,
+        budget,
+        &session.events,
+        &session.interrupt,
+    );
+    let mut runtime = tokio::runtime::Builder::new_current_thread();
+    Ok(runtime.enable_all().build()?.block_on(probed)?)
+}

@@ -1,0 +1,126 @@
+//! The use case of `regent rehearse`: run a command or a fault under load on a twin of the cluster as it is now.
+
+use camino::Utf8PathBuf;
+
+use super::twin::{self, Twin};
+use super::verify::{Refusal, Run, VerificationError, run, target};
+use super::{BackupSource, OpsError, Session};
+use crate::config::{KubernetesVersion, Limit, Machine};
+use crate::infra::lab::Record;
+use crate::plan::{Plan, derive, difference};
+use crate::reconcile;
+use crate::verify::Scenario;
+
+/// What is rehearsed.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Subject {
+    /// `regent up` with the current `cluster.yaml`.
+    Up,
+    /// `regent up`, as if `cluster.yaml` named this version.
+    Upgrade(KubernetesVersion),
+    /// A shell command.
+    Command(String),
+    Fault(Scenario),
+}
+
+/// What to rehearse, and how.
+pub(crate) struct Request {
+    pub(crate) subject: Subject,
+    /// The longest outage that a command may cause.
+    pub(crate) budget: Limit,
+    /// How long a command may take.
+    pub(crate) timeout: Limit,
+    /// The directory in which the run gets its own.
+    pub(crate) out: Utf8PathBuf,
+    /// Whether the twin stays afterwards.
+    pub(crate) keep: bool,
+    /// The backup that the twin gets its data from.
+    pub(crate) backup: Option<BackupSource>,
+    /// Whether the backup's Secrets are deleted in the twin first.
+    pub(crate) without_secrets: bool,
+}
+
+/// Rehearses, and returns what `show` makes of the run. `show` is called before the twin is removed, which can fail.
+pub(crate) fn run<T: Send>(
+    session: &Session<'_>,
+    mut request: Request,
+    show: impl FnOnce(&Run) -> T + Send,
+) -> Result<T, VerificationError> {
+    session.require_root()?;
+    twin::refuse_nesting(session)?;
+    let (command, version) = match &request.subject {
+        Subject::Command(command) => (command.as_str(), None),
+        Subject::Upgrade(version) => ("regent up", Some(*version)),
+        Subject::Up | Subject::Fault(_) => ("regent up", None),
+    };
+    // The twin must fit into this machine next to whatever runs here.
+    let wanted = session.read_file_with(&Machine::observe(), version)?.plan;
+    let paths = session.paths(&wanted.cluster);
+    let record = Record::read(&paths)?;
+    let Some(current) = record.as_ref().and_then(Record::running) else {
+        let not_running = OpsError::NotRunning(wanted.cluster);
+        return Err(VerificationError::NothingToCopy(Box::new(
+            not_running.into(),
+        )));
+    };
+    if version.is_some() && current.kubernetes == wanted.kubernetes {
+        return Err(Refusal::SameVersion(current.kubernetes).into());
+    }
+    if matches!(request.subject, Subject::Up | Subject::Upgrade(_)) {
+        if difference(current, &wanted).is_empty() {
+            return Err(Refusal::NoChange.into());
+        }
+        // The twin might accept a change that the real cluster refuses.
+        super::check(&paths, &session.store, &wanted)?;
+    }
+    let plan = derive::twin(&with_available_archives(current, &wanted))?;
+    let fault = match &request.subject {
+        Subject::Fault(scenario) => Some(target::for_twin(scenario.clone(), &plan)?),
+        _ => None,
+    };
+    if let Some(backup) = &mut request.backup {
+        backup.check()?;
+        // The backup must be of the real cluster, not of the twin.
+        backup.known_by = Some(paths.kubeconfig());
+    }
+    let operation = twin::command(session, &current.connect, command, version, request.timeout)?;
+    if fault.is_none() && current.kubernetes != wanted.kubernetes {
+        // Build the new image now. Under load, the build would distort the measurement.
+        session.image(&derive::twin(&wanted)?)?;
+    }
+    let Request {
+        budget,
+        out,
+        keep,
+        backup,
+        without_secrets,
+        ..
+    } = request;
+    let backup = backup.as_ref();
+    Twin { plan, backup, keep }.run(session, |session, opened| {
+        session.on_opened(opened, async |site| {
+            if backup.is_some() {
+                let separated = reconcile::part_secrets(&site, without_secrets);
+                session.or_interrupt(twin::UNTOUCHED, separated).await??;
+            }
+            let run = match &fault {
+                Some(fault) => run::fault(session, &site, fault, &out).await?,
+                None => run::command(session, &site, &operation, budget, &out).await?,
+            };
+            Ok(show(&run))
+        })
+    })
+}
+
+/// The recorded plan with only those image archives that `cluster.yaml` still names. The others may have been deleted.
+fn with_available_archives(current: &Plan, file: &Plan) -> Plan {
+    let mut images = file.images.clone();
+    images.retain(|archive| {
+        let mut recorded = current.images.iter();
+        recorded.any(|known| known.sha256 == archive.sha256)
+    });
+    Plan {
+        images,
+        ..current.clone()
+    }
+}

@@ -1,0 +1,123 @@
+//! Creates a cluster's twin, runs some work in it, and removes it.
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use super::verify::{Refusal, VerificationError};
+use super::{BackupSource, Session};
+use crate::config::{Connect, KubernetesVersion, Limit};
+use crate::event::Events;
+use crate::infra::lab::{Lab, LabPaths};
+use crate::ops::{self, LockMode, Opened};
+use crate::plan::Plan;
+use crate::reconcile::UpOptions;
+use crate::verify::Operation;
+
+type Result<T> = std::result::Result<T, VerificationError>;
+
+/// The variable that directs a `regent` command to the twin.
+pub(crate) const TWIN_VARIABLE: &str = "REGENT_TWIN";
+
+/// The variable that overrides the Kubernetes version of `cluster.yaml` in the twin.
+pub(crate) const TWIN_KUBERNETES_VARIABLE: &str = "REGENT_TWIN_KUBERNETES";
+
+/// The state after an interrupt.
+pub(super) const UNTOUCHED: &str = "the real cluster was not touched";
+
+/// How long the removal is retried while interrupted work may still be using the twin.
+const REMOVAL_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// A twin to create.
+pub(super) struct Twin<'a> {
+    /// The twin's own plan, from [`twin`](crate::plan::derive::twin).
+    pub(super) plan: Plan,
+    /// The backup that it gets its data from.
+    pub(super) backup: Option<&'a BackupSource>,
+    /// Whether it stays after the work.
+    pub(super) keep: bool,
+}
+
+impl Twin<'_> {
+    /// Creates the twin, and calls `work` with the twin's session. Refuses if a twin exists, since it may be in use.
+    pub(super) fn run<T: Send>(
+        self,
+        session: &Session<'_>,
+        work: impl FnOnce(&Session<'_>, Opened) -> Result<T> + Send,
+    ) -> Result<T> {
+        let paths = session.paths(&self.plan.cluster);
+        let cluster = session.cluster_name(LockMode::Look)?;
+        if paths.root().exists() {
+            return Err(VerificationError::TwinExists(cluster));
+        }
+        // A command that escapes from the twin finds the real cluster locked.
+        let _lock = Lab::hold(&session.paths(&cluster))?;
+        let in_twin = session.for_twin();
+        let create_and_work = || {
+            in_twin.events.note("creating the cluster's twin");
+            let defaults = (&UpOptions::default(), Default::default());
+            ops::up::apply(
+                &in_twin,
+                &paths,
+                self.plan,
+                defaults,
+                self.backup,
+                UNTOUCHED,
+            )?;
+            work(&in_twin, ops::open(&paths, LockMode::Change)?)
+        };
+        // A thread cannot leave a lab's network, so the work gets its own. The twin is removed even if it panics.
+        let outcome = catch_unwind(AssertUnwindSafe(|| ops::on_own_thread(create_and_work)));
+        let outcome = outcome.unwrap_or(Err(VerificationError::TwinPanicked));
+        if !self.keep {
+            remove(&paths, &session.events)?;
+        }
+        outcome.map_err(|error| VerificationError::InTwin(Box::new(error)))
+    }
+}
+
+/// Refuses to create a twin in a session that already works on one.
+pub(super) fn refuse_nesting(session: &Session<'_>) -> Result<()> {
+    match session.twin {
+        true => Err(Refusal::TwinOfTwin.into()),
+        false => Ok(()),
+    }
+}
+
+/// Prepares a shell command in which `regent` works on the twin, with this Kubernetes `version` if one is given.
+/// `cluster` is how the real cluster is reached.
+pub(super) fn command(
+    session: &Session<'_>,
+    cluster: &Connect,
+    command: &str,
+    version: Option<KubernetesVersion>,
+    limit: Limit,
+) -> Result<Operation> {
+    if command.split_whitespace().any(|word| word == "sudo") {
+        return Err(Refusal::Sudo.into());
+    }
+    let mut variables = vec![
+        (TWIN_VARIABLE, "true".to_owned()),
+        // The user's kubeconfig may point to the real cluster. `regent kubectl` uses the twin's.
+        ("KUBECONFIG", "/dev/null".to_owned()),
+    ];
+    variables.extend(version.map(|version| (TWIN_KUBERNETES_VARIABLE, version.to_string())));
+    let operation = session.user_command(command, &variables, limit)?;
+    Ok(match cluster {
+        Connect::Private => operation,
+        // From this machine's network, the twin's addresses lead to the real cluster.
+        Connect::Uri(_) | Connect::Remote(_) | Connect::Machines => operation.confined(),
+    })
+}
+
+/// Removes the twin. After an interrupt, leftover work may hold its lock or write to it for a while.
+fn remove(paths: &LabPaths, events: &Events) -> Result<()> {
+    let end = Instant::now() + REMOVAL_TIMEOUT;
+    loop {
+        let removed = Lab::down(paths, events);
+        if Instant::now() > end || (removed.is_ok() && !paths.root().exists()) {
+            return Ok(removed?);
+        }
+        thread::sleep(Duration::from_millis(200));
+    }
+}

@@ -1,0 +1,158 @@
+//! A verification on existing servers needs the user's confirmation: it disrupts the cluster and other workloads there.
+
+use super::{Refusal, Result, target};
+use crate::event::Events;
+use crate::infra::fault::ServerImpact;
+use crate::infra::provider::Capabilities;
+use crate::name::ClusterName;
+use crate::plan::{NodeKind, Plan};
+use crate::verify::{Cell, Fault, Matrix, Scenario, Target};
+
+/// What a verification is about to do.
+#[derive(Clone, Copy)]
+pub(super) enum Planned<'a> {
+    Fault(&'a Scenario),
+    Command,
+    Matrix(&'a Matrix),
+}
+
+const COMMAND_IMPACT: &str =
+    "besides what the command does, it gets request load, a namespace and a pod on every node";
+
+/// States the impact on existing servers: as a warning if the user has `confirmed` this cluster, else as a refusal.
+pub(super) fn check(
+    events: &Events,
+    plan: &Plan,
+    planned: Planned<'_>,
+    confirmed: Option<&ClusterName>,
+) -> Result<()> {
+    if !Capabilities::of(plan).existing_servers {
+        return Ok(());
+    }
+    let impact = match planned {
+        Planned::Fault(scenario) => impact(plan, std::slice::from_ref(scenario)),
+        Planned::Command => COMMAND_IMPACT.to_owned(),
+        Planned::Matrix(matrix) => {
+            impact(plan, &pending(plan, matrix).map_err(Refusal::InvalidCell)?)
+        }
+    };
+    let cluster = plan.cluster.clone();
+    let warning = format!("`{cluster}` runs on real servers: {impact}");
+    if confirmed != Some(&cluster) {
+        return Err(Refusal::Unconfirmed { cluster, warning }.into());
+    }
+    events.warn(warning);
+    Ok(())
+}
+
+/// The scenarios of a matrix that have not run yet, and whose target this cluster has.
+fn pending(plan: &Plan, matrix: &Matrix) -> Result<Vec<Scenario>, String> {
+    let open = matrix.own().into_iter().map(|index| &matrix.cells[index]);
+    let mut scenarios = open.map(Cell::scenario).collect::<Result<Vec<_>, _>>()?;
+    scenarios.retain(|scenario| target::check_exists(plan, scenario).is_ok());
+    Ok(scenarios)
+}
+
+/// Describes what the scenarios do to the cluster and its servers.
+fn impact(plan: &Plan, scenarios: &[Scenario]) -> String {
+    let (what, up_to) = match scenarios {
+        [only] => (only.label(), ""),
+        _ => (format!("{} faults in sequence", scenarios.len()), "up to "),
+    };
+    let faults = scenarios
+        .iter()
+        .filter_map(|scenario| match &scenario.fault {
+            Fault::Node { fault, target } => {
+                Some((fault.about().on_server, node_count(plan, target)))
+            }
+            Fault::RestartLoadBalancer | Fault::Command(_) => None,
+        });
+    let (impacts, counts): (Vec<_>, Vec<_>) = faults.unzip();
+    let Some(nodes) = counts.into_iter().max() else {
+        return format!("{what}: every connection to its API is closed");
+    };
+    let all = plan.nodes.len();
+    let mut text = format!(
+        "{what}: it loses {up_to}{nodes} of its {all} nodes at once, with their pods, until they are back"
+    );
+    if impacts.contains(&ServerImpact::Unreachable) {
+        text += "; until then everything else on their servers is unreachable too";
+    }
+    let has_adopted = plan
+        .nodes
+        .iter()
+        .any(|node| node.kind() == NodeKind::Adopted);
+    if has_adopted && impacts.contains(&ServerImpact::WholeServer) {
+        text += "; it also affects all other workloads on an adopted server";
+    }
+    text
+}
+
+/// How many nodes a target selects.
+fn node_count(plan: &Plan, target: &Target) -> usize {
+    match target {
+        Target::ControlPlane => plan.control_plane().count(),
+        Target::Host => plan.nodes.len(),
+        Target::EtcdQuorum => plan.etcd_nodes().count().div_ceil(2),
+        _ => 1,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::Connect;
+    use crate::infra::fault;
+    use crate::infra::provider;
+    use crate::plan::derive::tests::planned;
+    use crate::verify::DEFAULT_MATRIX;
+
+    #[test]
+    fn the_impact_is_described() {
+        let plan = planned(|_| {});
+        let all = plan.nodes.len();
+        let described = |scenario| impact(&plan, &[scenario]);
+        assert_eq!(
+            described(Scenario::power_cut(Target::ControlPlane)),
+            format!(
+                "power-cut of control-plane: it loses 3 of its {all} nodes at once, with their pods, until they are back; until then \
+                 everything else on their servers is unreachable too"
+            )
+        );
+        let pause = fault::Fault::Outside(provider::Fault::Pause);
+        let pause = |target| {
+            described(Scenario::new(Fault::Node {
+                fault: pause,
+                target,
+            }))
+        };
+        let words = pause(Target::EtcdQuorum);
+        assert!(
+            words.contains("loses 2 of") && words.ends_with("are back"),
+            "{words}"
+        );
+        assert!(pause(Target::AnyWorker).contains("loses 1 of"));
+        let mut adopted = plan.clone();
+        adopted.nodes[0].adopted = true;
+        let full = Scenario::new(Fault::Node {
+            fault: fault::Fault::Within(fault::Impairment::DiskFull),
+            target: Target::EtcdLeader,
+        });
+        assert!(impact(&adopted, &[full]).contains("all other workloads"));
+        let words = described(Scenario::restart_load_balancer());
+        assert!(words.contains("every connection"), "{words}");
+        let matrix = Matrix::wanted(DEFAULT_MATRIX, "matrix.yaml".into()).unwrap();
+        let mut servers = plan.clone();
+        servers.connect = Connect::Machines;
+        let words = impact(&servers, &pending(&servers, &matrix).unwrap());
+        // Servers have no `host` target, and this cluster has no standby load balancer.
+        let many = format!(
+            "{} faults in sequence: it loses up to 3 of",
+            matrix.cells.len() - 2
+        );
+        assert!(
+            words.starts_with(&many) && words.contains("everything else"),
+            "{words}"
+        );
+    }
+}

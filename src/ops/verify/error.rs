@@ -1,0 +1,156 @@
+//! Why a verification or rehearsal was refused, or could not finish. `cli` adds the hints and exit codes.
+
+use std::io;
+
+use camino::Utf8PathBuf;
+
+use crate::config::KubernetesVersion;
+use crate::infra::fault::FaultError;
+use crate::infra::lab::ActiveFault;
+use crate::name::{ClusterName, NodeName, SnapshotName};
+use crate::ops::CommandError;
+use crate::verify::{BaselineError, LeftError, MatrixError, Target, VerifyError};
+
+/// A request that does not fit the cluster or contradicts itself. Nothing was changed.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum Refusal {
+    #[error("`--no-heal` leaves the fault in place, so no second run could start")]
+    SeriesWithoutHeal,
+    #[error("{warning}")]
+    Unconfirmed {
+        cluster: ClusterName,
+        warning: String,
+    },
+    #[error("on servers every fault ends by itself after 30 minutes")]
+    HoldTooLong,
+    #[error(
+        "`{0}` is not a node of this cluster: regent does not change an external etcd that it did not create"
+    )]
+    UnmanagedEtcd(Target),
+    #[error("etcd has only one member, so there is no follower")]
+    NoFollower,
+    #[error("the target `host` exists only in a lab, not on servers")]
+    NoHost,
+    #[error("the cluster has no worker")]
+    NoWorker { remedy: String },
+    #[error("the cluster has no load balancer that regent manages")]
+    NoLoadBalancer,
+    #[error("the cluster has no second load balancer")]
+    NoStandby { remedy: String },
+    /// A cell of a matrix is invalid, or its twin is.
+    #[error("{0}")]
+    InvalidCell(String),
+    #[error("the matrix was started on the cluster `{started_on}`, but this is `{cluster}`")]
+    OtherCluster {
+        started_on: ClusterName,
+        cluster: ClusterName,
+    },
+    #[error("a twin cannot have a twin of its own")]
+    TwinOfTwin,
+    #[error(
+        "`sudo` drops the variables that direct the command to the twin instead of the real cluster"
+    )]
+    Sudo,
+    #[error("nothing to rehearse: the cluster already matches its cluster.yaml")]
+    NoChange,
+    #[error("the cluster already runs Kubernetes {0}")]
+    SameVersion(KubernetesVersion),
+}
+
+/// The error of a verification, a rehearsal or a `regent node` command.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum VerificationError {
+    #[error(transparent)]
+    Command(Box<CommandError>),
+    #[error(transparent)]
+    Refused(#[from] Refusal),
+    #[error(transparent)]
+    Run(Box<VerifyError>),
+    #[error(transparent)]
+    Fault(Box<FaultError>),
+    #[error(transparent)]
+    Matrix(Box<MatrixError>),
+    #[error(transparent)]
+    Reopen(Box<LeftError>),
+    #[error(transparent)]
+    ReadBaseline(Box<BaselineError>),
+    #[error(transparent)]
+    WriteBaseline(Box<BaselineError>),
+    /// This machine is too much slower or faster than the baseline's.
+    #[error(transparent)]
+    OtherMachine(Box<BaselineError>),
+    #[error("cannot read {path}")]
+    ReadMatrix {
+        path: Utf8PathBuf,
+        source: io::Error,
+    },
+    #[error("cannot write {path}")]
+    WriteMatrix {
+        path: Utf8PathBuf,
+        source: io::Error,
+    },
+    #[error("a fault is already active: {} on {}", .0.fault, .0.node)]
+    FaultActive(Box<ActiveFault>),
+    #[error("cannot inject {fault} in {place}: {why}")]
+    Unsupported {
+        fault: &'static str,
+        place: &'static str,
+        why: &'static str,
+    },
+    /// A signal ended a run with a fault. `unhealed` lists the nodes that could not be healed, with the reason.
+    #[error("interrupted")]
+    Interrupted {
+        evidence: Option<Utf8PathBuf>,
+        unhealed: Vec<(NodeName, String)>,
+    },
+    #[error("the cluster is unhealthy before the first run: {0}")]
+    Unhealthy(String),
+    #[error("the cluster is still unhealthy after its repair: {0}")]
+    StillUnhealthy(String),
+    /// The repair failed that was needed after this cell of a matrix.
+    #[error("cannot repair the cluster after {cell}")]
+    Repair { cell: String, source: Box<Self> },
+    /// A matrix stopped early, and can be resumed from `directory`.
+    #[error("the matrix in {directory} is incomplete")]
+    MatrixStopped {
+        directory: Utf8PathBuf,
+        restore: Option<SnapshotName>,
+        source: Box<Self>,
+    },
+    #[error("there is no cluster to rehearse on")]
+    NothingToCopy(#[source] Box<Self>),
+    #[error("`{0}` already has a twin")]
+    TwinExists(ClusterName),
+    #[error("the work in the twin panicked")]
+    TwinPanicked,
+    /// An error in the twin: the commands that it suggests need `--twin`.
+    #[error(transparent)]
+    InTwin(Box<Self>),
+}
+
+impl<E> From<E> for VerificationError
+where
+    CommandError: From<E>,
+{
+    fn from(error: E) -> Self {
+        Self::Command(Box::new(error.into()))
+    }
+}
+
+impl From<VerifyError> for VerificationError {
+    fn from(error: VerifyError) -> Self {
+        Self::Run(Box::new(error))
+    }
+}
+
+impl From<FaultError> for VerificationError {
+    fn from(error: FaultError) -> Self {
+        Self::Fault(Box::new(error))
+    }
+}
+
+impl From<MatrixError> for VerificationError {
+    fn from(error: MatrixError) -> Self {
+        Self::Matrix(Box::new(error))
+    }
+}

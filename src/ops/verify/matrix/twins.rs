@@ -1,0 +1,94 @@
+//! The cells of a matrix that run on twins: other configurations, and changes that the cluster could not undo.
+
+use super::check_node_names;
+use super::runner::Runner;
+use crate::config::{Machine, Overrides, Severity};
+use crate::event::chain;
+use crate::ops::Session;
+use crate::ops::cluster_file::{ClusterFile, ClusterFileError};
+use crate::ops::twin::{self, Twin};
+use crate::ops::verify::{Refusal, Result};
+use crate::plan::Plan;
+use crate::plan::derive;
+use crate::verify::{Matrix, Seen};
+
+/// A twin's plan, and the indices of its cells.
+pub(super) type PlannedTwin = (Plan, Vec<usize>);
+
+/// Plans the twins that a matrix needs. An impossible twin is an error in the user's own file. In a built-in matrix its
+/// cells are marked as unsupported.
+pub(super) fn plan_all(
+    session: &Session<'_>,
+    matrix: &mut Matrix,
+    is_user_file: bool,
+) -> Result<Vec<PlannedTwin>> {
+    let twins = matrix.twins();
+    if twins.is_empty() {
+        return Ok(Vec::new());
+    }
+    twin::refuse_nesting(session)?;
+    // This reports errors in cluster.yaml itself with their positions.
+    session.plan()?;
+    let (machine, mut planned) = (Machine::observe(), Vec::new());
+    for (overrides, indices) in twins {
+        match plan(session, &machine, &overrides) {
+            Ok(plan) => {
+                if is_user_file {
+                    check_node_names(matrix, &indices, &plan)?;
+                }
+                planned.push((plan, indices));
+            }
+            Err(why) => {
+                for index in indices {
+                    let cell = &mut matrix.cells[index];
+                    if is_user_file {
+                        return Err(Refusal::InvalidCell(format!("{}: {why}", cell.label())).into());
+                    }
+                    cell.seen = Some(Seen::Missing(why.clone()));
+                }
+            }
+        }
+    }
+    Ok(planned)
+}
+
+/// Plans the twin of `cluster.yaml` with these overrides, or says why that is impossible.
+fn plan(session: &Session<'_>, machine: &Machine, overrides: &Overrides) -> Result<Plan, String> {
+    if overrides.contains_key("name") {
+        return Err("`name` cannot be overridden: a twin is named after its cluster".to_owned());
+    }
+    let auto = |cluster: &_| session.auto_driver(cluster);
+    match ClusterFile::overridden(&session.file, machine, auto, overrides) {
+        Ok(file) => derive::twin(&file.plan).map_err(|error| chain(&error)),
+        Err(ClusterFileError::Wrong(diagnostics)) => {
+            let errors = diagnostics.iter();
+            let errors = errors.filter(|one| one.severity == Severity::Error);
+            let messages = errors.map(|one| match &one.hint {
+                Some(hint) => format!("{} ({hint})", one.message),
+                None => one.message.clone(),
+            });
+            Err(messages.collect::<Vec<_>>().join("; "))
+        }
+        Err(error) => Err(chain(&error)),
+    }
+}
+
+/// Creates each twin in turn, runs its cells, and removes it.
+pub(super) fn run_all(
+    session: &Session<'_>,
+    runner: &mut Runner<'_>,
+    twins: Vec<PlannedTwin>,
+) -> Result<()> {
+    for (plan, indices) in twins {
+        session.require_root()?;
+        let twin = Twin {
+            plan,
+            backup: None,
+            keep: false,
+        };
+        twin.run(session, |session, opened| {
+            runner.run_cells(session, opened, &indices, None)
+        })?;
+    }
+    Ok(())
+}

@@ -1,0 +1,88 @@
+//! The use cases of `regent verify`: one fault or a [`series`] of runs, a command under load, and a [`matrix`].
+//!
+//! Each locks the cluster from start to end, because any other change to it would show in the verdict.
+
+mod consent;
+mod error;
+pub(crate) mod matrix;
+pub(super) mod run;
+pub(crate) mod series;
+pub(super) mod target;
+
+use camino::Utf8PathBuf;
+
+use self::consent::Planned;
+pub(crate) use self::error::{Refusal, VerificationError};
+use super::{LockMode, Opened, Session};
+use crate::clients::kubernetes::check_admin_kubeconfig;
+use crate::config::Limit;
+use crate::name::ClusterName;
+use crate::verify::Verdict;
+
+type Result<T, E = VerificationError> = std::result::Result<T, E>;
+
+/// The options that every kind of verification takes.
+#[derive(Debug)]
+pub(crate) struct Options {
+    /// The directory in which each run gets its own.
+    pub(crate) out: Utf8PathBuf,
+    /// The cluster that the user named with `--i-know-this-is`.
+    pub(crate) confirmed: Option<ClusterName>,
+    /// How long a command under load may take.
+    pub(crate) timeout: Limit,
+}
+
+/// A finished run.
+#[derive(Debug)]
+pub(crate) struct Run {
+    pub(crate) verdict: Verdict,
+    /// The directory of its evidence and report.
+    pub(crate) directory: Utf8PathBuf,
+}
+
+/// Runs a shell command under load, and judges its outage against `budget`.
+pub(crate) fn command(
+    session: &Session<'_>,
+    options: &Options,
+    command: &str,
+    budget: Limit,
+) -> Result<Run> {
+    // The command's thread must start before this one enters the lab's network.
+    let operation = session.user_command(command, &[], options.timeout)?;
+    let mut opened = session.open(LockMode::Change)?;
+    prepare(session, options, &mut opened, Planned::Command)?;
+    reach_planned_nodes(session, &mut opened)?;
+    session.on_opened(opened, async |site| {
+        run::command(session, &site, &operation, budget, &options.out).await
+    })
+}
+
+/// Checks that a verification may start on the opened cluster, and begins to record its events.
+fn prepare(
+    session: &Session<'_>,
+    options: &Options,
+    opened: &mut Opened,
+    planned: Planned<'_>,
+) -> Result<()> {
+    consent::check(
+        &session.events,
+        &opened.plan,
+        planned,
+        options.confirmed.as_ref(),
+    )?;
+    if let Some(active) = opened.record.faults.first() {
+        return Err(VerificationError::FaultActive(Box::new(active.clone())));
+    }
+    check_admin_kubeconfig(&opened.lab.paths().kubeconfig())?;
+    session.ensure_image(opened)?;
+    session.frontend.record_events(&opened.lab.paths().events());
+    Ok(())
+}
+
+/// Makes the nodes reachable that a command may add. An invalid `cluster.yaml` is left for that command to report.
+fn reach_planned_nodes(session: &Session<'_>, opened: &mut Opened) -> Result<()> {
+    if let Ok(wanted) = session.plan() {
+        opened.reach(&wanted)?;
+    }
+    Ok(())
+}
