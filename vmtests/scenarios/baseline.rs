@@ -89,7 +89,7 @@ fn busy(program: &Program) -> Seen {
     expect(status.success(), format!("a pass, not {status}"))?;
     made_up(calibration_ms() / 3.0)?;
     let told = program.refuses(&args, 3)?;
-    expect(told.contains("make a baseline on this machine"), told)?;
+    expect(told.contains("record a baseline on it"), told)?;
     Ok("waited for while it was busy; refused as another one".to_owned())
 }
 

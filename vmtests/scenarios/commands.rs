@@ -86,7 +86,10 @@ pub fn case_added_node(program: &Program) -> Seen {
 pub fn a_change_is_rehearsed(program: &Program) -> Seen {
     program.is_as_planned()?;
     let refused = program.refuses(&["rehearse"], USAGE)?;
-    expect(refused.contains("is what the file says"), refused)?;
+    expect(
+        refused.contains("already matches its cluster.yaml"),
+        refused,
+    )?;
     let more = program.other_file("workers: { count: 1 }", "workers: { count: 2 }")?;
     let begun = Instant::now();
     goes_well(|| program.command_with(&more, &["rehearse", "--json"]))?;
@@ -199,7 +202,7 @@ pub fn a_killed_verification_leaves_a_known_fault(program: &Program) -> Seen {
     let known = status.contains("w1: power-cut") && status.contains(revert);
     expect(known, format!("the fault in force: {status}"))?;
     let refused = program.refuses(&["verify"], FAILED)?;
-    expect(refused.contains("in force already"), refused)?;
+    expect(refused.contains("a fault is already active"), refused)?;
     program.says(&["node", "start", "w1"])?;
     settled(program)?;
     let faults = &program.status()?["faults"];

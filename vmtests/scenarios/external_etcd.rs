@@ -218,7 +218,7 @@ fn existing(image: &NodeImage) -> Seen {
     let status = program.says(&["status"])?;
     expect(status.contains("https://198.18.0.1:2379: leader"), status)?;
     for (asked, code, why) in [
-        (&["verify"][..], USAGE, "regent only looks at an etcd"),
+        (&["verify"][..], USAGE, "does not change an external etcd"),
         (
             &["etcd", "defrag"],
             FAILED,

@@ -106,7 +106,7 @@ pub fn servers_become_a_cluster(_: &NodeImage) -> Seen {
     let meant = refuses(servers.regent("pi", &["verify"])?, USAGE)?;
     expect(meant.contains("--i-know-this-is pi"), meant)?;
     let never = refuses(servers.regent("pi", &["verify", "--target=host"])?, USAGE)?;
-    expect(never.contains("no host in common"), never)?;
+    expect(never.contains("exists only in a lab"), never)?;
     servers.beside_a_container(|| regent(&["node", "start", "m1"]))?;
     regent(&["up"])?;
     a_fault_ends_by_itself(&servers)?;

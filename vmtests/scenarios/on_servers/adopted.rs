@@ -29,7 +29,10 @@ pub fn somebody_s_cluster_becomes_highly_available(image: &NodeImage) -> Seen {
     let seen = becomes_highly_available(&servers, under_load)?;
     // Its first node is a server, to which nobody would give its power back.
     let refused = refuses(servers.command(&["node", "cut", "server1"])?, FAILED)?;
-    expect(refused.contains("somebody else has set up"), refused)?;
+    expect(
+        refused.contains("could not start an adopted server again"),
+        refused,
+    )?;
     faults_within_end_by_themselves(&servers, "server1")?;
     servers.end()?;
     Ok(seen)
@@ -104,7 +107,7 @@ pub fn somebody_s_loss_of_a_node_is_rehearsed(image: &NodeImage) -> Seen {
         servers.command(&["rehearse", "--target", "any-worker"])?,
         USAGE,
     )?;
-    expect(nobody.contains("there is no worker"), nobody)?;
+    expect(nobody.contains("has no worker"), nobody)?;
     let before = servers.on(0, SERVERS)?;
     let rehearse = ["rehearse", "--json", "--target", "server1", "--hold", "20"];
     let verdict = judged(|| servers.command(&rehearse))?;

@@ -40,7 +40,7 @@ pub fn a_server_outlives_its_tester(_: &NodeImage) -> Seen {
     let back = until_heard(&servers, true, SETTLED)?;
 
     let refused = refuses(servers.command(&verify)?, FAILED)?;
-    expect(refused.contains("in force already"), refused)?;
+    expect(refused.contains("a fault is already active"), refused)?;
     regent(&["node", "heal", "m2"])?;
     regent(&["up"])?;
     note("meanwhile", regent)?;
