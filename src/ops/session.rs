@@ -57,7 +57,6 @@ pub(crate) struct Session<'a> {
 
 impl Session<'_> {
     /// The session for the twin of this session's cluster.
-    #[allow(dead_code, reason = "callers are moving to it")]
     pub(crate) fn for_twin(&self) -> Self {
         Self {
             twin: true,

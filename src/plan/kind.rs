@@ -1,7 +1,5 @@
 //! The kinds of node, and what regent may do to each.
 
-#![allow(dead_code, reason = "callers are moving to it")]
-
 use super::NodePlan;
 
 /// What a node is. Callers ask for a capability, such as [`is_recreatable`](Self::is_recreatable), where one fits.

@@ -14,7 +14,6 @@ mod types;
 
 pub use difference::{Change, ENCRYPTION, ENDPOINT, KUBERNETES, Reach, difference};
 pub use identifiers::{MacAddress, Uuid};
-#[allow(unused_imports, reason = "callers are moving to it")]
 pub(crate) use kind::NodeKind;
 pub use read_by_flags::{Read, is_kubeadms, is_plain, is_written};
 pub(crate) use summary::steps;

@@ -34,7 +34,7 @@ pub(super) fn rounds(wanted: &Plan, recorded: Option<&Plan>) -> usize {
 }
 
 /// The target of the control loop: a real site, or a model of one in tests.
-pub(super) trait Worked {
+pub(super) trait ReconcileTarget {
     /// The progress that the loop starts with.
     fn begun(&self) -> ReconcileProgress {
         ReconcileProgress::default()
@@ -142,7 +142,7 @@ pub(super) async fn bring(run: &Reconciler<'_>) -> Result<Outcome, ReconcileErro
 }
 
 /// Reconciles the site only until its API answers.
-pub(super) async fn until_it_answers(
+pub(super) async fn reconcile_until_api_answers(
     run: &Reconciler<'_>,
     recorded: Option<&Plan>,
 ) -> Result<Outcome, ReconcileError> {
@@ -151,7 +151,7 @@ pub(super) async fn until_it_answers(
 
 struct UntilApiAnswers<'a>(&'a Reconciler<'a>);
 
-impl Worked for UntilApiAnswers<'_> {
+impl ReconcileTarget for UntilApiAnswers<'_> {
     fn begun(&self) -> ReconcileProgress {
         self.0.begun()
     }
@@ -179,7 +179,7 @@ pub(super) fn recorded(site: &Site) -> Result<Option<Plan>, ReconcileError> {
 pub(super) async fn drive(
     wanted: &Plan,
     recorded: Option<&Plan>,
-    target: &impl Worked,
+    target: &impl ReconcileTarget,
 ) -> Result<Outcome, ReconcileError> {
     let mut run = target.begun();
     let mut failed = Vec::new();

@@ -17,7 +17,7 @@ use crate::reconcile::observe::ObserveTimeouts;
 
 /// Returns a node's SSH session.
 pub(super) fn session<'a>(site: &'a Site, name: &NodeName) -> Result<&'a Node, ReconcileError> {
-    site.node(name).ok_or_else(|| no_such(name))
+    site.node(name).ok_or_else(|| unknown_node(name))
 }
 
 /// Returns the planned nodes that do not answer on SSH now.
@@ -42,7 +42,7 @@ pub(super) async fn holds(
 }
 
 /// Reads keys and certificates from a node in one command, to copy them to other nodes.
-pub(super) async fn keys_and_certificates(
+pub(super) async fn read_pki_files(
     from: &Node,
     paths: Vec<Utf8PathBuf>,
 ) -> Result<Vec<NodeFile>, ReconcileError> {
@@ -85,7 +85,7 @@ pub(super) async fn api_server(site: &Site, node: &NodePlan) -> Result<Kubernete
 
 /// Returns the plan of a node.
 pub(super) fn planned<'a>(site: &'a Site, name: &NodeName) -> Result<&'a NodePlan, ReconcileError> {
-    site.plan.node(name).ok_or_else(|| no_such(name))
+    site.plan.node(name).ok_or_else(|| unknown_node(name))
 }
 
 /// Returns the plan of a node that is planned or being removed.
@@ -93,7 +93,7 @@ pub(super) fn known(site: &Site, name: &NodeName) -> Result<NodePlan, ReconcileE
     let leaving = leaving(site);
     let mut nodes = site.plan.nodes.iter().chain(&leaving);
     let node = nodes.find(|node| node.name == *name);
-    node.cloned().ok_or_else(|| no_such(name))
+    node.cloned().ok_or_else(|| unknown_node(name))
 }
 
 /// Returns the nodes of the last applied plan that the current plan no longer has.
@@ -113,7 +113,7 @@ pub(super) fn kept(node: &NodeName, why: impl Into<String>) -> ReconcileError {
 }
 
 /// The error for an unknown node name.
-pub(super) fn no_such(name: &NodeName) -> ReconcileError {
+pub(super) fn unknown_node(name: &NodeName) -> ReconcileError {
     ReconcileError::Mismatch(format!("no node {name}"))
 }
 

@@ -31,11 +31,11 @@ use crate::reconcile::ReconcileError;
 use crate::reconcile::actions::endpoint;
 use crate::reconcile::observe::state::{Api, Inside, ObservedState};
 
-pub(super) use api::is_without_rights;
+pub(super) use api::admin_lacks_permissions;
 pub(super) use identity::credentials;
 #[cfg(test)]
 pub(super) use members::{MemberAnswers, merge_answers};
-pub(super) use members::{below as etcd_below, client, look as look_at_etcd};
+pub(super) use members::{below as read_etcd_prefix, client, look as observe_etcd};
 
 /// How long each component may take to answer before it counts as unreachable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -55,7 +55,7 @@ pub fn judge(evidence: &Evidence) -> Verdict {
     let budgets = budget_checks(evidence, &views, &inside, &recovery);
 
     let elsewhere = bystanders(evidence);
-    let broken = broken_promises(&ledger, &watch, &registers);
+    let broken = integrity_violations(&ledger, &watch, &registers);
     let mut void = void_reasons(evidence, &lanes);
     void.extend(undecided(&registers));
     let missed = [
@@ -67,7 +67,7 @@ pub fn judge(evidence: &Evidence) -> Verdict {
     .concat();
     // Lost data fails any run, even a void one. Every other violation, including an expired watch, counts only in a
     // valid run.
-    let is_data_lost = !broken_promises(&ledger, &watch.in_place(), &registers).is_empty();
+    let is_data_lost = !integrity_violations(&ledger, &watch.in_place(), &registers).is_empty();
     let (verdict, reasons) = if is_data_lost || (void.is_empty() && !broken.is_empty()) {
         (Ruling::Fail, [broken, void, missed].concat())
     } else if !void.is_empty() {
@@ -125,7 +125,7 @@ pub fn judge(evidence: &Evidence) -> Verdict {
 
 /// Turns a verdict that is void only because of a busy host into the failure that it would otherwise be. None for any
 /// other verdict.
-pub(super) fn without_excuse(verdict: &Verdict) -> Option<Verdict> {
+pub(super) fn ignoring_busy_host(verdict: &Verdict) -> Option<Verdict> {
     (verdict.kinds().next()? == ReasonKind::BusyHost).then(|| Verdict {
         verdict: Ruling::Fail,
         reasons: verdict.reasons.iter().skip(1).cloned().collect(),
@@ -199,7 +199,7 @@ fn budget_checks(
 }
 
 /// Returns every violation of the cluster's guarantees about data.
-pub(super) fn broken_promises(
+pub(super) fn integrity_violations(
     ledger: &Ledger,
     watch: &WatchReport,
     registers: &RegistersReport,

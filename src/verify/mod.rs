@@ -83,7 +83,6 @@ pub use run::{during, evaluate, lasting_rate_hz, run, run_name};
 pub use scenario::{Fault, Scenario, Target, checked_hold};
 pub(crate) use scenario::{RESTART, RESTART_STORED};
 pub use series::{Figure, Series, goes_on, is_bearable, series};
-#[allow(unused_imports, reason = "callers are moving to it")]
 pub(crate) use summary::brief;
 pub use summary::{headline, summary, went_through};
 pub use two_members::TwoMembers;

@@ -16,7 +16,7 @@ use super::clock::{Clock, millis};
 use super::error::VerifyError;
 use super::evidence::Phases;
 use super::history::{History, Stored};
-use super::judge::{broken_promises, texts, undecided, went_through};
+use super::judge::{integrity_violations, texts, undecided, went_through};
 use super::ledger::{Ledger, WatchReport, ledger, watch};
 use super::operation::{Operation, OperationRecord};
 use super::registers::{RegistersReport, registers};
@@ -186,7 +186,11 @@ impl Probed {
         };
         let (ledger, watch) = (ledger(&history, &samples), watch(&history));
         let registers = registers(&history);
-        let mut reasons = texts(&broken_promises(&ledger, &watch.in_place(), &registers));
+        let mut reasons = texts(&integrity_violations(
+            &ledger,
+            &watch.in_place(),
+            &registers,
+        ));
         if !ledger.read {
             reasons.push("the writes could not be read back, so no write is verified".to_owned());
         }

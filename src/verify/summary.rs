@@ -77,7 +77,6 @@ fn may_be_overloaded(verdict: &Verdict) -> bool {
 /// Returns the default output of a run: the headline, a short table, the reasons, and the headline again.
 ///
 /// A run that never started has only its headline and reasons. [`summary`] is the `--verbose` form.
-#[allow(dead_code, reason = "callers are moving to it")]
 pub(crate) fn brief(verdict: &Verdict) -> String {
     if never_started(verdict) {
         return summary(verdict);

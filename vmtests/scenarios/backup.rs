@@ -31,7 +31,7 @@ kubeadm: { extraArgs: { apiServer: { profiling: \"false\" } } }
 
 /// The whole lab is gone; the last backup brings the cluster back: its keys, what was stored before it, and who had joined. In full also where the nodes
 /// are there, and no disk of the control plane.
-pub fn a_backup_brings_everything_back(image: &NodeImage) -> Seen {
+pub fn backup_restores_everything(image: &NodeImage) -> Seen {
     let program = Program::new()?;
     let (other, _) = age_key(program.directory()?, image, "other.txt")?;
     let (key, recipient) = age_key(program.directory()?, image, "key.txt")?;

@@ -48,13 +48,13 @@ pub fn forty_gates_pass_what_is_unchanged(_: &NodeImage) -> Seen {
 }
 
 /// It is called worse where every election costs half a second more. In nine of ten tries: `docs/reference/figures.md`.
-pub fn a_worse_cluster_is_told_from_another_run(_: &NodeImage) -> Seen {
+pub fn gate_detects_regression(_: &NodeImage) -> Seen {
     let program = Program::with(&file(""))?;
     program.down_after(worse(&program))
 }
 
 /// A machine that is busy as a gate begins is waited for. One that stays unlike the baseline's is refused.
-pub fn a_gate_waits_for_its_machine(_: &NodeImage) -> Seen {
+pub fn gate_waits_for_busy_host(_: &NodeImage) -> Seen {
     let program = Program::with(&file(""))?;
     program.down_after(busy(&program))
 }

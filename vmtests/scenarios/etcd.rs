@@ -31,7 +31,7 @@ const CAUGHT_UP: Duration = Duration::from_secs(240);
 const PAUSE: Duration = Duration::from_millis(200);
 
 /// Three members, a writer that never stops, and the leader's machine loses power, is killed, is unplugged, stands still.
-pub fn etcd_keeps_its_word(image: &NodeImage) -> Seen {
+pub fn etcd_durability(image: &NodeImage) -> Seen {
     let (state, plan) = (State::new()?, planned_machines("iota", 3)?);
     let members: Vec<_> = plan.control_plane().collect();
     let running = Running::start(state.path(), &plan, image)?;

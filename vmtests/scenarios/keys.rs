@@ -15,7 +15,7 @@ use crate::scenarios::operations::{THREE, file};
 use crate::scenarios::recovery::SOON;
 
 /// Tokens are signed with another key, and every API server knows both: those that there are stay good.
-pub async fn tokens_get_another_key(cluster: &Cluster) -> Seen {
+pub async fn service_account_key_rotation(cluster: &Cluster) -> Seen {
     const TOKEN: &str = "kubectl --kubeconfig /etc/kubernetes/admin.conf create token default";
     let m1 = cluster.node("m1")?;
     let before = m1.script(TOKEN).run().await?;

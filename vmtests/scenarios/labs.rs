@@ -25,7 +25,7 @@ pub const LEFT_FROZEN: &str = "
         systemctl show --property MainPID --value frozen >container/cgroup.procs && echo FROZEN >container/freezer.state";
 
 /// A node boots as planned, a second `enter` changes nothing, `down` leaves nothing.
-pub fn a_lab_comes_and_goes(image: &NodeImage) -> Seen {
+pub fn lab_up_and_down(image: &NodeImage) -> Seen {
     // What a libvirt that was killed may have left: in some hierarchies of cgroups, and not in others.
     for hierarchy in ["cpuset", "memory"] {
         let hierarchy = Utf8Path::new("/sys/fs/cgroup").join(hierarchy);
@@ -88,7 +88,7 @@ pub fn a_lab_comes_and_goes(image: &NodeImage) -> Seen {
 }
 
 /// Each fault does what its name says, is healed, and is heard of as libvirt tells it.
-pub fn faults_bite_and_heal(image: &NodeImage) -> Seen {
+pub fn faults_take_effect_and_heal(image: &NodeImage) -> Seen {
     let (state, plan) = (State::new()?, planned("beta")?);
     let [witness, node] = [&plan.nodes[0], &plan.nodes[1]];
     let running = Running::start(state.path(), &plan, image)?;

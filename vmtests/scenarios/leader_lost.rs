@@ -123,7 +123,7 @@ const MOMENTS: [Moment; 9] = [
 ];
 
 /// One cluster goes through all of them; writes a report.
-pub fn the_leader_is_lost_amid_operations(image: &NodeImage) -> Seen {
+pub fn leader_lost_during_operations(image: &NodeImage) -> Seen {
     let program = Program::new()?;
     let backup = backup(&program, image)?;
     let file = |nodes| file(nodes) + &backup;

@@ -54,7 +54,7 @@ pub fn a_matrix_runs_one_cell(program: &Program) -> Seen {
 
 /// A matrix that is ended in its first run says how it goes on, and does: one cell, whose fault strikes during a command, loses no data and is in full as
 /// expected, the second cannot be done to containers, the third is done to a twin. A node that there is not is refused before anything is done.
-pub fn a_matrix_is_gone_on_with(program: &Program) -> Seen {
+pub fn matrix_resume(program: &Program) -> Seen {
     program.is_as_planned()?;
     let directory = program.directory()?;
     let file = directory.join("matrix.yaml");
@@ -112,7 +112,7 @@ const SCARRING: &str = "\
 
 /// A cluster that a cell has left sick is put back to a snapshot, and the next cell is done to that. A snapshot that there is not is refused before anything
 /// is done.
-pub fn a_matrix_goes_on_from_a_snapshot(program: &Program) -> Seen {
+pub fn matrix_resume_from_snapshot(program: &Program) -> Seen {
     program.is_as_planned()?;
     let file = program.directory()?.join("matrix.yaml");
     std::fs::write(&file, SCARRING)?;

@@ -54,8 +54,8 @@ pub const ALL: &[Scenario] = suite![
     Shared(platform::case_pod_to_lb),
     Shared(platform::case_dns),
     Shared(platform::case_dns_outside),
-    Shared(recovery::damage_on_every_node_is_mended),
-    Shared(keys::tokens_get_another_key),
+    Shared(recovery::damage_on_every_node_is_repaired),
+    Shared(keys::service_account_key_rotation),
     Commands(failpoints::killed_at_every_step),
     Commands(commands::case_secrets),
     Commands(commands::case_other_file),
@@ -63,16 +63,16 @@ pub const ALL: &[Scenario] = suite![
     Commands(commands::a_change_is_rehearsed),
     Commands(matrix::a_matrix_runs_one_cell),
     Commands(etcd_space::etcd_is_out_of_space),
-    Commands(snapshot::a_snapshot_brings_the_lab_back),
+    Commands(snapshot::snapshot_restore),
     Commands(quorum::one_of_two_members_is_lost),
     Commands(backup::a_backup_recreates_the_cluster),
     Commands(settings::a_changed_flag_recreates_the_control_plane),
-    Alone(labs::a_lab_comes_and_goes),
+    Alone(labs::lab_up_and_down),
     Parallel(on_servers::adopted_cluster_gets_two_more_nodes),
     Parallel(external_etcd::a_load_balancer_and_a_node_of_etcd_are_lost),
     Machines(virtual_machines::a_vm_boots_and_survives_a_power_cut),
     Parallel(on_servers::servers_are_load_balancers),
-    Parallel(labs::faults_bite_and_heal),
+    Parallel(labs::faults_take_effect_and_heal),
 ];
 
 /// The power of the node with the etcd leader is cut while clients read, write and watch. Others are elected, the
@@ -239,7 +239,7 @@ fn examined_as_machines(
 /// While a worker loses one packet in a hundred, which alone passes and is proven however few it gets, somebody deletes an acknowledged write and takes CoreDNS away: the
 /// verdict is a failure, and says so of both. Nobody does before the fault, however long a busy machine takes to come so far:
 /// clients that are badly served hold it up.
-pub async fn a_cluster_that_breaks_its_word_fails(cluster: &Cluster) -> Seen {
+pub async fn sabotaged_cluster_fails_verification(cluster: &Cluster) -> Seen {
     const NAMESPACES: &str =
         "kubectl --kubeconfig /etc/kubernetes/admin.conf get namespaces --output name";
     // Namespaces of runs before may still be there, and that of a load which was too much.

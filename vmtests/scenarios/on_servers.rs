@@ -35,38 +35,33 @@ use crate::scenarios::lifecycle::Cost;
 use crate::scenarios::versions::newest;
 
 pub use adopted::{
-    adopted_cluster_gets_two_more_nodes, somebody_s_cluster_becomes_highly_available,
-    somebody_s_cluster_behind_a_jump_host, somebody_s_cluster_is_rehearsed_on,
-    somebody_s_data_is_rehearsed_on, somebody_s_endpoint_is_no_single_node,
-    somebody_s_etcd_is_external, somebody_s_first_node_is_replaced, somebody_s_load_balancer_stays,
-    somebody_s_loss_of_a_node_is_rehearsed,
+    adopted_cluster_becomes_highly_available, adopted_cluster_behind_a_jump_host,
+    adopted_cluster_gets_two_more_nodes, adopted_cluster_is_rehearsed_on,
+    adopted_data_is_rehearsed_on, adopted_endpoint_is_no_single_node, adopted_etcd_is_external,
+    adopted_first_node_is_replaced, adopted_load_balancer_stays,
+    adopted_loss_of_a_node_is_rehearsed,
 };
-pub use aged::somebody_s_cluster_has_aged;
-pub use balancer::somebody_s_load_balancer_is_examined;
+pub use aged::adopted_cluster_has_aged;
+pub use balancer::adopted_load_balancer_is_examined;
 pub use defects::{
-    a_bad_state_is_named_and_mended, somebody_s_certificates_have_all_ended,
-    somebody_s_coredns_are_autoscaled, somebody_s_coredns_are_on_one_node,
-    somebody_s_coredns_are_pinned, somebody_s_keys_to_join_by_are_gone,
-    somebody_s_member_has_no_node, somebody_s_node_has_no_admin_conf,
-    somebody_s_two_nodes_get_a_third,
+    adopted_certificates_have_expired, adopted_coredns_are_autoscaled,
+    adopted_coredns_are_on_one_node, adopted_coredns_are_pinned, adopted_join_credentials_are_gone,
+    adopted_member_has_no_node, adopted_node_has_no_admin_conf, adopted_two_nodes_get_a_third,
+    doctor_names_and_repairs_bad_state,
 };
 pub use hardened::{
-    somebody_s_cluster_comes_back_elsewhere, somebody_s_cluster_is_only_described,
-    somebody_s_secrets_are_read_everywhere,
+    adopted_cluster_is_only_described, adopted_cluster_is_restored_elsewhere,
+    adopted_secrets_are_read_everywhere,
 };
-pub use killed_tester::a_server_outlives_its_tester;
+pub use killed_tester::server_recovers_from_killed_verifier;
 pub use leaving::{
-    somebody_s_last_member_is_silent, somebody_s_quorum_is_lost,
-    somebody_s_worker_goes_to_another_cluster,
+    adopted_last_member_is_silent, adopted_quorum_is_lost, adopted_worker_goes_to_another_cluster,
 };
-pub use life::{somebody_s_cluster_outlives_its_first_node, somebody_s_upgrade_is_rehearsed};
-pub use other_systems::{servers_have_an_older_debian, servers_have_ubuntu_s_programs};
+pub use life::{adopted_cluster_outlives_its_first_node, adopted_upgrade_is_rehearsed};
+pub use other_systems::{servers_have_an_older_debian, servers_with_ubuntu_binaries};
 pub use speed::five_servers_become_a_cluster;
-pub use unlike::{
-    six_servers_are_looked_at, somebody_s_inventory_leads_to_his_nodes,
-    unlike_servers_become_a_cluster,
-};
-pub use upgrade::{somebody_s_node_is_upgraded_beside_others, somebody_s_nodes_are_upgraded};
+pub use unlike::{adopted_from_inventory, mixed_servers_become_a_cluster, six_servers_are_checked};
+pub use upgrade::{adopted_node_is_upgraded_next_to_new_ones, adopted_nodes_are_upgraded};
 
 /// A node that joins is whole within 20 s on a quiet machine.
 const SETTLED: Duration = Duration::from_secs(90);
@@ -175,7 +170,7 @@ pub fn a_replacement_on_servers_is_rehearsed(_: &NodeImage) -> Seen {
 }
 
 /// A cluster on servers goes to the next version of Kubernetes while clients use it: each server's node is made anew, with what it is sent.
-pub fn servers_go_on_to_the_next_kubernetes(_: &NodeImage) -> Seen {
+pub fn servers_are_upgraded(_: &NodeImage) -> Seen {
     let servers = Servers::start()?;
     let [old, new] = newest()?;
     servers.regent("phi", &[])?;
@@ -331,7 +326,7 @@ pub fn servers_behind_a_jump_host(_: &NodeImage) -> Seen {
 
 /// Of two control-plane nodes one's server is gone for good, and with it etcd's quorum: the file names another server, and what the first had
 /// goes on there.
-pub fn a_server_is_gone_for_good(_: &NodeImage) -> Seen {
+pub fn server_permanently_lost(_: &NodeImage) -> Seen {
     let servers = Servers::start()?;
     let (addresses, _) = servers.addresses();
     let [first, second, third] = &*addresses else {

@@ -63,7 +63,7 @@ pub async fn case_readd(cluster: &Cluster) -> Seen {
 }
 
 /// What keeps nodes in a cluster is damaged on each of them, and what kubeadm put into the API goes: one `up` mends it.
-pub async fn damage_on_every_node_is_mended(cluster: &Cluster) -> Seen {
+pub async fn damage_on_every_node_is_repaired(cluster: &Cluster) -> Seen {
     const DAMAGE: [(&str, &str); 6] = [
         ("lb1", "echo nonsense >/etc/haproxy/haproxy.cfg"),
         (
@@ -137,7 +137,7 @@ pub const END: &str = "
     cd /etc/kubernetes/pki";
 
 /// Certificates have ended on a control-plane node and on a worker.
-pub async fn ended_certificates_are_renewed(cluster: &Cluster) -> Seen {
+pub async fn expired_certificates_are_renewed(cluster: &Cluster) -> Seen {
     const PEM: &str = "/var/lib/kubelet/pki/kubelet-client-current.pem";
     let (m2, w1): (NodeName, NodeName) = ("m2".parse()?, "w1".parse()?);
     cluster.note("ended").await?;

@@ -9,7 +9,7 @@ use crate::scenarios::expect;
 const ANSWERS: f64 = 15.0;
 
 /// A lab is kept, and taken down. It comes back with what it had then, and without what came later.
-pub fn a_snapshot_brings_the_lab_back(program: &Program) -> Seen {
+pub fn snapshot_restore(program: &Program) -> Seen {
     program.is_as_planned()?;
     program.note("earlier")?;
     let saved = program.says(&["snapshot", "save", "then"])?;

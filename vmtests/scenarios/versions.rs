@@ -167,7 +167,7 @@ pub fn in_place(nodes: &str, version: KubernetesVersion) -> String {
 }
 
 /// From the last version but one to the last, while clients ask, store and watch: the nodes stay, and so do etcd's members.
-pub fn nodes_stay_as_kubernetes_changes(_: &NodeImage) -> Seen {
+pub fn in_place_upgrade(_: &NodeImage) -> Seen {
     let [old, new] = newest()?;
     let program = Program::with(&in_place(FIVE, old))?;
     build(&program)?;
@@ -189,7 +189,7 @@ pub fn nodes_stay_as_kubernetes_changes(_: &NodeImage) -> Seen {
 }
 
 /// The same with a single control-plane node, which has no other way, and without the clients.
-pub fn one_node_stays_as_kubernetes_changes(_: &NodeImage) -> Seen {
+pub fn in_place_upgrade_of_single_node(_: &NodeImage) -> Seen {
     let [old, new] = newest()?;
     let program = Program::with(&in_place(ONE, old))?;
     build(&program)?;
@@ -207,7 +207,7 @@ pub fn one_node_stays_as_kubernetes_changes(_: &NodeImage) -> Seen {
 }
 
 /// The nodes' Debian gets another package: they stay as they are until they are asked to be made anew, which clients hardly notice.
-pub fn another_debian_comes_node_by_node(_: &NodeImage) -> Seen {
+pub fn rolling_debian_renewal(_: &NodeImage) -> Seen {
     let program = Program::with(&file(THREE))?;
     program.says(&["up"])?;
     let mut lock: serde_json::Value = serde_json::from_str(include_str!("../../regent.lock"))?;

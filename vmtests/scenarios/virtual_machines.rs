@@ -22,7 +22,7 @@ const WHO: &str = "hostname; systemctl is-system-running --wait; systemctl is-ac
     ip -4 -o addr show scope global | wc -l; stat -c %a /etc/ssh/ssh_host_ed25519_key; systemd-detect-virt --container || true";
 
 /// A machine suffers what somebody's server may, and no container can.
-pub fn a_machine_suffers_as_a_server(image: &NodeImage) -> Seen {
+pub fn vm_with_server_faults(image: &NodeImage) -> Seen {
     let (state, plan) = (State::new()?, planned_machines("theta", 1)?);
     let mut running = Running::start(state.path(), &plan, image)?;
     running.boot(&plan.nodes[1])?;

@@ -323,7 +323,7 @@ impl From<ReconcileError> for Failure {
             }
             ReconcileError::Silent { ref node, .. } => {
                 let hint = format!(
-                    "to reboot it from its disk, run `regent node cut {node}` and `regent up`"
+                    "to reboot it from its disk, run `regent node power-cut {node}` and `regent up`"
                 );
                 Self::operation(error).hint(hint)
             }

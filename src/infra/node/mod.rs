@@ -21,7 +21,6 @@ pub use command::{Command, Output};
 pub use error::{CommandError, CommandFailure, NodeError};
 pub use keys::KeyPair;
 pub use push::{NodeFile, sending};
-#[allow(unused_imports, reason = "callers are moving to it")]
 pub(crate) use script_file::{ScriptFile, script_file};
 pub use session::Node;
 pub(crate) use transport::Transport;

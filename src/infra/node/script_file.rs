@@ -1,12 +1,5 @@
 //! Shell scripts that are kept in files and take arguments, so that an operator can read what root will run.
 
-#![allow(
-    dead_code,
-    unused_macros,
-    unused_imports,
-    reason = "callers are moving to it"
-)]
-
 use super::quoted;
 
 /// A POSIX shell script that is compiled into regent. Declare one with [`script_file!`].

@@ -3,8 +3,6 @@
 //! Code above `infra` asks these values, and never which provider or driver runs the nodes. They depend on the plan
 //! alone, so the planner can use them and stay pure.
 
-#![allow(dead_code, reason = "callers are moving to it")]
-
 use std::time::Duration;
 
 use crate::config::{Connect, Driver};

@@ -12,7 +12,6 @@ pub(crate) mod memory;
 mod open;
 
 pub use api::{Answer, Boot, DomainChange, DomainState, NodeMedia, Provider};
-#[allow(unused_imports, reason = "callers are moving to it")]
 pub(crate) use capabilities::Capabilities;
 pub use error::ProviderError;
 pub use fault::{Fault, SLOW_DISK, Strength};

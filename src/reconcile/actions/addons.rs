@@ -12,7 +12,7 @@ use crate::clients::kubernetes::{
 use crate::infra::provider::Capabilities;
 use crate::plan::{CONTROL_PLANE, Plan};
 use crate::reconcile::ReconcileError;
-use crate::reconcile::actions::load_balancer::NOTICED;
+use crate::reconcile::actions::load_balancer::API_RETRY_TIMEOUT;
 use crate::store::image;
 
 /// kubeadm's names for the objects and containers of CoreDNS and kube-proxy, and for the DNS Service.
@@ -127,7 +127,7 @@ pub(in crate::reconcile) async fn upgrade(
     plan: &Plan,
     kubernetes: &Kubernetes,
 ) -> Result<(), ReconcileError> {
-    let founded = patiently(NOTICED, || kubernetes.founded()).await?;
+    let founded = patiently(API_RETRY_TIMEOUT, || kubernetes.founded()).await?;
     let outdated = outdated(plan, &founded.addons);
     let patch = |addon: &str| {
         let image = outdated.get(addon)?;
@@ -135,7 +135,7 @@ pub(in crate::reconcile) async fn upgrade(
         Some(json!({ "spec": { "template": { "spec": { "containers": containers } } } }))
     };
     if let Some(patch) = patch(COREDNS) {
-        patiently(NOTICED, || {
+        patiently(API_RETRY_TIMEOUT, || {
             kubernetes.patch_deployment(COREDNS, patch.clone())
         })
         .await?;
@@ -147,7 +147,7 @@ pub(in crate::reconcile) async fn upgrade(
     loop {
         // Repeating the patch changes nothing, and returns the rollout's status.
         let apply = || kubernetes.patch_daemons(PROXY, patch.clone());
-        let rollout = patiently(NOTICED, apply).await?;
+        let rollout = patiently(API_RETRY_TIMEOUT, apply).await?;
         if rollout.complete() {
             return Ok(());
         }

@@ -22,7 +22,7 @@ use crate::reconcile::actions::kubeadm::{self, CONFIG, Invocation};
 use crate::reconcile::actions::{
     control_plane_files, encryption, etcd_data, etcd_join_order, external_etcd, renew, shell,
 };
-use crate::reconcile::lookup::{api_server, holds, kept, keys_and_certificates, planned, session};
+use crate::reconcile::lookup::{api_server, holds, kept, planned, read_pki_files, session};
 use crate::reconcile::observe::state::kubeadm::whole;
 use crate::reconcile::operations::adopted;
 use crate::reconcile::{ReconcileError, wait};
@@ -354,7 +354,7 @@ async fn copy_certificates(site: &Site, node: &NodeName) -> Result<(), Reconcile
     let shared = SHARED_PKI_FILES.iter();
     let shared = shared.filter(|name| stacked || !name.starts_with("etcd/"));
     let paths = shared.map(|name| Utf8PathBuf::from("/etc/kubernetes/pki").join(name));
-    let files = keys_and_certificates(source, paths.collect()).await?;
+    let files = read_pki_files(source, paths.collect()).await?;
     Ok(session(site, node)?.push(&files).await?)
 }
 

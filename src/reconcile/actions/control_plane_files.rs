@@ -10,7 +10,7 @@ use crate::name::NodeName;
 use crate::plan::is_kubeadms;
 use crate::reconcile::ReconcileError;
 use crate::reconcile::actions::control_plane;
-use crate::reconcile::actions::load_balancer::NOTICED;
+use crate::reconcile::actions::load_balancer::API_RETRY_TIMEOUT;
 use crate::reconcile::lookup::session;
 use crate::reconcile::observe::state::kubeadm::{DERIVED, KEYS};
 
@@ -26,8 +26,8 @@ pub(in crate::reconcile) async fn copy_control_plane_files(
         return Ok(());
     }
     let kubernetes = Kubernetes::connect(&site.kubeconfig()).await?;
-    let mut paths = patiently(NOTICED, || kubernetes.read_by_servers()).await?;
-    paths.extend(beside_certificates(&site.plan.extra_args));
+    let mut paths = patiently(API_RETRY_TIMEOUT, || kubernetes.read_by_servers()).await?;
+    paths.extend(custom_pki_files(&site.plan.extra_args));
     if paths.is_empty() {
         return Ok(());
     }
@@ -58,7 +58,7 @@ pub(in crate::reconcile) async fn copy_control_plane_files(
 
 /// The custom files in kubeadm's PKI directory that flags name. The control plane sees that directory without an extra
 /// volume. kubeadm's own files stay on their nodes.
-pub(in crate::reconcile) fn beside_certificates(flags: &ExtraArgs) -> impl Iterator<Item = String> {
+pub(in crate::reconcile) fn custom_pki_files(flags: &ExtraArgs) -> impl Iterator<Item = String> {
     let flags = flags
         .api_server
         .values()
@@ -131,7 +131,7 @@ mod tests {
             .into(),
             ..ExtraArgs::default()
         };
-        let copied: Vec<_> = beside_certificates(&flags).collect();
+        let copied: Vec<_> = custom_pki_files(&flags).collect();
         assert_eq!(copied, ["/etc/kubernetes/pki/oidc-ca.crt"]);
     }
 

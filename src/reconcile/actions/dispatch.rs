@@ -12,13 +12,13 @@ use crate::infra::site::Site;
 use crate::name::NodeName;
 use crate::plan::render::kubeadm::JoinSecrets;
 use crate::reconcile::actions::force_new_cluster::Survivor;
-use crate::reconcile::actions::load_balancer::NOTICED;
+use crate::reconcile::actions::load_balancer::API_RETRY_TIMEOUT;
 use crate::reconcile::actions::{
     addons, connectivity, control_plane, drain, endpoint, endpoint_reachability, external_etcd,
     force_new_cluster, images, in_place, init, kubeadm, labels, load_balancer, manifests,
     membership, node_settings, recover, renew, setup,
 };
-use crate::reconcile::control_loop::{Outcome, Worked};
+use crate::reconcile::control_loop::{Outcome, ReconcileTarget};
 use crate::reconcile::failpoint::{self, Moment};
 use crate::reconcile::observe::state::{ObservedState, ReconcileProgress};
 use crate::reconcile::observe::{ObserveTimeouts, observe};
@@ -65,7 +65,7 @@ fn unless_api_is_down(checked: Result<(), ReconcileError>) -> Result<(), Reconci
     }
 }
 
-impl Worked for Reconciler<'_> {
+impl ReconcileTarget for Reconciler<'_> {
     fn begun(&self) -> ReconcileProgress {
         ReconcileProgress {
             lost: self.lost.clone(),
@@ -156,7 +156,7 @@ impl<'a> Reconciler<'a> {
     /// removed instead, and the next round creates it.
     async fn join(&self, node: &NodeName) -> Result<(), ReconcileError> {
         let site = self.site;
-        if upgrade::is_of_another(site, self.image, lookup::planned(site, node)?).await? {
+        if upgrade::has_other_version(site, self.image, lookup::planned(site, node)?).await? {
             site.events.note(format!(
                 "{node}: recreating the node before it joins, because its disk does not have Kubernetes {}",
                 site.plan.kubernetes
@@ -275,7 +275,7 @@ impl<'a> Reconciler<'a> {
             }
             Action::Stay(node) => {
                 let kubernetes = self.kubernetes().await?;
-                Ok(patiently(NOTICED, || kubernetes.stay(node.as_str())).await?)
+                Ok(patiently(API_RETRY_TIMEOUT, || kubernetes.stay(node.as_str())).await?)
             }
             Action::Connectivity => connectivity::check(site).await,
             Action::Authority(node) => control_plane::create_ca(site, node).await,
@@ -294,7 +294,7 @@ impl<'a> Reconciler<'a> {
             Action::Configuration => {
                 let told = KubeadmSettings::of(&site.plan)?;
                 let kubernetes = self.kubernetes().await?;
-                Ok(patiently(NOTICED, || kubernetes.tell(&told, &site.plan)).await?)
+                Ok(patiently(API_RETRY_TIMEOUT, || kubernetes.tell(&told, &site.plan)).await?)
             }
             Action::Upgrade(node) => {
                 let kubernetes = self.kubernetes().await?;
@@ -327,7 +327,7 @@ impl<'a> Reconciler<'a> {
         let started = Instant::now();
         // The load balancer has yet to see the API server. Joining nodes would wait for that too.
         while addons::ensure(&self.site.plan, &kubernetes).await.is_err()
-            && started.elapsed() < NOTICED
+            && started.elapsed() < API_RETRY_TIMEOUT
         {
             tokio::time::sleep(Duration::from_millis(200)).await;
         }

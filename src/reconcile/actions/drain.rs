@@ -11,7 +11,7 @@ use crate::infra::site::Site;
 use crate::name::NodeName;
 use crate::plan::{NodeRole, Plan};
 use crate::reconcile::ReconcileError;
-use crate::reconcile::actions::load_balancer::{self, NOTICED};
+use crate::reconcile::actions::load_balancer::{self, API_RETRY_TIMEOUT};
 use crate::reconcile::lookup::{holds, known};
 use crate::reconcile::operations::adopted;
 
@@ -41,7 +41,7 @@ pub(in crate::reconcile) async fn drain(
     // Lingering pods finish meanwhile.
     stop_control_plane(site, kubernetes, node).await?;
     wait_for_endpoint_propagation(kubernetes, node, began).await;
-    Ok(patiently(NOTICED, || {
+    Ok(patiently(API_RETRY_TIMEOUT, || {
         kubernetes.leave(node.as_str(), Leaving::Drained)
     })
     .await?)
@@ -121,19 +121,19 @@ pub(in crate::reconcile) async fn evicted(
     node: &NodeName,
     timeout: Option<Duration>,
 ) -> Result<bool, ReconcileError> {
-    let lost = lost(&patiently(NOTICED, || kubernetes.hosted(node.as_str())).await?);
+    let lost = lost(&patiently(API_RETRY_TIMEOUT, || kubernetes.hosted(node.as_str())).await?);
     if !lost.is_empty() {
         return Err(ReconcileError::WouldLose {
             node: node.clone(),
             pods: lost,
         });
     }
-    patiently(NOTICED, || {
+    patiently(API_RETRY_TIMEOUT, || {
         kubernetes.leave(node.as_str(), Leaving::Draining)
     })
     .await?;
     let evicting = Kubernetes::connect_to_evict(&site.kubeconfig()).await?;
-    let found = patiently(NOTICED, || kubernetes.hosted(node.as_str())).await?;
+    let found = patiently(API_RETRY_TIMEOUT, || kubernetes.hosted(node.as_str())).await?;
     let began = Instant::now();
     let mut deadline = Deadline::new(timeout, &found);
     let mut unready = None;
@@ -146,7 +146,7 @@ pub(in crate::reconcile) async fn evicted(
         if left.is_empty() {
             return Ok(true);
         }
-        let nodes = patiently(NOTICED, || kubernetes.nodes()).await?;
+        let nodes = patiently(API_RETRY_TIMEOUT, || kubernetes.nodes()).await?;
         let ready = |known: &NodeStatus| known.name == node.as_str() && known.ready;
         if nodes.iter().any(ready) {
             unready = None;
@@ -234,11 +234,14 @@ async fn stop_control_plane(
     let output = session.script(stop).run().await?;
     if output.contains("ended") {
         // If this fails, the other nodes wait until the leases expire.
-        let _ = patiently(NOTICED, || kubernetes.release_leases(node.as_str())).await;
+        let _ = patiently(API_RETRY_TIMEOUT, || {
+            kubernetes.release_leases(node.as_str())
+        })
+        .await;
     }
     let began = Instant::now();
     // This request may itself use a connection to the API server that is stopping.
-    let servers = || patiently(NOTICED, || kubernetes.servers());
+    let servers = || patiently(API_RETRY_TIMEOUT, || kubernetes.servers());
     let address = planned.address.to_string();
     // Only in-cluster clients depend on this, so a timeout is no error.
     while servers().await?.contains(&address) && began.elapsed() < LEAVE_SERVICE_TIMEOUT {

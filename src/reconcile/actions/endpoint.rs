@@ -16,10 +16,10 @@ use crate::name::NodeName;
 use crate::plan::NodeRole;
 use crate::plan::render::backup::{ETCD, pack};
 use crate::plan::render::kubeadm::ASIDE;
-use crate::reconcile::actions::load_balancer::NOTICED;
+use crate::reconcile::actions::load_balancer::API_RETRY_TIMEOUT;
 use crate::reconcile::actions::{endpoint_reachability, renew, shell};
 use crate::reconcile::lookup::{planned, session};
-use crate::reconcile::observe::look_at_etcd;
+use crate::reconcile::observe::observe_etcd;
 use crate::reconcile::{ReconcileError, wait};
 
 /// The pause between two requests to a load balancer.
@@ -54,7 +54,7 @@ pub(in crate::reconcile) async fn save(site: &Site, node: &NodeName) -> Result<(
                 "/var/lib/etcd",
             ),
         };
-        let etcd = look_at_etcd(site, &[]).await;
+        let etcd = observe_etcd(site, &[]).await;
         let size = etcd.statuses.get(node).map_or(0, |status| status.size);
         let snapshot = snapshot(directory, size);
         let snapshot = session(site, node)?
@@ -102,7 +102,7 @@ pub(in crate::reconcile) async fn certify(
 async fn check_external_balancer(site: &Site) -> Result<(), ReconcileError> {
     let plan = &site.plan;
     let through = Kubernetes::connect_through(&site.kubeconfig(), plan).await?;
-    let ready = wait::until(NOTICED, RETRY_INTERVAL, async || {
+    let ready = wait::until(API_RETRY_TIMEOUT, RETRY_INTERVAL, async || {
         let ready = through.ready().await;
         ready.then_some(()).ok_or_else(String::new)
     });
@@ -152,9 +152,9 @@ pub(in crate::reconcile) async fn announce(
     kubernetes: &Kubernetes,
 ) -> Result<(), ReconcileError> {
     let server = server(&site.plan);
-    patiently(NOTICED, || kubernetes.point_to(&server)).await?;
+    patiently(API_RETRY_TIMEOUT, || kubernetes.point_to(&server)).await?;
     let place = KubeadmSettings::place(&site.plan)?;
-    Ok(patiently(NOTICED, || kubernetes.tell(&place, &site.plan)).await?)
+    Ok(patiently(API_RETRY_TIMEOUT, || kubernetes.tell(&place, &site.plan)).await?)
 }
 
 #[cfg(test)]

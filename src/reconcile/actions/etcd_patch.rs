@@ -17,11 +17,11 @@ use crate::infra::provider::Capabilities;
 use crate::infra::site::Site;
 use crate::name::NodeName;
 use crate::plan::{ImageArchive, NodePlan, NodeRole, Plan};
-use crate::reconcile::actions::load_balancer::{self, NOTICED};
+use crate::reconcile::actions::load_balancer::{self, API_RETRY_TIMEOUT};
 use crate::reconcile::actions::{images, in_place, kubeadm};
 use crate::reconcile::lookup::session;
 use crate::reconcile::observe::state::Etcd;
-use crate::reconcile::observe::{ObserveTimeouts, client, look_at_etcd};
+use crate::reconcile::observe::{ObserveTimeouts, client, observe_etcd};
 use crate::reconcile::operations::defrag::caught_up;
 use crate::reconcile::operations::{rotate, upgrade};
 use crate::reconcile::{ReconcileError, Refusal, wait};
@@ -131,7 +131,7 @@ async fn patch_peers(site: &Site, node: &NodeName, may_defer: bool) -> Result<()
     let (Some(image), Some(target)) = (upgraded, target(&site.plan)) else {
         return Ok(());
     };
-    let etcd = look_at_etcd(site, &[]).await;
+    let etcd = observe_etcd(site, &[]).await;
     let mut peers = releases(&etcd);
     peers.retain(|(name, _)| name != node);
     let Some(pending) = decide(&peers, target, |_, _| false).map_err(ReconcileError::Refused)?
@@ -192,7 +192,7 @@ async fn pending_for_upgrade(
     let Some(target) = target(wanted).filter(|_| now.kubernetes < wanted.kubernetes) else {
         return Ok(None);
     };
-    let members = releases(&look_at_etcd(site, &[]).await);
+    let members = releases(&observe_etcd(site, &[]).await);
     let (in_place, deployed) = (
         upgrade::is_in_place(wanted, now.kubernetes),
         EtcdVersion::of(now.kubernetes),
@@ -216,7 +216,7 @@ async fn pending_for_upgrade(
 /// Whether kubeadm's configuration pins the etcd image of joining nodes, so that recreating them does not upgrade etcd.
 async fn joins_with_pinned_etcd(site: &Site) -> Result<bool, ReconcileError> {
     let api = Kubernetes::connect(&site.kubeconfig()).await?;
-    let configuration = patiently(NOTICED, || api.cluster_configuration()).await?;
+    let configuration = patiently(API_RETRY_TIMEOUT, || api.cluster_configuration()).await?;
     let tag = configuration["etcd"]["local"]["imageTag"].as_str();
     Ok(tag.is_some_and(|tag| !tag.is_empty()))
 }
@@ -287,7 +287,7 @@ async fn patch(site: &Site, pending: &Pending, store: &Utf8Path) -> Result<(), R
     for node in &nodes {
         images::load(&with_image, &node.name).await?;
     }
-    let etcd = look_at_etcd(site, &[]).await;
+    let etcd = observe_etcd(site, &[]).await;
     if etcd.voters().count() < 3 {
         site.events.warn(
             "etcd has fewer than three members: the API is unavailable while each one restarts",
@@ -307,7 +307,7 @@ async fn patch_member(
 ) -> Result<(), ReconcileError> {
     let name = &node.name;
     stage(site, node, via).await?;
-    let before = look_at_etcd(site, &[]).await;
+    let before = observe_etcd(site, &[]).await;
     let may_restart = match before.member(node).filter(|_| before.quorum) {
         Some(member) => before.can_miss(member),
         None => Err("etcd has no quorum, or does not list the member".to_owned()),

@@ -17,7 +17,9 @@ use crate::plan::render::kubeadm::etcd_member;
 use crate::reconcile::actions::kubeadm::{self, CONFIG, Invocation};
 use crate::reconcile::actions::{control_plane, etcd_data, etcd_patch, shell};
 use crate::reconcile::lookup::{kept, planned, session};
-use crate::reconcile::observe::{ObserveTimeouts, client, credentials, etcd_below, look_at_etcd};
+use crate::reconcile::observe::{
+    ObserveTimeouts, client, credentials, observe_etcd, read_etcd_prefix,
+};
 use crate::reconcile::{ReconcileError, wait};
 
 /// kubeadm's phases for a member's certificates, which reuse existing files, and for its static pod.
@@ -123,7 +125,7 @@ async fn add_learner(
 
 /// The client address of another member that accepts membership changes.
 async fn other_member(site: &Site, node: &NodeName) -> Result<SocketAddr, String> {
-    let seen = look_at_etcd(site, &[node]).await;
+    let seen = observe_etcd(site, &[node]).await;
     let mut others = site.plan.etcd_nodes().filter(|other| other.name != *node);
     let other = others.find(|other| seen.takes_changes(&other.name));
     let other = other.filter(|_| seen.quorum);
@@ -248,7 +250,7 @@ pub(in crate::reconcile) async fn check_prefix_is_empty(
         return Ok(());
     }
     let prefix = site.plan.etcd_prefix();
-    if etcd_below(site, prefix, 1).await?.is_empty() {
+    if read_etcd_prefix(site, prefix, 1).await?.is_empty() {
         return Ok(());
     }
     let why = format!(

@@ -12,10 +12,10 @@ use crate::infra::site::Site;
 use crate::name::NodeName;
 use crate::reconcile::actions::dispatch::Reconciler;
 use crate::reconcile::actions::{etcd_data, kubeadm, shell, twin};
-use crate::reconcile::control_loop::{Outcome, finish, recorded, until_it_answers};
+use crate::reconcile::control_loop::{Outcome, finish, reconcile_until_api_answers, recorded};
 use crate::reconcile::lookup::{kept, planned, session};
 use crate::reconcile::observe::state::{Etcd, ReconcileProgress};
-use crate::reconcile::observe::{ObserveTimeouts, look_at_etcd};
+use crate::reconcile::observe::{ObserveTimeouts, observe_etcd};
 use crate::reconcile::operations::backup::OpenedBackup;
 use crate::reconcile::operations::preview::{Preview, preview};
 use crate::reconcile::operations::{adopted, replace};
@@ -105,10 +105,10 @@ pub async fn restore(
     let in_twin = site.plan.network.stands_in && run.backup.as_ref().is_some_and(is_foreign);
     if in_twin || (site.plan.may_be_somebodys() && run.backup.is_some()) {
         site.provider.ensure_network().await?;
-        until_it_answers(&run, recorded(site)?.as_ref()).await?;
+        reconcile_until_api_answers(&run, recorded(site)?.as_ref()).await?;
         match in_twin {
             true => twin::forget_servers(site).await?,
-            false => adopted::come_back(site).await?,
+            false => adopted::finish_restore(site).await?,
         }
     }
     let outcome = finish(&run).await?;
@@ -145,7 +145,7 @@ pub async fn preview_restore(
 /// The reason not to restore, if any: etcd has a quorum, or a backup cannot be used with this etcd.
 async fn refusal(site: &Site, backup: bool) -> Option<Refusal> {
     let external = site.plan.control_plane().any(|node| node.external_etcd);
-    let (seen, mend) = if look_at_etcd(site, &[]).await.quorum {
+    let (seen, mend) = if observe_etcd(site, &[]).await.quorum {
         (
             "etcd has a quorum and every acknowledged write, so there is nothing to restore",
             "run `regent up` to repair the cluster",
@@ -193,7 +193,7 @@ async fn sign_of_quorum(site: &Site, node: &NodeName) -> Option<String> {
 /// Observes etcd before any data is given up. Even if no member answers regent, there may be a quorum for which regent
 /// has no valid certificate.
 async fn observe_before_giving_up(site: &Site, node: &NodeName) -> Result<Etcd, ReconcileError> {
-    let seen = look_at_etcd(site, &[]).await;
+    let seen = observe_etcd(site, &[]).await;
     if seen.members.is_some() {
         return Ok(seen);
     }

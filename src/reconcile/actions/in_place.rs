@@ -27,7 +27,7 @@ use crate::reconcile::actions::kubeadm::{self, CONFIG};
 use crate::reconcile::actions::{drain, images, renew};
 use crate::reconcile::error::refuse;
 use crate::reconcile::lookup::{holds, kept, planned, session};
-use crate::reconcile::observe::look_at_etcd;
+use crate::reconcile::observe::observe_etcd;
 use crate::reconcile::operations::adopted::LENT;
 use crate::reconcile::operations::backup::BACK_UP_SOON;
 use crate::reconcile::operations::{adopted, upgrade};
@@ -167,7 +167,7 @@ fn refuse_if_rejected(
 /// Checks again before a member restarts. It still counts as a voter meanwhile, so the others must be a majority of all
 /// members.
 async fn check_quorum_without(site: &Site, node: &NodePlan) -> Result<(), ReconcileError> {
-    let etcd = look_at_etcd(site, &[]).await;
+    let etcd = observe_etcd(site, &[]).await;
     let Some(member) = etcd.member(node) else {
         return Ok(());
     };

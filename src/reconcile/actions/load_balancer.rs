@@ -35,7 +35,7 @@ fn reload(plan: &Plan, node: &NodePlan) -> String {
 const HAPROXY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How long an API request is retried while the load balancer catches up. haproxy sees a server come up within 2 s.
-pub(in crate::reconcile) const NOTICED: Duration = Duration::from_secs(10);
+pub(in crate::reconcile) const API_RETRY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Returns haproxy's server statistics on `node`, as CSV.
 async fn statistics(site: &Site, node: &NodeName) -> Result<String, ReconcileError> {

@@ -14,11 +14,13 @@ use crate::infra::site::Site;
 use crate::name::NodeName;
 use crate::plan::{CONTROL_PLANE, NodePlan, NodeRole};
 use crate::reconcile::actions::kubeadm::{self, Spare};
-use crate::reconcile::actions::load_balancer::NOTICED;
+use crate::reconcile::actions::load_balancer::API_RETRY_TIMEOUT;
 use crate::reconcile::actions::{control_plane, etcd_data, load_balancer};
 use crate::reconcile::lookup::{kept, known, leaving, planned, session};
 use crate::reconcile::observe::state::{Etcd, Stage};
-use crate::reconcile::observe::{ObserveTimeouts, client, is_without_rights, look, look_at_etcd};
+use crate::reconcile::observe::{
+    ObserveTimeouts, admin_lacks_permissions, client, look, observe_etcd,
+};
 use crate::reconcile::operations::{adopted, backup};
 use crate::reconcile::{ReconcileError, wait};
 
@@ -40,7 +42,7 @@ pub(in crate::reconcile) async fn remove_etcd_member(
     }
     let began = Instant::now();
     loop {
-        let seen = look_at_etcd(site, &[]).await;
+        let seen = observe_etcd(site, &[]).await;
         let Some(members) = seen.members.as_ref().filter(|_| seen.quorum) else {
             return Err(kept(node, "etcd has no quorum now"));
         };
@@ -120,11 +122,11 @@ pub(in crate::reconcile) async fn reset(
     // The node's own member counts if it has newer data than the others, which may have started over. A listed member
     // was added since the planner's observation, by a kubeadm that outlived an earlier run; the next observation sees
     // it.
-    if look_at_etcd(site, &[]).await.member(plan).is_some() {
+    if observe_etcd(site, &[]).await.member(plan).is_some() {
         return Ok(());
     }
     // Excludes the node, whose etcd may be a separate cluster.
-    let others = look_at_etcd(site, &[node]).await;
+    let others = observe_etcd(site, &[node]).await;
     match &others.members {
         Some(_) if others.quorum && others.member(plan).is_some() => Ok(()),
         Some(_) if others.quorum => {
@@ -151,7 +153,7 @@ async fn check_etcd_does_not_need(
     if site.plan.node(node).is_some() {
         return Err(kept(node, "it is still in cluster.yaml"));
     }
-    let seen = look_at_etcd(site, &[]).await;
+    let seen = observe_etcd(site, &[]).await;
     match (&seen.members, kubernetes) {
         (Some(_), _) if !seen.quorum => return Err(kept(node, "etcd has no quorum now")),
         (Some(members), _) if members.iter().any(|member| member.name == node.as_str()) => {
@@ -199,7 +201,7 @@ pub(in crate::reconcile) async fn remove(
         .as_ref()
         .is_some_and(|plan| plan.role == NodeRole::ControlPlane)
     {
-        backup::keep_one_elsewhere(site, node).await;
+        backup::back_up_before_removal(site, node).await;
     }
     load_balancer::hand_over(site, node).await?;
     let record = site.lab.record();
@@ -233,15 +235,18 @@ pub(in crate::reconcile) async fn delete_node(
     {
         return Ok(());
     }
-    patiently(NOTICED, async || {
+    patiently(API_RETRY_TIMEOUT, async || {
         kubernetes.release_leases(node.as_str()).await?;
         kubernetes.delete_node(node.as_str()).await
     })
     .await?;
     // If this fails, the garbage collector deletes the pods.
-    let _ = patiently(NOTICED, || kubernetes.forget_daemons(node.as_str())).await;
+    let _ = patiently(API_RETRY_TIMEOUT, || {
+        kubernetes.forget_daemons(node.as_str())
+    })
+    .await;
     let gone = wait::until(FINALIZER_TIMEOUT, Duration::from_millis(500), async || {
-        let held = patiently(NOTICED, || kubernetes.holds_node(node.as_str()));
+        let held = patiently(API_RETRY_TIMEOUT, || kubernetes.holds_node(node.as_str()));
         let held = held.await.map_err(|error| chain(&error))?;
         match held.is_empty() {
             true => Ok(()),
@@ -309,7 +314,7 @@ pub(in crate::reconcile) async fn await_etcd(
     let limit = Capabilities::of(&site.plan).timeouts.etcd_start;
     let began = Instant::now();
     while began.elapsed() < limit {
-        let seen = look_at_etcd(site, &[]).await;
+        let seen = observe_etcd(site, &[]).await;
         let mut nodes = nodes.iter().filter_map(|name| site.plan.node(name));
         let answers = |node| seen.member(node).is_none_or(|member| seen.answers(member));
         // If the quorum is lost, every remaining member has reported its state by now.
@@ -332,7 +337,7 @@ pub(in crate::reconcile) async fn await_api(
     loop {
         match kubernetes.nodes().await {
             Ok(_) => return Ok(()),
-            Err(error) if error.is_forbidden() && is_without_rights(kubernetes).await => {
+            Err(error) if error.is_forbidden() && admin_lacks_permissions(kubernetes).await => {
                 return Ok(());
             }
             Err(error) if began.elapsed() > limit => return Err(error.into()),

@@ -11,7 +11,7 @@ use crate::event::chain;
 use crate::infra::site::Site;
 use crate::name::NodeName;
 use crate::plan::{CONTROL_PLANE, NodePlan, NodeRole, Plan};
-use crate::reconcile::actions::load_balancer::NOTICED;
+use crate::reconcile::actions::load_balancer::API_RETRY_TIMEOUT;
 use crate::reconcile::actions::serving;
 use crate::reconcile::lookup::planned;
 use crate::reconcile::{Outcome, ReconcileError, wait};
@@ -31,7 +31,7 @@ pub(in crate::reconcile) async fn remember(
     kubernetes: &Kubernetes,
     node: &NodeName,
 ) -> Result<(), ReconcileError> {
-    let nodes = patiently(NOTICED, || kubernetes.nodes()).await?;
+    let nodes = patiently(API_RETRY_TIMEOUT, || kubernetes.nodes()).await?;
     remember_from(site, nodes, node)
 }
 
@@ -77,7 +77,7 @@ pub(in crate::reconcile) async fn inherit(
         return Ok(());
     }
     let kubernetes = Kubernetes::connect(&site.kubeconfig()).await?;
-    let nodes = patiently(NOTICED, || kubernetes.nodes()).await;
+    let nodes = patiently(API_RETRY_TIMEOUT, || kubernetes.nodes()).await;
     let nodes = nodes.unwrap_or_else(|error| {
         site.events.warn(format!(
             "{node} joins with kubeadm's default labels and taints, whatever its peers have: {}",
@@ -184,7 +184,10 @@ async fn patch(
     for key in settings.invalid_at(planned(site, node)?.address) {
         settings.annotations.remove(&key);
     }
-    Ok(patiently(NOTICED, || kubernetes.give_back(node, &settings, &plans)).await?)
+    Ok(patiently(API_RETRY_TIMEOUT, || {
+        kubernetes.give_back(node, &settings, &plans)
+    })
+    .await?)
 }
 
 /// Tells the user about applied settings that they may not expect.
@@ -226,7 +229,7 @@ pub(in crate::reconcile) async fn finish(site: &Site) -> Result<Outcome, Reconci
     }
     let mut ready = BTreeSet::new();
     if !registered.is_empty() {
-        let nodes = patiently(NOTICED, || kubernetes.nodes()).await?;
+        let nodes = patiently(API_RETRY_TIMEOUT, || kubernetes.nodes()).await?;
         // Nodes that were added together lack the same things, so each is compared with the older ones.
         let is_added = |name: &str| {
             registered

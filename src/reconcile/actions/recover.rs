@@ -11,7 +11,7 @@ use crate::reconcile::actions::etcd_data::WITHOUT_LOG;
 use crate::reconcile::actions::force_new_cluster::{KEEP, Survivor, new_cluster_flags};
 use crate::reconcile::actions::{control_plane, kubeadm, shell};
 use crate::reconcile::lookup::{kept, planned, session};
-use crate::reconcile::observe::look_at_etcd;
+use crate::reconcile::observe::observe_etcd;
 use crate::reconcile::operations::adopted;
 use crate::reconcile::operations::backup::OpenedBackup;
 
@@ -25,7 +25,7 @@ pub(in crate::reconcile) async fn recover(
     node: &NodeName,
     backup: &OpenedBackup,
 ) -> Result<Survivor, ReconcileError> {
-    if look_at_etcd(site, &[]).await.members.is_some() {
+    if observe_etcd(site, &[]).await.members.is_some() {
         return Err(kept(
             node,
             "an etcd member answers, so the backup is not restored",

@@ -11,7 +11,7 @@ use crate::plan::render;
 use crate::plan::render::backup::TIMER;
 use crate::plan::render::libvirt::Accelerator;
 use crate::plan::{NodePlan, NodeRole};
-use crate::reconcile::lookup::{known, no_such, planned, session};
+use crate::reconcile::lookup::{known, planned, session, unknown_node};
 use crate::reconcile::{Outcome, ReconcileError, fingerprint};
 use crate::store::image::NodeImage;
 
@@ -41,7 +41,7 @@ pub(in crate::reconcile) async fn start(
 ) -> Result<Outcome, ReconcileError> {
     let node = &known(site, name)?;
     let secrets = site.lab.secrets();
-    let host = secrets.hosts.get(name).ok_or_else(|| no_such(name))?;
+    let host = secrets.hosts.get(name).ok_or_else(|| unknown_node(name))?;
     let media = NodeMedia {
         boot: Boot::of(image, node),
         host: host.clone(),

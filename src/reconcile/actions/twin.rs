@@ -5,7 +5,7 @@ use crate::clients::kubernetes::{Kubernetes, patiently};
 use crate::event::chain;
 use crate::infra::site::Site;
 use crate::plan::derive::twin_name;
-use crate::reconcile::actions::load_balancer::NOTICED;
+use crate::reconcile::actions::load_balancer::API_RETRY_TIMEOUT;
 use crate::reconcile::operations::rotate::reencrypt;
 use crate::reconcile::{ReconcileError, defragment};
 
@@ -14,8 +14,8 @@ use crate::reconcile::{ReconcileError, defragment};
 /// have other names in the twin. Labels and taints are kept.
 pub(in crate::reconcile) async fn forget_servers(site: &Site) -> Result<(), ReconcileError> {
     let kubernetes = Kubernetes::connect(&site.kubeconfig()).await?;
-    patiently(NOTICED, || kubernetes.forget_servers()).await?;
-    for node in patiently(NOTICED, || kubernetes.nodes()).await? {
+    patiently(API_RETRY_TIMEOUT, || kubernetes.forget_servers()).await?;
+    for node in patiently(API_RETRY_TIMEOUT, || kubernetes.nodes()).await? {
         let name = node.name.clone();
         let own = twin_name(&name).ok().and_then(|own| site.plan.node(&own));
         if let Some(own) = own {
@@ -23,7 +23,7 @@ pub(in crate::reconcile) async fn forget_servers(site: &Site) -> Result<(), Reco
             site.lab.will_bear(&own.name, node.into())?;
         }
         if own.is_none_or(|own| own.name.as_str() != name) {
-            patiently(NOTICED, || kubernetes.delete_node(&name)).await?;
+            patiently(API_RETRY_TIMEOUT, || kubernetes.delete_node(&name)).await?;
         }
     }
     Ok(())

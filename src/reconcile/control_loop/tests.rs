@@ -97,7 +97,7 @@ fn a_failed_scale_up_can_be_rolled_back() {
 /// A cluster that becomes healthy by waiting, and may have a stopped kubelet.
 struct SettlingCluster(RefCell<ObservedState>);
 
-impl Worked for SettlingCluster {
+impl ReconcileTarget for SettlingCluster {
     async fn look(&self) -> Result<ObservedState, ReconcileError> {
         Ok(self.0.borrow().clone())
     }
@@ -183,7 +183,7 @@ async fn real_rounds_are_logged_and_simulated_ones_are_not() {
 /// A cluster in which every action fails, and which can be observed only once.
 struct FailingCluster(RefCell<Option<ObservedState>>);
 
-impl Worked for FailingCluster {
+impl ReconcileTarget for FailingCluster {
     async fn look(&self) -> Result<ObservedState, ReconcileError> {
         let observed = self.0.borrow_mut().take();
         observed.ok_or_else(|| ReconcileError::Mismatch("no libvirt".to_owned()))

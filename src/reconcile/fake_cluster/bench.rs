@@ -28,7 +28,7 @@ use crate::name::NodeName;
 use crate::plan::derive::{self, ReferencedFiles};
 use crate::plan::{ImageArchive, NodePlan, Plan};
 use crate::reconcile::actions::dispatch::Reconciler;
-use crate::reconcile::control_loop::Worked as _;
+use crate::reconcile::control_loop::ReconcileTarget as _;
 use crate::reconcile::observe::state::ObservedState;
 use crate::reconcile::{
     Action, OpenedBackup, Outcome, ReconcileError, ReconcileProgress, Refusal, Restored, UpOptions,

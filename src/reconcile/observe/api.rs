@@ -32,7 +32,7 @@ pub(super) async fn observe(
     {
         Some(Ok(seen)) => Api::Answers(Box::new(seen)),
         // `kubeadm init` creates the admin's role binding.
-        Some(Err(error)) if error.is_forbidden() && is_without_rights(kubernetes).await => {
+        Some(Err(error)) if error.is_forbidden() && admin_lacks_permissions(kubernetes).await => {
             Api::Answers(Box::new(ApiObservation {
                 unfounded: vec!["RBAC binding for the admin user".to_owned()],
                 ..ApiObservation::default()
@@ -45,7 +45,7 @@ pub(super) async fn observe(
 
 /// Whether the admin really lacks permissions. An API server that has just started briefly denies every request, and
 /// reports not ready. The load balancer may send the next request to another such server.
-pub(in crate::reconcile) async fn is_without_rights(kubernetes: &Kubernetes) -> bool {
+pub(in crate::reconcile) async fn admin_lacks_permissions(kubernetes: &Kubernetes) -> bool {
     for _ in 0..PERMISSION_CHECKS {
         let forbidden = kubernetes
             .nodes()

@@ -10,7 +10,7 @@ use crate::name::NodeName;
 use crate::plan::{ImageArchive, NodeKind, NodePlan, Plan};
 use crate::reconcile::actions::control_plane::{CA, is_foreign};
 use crate::reconcile::actions::endpoint_reachability::TRIES;
-use crate::reconcile::actions::load_balancer::NOTICED;
+use crate::reconcile::actions::load_balancer::API_RETRY_TIMEOUT;
 use crate::reconcile::actions::{control_plane, in_place, node_settings};
 use crate::reconcile::lookup::{known, session};
 use crate::reconcile::{Preview, ReconcileError, ReconcileProgress, Refusal, preview};
@@ -203,11 +203,11 @@ pub(in crate::reconcile) async fn is_elsewhere(
 
 /// Finishes the restore of an adopted cluster on a new node. The node inherits the settings of the control-plane Nodes
 /// that are in the backup but not in the plan. Those Nodes are deleted, so that their pods can run elsewhere.
-pub(in crate::reconcile) async fn come_back(site: &Site) -> Result<(), ReconcileError> {
+pub(in crate::reconcile) async fn finish_restore(site: &Site) -> Result<(), ReconcileError> {
     let first = control_plane::member(site).await?;
     spare_proxy(site, &first).await?;
     let kubernetes = Kubernetes::connect(&site.kubeconfig()).await?;
-    let mut gone = patiently(NOTICED, || kubernetes.nodes()).await?;
+    let mut gone = patiently(API_RETRY_TIMEOUT, || kubernetes.nodes()).await?;
     let is_planned = |name: &str| {
         site.plan
             .nodes
@@ -219,7 +219,7 @@ pub(in crate::reconcile) async fn come_back(site: &Site) -> Result<(), Reconcile
         node_settings::inherit(site, &first).await?;
     }
     for NodeStatus { name, .. } in &gone {
-        patiently(NOTICED, || kubernetes.delete_node(name)).await?;
+        patiently(API_RETRY_TIMEOUT, || kubernetes.delete_node(name)).await?;
         let note = format!("deleted the control-plane Node {name}: it is not in cluster.yaml");
         site.events.note(note);
     }
@@ -228,9 +228,11 @@ pub(in crate::reconcile) async fn come_back(site: &Site) -> Result<(), Reconcile
 
 /// True if kube-proxy uses nftables, the only mode that regent's kube-proxy image supports. In iptables mode, kubeadm's
 /// default, that image exits at once and Services do not work on the node.
-pub(in crate::reconcile) async fn takes_own_proxy(site: &Site) -> Result<bool, ReconcileError> {
+pub(in crate::reconcile) async fn supports_preloaded_proxy(
+    site: &Site,
+) -> Result<bool, ReconcileError> {
     let kubernetes = Kubernetes::connect(&site.kubeconfig()).await?;
-    Ok(patiently(NOTICED, || kubernetes.proxies_by_nftables()).await?)
+    Ok(patiently(API_RETRY_TIMEOUT, || kubernetes.proxies_by_nftables()).await?)
 }
 
 /// Removes regent's kube-proxy image from a node if it cannot work in this cluster, so that the node pulls upstream's.
@@ -242,7 +244,7 @@ pub(in crate::reconcile) async fn spare_proxy(
         return Ok(());
     }
     let own = preloaded_proxy_images(image::references(site.plan.kubernetes)?, &site.plan.images);
-    if own.is_empty() || takes_own_proxy(site).await? {
+    if own.is_empty() || supports_preloaded_proxy(site).await? {
         return Ok(());
     }
     let script = script_file!("../scripts/remove-preloaded-images.sh").with(own);

@@ -8,7 +8,7 @@ use crate::event::chain;
 use crate::infra::site::Site;
 use crate::plan::Plan;
 use crate::reconcile::ReconcileError;
-use crate::reconcile::observe::look_at_etcd;
+use crate::reconcile::observe::observe_etcd;
 use crate::reconcile::observe::state::Etcd;
 
 /// The user is waiting for an error, so the API gets only a moment.
@@ -20,7 +20,7 @@ pub(in crate::reconcile) async fn clean_up_on_error<T>(
     result: Result<T, ReconcileError>,
 ) -> Result<T, ReconcileError> {
     if result.is_err() && site.lab.record().plan.is_some() {
-        let (nodes, etcd) = futures::join!(uncordon(site), look_at_etcd(site, &[]));
+        let (nodes, etcd) = futures::join!(uncordon(site), observe_etcd(site, &[]));
         let nodes = match nodes {
             Ok(nodes) => describe_nodes(&site.plan, &nodes),
             Err(error) => format!("the API does not answer ({})", chain(&error)),

@@ -206,7 +206,7 @@ fn backup_nodes<'a>(
 }
 
 /// Makes a backup on another node before `node` and its backups are deleted. A failure is only a warning.
-pub(in crate::reconcile) async fn keep_one_elsewhere(site: &Site, node: &NodeName) {
+pub(in crate::reconcile) async fn back_up_before_removal(site: &Site, node: &NodeName) {
     if site.plan.backup.is_none() {
         return;
     }

@@ -10,7 +10,7 @@ use crate::infra::site::Site;
 use crate::name::NodeName;
 use crate::plan::NodePlan;
 use crate::reconcile::observe::state::Etcd;
-use crate::reconcile::observe::{ObserveTimeouts, client, look_at_etcd};
+use crate::reconcile::observe::{ObserveTimeouts, client, observe_etcd};
 use crate::reconcile::{ReconcileError, Refusal, wait};
 
 /// A member rewrites its database at about 10 MB/s on a slow disk, and etcd advises against more than 8 GB.
@@ -50,7 +50,7 @@ pub async fn defragment(site: &Site) -> Result<(Vec<Defragmented>, usize), Recon
             mend: "run `etcdctl defrag` with that etcd's endpoints and certificates".to_owned(),
         }]));
     }
-    let seen = look_at_etcd(site, &[]).await;
+    let seen = observe_etcd(site, &[]).await;
     let client = client(site, ObserveTimeouts::to_act(site.plan.driver).etcd).await?;
     let Some(leader) = leader(site, &seen).filter(|_| seen.quorum) else {
         return Err(refused(None, "etcd has no quorum"));
@@ -90,7 +90,7 @@ async fn defragment_member(
     client: &Client,
     node: &NodePlan,
 ) -> Result<Defragmented, ReconcileError> {
-    let seen = look_at_etcd(site, &[]).await;
+    let seen = observe_etcd(site, &[]).await;
     let member = seen.member(node);
     let member = member.ok_or_else(|| refused(Some(node), "the node is not an etcd member"))?;
     seen.can_miss(member)

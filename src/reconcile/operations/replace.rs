@@ -6,9 +6,9 @@ use crate::infra::site::Site;
 use crate::name::NodeName;
 use crate::plan::{NodePlan, NodeRole, Plan};
 use crate::reconcile::actions::dispatch::{self, Reconciler};
-use crate::reconcile::actions::load_balancer::NOTICED;
+use crate::reconcile::actions::load_balancer::API_RETRY_TIMEOUT;
 use crate::reconcile::actions::{etcd_patch, images};
-use crate::reconcile::control_loop::{Outcome, Worked, bring, drive, recorded};
+use crate::reconcile::control_loop::{Outcome, ReconcileTarget, bring, drive, recorded};
 use crate::reconcile::lookup::planned;
 use crate::reconcile::observe::state::ObservedState;
 use crate::reconcile::operations::after_failure::clean_up_on_error;
@@ -20,7 +20,7 @@ use crate::store::image::NodeImage;
 /// The reconciler while a node is being removed. It ignores failing health checks, which the new node will fix.
 struct DuringRemoval<'a>(Reconciler<'a>);
 
-impl Worked for DuringRemoval<'_> {
+impl ReconcileTarget for DuringRemoval<'_> {
     async fn look(&self) -> Result<ObservedState, ReconcileError> {
         let mut observed = self.0.look().await?;
         for check in &mut observed.checks {
@@ -50,7 +50,7 @@ pub async fn replace(
     refuse_unrecorded_nodes(site).await?;
     Box::pin(preflight::require(site, &operation(site, node), Vec::new())).await?;
     let mut step = site.clone();
-    let images = upgrade::images_of_addons(site, NOTICED).await?;
+    let images = upgrade::images_of_addons(site, API_RETRY_TIMEOUT).await?;
     step.plan.images.extend(images);
     clean_up_on_error(site, Box::pin(recreate(&step, image, nodes)).await).await?;
     // An unfinished upgrade stays on record, and can still be rolled back.

@@ -11,9 +11,9 @@ use crate::name::NodeName;
 use crate::plan::{NodePlan, NodeRole, Plan};
 use crate::reconcile::actions::dispatch::Reconciler;
 use crate::reconcile::actions::etcd_patch;
-use crate::reconcile::actions::load_balancer::NOTICED;
+use crate::reconcile::actions::load_balancer::API_RETRY_TIMEOUT;
 use crate::reconcile::control_loop::{
-    Outcome, Worked, bring, check_reachable, recorded, until_it_answers,
+    Outcome, ReconcileTarget, bring, check_reachable, reconcile_until_api_answers, recorded,
 };
 use crate::reconcile::operations::after_failure::clean_up_on_error;
 use crate::reconcile::operations::replace::{self, recreate};
@@ -189,7 +189,7 @@ async fn roll_out(
         step.plan = recreation::with_current_settings(now, &site.plan);
     }
     let mut left = upgrade::left(site, Duration::ZERO).await;
-    let (mut repaired, mut timeout) = (false, NOTICED);
+    let (mut repaired, mut timeout) = (false, API_RETRY_TIMEOUT);
     if left.is_err() {
         // Only the API knows which nodes are outdated, and which images new nodes need.
         if let Some(outcome) = repair_api(&step, image, before.as_ref()).await? {
@@ -211,7 +211,7 @@ async fn roll_out(
     let outcome = bring(&Reconciler::without(&step, image, lost)).await?;
     // The record now includes the nodes that were just added.
     let others = recreation::others(recorded(site)?.as_ref(), &site.plan);
-    let left = upgrade::left(site, NOTICED).await?;
+    let left = upgrade::left(site, API_RETRY_TIMEOUT).await?;
     let outdated = left.outdated;
     let to_recreate =
         |node: &&NodePlan| others.contains(&node.name) || outdated.contains(&node.name);
@@ -242,7 +242,7 @@ async fn repair_api(
 ) -> Result<Option<Outcome>, ReconcileError> {
     site.provider.ensure_network().await?;
     let run = Reconciler::new(site, image);
-    Ok(until_it_answers(&run, before).await.ok())
+    Ok(reconcile_until_api_answers(&run, before).await.ok())
 }
 
 /// The nodes that began to join with other flags than `cluster.yaml` now has, and that have no Node yet. The old flags

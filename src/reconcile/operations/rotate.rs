@@ -21,7 +21,7 @@ use crate::clients::kubernetes::{Kubernetes, patiently};
 use crate::infra::provider::Capabilities;
 use crate::infra::site::Site;
 use crate::plan::{NodePlan, Plan};
-use crate::reconcile::actions::load_balancer::NOTICED;
+use crate::reconcile::actions::load_balancer::API_RETRY_TIMEOUT;
 use crate::reconcile::failpoint::{self, Moment};
 use crate::reconcile::lookup::session;
 use crate::reconcile::operations::adopted;
@@ -100,7 +100,7 @@ async fn check_nodes(site: &Site) -> Result<(), ReconcileError> {
         }
     }
     let kubernetes = Kubernetes::connect(&site.kubeconfig()).await?;
-    let there = patiently(NOTICED, || kubernetes.nodes()).await?;
+    let there = patiently(API_RETRY_TIMEOUT, || kubernetes.nodes()).await?;
     let mut unnamed: Vec<_> = there.into_iter().map(|node| node.name).collect();
     unnamed.retain(|name| {
         site.plan

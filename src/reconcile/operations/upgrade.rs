@@ -136,7 +136,7 @@ pub(in crate::reconcile) async fn left(
                 let own = version(kubelet.deadline(ASK)).await;
                 own.is_some_and(|own| is_stuck(known, own, wanted, settings_changed(node)))
             }
-            None => is_of_another(site, &image, node).await?,
+            None => has_other_version(site, &image, node).await?,
         };
         Ok::<_, ReconcileError>(must_recreate.then(|| node.name.clone()))
     });
@@ -152,7 +152,7 @@ pub(in crate::reconcile) async fn left(
 }
 
 /// True if a node's disk has another version than the plan's `image`, so that it could not join.
-pub(in crate::reconcile) async fn is_of_another(
+pub(in crate::reconcile) async fn has_other_version(
     site: &Site,
     image: &NodeImage,
     node: &NodePlan,

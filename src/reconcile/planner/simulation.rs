@@ -27,7 +27,7 @@ use crate::name::NodeName;
 use crate::plan::derive::tests::planned;
 use crate::plan::{ImageArchive, NodeRole, Plan};
 use crate::reconcile::ReconcileError;
-use crate::reconcile::control_loop::{Outcome, Worked, drive};
+use crate::reconcile::control_loop::{Outcome, ReconcileTarget, drive};
 use crate::sha256::Sha256;
 
 /// Runs `up` on the model to its end.
@@ -36,7 +36,7 @@ fn up(model: &Model) -> Result<Outcome, ReconcileError> {
 }
 
 /// Runs `up` on a wrapper around the model.
-fn driven(model: &Model, worked: &impl Worked) -> Result<Outcome, ReconcileError> {
+fn driven(model: &Model, worked: &impl ReconcileTarget) -> Result<Outcome, ReconcileError> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .build()
         .unwrap();

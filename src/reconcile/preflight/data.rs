@@ -18,7 +18,7 @@ use crate::infra::site::Site;
 use crate::name::NodeName;
 use crate::reconcile::ReconcileError;
 use crate::reconcile::actions::control_plane::ASK;
-use crate::reconcile::actions::load_balancer::NOTICED;
+use crate::reconcile::actions::load_balancer::API_RETRY_TIMEOUT;
 use crate::reconcile::observe::ObserveTimeouts;
 
 const HAS_FILES: &str = include_str!("../scripts/has-files.sh");
@@ -56,7 +56,7 @@ pub(in crate::reconcile) async fn guard_disk(
         Some(node) if !node.kind().is_recreatable() => Disk::Kept,
         _ => Disk::Deleted,
     };
-    let inventory = patiently(NOTICED, || kubernetes.inventory()).await?;
+    let inventory = patiently(API_RETRY_TIMEOUT, || kubernetes.inventory()).await?;
     let findings = on_node(site, &inventory, node, disk).await;
     // A node whose disk is already gone has nothing left to lose.
     if findings.is_empty() || state(site, node).await? == DomainState::Undefined {

@@ -13,7 +13,7 @@ use crate::clients::kubernetes::Kubernetes;
 use crate::infra::site::{Site, SkippableCheck};
 use crate::plan::{NodePlan, NodeRole, Plan, is_kubeadms, is_written};
 use crate::reconcile::actions::control_plane;
-use crate::reconcile::actions::control_plane_files::beside_certificates;
+use crate::reconcile::actions::control_plane_files::custom_pki_files;
 use crate::reconcile::observe::state::kubeadm::{DERIVED, KEYS};
 
 /// How the names of flags end whose value is a file to read.
@@ -137,7 +137,7 @@ async fn from_peer(
     else {
         return Vec::new();
     };
-    copied.extend(beside_certificates(&wanted.extra_args));
+    copied.extend(custom_pki_files(&wanted.extra_args));
     let running = extra_args(now);
     let is_new = |it: &&Setting<'_>| {
         running

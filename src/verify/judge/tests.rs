@@ -72,7 +72,7 @@ fn a_contradiction_lists_every_call() {
         ..RegistersReport::default()
     };
     let good = judged(|_| {});
-    let broken = texts(&broken_promises(&good.ledger, &good.watch, &registers));
+    let broken = texts(&integrity_violations(&good.ledger, &good.watch, &registers));
     assert!(broken[0].ends_with(&said.join(", ")), "{broken:?}");
 }
 

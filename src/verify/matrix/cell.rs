@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::{Figures, Grade};
 use crate::config::{Limit, Overrides};
 use crate::verify::budget::Budget;
-use crate::verify::judge::without_excuse;
+use crate::verify::judge::ignoring_busy_host;
 use crate::verify::scenario::{Fault, RESTART, RESTART_STORED, Scenario, Target, checked_hold};
 use crate::verify::verdict::Verdict;
 
@@ -113,7 +113,7 @@ impl Cell {
     /// expected in spite of one counts.
     pub fn note(&mut self, verdict: &Verdict, took: Duration) {
         let is_expected = |run: &Verdict| Grade::of(run).is_some_and(|grade| grade <= self.expect);
-        let in_spite = without_excuse(verdict).filter(is_expected);
+        let in_spite = ignoring_busy_host(verdict).filter(is_expected);
         let verdict = in_spite.as_ref().unwrap_or(verdict);
         let mut seen = Seen::of(verdict);
         if let Seen::Grade {

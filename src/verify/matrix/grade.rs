@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use crate::config::Limit;
 use crate::verify::budget::Budget;
 use crate::verify::clock::millis;
-use crate::verify::judge::{broken_promises, over, without};
+use crate::verify::judge::{integrity_violations, over, without};
 use crate::verify::verdict::{Ruling, Verdict};
 
 /// An outage that ends this close to the revert counts as lasting until it. Requests that fail at once leave a gap.
@@ -51,7 +51,7 @@ impl Grade {
             phases,
             ..
         } = verdict;
-        if !broken_promises(ledger, &watch.in_place(), registers).is_empty() {
+        if !integrity_violations(ledger, &watch.in_place(), registers).is_empty() {
             return Some(Self::Breaks);
         }
         match verdict.verdict {

@@ -1,6 +1,6 @@
 //! One sentence that says what the cluster's users would have noticed.
 
-use crate::verify::judge::broken_promises;
+use crate::verify::judge::integrity_violations;
 use crate::verify::sample::Probe;
 use crate::verify::summary::seconds;
 use crate::verify::verdict::{ProbeReport, Verdict};
@@ -59,7 +59,7 @@ fn pods(verdict: &Verdict) -> String {
 
 fn data(verdict: &Verdict) -> String {
     let ledger = &verdict.ledger;
-    let violations = broken_promises(ledger, &verdict.watch.in_place(), &verdict.registers);
+    let violations = integrity_violations(ledger, &verdict.watch.in_place(), &verdict.registers);
     match ledger.lost {
         0 if !violations.is_empty() => "the cluster returned inconsistent data".to_owned(),
         0 if !ledger.read || !ledger.etcd_read => "the writes could not be checked".to_owned(),

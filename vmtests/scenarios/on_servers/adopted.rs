@@ -24,7 +24,7 @@ use crate::scenarios::migration::{MOVED, none_failed, up_amid_clients};
 
 /// A cluster of one control-plane node, which somebody has made by kubeadm's guide, is described without a change, then gets two further ones
 /// and a load balancer in place.
-pub fn somebody_s_cluster_becomes_highly_available(image: &NodeImage) -> Seen {
+pub fn adopted_cluster_becomes_highly_available(image: &NodeImage) -> Seen {
     let servers = Servers::with_a_cluster(image)?;
     let seen = becomes_highly_available(&servers, under_load)?;
     // Its first node is a server, to which nobody would give its power back.
@@ -51,7 +51,7 @@ fn without_load(servers: Servers) -> Seen {
 }
 
 /// The first node of such a cluster leaves, and its server becomes one of regent's own.
-pub fn somebody_s_first_node_is_replaced(image: &NodeImage) -> Seen {
+pub fn adopted_first_node_is_replaced(image: &NodeImage) -> Seen {
     let servers = Servers::with_a_cluster(image)?;
     let moved = becomes_highly_available(&servers, amid_clients)?;
     let regent = |args: &[&str]| says(servers.command(args)?);
@@ -74,7 +74,7 @@ pub fn somebody_s_first_node_is_replaced(image: &NodeImage) -> Seen {
 }
 
 /// What that would cost is found out in a twin, of a cluster whose only control-plane node has the endpoint's name; it itself stays as it is.
-pub fn somebody_s_cluster_is_rehearsed_on(image: &NodeImage) -> Seen {
+pub fn adopted_cluster_is_rehearsed_on(image: &NodeImage) -> Seen {
     let servers = Servers::with_a_named_cluster(image)?;
     let regent = |args: &[&str]| says(servers.command(args)?);
     let (addresses, _) = servers.addresses();
@@ -99,7 +99,7 @@ pub fn somebody_s_cluster_is_rehearsed_on(image: &NodeImage) -> Seen {
 }
 
 /// What the loss of a node would cost a cluster of three is found out in its twin.
-pub fn somebody_s_loss_of_a_node_is_rehearsed(image: &NodeImage) -> Seen {
+pub fn adopted_loss_of_a_node_is_rehearsed(image: &NodeImage) -> Seen {
     const SERVERS: &str = "pgrep --exact 'etcd|kube-apiserver'";
     let servers = Servers::behind_the_first(image, 3)?;
     says(servers.command(&["adopt", "--ssh", &servers.addresses().0[0]])?)?;
@@ -127,7 +127,7 @@ pub fn somebody_s_loss_of_a_node_is_rehearsed(image: &NodeImage) -> Seen {
 }
 
 /// A migration is rehearsed in a twin that has the data of a tutorial's cluster, from a backup: its application runs there, and its Secrets are gone.
-pub fn somebody_s_data_is_rehearsed_on(image: &NodeImage) -> Seen {
+pub fn adopted_data_is_rehearsed_on(image: &NodeImage) -> Seen {
     let servers = Servers::with_a_cluster(image)?;
     let regent = |args: &[&str]| says(servers.command(args)?);
     is_adopted(&servers, &servers.addresses().0[0])?;
@@ -280,7 +280,7 @@ fn becomes_highly_available(servers: &Servers, up: impl FnOnce(&Servers) -> Seen
 
 /// Of a cluster behind a load balancer with a name, which somebody has made of two control-plane nodes, one leaves and one of regent's own comes. In
 /// full the other one leaves too, and when the cluster is gone another one begins behind the same load balancer.
-pub fn somebody_s_load_balancer_stays(image: &NodeImage) -> Seen {
+pub fn adopted_load_balancer_stays(image: &NodeImage) -> Seen {
     let (servers, balancer) = Servers::with_a_load_balancer(image)?;
     let regent = |args: &[&str]| says(servers.command(args)?);
     let (addresses, _) = servers.addresses();
@@ -316,7 +316,7 @@ pub fn somebody_s_load_balancer_stays(image: &NodeImage) -> Seen {
 }
 
 /// A cluster whose etcd is elsewhere gets two more control-plane nodes amid clients, and the first one leaves. The file names no certificate.
-pub fn somebody_s_etcd_is_external(image: &NodeImage) -> Seen {
+pub fn adopted_etcd_is_external(image: &NodeImage) -> Seen {
     let servers = Servers::with_an_external_etcd(image)?;
     let regent = |args: &[&str]| says(servers.command(args)?);
     let (addresses, _) = servers.addresses();
@@ -352,7 +352,7 @@ pub fn somebody_s_etcd_is_external(image: &NodeImage) -> Seen {
 
 /// Two control-plane nodes, and everybody knows the first by its address: without it nobody would find the other. They get a third, and an address that
 /// is none of theirs.
-pub fn somebody_s_endpoint_is_no_single_node(image: &NodeImage) -> Seen {
+pub fn adopted_endpoint_is_no_single_node(image: &NodeImage) -> Seen {
     let servers = Servers::behind_the_first(image, 2)?;
     let regent = |args: &[&str]| says(servers.command(args)?);
     let (addresses, free) = servers.addresses();
@@ -410,6 +410,6 @@ fn adopting_is_killed(servers: &Servers, through: &str) -> Result {
 }
 
 /// Somebody's cluster behind a jump host is described, and becomes highly available, as any other, however long it takes that way.
-pub fn somebody_s_cluster_behind_a_jump_host(image: &NodeImage) -> Seen {
+pub fn adopted_cluster_behind_a_jump_host(image: &NodeImage) -> Seen {
     without_load(Servers::with_a_cluster(image)?.behind_a_jump_host()?)
 }

@@ -26,7 +26,7 @@ etcd member update "$(etcd member list | cut -d , -f 1)" --peer-urls http://loca
 
 /// What its owner has to see to is named, and doing as he is told mends it. Then it gets an endpoint and a node, though its worker has an `admin.conf`,
 /// and that one leaves, though its pods come back there.
-pub fn somebody_s_cluster_has_aged(image: &NodeImage) -> Seen {
+pub fn adopted_cluster_has_aged(image: &NodeImage) -> Seen {
     let servers = Servers::with_a_worker(image)?;
     let regent = |args: &[&str]| says(servers.command(args)?);
     let (addresses, _) = servers.addresses();

@@ -17,7 +17,7 @@ systemctl restart haproxy
 ";
 
 /// regent tells in figures that it balances, how soon it notices an API server that stands still or is killed, and that it does not when it no longer checks by TLS.
-pub fn somebody_s_load_balancer_is_examined(image: &NodeImage) -> Seen {
+pub fn adopted_load_balancer_is_examined(image: &NodeImage) -> Seen {
     let (servers, _) = Servers::with_a_load_balancer(image)?;
     let (addresses, _) = servers.addresses();
     super::is_adopted(&servers, &addresses[0])?;

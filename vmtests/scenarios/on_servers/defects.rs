@@ -91,27 +91,27 @@ fn a_third_joins(servers: &Servers) -> Result<(Duration, String)> {
 }
 
 /// Two control-plane nodes, of which none may be lost.
-pub fn somebody_s_two_nodes_get_a_third(image: &NodeImage) -> Seen {
+pub fn adopted_two_nodes_get_a_third(image: &NodeImage) -> Seen {
     TWO.is_mended(image)
 }
 
 /// No pod finds a name without the first.
-pub fn somebody_s_coredns_are_on_one_node(image: &NodeImage) -> Seen {
+pub fn adopted_coredns_are_on_one_node(image: &NodeImage) -> Seen {
     CROWDED.is_mended(image)
 }
 
 /// What `--upload-certs` had left is gone.
-pub fn somebody_s_keys_to_join_by_are_gone(image: &NodeImage) -> Seen {
+pub fn adopted_join_credentials_are_gone(image: &NodeImage) -> Seen {
     NO_KEYS.is_mended(image)
 }
 
 /// Nobody could look after the cluster from the second.
-pub fn somebody_s_node_has_no_admin_conf(image: &NodeImage) -> Seen {
+pub fn adopted_node_has_no_admin_conf(image: &NodeImage) -> Seen {
     NO_ADMIN.is_mended(image)
 }
 
 /// Its owner wants CoreDNS on one node. That keeps nobody from joining, stays, and is named.
-pub fn somebody_s_coredns_are_pinned(image: &NodeImage) -> Seen {
+pub fn adopted_coredns_are_pinned(image: &NodeImage) -> Seen {
     const PINS: &str = r#"kubectl --namespace kube-system patch deployment/coredns \
             --patch '{"spec": {"template": {"spec": {"nodeSelector": {"kubernetes.io/hostname": "server1"}}}}}'
         kubectl --namespace kube-system rollout status deployment/coredns --timeout 60s"#;
@@ -128,7 +128,7 @@ pub fn somebody_s_coredns_are_pinned(image: &NodeImage) -> Seen {
 
 /// An autoscaler wants more CoreDNS than there will be nodes, and all are on one. They are spread, and again when it has left two on one node;
 /// their number stays.
-pub fn somebody_s_coredns_are_autoscaled(image: &NodeImage) -> Seen {
+pub fn adopted_coredns_are_autoscaled(image: &NodeImage) -> Seen {
     const SCALES: &str = "kubectl --namespace kube-system scale deployment/coredns --replicas 4
         kubectl --namespace kube-system autoscale deployment/coredns --min 4 --max 4";
     const SHRINKS: &str = r#"system="kubectl --namespace kube-system" dns="pods --selector k8s-app=kube-dns"
@@ -170,7 +170,7 @@ rm /etc/kubernetes/admin.conf
 sha256sum /var/lib/kubelet/config.yaml";
 
 /// A cluster of two control-plane nodes with all of that at once is described; `regent doctor --cluster` names each defect, and `up` with a third node mends all.
-pub fn a_bad_state_is_named_and_mended(image: &NodeImage) -> Seen {
+pub fn doctor_names_and_repairs_bad_state(image: &NodeImage) -> Seen {
     let (servers, _) = Servers::with_a_load_balancer(image)?;
     let (addresses, _) = servers.addresses();
     let [first, second, third] = &*addresses else {
@@ -238,7 +238,7 @@ turns=100
 while kubectl --kubeconfig /etc/kubernetes/admin.conf get nodes; do [ $((turns -= 1)) -gt 0 ]; sleep 0.1; done";
 
 /// Nobody has looked after a cluster for a year, and now nobody is let in. It is described as it is, and `up` has it serve again.
-pub fn somebody_s_certificates_have_all_ended(image: &NodeImage) -> Seen {
+pub fn adopted_certificates_have_expired(image: &NodeImage) -> Seen {
     const FILES: &str = "find /etc/kubernetes -type f -exec sha256sum {} + | sort";
     let servers = Servers::with_a_cluster(image)?;
     let regent = |args: &[&str]| says(servers.command(args)?);
@@ -275,7 +275,7 @@ pub fn somebody_s_certificates_have_all_ended(image: &NodeImage) -> Seen {
 }
 
 /// Somebody has deleted one of three control-plane nodes, and left its member. That stays while it lives, and goes when its server is gone.
-pub fn somebody_s_member_has_no_node(image: &NodeImage) -> Seen {
+pub fn adopted_member_has_no_node(image: &NodeImage) -> Seen {
     let servers = Servers::behind_the_first(image, 3)?;
     let (addresses, _) = servers.addresses();
     servers.on(

@@ -58,7 +58,7 @@ fn read_it(servers: &Servers, nodes: &[usize]) -> Result {
 }
 
 /// Its twin has its patches and reads its Secret, by another key, and so do the nodes that join it, also one that has lost its API server's static pod. Its key cannot be taken away.
-pub fn somebody_s_secrets_are_read_everywhere(image: &NodeImage) -> Seen {
+pub fn adopted_secrets_are_read_everywhere(image: &NodeImage) -> Seen {
     let servers = adopted(image)?;
     let regent = |args: &[&str]| says(servers.command(args)?);
     let reads = at(
@@ -92,7 +92,7 @@ pub fn somebody_s_secrets_are_read_everywhere(image: &NodeImage) -> Seen {
 }
 
 /// Its only node is gone, of which a backup was made. It comes back on two other servers, behind an endpoint, with its Secret, its Services and its application.
-pub fn somebody_s_cluster_comes_back_elsewhere(image: &NodeImage) -> Seen {
+pub fn adopted_cluster_is_restored_elsewhere(image: &NodeImage) -> Seen {
     let servers = adopted(image)?;
     let regent = |args: &[&str]| says(servers.command(args)?);
     regent(&["down"])?;
@@ -125,7 +125,7 @@ pub fn somebody_s_cluster_comes_back_elsewhere(image: &NodeImage) -> Seen {
 
 /// A cluster without kube-proxy, as one with Cilium may be, is described with a comment on that. Its plan has nothing to do, and whatever would change
 /// something is refused, until it has kube-proxy again and is described anew.
-pub fn somebody_s_cluster_is_only_described(image: &NodeImage) -> Seen {
+pub fn adopted_cluster_is_only_described(image: &NodeImage) -> Seen {
     let servers = Servers::with_a_cluster(image)?;
     let regent = |args: &[&str]| says(servers.command(args)?);
     let admin = "export KUBECONFIG=/etc/kubernetes/admin.conf; kubectl --namespace kube-system";

@@ -21,7 +21,7 @@ const INJECTED: Duration = Duration::from_secs(240);
 
 /// A verification is killed with SIGKILL while the cable of m2's server is out. Nobody calls regent, and the server is back all the same. The next
 /// verification is refused until somebody has seen that, and then finds all data.
-pub fn a_server_outlives_its_tester(_: &NodeImage) -> Seen {
+pub fn server_recovers_from_killed_verifier(_: &NodeImage) -> Seen {
     let servers = Servers::start()?;
     let regent = |args: &[&str]| says(servers.regent("mu", args)?);
     regent(&["up"])?;

@@ -45,7 +45,7 @@ const OTHER: &str = "find /etc/kubernetes -type f -exec sha256sum {} + | sort; p
 
 /// A worker does not leave with a volume in use. Then its owner makes it the only node of another cluster, which regent leaves alone: while
 /// the file still names it, and as it is forgotten.
-pub fn somebody_s_worker_goes_to_another_cluster(image: &NodeImage) -> Seen {
+pub fn adopted_worker_goes_to_another_cluster(image: &NodeImage) -> Seen {
     let servers = Servers::with_a_worker(image)?;
     let regent = |args: &[&str]| says(servers.command(args)?);
     let (addresses, _) = servers.addresses();
@@ -89,7 +89,7 @@ chmod +x /usr/local/bin/mv"#;
 
 /// Of two control-plane nodes one's server is gone for good, and with it etcd's quorum. The other has none of etcd's tools, and the cluster goes
 /// on with its data.
-pub fn somebody_s_quorum_is_lost(image: &NodeImage) -> Seen {
+pub fn adopted_quorum_is_lost(image: &NodeImage) -> Seen {
     goes_on_alone(image, |_| Ok(()))
 }
 
@@ -101,7 +101,7 @@ curl -sSf -o /dev/null --max-time 2 --retry 120 --retry-delay 1 --retry-all-erro
 mv /usr/bin/curl /usr/bin/curl.away"#;
 
 /// The same where the member that is left has started since, and so answers no client. Nothing is given up before it has said itself that it has no quorum.
-pub fn somebody_s_last_member_is_silent(image: &NodeImage) -> Seen {
+pub fn adopted_last_member_is_silent(image: &NodeImage) -> Seen {
     goes_on_alone(image, |servers| {
         let (addresses, _) = servers.addresses();
         servers.on(0, &CANNOT_BE_ASKED.replace("ADDRESS", &addresses[0]))?;

@@ -29,7 +29,7 @@ kubectl --namespace kube-system wait --for condition=Ready --timeout 90s pod/kub
 
 /// It is adopted, and gets two more control-plane nodes amid clients. The server on which it began loses its power for good, and another takes its place.
 /// Then it goes to the next version of Kubernetes under load. What was stored at each step is there in the end, and its pods run.
-pub fn somebody_s_cluster_outlives_its_first_node(image: &NodeImage) -> Seen {
+pub fn adopted_cluster_outlives_its_first_node(image: &NodeImage) -> Seen {
     let [old, new] = newest()?;
     let servers = Servers::with_an_older_cluster(image, old)?;
     let regent = |args: &[&str]| says(servers.command(args)?);
@@ -97,7 +97,7 @@ fn first_is_replaced(servers: &Servers) -> Result<Duration> {
 }
 
 /// Such a cluster is backed up as it is, and what the next version of Kubernetes would cost it is found out in its twin. The cluster and its file stay as they are.
-pub fn somebody_s_upgrade_is_rehearsed(image: &NodeImage) -> Seen {
+pub fn adopted_upgrade_is_rehearsed(image: &NodeImage) -> Seen {
     let [old, new] = newest()?;
     let servers = Servers::with_an_older_cluster(image, old)?;
     let regent = |args: &[&str]| says(servers.command(args)?);

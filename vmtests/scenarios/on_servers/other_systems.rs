@@ -26,7 +26,7 @@ pub fn servers_have_an_older_debian(_: &NodeImage) -> Seen {
 }
 
 /// The same with the programs that Ubuntu has in the place of Debian's, one server by its `sudo`. A node finds names by what systemd-resolved asks.
-pub fn servers_have_ubuntu_s_programs(_: &NodeImage) -> Seen {
+pub fn servers_with_ubuntu_binaries(_: &NodeImage) -> Seen {
     let servers = Servers::of(&[&UBUNTU_S_PROGRAMS; 3])?.with_an_admin()?;
     let has = servers.on(
         1,

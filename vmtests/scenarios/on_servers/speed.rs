@@ -50,7 +50,7 @@ pub fn five_servers_become_a_cluster(_: &NodeImage) -> Seen {
         expect(!told.contains("sending"), told)?;
         down()?;
         there.push(took);
-        in_a_lab.push(a_lab_comes_and_goes()?);
+        in_a_lab.push(lab_up_and_down()?);
     }
     on_all("rm -r /var/lib/images")?;
     servers.are_as_before()?;
@@ -69,7 +69,7 @@ pub fn five_servers_become_a_cluster(_: &NodeImage) -> Seen {
 }
 
 /// How long its `up` takes.
-fn a_lab_comes_and_goes() -> Result<Duration> {
+fn lab_up_and_down() -> Result<Duration> {
     let (lab, begun) = (Program::with(LAB)?, Instant::now());
     let up = lab.says(&["up"]);
     let took = begun.elapsed();

@@ -61,7 +61,7 @@ fn within(aim: Duration, begun: Instant) -> Result<Duration> {
 
 /// Six servers have their default routes by an interface that reaches no other, and a defect each. One look, by an agent's key, takes the other interface
 /// and names every defect; the harmless one is mended.
-pub fn six_servers_are_looked_at(_: &NodeImage) -> Seen {
+pub fn six_servers_are_checked(_: &NodeImage) -> Seen {
     let mut servers = Servers::of(&[&DEBIAN; 6])?.without_a_key()?;
     let mut hosts = Vec::new();
     for (server, [spoil, _]) in SPOILT.iter().enumerate() {
@@ -106,7 +106,7 @@ pub fn six_servers_are_looked_at(_: &NodeImage) -> Seen {
 
 /// One server has two interfaces, one lets in only an administrator at another port, one has Debian 12 and is behind a jump host. `init` writes their
 /// file, and they become a cluster, which gets over a tester that is killed.
-pub fn unlike_servers_become_a_cluster(_: &NodeImage) -> Seen {
+pub fn mixed_servers_become_a_cluster(_: &NodeImage) -> Seen {
     let servers = Servers::of(&[&DEBIAN, &DEBIAN, &OLDER_DEBIAN])?;
     let mut servers = servers.without_a_key()?.with_an_admin()?;
     let (first, second) = (servers.uplink(0)?, servers.uplink(1)?);
@@ -189,7 +189,7 @@ fn the_tester_is_killed(servers: &Servers) -> Result {
 }
 
 /// Somebody's two nodes are adopted by his kubeconfig and his inventory, which Ansible reads, and a third joins them.
-pub fn somebody_s_inventory_leads_to_his_nodes(image: &NodeImage) -> Seen {
+pub fn adopted_from_inventory(image: &NodeImage) -> Seen {
     let (servers, _) = Servers::with_a_load_balancer(image)?;
     let servers = servers.without_a_key()?.with_an_admin()?;
     let ((addresses, _), second) = (servers.addresses(), servers.uplink(1)?);

@@ -61,7 +61,7 @@ const IN_PLACE: [&str; 2] = ["\nworkers:", "\nupgrade: {strategy: in-place}\nwor
 
 /// A tutorial's cluster of a control-plane node and a worker comes to the next version without any node of regent's. What would not start is refused,
 /// and taken back; what its owner had set stays; his package brings no older kubelet back, until its node has left.
-pub fn somebody_s_nodes_are_upgraded(image: &NodeImage) -> Seen {
+pub fn adopted_nodes_are_upgraded(image: &NodeImage) -> Seen {
     let [old, new] = newest()?;
     let servers = Servers::with_an_older_cluster_of_two(image, old)?;
     let regent = |args: &[&str]| says(servers.command(args)?);
@@ -153,7 +153,7 @@ fn has_what_was_set(servers: &Servers) -> Result {
 
 /// Such a cluster with two control-plane nodes of regent's beside its own comes to the next version while clients use it. All API servers need a volume
 /// that the file has no words for.
-pub fn somebody_s_node_is_upgraded_beside_others(image: &NodeImage) -> Seen {
+pub fn adopted_node_is_upgraded_next_to_new_ones(image: &NodeImage) -> Seen {
     let [old, new] = newest()?;
     let servers = Servers::with_an_older_cluster(image, old)?;
     let (addresses, _) = servers.addresses();

@@ -31,7 +31,7 @@ pub(super) async fn prepare(
     node: &NodePlan,
 ) -> Result<(), ReconcileError> {
     let name = &node.name;
-    let own_proxy = adopted::takes_own_proxy(site).await?;
+    let own_proxy = adopted::supports_preloaded_proxy(site).await?;
     let archives = needed_images(&site.plan, image, node)?;
     for reference in archives.iter().flat_map(|archive| &archive.names) {
         if own_proxy || !reference.contains("/kube-proxy:") {

@@ -8,7 +8,7 @@ use crate::clients::kubernetes::{Kubernetes, patiently};
 use crate::config::yaml;
 use crate::infra::site::Site;
 use crate::reconcile::ReconcileError;
-use crate::reconcile::actions::load_balancer::NOTICED;
+use crate::reconcile::actions::load_balancer::API_RETRY_TIMEOUT;
 
 const KEYS: [&str; 2] = ["certificateValidityPeriod", "encryptionAlgorithm"];
 
@@ -22,7 +22,7 @@ pub(super) struct Settings(Map<String, Value>);
 impl Settings {
     /// Reads them from the `kubeadm-config` ConfigMap.
     pub(super) async fn read(api: &Kubernetes) -> Result<Self, ReconcileError> {
-        let configuration = patiently(NOTICED, || api.cluster_configuration()).await?;
+        let configuration = patiently(API_RETRY_TIMEOUT, || api.cluster_configuration()).await?;
         Ok(Self::of(&configuration))
     }
 

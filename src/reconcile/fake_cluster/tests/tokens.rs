@@ -10,7 +10,7 @@ use crate::reconcile::{Outcome, rotate_service_account_key};
 
 /// A rotation resumes after a kill at any point. The old key stays as long as pods have tokens that it signed.
 #[test]
-fn tokens_get_another_key() {
+fn service_account_key_rotation() {
     on_threads(async || {
         let bench = Bench::new(2, 0).founded().await;
         let key = |node: &str| bench.disk(node).join("etc/kubernetes/pki/sa.key");

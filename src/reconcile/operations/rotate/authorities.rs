@@ -22,7 +22,7 @@ use crate::reconcile::ReconcileError;
 use crate::reconcile::actions::control_plane::{fetch_kubeconfig, key_or_certificate};
 use crate::reconcile::actions::endpoint::FOLLOW;
 use crate::reconcile::actions::renew::cross;
-use crate::reconcile::lookup::{keys_and_certificates, session};
+use crate::reconcile::lookup::{read_pki_files, session};
 
 /// The directory of the next CAs until every node trusts them. Each has a `.crt`, a `.key` and a `.cross` file.
 pub(super) const NEXT: &str = "/etc/kubernetes/pki/next";
@@ -195,7 +195,7 @@ async fn reissue_certificates(site: &Site, signers: &[&NodePlan]) -> Result<(), 
             let kinds = ["cross", "key", "crt"];
             kinds.map(|kind| Utf8PathBuf::from(format!("{NEXT}/{ca}.{kind}")))
         });
-        files.extend(keys_and_certificates(from, paths.collect()).await?);
+        files.extend(read_pki_files(from, paths.collect()).await?);
         for node in site.plan.nodes_with(signer.role) {
             let to = session(site, &node.name)?;
             to.push(&files).await?;

@@ -9,9 +9,9 @@ use crate::infra::node::{ScriptFile, script_file};
 use crate::infra::provider::Capabilities;
 use crate::infra::site::Site;
 use crate::plan::NodePlan;
-use crate::reconcile::actions::load_balancer::{NOTICED, servers_up};
+use crate::reconcile::actions::load_balancer::{API_RETRY_TIMEOUT, servers_up};
 use crate::reconcile::lookup::{api_server, session};
-use crate::reconcile::observe::{ObserveTimeouts, client, look_at_etcd};
+use crate::reconcile::observe::{ObserveTimeouts, client, observe_etcd};
 use crate::reconcile::operations::defrag::caught_up;
 use crate::reconcile::{ReconcileError, wait};
 
@@ -69,7 +69,7 @@ pub(in crate::reconcile) async fn await_api_server(
     };
     started.await.map_err(late)?;
     for balancer in site.plan.load_balancers() {
-        let noticed = wait::until(NOTICED, PAUSE, async || {
+        let noticed = wait::until(API_RETRY_TIMEOUT, PAUSE, async || {
             match servers_up(site, &balancer.name).await {
                 Ok(up) if up.contains(&node.name) => Ok(()),
                 Ok(_) => Err(format!(
@@ -110,7 +110,7 @@ pub(super) async fn restart_member_if_stale(
     if started().await.is_ok() {
         return Ok(());
     }
-    let seen = look_at_etcd(site, &[]).await;
+    let seen = observe_etcd(site, &[]).await;
     let member = seen
         .member(node)
         .ok_or_else(|| "the node is not an etcd member".to_owned());

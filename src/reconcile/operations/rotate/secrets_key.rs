@@ -16,7 +16,7 @@ use crate::plan::render::kubeadm::{SECRETS_KEY, SecretsKey, encryption_anew, enc
 use crate::reconcile::actions::control_plane::member;
 use crate::reconcile::actions::encryption::{draw, keep, push};
 use crate::reconcile::lookup::{api_server, session};
-use crate::reconcile::observe::etcd_below;
+use crate::reconcile::observe::read_etcd_prefix;
 use crate::reconcile::operations::rotate::{next, refused, written};
 use crate::reconcile::{ReconcileError, wait};
 
@@ -156,7 +156,8 @@ async fn loaded(site: &Site, node: &NodePlan) -> Result<(), ReconcileError> {
 
 /// Checks that every Secret in etcd is encrypted with this key, before the old key is removed.
 async fn check_encrypted_with(site: &Site, key: u32) -> Result<(), ReconcileError> {
-    let secrets = etcd_below(site, &format!("{}/secrets", site.plan.etcd_prefix()), 0).await?;
+    let secrets =
+        read_etcd_prefix(site, &format!("{}/secrets", site.plan.etcd_prefix()), 0).await?;
     let by = format!("k8s:enc:{}:v1:key{key}:", site.plan.secrets());
     let other = |secret: &&KeyValue| !secret.value.starts_with(by.as_bytes());
     match secrets.iter().filter(other).count() {

@@ -8,7 +8,7 @@ use crate::config::long_duration;
 use crate::config::yaml;
 use crate::infra::site::Site;
 use crate::plan::NodePlan;
-use crate::reconcile::actions::load_balancer::NOTICED;
+use crate::reconcile::actions::load_balancer::API_RETRY_TIMEOUT;
 use crate::reconcile::lookup::session;
 use crate::reconcile::{ReconcileError, Refusal};
 
@@ -33,7 +33,7 @@ pub(super) async fn longest(site: &Site, api: &Kubernetes) -> Result<Lifetime, R
     for node in site.plan.control_plane() {
         maxima.push(maximum(site, node).await?);
     }
-    let requested = patiently(NOTICED, || api.longest_requested_token()).await?;
+    let requested = patiently(API_RETRY_TIMEOUT, || api.longest_requested_token()).await?;
     Ok(longest_of(&maxima, requested))
 }
 

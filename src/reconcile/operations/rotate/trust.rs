@@ -14,7 +14,7 @@ use crate::reconcile::actions::control_plane::{CA, fetch_kubeconfig, key_or_cert
 use crate::reconcile::actions::endpoint::FOLLOW;
 use crate::reconcile::actions::load_balancer;
 use crate::reconcile::lookup::{holds, session, silent};
-use crate::reconcile::observe::look_at_etcd;
+use crate::reconcile::observe::observe_etcd;
 use crate::reconcile::operations::backup::BACK_UP_SOON;
 
 const INSTALL_NEXT: ScriptFile = script_file!("../../scripts/install-next-cas.sh");
@@ -63,7 +63,7 @@ pub(in crate::reconcile) async fn trust(site: &Site) -> Result<Vec<NodeName>, Re
 async fn leader_last(site: &Site) -> Vec<&NodePlan> {
     let mut nodes: Vec<_> = site.plan.nodes_with(NodeRole::Etcd).collect();
     if !nodes.is_empty() {
-        let seen = look_at_etcd(site, &[]).await;
+        let seen = observe_etcd(site, &[]).await;
         let leads = |node: &&NodePlan| seen.member(node).is_some_and(|member| seen.leads(member));
         nodes.sort_by_key(leads);
     }

@@ -13,7 +13,7 @@ use crate::plan::{NodeKind, NodePlan, Plan};
 use crate::reconcile::actions::control_plane::ASK;
 use crate::reconcile::actions::{addons, etcd_patch};
 use crate::reconcile::lookup::{api_server, session};
-use crate::reconcile::observe::look_at_etcd;
+use crate::reconcile::observe::observe_etcd;
 use crate::reconcile::{ReconcileError, Refusal, wait};
 use crate::store::image;
 
@@ -222,7 +222,7 @@ async fn etcd_downgrade_refusal(site: &Site, wanted: &Plan) -> Option<Refusal> {
         return None;
     }
     let answered = wait::until(ETCD_TIMEOUT, Duration::from_secs(1), async || {
-        let seen = look_at_etcd(site, &[]).await;
+        let seen = observe_etcd(site, &[]).await;
         match seen.statuses.is_empty() {
             true => Err("no member answers".to_owned()),
             false => Ok(seen),

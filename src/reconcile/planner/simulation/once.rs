@@ -7,7 +7,7 @@ use std::sync::Mutex;
 
 use super::model::{Kill, Model, State, dead};
 use super::{assert_healthy, driven};
-use crate::reconcile::control_loop::{self, Outcome, Worked};
+use crate::reconcile::control_loop::{self, Outcome, ReconcileTarget};
 use crate::reconcile::observe::state::{ObservedState, ReconcileProgress};
 use crate::reconcile::{Action, ReconcileError};
 use crate::sha256::Sha256;
@@ -51,7 +51,7 @@ struct Killed<'a> {
     left: RefCell<Vec<(String, Model)>>,
 }
 
-impl Worked for Killed<'_> {
+impl ReconcileTarget for Killed<'_> {
     fn begun(&self) -> ReconcileProgress {
         self.model.begun()
     }
@@ -144,7 +144,7 @@ impl<'a> CachedRun<'a> {
     }
 }
 
-impl Worked for CachedRun<'_> {
+impl ReconcileTarget for CachedRun<'_> {
     fn begun(&self) -> ReconcileProgress {
         self.model.begun()
     }

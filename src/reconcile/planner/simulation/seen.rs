@@ -9,7 +9,7 @@ use crate::infra::provider::DomainState;
 use crate::name::NodeName;
 use crate::plan::NodeRole;
 use crate::plan::render::kubeadm::sans;
-use crate::reconcile::control_loop::{Outcome, Worked};
+use crate::reconcile::control_loop::{Outcome, ReconcileTarget};
 use crate::reconcile::observe::state::{
     Api, ApiObservation, Etcd, Inside, Kubeadm, Kubeconfig, NodeObservation, ObservedState,
     ReconcileProgress,
@@ -162,7 +162,7 @@ impl Model {
     }
 }
 
-impl Worked for Model {
+impl ReconcileTarget for Model {
     fn begun(&self) -> ReconcileProgress {
         ReconcileProgress {
             lost: self.lost.clone(),

@@ -254,9 +254,9 @@ fn reasons_are_classified_by_kind_and_released_ones_by_wording() {
         "w2 was not hit and yet not Ready (its condition became Unknown 0.0 s after the fault)",
     ]);
     for verdict in [reworded, serde_json::from_value(released).unwrap()] {
-        let failed = without_excuse(&verdict).unwrap();
+        let failed = ignoring_busy_host(&verdict).unwrap();
         assert_eq!((failed.verdict, failed.reasons.len()), (Ruling::Fail, 1));
         assert_eq!(failed.bystanders_not_ready(), 1);
-        assert_eq!(without_excuse(&failed), None);
+        assert_eq!(ignoring_busy_host(&failed), None);
     }
 }

@@ -8,7 +8,7 @@ use crate::infra::node::NodeFile;
 use crate::plan::render::backup::{FILES_OF_KUBEADM, REGISTRIES};
 use crate::plan::{Plan, Read, is_plain};
 use crate::reconcile::actions::control_plane::{CA, key_or_certificate};
-use crate::reconcile::actions::control_plane_files::beside_certificates;
+use crate::reconcile::actions::control_plane_files::custom_pki_files;
 use crate::reconcile::actions::renew::CERTIFICATE;
 use crate::reconcile::actions::renew::cross::CROSS;
 use crate::reconcile::observe::state::kubeadm::{KEYS, SECRETS_KEY, made_on};
@@ -112,9 +112,7 @@ impl Files {
         let args = &plan.extra_args;
         let read = [&args.api_server, &args.controller_manager, &args.scheduler];
         let read = read.into_iter().flat_map(Read::by).map(|read| read.path);
-        let mut places: Vec<_> = read
-            .chain(beside_certificates(args).map(Into::into))
-            .collect();
+        let mut places: Vec<_> = read.chain(custom_pki_files(args).map(Into::into)).collect();
         if plan.may_be_somebodys() {
             places.push(Utf8Path::new("/etc").join(REGISTRIES));
         }
