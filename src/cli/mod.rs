@@ -23,7 +23,6 @@ mod help;
 mod init;
 mod kubeconfig;
 mod kubectl;
-mod lab;
 mod lock;
 mod login;
 mod logs;

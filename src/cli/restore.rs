@@ -11,7 +11,7 @@ use super::failure::{Failure, Outcome};
 use super::show::duration;
 use crate::name::NodeName;
 use crate::ops::{BackupSource, restore};
-use crate::reconcile::{self, BackupError, Survivor};
+use crate::reconcile::{self, Survivor};
 
 /// Recover a cluster whose etcd has permanently lost its quorum
 ///
@@ -57,7 +57,7 @@ impl AcceptDataLoss {
 }
 
 /// The options that name a backup and its key.
-#[derive(Debug, Default, Args)]
+#[derive(Debug, Args)]
 pub(super) struct FromBackup {
     /// Start etcd from this backup if no node has etcd data
     #[arg(long, value_name = "FILE", requires = "identity")]
@@ -66,9 +66,6 @@ pub(super) struct FromBackup {
     /// The age identity file that decrypts the backup; it never leaves this host
     #[arg(long, value_name = "FILE", requires = "from")]
     identity: Option<Utf8PathBuf>,
-
-    #[arg(skip)]
-    known_by: Option<Utf8PathBuf>,
 }
 
 impl FromBackup {
@@ -76,23 +73,8 @@ impl FromBackup {
         Some(BackupSource {
             from: self.from.clone()?,
             identity: self.identity.clone()?,
-            known_by: self.known_by.clone(),
+            known_by: None,
         })
-    }
-}
-
-#[allow(dead_code, reason = "callers are moving away from it")]
-impl FromBackup {
-    pub(super) fn is_named(&self) -> bool {
-        self.from.is_some()
-    }
-
-    pub(super) fn check(&self) -> Result<(), BackupError> {
-        self.source().map_or(Ok(()), |source| source.check())
-    }
-
-    pub(super) fn must_be_of(&mut self, kubeconfig: Utf8PathBuf) {
-        self.known_by = Some(kubeconfig);
     }
 }
 

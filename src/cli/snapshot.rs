@@ -95,11 +95,6 @@ fn restore(context: &Context, name: &SnapshotName) -> Result<Outcome, Failure> {
     context.done(&text, &value)
 }
 
-#[allow(dead_code, reason = "callers are moving away from it")]
-pub(super) fn bring_back(context: &Context, name: &SnapshotName) -> Result<Instant, Failure> {
-    Ok(snapshot::restore(&context.session(), name)?)
-}
-
 fn list(context: &Context) -> Result<Outcome, Failure> {
     let (all, damaged) = snapshot::list(&context.session())?;
     let mut text = String::new();

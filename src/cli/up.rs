@@ -130,22 +130,3 @@ impl Up {
         )
     }
 }
-
-#[allow(dead_code, reason = "callers are moving away from it")]
-pub(super) fn bring(
-    context: &Context,
-    paths: &crate::infra::lab::LabPaths,
-    plan: crate::plan::Plan,
-    options: (&crate::reconcile::UpOptions, crate::infra::site::Overrides),
-    from: &FromBackup,
-    left: &str,
-) -> Result<crate::reconcile::Outcome, Failure> {
-    Ok(up::apply(
-        &context.session(),
-        paths,
-        plan,
-        options,
-        from.source().as_ref(),
-        left,
-    )?)
-}
