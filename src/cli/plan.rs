@@ -7,7 +7,8 @@ use serde_json::json;
 use super::context::Context;
 use super::failure::{Failure, Outcome};
 use crate::config::{Connect, DriverChoice, DriverDecision, Machine};
-use crate::{ops, plan};
+use crate::ops;
+use crate::plan;
 
 /// Show the nodes, addresses, files and steps of a new cluster
 ///
