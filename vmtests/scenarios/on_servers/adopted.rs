@@ -304,7 +304,7 @@ pub fn adopted_load_balancer_stays(image: &NodeImage) -> Seen {
     regent(&["kubectl", "get", "configmap", "kept"])?;
     let status = regent(&["status"])?;
     expect(
-        status.contains(&format!("{balancer}:8443, which a load balancer")),
+        status.contains(&format!("{balancer}:8443, on an external load balancer")),
         status,
     )?;
     if in_full() {
