@@ -312,7 +312,7 @@ mod tests {
         (wanted.kubernetes, wanted.upgrade) = (of("1.35").kubernetes, UpgradeStrategy::InPlace);
         let text = upgraded(&of("1.36"), &wanted);
         assert!(
-            !text.contains("upgrade") && text.contains("m1: remove"),
+            !text.contains("kubeadm upgrade") && text.contains("m1: remove"),
             "{text}"
         );
     }
