@@ -132,7 +132,7 @@ fn suggested_commands_act_on_the_same_lab() {
     let file = "apiVersion: regent/v1\nname: demo\ncontrolPlane: {endpoint: none}\n";
     let wrong = crate::config::load(file, "edge.yaml", &Default::default()).unwrap_err();
     let output = Failure::wrong_file(wrong).of_lab(" -f edge.yaml").json();
-    assert!(output.contains("`regent -f edge.yaml up` then"), "{output}");
+    assert!(output.contains("`regent -f edge.yaml up` adds"), "{output}");
 }
 
 #[test]
