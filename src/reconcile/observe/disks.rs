@@ -24,7 +24,9 @@ pub fn examine_disks(plan: &Plan, observed: &ObservedState) -> Vec<Finding> {
         lacking.retain(|file| !guest.kubeadm.files.contains(*file));
         let means = match *lacking {
             [] => return expired(node, guest).map(|what| missing(what, fix(node, &next))),
-            ["if the other control-plane nodes fail, the cluster cannot be administered from this one"] => "while the others are gone nobody can work on the cluster from there",
+            ["admin.conf"] => {
+"if the other control-plane nodes fail, the cluster cannot be administered from this one"
+}
             _ => {
                 "the components that need them cannot restart, so the node would not survive a reboot"
             }

@@ -280,7 +280,7 @@ mod tests {
             "m3: kubeadm join",
             "w1: cordon",
             "w2: kubeadm join",
-            "upgrade CoreDNS and kube-proxy",
+            "roll out CoreDNS and kube-proxy",
         ];
         assert_in_order(&text, &order);
         assert!(!text.contains("lb1"), "{text}");
@@ -305,7 +305,7 @@ mod tests {
             upgrade("w2"),
             "9  w1: uncordon".to_owned(),
             "w2: uncordon".to_owned(),
-            "10  upgrade CoreDNS and kube-proxy, one pod at a time".to_owned(),
+            "10  roll out CoreDNS and kube-proxy, one pod at a time".to_owned(),
         ];
         assert_eq!(lines, expected);
         // kubeadm cannot downgrade in place.

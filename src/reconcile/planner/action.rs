@@ -281,7 +281,7 @@ impl Action {
             Self::Upgrade(node) => {
                 format!("{node}: cordon, kubeadm upgrade, replace the kubelet")
             }
-            Self::Addons => "upgrade CoreDNS and kube-proxy, one pod at a time".to_owned(),
+            Self::Addons => "roll out CoreDNS and kube-proxy, one pod at a time".to_owned(),
             Self::Kubeconfig(node) => format!("{node}: fetch the kubeconfig"),
             Self::FoundEtcd(node) => format!("{node}: create etcd's CA and first member"),
             Self::JoinEtcd(node) => format!("{node}: add an etcd member"),
