@@ -92,8 +92,8 @@ impl Failure {
         Self {
             diagnostics: Some(diagnostics.into()),
             ..Self::usage(match errors {
-                1 => "the cluster's file has an error".to_owned(),
-                _ => format!("the cluster's file has {errors} errors"),
+                1 => "the cluster file has an error".to_owned(),
+                _ => format!("the cluster file has {errors} errors"),
             })
         }
     }

@@ -25,8 +25,8 @@ pub fn examine_disks(plan: &Plan, observed: &ObservedState) -> Vec<Finding> {
         let means = match *lacking {
             [] => return expired(node, guest).map(|what| missing(what, fix(node, &next))),
             ["admin.conf"] => {
-"if the other control-plane nodes fail, the cluster cannot be administered from this one"
-}
+                "if the other control-plane nodes fail, the cluster cannot be administered from this one"
+            }
             _ => {
                 "the components that need them cannot restart, so the node would not survive a reboot"
             }
