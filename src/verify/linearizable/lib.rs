@@ -1,50 +1,53 @@
-//! Decides whether a history of concurrent calls is linearizable: whether each of them could have happened at one moment between
-//! its beginning and its answer, so that one after the other they explain all answers.
+//! Checks whether a history of concurrent calls is linearizable: whether each call can be given one instant between its
+//! start and its response, such that running the calls in that order explains all responses.
 //!
-//! The search is Wing and Gong's with Lowe's memory of what was tried (G. Lowe, "Testing for linearizability", 2017). What was
-//! tried is remembered as the difference from "everything until here": a few numbers, however long the history is.
+//! The search is Wing and Gong's, with Lowe's cache of visited configurations (G. Lowe, "Testing for linearizability",
+//! 2017). A set of linearized calls is stored as a prefix length plus its exceptions, so it takes a few numbers however
+//! long the history is.
 //!
-//! A history of several independent objects is checked object by object; that is the caller's part.
+//! The caller must split a history of several independent objects into one history per object.
 
 use std::hash::Hash;
 
 use rustc_hash::FxHashSet;
 
-/// What an object does when it is called by one client at a time.
+/// The sequential specification of an object.
 pub trait Model {
-    /// What it holds.
+    /// The object's state.
     type State: Clone + Eq + Hash;
-    /// A call with its answer. Of a call without an answer: what it would have done.
+    /// A call with its response. A call without a response is modelled as if it had taken effect.
     type Call;
 
-    /// Returns what the object holds after `call`; none if it would not have answered so in `state`.
+    /// Returns the state after `call`, or `None` if the response is impossible in `state`.
     fn step(state: &Self::State, call: &Self::Call) -> Option<Self::State>;
 }
 
 /// A call as its client saw it. `start <= end`, on one clock.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Operation<C> {
-    /// What was asked and answered.
+    /// The request and its response.
     pub call: C,
-    /// When it began.
+    /// When the call started.
     pub start: u64,
-    /// When its answer was there. None: nobody knows whether it happened; it may have at any time after it began, or never.
+    /// When the response arrived. `None` if the outcome is unknown: the call may take effect at any time after its
+    /// start, or never.
     pub end: Option<u64>,
 }
 
-/// What the search found.
+/// The result of the search.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Finding {
-    /// An order that explains every answer, as places in the history. Calls without an answer stand in it as far as they are needed.
+    /// An order that explains every response, as indices into the history. It includes calls without a response only
+    /// where they are needed.
     Order(Vec<usize>),
-    /// There is none.
+    /// No such order exists.
     Contradiction,
-    /// It was given up.
+    /// The search reached its step limit.
     Undecided,
 }
 
-/// Looks for an order of the calls in `history` that explains their answers, for an object that held `initial`. Gives up after
-/// `patience` steps; a history that is linearizable takes a few for each call.
+/// Searches for an order of the calls in `history` that explains their responses, starting from the state `initial`.
+/// Gives up after `patience` steps. A linearizable history takes a few steps per call.
 pub fn linearize<M: Model>(
     initial: M::State,
     history: &[Operation<M::Call>],
@@ -53,22 +56,22 @@ pub fn linearize<M: Model>(
     Search::<M>::new(initial, history).run(patience)
 }
 
-/// A call by its place among the answered or the open ones; each kind in the order of its beginnings. Answered ones are tried first:
-/// an open call is needed only where nothing else goes on.
+/// A call's index among the answered calls or the open (unanswered) calls, both sorted by start time. Answered calls
+/// are tried first: an open call is needed only when no answered call can go next.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Place {
     Answered(usize),
     Open(usize),
 }
 
-/// Which calls have had their turn.
+/// The set of calls that are already linearized.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]
 struct Done {
-    /// All answered ones before this place, and not this one.
+    /// The index of the first answered call that is not linearized.
     until: usize,
-    /// Those after it, in order.
+    /// The linearized answered calls after `until`, sorted.
     beyond: Vec<usize>,
-    /// Those without an answer, in order.
+    /// The linearized open calls, sorted.
     open: Vec<usize>,
 }
 
@@ -80,7 +83,7 @@ struct Search<'h, M: Model> {
     state: M::State,
 }
 
-/// What a step changed.
+/// The data needed to undo one step.
 struct Step<S> {
     place: Place,
     until: usize,
@@ -126,7 +129,7 @@ impl<'h, M: Model> Search<'h, M> {
             let Some(state) = M::step(&self.state, call) else {
                 continue;
             };
-            // An open call that changes nothing may as well never have happened.
+            // An open call that changes nothing is equivalent to one that never took effect.
             if matches!(place, Place::Open(_)) && state == self.state {
                 continue;
             }
@@ -154,7 +157,7 @@ impl<'h, M: Model> Search<'h, M> {
         }
     }
 
-    /// The next call after `last` that may have its turn now: it began before every other one had its answer.
+    /// Returns the next candidate after `last`: a call that started before any other remaining call was answered.
     fn next(&self, last: Option<Place>) -> Option<Place> {
         let untried = |place: &Place| last.is_none_or(|last| *place > last);
         let mut earliest = u64::MAX;
@@ -196,7 +199,7 @@ impl Done {
         }
     }
 
-    /// Undoes [`Self::add`]; `until` is what it was before.
+    /// Undoes [`Self::add`]. `until` is the value that the field had before.
     fn take_back(&mut self, place: Place, until: usize) {
         match place {
             Place::Answered(place) if place == until => {

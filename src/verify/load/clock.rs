@@ -1,4 +1,4 @@
-//! The one clock of a run.
+//! The single clock that times everything in a run.
 
 use std::time::{Duration, Instant};
 
@@ -34,8 +34,8 @@ impl Moment {
     }
 }
 
-/// The monotonic clock that every sample and event of a run is measured with. Its wall-clock reading at the epoch
-/// only serves to place what others stamped with wall-clock time (a journal) and to say when the run was.
+/// The monotonic clock that times every sample and event of a run. The wall-clock time of its epoch is used only to
+/// date the run and to convert external timestamps, such as the journal's.
 #[derive(Debug, Clone, Copy)]
 pub struct Clock {
     epoch: Instant,
@@ -43,7 +43,7 @@ pub struct Clock {
 }
 
 impl Clock {
-    /// Starts a clock; its epoch is now.
+    /// Starts a clock whose epoch is now.
     pub fn start() -> Self {
         Self {
             epoch: Instant::now(),
@@ -61,12 +61,12 @@ impl Clock {
         self.at(Instant::now())
     }
 
-    /// Places an instant on the axis; what was before the epoch is at the epoch.
+    /// Converts an instant to a moment. An instant before the epoch maps to the epoch.
     pub fn at(&self, instant: Instant) -> Moment {
         Moment(micros(instant.saturating_duration_since(self.epoch)))
     }
 
-    /// Places a wall-clock time on the axis; what was before the epoch is at the epoch.
+    /// Converts a wall-clock time to a moment. A time before the epoch maps to the epoch.
     pub fn at_wall(&self, time: Timestamp) -> Moment {
         let micros = time.as_microsecond() - self.wall.as_microsecond();
         Moment(u64::try_from(micros).unwrap_or(0))
@@ -78,12 +78,12 @@ impl Clock {
     }
 }
 
-/// Returns whole microseconds; what does not fit 64 bits (half a million years) saturates.
+/// Converts to microseconds, saturating at 64 bits (half a million years).
 pub fn micros(span: Duration) -> u64 {
     u64::try_from(span.as_micros()).unwrap_or(u64::MAX)
 }
 
-/// Returns milliseconds, to 0.1 ms: finer is noise of the scheduler.
+/// Converts to milliseconds, rounded to 0.1 ms. Anything finer is scheduler noise.
 pub fn millis(span: Duration) -> f64 {
     (span.as_secs_f64() * 1e4).round() / 10.0
 }

@@ -1,4 +1,5 @@
-//! One HTTP/1.1 connection over TLS, with nothing hidden: no resumption, and no pool or retry that was not [asked for](Endpoint::keeping).
+//! A single HTTP/1.1 connection over TLS. There is no session resumption, and no pooling or retry unless the caller
+//! [asks for it](Endpoint::keeping).
 
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::body::{Bytes, Incoming};
@@ -15,20 +16,20 @@ use tokio_util::task::AbortOnDropHandle;
 use crate::endpoint::Endpoint;
 use crate::sample::Outcome;
 
-/// The largest answer that is read whole: a page of 500 `ConfigMaps` of the load has about 400 KB.
+/// The largest response body that is read. A page of 500 of the load's `ConfigMaps` is about 400 KB.
 const MAX_ANSWER: usize = 16 << 20;
 
-/// So many files and connections may be open. Clients of a cluster that hangs keep 800 connections, and where `ssh` leads to it this process has both
-/// ends of each, and what goes on from there. A usual shell lets it have 1024 of all.
+/// The open-file limit that the load needs. When a cluster hangs, the clients hold 800 connections. Through an SSH
+/// tunnel this process holds both ends of each, plus the onward connection. A shell's usual limit is 1024.
 const OPEN: u64 = 8192;
 
-/// Lets this process have that many, as far as it may.
+/// Raises the soft open-file limit to `OPEN`, or to the hard limit if that is lower.
 pub(crate) fn make_room() {
     let limit = getrlimit(Resource::Nofile);
     let room = limit.maximum.map_or(OPEN, |most| most.min(OPEN));
     if limit.current.is_some_and(|now| now < room) {
         let current = Some(room);
-        // With less there are fewer clients once the cluster hangs.
+        // A lower limit only means fewer clients while the cluster hangs.
         let _ = setrlimit(Resource::Nofile, Rlimit { current, ..limit });
     }
 }
@@ -37,26 +38,26 @@ pub(crate) fn make_room() {
 pub(crate) struct Connection {
     sender: SendRequest<Full<Bytes>>,
     host: String,
-    /// What the server showed.
+    /// The certificate that the server presented.
     pub(crate) certificate: Option<CertificateDer<'static>>,
-    // Moves bytes for as long as the connection lives.
+    // The task that drives the connection's I/O. It is aborted on drop.
     _driver: AbortOnDropHandle<()>,
 }
 
-/// A whole answer.
+/// A complete HTTP response.
 #[derive(Debug)]
 pub struct Answer {
-    /// Its status.
+    /// The status code.
     pub status: StatusCode,
-    /// Its body, whole.
+    /// The complete body.
     pub body: Bytes,
 }
 
-/// A request that could not be answered.
+/// Why a request got no response.
 pub(crate) enum Failure {
-    /// The connection had already ended and the request never left: the caller may send it elsewhere.
+    /// The connection was already closed and the request was never sent, so the caller may send it on another one.
     Unsent,
-    /// The sample ends like this.
+    /// The request failed with this outcome.
     Outcome(Outcome),
 }
 
@@ -77,7 +78,7 @@ impl Connection {
             .await
             .map_err(|_| Outcome::Closed)?;
         let driver = tokio::spawn(async move {
-            // How a connection ends shows in the request that is on it.
+            // The request in flight reports any connection error.
             let _ = connection.await;
         });
         Ok(Self {
@@ -88,12 +89,12 @@ impl Connection {
         })
     }
 
-    /// Whether it can take another request.
+    /// Returns true if the connection can take another request.
     pub(crate) fn alive(&self) -> bool {
         !self.sender.is_closed()
     }
 
-    /// Sends a request and waits for the head of its answer.
+    /// Sends a request and waits for the response headers.
     pub(crate) async fn send(
         &mut self,
         mut request: Request<Full<Bytes>>,
@@ -113,7 +114,7 @@ impl Connection {
         }
     }
 
-    /// Sends a request and reads its answer whole.
+    /// Sends a request and reads the complete response.
     pub(crate) async fn exchange(
         &mut self,
         request: Request<Full<Bytes>>,
@@ -130,28 +131,29 @@ impl Connection {
 }
 
 impl Failure {
-    /// Returns how a sample ends that has no other connection to try.
+    /// Returns the outcome of a sample that has no other connection to try.
     pub(crate) fn outcome(self) -> Outcome {
         match self {
-            // Nothing was sent, as if the connection had not been made.
+            // Nothing was sent, which is equivalent to a failed connect.
             Self::Unsent => Outcome::Connect,
             Self::Outcome(outcome) => outcome,
         }
     }
 }
 
-/// Returns a request.
+/// Builds a request with a JSON content type.
 pub(crate) fn request(method: Method, path: &str, body: Vec<u8>) -> Request<Full<Bytes>> {
     let mut request = Request::new(Full::new(Bytes::from(body)));
     *request.method_mut() = method;
-    // Every path is made of names and numbers of our own; a wrong one would be answered with 404.
+    // regent builds every path from its own names and numbers. An invalid path would get a 404.
     *request.uri_mut() = path.parse().unwrap_or_default();
     let json = hyper::header::HeaderValue::from_static("application/json");
     request.headers_mut().insert(CONTENT_TYPE, json);
     request
 }
 
-/// Does one request on a connection of its own, or on the one that the endpoint keeps. Who gives up waiting closes that.
+/// Sends one request, on the endpoint's kept connection if it has one, otherwise on a new connection. Dropping the
+/// future closes the connection.
 async fn once(endpoint: &Endpoint, request: Request<Full<Bytes>>) -> Result<Answer, Outcome> {
     let mut kept = endpoint.kept.as_ref().and_then(|kept| kept.try_lock().ok());
     let (connection, answer) = if let Some(mut old) = kept.as_mut().and_then(|kept| kept.take())
@@ -169,18 +171,18 @@ async fn once(endpoint: &Endpoint, request: Request<Full<Bytes>>) -> Result<Answ
     Ok(answer)
 }
 
-/// Returns the certificate (DER) that the server shows.
+/// Returns the certificate (DER) that the server presents.
 pub async fn certificate(endpoint: &Endpoint) -> Result<Option<Vec<u8>>, Outcome> {
     let shown = Connection::open(endpoint).await?.certificate;
     Ok(shown.map(|certificate| certificate.to_vec()))
 }
 
-/// `GET`s a path on a connection of its own.
+/// Sends a `GET` request, on a new connection unless the endpoint keeps one.
 pub async fn get(endpoint: &Endpoint, path: &str) -> Result<Answer, Outcome> {
     once(endpoint, request(Method::GET, path, Vec::new())).await
 }
 
-/// Does any other request with a JSON body on a connection of its own.
+/// Sends a request with a JSON body, on a new connection unless the endpoint keeps one.
 pub async fn send(
     endpoint: &Endpoint,
     method: Method,

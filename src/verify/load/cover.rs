@@ -1,5 +1,5 @@
-//! The load on every API server. Behind a layer-4 load balancer a client cannot choose its server; it can see which one it
-//! was given, since each shows a certificate of its own.
+//! Spreads the load over all API servers. A client cannot choose its server behind a layer-4 load balancer, but it can
+//! tell which one it got, because each server presents its own certificate.
 
 use std::collections::{BTreeMap, HashMap};
 use std::net::SocketAddr;
@@ -10,24 +10,23 @@ use rustls::pki_types::CertificateDer;
 use crate::connection::Connection;
 use crate::endpoint::Endpoint;
 
-/// The places of API servers, by the certificates that they show.
+/// Maps each API server's certificate to the server's index.
 pub(crate) type Known = HashMap<CertificateDer<'static>, usize>;
 
-/// Connections are opened until every server has its share, at most this many for each connection that is wanted: a load
-/// balancer that gives turns needs one.
+/// The maximum number of connection attempts per wanted connection. A round-robin load balancer needs one.
 const TRIES: usize = 10;
 
 /// An API server behind the endpoint.
 #[derive(Debug, Clone)]
 pub struct Server {
-    /// Its node.
+    /// The name of its node.
     pub name: String,
-    /// Where it answers itself.
+    /// Its direct address, which bypasses the load balancer.
     pub address: SocketAddr,
 }
 
-/// Opens connections through the endpoint until `each` of them end at every server, or `patience` ends; what could be
-/// opened, by the servers' names, and how to know the servers again.
+/// Opens connections through the endpoint until every server has `each` of them, or the timeout `patience` expires.
+/// Returns the connections by server name, and the servers' certificates.
 pub(crate) async fn connections(
     endpoint: &Endpoint,
     servers: &[Server],
@@ -38,7 +37,7 @@ pub(crate) async fn connections(
     let mut known = Known::new();
     let opening = async {
         known = certificates(endpoint, servers).await;
-        // Those that nobody needs stay open meanwhile, or a load balancer that counts would give the same server again.
+        // Keep surplus connections open for now, or a least-connections load balancer would pick the same server again.
         let mut spare = Vec::new();
         for _ in 0..servers.len() * each * TRIES {
             let full = |server: &Server| found.get(&server.name).is_some_and(|c| c.len() >= each);
@@ -57,12 +56,12 @@ pub(crate) async fn connections(
             }
         }
     };
-    // What was found until then counts.
+    // On timeout, use the connections opened so far.
     let _ = tokio::time::timeout(patience, opening).await;
     (found, known)
 }
 
-/// Which certificate each server shows that answers.
+/// Fetches the certificate of every server that responds.
 async fn certificates(endpoint: &Endpoint, servers: &[Server]) -> Known {
     let asked = servers.iter().enumerate().map(async |(place, server)| {
         let connection = Connection::open(&endpoint.at(server.address)).await.ok()?;

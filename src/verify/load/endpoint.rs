@@ -1,4 +1,4 @@
-//! Where requests go and who sends them.
+//! The address that requests go to, and the client's TLS identity.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -14,16 +14,16 @@ use tokio::sync::Mutex;
 
 use crate::connection::Connection;
 
-/// An address, and how to speak TLS with it. Cheap to clone. `Debug` shows only the address.
+/// An address with its TLS client configuration. Cheap to clone. `Debug` shows only the address.
 #[derive(Clone)]
 pub struct Endpoint {
     pub(crate) address: SocketAddr,
-    /// What its certificate has to be of.
+    /// The name that the server's certificate must be valid for.
     name: ServerName<'static>,
     pub(crate) tls: Arc<ClientConfig>,
-    /// Where it is [`keeping`](Self::keeping): the connection that has answered last.
+    /// The last connection that got a successful response. Set only by [`keeping`](Self::keeping).
     pub(crate) kept: Option<Arc<Mutex<Option<Connection>>>>,
-    /// Labels for every object that is written through it.
+    /// Labels for every object that is written through this endpoint.
     labels: Arc<BTreeMap<String, String>>,
 }
 
@@ -33,39 +33,40 @@ impl fmt::Debug for Endpoint {
     }
 }
 
-/// Why there is no endpoint.
+/// Why an endpoint could not be created.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum EndpointError {
-    /// A certificate or key is none.
+    /// A certificate or key is not valid PEM.
     #[error("{what} is no PEM")]
     Pem {
-        /// What.
+        /// Which certificate or key is invalid.
         what: &'static str,
-        /// Why.
+        /// The parser's error.
         #[source]
         source: rustls::pki_types::pem::Error,
     },
-    /// No certificate can be of this.
+    /// The string is not a valid TLS server name.
     #[error("`{0}` is no name of a server")]
     Name(String),
-    /// The certificates and the key do not make a TLS client.
+    /// The certificates and the key do not form a valid TLS client configuration.
     #[error("certificates and key make no TLS client")]
     Tls(#[source] rustls::Error),
 }
 
-/// A certificate authority to trust, and a certificate with its key to show. All PEM.
+/// A CA to trust, and a client certificate with its key, all in PEM.
 pub struct Identity {
-    /// Who is trusted to sign the server's certificate.
+    /// The CA that must have signed the server's certificate.
     pub authority: Vec<u8>,
     /// The client's certificate.
     pub certificate: Vec<u8>,
-    /// Its private key.
+    /// The client's private key.
     pub key: Vec<u8>,
 }
 
 impl Endpoint {
-    /// Makes an endpoint. Every connection does a full handshake: a resumed session would flatter new connections.
+    /// Creates an endpoint. Every connection does a full handshake, because session resumption would make new
+    /// connections look faster than they are.
     pub fn new(address: SocketAddr, identity: &Identity) -> Result<Self, EndpointError> {
         let pem = |what| move |source| EndpointError::Pem { what, source };
         let mut roots = RootCertStore::empty();
@@ -87,7 +88,8 @@ impl Endpoint {
         Ok(Self::of(address, by_address(address), tls))
     }
 
-    /// Makes an endpoint that answers to a name or an address, of a TLS client that somebody else has made.
+    /// Creates an endpoint from an existing TLS configuration. The server's certificate must be valid for `name`, a DNS
+    /// name or an IP address.
     pub fn named(
         address: SocketAddr,
         name: &str,
@@ -96,7 +98,7 @@ impl Endpoint {
         Self::of(address, by_address(address), tls).called(name)
     }
 
-    /// Returns the same endpoint, whose certificate is another name's than its address.
+    /// Returns this endpoint with the server's certificate checked against `name` instead of the address.
     pub fn called(self, name: &str) -> Result<Self, EndpointError> {
         let wrong = |_| EndpointError::Name(name.to_owned());
         let name = ServerName::try_from(name.to_owned()).map_err(wrong)?;
@@ -115,14 +117,14 @@ impl Endpoint {
         }
     }
 
-    /// Where requests go.
+    /// Returns the address that requests go to.
     pub fn address(&self) -> SocketAddr {
         self.address
     }
 
     /// Returns the same client for another address.
     pub fn at(&self, address: SocketAddr) -> Self {
-        // It may be called by a name.
+        // Keep the server name, which may differ from the address.
         if address == self.address {
             return self.clone();
         }
@@ -134,8 +136,9 @@ impl Endpoint {
         }
     }
 
-    /// Returns the same for who asks again and again, and changes nothing: [`get`](crate::get) and [`send`](crate::send) keep a connection for as long as
-    /// it answers well. Where it has ended they ask once more, on a new one.
+    /// Returns this endpoint with connection reuse, for callers that poll and change nothing. [`get`](crate::get) and
+    /// [`send`](crate::send) keep a connection while its responses are successful. If it has closed, they retry once on
+    /// a new connection.
     #[must_use]
     pub fn keeping(&self) -> Self {
         Self {
@@ -151,7 +154,8 @@ impl Endpoint {
         Self { labels, ..self }
     }
 
-    /// Adds those labels to a Kubernetes object and to its pod template. Labels that it already has stay: selectors depend on them.
+    /// Adds the endpoint's labels to a Kubernetes object and its pod template. Existing labels are kept, because
+    /// selectors depend on them.
     pub fn labelled(&self, mut object: Value) -> Value {
         for path in ["/metadata", "/spec/template/metadata"] {
             let Some(metadata) = object.pointer_mut(path) else {

@@ -1,5 +1,5 @@
-//! What the load did to the cluster's data: every write, every delivery of the watch, and what a quorum read showed
-//! in the end. Kept as `history.jsonl`.
+//! The record of what the load did to the cluster's data: every write, every watch event, and the result of the final
+//! quorum read. Stored as `history.jsonl`.
 
 use std::collections::BTreeMap;
 
@@ -9,75 +9,75 @@ use crate::clock::Moment;
 pub use crate::register::{Answer, Ask, Call, Listing};
 use crate::sample::Outcome;
 
-/// The whole history of a run.
+/// The complete history of a run.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct History {
-    /// What of the load each API server had when it began.
+    /// Each API server's share of the connections when the load started.
     pub covered: Vec<Covered>,
-    /// Every write that was begun, in the order of their turns.
+    /// Every write that was started, in schedule order.
     pub writes: Vec<Write>,
     /// Every delivery of a watch, in the order of arrival.
     pub deliveries: Vec<Delivery>,
-    /// Every end of a watch's connection, in order.
+    /// Every interruption of a watch, in time order.
     pub interruptions: Vec<Interruption>,
-    /// Every call to a register, in the order of their beginnings.
+    /// Every call to a register, sorted by start time.
     pub calls: Vec<Call>,
-    /// Every list of the registers that was answered, in the order of their beginnings.
+    /// Every completed list of the registers, sorted by start time.
     pub lists: Vec<Listing>,
-    /// What a quorum read after healing showed; none if it could not be done.
+    /// The result of a quorum read after healing. `None` if the read failed.
     pub stored: Option<Vec<Stored>>,
-    /// What etcd itself held then: what a quorum said, and what each member had at the same revision. Empty if it could
-    /// not be read.
+    /// The contents of etcd at that time: a quorum read, and each member's local data at the same revision. Empty if
+    /// etcd could not be read.
     pub kept: Vec<Kept>,
 }
 
-/// What of the load an API server had when it began.
+/// One API server's share of the connections when the load started.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Covered {
-    /// Its node; also the name of the watch that began on it, wherever it went on.
+    /// The server's node. This also names the watch that started on the server, even after it reconnects elsewhere.
     pub server: String,
-    /// How many kept connections ended at it.
+    /// The number of persistent connections to the server.
     pub kept: usize,
-    /// Whether a watch began on it.
+    /// Whether a watch started on the server.
     pub watched: bool,
 }
 
-/// One write: a `POST` of a `ConfigMap` with a name that no other write has.
+/// One write: a `POST` of a `ConfigMap` with a unique name.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Write {
     /// The `ConfigMap`'s name.
     pub name: String,
-    /// What it holds.
+    /// The `ConfigMap`'s content.
     pub content: String,
-    /// When the write began.
+    /// When the write started.
     #[serde(rename = "start_us")]
     pub start: Moment,
-    /// When its fate was known to the client.
+    /// When the client got the response or gave up.
     #[serde(rename = "end_us")]
     pub end: Moment,
-    /// Its fate, as far as the client knows.
+    /// The outcome, as far as the client knows.
     pub fate: Fate,
 }
 
-/// What a client knows of its write.
+/// The outcome of a write, as far as the client knows.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Fate {
-    /// The API server said that it is stored, at this resource version.
+    /// The API server confirmed the write, at this resource version.
     Acknowledged(u64),
-    /// It is certain that it was not stored: the API server refused it, or nothing was ever sent.
+    /// The write was certainly not stored: the API server rejected it, or it was never sent.
     Rejected(String),
-    /// It may or may not have been stored: no answer, or one that leaves it open.
+    /// The write may or may not have been stored: there was no response, or an inconclusive one.
     Indeterminate(String),
 }
 
-/// Says what a client knows of a write from the answer that it got.
+/// Classifies a write by its response.
 ///
-/// A status of 400 to 499 is a refusal, except for 408 and 409: the first is a timeout, and the second means, for a name
-/// that is used once, that a layer below repeated the request. Nothing sent is a refusal too. Everything else may
-/// have been stored.
+/// A 4xx status is a rejection, except for 408 and 409. The first is a timeout. The second means that a lower layer
+/// repeated the request, because each name is used only once. A request that was never sent also counts as rejected.
+/// Any other failed write may have been stored.
 pub fn fate(outcome: Outcome, version: Option<u64>) -> Fate {
     match (outcome, version) {
         (Outcome::Good, Some(version)) => Fate::Acknowledged(version),
@@ -87,58 +87,58 @@ pub fn fate(outcome: Outcome, version: Option<u64>) -> Fate {
     }
 }
 
-/// Something that a watch delivered.
+/// An object that a watch delivered.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Delivery {
-    /// Which watch, by the API server that it began on.
+    /// The watch, named after the API server that it started on.
     pub watch: String,
-    /// When it arrived.
+    /// When the object arrived.
     #[serde(rename = "at_us")]
     pub at: Moment,
-    /// How it arrived.
+    /// The kind of event that carried the object.
     pub how: How,
     /// The `ConfigMap`'s name.
     pub name: String,
     /// Its resource version.
     pub version: u64,
-    /// What it holds.
+    /// The `ConfigMap`'s content.
     pub content: String,
 }
 
-/// How something reached the watcher.
+/// How an object reached the watcher.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum How {
-    /// As the watch's event that it was added.
+    /// In an `ADDED` event.
     Added,
-    /// As the watch's event that it was changed. Nobody changes what was written.
+    /// In a `MODIFIED` event. The load never modifies a write.
     Modified,
-    /// As the watch's event that it was deleted. Nobody deletes what was written.
+    /// In a `DELETED` event. The load never deletes a write.
     Deleted,
-    /// In a list, because the API server no longer knew the watcher's place (410 Gone).
+    /// In a list, because the watch's resource version had expired (410 Gone).
     Relisted,
 }
 
-/// The end of a watch's connection.
+/// The loss of a watch's connection.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Interruption {
-    /// Which watch, by the API server that it began on.
+    /// The watch, named after the API server that it started on.
     pub watch: String,
-    /// When it was noticed.
+    /// When the watcher noticed the loss.
     #[serde(rename = "at_us")]
     pub at: Moment,
-    /// When the next connection was accepted; none if none was.
+    /// When the watch was established again. `None` if it never was.
     #[serde(rename = "resumed_us")]
     pub resumed: Option<Moment>,
-    /// From which resource version it went on.
+    /// The resource version from which the watch resumed.
     pub from: u64,
-    /// Why it ended.
+    /// Why the connection ended.
     pub why: String,
 }
 
-/// A `ConfigMap` as the quorum read, or a list, showed it.
+/// A `ConfigMap` as returned by the quorum read or by a list.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Stored {
@@ -146,19 +146,19 @@ pub struct Stored {
     pub name: String,
     /// Its resource version.
     pub version: u64,
-    /// What it holds.
+    /// Its content.
     pub content: String,
 }
 
-/// What etcd held of the load's namespace.
+/// The keys that etcd held in the load's namespace.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Kept {
-    /// The node of the member that was asked for what it has itself; none for what a quorum agreed on.
+    /// The node of the member whose local data was read. `None` for a quorum read.
     pub member: Option<String>,
     /// The revision that was read.
     pub revision: u64,
-    /// The names, and the revision that wrote each last, which is its resource version.
+    /// Each object's name and the revision of its last write, which equals its resource version.
     pub keys: BTreeMap<String, u64>,
 }
 
@@ -166,25 +166,25 @@ pub struct Kept {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "record", rename_all = "snake_case")]
 pub enum Line {
-    /// What of the load an API server had when it began.
+    /// An API server's share of the connections when the load started.
     Covered(Covered),
     /// A write.
     Write(Write),
     /// A delivery of a watch.
     Delivery(Delivery),
-    /// The end of a watch's connection.
+    /// The loss of a watch's connection.
     Interruption(Interruption),
     /// A call to a register.
     Call(Call),
     /// A list of the registers.
     List(Listing),
-    /// A `ConfigMap` that the quorum read showed.
+    /// A `ConfigMap` that the quorum read returned.
     Stored(Stored),
-    /// What etcd held.
+    /// The keys that etcd held.
     Kept(Kept),
-    /// The quorum read was done; what it showed stands in the `stored` lines.
+    /// Marks that the quorum read succeeded. Its results are the `stored` lines.
     Read {
-        /// How many there are.
+        /// The number of `stored` lines.
         count: usize,
     },
 }
@@ -212,7 +212,7 @@ impl History {
             .chain(self.kept.iter().cloned().map(Line::Kept))
     }
 
-    /// Puts a line of `history.jsonl` back.
+    /// Adds a line that was read from `history.jsonl`.
     pub fn add(&mut self, line: Line) {
         match line {
             Line::Covered(covered) => self.covered.push(covered),

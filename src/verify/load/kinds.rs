@@ -1,4 +1,4 @@
-//! What a sample of each kind does.
+//! The request that each kind of probe sends, and the connection pools that the probes use.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
@@ -13,64 +13,65 @@ use crate::connection::{Answer, Connection, Failure, request};
 use crate::endpoint::Endpoint;
 use crate::sample::Outcome;
 
-/// How many connections for every API server each kind of client keeps, and one for a watch.
+/// The number of connections to open per API server: `KEPT` for each of the four pools, and one for a watch.
 pub(crate) const FOR_EACH: usize = 4 * KEPT + 1;
 
-/// How many connections for every API server reused connections, reads, writes and registers go round on, each kind for itself: some
-/// of them end at the server that will be lost, whichever it is.
+/// The number of connections per API server in each pool (reused connections, reads, writes and registers). Every pool
+/// thus has connections to whichever server the fault hits.
 const KEPT: usize = 2;
 
-/// What clients ask on a kept connection. As an API server ends it says no to those who would come, load balancers above all, and goes on
-/// serving who is there: its word for that is left out.
+/// The path that clients request on a persistent connection. An API server that is shutting down fails `/readyz` to
+/// turn load balancers away, but still serves existing connections, so the `shutdown` check is excluded.
 const SERVES: &str = "/readyz?exclude=shutdown";
 
-/// What the API server shows that has a request. It is told before there is an answer, so that it is known also of what has none.
+/// The certificate of the API server that handles a request. It is set before the response arrives, so that unanswered
+/// requests can be attributed too.
 pub(crate) type Shown = Cell<Option<CertificateDer<'static>>>;
 
-/// The clients, as they live on the probes' thread.
+/// The state of the clients, owned by the probes' thread.
 pub(crate) struct Clients {
     pub(crate) endpoint: Endpoint,
     /// `/api/v1/namespaces/NAMESPACE/configmaps`
     pub(crate) collection: String,
-    /// Begins the content of every write.
+    /// The prefix of every write's content.
     pub(crate) run: String,
     reused: Pool,
     readers: Pool,
     writers: Pool,
-    /// The newest acknowledged write: what a linearizable read must find.
+    /// The newest acknowledged write, which a linearizable read must find.
     newest: RefCell<String>,
 }
 
-/// The fields of a `ConfigMap` that count here.
+/// The fields of a `ConfigMap` that the load uses.
 #[derive(Debug, Deserialize)]
 pub struct Object {
-    /// Who it is.
+    /// The object's metadata.
     #[serde(default)]
     pub metadata: Metadata,
-    /// What it holds.
+    /// The object's data.
     #[serde(default)]
     pub data: Data,
-    /// Only in the error object that ends a watch.
+    /// The status code. Set only in the error object that ends a watch.
     #[serde(default)]
     pub code: u16,
 }
 
-/// What an object says of itself.
+/// The metadata of an object or a list.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Metadata {
-    /// Its name.
+    /// The object's name.
     #[serde(default)]
     pub name: String,
-    /// Its resource version; a number in quotes.
+    /// The resource version: a number in a string.
     #[serde(default)]
     pub resource_version: String,
-    /// Where a list that was cut goes on; empty at its end.
+    /// The continue token of a paginated list. Empty on the last page.
     #[serde(default, rename = "continue")]
     pub next: String,
 }
 
-/// What a `ConfigMap` of the load holds.
+/// The data of a `ConfigMap` that the load wrote.
 #[derive(Debug, Default, Deserialize)]
 pub struct Data {
     /// The content that the load wrote.
@@ -79,15 +80,15 @@ pub struct Data {
 }
 
 impl Object {
-    /// Returns the resource version; none if it is no number (Kubernetes promises one since 1.35).
+    /// Returns the resource version, or `None` if it is not a number (Kubernetes guarantees a number since 1.35).
     pub fn version(&self) -> Option<u64> {
         self.metadata.resource_version.parse().ok()
     }
 }
 
 impl Clients {
-    /// `anchor` is a `ConfigMap` that exists: what reads ask for until the first write is acknowledged.
-    /// `kept` are open connections, by the servers that they end at.
+    /// Creates the clients. `anchor` is an existing `ConfigMap`, which reads request until the first write is
+    /// acknowledged. `kept` holds open connections by server name.
     pub(crate) fn new(
         endpoint: Endpoint,
         namespace: &str,
@@ -108,23 +109,24 @@ impl Clients {
         }
     }
 
-    /// A new connection and a full handshake, `GET /readyz`.
+    /// Sends `GET /readyz` on a new connection, with a full handshake.
     pub(crate) async fn new_connection(&self, shown: &Shown) -> Outcome {
         let ready = || request(Method::GET, "/readyz", Vec::new());
         let (answer, _) = exchange(&self.endpoint, None, ready, shown).await;
         verdict(answer, 200)
     }
 
-    /// Whether it is served on a kept connection. Connections take turns, so that samples stay independent of each other: on
-    /// a single one each would wait for all before it, and one slow answer would spoil a second of samples.
+    /// Checks readiness on a persistent connection. The pool rotates its connections to keep samples independent: on a
+    /// single connection each request would wait for all earlier ones, and one slow response would spoil a second of
+    /// samples.
     pub(crate) async fn reused_connection(&self, shown: &Shown) -> Outcome {
         let ready = || request(Method::GET, SERVES, Vec::new());
         let answer = self.reused.ask(&self.endpoint, ready, shown).await;
         verdict(answer, 200)
     }
 
-    /// A linearizable read of the newest acknowledged write: without a resource version the API server asks etcd's
-    /// quorum.
+    /// Reads the newest acknowledged write. The request has no resource version, so the API server does a linearizable
+    /// read from etcd.
     pub(crate) async fn read(&self, shown: &Shown) -> Outcome {
         let path = format!("{}/{}", self.collection, self.newest.borrow());
         let read = || request(Method::GET, &path, Vec::new());
@@ -132,7 +134,7 @@ impl Clients {
         verdict(answer, 200)
     }
 
-    /// Creates a `ConfigMap`; returns its resource version too if that was acknowledged.
+    /// Creates a `ConfigMap`. Returns the outcome and, if the write was acknowledged, its resource version.
     pub(crate) async fn write(
         &self,
         name: &str,
@@ -159,7 +161,7 @@ impl Clients {
         }
     }
 
-    /// Notes that a write was acknowledged. Names grow, so the newest is the largest.
+    /// Records an acknowledged write. Names increase, so the newest write has the largest name.
     pub(crate) fn acknowledged(&self, name: &str) {
         let mut newest = self.newest.borrow_mut();
         if !newest.starts_with("w-") || newest.as_str() < name {
@@ -176,16 +178,17 @@ fn verdict(answer: Result<Answer, Outcome>, expected: u16) -> Outcome {
     }
 }
 
-/// Connections that take turns: whoever waited longest goes next. A request that hangs keeps only its own connection.
+/// A round-robin pool of connections: the one that has been idle longest goes next. A hanging request blocks only its
+/// own connection.
 ///
-/// One that has ended keeps its place in the round, and is made again when that comes. So all that ended unnoticed are found out within one
-/// round: what takes longer would count as the cluster's outage.
+/// A closed connection keeps its slot and is reopened when its turn comes. All silently broken connections are
+/// therefore found within one round. Any further delay would count as an outage of the cluster.
 pub(crate) struct Pool {
     idle: RefCell<VecDeque<Option<Connection>>>,
 }
 
 impl Pool {
-    /// Takes its share of open connections, server by server in turn.
+    /// Takes one pool's share of the open connections, alternating between the servers.
     pub(crate) fn of(open: &mut BTreeMap<String, Vec<Connection>>) -> Self {
         let turns = (0..KEPT).flat_map(|_| {
             let next = open.values_mut().filter_map(Vec::pop);
@@ -198,7 +201,7 @@ impl Pool {
         }
     }
 
-    /// As [`Self::ask`], for whom it does not matter which server it is.
+    /// Like [`Self::ask`], for callers that do not need to know which server responded.
     pub(crate) async fn exchange(
         &self,
         endpoint: &Endpoint,
@@ -226,7 +229,8 @@ impl Pool {
     }
 }
 
-/// A place in the round, which goes to its end with what is left of its connection, also when its sample is given up.
+/// A slot taken from the pool. On drop it returns to the back of the queue, with its connection if that is still
+/// usable. This also happens when the sample times out.
 struct Turn<'a> {
     pool: &'a Pool,
     left: Option<Connection>,
@@ -238,8 +242,8 @@ impl Drop for Turn<'_> {
     }
 }
 
-/// Sends a request on `kept`, or on a new connection if there is none or it ended before the request left. Returns the
-/// connection if it can be used again.
+/// Sends a request on `kept`, or on a new connection if `kept` is missing or closed before the request was sent. Also
+/// returns the connection if it can be reused.
 async fn exchange(
     endpoint: &Endpoint,
     kept: Option<Connection>,

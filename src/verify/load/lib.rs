@@ -1,8 +1,9 @@
-//! The load of a verification: clients of five kinds, open loop, on a thread of their own, from outside the cluster.
+//! The load that a verification puts on a cluster: five kinds of open-loop clients, which run on their own thread
+//! outside the cluster.
 //!
-//! A crate of its own so that it alone is optimised in every build: it shares the processors with the cluster that it
-//! measures. [`Probes::start`] takes an [`Order`] and runs until [`Probes::stop`], which returns the [`Recording`]:
-//! [`Sample`]s, and the [`Write`]s and [`Delivery`]s of the history. Everything is timed by one [`Clock`].
+//! This is a separate crate so that it is optimised in every build, because it shares the processors with the cluster
+//! that it measures. [`Probes::start`] takes an [`Order`] and runs until [`Probes::stop`], which returns the
+//! [`Recording`]: the [`Sample`]s, and the history's [`Write`]s and [`Delivery`]s. One [`Clock`] times everything.
 
 pub mod clock;
 mod connection;

@@ -1,26 +1,27 @@
-//! How much is asked.
+//! The request rate and timeout of the load.
 
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-/// How much is asked of the cluster while it is watched.
+/// The request rate and timeout of the probes during a run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
 pub struct Load {
-    /// Samples a second of each probe. 20 resolves 50 ms; all probes together then cost under 5 % of a core.
+    /// Samples per second for each probe. 20 gives a resolution of 50 ms, and all probes together then use under 5 % of
+    /// a core.
     pub rate_hz: u32,
-    /// After how many milliseconds a client gives up; 10 000 is what many HTTP clients take.
+    /// The client timeout in milliseconds. Many HTTP clients use 10 000.
     pub timeout_ms: u32,
 }
 
 impl Load {
-    /// Returns the time from one sample of a probe to its next.
+    /// Returns the interval between two samples of a probe.
     pub fn period(self) -> Duration {
         Duration::from_secs(1) / self.rate_hz.max(1)
     }
 
-    /// Returns after how long a client gives up.
+    /// Returns the client timeout.
     pub fn timeout(self) -> Duration {
         Duration::from_millis(self.timeout_ms.into())
     }

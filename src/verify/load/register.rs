@@ -1,5 +1,5 @@
-//! Registers: a few `ConfigMaps` that several clients read and change at the same time, through different API servers. What each
-//! call was answered is kept, and must have an order that explains all of it. Lists of them are kept too.
+//! Registers: a few `ConfigMaps` that several clients read and change concurrently, through different API servers.
+//! Every call and every list is recorded with its response, so that the history can be checked for linearizability.
 
 mod list;
 
@@ -23,21 +23,22 @@ use crate::sample::Outcome;
 
 pub use list::Listing;
 
-/// How many registers there are: a history is checked register by register, and needs less time the shorter each is.
+/// The number of registers. Each is checked separately, and shorter histories are faster to check.
 const REGISTERS: u32 = 3;
 
-/// How many clients go to the same register at the same moment. Each has one call at a time, so that a long outage leaves few calls
-/// of which nobody knows whether they happened.
+/// The number of clients that call the same register at once. Each has at most one call in flight, so a long outage
+/// leaves few calls with an unknown outcome.
 const CLIENTS: u32 = 3;
 
-/// A turn of all clients comes once in so many periods of the load, which makes half a call for every sample of a probe.
+/// The number of load periods between two turns of the clients. This gives half a call per sample of a probe.
 const PERIODS: u32 = 6;
 
-/// One question in so many is a list of all registers, in turn of the newest state and of any. It has no factor in common with the other numbers
-/// here, so that every client lists, and still comes to every register with every question.
+/// One request in this many lists all registers, alternating between the newest state and any state. The number is
+/// coprime with the other constants here, so every client lists and still sends every kind of request to every
+/// register.
 const LISTS: u32 = 7;
 
-/// What the clients ask in turn: as many as is needed for every one of them to come to every register with every question.
+/// The cycle of requests. Its length makes every client send every kind of request to every register.
 const ASKS: [Kind; 11] = [
     Kind::Create,
     Kind::Read,
@@ -61,7 +62,7 @@ enum Kind {
     Delete,
 }
 
-/// What a register is called.
+/// Returns the name of a register's `ConfigMap`.
 fn name(number: u32) -> String {
     format!("r-{number}")
 }
@@ -72,56 +73,56 @@ fn name(number: u32) -> String {
 pub struct Call {
     /// The `ConfigMap`'s name.
     pub register: String,
-    /// Which client.
+    /// The client's number.
     pub client: u32,
-    /// When it began.
+    /// When the call started.
     #[serde(rename = "start_us")]
     pub start: Moment,
-    /// When the client had its answer, or gave up.
+    /// When the client got the response or gave up.
     #[serde(rename = "end_us")]
     pub end: Moment,
-    /// What was asked.
+    /// The request.
     pub ask: Ask,
-    /// What was answered.
+    /// The response.
     pub answer: Answer,
 }
 
-/// What a client asks of a register. Every value is written once.
+/// A request to a register. Every value is written only once.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Ask {
-    /// What it holds, of etcd's quorum.
+    /// Read the value with a quorum read.
     Read,
-    /// Make it, with this value.
+    /// Create the register with this value.
     Create(u64),
-    /// Write this value, whatever it holds.
+    /// Write this value unconditionally.
     Write(u64),
-    /// Write a value if it still is as it was when it held another.
+    /// Compare and swap: write only if the register is unchanged since it held `from`.
     Swap {
-        /// What it held.
+        /// The value that the client last saw.
         from: u64,
-        /// What it is to hold.
+        /// The new value.
         to: u64,
     },
-    /// Delete it.
+    /// Delete the register.
     Delete,
 }
 
-/// What a register answered.
+/// The response to a call.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Answer {
-    /// It holds this value. One that the load never wrote is [`u64::MAX`].
+    /// The register holds this value. A value that the load never wrote is recorded as [`u64::MAX`].
     Holds(u64),
-    /// It was done.
+    /// The change was applied.
     Done,
-    /// There is no such object.
+    /// The register does not exist.
     Absent,
-    /// Conflict: it is there already, or no longer as it was.
+    /// The register already exists (create), or has changed (swap).
     Conflict,
-    /// It was not done: refused for another reason, or never sent.
+    /// The call had no effect: it was rejected for another reason, or never sent.
     Rejected(String),
-    /// It may or may not have been done.
+    /// The call may or may not have taken effect.
     Indeterminate(String),
 }
 
@@ -150,7 +151,7 @@ impl fmt::Display for Call {
     }
 }
 
-/// The clients of the registers, as they live on the probes' thread.
+/// The state of the registers' clients, owned by the probes' thread.
 pub(crate) struct Registers {
     endpoint: Endpoint,
     collection: String,
@@ -160,7 +161,7 @@ pub(crate) struct Registers {
     timeout: Duration,
     /// The last value that was written.
     value: Cell<u64>,
-    /// What each register was seen to hold last, and at which resource version.
+    /// The last value and resource version seen for each register.
     known: RefCell<BTreeMap<String, (u64, String)>>,
     busy: [Cell<bool>; CLIENTS as usize],
     calls: RefCell<Vec<Call>>,
@@ -184,21 +185,21 @@ impl Registers {
         }
     }
 
-    /// Returns the recorded calls, in the order of their beginnings.
+    /// Returns the recorded calls, sorted by start time.
     pub(crate) fn calls(&self) -> Vec<Call> {
         let mut calls = self.calls.take();
         calls.sort_by_key(|call| (call.start, call.client));
         calls
     }
 
-    /// Returns the recorded lists, in the order of their beginnings.
+    /// Returns the recorded lists, sorted by start time.
     pub(crate) fn lists(&self) -> Vec<Listing> {
         let mut lists = self.lists.take();
         lists.sort_by_key(|list| (list.start, list.client));
         lists
     }
 
-    /// Lets the clients ask for ever: in a turn all that have their answer go to the same register.
+    /// Runs the clients until the future is dropped. In each turn, all idle clients call the same register.
     pub(crate) async fn turns(
         self: &Rc<Self>,
         began: Moment,
@@ -214,7 +215,7 @@ impl Registers {
         }
     }
 
-    /// One question of one client.
+    /// Sends a client's request for this turn: a list or a call.
     async fn ask(self: Rc<Self>, turn: u32, client: u32) {
         self.busy[client as usize].set(true);
         let number = turn * CLIENTS + client;
@@ -227,7 +228,7 @@ impl Registers {
         self.busy[client as usize].set(false);
     }
 
-    /// One call of one client.
+    /// Sends one call and records it.
     async fn call(&self, register: String, client: u32, kind: Kind) {
         let (ask, version) = self.question(kind, &register);
         let start = self.clock.now();
@@ -244,7 +245,8 @@ impl Registers {
         });
     }
 
-    /// Puts values into a question, and the resource version that a swap depends on. What was never seen is read first.
+    /// Builds a request with fresh values, and returns the resource version that a swap depends on. A swap of a
+    /// register that was never seen becomes a read.
     fn question(&self, kind: Kind, register: &str) -> (Ask, Option<String>) {
         let fresh = || {
             self.value.set(self.value.get() + 1);

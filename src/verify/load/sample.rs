@@ -1,4 +1,4 @@
-//! One request of one probe, and how it went.
+//! Samples: one request of one probe, with its timing and outcome.
 
 use std::fmt;
 use std::str::FromStr;
@@ -17,18 +17,18 @@ pub const SLOW: Duration = Duration::from_secs(1);
 pub enum Probe {
     /// A new TCP connection and a full TLS handshake, then `GET /readyz`.
     NewConnection,
-    /// `GET /readyz` on a kept connection, but for whether the API server is about to end.
+    /// `GET /readyz` on a persistent connection, without the API server's `shutdown` check.
     ReusedConnection,
     /// A linearizable `GET` of the newest acknowledged write.
     Read,
-    /// `POST` of a `ConfigMap` with a name of its own.
+    /// A `POST` of a `ConfigMap` with a unique name.
     Write,
     /// A watch of those `ConfigMaps`: one sample for each acknowledged write, from its acknowledgement to its delivery.
     Watch,
 }
 
 impl Probe {
-    /// Every kind, in the order of reports.
+    /// All kinds, in the order in which reports show them.
     pub const ALL: [Self; 5] = [
         Self::NewConnection,
         Self::ReusedConnection,
@@ -37,7 +37,7 @@ impl Probe {
         Self::Watch,
     ];
 
-    /// Returns the kind's name for people, in the plural.
+    /// Returns the probe's display name.
     pub fn title(self) -> &'static str {
         match self {
             Self::NewConnection => "new connections",
@@ -53,24 +53,24 @@ impl Probe {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub enum Outcome {
-    /// The expected answer came. (Whether it came in time is [`Sample::bad`]'s matter.)
+    /// The expected response arrived. [`Sample::bad`] checks whether it arrived in time.
     Good,
-    /// The TCP connection was not made. Nothing was sent.
+    /// The TCP connection failed. Nothing was sent.
     Connect,
     /// The TLS handshake failed. No request was sent.
     Tls,
-    /// The connection ended before the answer was whole.
+    /// The connection closed before the response was complete.
     Closed,
-    /// No answer within the client's timeout.
+    /// No response arrived within the client's timeout.
     Timeout,
-    /// An answer with another status than the expected one.
+    /// The response had an unexpected status.
     Status(u16),
-    /// An answer with the expected status and a body that makes no sense.
+    /// The response had the expected status but an invalid body.
     Body,
 }
 
 impl Outcome {
-    /// Whether it is certain that no request reached the API server.
+    /// Returns true if the request certainly did not reach the API server.
     pub fn unsent(self) -> bool {
         matches!(self, Self::Connect | Self::Tls)
     }
@@ -90,7 +90,7 @@ impl fmt::Display for Outcome {
     }
 }
 
-/// A word that is no outcome.
+/// The error for a string that names no outcome.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("`{0}` is no outcome of a sample")]
 pub struct UnknownOutcome(String);
@@ -131,37 +131,38 @@ impl From<Outcome> for String {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Sample {
-    /// Which kind of client.
+    /// The probe that sent the request.
     pub probe: Probe,
-    /// When its turn was.
+    /// When the request was due.
     #[serde(rename = "scheduled_us")]
     pub scheduled: Moment,
-    /// When it really began; later than `scheduled` when this machine was busy.
+    /// When the request started. This is later than `scheduled` if this machine was busy.
     #[serde(rename = "start_us")]
     pub start: Moment,
-    /// When its outcome was known.
+    /// When the outcome was known.
     #[serde(rename = "end_us")]
     pub end: Moment,
-    /// How it ended.
+    /// How the request ended.
     pub outcome: Outcome,
-    /// The API server that had it, by its place in [`History::covered`](crate::History::covered); none where that was not seen.
+    /// The API server that handled the request, as an index into [`History::covered`](crate::History::covered). `None`
+    /// if unknown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub server: Option<usize>,
 }
 
 impl Sample {
-    /// Returns how long it took from its turn on: a client that could not begin in time waited too, and a tester that
-    /// stood still does not hide what it missed.
+    /// Returns the time from `scheduled` to `end`. A late start counts as waiting, so a stalled load generator cannot
+    /// hide the requests that it missed.
     pub fn latency(&self) -> Duration {
         self.end.since(self.scheduled)
     }
 
-    /// Whether it succeeded, but too late.
+    /// Returns true if the request succeeded but took over a second.
     pub fn slow(&self) -> bool {
         self.outcome == Outcome::Good && self.latency() > SLOW
     }
 
-    /// Whether it failed or took over a second.
+    /// Returns true if the request failed or took over a second.
     pub fn bad(&self) -> bool {
         self.outcome != Outcome::Good || self.latency() > SLOW
     }

@@ -1,4 +1,4 @@
-//! The thread that the probes live on.
+//! The thread that runs the probes and records their results.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -28,7 +28,7 @@ use crate::register::Registers;
 use crate::sample::{Outcome, Probe, Sample};
 use crate::watcher::Watcher;
 
-/// The probes that have a schedule; the watches follow the writes.
+/// The probes that run on a schedule. The watch samples are derived from the writes.
 const SCHEDULED: [Probe; 4] = [
     Probe::NewConnection,
     Probe::ReusedConnection,
@@ -36,75 +36,76 @@ const SCHEDULED: [Probe; 4] = [
     Probe::Write,
 ];
 
-/// How long the watches are waited for after the last write, beside the time in which one notices that it is broken: well over the second after
-/// which a delivery is bad.
+/// How long to wait for the watches after the last write, on top of the time that a watch needs to detect a broken
+/// connection. This is well over the one second after which a delivery counts as bad.
 const DRAIN: Duration = Duration::from_secs(5);
 
-/// What to do.
+/// The parameters of the load.
 pub struct Order {
-    /// Where requests go.
+    /// The endpoint that requests go to.
     pub endpoint: Endpoint,
-    /// The API servers behind it.
+    /// The API servers behind the endpoint.
     pub servers: Vec<Server>,
-    /// Where the writes go.
+    /// The namespace for the writes.
     pub namespace: String,
-    /// A `ConfigMap` there that exists.
+    /// The name of an existing `ConfigMap` in that namespace.
     pub anchor: String,
-    /// The resource version from which the watches begin.
+    /// The resource version at which the watches start.
     pub from: u64,
-    /// Begins the content of every write.
+    /// The prefix of every write's content.
     pub run: String,
-    /// How much is asked.
+    /// The request rate and timeout.
     pub load: Load,
-    /// What everything is timed by.
+    /// The run's clock.
     pub clock: Clock,
-    /// The load ends by itself after this long, whatever becomes of the run.
+    /// The load stops after this long, even if the run never stops it.
     pub longest: Duration,
 }
 
 /// What the probes recorded.
 #[derive(Debug, Default)]
 pub struct Recording {
-    /// Every sample, in the order of their turns.
+    /// Every sample, in schedule order.
     pub samples: Vec<Sample>,
-    /// The history, without what the cluster held in the end.
+    /// The history, without the final contents of the cluster.
     pub history: History,
     /// When the load began.
     pub began: Moment,
-    /// When the last sample had begun.
+    /// When the load stopped sending new requests.
     pub ended: Moment,
-    /// Processor time of the thread over the time of the run.
+    /// The thread's CPU time divided by the duration of the run.
     pub cpu_share: f64,
 }
 
-/// Why the probes do not run.
+/// Why the probes could not run.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ProbesError {
-    /// The thread or its runtime could not be made.
+    /// The thread or its runtime could not be created.
     #[error("cannot start the probes' thread")]
     Thread(#[source] io::Error),
     /// The thread could not enter the lab's network.
     #[error("the probes cannot enter the lab's network")]
     Network(#[source] Box<dyn std::error::Error + Send + Sync>),
-    /// The thread is gone.
+    /// The thread ended unexpectedly.
     #[error("the probes' thread died")]
     Died,
 }
 
-/// Running probes. Dropping them ends the load and forgets what was recorded.
+/// A handle to the running probes. Dropping it stops the load and discards the recording.
 pub struct Probes {
     thread: Option<JoinHandle<Recording>>,
     stop: CancellationToken,
     counts: Arc<Counts>,
 }
 
-/// Good and bad samples of each scheduled probe until now, for whoever watches from outside.
+/// Running totals of good and bad samples for each scheduled probe, readable from other threads.
 #[derive(Debug, Default)]
 struct Counts([(AtomicU64, AtomicU64); SCHEDULED.len()]);
 
 impl Probes {
-    /// Starts the load from a thread that `enter` has put into the right network; returns when it flows.
+    /// Starts the load on a new thread, which first calls `enter` to join the right network namespace. Returns once the
+    /// load is running.
     pub async fn start<E>(
         order: Order,
         enter: impl FnOnce() -> Result<(), E> + Send + 'static,
@@ -148,7 +149,7 @@ impl Probes {
         })
     }
 
-    /// Returns how many samples of each probe that has a schedule were good and bad until now.
+    /// Returns the numbers of good and bad samples so far for each scheduled probe.
     pub fn counts(&self) -> BTreeMap<Probe, (u64, u64)> {
         let load = |count: &AtomicU64| count.load(Ordering::Relaxed);
         let counts = SCHEDULED.into_iter().zip(&self.counts.0);
@@ -157,8 +158,8 @@ impl Probes {
             .collect()
     }
 
-    /// Ends the load and returns what was recorded, when the last sample is answered or given up and the watches had their
-    /// time to deliver.
+    /// Stops the load and returns the recording. Waits until the last sample has completed or timed out, and the
+    /// watches have had time to deliver.
     pub async fn stop(mut self) -> Result<Recording, ProbesError> {
         self.stop.cancel();
         let thread = self.thread.take().ok_or(ProbesError::Died)?;
@@ -175,7 +176,7 @@ impl Drop for Probes {
     }
 }
 
-/// Everything that the tasks of the thread share.
+/// The state that the thread's tasks share.
 struct Shared {
     clients: Clients,
     known: Known,
@@ -245,7 +246,7 @@ async fn work(
     let busy = cpu_time();
     let tracker = TaskTracker::new();
     let schedules = SCHEDULED.into_iter().enumerate().map(|(index, probe)| {
-        // Probes begin evenly spread over the period, so that they do not wait for one another.
+        // Stagger the probes evenly over the period, so that they do not delay each other.
         let first = began.after(load.period() * index as u32 / SCHEDULED.len() as u32);
         schedule(&shared, &tracker, probe, first, order.longest)
     });
@@ -292,7 +293,7 @@ async fn work(
     recording
 }
 
-/// What of the open connections each server gets: one for a watch first, the others are kept.
+/// Counts each server's open connections: the first is for a watch, the rest are for the pools.
 fn covered(servers: &[Server], open: &BTreeMap<String, Vec<Connection>>) -> Vec<Covered> {
     let counted = servers.iter().map(|server| {
         let open = open.get(&server.name).map_or(0, Vec::len);
@@ -305,7 +306,7 @@ fn covered(servers: &[Server], open: &BTreeMap<String, Vec<Connection>>) -> Vec<
     counted.collect()
 }
 
-/// Begins a sample at each of its turns, whether or not earlier ones have ended.
+/// Starts a sample at every scheduled time, whether or not earlier samples have completed.
 async fn schedule(
     shared: &Rc<Shared>,
     tracker: &TaskTracker,
@@ -374,7 +375,7 @@ impl Shared {
     }
 }
 
-/// Waits until every watch has delivered every acknowledged write, or long enough.
+/// Waits until every watch has delivered every acknowledged write, or the timeout expires.
 async fn drain<T>(shared: &Shared, watches: &[(Rc<Watcher>, T)]) {
     let complete = async {
         let names: Vec<String> = {
@@ -394,10 +395,10 @@ async fn drain<T>(shared: &Shared, watches: &[(Rc<Watcher>, T)]) {
     let _ = tokio::time::timeout(longest, complete).await;
 }
 
-/// Lets the calling thread run before everything else: measuring must not wait for what is measured, on the same few
-/// cores; it takes some percent of one. The lowest real-time priority does it; a nice value would not, where every
-/// session is a scheduling group of its own (`CONFIG_SCHED_AUTOGROUP`). Without the right to do so, or without `chrt`
-/// (util-linux), the run is as good, only its samples may start later; that is recorded.
+/// Gives the calling thread the lowest real-time priority, so that the measurement does not wait for the cluster on the
+/// same few cores. The thread uses a few percent of one core. A nice value would have no effect where each session is
+/// its own scheduling group (`CONFIG_SCHED_AUTOGROUP`). Without the privilege or without `chrt` (util-linux) the run is
+/// still valid: samples may start later, and that delay is recorded.
 fn go_first() {
     let thread = rustix::thread::gettid().as_raw_nonzero().to_string();
     let _ = Command::new("chrt")

@@ -1,4 +1,4 @@
-//! The watch: one stream of events, taken up again where it broke off.
+//! The watch client: one stream of events, resumed from the last resource version after an interruption.
 
 use std::cell::RefCell;
 use std::collections::HashSet;
@@ -16,26 +16,26 @@ use crate::history::{Delivery, How, Interruption};
 use crate::kinds::Object;
 use crate::sample::Outcome;
 
-/// Between two attempts to connect: the pace of the other probes.
+/// The delay between two connection attempts. It equals the default period of the other probes.
 const RETRY: Duration = Duration::from_millis(50);
 
-/// The longest line that a watch may send. An event of the load has about 700 bytes.
+/// The longest line accepted from a watch. An event of the load is about 700 bytes.
 const MAX_LINE: usize = 1 << 20;
 
-/// A watcher and what it got so far.
+/// A watch client and the events that it has received.
 pub(crate) struct Watcher {
-    /// The API server that it began on.
+    /// The API server that the watch started on.
     name: String,
     endpoint: Endpoint,
     collection: String,
     clock: Clock,
-    /// A watch that is silent for this long is given up. The load writes many times a second, so silence is death;
-    /// a Kubernetes client finds out by itself after 30 to 45 s of HTTP/2 pings.
+    /// A watch that is silent for this long is reconnected. The load writes many times a second, so silence means a
+    /// dead connection. A Kubernetes client detects this through HTTP/2 pings after 30 to 45 s.
     silence: Duration,
     got: RefCell<Got>,
 }
 
-/// What a watcher got.
+/// The deliveries and interruptions that a watcher has recorded.
 #[derive(Default)]
 pub(crate) struct Got {
     pub(crate) deliveries: Vec<Delivery>,
@@ -46,9 +46,9 @@ pub(crate) struct Got {
 
 /// Why a watch connection ended.
 enum End {
-    /// It broke; the place is kept.
+    /// The connection broke. The watch can resume from its resource version.
     Broken(String),
-    /// The API server no longer knows the place.
+    /// The resource version has expired (410 Gone).
     Gone,
 }
 
@@ -93,7 +93,7 @@ impl Watcher {
         }
     }
 
-    /// Watches until it is dropped, on an open connection at first.
+    /// Watches until the future is dropped, starting on the open connection `first`.
     pub(crate) async fn run(&self, first: Connection) {
         let mut first = Some(first);
         loop {
@@ -112,19 +112,19 @@ impl Watcher {
         }
     }
 
-    /// Whether all of these writes have arrived.
+    /// Returns true if all these writes have been delivered.
     pub(crate) fn has_all(&self, names: &[String]) -> bool {
         let got = self.got.borrow();
         let arrived = arrived(&got.deliveries);
         names.iter().all(|name| arrived.contains(&**name))
     }
 
-    /// Takes what it got.
+    /// Consumes the watcher and returns its records.
     pub(crate) fn into_got(self) -> Got {
         self.got.into_inner()
     }
 
-    /// One connection from its beginning to its end.
+    /// Runs the watch on one connection until that connection ends.
     async fn connection(&self, open: Option<Connection>) -> Result<End, Outcome> {
         let from = self.got.borrow().version;
         let path = format!(
@@ -223,10 +223,10 @@ impl Watcher {
         got.version = got.version.max(version);
     }
 
-    /// Lists everything, delivers what had not come yet, and goes on from the list's version.
+    /// Lists all objects, delivers those that the watch missed, and resumes from the list's resource version.
     async fn relist(&self) {
         let Some(list) = self.list().await else {
-            return; // The next attempt ends in 410 again, and here.
+            return; // The next watch gets 410 again and retries the list.
         };
         let mut missing: Vec<_> = {
             let got = self.got.borrow();
@@ -246,7 +246,7 @@ impl Watcher {
         }
     }
 
-    /// Everything that is there, page by page, as it was at the first.
+    /// Lists all objects page by page, as of the first page's revision.
     async fn list(&self) -> Option<List> {
         let mut all = List::default();
         loop {
@@ -262,7 +262,7 @@ impl Watcher {
         }
     }
 
-    /// Notes that the stream is away; failed attempts to get it back belong to the same interruption.
+    /// Records an interruption. Failed reconnection attempts belong to the same interruption.
     fn interrupted(&self, why: String) {
         let at = self.clock.now();
         let mut got = self.got.borrow_mut();

@@ -1,5 +1,6 @@
-//! The search for an order beside porcupine's (`github.com/anishathalye/porcupine`), on the same histories: 1000 generated ones, and those of
-//! the evidence directories that are named. Ends with an error where the two disagree. Then it searches a history of 100 000 calls.
+//! Compares regent's linearizability checker with porcupine (`github.com/anishathalye/porcupine`) on 1000 generated
+//! histories and on those in the evidence directories given as arguments. Fails if the two disagree. Also measures the
+//! search on one history of 100 000 calls.
 
 #![expect(
     clippy::print_stdout,
@@ -17,7 +18,7 @@ use serde_json::{Value, json};
 
 type Result<T = ()> = std::result::Result<T, Box<dyn Error>>;
 
-/// A register that is created, read, written, swapped and deleted; `regent verify` asks ConfigMaps so.
+/// A register with create, read, write, compare-and-swap and delete, which is how `regent verify` uses ConfigMaps.
 struct Register;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -63,13 +64,13 @@ impl Model for Register {
 
 type History = Vec<Operation<(Ask, Answer)>>;
 
-/// The clients of a run make as many calls in three hours.
+/// The number of calls that a run's clients make in three hours.
 const LONG: u64 = 100_000;
 
-/// What that history may take, in KiB: its calls, and a few times as much for what was tried.
+/// The memory limit for the long history, in KiB: its calls, plus a few times as much for the search's cache.
 const MOST: u64 = 256 << 10;
 
-/// Numbers that are the same each time (Marsaglia's xorshift).
+/// A deterministic pseudo-random generator (Marsaglia's xorshift).
 struct Numbers(u64);
 
 impl Numbers {
@@ -81,8 +82,8 @@ impl Numbers {
     }
 }
 
-/// Eight clients on a real register, each call happening at some moment within it. Unless all is `well`, an answer is lost now and then, and
-/// in every other history one is a lie.
+/// Generates a history of eight clients on a correct register. Each call takes effect at a random instant in its
+/// interval. Unless `well` is set, some responses are lost, and about half of the histories contain false reads.
 fn generated(numbers: &mut Numbers, calls: u64, well: bool) -> History {
     let mut happened: Vec<(u64, u64, u64, Ask)> = Vec::new();
     for client in 0..8 {
@@ -145,7 +146,7 @@ fn generated(numbers: &mut Numbers, calls: u64, well: bool) -> History {
     all.collect()
 }
 
-/// The histories of a run's registers, from its evidence.
+/// Reads the histories of a run's registers from its evidence directory.
 fn recorded(directory: &str) -> Result<Vec<History>> {
     let mut found = std::collections::BTreeMap::<String, History>::new();
     for line in fs::read_to_string(format!("{directory}/history.jsonl"))?.lines() {
@@ -167,7 +168,7 @@ fn recorded(directory: &str) -> Result<Vec<History>> {
             Some("absent") => Answer::Absent,
             Some("conflict") => Answer::Conflict,
             None if answer["holds"].is_u64() => Answer::Holds(number(&answer["holds"])),
-            // It says nothing, or was refused for a reason of its own.
+            // A failed read or a rejected call says nothing about the register.
             _ if ask == Ask::Read || !answer["rejected"].is_null() => continue,
             _ => Answer::Unknown,
         };
@@ -184,7 +185,7 @@ fn recorded(directory: &str) -> Result<Vec<History>> {
     Ok(found.into_values().collect())
 }
 
-/// As main.go reads it.
+/// Formats a history as the JSON line that main.go reads.
 fn line(history: &History) -> String {
     let calls = history.iter().map(|Operation { call, start, end }| {
         let (ask, from, to) = match call.0 {
@@ -206,7 +207,7 @@ fn line(history: &History) -> String {
     Value::from_iter(calls).to_string()
 }
 
-/// The most memory that this process had, in KiB.
+/// Returns the peak memory of this process, in KiB.
 fn peak() -> Result<u64> {
     let status = fs::read_to_string("/proc/self/status")?;
     let peak = status.lines().find_map(|line| line.strip_prefix("VmHWM:"));
@@ -214,7 +215,7 @@ fn peak() -> Result<u64> {
     Ok(peak.ok_or("no VmHWM")?.parse()?)
 }
 
-/// How long the search takes for a long history, and the most memory that this process had until then.
+/// Searches a long history. Returns the seconds taken and the peak memory of this process so far.
 fn long(numbers: &mut Numbers) -> Result<(f64, u64)> {
     let history = generated(numbers, LONG, true);
     let begun = Instant::now();

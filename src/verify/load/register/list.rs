@@ -1,4 +1,5 @@
-//! Lists of the registers: page by page, which different API servers may answer, and which together have to show one moment.
+//! Paginated lists of the registers. Different API servers may serve the pages, but together they must show one
+//! revision.
 
 use std::fmt;
 
@@ -11,30 +12,30 @@ use crate::connection::request;
 use crate::history::Stored;
 use crate::watcher::List;
 
-/// Objects a page: the namespace has two others before the registers, so that these stand on two pages.
+/// The page size. Two other objects sort before the registers, so the registers span two pages.
 const PAGE: u32 = 3;
 
-/// What a client asks for that takes whatever an API server has at hand. With 0 for the version a page would have no limit, and thousands of
-/// other objects would come too.
+/// The query for a list that accepts any state that the API server has cached. With resource version 0 the server would
+/// ignore the limit and also return thousands of other objects.
 const ANY: &str = "&resourceVersion=1&resourceVersionMatch=NotOlderThan";
 
-/// A list of all registers, of one client.
+/// One client's list of all registers.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Listing {
-    /// Which client.
+    /// The client's number.
     pub client: u32,
-    /// When it began.
+    /// When the list started.
     #[serde(rename = "start_us")]
     pub start: Moment,
-    /// When its last page was there.
+    /// When the last page arrived.
     #[serde(rename = "end_us")]
     pub end: Moment,
-    /// Whether the newest state was asked for; else any would do.
+    /// True if the client asked for the newest state, false if it accepted any state.
     pub newest: bool,
-    /// The revision that it shows, as its first page says.
+    /// The list's revision, according to its first page.
     pub revision: u64,
-    /// The registers that there were.
+    /// The registers in the list.
     pub shown: Vec<Stored>,
 }
 
@@ -52,7 +53,7 @@ impl fmt::Display for Listing {
 }
 
 impl Registers {
-    /// One list of one client. What is not answered whole shows nothing, and is not kept.
+    /// Lists the registers and records the result. An incomplete list proves nothing and is discarded.
     pub(super) async fn list(&self, client: u32, newest: bool) {
         let start = self.clock.now();
         let listed = tokio::time::timeout(self.timeout, self.pages(newest)).await;
@@ -68,7 +69,7 @@ impl Registers {
         }
     }
 
-    /// The revision of the first page, and the registers on it and on those that go on from it.
+    /// Fetches pages until all registers are covered. Returns the first page's revision and the registers.
     async fn pages(&self, newest: bool) -> Option<(u64, Vec<Stored>)> {
         let registers = name(0)..=name(REGISTERS - 1);
         let any = if newest { "" } else { ANY };
@@ -83,7 +84,7 @@ impl Registers {
             }
             let List { metadata, items } = serde_json::from_slice(&answer.body).ok()?;
             let revision = *first.get_or_insert(metadata.resource_version.parse().ok()?);
-            // Lists are in the order of names.
+            // Lists are sorted by name.
             let last = items.last();
             let beyond = last.is_some_and(|last| last.metadata.name >= *registers.end());
             for object in items {
