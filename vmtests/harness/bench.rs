@@ -1,7 +1,7 @@
-//! How long `up` and `down` take, step by step: `just bench RUNS`.
+//! Benchmarks each step of `up` and `down`. Run it with `just bench RUNS`.
 //!
-//! `REGENT_RIVAL` may hold a shell command that brings up the same cluster in another way (a script, kind); it is
-//! then timed in turn with regent, since a machine's speed changes from hour to hour.
+//! `REGENT_RIVAL` may hold a shell command that creates the same cluster in another way (a script, kind). Its runs
+//! alternate with regent's, because a machine's speed changes from hour to hour.
 
 use std::error::Error;
 use std::process::Command;
@@ -16,10 +16,10 @@ use regent::infra::lab::Lab;
 use crate::harness::cluster::Cluster;
 use crate::harness::place::Place;
 
-/// A step's name and what it took.
+/// The name and duration of each step.
 type Steps = Vec<(String, Duration)>;
 
-/// Brings the cluster up and down `runs` times and prints a table: a row a step, a column a run, seconds.
+/// Creates and deletes the cluster `runs` times. Prints a table of seconds, with a row per step and a column per run.
 pub fn bench(runs: usize) -> Result<(), Box<dyn Error>> {
     let rival = std::env::var("REGENT_RIVAL").ok();
     let show = Show::start(OutputFormat::choose(false))?;
@@ -39,7 +39,7 @@ pub fn bench(runs: usize) -> Result<(), Box<dyn Error>> {
                     &mut table.last_mut().ok_or("a row was just added")?.1
                 }
             };
-            // A step that the runs before did not have.
+            // Pad the row if earlier runs did not have this step.
             row.resize(run, "-".to_owned());
             row.push(cell);
         }
@@ -101,7 +101,7 @@ fn one_run(place: &Place) -> Result<Vec<(String, String)>, Box<dyn Error>> {
     Ok(rows)
 }
 
-/// The most memory that this process ever had, in KiB: `VmHWM` of proc(5).
+/// Returns the peak memory of this process in KiB (`VmHWM` in proc(5)).
 fn peak_memory() -> Option<u64> {
     let status = std::fs::read_to_string("/proc/self/status").ok()?;
     let line = status

@@ -1,4 +1,4 @@
-//! The cluster that the scenarios share.
+//! A cluster that scenarios drive through the library, with helpers to inject faults and wait for conditions.
 
 use std::error::Error;
 use std::fmt::Display;
@@ -25,17 +25,17 @@ use regent::verify::{self, Ruling, Scenario, Verdict};
 use crate::harness::place::{FILE, Place};
 use crate::harness::retry::Retries;
 
-/// What became of a scenario: a line that says what was seen, or why it went wrong.
+/// A scenario's result: a one-line summary of what it observed, or the reason why it failed.
 pub type Seen = Result<String, Box<dyn Error>>;
 
-/// The running cluster, and what can be done to it.
+/// A handle to a cluster under test.
 pub struct Cluster {
     pub site: Site,
     image: NodeImage,
 }
 
 impl Cluster {
-    /// The cluster of a lab that was entered; nothing of it need run yet.
+    /// Opens the cluster of a lab that was already entered. Its nodes need not be running.
     pub async fn new(
         place: &Place,
         lab: Arc<Lab>,
@@ -46,25 +46,26 @@ impl Cluster {
         Ok(Self::on(site, place.image.clone()))
     }
 
-    /// The cluster of a site whose nodes boot this image.
+    /// Wraps a site whose nodes boot this image.
     pub fn on(site: Site, image: NodeImage) -> Self {
         Self { site, image }
     }
 
-    /// The same cluster, of which another plan is wanted.
+    /// Returns the same cluster with a modified plan.
     pub fn wanted(&self, change: impl FnOnce(&mut Plan)) -> Self {
         let mut site = self.site.clone();
         change(&mut site.plan);
         Self::on(site, self.image.clone())
     }
 
-    /// Brings the cluster to what was planned, from wherever it is.
+    /// Runs `up`, which reconciles the cluster with its plan.
     pub async fn up(&self) -> Result<Outcome, Box<dyn Error>> {
         self.site.lab.boots(&self.image, None)?;
         Ok(reconcile::up(&self.site, &self.image, &UpOptions::default()).await?)
     }
 
-    /// Has `up` look that there is nothing to do; else it does it, so that only one scenario fails, and the error says what.
+    /// Checks that `up` has nothing to do. Otherwise `up` repairs the cluster, so that only one scenario fails, and the
+    /// error lists its actions.
     pub async fn is_as_planned(&self) -> Result<(), Box<dyn Error>> {
         let done = Arc::new(Mutex::new(Vec::new()));
         let mut watched = Self::on(self.site.clone(), self.image.clone());
@@ -95,12 +96,12 @@ impl Cluster {
         }
     }
 
-    /// Does a scenario under load; only the verdict `pass` will do, and the cluster must be healthy again.
+    /// Runs a scenario under load. Requires the verdict `pass`, and a healthy cluster afterwards.
     pub async fn survives(&self, scenario: Scenario) -> Seen {
         Ok(verify::headline(&self.passes(scenario).await?))
     }
 
-    /// Like [`Self::survives`], but returns the whole verdict.
+    /// Like [`Self::survives`], but returns the full verdict.
     pub async fn passes(&self, scenario: Scenario) -> Result<Verdict, Box<dyn Error>> {
         let verdict = self.verdict(&scenario).await?;
         if verdict.verdict != Ruling::Pass {
@@ -129,7 +130,7 @@ impl Cluster {
         Ok(verify::run(&self.site, scenario, None, &out).await?)
     }
 
-    /// Waits until every health check holds.
+    /// Waits until every health check passes.
     pub async fn healthy(&self, deadline: Duration) -> Result<(), Box<dyn Error>> {
         let kubernetes = self.answers().await?;
         until(
@@ -151,7 +152,8 @@ impl Cluster {
         .await
     }
 
-    /// Waits until `status` misses nothing. It gives etcd 0.7 s, then 2 s, and a busy machine needs longer now and then.
+    /// Waits until all checks of `status` pass. `status` gives etcd 0.7 s, then 2 s, and a busy machine sometimes needs
+    /// longer.
     pub async fn until_whole(&self) -> Result<(), Box<dyn Error>> {
         until(
             "nothing is missing".to_owned(),
@@ -172,7 +174,7 @@ impl Cluster {
         .await
     }
 
-    /// Waits until the API shows a node as Ready, or as not Ready; returns how long that took.
+    /// Waits until the API shows a node as Ready, or as not Ready. Returns how long that took.
     pub async fn until_ready(
         &self,
         node: &NodeName,
@@ -201,7 +203,7 @@ impl Cluster {
         Ok(begin.elapsed())
     }
 
-    /// A node, to run commands on.
+    /// Returns the node with this name, for running commands.
     pub fn node(&self, name: &str) -> Result<&Node, Box<dyn Error>> {
         Ok(self.site.node(&name.parse()?).ok_or("no such node")?)
     }
@@ -218,7 +220,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Waits until a fault within a node is in force there.
+    /// Waits until an in-node fault has taken effect.
     pub async fn until_impaired(
         &self,
         node: &NodeName,
@@ -240,7 +242,7 @@ impl Cluster {
         .await
     }
 
-    /// Has the cluster store a word.
+    /// Stores a marker word in the `NOTES` ConfigMap.
     pub async fn note(&self, word: &str) -> Result<(), Box<dyn Error>> {
         until(
             format!("`{word}` is stored"),
@@ -254,7 +256,7 @@ impl Cluster {
         .await
     }
 
-    /// Waits until the cluster shows a word that was stored.
+    /// Waits until a stored marker word can be read.
     pub async fn until_noted(&self, word: &str, deadline: Duration) -> Result<(), Box<dyn Error>> {
         until(
             format!("`{word}` is there"),
@@ -271,7 +273,7 @@ impl Cluster {
         .await
     }
 
-    /// Waits until a node's kubelet says that it is well; the API may show a dead one's last word.
+    /// Waits until a node's kubelet passes its own health check. The API may still show a dead kubelet's last status.
     pub async fn until_kubelet_lives(
         &self,
         node: &NodeName,
@@ -297,7 +299,7 @@ impl Cluster {
         Ok(self.site.provider.heal(node).await?)
     }
 
-    /// Runs `regent -f FILE ARGS…` to its end; its standard output if it ended with `code`.
+    /// Runs `regent -f FILE ARGS…`. Requires the exit code `code` and returns the standard output.
     pub fn regent(&self, args: &[&str], code: i32) -> Seen {
         let mut command = Command::new(env!("CARGO_BIN_EXE_regent"));
         command.args(["-f", FILE]).args(args).stdin(Stdio::null());
@@ -309,7 +311,7 @@ impl Cluster {
         Err(format!("regent {args:?}: {}, not {code}: {stderr}", output.status).into())
     }
 
-    /// What the load balancers' haproxy has logged in the last `time`.
+    /// Returns the load balancers' haproxy log for the last `time`.
     pub async fn balancer_log(&self, time: Duration) -> Seen {
         let mut log = String::new();
         for planned in self.site.plan.load_balancers() {
@@ -321,7 +323,7 @@ impl Cluster {
         Ok(log)
     }
 
-    /// How often to look, and for how long.
+    /// Returns the polling interval for this kind of node, paired with the deadline.
     fn within(&self, deadline: Duration) -> (Duration, Duration) {
         let pause = match self.site.plan.driver {
             Driver::Lxc => LOOK.0,
@@ -330,25 +332,25 @@ impl Cluster {
         (pause, deadline)
     }
 
-    /// The cluster's API; in words why there is none yet.
+    /// Connects to the cluster's API, or describes why that failed.
     async fn answers(&self) -> Result<Kubernetes, String> {
         let connected = Kubernetes::connect(&self.site.kubeconfig()).await;
         connected.map_err(|error| error.to_string())
     }
 }
 
-/// The ConfigMap for words: namespace and name.
+/// The namespace and name of the ConfigMap for marker words.
 const NOTES: (&str, &str) = ("default", "notes");
 
-/// How long a healed cluster may take until every check holds: a started node is Ready within 30 s, and CoreDNS
-/// then rolls out again. A machine that others use takes several times as long.
+/// How long a healed cluster may take to pass every check. A started node is Ready within 30 s, and CoreDNS then rolls
+/// out again. A shared machine takes several times as long.
 pub const RECOVERED: Duration = Duration::from_secs(270);
 
-/// How often a condition of containers, and of machines, is looked at: each look costs a request, and an emulated API
-/// server a second.
+/// The polling intervals for containers and for virtual machines. Each poll costs a request, which takes an emulated
+/// API server a second.
 const LOOK: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(3));
 
-/// Looks until `condition` holds; at the deadline the error says what the last look saw.
+/// Polls until `condition` holds. At the deadline, the error includes the last observation.
 async fn until(
     what: impl Display,
     (pause, deadline): (Duration, Duration),

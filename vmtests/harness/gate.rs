@@ -1,4 +1,5 @@
-//! The way into a network that has no other: an SSH server in a private lab's namespaces, at an address that this machine reaches.
+//! A gateway into an isolated network: an SSH server in a private lab's namespaces, at an address that this machine can
+//! reach.
 
 use std::fs;
 use std::process::{Child, Command, Stdio};
@@ -9,10 +10,11 @@ use regent::store::image::NodeImage;
 
 use crate::harness::lab::Result;
 
-/// This machine's and the server's end of the cable between them (RFC 5737, for documentation).
+/// The two ends of the veth pair: this machine's, then the server's. The addresses are from a documentation range (RFC
+/// 5737).
 const ENDS: [(&str, &str); 2] = [("rg-here", "203.0.113.1"), ("rg-there", "203.0.113.2")];
 
-/// What the SSH server is told: keys only.
+/// The SSH server's configuration. It accepts only keys.
 const SERVER: &str = "ListenAddress 203.0.113.2
 HostKey /run/sshd-test/host_key
 AuthorizedKeysFile /run/sshd-test/key.pub
@@ -22,22 +24,22 @@ PasswordAuthentication no
 KbdInteractiveAuthentication no
 ForceCommand ";
 
-/// A server takes some ms to listen; the rest is for a busy machine.
+/// The server starts listening within milliseconds. The rest of the timeout is for a busy machine.
 const LISTEN: Duration = Duration::from_secs(10);
 
-/// The server, which ends with its lab.
+/// The SSH server, which exits when its lab is deleted.
 pub struct Gate {
-    /// Its keys, and what it says.
+    /// The directory with the server's keys and log.
     directory: Utf8PathBuf,
     server: Child,
 }
 
 impl Gate {
-    /// Where it listens.
+    /// The server's address.
     pub const ADDRESS: &str = ENDS[1].1;
 
-    /// Starts it in the namespaces of a lab's holder. It lets in as root who has the `key` of which the public one is in `directory`, and
-    /// runs `command` whatever is asked for.
+    /// Starts the server in the namespaces of a lab's holder process. It accepts root logins with the key `key.pub` in
+    /// `directory`, and always runs `command`, whatever the client requests.
     pub fn open(
         holder: u64,
         image: &NodeImage,
@@ -73,13 +75,13 @@ impl Gate {
         Ok(gate)
     }
 
-    /// Its line of `known_hosts`.
+    /// Returns the server's `known_hosts` entry.
     pub fn known(&self) -> Result<String> {
         let key = fs::read_to_string(self.directory.join("host_key.pub"))?;
         Ok(format!("{} {key}", Self::ADDRESS))
     }
 
-    /// Waits for its end, once its lab is down.
+    /// Waits for the server to exit. Call this after the lab is deleted.
     pub fn close(mut self) -> Result {
         self.server.wait()?;
         Ok(())
@@ -99,14 +101,14 @@ impl Gate {
 }
 
 impl Drop for Gate {
-    /// The kernel keeps a network namespace as long as it tries to tell a dead node that a connection has ended: a minute
-    /// or two. The cable need not stay that long.
+    /// Deletes the veth pair now. The kernel keeps the network namespace for a minute or two, while it tries to close
+    /// connections to dead nodes.
     fn drop(&mut self) {
         let _ = run(&[], &["ip", "link", "delete", ENDS[0].0]);
     }
 }
 
-/// Lays the cable from this machine to a lab's network.
+/// Connects this machine to a lab's network with a veth pair.
 fn plug(holder: u64) -> Result {
     let [(here, near), (there, far)] = ENDS;
     let namespace = holder.to_string();
@@ -124,13 +126,13 @@ fn plug(holder: u64) -> Result {
     Ok(())
 }
 
-/// Makes a key, and the public one beside it.
+/// Generates an SSH key pair: `file` and `file.pub`.
 pub fn make_key(file: &Utf8Path) -> Result {
     let make = ["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f"];
     run(&[], &[&make[..], &[file.as_str()]].concat())
 }
 
-/// How a command begins that runs in the namespaces of a holder.
+/// Returns the prefix that runs a command in a holder process's namespaces.
 pub fn inside(holder: u64) -> Vec<String> {
     let target = format!("--target={holder}");
     ["nsenter", &target, "--net", "--mount", "--pid", "--"]

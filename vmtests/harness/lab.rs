@@ -1,4 +1,4 @@
-//! Labs of a scenario's own, without Kubernetes.
+//! Labs without Kubernetes, each owned by one scenario.
 
 use std::error::Error;
 use std::process::{Command, ExitCode};
@@ -22,17 +22,18 @@ use crate::scenarios::labs;
 
 pub type Result<T = ()> = std::result::Result<T, Box<dyn Error>>;
 
-/// From its start, a container answers on SSH within 2 s, an emulated machine within 20 s alone and a minute beside two
-/// others; the bounds are for a machine that is busy with others.
+/// The boot timeouts for containers and for virtual machines. A container accepts SSH within 2 s. An emulated machine
+/// needs 20 s alone, and a minute next to two others. The rest is for a busy host.
 const BOOT: (Duration, Duration) = (Duration::from_secs(90), Duration::from_secs(420));
 
-/// Making a cluster of one node takes 40 s of it on a quiet machine.
+/// The timeout for a script. Creating a one-node cluster takes 40 s on an idle machine.
 const SCRIPT: Duration = Duration::from_secs(300);
 
-/// The kernel takes a network namespace apart after its last process has gone, and says nothing at the end.
+/// The timeout for cleanup. The kernel removes a network namespace some time after its last process exits, and gives no
+/// notification.
 const CLEARED: Duration = Duration::from_secs(60);
 
-/// A state directory of the scenario's own, and the machine as it was before.
+/// A scenario's own state directory, and a record of the host's state before the scenario.
 pub struct State {
     path: Utf8PathBuf,
     before: Snapshot,
@@ -59,14 +60,14 @@ impl State {
         LabPaths::new(self.path(), &plan.cluster)
     }
 
-    /// Takes a lab down; how long that took.
+    /// Deletes a lab and returns how long that took.
     pub fn down(&self, plan: &Plan) -> Result<Duration> {
         let begun = Instant::now();
         Lab::down(&self.lab(plan), &Events::none())?;
         Ok(begun.elapsed())
     }
 
-    /// Fails if the machine is not as it was before.
+    /// Fails if the host differs from its recorded state.
     pub fn nothing_is_left(&self) -> Result {
         let deadline = Instant::now() + CLEARED;
         loop {
@@ -83,7 +84,7 @@ impl State {
 }
 
 impl Drop for State {
-    /// A scenario that failed leaves its labs, and nothing else knows of them.
+    /// Deletes the labs that a failed scenario left, because nothing else knows about them.
     fn drop(&mut self) {
         let labs = self.path().join("labs").read_dir_utf8();
         for lab in labs.into_iter().flatten().flatten() {
@@ -97,13 +98,13 @@ impl Drop for State {
     }
 }
 
-/// The plan of the default cluster under a name.
+/// Returns the plan of the default cluster with this name.
 pub fn planned(cluster: &str) -> Result<Plan> {
     let spec = ClusterSpec::new(cluster.parse()?);
     Ok(derive::plan(&spec, Driver::Lxc, ReferencedFiles::default()))
 }
 
-/// The plan of virtual machines as small as can be: a load balancer, control-plane nodes, a worker.
+/// Returns a plan of minimal virtual machines: a load balancer, control-plane nodes and a worker.
 pub fn planned_machines(cluster: &str, control_plane: u8) -> Result<Plan> {
     let mut spec = ClusterSpec::new(cluster.parse()?);
     (spec.control_plane.count, spec.workers.count) = (control_plane, 1);
@@ -116,7 +117,7 @@ pub fn planned_machines(cluster: &str, control_plane: u8) -> Result<Plan> {
     ))
 }
 
-/// The plan of a cluster that is one control-plane node, a virtual machine, and a load balancer.
+/// Returns a plan of virtual machines with one control-plane node and a load balancer.
 pub fn planned_control_plane(cluster: &str) -> Result<Plan> {
     let mut spec = ClusterSpec::new(cluster.parse()?);
     (spec.control_plane.count, spec.workers.count) = (1, 0);
@@ -131,7 +132,7 @@ pub fn planned_control_plane(cluster: &str) -> Result<Plan> {
 pub struct Running {
     pub lab: Lab,
     pub provider: Arc<dyn Provider>,
-    /// What its nodes are taken for by faults within them.
+    /// Tells in-node faults what kind of nodes the lab has.
     pub reach: Reach,
     image: NodeImage,
     runtime: tokio::runtime::Runtime,
@@ -160,14 +161,14 @@ impl Running {
         })
     }
 
-    /// Starts the node and waits until it answers; true if it had to be started.
+    /// Starts the node and waits until it accepts SSH. Returns true if it was not running.
     pub fn boot(&self, node: &NodePlan) -> Result<bool> {
         let started = self.switch_on(node)?;
         self.answers(node)?;
         Ok(started)
     }
 
-    /// Starts the node; true if it had to be started.
+    /// Starts the node. Returns true if it was not running.
     pub fn switch_on(&self, node: &NodePlan) -> Result<bool> {
         let media = NodeMedia {
             boot: Boot::of(&self.image, node),
@@ -177,7 +178,7 @@ impl Running {
         Ok(self.on(self.provider.ensure_node(node, &media))?)
     }
 
-    /// Waits until the node answers.
+    /// Waits until the node accepts SSH.
     pub fn answers(&self, node: &NodePlan) -> Result {
         let ssh = self.ssh(node)?;
         let patience = match self.image.machine {
@@ -201,12 +202,12 @@ impl Running {
         Ok(self.runtime.block_on(output)??)
     }
 
-    /// Injects a fault; how long that took from the instant before it.
+    /// Injects a fault. Returns the time elapsed since just before the injection.
     pub fn inject(&self, node: &NodePlan, fault: Fault) -> Result<Duration> {
         Ok(self.on(self.provider.inject(&node.name, fault))?.elapsed())
     }
 
-    /// Heals the node and waits until it answers; how long that took.
+    /// Heals the node and waits until it accepts SSH. Returns how long that took.
     pub fn heal(&self, node: &NodePlan) -> Result<Duration> {
         let begun = Instant::now();
         self.on(self.provider.heal(&node.name))?;
@@ -214,12 +215,12 @@ impl Running {
         Ok(begun.elapsed())
     }
 
-    /// Waits until the node answers and says that it is another boot than `before`.
+    /// Waits until the node accepts SSH and reports a boot ID other than `before`.
     pub fn answers_anew(&self, node: &NodePlan, before: &str) -> Result {
         let begun = Instant::now();
         loop {
             self.answers(node)?;
-            // A connection to the old boot may still be accepted, and then break.
+            // The old boot may still accept a connection and then drop it.
             match self.run(node, "cat /proc/sys/kernel/random/boot_id") {
                 Ok(boot) if boot != before => return Ok(()),
                 seen if begun.elapsed() > BOOT.1 => {
@@ -230,7 +231,7 @@ impl Running {
         }
     }
 
-    /// Imposes something on a running node.
+    /// Applies an impairment to a running node.
     pub fn impair(&self, node: &NodePlan, impairment: Impairment) -> Result {
         let (ssh, reach) = (self.ssh(node)?, self.reach);
         let imposed = self
@@ -239,7 +240,7 @@ impl Running {
         Ok(self.runtime.block_on(imposed)??)
     }
 
-    /// Why the node's kernel cannot do it, if that is so.
+    /// Returns the reason if the node's kernel does not support the impairment.
     pub fn lacking(&self, node: &NodePlan, impairment: Impairment) -> Result<Option<&'static str>> {
         let (ssh, reach) = (self.ssh(node)?, self.reach);
         let asked = self
@@ -248,7 +249,7 @@ impl Running {
         Ok(self.runtime.block_on(asked)?)
     }
 
-    /// Whether it is seen to be in force.
+    /// Returns true if the impairment is observed to be in effect.
     pub fn shows(&self, node: &NodePlan, impairment: Impairment) -> Result<bool> {
         let (ssh, reach) = (self.ssh(node)?, self.reach);
         let seen = self
@@ -258,7 +259,7 @@ impl Running {
         Ok(holds)
     }
 
-    /// Lifts it again.
+    /// Removes the node's impairment.
     pub fn lift(&self, node: &NodePlan) -> Result {
         let (ssh, reach) = (self.ssh(node)?, self.reach);
         let lifted = self
@@ -271,7 +272,7 @@ impl Running {
         Ok(self.on(self.provider.boot_identity(&node.name))?)
     }
 
-    /// Does something in the lab's network, for three seconds at most.
+    /// Runs a future in the lab's network. Returns `None` if it takes over three seconds.
     pub fn within<T: Send + 'static>(
         &self,
         work: impl Future<Output = T> + Send + 'static,
@@ -283,7 +284,7 @@ impl Running {
         Ok(self.runtime.block_on(work)?.ok())
     }
 
-    /// Waits for something that needs no connection to a node.
+    /// Blocks on a future that needs no connection to a node.
     pub fn on<F: Future>(&self, future: F) -> F::Output {
         self.runtime.block_on(future)
     }
@@ -295,7 +296,7 @@ impl Running {
     }
 }
 
-/// Returns the number of the process that holds a private lab.
+/// Returns the PID of the process that holds a private lab's namespaces.
 pub fn holder(paths: &LabPaths) -> Result<u64> {
     let record: serde_json::Value = serde_json::from_slice(&std::fs::read(paths.record())?)?;
     record["connection"]["holder"]["pid"]
@@ -303,12 +304,13 @@ pub fn holder(paths: &LabPaths) -> Result<u64> {
         .ok_or_else(|| "the lab has no holder on record".into())
 }
 
-/// The part of a scenario that runs in a process of its own: this program, told so by its environment.
+/// A part of a scenario that runs in a separate process: this test binary, with the part selected by an environment
+/// variable.
 #[derive(Debug, Clone, Copy)]
 pub enum Part {
-    /// `regent up`, to be killed.
+    /// Runs `up`, so that the scenario can kill it.
     Up,
-    /// Everything of [`labs::a_shared_libvirt_keeps_its_own`] that the machine's user does.
+    /// The steps of [`labs::case_foreign`] that run as a user of the shared libvirt.
     Guest,
 }
 
@@ -317,7 +319,7 @@ const STATE: &str = "REGENT_VMTEST_STATE";
 const IMAGE: [&str; 2] = ["REGENT_VMTEST_ROOT", "REGENT_VMTEST_CONTAINERD"];
 
 impl Part {
-    /// Sets a command that runs this program up to play the part.
+    /// Sets the environment of `command`, which must run this test binary, to select this part.
     pub fn set(self, command: &mut Command, state: &Utf8Path, image: &NodeImage) {
         command.env(PART, format!("{self:?}")).env(STATE, state);
         command
@@ -325,7 +327,7 @@ impl Part {
             .env(IMAGE[1], &image.containerd);
     }
 
-    /// Plays the part that the environment asks for, if it does.
+    /// Runs the part that the environment selects. Returns `None` if it selects none.
     pub fn play() -> Option<ExitCode> {
         let variable = |name| std::env::var(name).unwrap_or_default();
         std::env::var_os(PART)?;

@@ -1,5 +1,5 @@
-//! What became of the long suite's scenarios, each when it last ran: it takes longer than most machines have at a stretch, and so
-//! may run in parts.
+//! Records the latest result of each scenario in the long suite. The suite takes longer than most machines are
+//! available, so it can run in parts.
 
 use std::process::Command;
 use std::sync::LazyLock;
@@ -10,10 +10,10 @@ use regent::cli::show::duration;
 use crate::harness::reports;
 use crate::harness::runner::Scenario;
 
-/// The name of its report.
+/// The report's file name.
 const TABLE: &str = "long-suite.md";
 
-/// What stands above its own.
+/// The text above the report's rows.
 const HEAD: &str = "\
 # The long suite
 
@@ -27,7 +27,7 @@ passed on that commit or a later one.
 
 const FAILED: &str = "**failed**";
 
-/// Sets a scenario's row, if it is of the long suite.
+/// Updates a scenario's row, if the scenario is in the long suite.
 pub fn note(suite: &[Scenario], name: &str, took: Duration, seen: &Result<String, String>) {
     if suite.iter().all(|scenario| scenario.name != name) {
         return;
@@ -49,7 +49,7 @@ pub fn note(suite: &[Scenario], name: &str, took: Duration, seen: &Result<String
     }
 }
 
-/// Whether a scenario's row says that it has passed, on this commit or a later one.
+/// Returns true if the report shows that the scenario passed on the commit `since` or a later one.
 pub fn has_passed_since(name: &str, since: &str) -> bool {
     let known = reports::read(TABLE);
     let passed = row_of(&known, name).filter(|row| !row.contains(FAILED));
@@ -62,7 +62,8 @@ fn row_of<'a>(table: &'a str, name: &str) -> Option<&'a str> {
     table.lines().find(|line| line.starts_with(&begins))
 }
 
-/// The line of a failure that says why: a command's error, after all that it was at. Where the command ran is no reader's business.
+/// Extracts the cause from a failure: the command's `error:` line, or else the first line. Removes the command line and
+/// the checkout's path.
 fn gist(why: &str) -> String {
     let error = why.lines().find(|line| line.starts_with("error: "));
     let line = error.or_else(|| why.lines().next()).unwrap_or_default();
@@ -70,7 +71,7 @@ fn gist(why: &str) -> String {
     line[ended..].replace(env!("CARGO_MANIFEST_DIR"), ".")
 }
 
-/// The table with a scenario's new row, in the suite's order.
+/// Returns the table with a scenario's row replaced, in the suite's order.
 fn table(suite: &[Scenario], known: &str, name: &str, row: &str) -> String {
     let rows = suite
         .iter()
@@ -84,12 +85,12 @@ fn table(suite: &[Scenario], known: &str, name: &str, row: &str) -> String {
 
 static COMMIT: LazyLock<String> = LazyLock::new(checked_out);
 
-/// Looks at which commit runs: hours later another one may be checked out.
+/// Records the commit under test now, because another one may be checked out hours later.
 pub fn begin() {
     LazyLock::force(&COMMIT);
 }
 
-/// The commit that runs, or `-` where that cannot be told.
+/// Returns the commit under test, or `-` if it is unknown.
 pub fn commit() -> &'static str {
     &COMMIT
 }
@@ -98,7 +99,7 @@ fn checked_out() -> String {
     git(&["rev-parse", "--short", "HEAD"]).unwrap_or_else(|| "-".to_owned())
 }
 
-/// What git says of this repository, unless it fails.
+/// Runs git in this repository. Returns its output, or `None` if it fails.
 fn git(args: &[&str]) -> Option<String> {
     let mut git = Command::new("git");
     let git = git.args(["-C", env!("CARGO_MANIFEST_DIR")]).args(args);

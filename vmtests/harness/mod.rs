@@ -1,4 +1,4 @@
-//! What scenarios run on and with: the runner, labs, servers, and the binary under test.
+//! The test harness: the scenario runner, labs, servers, and helpers for the binary under test.
 
 pub mod bench;
 pub mod cluster;

@@ -1,4 +1,4 @@
-//! Another host, played by a private lab: its namespaces, its libvirt, and an SSH server.
+//! A simulated remote libvirt host, made of a private lab's namespaces, its libvirt and an SSH server.
 
 use std::fs;
 use std::os::unix::fs::{PermissionsExt as _, symlink};
@@ -13,20 +13,20 @@ use regent::store::image::NodeImage;
 use crate::harness::gate::{Gate, inside, make_key, run};
 use crate::harness::lab::{Result, State, holder, planned_machines};
 
-/// Commands run where the lab's libvirt is, not where the SSH server is.
+/// Runs SSH commands in libvirt's mount namespace instead of the SSH server's.
 const THERE: &str = r#"exec nsenter --target 1 --mount -- /bin/sh -c "$SSH_ORIGINAL_COMMAND""#;
 
-/// A daemon takes some ms to die; the rest is for a busy machine.
+/// A killed daemon exits within milliseconds. The rest of the timeout is for a busy machine.
 const DEATH: Duration = Duration::from_secs(10);
 
-/// The host, until it is [ended](OtherHost::end) or dropped.
+/// The simulated host. It exists until it is [ended](OtherHost::end) or dropped.
 pub struct OtherHost {
     state: State,
     plan: Plan,
     paths: LabPaths,
     /// The process that holds its namespaces.
     holder: u64,
-    /// Keys and configurations of SSH.
+    /// The directory with the SSH keys and configuration files.
     directory: Utf8PathBuf,
     gate: Gate,
 }
@@ -36,7 +36,7 @@ impl OtherHost {
         let (state, plan) = (State::new()?, planned_machines("elsewhere", 1)?);
         let paths = state.lab(&plan);
         drop(Lab::enter(&paths, &plan, &Events::none())?);
-        // A lab's own libvirt needs no storage pools; a host's does.
+        // A private lab's libvirt has no storage driver, but a remote host needs storage pools.
         let drivers = paths.libvirt().join("drivers");
         let storage = "libvirt_driver_storage.so";
         let installed =
@@ -73,13 +73,13 @@ impl OtherHost {
         )
     }
 
-    /// Makes its key known to this machine's `ssh`.
+    /// Adds the host's key to the test client's `known_hosts`.
     pub fn make_known(&self) -> Result {
         let known = self.directory.join("known_hosts");
         Ok(fs::write(known, self.gate.known()?)?)
     }
 
-    /// The names in its storage pool, in order.
+    /// Returns the sorted names of the volumes in the host's storage pool.
     pub fn volumes(&self) -> Result<Vec<String>> {
         let mut names = Vec::new();
         for entry in self.volume("").read_dir_utf8()? {
@@ -89,7 +89,7 @@ impl OtherHost {
         Ok(names)
     }
 
-    /// A volume, as this machine sees the file.
+    /// Returns the path of a volume's file on this machine.
     pub fn volume(&self, name: &str) -> Utf8PathBuf {
         self.paths
             .libvirt()
@@ -105,13 +105,13 @@ impl OtherHost {
             .any(|kind| defined.join(kind).join(format!("{name}.xml")).exists())
     }
 
-    /// Whether a process runs there, as the host counts them. A dead one that is not yet taken away does not.
+    /// Returns true if a process with this PID runs in the host's PID namespace. A zombie does not count.
     pub fn runs(&self, pid: &str) -> bool {
         let stat = fs::read_to_string(format!("/proc/{}/root/proc/{pid}/stat", self.holder));
         stat.is_ok_and(|stat| !stat.contains(") Z "))
     }
 
-    /// This machine's processes that have logged in there.
+    /// Returns the PIDs of this machine's SSH clients for the host.
     pub fn logins(&self) -> Vec<u32> {
         let configuration = format!("{}/ssh_config", self.directory);
         let processes = fs::read_dir("/proc").into_iter().flatten().flatten();
@@ -124,7 +124,7 @@ impl OtherHost {
             .collect()
     }
 
-    /// Takes it away, and fails if this machine is not as it was before.
+    /// Deletes the host, and fails if anything is left on this machine.
     pub fn end(self) -> Result {
         self.state.down(&self.plan)?;
         self.gate.close()?;
@@ -133,7 +133,7 @@ impl OtherHost {
     }
 }
 
-/// Starts its libvirtd, which was killed and may be about to go.
+/// Waits for the killed libvirtd to exit, then starts it again.
 fn restart(paths: &LabPaths, plan: &Plan) -> Result {
     let deadline = Instant::now() + DEATH;
     while Lab::find(paths)?.is_some_and(|lab| lab.libvirtd_answers()) {
@@ -146,7 +146,7 @@ fn restart(paths: &LabPaths, plan: &Plan) -> Result {
     Ok(())
 }
 
-/// Writes a program that stands for an `ssh` with a user's own configuration: `key` and `known_hosts` beside it.
+/// Writes an `ssh` wrapper that simulates a user's own configuration. It uses `key` and `known_hosts` in `directory`.
 pub fn write_client(directory: &Utf8Path) -> Result {
     let client = format!(
         "UserKnownHostsFile {directory}/known_hosts\nGlobalKnownHostsFile none\nIdentityFile {directory}/key\nIdentitiesOnly yes\n"

@@ -1,4 +1,4 @@
-//! Scenarios on a cluster of their own.
+//! Runs a scenario on a dedicated cluster, and tests a cluster with non-default settings.
 
 use std::collections::BTreeMap;
 use std::error::Error;
@@ -30,10 +30,10 @@ use crate::harness::lab::State;
 use crate::scenarios::expect;
 use crate::scenarios::keys::the_old_key_for_tokens_stays;
 
-/// How such a scenario runs; its cluster does not run yet.
+/// A scenario for a dedicated cluster. The cluster is not running when the scenario starts.
 type Scenario = for<'a> fn(&'a Cluster) -> LocalBoxFuture<'a, Seen>;
 
-/// Runs a scenario on a cluster with a state directory of its own; afterwards nothing of it is left.
+/// Runs a scenario on a cluster with its own state directory, then deletes the cluster and checks that nothing is left.
 pub fn run(plan: &Plan, image: &NodeImage, scenario: Scenario) -> Seen {
     let state = State::new()?;
     let result = within(&state, plan, image, scenario)?;
@@ -42,9 +42,9 @@ pub fn run(plan: &Plan, image: &NodeImage, scenario: Scenario) -> Seen {
     Ok(result)
 }
 
-/// Runs a scenario on a lab that may be there already, and stays.
+/// Runs a scenario on a lab that may already exist, and keeps the lab.
 pub fn within(state: &State, plan: &Plan, image: &NodeImage, scenario: Scenario) -> Seen {
-    // A thread of its own: one that has entered a lab's network stays there.
+    // Use a new thread, because a thread that enters a lab's network namespace stays there.
     let result = thread::scope(|scope| {
         let run = || on_lab(state, plan, image, scenario).map_err(|error| error.to_string());
         let thread = thread::Builder::new().stack_size(Lab::STACK);
@@ -67,7 +67,8 @@ fn on_lab(state: &State, plan: &Plan, image: &NodeImage, scenario: Scenario) -> 
     result
 }
 
-/// What the shared cluster is not, with certificates that are copied from node to node.
+/// A cluster works with the settings that the shared cluster does not use, including certificates copied from node to
+/// node.
 pub fn the_other_choices_make_a_cluster(image: &NodeImage) -> Seen {
     let copied = |spec: &mut ClusterSpec| spec.certificates = CertificateMode::Copy;
     with_other_choices(image, copied, |cluster| {
@@ -75,8 +76,8 @@ pub fn the_other_choices_make_a_cluster(image: &NodeImage) -> Seen {
     })
 }
 
-/// Runs a scenario on a cluster with the tuning of kubeadm's guide, manifests that need each other, other address ranges, flags, patches, images, and
-/// what else its file is to say.
+/// Runs a scenario on a cluster with non-default settings: the load balancer tuning from kubeadm's guide,
+/// interdependent manifests, other address ranges, flags, patches and images. `choose` can change more.
 pub fn with_other_choices(
     image: &NodeImage,
     choose: impl FnOnce(&mut ClusterSpec),
@@ -125,7 +126,7 @@ pub fn with_other_choices(
     run(&plan, image, scenario)
 }
 
-/// What the file wishes of kubeadm, as the cluster has it.
+/// Checks that the settings of `with_other_choices` have taken effect in the cluster.
 pub async fn wishes(cluster: &Cluster) -> Result<(), Box<dyn Error>> {
     let m2 = cluster.node("m2")?;
     let address = cluster.site.plan.network.endpoint;
@@ -154,7 +155,7 @@ pub async fn wishes(cluster: &Cluster) -> Result<(), Box<dyn Error>> {
     );
     let said = m2.script(script).run().await?;
     let mut lines: Vec<_> = said.lines().collect();
-    // In whichever order the API has the taints.
+    // The API may return the taints in either order.
     let both = [
         "dedicated node-role.kubernetes.io/control-plane 50",
         "node-role.kubernetes.io/control-plane dedicated 50",
@@ -187,7 +188,7 @@ pub async fn wishes(cluster: &Cluster) -> Result<(), Box<dyn Error>> {
     )
 }
 
-/// Shows etcd's flag, and how the Secret begins there.
+/// Prints etcd's extra flag and the first bytes of the Secret as etcd stores it.
 const ETCD: &str = "
 grep -ho -e --snapshot-count=5000 /etc/kubernetes/manifests/etcd.yaml
 cd /etc/kubernetes/pki/etcd
@@ -195,7 +196,7 @@ etcdctl --cacert ca.crt --cert peer.crt --key peer.key --endpoints https://127.0
     get /registry/secrets/default/sealed --print-value-only | head -c 26
 ";
 
-/// An archive in the making.
+/// An image archive that is being written.
 struct Archive(tar::Builder<File>);
 
 impl Archive {
@@ -216,10 +217,10 @@ impl Archive {
         }))
     }
 
-    /// Begins one with an image without a file: its configuration and its layer.
+    /// Starts an archive for an empty image. Also returns the descriptors of its configuration and its layer.
     fn begin(path: &Utf8Path) -> io::Result<(Self, Value, Value)> {
         let mut archive = Self(tar::Builder::new(File::create(path)?));
-        // The end of a tar archive, and nothing before it.
+        // An empty layer is just the tar end-of-archive marker.
         let layer = archive.blob("layer.v1.tar", &[0; 1024])?;
         let config = json!({
             "architecture": "amd64",
@@ -231,7 +232,7 @@ impl Archive {
     }
 }
 
-/// An archive as an OCI layout.
+/// Writes an image archive in OCI layout.
 fn write_layout(path: &Utf8Path, name: &str) -> io::Result<()> {
     let (mut archive, config, layer) = Archive::begin(path)?;
     let manifest = json!({"schemaVersion": 2, "config": config, "layers": [layer]});
@@ -243,7 +244,7 @@ fn write_layout(path: &Utf8Path, name: &str) -> io::Result<()> {
     archive.0.finish()
 }
 
-/// An archive as `docker save` wrote it before it wrote OCI layouts.
+/// Writes an image archive in the format that `docker save` used before OCI layouts.
 fn write_saved(path: &Utf8Path, name: &str) -> io::Result<()> {
     let (mut archive, config, layer) = Archive::begin(path)?;
     let file = |blob: &Value| {
@@ -255,17 +256,17 @@ fn write_saved(path: &Utf8Path, name: &str) -> io::Result<()> {
     archive.0.finish()
 }
 
-/// The name of an image that the file brings.
+/// The name of an image that `cluster.yaml` lists from the start.
 const APP: &str = "lab.example.com/app:1";
 
-/// And of one that it brings later, as `docker save` has it and as containerd does.
+/// An image that is added later: its name for `docker save`, and its name in containerd.
 const LATER_APP: (&str, &str) = ("later:2", "docker.io/library/later:2");
 
 const SCHEDULER_PATCH: &str = "- {op: add, path: /metadata/labels/owner, value: lab}\n";
 
 const KUBELET_PATCH: &str = "nodeStatusMaxImages: 7\n";
 
-/// A kind, and an object of it in a namespace that only the next file brings.
+/// A CRD, and a custom resource in a namespace that only the next manifest creates.
 pub const WIDGET: &str = "\
 apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
@@ -313,7 +314,7 @@ async fn other_choices(cluster: &Cluster) -> Seen {
     Ok(format!("up in {took:.1?}"))
 }
 
-/// What somebody deleted of the manifests is applied again: a kind, and with it the object of that kind.
+/// `up` reapplies deleted manifest objects: a CRD and its custom resource.
 async fn objects_come_back(cluster: &Cluster) -> Result<(), Box<dyn Error>> {
     let m1 = cluster.node("m1")?;
     let kubectl = "export KUBECONFIG=/etc/kubernetes/admin.conf\nkubectl";
@@ -329,7 +330,7 @@ async fn objects_come_back(cluster: &Cluster) -> Result<(), Box<dyn Error>> {
     cluster.is_as_planned().await
 }
 
-/// An image that was deleted is loaded again, also where containerd was stopped after that.
+/// `up` reloads a deleted image, even if containerd was stopped after the deletion.
 async fn images_come_back(cluster: &Cluster) -> Result<(), Box<dyn Error>> {
     let m1 = cluster.node("m1")?;
     let remove = format!("ctr --namespace k8s.io images remove {APP}\nsystemctl stop containerd");
@@ -343,7 +344,7 @@ async fn images_come_back(cluster: &Cluster) -> Result<(), Box<dyn Error>> {
     )
 }
 
-/// A further archive is loaded by the next `up`; another patch of what only `kubeadm init` makes is refused.
+/// `up` loads a newly listed image archive, but refuses a new patch for an object that only `kubeadm init` creates.
 async fn the_file_changes(cluster: &Cluster) -> Result<(), Box<dyn Error>> {
     let directory = tempfile::tempdir()?;
     let root = Utf8Path::from_path(directory.path()).ok_or("a path that is no text")?;
@@ -361,7 +362,7 @@ async fn the_file_changes(cluster: &Cluster) -> Result<(), Box<dyn Error>> {
             has_image(cluster, node, APP).await? && has_image(cluster, node, LATER_APP.1).await?;
         expect(all, format!("{node} has both images"))?;
     }
-    // Loaded once: no look finds it missing.
+    // The next `up` must not load the archive again.
     grown.is_as_planned().await?;
     let patch = ("corednsdeployment.yaml".to_owned(), String::new());
     let patched = grown.wanted(|plan| plan.patches.push(patch));

@@ -1,4 +1,4 @@
-//! The cluster's file, and where its lab and the store are.
+//! The shared cluster's `cluster.yaml`, and the locations of its lab and the store.
 
 use std::error::Error;
 
@@ -12,10 +12,10 @@ use regent::ops::cluster_file::ClusterFile;
 use regent::plan::Plan;
 use regent::store::image::{self, NodeImage};
 
-/// The cluster's file.
+/// The path of the shared cluster's `cluster.yaml`.
 pub const FILE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/vmtests/cluster.yaml");
 
-/// Everything that the lab is made of.
+/// The plan, paths and node image of the shared lab.
 pub struct Place {
     pub plan: Plan,
     pub paths: LabPaths,
@@ -23,7 +23,7 @@ pub struct Place {
 }
 
 impl Place {
-    /// Reads the file, decides on the kind of nodes as `regent up` would, and builds what the store lacks.
+    /// Reads `cluster.yaml`, chooses the driver as `regent up` would, and builds whatever is missing from the store.
     pub fn open(events: &Events) -> Result<Self, Box<dyn Error>> {
         let (state, store) = directories();
         if host_checks::guests(&state)? == Guests::Untried {
@@ -43,7 +43,7 @@ impl Place {
         })
     }
 
-    /// Builds what nodes of a kind boot, as far as the store lacks it.
+    /// Returns the node image for a driver, and builds it if the store lacks it.
     pub fn image_of(&self, driver: Driver, events: &Events) -> Result<NodeImage, Box<dyn Error>> {
         let (_, store) = directories();
         let version = self.plan.kubernetes;
@@ -51,7 +51,7 @@ impl Place {
     }
 }
 
-/// The directories of the labs and of the store, as for the program.
+/// Returns the state and store directories, chosen as the `regent` binary chooses them.
 pub fn directories() -> (Utf8PathBuf, Utf8PathBuf) {
     let directory = |name, default: &str| {
         std::env::var(name).map_or_else(|_| default.into(), Utf8PathBuf::from)

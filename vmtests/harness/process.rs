@@ -1,4 +1,4 @@
-//! Commands, each waited for within a limit, and what they say.
+//! Runs commands with a timeout and captures their output.
 
 use std::io::Read as _;
 use std::os::unix::process::{CommandExt as _, ExitStatusExt as _};
@@ -8,17 +8,17 @@ use std::time::{Duration, Instant};
 use crate::harness::lab::Result;
 use crate::scenarios::expect;
 
-/// An image is in the store, so nothing that a command does takes longer, also on a machine that others use.
+/// The default timeout. The node image is already in the store, so no command takes longer, even on a shared machine.
 const LIMIT: Duration = Duration::from_secs(900);
 
-/// Waits until a command has ended. One that does not is killed, and that is an error.
+/// Runs a command to completion. On timeout, kills it and returns an error.
 pub fn finish(command: Command) -> Result<Output> {
     finish_within(command, LIMIT)
 }
 
-/// The same within another time.
+/// Like `finish`, with a custom timeout.
 pub fn finish_within(mut command: Command, limit: Duration) -> Result<Output> {
-    // Whoever it started must not hold its output open: a lab's daemons outlive it.
+    // The command's children must not keep its output open, because a lab's daemons outlive it.
     let (mut reader, writer) = std::io::pipe()?;
     let mut child = command
         .stdout(Stdio::piped())
@@ -45,7 +45,7 @@ pub fn finish_within(mut command: Command, limit: Duration) -> Result<Output> {
     })
 }
 
-/// Runs a command; its standard output if it ends well.
+/// Runs a command that must succeed, and returns its standard output.
 pub fn says(command: Command) -> Result<String> {
     let words = format!("{command:?}");
     let output = finish(command)?;
@@ -56,7 +56,7 @@ pub fn says(command: Command) -> Result<String> {
     Ok(String::from_utf8(output.stdout)?)
 }
 
-/// Runs a command; what it says if it ends with `code`.
+/// Runs a command that must exit with `code`, and returns its status and all its output.
 pub fn refuses(command: Command, code: i32) -> Result<String> {
     let words = format!("{command:?}");
     let output = finish(command)?;
@@ -68,7 +68,7 @@ pub fn refuses(command: Command, code: i32) -> Result<String> {
     Ok(said(&output))
 }
 
-/// Waits until a child has ended, for a while; then kills it.
+/// Waits for a child process to exit, and kills it on timeout.
 pub fn wait(child: &mut Child) -> Result<std::process::ExitStatus> {
     wait_within(child, LIMIT)
 }
@@ -88,7 +88,7 @@ fn wait_within(child: &mut Child, limit: Duration) -> Result<std::process::ExitS
     }
 }
 
-/// Has a command run under a umask.
+/// Sets the umask that a command will run with.
 pub fn under_umask(command: &mut Command, umask: u32) {
     let set = move || {
         rustix::process::umask(rustix::fs::Mode::from_raw_mode(umask));
@@ -101,12 +101,12 @@ pub fn under_umask(command: &mut Command, umask: u32) {
     }
 }
 
-/// Whether a command was killed hard, as a failpoint does it.
+/// Returns true if the command died of SIGKILL, which is how a failpoint ends it.
 pub fn killed(output: &Output) -> bool {
     output.status.signal() == Some(9)
 }
 
-/// How a command ended, and everything that it said.
+/// Formats a command's exit status, standard output and standard error.
 pub fn said(output: &Output) -> String {
     let (out, err) = (&output.stdout, &output.stderr);
     let text = [String::from_utf8_lossy(out), String::from_utf8_lossy(err)].concat();

@@ -1,5 +1,5 @@
-//! The program itself on a cluster of its own, and with its own state directory: what only a process can show, such as
-//! being killed, a umask, an environment.
+//! Runs the `regent` binary with its own cluster and state directory. This tests what only a separate process can show,
+//! such as the effects of SIGKILL, a umask or environment variables.
 
 use std::process::{Command, Output, Stdio};
 use std::time::{Duration, Instant};
@@ -15,16 +15,16 @@ use crate::harness::retry::Retries;
 use crate::harness::runner::in_full;
 use crate::scenarios::{expect, patiently};
 
-/// What `regent` exits with when it is called in a wrong way, or refuses what a file says.
+/// The exit code for invalid arguments or an invalid configuration.
 pub const USAGE: i32 = 2;
 
-/// The same when a machine lacks something.
+/// The exit code for a machine that lacks a prerequisite.
 pub const LACKING: i32 = 3;
 
-/// The same when it refuses an operation, or one has failed.
+/// The exit code for an operation that was refused or failed.
 pub const FAILED: i32 = 4;
 
-/// What its verifications leave outlives the cluster: whoever sees a scenario fail wants to know why.
+/// The directory for evidence. It outlives the cluster, so that a failed scenario can be investigated.
 const EVIDENCE: &str = "evidence";
 
 /// Two control-plane nodes, so that one joins as etcd's second member, and a worker.
@@ -36,7 +36,7 @@ controlPlane: { count: 2 }
 workers: { count: 1 }
 ";
 
-/// Pods whose fate is looked at.
+/// A Deployment whose pods the scenarios observe.
 pub const APP: &str = "\
 apiVersion: apps/v1
 kind: Deployment
@@ -49,7 +49,7 @@ spec:
     spec: {containers: [{name: pause, image: \"registry.k8s.io/pause:3.10.1\"}]}
 ";
 
-/// Shows them, their containers, and how often those have started.
+/// Prints the UIDs, container IDs and restart counts of those pods.
 pub const PODS: [&str; 5] = [
     "kubectl",
     "get",
@@ -68,26 +68,26 @@ pub const ROLLOUT: [&str; 5] = [
     "--timeout=180s",
 ];
 
-/// Under load every node of a cluster takes up to two minutes to be another one.
+/// The timeout for a verification. Under load, replacing a node takes up to two minutes.
 const LIMIT_UNDER_LOAD: Duration = Duration::from_secs(1200);
 
-/// The aim for an end of a cluster.
+/// The target time for deleting a cluster.
 const DOWN: Duration = Duration::from_secs(5);
 
-/// The program on its cluster.
+/// The `regent` binary with its own cluster.
 pub struct Program {
     state: State,
-    /// What a user has: the file.
+    /// The user's working directory, which holds `cluster.yaml`.
     directory: tempfile::TempDir,
 }
 
 impl Program {
-    /// Nothing runs yet.
+    /// Writes the default `cluster.yaml`. Starts nothing.
     pub fn new() -> Result<Self> {
         Self::with(CLUSTER)
     }
 
-    /// The same with another file; its cluster has the same name.
+    /// Like `new`, with a custom `cluster.yaml`. The cluster's name must stay the same.
     pub fn with(cluster: &str) -> Result<Self> {
         let program = Self {
             state: State::new()?,
@@ -98,39 +98,39 @@ impl Program {
         Ok(program)
     }
 
-    /// Takes the cluster down, however what was done with it has ended.
+    /// Deletes the cluster, whether the scenario passed or failed, and returns the scenario's result.
     pub fn down_after(&self, told: Seen) -> Seen {
         self.down()?;
         told
     }
 
-    /// Edits the cluster's file.
+    /// Replaces the contents of `cluster.yaml`.
     pub fn write(&self, cluster: &str) -> Result {
         Ok(std::fs::write(self.file()?, cluster)?)
     }
 
-    /// The cluster's file.
+    /// Returns the path of `cluster.yaml`.
     pub fn file(&self) -> Result<Utf8PathBuf> {
         Ok(self.directory()?.join("cluster.yaml"))
     }
 
-    /// Where the program is run, and leaves what it makes for its user.
+    /// Returns the directory in which `regent` runs and writes its output files.
     pub fn directory(&self) -> Result<&Utf8Path> {
         Ok(self.directory.path().try_into()?)
     }
 
-    /// The lab.
+    /// Returns the lab's paths.
     pub fn paths(&self) -> Result<LabPaths> {
         Ok(LabPaths::new(self.state.path(), &"omicron".parse()?))
     }
 
-    /// Fails where a twin of the cluster is left.
+    /// Fails if a twin of the cluster still exists.
     pub fn has_no_twin(&self) -> Result {
         let left = self.refuses(&["--twin", "status"], FAILED)?;
         expect(left.contains("no lab"), left)
     }
 
-    /// Another file for the same cluster: this one with something replaced.
+    /// Writes `other.yaml`: the default `cluster.yaml` with `from` replaced by `to`.
     pub fn other_file(&self, from: &str, to: &str) -> Result<Utf8PathBuf> {
         let path = self.directory()?.join("other.yaml");
         expect(CLUSTER.contains(from), format!("`{from}` in the file"))?;
@@ -138,12 +138,12 @@ impl Program {
         Ok(path)
     }
 
-    /// `regent -f FILE ARGS…`, to be run.
+    /// Builds the command `regent -f FILE ARGS…`.
     pub fn command(&self, args: &[&str]) -> Result<Command> {
         self.command_with(&self.file()?, args)
     }
 
-    /// The same with another file.
+    /// Like `command`, with another configuration file.
     pub fn command_with(&self, file: &Utf8Path, args: &[&str]) -> Result<Command> {
         let (_, store) = place::directories();
         let mut command = Command::new(env!("CARGO_BIN_EXE_regent"));
@@ -157,58 +157,59 @@ impl Program {
         Ok(command)
     }
 
-    /// Runs it to its end.
+    /// Runs `regent` to completion.
     pub fn regent(&self, args: &[&str]) -> Result<Output> {
         finish(self.command(args)?)
     }
 
-    /// Runs it; its standard output if it ends well.
+    /// Runs `regent`, requires success, and returns its standard output.
     pub fn says(&self, args: &[&str]) -> Result<String> {
         says(self.command(args)?)
     }
 
-    /// Runs it; what it says if it ends with `code`.
+    /// Runs `regent`, requires the exit code `code`, and returns all its output.
     pub fn refuses(&self, args: &[&str], code: i32) -> Result<String> {
         refuses(self.command(args)?, code)
     }
 
-    /// Runs it with a failpoint (`REGENT_FAILPOINT`).
+    /// Runs `regent` with a failpoint (`REGENT_FAILPOINT`).
     pub fn with_failpoint(&self, args: &[&str], point: &str) -> Result<Output> {
         let mut command = self.command(args)?;
         command.env("REGENT_FAILPOINT", point);
         finish(command)
     }
 
-    /// Runs it until it kills itself at a point.
+    /// Runs `regent` and requires that it kills itself at the failpoint.
     pub fn dies_at(&self, args: &[&str], point: &str) -> Result {
         let ended = self.with_failpoint(args, point)?;
         let told = format!("killed at {point}, not {}", said(&ended));
         expect(killed(&ended), told)
     }
 
-    /// Has the cluster store a ConfigMap.
+    /// Creates a ConfigMap, with retries.
     pub fn note(&self, name: &str) -> Result {
         note(name, |args| self.says(args))
     }
 
-    /// Stores a ConfigMap, if the API can be reached; whether it is stored.
+    /// Tries once to create a ConfigMap. Returns true on success.
     pub fn stores(&self, name: &str) -> Result<bool> {
         let store = ["kubectl", "create", "configmap", name];
         let output = self.regent(&[&store[..], &["--request-timeout=3s"]].concat())?;
         Ok(output.status.success())
     }
 
-    /// Runs a script, in which `@regent` stands for the program with a file, under load. The verdict, which is a pass.
+    /// Runs a script under load and returns the verdict, which must be `pass`. In the script, `@regent` stands for
+    /// `regent -f FILE`.
     pub fn passes_during(&self, file: &Utf8Path, script: &str) -> Result<serde_json::Value> {
         self.passes(&["verify", "--json", "--during", &at(file, script)])
     }
 
-    /// Runs a verification. The verdict, which is a pass.
+    /// Runs a verification and returns the verdict, which must be `pass`.
     pub fn passes(&self, args: &[&str]) -> Result<serde_json::Value> {
         passes(|| self.command(args))
     }
 
-    /// Runs a verification. The verdict, whatever it is.
+    /// Runs a verification and returns the verdict without checking it.
     pub fn judged(&self, args: &[&str]) -> Result<serde_json::Value> {
         judged(|| self.command(args))
     }
@@ -218,7 +219,7 @@ impl Program {
         deploy(manifest, self.directory()?, |args| self.says(args))
     }
 
-    /// Fails unless every one of these ConfigMaps is there.
+    /// Fails unless all these ConfigMaps exist.
     pub fn keeps(&self, names: &[String]) -> Result {
         let there = self.says(&["kubectl", "get", "configmaps", "--output", "name"])?;
         let missing = |name: &&String| {
@@ -230,12 +231,13 @@ impl Program {
         expect(missing.is_empty(), format!("{missing:?} in {there}"))
     }
 
-    /// What `status` shows.
+    /// Returns the output of `status --json`.
     pub fn status(&self) -> Result<serde_json::Value> {
         Ok(serde_json::from_str(&self.says(&["status", "--json"])?)?)
     }
 
-    /// Fails unless every check holds. `status` gives etcd 0.7 s, then 2 s, and a busy machine needs longer now and then.
+    /// Fails unless every health check passes. Retries, because `status` gives etcd 0.7 s, then 2 s, and a busy machine
+    /// sometimes needs longer.
     pub fn is_healthy(&self) -> Result {
         patiently(|| {
             let status = self.status()?;
@@ -246,7 +248,7 @@ impl Program {
         })
     }
 
-    /// Looks that the scenario before left nothing to repair. Makes the cluster where there is none.
+    /// Checks that the previous scenario left nothing to repair. Creates the cluster if it does not exist.
     pub fn is_as_planned(&self) -> Result {
         let begins = !self.paths()?.root().exists();
         let up = self.says(&["up", "--json"])?;
@@ -257,7 +259,7 @@ impl Program {
         )
     }
 
-    /// Takes the cluster down; returns how long that took. Nothing is left.
+    /// Deletes the cluster and checks that nothing is left. Returns how long `down` took.
     pub fn down(&self) -> Result<Duration> {
         let begun = Instant::now();
         self.says(&["down"])?;
@@ -266,7 +268,8 @@ impl Program {
         Ok(took)
     }
 
-    /// The same, in full within seconds, whatever ran there for however long. Its snapshots go first.
+    /// Deletes the snapshots, then the cluster. The long suite also requires `down` to finish within seconds, whatever
+    /// has run on the cluster.
     pub fn down_at_once(&self) -> Seen {
         let paths = self.paths()?;
         for snapshot in Snapshot::all(&paths).0 {
@@ -281,13 +284,14 @@ impl Program {
     }
 }
 
-/// A script in which `@regent` stands for the program with a file.
+/// Replaces `@regent` in a script with `regent -f FILE`.
 pub fn at(file: &Utf8Path, script: &str) -> String {
     let regent = format!("{} -f {file}", env!("CARGO_BIN_EXE_regent"));
     script.replace("@regent", &regent)
 }
 
-/// Has `regent` store a ConfigMap. A try that nobody has acknowledged may have done so.
+/// Creates a ConfigMap through `regent`, with retries. `AlreadyExists` counts as success, because an unacknowledged
+/// attempt may have created it.
 pub fn note(name: &str, regent: impl Fn(&[&str]) -> Result<String>) -> Result {
     let timeout = "--request-timeout=3s";
     let create = ["kubectl", timeout, "create", "configmap", name];
@@ -297,7 +301,7 @@ pub fn note(name: &str, regent: impl Fn(&[&str]) -> Result<String>) -> Result {
     })
 }
 
-/// Has `regent` apply a manifest that has a deployment `app`, and waits until that is rolled out.
+/// Applies a manifest through `regent`, and waits until its Deployment `app` is rolled out.
 pub fn deploy(
     manifest: &str,
     directory: &Utf8Path,
@@ -309,7 +313,7 @@ pub fn deploy(
     regent(&ROLLOUT).map(drop)
 }
 
-/// Has the runs that begin in this directory leave their evidence where the directory's end does not take it away.
+/// Links `evidence` in this directory to the permanent evidence directory, so that the evidence survives cleanup.
 pub fn evidence_stays(directory: &Utf8Path) -> Result {
     std::fs::create_dir_all(EVIDENCE)?;
     let evidence = std::path::absolute(EVIDENCE)?;
@@ -319,7 +323,7 @@ pub fn evidence_stays(directory: &Utf8Path) -> Result {
     )?)
 }
 
-/// Runs a verification. The verdict, which is a pass.
+/// Runs a verification and returns the verdict, which must be `pass`.
 pub fn passes(command: impl Fn() -> Result<Command>) -> Result<serde_json::Value> {
     let verdict = judged(command)?;
     let passed = verdict["verdict"] == "pass";

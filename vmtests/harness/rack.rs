@@ -1,4 +1,4 @@
-//! The script `rack/rack`, which makes servers and knows nothing of regent.
+//! A wrapper for the script `rack/rack`, which creates simulated servers independently of regent.
 
 pub mod systems;
 
@@ -13,13 +13,13 @@ use crate::harness::process::says;
 use crate::scenarios::expect;
 use systems::System;
 
-/// Where the script is, and what is done on its servers.
+/// The directory of the rack script and of the scripts that run on its servers.
 pub const FILES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/vmtests/rack");
 
 /// The network that all servers are in.
 pub const NETWORK: &str = "198.18.0.0/24";
 
-/// The address of a number there. The first is the switch's.
+/// Returns the address with this host number in `NETWORK`. Number 1 is the switch.
 pub fn address(number: u8) -> String {
     format!("198.18.0.{number}")
 }
@@ -29,18 +29,18 @@ pub fn address(number: u8) -> String {
 pub struct Server {
     /// Its host name.
     pub name: String,
-    /// What its addresses end with.
+    /// The last octet of its addresses.
     pub number: u8,
 }
 
 impl Server {
-    /// Where the others reach it.
+    /// Returns the address at which the other servers reach this one.
     pub fn address(&self) -> String {
         address(self.number)
     }
 }
 
-/// A rack, which is gone when it is dropped, or when this process is.
+/// A rack of servers. It is deleted when it is dropped or when this process exits.
 pub struct Rack {
     holder: Child,
     path: Utf8PathBuf,
@@ -48,7 +48,7 @@ pub struct Rack {
 }
 
 impl Rack {
-    /// Makes an empty one.
+    /// Creates an empty rack.
     pub fn new() -> Result<Self> {
         let directory = tempfile::tempdir()?;
         let path = Utf8PathBuf::try_from(directory.path().to_owned())?;
@@ -65,7 +65,7 @@ impl Rack {
         expect(said == "ready\n", "a rack").map(|()| rack)
     }
 
-    /// Where it has `key` and `known_hosts`.
+    /// Returns the directory that holds `key` and `known_hosts`.
     pub fn directory(&self) -> &Utf8Path {
         &self.path
     }
@@ -79,39 +79,40 @@ impl Rack {
         Ok(server)
     }
 
-    /// Gives it a second interface, with its default route, by which no other server is reached; its address there.
+    /// Adds a second interface to a server, which carries the default route but reaches no other server. Returns its
+    /// address.
     pub fn uplink(&self, server: &Server) -> Result<String> {
         self.call("uplink", server, &[&server.number.to_string()])?;
         Ok(format!("203.0.113.{}", server.number))
     }
 
-    /// Runs a script on it.
+    /// Runs a script on a server.
     pub fn on(&self, server: &Server, script: &str) -> Result<String> {
         self.call("on", server, &["sh", "-euc", script])
     }
 
-    /// Copies files into a directory there.
+    /// Copies files into a directory on a server.
     pub fn put(&self, server: &Server, directory: &str, files: &[Utf8PathBuf]) -> Result {
         let files = files.iter().map(|file| file.as_str());
         let words: Vec<_> = [directory].into_iter().chain(files).collect();
         self.call("put", server, &words).map(drop)
     }
 
-    /// Has the script do something to it.
+    /// Runs a subcommand of the rack script for a server.
     pub fn call(&self, verb: &str, server: &Server, words: &[&str]) -> Result<String> {
         let mut command = script(verb, &self.path);
         command.arg(&server.name).args(words);
         says(command)
     }
 
-    /// A program of this machine in the network of the `switch` or of the `office`.
+    /// Builds a command that runs a local binary in the `switch` or `office` network.
     pub fn from(&self, place: &str, program: &str) -> Command {
         let mut command = script("from", &self.path);
         command.args([place, program]);
         command
     }
 
-    /// Takes it away; fails where a process or a cgroup of a server is left.
+    /// Deletes the rack. Fails if a server's process or cgroup is left.
     pub fn end(mut self) -> Result {
         expect(self.holder.wait()?.success(), "nothing is left of the rack")
     }
@@ -119,7 +120,7 @@ impl Rack {
 
 impl Drop for Rack {
     fn drop(&mut self) {
-        // This ends its input.
+        // `wait` closes the holder's standard input, which tells it to exit.
         let _ = self.holder.wait();
     }
 }

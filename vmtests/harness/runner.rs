@@ -39,13 +39,14 @@ pub enum How {
     Parallel(fn(&NodeImage) -> Seen),
     /// Like `Parallel`, on virtual machines. Skipped if QEMU is not installed.
     Machines(fn(&NodeImage) -> Seen),
-    /// By the program's commands, on a cluster of their own that the first of them brings up.
+    /// Through the `regent` binary, on a cluster that these scenarios share. The first of them creates it.
     Commands(fn(&Program) -> Seen),
     /// On the shared cluster.
     Shared(for<'a> fn(&'a Cluster) -> LocalBoxFuture<'a, Seen>),
 }
 
-/// A list of scenarios: how each runs, and the function that it is, whose name it has.
+/// Builds a list of scenarios. Each entry gives a `How` variant and a function, and the scenario takes the function's
+/// name.
 macro_rules! suite {
     (@name $name:ident) => {
         stringify!($name)
@@ -68,7 +69,7 @@ macro_rules! suite {
 }
 pub(crate) use suite;
 
-/// Whether this is the long suite. What CI has as well, the long suite does in full: again and again, or in every way.
+/// Returns true in the long suite. There, scenarios that also run in CI do more repetitions or cover every variant.
 pub fn in_full() -> bool {
     has_flag("--soak")
 }
@@ -77,7 +78,7 @@ fn has_flag(flag: &str) -> bool {
     std::env::args().any(|arg| arg == flag)
 }
 
-/// Runs the scenarios that the arguments ask for; the long ones only by name or with `--soak`.
+/// Runs the scenarios that the arguments select. Long scenarios run only by name or with `--soak`.
 pub fn main(all: &'static [Scenario], long: &'static [Scenario]) -> ExitCode {
     let args: Vec<String> = std::env::args().skip(1).collect();
     if args.iter().any(|arg| arg == "--list") {
@@ -86,7 +87,7 @@ pub fn main(all: &'static [Scenario], long: &'static [Scenario]) -> ExitCode {
         }
         return ExitCode::SUCCESS;
     }
-    // Fails only when a provider is installed already, and then there is one.
+    // This fails only if a provider is already installed, which is fine.
     let _ = rustls::crypto::ring::default_provider().install_default();
     if let Some(runs) = bench_runs(&args) {
         return match bench::bench(runs) {
@@ -123,7 +124,7 @@ pub fn main(all: &'static [Scenario], long: &'static [Scenario]) -> ExitCode {
     tally.finish()
 }
 
-/// How many runs `--bench` asks for.
+/// Returns the number of runs that `--bench` requests.
 fn bench_runs(args: &[String]) -> Option<usize> {
     let at = args.iter().position(|arg| arg == "--bench")?;
     Some(
@@ -133,7 +134,7 @@ fn bench_runs(args: &[String]) -> Option<usize> {
     )
 }
 
-/// The scenarios of both suites, each once.
+/// Returns the scenarios of both suites, without duplicates.
 fn each<'s>(all: &'s [Scenario], long: &'s [Scenario]) -> Vec<&'s Scenario> {
     let further = long.iter().filter(|scenario| !has(all, scenario.name));
     all.iter().chain(further).collect()
@@ -164,13 +165,13 @@ fn choose<'s>(all: &'s [Scenario], long: &'s [Scenario], args: &[String]) -> Vec
     chosen
 }
 
-/// What this machine has for a lab.
+/// Checks this machine for a lab's prerequisites.
 fn needs() -> Vec<Finding> {
     let (state, store) = place::directories();
     host_checks::examine(&state, &store)
 }
 
-/// What is missing among the findings, in words.
+/// Describes the missing prerequisites, if there are any.
 fn lacking(findings: Vec<Finding>) -> Option<String> {
     let lacking: Vec<_> = findings
         .into_iter()
@@ -193,7 +194,7 @@ enum Job {
     Shared(Vec<OnCluster>, mpsc::Sender<()>),
 }
 
-/// What all jobs of a run use.
+/// The state that all jobs of a run share.
 struct Run<'a> {
     place: Place,
     show: Show,
@@ -206,7 +207,7 @@ fn run_all(scenarios: &[&'static Scenario], tally: &Tally) -> Result<(), Box<dyn
     let interrupted = interrupt::listen(false)?;
     let show = Show::start(OutputFormat::choose(false))?;
     let place = Place::open(&show.events())?;
-    // What an earlier run kept is not what this run makes.
+    // Delete any cluster that an earlier run kept.
     Lab::down(&place.paths, &show.events())?;
     let run = Run {
         place,
@@ -360,22 +361,22 @@ impl Run<'_> {
             runtime.block_on(async { drop(cluster) });
             passed
         });
-        // A libvirt call that hangs must not keep the process from going on.
+        // A hanging libvirt call must not block the process.
         runtime.shutdown_background();
         result
     }
 }
 
-/// Runs a scenario to its end; one whose assertion fails has failed, and the others run all the same.
+/// Runs a scenario and turns a panic into a failure, so that the other scenarios still run.
 fn guarded(run: fn(&NodeImage) -> Seen, image: &NodeImage) -> Seen {
     std::panic::catch_unwind(|| run(image))
         .unwrap_or_else(|_| Err("an assertion does not hold, see above".into()))
 }
 
-/// A scenario by the program's commands.
+/// A scenario that uses the `regent` binary.
 type ByCommand = (&'static str, fn(&Program) -> Seen);
 
-/// What is done to their cluster between them, and in the end.
+/// The steps that snapshot, restore and delete the cluster of the `Commands` scenarios.
 const KEPT: ByCommand = ("the_cluster_is_kept", the_cluster_is_kept);
 const PUT_BACK: ByCommand = ("the_cluster_is_put_back", the_cluster_is_put_back);
 const DOWN: ByCommand = ("case_down_time", Program::down_at_once);

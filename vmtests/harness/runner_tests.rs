@@ -18,7 +18,7 @@ use crate::scenarios;
 use crate::scenarios::expect;
 use crate::scenarios::soak;
 
-/// Long enough for a thread that is wrongly not blocked to go on.
+/// Long enough for a thread to proceed if it is wrongly left unblocked.
 const MOMENT: Duration = Duration::from_millis(100);
 
 /// Bounds a wait that ends at once unless the code is broken.
@@ -33,7 +33,8 @@ pub fn run(tally: &Tally) {
     tally.record("a_closed_pipe_is_no_panic", a_closed_pipe_is_no_panic);
 }
 
-/// Every released scenario is in CI or in the long suite. For a new one that is in neither, the `dead_code` lint fails `just check`.
+/// Every released scenario is in CI or in the long suite. A new scenario that is in neither fails `just check` through
+/// the `dead_code` lint.
 fn no_scenario_is_lost() -> Seen {
     let all = scenarios::ALL.iter().chain(soak::ALL);
     let listed: BTreeSet<_> = all.map(|scenario| scenario.name).collect();
@@ -46,7 +47,7 @@ fn no_scenario_is_lost() -> Seen {
     Ok(format!("{} scenarios", listed.len()))
 }
 
-/// Has [`judged`] run a command that prints these rulings in turn. Returns its ruling and the number of runs.
+/// Runs [`judged`] on a command that prints these rulings in turn. Returns the final ruling and the number of runs.
 fn judge(rulings: &[&str], verdict: &Value) -> Result<(String, usize)> {
     let runs = Cell::new(0);
     let verdict = judged(|| {

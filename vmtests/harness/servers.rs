@@ -1,4 +1,4 @@
-//! Servers that somebody has, in a [rack](crate::harness::rack), and regent as he calls it.
+//! A user's servers, simulated in a [rack](crate::harness::rack), and helpers to run regent against them.
 
 mod with_a_cluster;
 
@@ -17,10 +17,10 @@ use crate::harness::rack::systems::{DEBIAN, System};
 use crate::harness::rack::{self, NETWORK, Rack, Server};
 use crate::scenarios::expect;
 
-/// Somebody has logged in to a server before, and regent may run there as well, with its labs.
+/// Makes a server look used: it has had a login, and it holds lab directories as if regent also ran there.
 const IS_USED: &str = "touch /run/motd.dynamic; mkdir -p /var/lib/regent/labs /run/regent/labs";
 
-/// Has root's key let in `admin` instead, as somebody who has used `sudo` before: that leaves a file.
+/// Moves root's SSH access to the user `admin`, and creates the file that a first use of `sudo` leaves.
 const HAS_AN_ADMIN: &str = "
 useradd --create-home admin
 mv /root/.ssh /home/admin
@@ -29,8 +29,9 @@ chown -R admin: /home/admin
 echo 'admin ALL=(ALL) NOPASSWD: ALL' >/etc/sudoers.d/admin
 ";
 
-/// All that a server's owner would mind: files, addresses, routes, rules, settings of the network, units, processes but those of a login. An address that has just come is
-/// `tentative` for a second or two.
+/// Prints the state that regent must leave unchanged on a server: files, addresses, routes, firewall rules, network
+/// sysctls, units, and processes other than a login's. It drops the `tentative` flag, which a new address has for a
+/// second or two.
 const SHAPE: &str = "
 find / -xdev \\( -path /tmp -o -path /var/log -o -path /var/tmp \\) -prune -o -printf '%p %m %s\\n' | grep -v '^/root/\\|^/ ' | sort
 find /var/lib -xdev -printf '%p %m %s\\n' | grep -v ' /var/lib/systemd' | sort
@@ -43,41 +44,41 @@ find /sys/fs/cgroup -type d -name '*regent*'
 ps -e -o comm= >/tmp/processes; grep -vE '^(sshd|systemd|\\(|dbus)|<defunct>' /tmp/processes | sort -u
 ";
 
-/// Has a container of its owner's be on the bridge that pods have too.
+/// Simulates one of the owner's containers on the bridge that pods also use.
 const JOINS_THE_BRIDGE: &str = "
 ip link show cni0 >/dev/null 2>&1 || ip link add cni0 type bridge
 ip link add owners type veth peer name inside
 ip link set owners master cni0
 ";
 
-/// Has it go, which fails if somebody else has done that, and the bridge where that is not a node's too.
+/// Removes that container's interface, and fails if it is already gone. Also removes the bridge, unless a node uses it.
 const LEAVES_THE_BRIDGE: &str = "
 ip link delete owners
 [ -d /var/lib/regent-node ] || ip link delete cni0
 ";
 
-/// The servers.
+/// A set of simulated servers, and the working directory of their owner.
 pub struct Servers {
     rack: Rack,
     all: Vec<Server>,
-    /// Each as a cluster's file names it.
+    /// Each server as `cluster.yaml` names it.
     named: Vec<String>,
-    /// Where in the rack's networks regent runs.
+    /// The rack network in which regent runs.
     place: &'static str,
-    /// This machine as it was before.
+    /// This machine's state before the servers started.
     state: State,
-    /// What their owner has: a configuration of `ssh`, a file.
+    /// The owner's working directory, with the SSH configuration and `cluster.yaml`.
     directory: tempfile::TempDir,
     shape: Vec<String>,
 }
 
 impl Servers {
-    /// Starts three, with Debian 13.
+    /// Starts three Debian 13 servers.
     pub fn start() -> Result<Self> {
         Self::of(&[&DEBIAN; 3])
     }
 
-    /// Starts one of each system. Those behind the third are for workers.
+    /// Starts one server per system. Servers after the third become workers.
     pub fn of(systems: &[&System]) -> Result<Self> {
         let (state, rack) = (State::new()?, Rack::new()?);
         let mut all = Vec::new();
@@ -105,7 +106,7 @@ impl Servers {
         Ok(servers)
     }
 
-    /// Has the second of them let in somebody who has `sudo`, and not root.
+    /// Makes the second server accept a user with `sudo` instead of root.
     pub fn with_an_admin(mut self) -> Result<Self> {
         self.on(1, HAS_AN_ADMIN)?;
         self.named[1].insert_str(0, "admin@");
@@ -113,7 +114,7 @@ impl Servers {
         Ok(self)
     }
 
-    /// Has the configuration of `ssh` name no key. Theirs is `key` in their owner's directory.
+    /// Removes the identity file from the SSH configuration. The key remains as `key` in the owner's directory.
     pub fn without_a_key(self) -> Result<Self> {
         let directory = self.directory()?;
         let known = format!("UserKnownHostsFile {directory}/known_hosts\n");
@@ -121,12 +122,13 @@ impl Servers {
         Ok(self)
     }
 
-    /// Gives one of them a [second interface](Rack::uplink); its address there.
+    /// Adds a [second interface](Rack::uplink) to a server and returns its address.
     pub fn uplink(&self, server: usize) -> Result<String> {
         self.rack.uplink(&self.all[server])
     }
 
-    /// Has regent run where nothing but second interfaces are reached, and starts a jump host that has one; its address. Nobody can run anything there.
+    /// Moves regent to a network that reaches only second interfaces, and starts a jump host that has one. The jump
+    /// host runs no commands. Returns its address.
     pub fn jump_host(&mut self) -> Result<String> {
         self.place = "office";
         let gate = self.rack.boot("gate", 3, &DEBIAN)?;
@@ -134,7 +136,7 @@ impl Servers {
         self.rack.uplink(&gate)
     }
 
-    /// The same, and the configuration of `ssh` has it go that way to all of them.
+    /// Starts a jump host and configures `ssh` to reach all servers through it.
     pub fn behind_a_jump_host(mut self) -> Result<Self> {
         let (hosts, gate) = (self.addresses().0.join(" "), self.jump_host()?);
         let path = self.directory()?.join("ssh_config");
@@ -143,19 +145,19 @@ impl Servers {
         Ok(self)
     }
 
-    /// Takes what they are now for what they were at first.
+    /// Records the servers' current state as the reference for `are_as_before`.
     pub fn remember(&mut self) -> Result {
         self.shape = self.shapes()?;
         Ok(())
     }
 
-    /// What each is like now.
+    /// Returns the current state of each server.
     fn shapes(&self) -> Result<Vec<String>> {
         let all = self.all.iter();
         all.map(|server| self.rack.on(server, SHAPE)).collect()
     }
 
-    /// Fails where one of them is not as it was at first.
+    /// Fails if a server differs from its recorded state.
     pub fn are_as_before(&self) -> Result {
         for ((node, before), now) in self.all.iter().zip(&self.shape).zip(self.shapes()?) {
             let of = |text: &str, other: &str| -> Vec<String> {
@@ -171,13 +173,13 @@ impl Servers {
         Ok(())
     }
 
-    /// `regent ARGS…` from within their network, for a cluster of this name on all of them.
+    /// Writes a `cluster.yaml` with this name for all servers, and builds the command `regent ARGS…`.
     pub fn regent(&self, cluster: &str, args: &[&str]) -> Result<Command> {
         fs::write(self.cluster_file()?, self.file(cluster))?;
         self.command(args)
     }
 
-    /// The same with an endpoint that somebody in their network has.
+    /// Like `regent`, with an endpoint address that is already in use in the servers' network.
     pub fn with_a_taken_endpoint(&self, cluster: &str, args: &[&str]) -> Result<Command> {
         let command = self.regent(cluster, args)?;
         let (_, free) = self.addresses();
@@ -186,7 +188,8 @@ impl Servers {
         Ok(command)
     }
 
-    /// Does something while the first of them has a container of its owner's, on the bridge that pods have too. It must still be there afterwards.
+    /// Runs `work` while the first server has one of its owner's containers on the pod bridge. The container must
+    /// survive.
     pub fn beside_a_container<T>(&self, work: impl FnOnce() -> Result<T>) -> Result<T> {
         self.on(0, JOINS_THE_BRIDGE)?;
         let done = work()?;
@@ -194,12 +197,13 @@ impl Servers {
         Ok(done)
     }
 
-    /// Runs a script on one of them, the first being 0.
+    /// Runs a script on the server with this index, counted from 0.
     pub fn on(&self, server: usize, script: &str) -> Result<String> {
         self.rack.on(&self.all[server], script)
     }
 
-    /// Has all have a directory of the first one's `/var/lib`, as the same files of this machine's.
+    /// Shares a directory in the first server's `/var/lib` with all the others, so that they use the same files on this
+    /// machine.
     pub fn share(&self, directory: &str) -> Result {
         let shares = |other| {
             self.rack
@@ -210,18 +214,18 @@ impl Servers {
             .try_for_each(|other| shares(other).map(drop))
     }
 
-    /// One of them loses its power for good, the first being 0.
+    /// Permanently cuts the power of the server with this index, counted from 0.
     pub fn lose(&self, server: usize) -> Result {
         self.rack.call("cut", &self.all[server], &[]).map(drop)
     }
 
-    /// Does something while the last of them does not answer.
+    /// Runs `work` while the last server is frozen.
     pub fn while_one_sleeps<T>(&self, work: impl FnOnce() -> Result<T>) -> Result<T> {
         let last = self.all.last().ok_or("no server")?;
         self.while_these_sleep(std::slice::from_ref(last), work)
     }
 
-    /// The same while none does, nor takes any of this machine's processors.
+    /// Runs `work` while all servers are frozen and use no CPU time.
     pub fn while_all_sleep<T>(&self, work: impl FnOnce() -> Result<T>) -> Result<T> {
         self.while_these_sleep(&self.all, work)
     }
@@ -237,12 +241,12 @@ impl Servers {
         done
     }
 
-    /// Where the cluster's file is.
+    /// Returns the path of `cluster.yaml`.
     pub fn cluster_file(&self) -> Result<Utf8PathBuf> {
         Ok(self.directory()?.join("cluster.yaml"))
     }
 
-    /// Replaces something in that file.
+    /// Replaces `from` with `to` in `cluster.yaml`.
     pub fn edit(&self, from: &str, to: &str) -> Result {
         let path = self.cluster_file()?;
         let text = fs::read_to_string(&path)?;
@@ -257,20 +261,21 @@ impl Servers {
         })
     }
 
-    /// Their addresses, and a free one.
+    /// Returns the servers' addresses and one free address.
     pub fn addresses(&self) -> (Vec<String>, String) {
         let addresses = self.all.iter().map(Server::address);
         (addresses.collect(), rack::address(10))
     }
 
-    /// `regent ARGS…` with the file that is there.
+    /// Builds the command `regent ARGS…` with the existing `cluster.yaml`.
     pub fn command(&self, args: &[&str]) -> Result<Command> {
         let mut command = self.program(env!("CARGO_BIN_EXE_regent"))?;
         command.arg("-f").arg(self.cluster_file()?).args(args);
         Ok(command)
     }
 
-    /// A program as their owner starts it: from within their network, or from before the jump host.
+    /// Builds a command that runs a binary as the owner would: in the servers' network, or outside it if there is a
+    /// jump host.
     pub fn program(&self, program: &str) -> Result<Command> {
         let (directory, (_, store)) = (self.directory()?, place::directories());
         let path = std::env::var("PATH").unwrap_or_default();
@@ -283,8 +288,8 @@ impl Servers {
         Ok(command)
     }
 
-    /// `regent verify`, which does what `regent ARGS` does while clients use the cluster. Three servers that unpack images have the same two cores
-    /// as their clients: single requests then take over a second, and none fails.
+    /// Builds a `regent verify` that runs `regent ARGS` under load. The budget is wide because three servers that
+    /// unpack images share two cores with the clients: single requests then take over a second, though none fails.
     pub fn under_load(&self, args: &str) -> Result<Command> {
         let during = at(&self.cluster_file()?, &format!("exec @regent {args}"));
         let file = fs::read_to_string(self.cluster_file()?)?;
@@ -309,12 +314,12 @@ impl Servers {
         )
     }
 
-    /// Where their owner works.
+    /// Returns the owner's working directory.
     pub fn directory(&self) -> Result<&Utf8Path> {
         Ok(self.directory.path().try_into()?)
     }
 
-    /// Takes them away.
+    /// Deletes the servers and checks that nothing is left.
     pub fn end(self) -> Result {
         self.rack.end()?;
         self.state.nothing_is_left()

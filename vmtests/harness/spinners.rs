@@ -1,10 +1,10 @@
-//! A machine that has more to do than it can.
+//! Overloads this machine's processors.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
-/// Spinning threads for each processor: as many again as the machine can run beside the cluster's own work.
+/// Spinning threads per processor: twice what the machine can run, on top of the cluster's own work.
 const SPINNERS: usize = 2;
 
 /// Threads that keep every processor busy until this is dropped.
@@ -14,7 +14,7 @@ pub struct Spinners {
 }
 
 impl Spinners {
-    /// They spin from now on.
+    /// Starts the threads.
     pub fn start() -> Self {
         let processors = thread::available_parallelism().map_or(1, usize::from);
         let stop = Arc::new(AtomicBool::new(false));

@@ -45,7 +45,7 @@ impl Tally {
         let result = run().map_err(|error| chain(&*error));
         let took = begun.elapsed();
         let mut counts = self.counts();
-        // A scenario's short form does not prove what its row stands for.
+        // Only the full form of a scenario counts for the long suite's report.
         if in_full() {
             long_suite::note(self.long, name, took, &result);
         }

@@ -1,5 +1,5 @@
-//! What a verification has to come to. Figures are judged in full, on a machine that does nothing else; everywhere else, that the work is done and every
-//! promise about data kept.
+//! The pass criteria for an operation under load. The long suite runs on an idle machine and also judges timing. Other
+//! runs require only that the operation succeeds and that all data guarantees hold.
 
 use std::process::Command;
 
@@ -11,7 +11,8 @@ use crate::harness::program::{judged, passes};
 use crate::harness::runner::in_full;
 use crate::scenarios::expect;
 
-/// Runs a command under load. The verdict: in full a pass, elsewhere one by which the command has ended well and no data is lost.
+/// Runs a command under load and returns the verdict. The long suite requires `pass`. Other runs require that the
+/// command succeeded and no data was lost.
 pub fn goes_well(command: impl Fn() -> Result<Command>) -> Result<Value> {
     if in_full() {
         return passes(command);
@@ -26,7 +27,7 @@ pub fn goes_well(command: impl Fn() -> Result<Command>) -> Result<Value> {
     Ok(verdict)
 }
 
-/// Whether a verdict has nothing to say against the cluster's word about data. A watch that has lost its place lists anew, and has lost nothing.
+/// Returns true if the verdict shows no violation of a data guarantee. A watch that had to relist has lost nothing.
 fn keeps_data(verdict: &Value) -> Result<bool> {
     let ledger: Ledger = serde_json::from_value(verdict["ledger"].clone())?;
     let watch: WatchReport = serde_json::from_value(verdict["watch"].clone())?;

@@ -1,4 +1,4 @@
-//! Backups: made on a schedule and when asked for, and what brings a cluster back of which no disk is left.
+//! Backups, scheduled and on demand, and the recovery of a cluster that has lost all its disks.
 
 use std::process::Command;
 use std::time::{Duration, Instant};
@@ -15,12 +15,14 @@ use crate::harness::verdicts::goes_well;
 use crate::scenarios::expect;
 use crate::scenarios::operations::{file, lose_disks};
 
-/// A timer of a minute, its first run a minute after the node has it, and a busy machine.
+/// The timeout for the first scheduled backup. The one-minute timer first fires a minute after it is installed. The
+/// rest is for a busy machine.
 const SCHEDULED: Duration = Duration::from_secs(300);
 
 const NODES: [&str; 2] = ["m1", "m2"];
 
-/// What is copied and encrypted matters here: a backup that lacks the key for Secrets would bring back none.
+/// A cluster with copied certificates and encrypted Secrets. A backup without the encryption key could restore no
+/// Secret.
 const CLUSTER: &str = "\
 controlPlane: { count: 2 }
 workers: { count: 1 }
@@ -29,8 +31,8 @@ encryption: { secrets: secretbox }
 kubeadm: { extraArgs: { apiServer: { profiling: \"false\" } } }
 ";
 
-/// The whole lab is gone; the last backup brings the cluster back: its keys, what was stored before it, and who had joined. In full also where the nodes
-/// are there, and no disk of the control plane.
+/// After the lab is deleted, the last backup restores the cluster: its keys, its stored objects and its nodes. The long
+/// suite also restores a cluster whose nodes exist but whose control plane has lost every disk.
 pub fn backup_restores_everything(image: &NodeImage) -> Seen {
     let program = Program::new()?;
     let (other, _) = age_key(program.directory()?, image, "other.txt")?;
@@ -79,7 +81,7 @@ fn back_up_and_recreate(program: &Program, backup: &Utf8Path, key: &Utf8Path) ->
     Ok(took)
 }
 
-/// Makes a key in a directory; its file, and the recipient that it is for.
+/// Generates an age key in a directory. Returns the key file and its recipient.
 pub fn age_key(
     directory: &Utf8Path,
     image: &NodeImage,
@@ -126,7 +128,7 @@ fn brought_back(program: &Program, key: &Utf8Path, other: &Utf8Path) -> Seen {
     ))
 }
 
-/// Makes a backup that nobody reads without its key; of which revision it is.
+/// Takes a backup, checks that it is encrypted, and returns its etcd revision.
 fn made(program: &Program, backup: &Utf8Path) -> Result<u64> {
     let made = program.says(&["--json", "backup", "--out", backup.as_str()])?;
     let made: serde_json::Value = serde_json::from_str(made.lines().last().unwrap_or_default())?;
@@ -140,13 +142,13 @@ fn made(program: &Program, backup: &Utf8Path) -> Result<u64> {
     Ok(made["revision"].as_u64().ok_or("no revision")?)
 }
 
-/// A command that goes by a backup.
+/// Returns the arguments of a command that reads a backup.
 fn by<'a>(command: &'a str, backup: &'a Utf8Path, key: &'a Utf8Path) -> [&'a str; 5] {
     let (backup, key) = (backup.as_str(), key.as_str());
     [command, "--from", backup, "--identity", key]
 }
 
-/// A twin has what was stored before the backup, but for Secrets, which the cluster keeps.
+/// A twin created from the backup has the stored objects but no Secrets. The real cluster keeps its Secrets.
 fn rehearsed(program: &Program, backup: &Utf8Path, key: &Utf8Path) -> Result {
     let get = at(&program.file()?, "@regent kubectl get");
     let looks = format!(
@@ -158,7 +160,7 @@ fn rehearsed(program: &Program, backup: &Utf8Path, key: &Utf8Path) -> Result {
     program.has_no_twin()
 }
 
-/// Every control-plane node's disk is gone, and the backup takes their place; how long that took.
+/// Deletes every control-plane node's disk and restores from the backup. Returns how long the restore took.
 fn restored(
     program: &Program,
     backup: &Utf8Path,
@@ -184,7 +186,8 @@ fn restored(
     Ok(took)
 }
 
-/// Waits until the pods of the deployment run on the only worker. What the API says of them may be of before the backup.
+/// Waits until the Deployment's pods run on the only worker. It asks containerd, because the pod status in the API may
+/// come from the backup.
 const RUN: &str = r#"
 pods='labels."io.kubernetes.pod.namespace"==default,labels."io.kubernetes.container.name"==pause'
 turns=90
@@ -195,12 +198,13 @@ until [ "$(ctr --namespace k8s.io containers list --quiet "$pods" | wc -l)" = 4 
 done
 "#;
 
-/// Files that kubeadm makes of nothing but the cluster's file. That of etcd's pod names the members that were there as it joined.
+/// Hashes the files that kubeadm generates from `cluster.yaml` alone. The etcd manifest is left out, because it lists
+/// the members that existed when the node joined.
 const GENERATED: &str =
     "sha256sum /etc/kubernetes/manifests/kube-*.yaml /var/lib/kubelet/config.yaml";
 
-/// The whole lab is gone. The file, the backup and its key make the same cluster: its CA, what was stored, what runs, and the files that it runs by.
-/// Another key does not, nor half a backup.
+/// After the lab is deleted, `cluster.yaml`, the backup and its key recreate the same cluster: its CA, objects,
+/// workloads and generated files. A wrong key and a truncated backup are refused.
 fn founds(
     program: &Program,
     backup: &Utf8Path,
@@ -241,7 +245,8 @@ fn founds(
     Ok(took)
 }
 
-/// The cluster is as its file says, and has what was stored before the backup and nothing of after it; what is encrypted can be read.
+/// Checks that the cluster matches `cluster.yaml`, has the objects from before the backup and none from after it, and
+/// can decrypt its Secret.
 fn is_whole(program: &Program) -> Result {
     program.is_healthy()?;
     program.is_as_planned()?;
@@ -257,13 +262,14 @@ fn is_whole(program: &Program) -> Result {
         word == "cGxhaW4=",
         format!("the Secret's word, not {word:?}"),
     )?;
-    // Of one that has joined by a copy of the certificates.
+    // m2 joined with copied certificates, and must have the extra flag too.
     let flag = "grep -q -e --profiling=false /etc/kubernetes/manifests/kube-apiserver.yaml";
     program.says(&["ssh", "m2", flag]).map(drop)
 }
 
-/// Waits until a node has made a backup by itself; how long after `begun`. What it keeps is root's, and no more than it is told to. On a busy machine
-/// the next node may have made one too, before it heard of that.
+/// Waits until a node has taken a scheduled backup, and returns the time since `begun`. Only root may read the file,
+/// and a node keeps no more files than configured. On a busy machine the next node may also have taken a backup before
+/// it learned of the first.
 fn scheduled(program: &Program, begun: Instant) -> Result<Duration> {
     let look = "cd /var/lib/regent/backups 2>/dev/null || exit 0; \
                 for one in *; do [ ! -e \"$one\" ] || stat -c '%a %n' \"$one\"; done";

@@ -1,4 +1,4 @@
-//! `regent verify --against`: whether it tells a cluster that has become worse from one that is as it was.
+//! Tests that `regent verify --against` tells a regression from an unchanged cluster.
 
 use std::fs::File;
 use std::time::Duration;
@@ -16,44 +16,48 @@ use crate::harness::spinners::Spinners;
 use crate::scenarios::operations::file;
 use crate::scenarios::{expect, patiently};
 
-/// Runs of a baseline, as `docs/guides/ci-gate.md` has it.
+/// The number of runs in a baseline, as `docs/guides/ci-gate.md` recommends.
 const RUNS: usize = 30;
 
-/// Runs in which what is worse has to be found.
+/// The number of runs within which the regression must be detected.
 const COMPARED: usize = 10;
 
-/// How often the gate is run on the cluster that is as it was, and how often it may fail to pass.
+/// How often the gate runs on the unchanged cluster, and how often it may fail.
 const GATES: usize = 40;
 const FALSE_ALARMS: usize = 2;
 
-/// Runs of each of these: the fewest that can show anything against the baseline. With ten each it would take four hours.
+/// Runs per gate: the fewest that can show a significant difference from the baseline. Ten per gate would take four
+/// hours.
 const FEWEST: usize = 3;
 
-/// So many gates in a row are compared once more as one: more runs notice a smaller drift of the machine.
+/// This many consecutive gates are also compared as one, because more runs detect a smaller drift of the machine.
 const TOGETHER: usize = 4;
 
-/// A run takes half a minute, and the bound is for a busy machine.
+/// The timeout for a series. A run takes half a minute, and the rest is for a busy machine.
 const SERIES: Duration = Duration::from_secs(3600);
 
-/// The leader falls silent for long enough to be replaced.
+/// Disconnects the etcd leader for long enough that another is elected.
 const FAULT: [&str; 5] = ["verify", "--fault", "link-down", "--hold", "4"];
 
-/// Whoever hears no leader waits for once to twice as long before he wants to be it. etcd's own is 1000 ms: elections begin half a second later.
+/// The regression. A follower starts an election after one to two election timeouts. The default is 1000 ms, so this
+/// setting starts elections about half a second later.
 const WORSE: &str = "kubeadm: { extraArgs: { etcd: { election-timeout: \"1400\" } } }\n";
 
-/// The cluster of `regent init` is compared with a baseline of its own: hardly ever is it called worse as it is.
+/// The gate rarely reports a regression when the unchanged default cluster is compared with its own baseline.
 pub fn forty_gates_pass_what_is_unchanged(_: &NodeImage) -> Seen {
     let program = Program::with(&file(""))?;
     program.down_after(unchanged(&program))
 }
 
-/// It is called worse where every election costs half a second more. In nine of ten tries: `docs/reference/figures.md`.
+/// The gate reports a regression when every election takes half a second longer. It does so in nine of ten tries; see
+/// `docs/reference/figures.md`.
 pub fn gate_detects_regression(_: &NodeImage) -> Seen {
     let program = Program::with(&file(""))?;
     program.down_after(worse(&program))
 }
 
-/// A machine that is busy as a gate begins is waited for. One that stays unlike the baseline's is refused.
+/// The gate waits for a machine that is temporarily busy, and refuses one whose speed stays different from the
+/// baseline's.
 pub fn gate_waits_for_busy_host(_: &NodeImage) -> Seen {
     let program = Program::with(&file(""))?;
     program.down_after(busy(&program))
@@ -63,7 +67,7 @@ fn busy(program: &Program) -> Seen {
     program.says(&["up"])?;
     let directory = program.directory()?;
     let (before, log) = (directory.join("before.json"), directory.join("log"));
-    // Nothing is worse than outages without an end, and a hundred of them can be compared with one run.
+    // No result is worse than an endless outage, and a baseline of a hundred can be compared with a single run.
     let made_up = |calibration_ms: f64| {
         let baseline = json!({
             "schema": "regent/baseline/v1",
@@ -93,7 +97,7 @@ fn busy(program: &Program) -> Seen {
     Ok("waited for while it was busy; refused as another one".to_owned())
 }
 
-/// Makes the cluster, and its baseline.
+/// Creates the cluster and records its baseline.
 fn baseline(program: &Program) -> Result<Utf8PathBuf> {
     program.says(&["up"])?;
     let before = program.directory()?.join("before.json");
@@ -108,7 +112,8 @@ fn unchanged(program: &Program) -> Seen {
     for gate in 1..=GATES {
         let file = directory.join(format!("gate-{gate}.json"));
         let both = [&against[..], &["--save", file.as_str()]].concat();
-        // Whatever stops a pipeline counts: a run that is no pass, and a machine that is called another one.
+        // Count everything that would stop a pipeline: a run that does not pass, and a machine that is refused as
+        // different.
         match series(program, FEWEST, &both)? {
             (0, _) => println!("gate {gate} of {GATES} passes"),
             (code, told) => {
@@ -148,7 +153,7 @@ fn worse(program: &Program) -> Seen {
     ))
 }
 
-/// So many runs of the fault, whatever they are worth: the command's exit code, and what it said.
+/// Runs the fault `runs` times, whatever the verdicts. Returns the command's exit code and output.
 fn series(program: &Program, runs: usize, kept: &[&str]) -> Result<(i32, String)> {
     let runs = runs.to_string();
     let args = [&FAULT[..], &["--times", &runs], kept].concat();
@@ -160,7 +165,7 @@ fn series(program: &Program, runs: usize, kept: &[&str]) -> Result<(i32, String)
     }
 }
 
-/// The figure that is most clearly worse than the baseline in the runs of all these files, if any is.
+/// Merges the runs in these files and returns the clearest regression against the baseline, if there is one.
 fn drift(before: &Utf8Path, files: &[Utf8PathBuf]) -> Result<Option<Regression>> {
     let mut all = read(before)?;
     let before: Baseline = serde_json::from_value(all.clone())?;

@@ -1,4 +1,4 @@
-//! Scenarios of the program's commands on a cluster of their own: files are damaged, signals sent, environments spoiled.
+//! Tests the commands under bad conditions: damaged files, signals and unusual environments.
 
 use std::collections::BTreeSet;
 use std::process::{Child, Command};
@@ -19,10 +19,11 @@ use crate::harness::runner::in_full;
 use crate::harness::verdicts::goes_well;
 use crate::scenarios::{expect, patiently};
 
-/// A node boots within seconds, and kubelet's first word takes as long again; the bound is for a busy machine.
+/// The timeout for a node to return. It boots within seconds, and kubelet takes as long again to report. The rest is
+/// for a busy machine.
 const BACK: Duration = Duration::from_secs(120);
 
-/// Files that are damaged or gone are errors with their path, to every command, and nothing is written in their place.
+/// Every command reports a damaged or missing state file by its path, and none overwrites it.
 pub fn case_secrets(program: &Program) -> Seen {
     program.is_as_planned()?;
     let root = program.paths()?.root().to_owned();
@@ -55,7 +56,7 @@ pub fn case_secrets(program: &Program) -> Seen {
     Ok("secrets.json, lab.json".to_owned())
 }
 
-/// Commands work on what runs, and say that the file asks for another node.
+/// When `cluster.yaml` has an extra node, commands still work on the running cluster and report the difference.
 pub fn case_added_node(program: &Program) -> Seen {
     program.is_as_planned()?;
     let file = program.other_file("workers: { count: 1 }", "workers: { count: 2 }")?;
@@ -69,7 +70,7 @@ pub fn case_added_node(program: &Program) -> Seen {
         preview.contains("w2: start") && !preview.contains("m1: kubeadm"),
         preview,
     )?;
-    // Of a growth that has ended early the new node is looked at for the reason.
+    // After an interrupted scale-up, the user must be able to inspect the new node.
     let mut growth = program.command_with(&file, &["up"])?;
     growth.env("REGENT_FAILPOINT", "start w2/after");
     let ended = finish(growth)?;
@@ -82,7 +83,7 @@ pub fn case_added_node(program: &Program) -> Seen {
     Ok("status, ssh, up --dry-run, logs, node".to_owned())
 }
 
-/// A worker comes to the cluster's twin, under load; the cluster itself has none more, and no twin in the end.
+/// `rehearse` adds a worker to a twin under load. The real cluster is unchanged, and the twin is deleted afterwards.
 pub fn a_change_is_rehearsed(program: &Program) -> Seen {
     program.is_as_planned()?;
     let refused = program.refuses(&["rehearse"], USAGE)?;
@@ -99,13 +100,13 @@ pub fn a_change_is_rehearsed(program: &Program) -> Seen {
     Ok(format!("{took:.1?}"))
 }
 
-/// Asks for what a running cluster cannot become.
+/// Writes a configuration with a change that a running cluster does not support.
 fn other_tuning(program: &Program) -> Result<Utf8PathBuf> {
     let other = "loadBalancer: { tuning: kubeadm-docs }\nworkers";
     program.other_file("workers", other)
 }
 
-/// What a running cluster cannot become is refused by its key.
+/// `up` refuses an unsupported change and names its key.
 pub fn case_other_file(program: &Program) -> Seen {
     program.is_as_planned()?;
     let file = other_tuning(program)?;
@@ -117,9 +118,10 @@ pub fn case_other_file(program: &Program) -> Seen {
     Ok("refused by its key".to_owned())
 }
 
-/// While a verification runs nobody else changes the cluster, and they are told who holds it.
-/// A terminal that goes away ends it, and in full so does a service manager: the fault is reverted, the evidence is there. That is of what runs,
-/// whatever the file asks for.
+/// While a verification runs, other commands cannot change the cluster and report which process holds the lock.
+///
+/// SIGHUP ends the verification, as does SIGTERM in the long suite: it reverts the fault and writes its evidence. The
+/// evidence describes the running cluster, whatever `cluster.yaml` asks for.
 pub fn case_sighup(program: &Program) -> Seen {
     program.is_as_planned()?;
     let w1: NodeName = "w1".parse()?;
@@ -143,7 +145,7 @@ pub fn case_sighup(program: &Program) -> Seen {
     ))
 }
 
-/// Sends a signal to a verification that has cut w1.
+/// Sends a signal to a verification that has cut w1's power, and checks the revert and the evidence.
 fn reverts_at(program: &Program, w1: &NodeName, mut verify: Ended, signal: Signal) -> Result {
     let before = evidence(program)?;
     kill_process(Pid::from_child(&verify.0), signal)?;
@@ -169,7 +171,7 @@ fn reverts_at(program: &Program, w1: &NodeName, mut verify: Ended, signal: Signa
     )
 }
 
-/// Two operators at once: one changes the cluster, the other is told who does, whoever comes first.
+/// Of two concurrent commands, one changes the cluster and the other reports the lock holder, whichever starts first.
 pub fn two_operators_at_once(program: &Program) -> Seen {
     program.is_as_planned()?;
     for second in [&["up"][..], &["replace", "w1"]] {
@@ -190,7 +192,8 @@ pub fn two_operators_at_once(program: &Program) -> Seen {
     Ok("up beside up, and beside replace".to_owned())
 }
 
-/// A verification that is killed in the hold cannot revert its fault. The lab's record names it, with the command that does.
+/// A verification that is killed during the hold cannot revert its fault. `status` shows the fault from the lab's
+/// record, with the command that reverts it.
 pub fn a_killed_verification_leaves_a_known_fault(program: &Program) -> Seen {
     program.is_as_planned()?;
     let w1: NodeName = "w1".parse()?;
@@ -221,7 +224,7 @@ fn until_cut(program: &Program, w1: &NodeName) -> Result<Ended> {
         let mut verify = verification(program, &told)?;
         let begun = Instant::now();
         while domain(program, w1)? != "off" && verify.0.try_wait()?.is_none() {
-            // Its load may begin anew twice.
+            // The verification may restart its load twice.
             expect(begun.elapsed() < 2 * BACK, "w1 is cut by `verify`")?;
             std::thread::sleep(Duration::from_millis(200));
         }
@@ -234,11 +237,12 @@ fn until_cut(program: &Program, w1: &NodeName) -> Result<Ended> {
     }
 }
 
-/// `regent verify` of w1's power, by a file that asks for another tuning. It writes what it says into a file.
+/// Starts `regent verify` with a power cut of w1, using a configuration with a different tuning. The output goes to
+/// `log`.
 fn verification(program: &Program, log: &Utf8Path) -> Result<Ended> {
     let file = other_tuning(program)?;
     let verify = program.command_with(&file, &["verify", "--target", "w1", "--hold", "120"])?;
-    // Who runs this in the background may have it ignore SIGHUP, and so whatever it starts.
+    // A test run in the background may ignore SIGHUP, and its children would inherit that.
     let mut command = Command::new("env");
     command
         .arg("--default-signal=HUP")
@@ -257,7 +261,7 @@ fn verification(program: &Program, log: &Utf8Path) -> Result<Ended> {
     Ok(Ended(command.spawn()?))
 }
 
-/// The runs that have left whole evidence; each begins with an empty directory.
+/// Returns the runs with complete evidence. A run starts with an empty directory.
 fn evidence(program: &Program) -> Result<BTreeSet<Utf8PathBuf>> {
     let runs = program.directory()?.join("evidence").read_dir_utf8();
     let mut whole = BTreeSet::new();
@@ -268,18 +272,18 @@ fn evidence(program: &Program) -> Result<BTreeSet<Utf8PathBuf>> {
     Ok(whole)
 }
 
-/// A child that does not outlive the scenario that began it.
+/// A child process that is killed on drop, so that it does not outlive its scenario.
 pub struct Ended(pub Child);
 
 impl Drop for Ended {
     fn drop(&mut self) {
-        // Fails where it has ended, as it should.
+        // This fails if the child has already exited, which is the normal case.
         let _ = self.0.kill();
         let _ = self.0.wait();
     }
 }
 
-/// Two hundred commands, each of which ends while domains' lives are being told.
+/// None of two hundred commands hangs on exit while libvirt delivers domain lifecycle events.
 pub fn case_exit_hang(program: &Program) -> Seen {
     program.is_as_planned()?;
     let (begun, mut longest) = (Instant::now(), Duration::ZERO);
@@ -301,7 +305,8 @@ pub fn case_exit_hang(program: &Program) -> Seen {
     ))
 }
 
-/// A proxy is for downloads: neither `up` nor any look at the lab goes through it, nor fails on what is no URL for others.
+/// A proxy is only for downloads. Commands do not reach the lab through it, and do not fail on a proxy URL that some
+/// parsers reject.
 pub fn case_proxy(program: &Program) -> Seen {
     program.is_as_planned()?;
     let names = [
@@ -323,19 +328,19 @@ pub fn case_proxy(program: &Program) -> Seen {
                 expect(fine, format!("{args:?} as without: {text}"))
             })?;
         }
-        // `exec` takes them out of the environment.
+        // `exec` removes the proxy variables, so set them again with `env`.
         let proxies = names.map(|name| format!("{name}={proxy}"));
         let mut doctor = vec!["exec", "--", "env"];
         doctor.extend(proxies.iter().map(String::as_str));
         doctor.extend([env!("CARGO_BIN_EXE_regent"), "doctor", "--cluster"]);
-        // Whatever it finds to say of two control-plane nodes.
+        // Any findings about two control-plane nodes are acceptable here.
         let output = program.regent(&doctor)?;
         expect(!output.stdout.is_empty(), said(&output))?;
     }
     Ok("up, status, kubectl, doctor".to_owned())
 }
 
-/// A node that is made under a umask that lets nobody read is as any other.
+/// A node that is created under umask 077 works like any other.
 pub fn case_umask(program: &Program) -> Seen {
     program.is_as_planned()?;
     let w1: NodeName = "w1".parse()?;
@@ -350,7 +355,8 @@ pub fn case_umask(program: &Program) -> Seen {
     Ok(format!("w1 made anew in {:.1?}", begun.elapsed()))
 }
 
-/// Without the lab's kubeconfig kubectl would look for a cluster on this machine. One that lacks its end `up` fetches anew.
+/// `regent kubectl` refuses a missing or truncated kubeconfig, because kubectl would otherwise look for a cluster on
+/// this machine. `up` fetches a truncated one again.
 pub fn kubectl_needs_a_kubeconfig(program: &Program) -> Seen {
     program.is_as_planned()?;
     let path = program.paths()?.kubeconfig();
@@ -370,7 +376,7 @@ pub fn kubectl_needs_a_kubeconfig(program: &Program) -> Seen {
     Ok("refused without one, and with half of one".to_owned())
 }
 
-/// A Pod that no API server takes, behind what it does.
+/// A valid object followed by a Pod that the API server rejects.
 const MISTAKE: &str = "\
 apiVersion: v1
 kind: ConfigMap
@@ -382,12 +388,13 @@ metadata: {name: empty, namespace: default}
 spec: {containers: []}
 ";
 
-/// A kind, an object of it, and the object's namespace in a later file come by one `up`. A mistake is told with its line.
+/// One `up` applies a CRD, a custom resource, and the resource's namespace from a later file. An invalid object is
+/// reported with its line number.
 pub fn case_crd(program: &Program) -> Seen {
     program.is_as_planned()?;
     let apps = program.directory()?.join("apps");
     std::fs::create_dir(&apps)?;
-    // As a browser calls what it has loaded before.
+    // A browser names a repeated download like this.
     std::fs::write(apps.join("10-widget (1).yaml"), WIDGET)?;
     std::fs::write(apps.join("20-later.yaml"), LATER)?;
     let file = program.other_file("workers", "manifests: apps\nworkers")?;
@@ -409,13 +416,13 @@ pub fn case_crd(program: &Program) -> Seen {
     Ok(format!("a kind and an object of it in {took:.1?}"))
 }
 
-/// Waits until `up` has nothing to do any more.
+/// Runs `up` and waits until the cluster is healthy.
 fn settled(program: &Program) -> Result {
     program.says(&["up"])?;
     program.is_healthy()
 }
 
-/// A node's domain, in `status`'s word.
+/// Returns the state of a node's domain as `status` reports it.
 fn domain(program: &Program, name: &NodeName) -> Seen {
     let status = program.status()?;
     let nodes = status["nodes"].as_array().ok_or("no nodes")?;

@@ -1,7 +1,8 @@
-//! etcd alone on virtual machines: whatever happens to the leader's machine, what was acknowledged is on every member.
+//! Tests etcd alone on virtual machines: every acknowledged write is on every member, whatever happens to the leader's
+//! machine.
 //!
-//! Only safety is asserted, and recovery within a generous bound: an emulated machine is ten times slower than a real
-//! one or worse.
+//! The test asserts only safety, and recovery within a generous timeout, because an emulated machine is at least ten
+//! times slower than a real one.
 
 use std::collections::BTreeSet;
 use std::process::{Command, Stdio};
@@ -18,19 +19,20 @@ use regent::store::image::NodeImage;
 use crate::harness::cluster::Seen;
 use crate::harness::lab::{Result, Running, State, holder, planned_machines};
 
-/// An emulated member needs seconds for an election that takes a real one a moment; so do its peers.
+/// Longer etcd timers, because emulated members need seconds for an election.
 const TIMERS: &str = "--heartbeat-interval 500 --election-timeout 5000";
 
 /// Longer than two elections with these timers.
 const BACK: Duration = Duration::from_secs(90);
 
-/// A boot beside two busy machines, and catching up.
+/// The timeout for a member to boot next to two busy machines and catch up.
 const CAUGHT_UP: Duration = Duration::from_secs(240);
 
-/// Between two writes, and between two looks.
+/// The pause between two writes, and between two polls.
 const PAUSE: Duration = Duration::from_millis(200);
 
-/// Three members, a writer that never stops, and the leader's machine loses power, is killed, is unplugged, stands still.
+/// Three members serve a continuous writer while the leader's machine loses power, is killed, is disconnected and is
+/// paused.
 pub fn etcd_durability(image: &NodeImage) -> Seen {
     let (state, plan) = (State::new()?, planned_machines("iota", 3)?);
     let members: Vec<_> = plan.control_plane().collect();
@@ -73,7 +75,7 @@ pub fn etcd_durability(image: &NodeImage) -> Seen {
     ))
 }
 
-/// Starts a member, which starts with its machine from now on.
+/// Installs and starts an etcd member as a service that starts at boot.
 fn begin(running: &Running, node: &NodePlan, members: &[&NodePlan]) -> Result {
     let peer = |node: &NodePlan| format!("http://{}:2380", node.address);
     let cluster: Vec<_> = members
@@ -81,7 +83,7 @@ fn begin(running: &Running, node: &NodePlan, members: &[&NodePlan]) -> Result {
         .map(|node| format!("{}={}", node.name, peer(node)))
         .collect();
     let (name, client, peer) = (&node.name, endpoint(node), peer(node));
-    // Synced: the machine will lose power.
+    // The script ends with `sync`, because the machine will lose power.
     running.run(
         node,
         &format!(
@@ -114,7 +116,7 @@ fn endpoint(node: &NodePlan) -> String {
     format!("http://{}:2379", node.address)
 }
 
-/// The `etcdctl` of the store: it runs here, at the speed of this machine.
+/// Returns the store's `etcdctl`. It runs on the host, without emulation.
 fn program(image: &NodeImage) -> Result<Utf8PathBuf> {
     let found = image
         .parts
@@ -123,7 +125,7 @@ fn program(image: &NodeImage) -> Result<Utf8PathBuf> {
     Ok(found.ok_or("no etcdctl in the store")?.1.clone())
 }
 
-/// The members, by their clients' addresses.
+/// An `etcdctl` client for the members' client URLs.
 #[derive(Debug, Clone)]
 struct Etcd {
     program: Utf8PathBuf,
@@ -132,7 +134,7 @@ struct Etcd {
 }
 
 impl Etcd {
-    /// Runs etcdctl in the lab's network against some members; what it printed, and whether it ended well.
+    /// Runs etcdctl in the lab's network against some members. Returns its output and whether it succeeded.
     fn control(&self, members: &[String], args: &[&str]) -> Result<(String, bool)> {
         let output = Command::new("nsenter")
             .arg(format!("--net=/proc/{}/ns/net", self.holder))
@@ -148,7 +150,7 @@ impl Etcd {
         ))
     }
 
-    /// The node whose member leads, by what the members themselves say.
+    /// Returns the leader's node, according to the members' own status.
     fn leader<'a>(&self, nodes: &[&'a NodePlan]) -> Result<&'a NodePlan> {
         let begun = Instant::now();
         loop {
@@ -170,7 +172,7 @@ impl Etcd {
         }
     }
 
-    /// Waits until every member shows, from its own store, all that was acknowledged until now.
+    /// Waits until every member's local store has all writes acknowledged so far.
     fn agree(&self, writer: &Writer) -> Result {
         let acknowledged = writer.acknowledged();
         for member in &self.members {
@@ -202,7 +204,7 @@ struct Writer {
     thread: JoinHandle<()>,
 }
 
-/// What became of the writes. A write that was not acknowledged may have been stored or not.
+/// The outcomes of the writes. An unacknowledged write may or may not have been stored.
 #[derive(Default)]
 struct Ledger {
     stop: AtomicBool,
@@ -237,7 +239,7 @@ impl Writer {
         lock(&self.ledger.acknowledged).clone()
     }
 
-    /// Waits until so many more are acknowledged; how long that took.
+    /// Waits until `count` more writes are acknowledged. Returns how long that took.
     fn more(&self, count: usize, deadline: Duration) -> Result<Duration> {
         let (begun, before) = (Instant::now(), self.acknowledged().len());
         while self.acknowledged().len() < before + count {
@@ -250,10 +252,10 @@ impl Writer {
         Ok(begun.elapsed())
     }
 
-    /// Ends it; how many were acknowledged, and of how many nobody knows.
+    /// Stops the writer. Returns the numbers of acknowledged and indeterminate writes.
     fn stop(self) -> (usize, usize) {
         self.ledger.stop.store(true, Ordering::Relaxed);
-        // A writer that panicked has stopped as well, and what it noted counts.
+        // A writer that panicked has also stopped, and its records still count.
         let _ = self.thread.join();
         (
             lock(&self.ledger.acknowledged).len(),

@@ -1,14 +1,14 @@
-//! etcd's database is full.
+//! Recovery from a full etcd database.
 
 use crate::harness::cluster::Seen;
 use crate::harness::program::Program;
 use crate::harness::runner::in_full;
 use crate::scenarios::expect;
 
-/// What `kubectl` exits with when the API refuses.
+/// The exit code of `kubectl` when the API rejects a request.
 const REFUSED: i32 = 1;
 
-/// Raises the alarm that etcd raises when its quota is used up: from then on it takes no write.
+/// Raises the NOSPACE alarm, as etcd does when its quota is exhausted. etcd then rejects all writes.
 const RAISE: &str = r#"
 cd /etc/kubernetes/pki/etcd
 ask() { curl -sS --fail --cacert ca.crt --cert healthcheck-client.crt --key healthcheck-client.key "https://127.0.0.1:2379/v3/maintenance/$1" -d "$2"; }
@@ -16,7 +16,8 @@ member=$(ask status '{}' | sed 's/.*"member_id":"\([0-9]*\)".*/\1/')
 ask alarm '{"action": "ACTIVATE", "alarm": "NOSPACE", "memberID": "'"$member"'"}'
 "#;
 
-/// Nothing can be written any more; `status` names the alarm, and one command ends it. In full also under load: clients do not notice.
+/// Writes fail, `status` names the alarm, and `etcd defrag` clears it. The long suite also checks that clients do not
+/// notice a defragmentation under load.
 pub fn etcd_is_out_of_space(program: &Program) -> Seen {
     program.is_as_planned()?;
     program.says(&["ssh", "m1", RAISE])?;

@@ -1,4 +1,4 @@
-//! An external etcd: on nodes of its own, and one that existed before the cluster.
+//! Clusters with an external etcd: on dedicated nodes, or one that existed before the cluster.
 
 use std::net::IpAddr;
 use std::process::{Command, Stdio};
@@ -24,7 +24,8 @@ use crate::scenarios::expect;
 use crate::scenarios::lifecycle::during;
 use crate::scenarios::operations::file;
 
-/// An API server believes a member that is silent for ten seconds, and sends it a share of what it is asked: see the failure model.
+/// A cluster with dedicated etcd nodes. The budgets are wide because an API server keeps sending a share of its
+/// requests to a silent member for ten seconds; see the failure model.
 const APART: &str = "\
 etcd: { external: { count: 3 } }
 controlPlane: { count: 2 }
@@ -38,7 +39,7 @@ budgets:
   hangingRequests: 13s
 ";
 
-/// An etcd at the lab's own end of the nodes' network, where nodes reach it.
+/// A cluster that uses an existing etcd at the lab's gateway address, which the nodes can reach.
 const EXISTING: &str = "\
 etcd:
   external:
@@ -51,11 +52,11 @@ workers: { count: 0 }
 ";
 const GATEWAY: [u8; 4] = [198, 18, 0, 1];
 
-/// A lab has its holder within seconds.
+/// The timeout for a lab's holder process to start, which takes seconds.
 const BEGUN: Duration = Duration::from_secs(60);
 
-/// Of three nodes of etcd's own and of two load balancers one each loses power, and the API goes on. It is the cluster of the other choices: CI has one for
-/// all of them.
+/// The API keeps working when one of three etcd nodes and one of two load balancers lose power. The cluster also has
+/// the non-default settings, so that CI tests them all on one cluster.
 pub fn a_load_balancer_and_a_node_of_etcd_are_lost(image: &NodeImage) -> Seen {
     let apart = |spec: &mut ClusterSpec| {
         spec.etcd.external.count = Some(3);
@@ -90,8 +91,8 @@ async fn goes_on(cluster: &Cluster) -> Seen {
     ))
 }
 
-/// etcd's leader loses power under load, and one of its nodes its disk; it gets other certificates, and another authority. Then an
-/// etcd that regent has not made.
+/// With dedicated etcd nodes: the leader loses power under load, a node loses its disk, the certificates are renewed,
+/// and the CA is rotated. Then a second cluster uses an etcd that regent did not create.
 pub fn etcd_has_nodes_of_its_own(image: &NodeImage) -> Seen {
     let program = Program::with(&file(APART))?;
     let own = apart(&program)?;
@@ -132,8 +133,8 @@ fn apart(program: &Program) -> Seen {
     ))
 }
 
-/// Somebody begins another cluster on the first of two control-plane nodes, and the lab's kubeconfig is gone. `up` took that cluster for the lab's, and
-/// reset the node that had the last copy of the keys.
+/// A user runs `kubeadm init` again on the first of two control-plane nodes, and the lab's kubeconfig is missing. `up`
+/// must refuse to guess which cluster is the lab's, or it could reset the node with the last copy of the keys.
 pub fn the_user_says_which_of_two_clusters(_: &NodeImage) -> Seen {
     const NODES: &str =
         "etcd: { external: { count: 1 } }\ncontrolPlane: { count: 2 }\nworkers: { count: 0 }\n";
@@ -156,7 +157,7 @@ fn two_clusters(program: &Program) -> Seen {
     let refused = program.refuses(&["up"], FAILED)?;
     expect(refused.contains("one on m1, and another on m2"), refused)?;
 
-    // As it says.
+    // Follow the advice in the error message.
     let admin = program.says(&["ssh", "m2", "cat /etc/kubernetes/admin.conf"])?;
     std::fs::write(&kubeconfig, admin)?;
     program.says(&["up"])?;
@@ -167,7 +168,7 @@ fn two_clusters(program: &Program) -> Seen {
     Ok("refused; with a node's admin.conf the other one joins again".to_owned())
 }
 
-/// What a member shows its clients ends within the month.
+/// `up` renews an etcd serving certificate that expires within a month.
 fn certificates_are_renewed(program: &Program) -> Result {
     const SOON: &str = "
         cd /etc/kubernetes/pki/etcd
@@ -181,7 +182,7 @@ fn certificates_are_renewed(program: &Program) -> Result {
     program.is_as_planned()
 }
 
-/// Both steps under load: etcd's members start again one after the other, and then API servers.
+/// Runs both steps of a CA rotation under load. The etcd members restart one at a time, then the API servers.
 fn authority_is_replaced(program: &Program) -> Seen {
     let trusted = |node| program.says(&["ssh", node, "cat /etc/kubernetes/pki/etcd/ca.crt"]);
     let (before, file) = (trusted("e1")?, program.file()?);
@@ -204,7 +205,7 @@ fn existing(image: &NodeImage) -> Seen {
     std::fs::create_dir(&directory)?;
     certificates(&directory)?;
     let began = Instant::now();
-    // `up` waits for etcd, which needs the lab's network.
+    // Start both concurrently: `up` waits for etcd, and etcd needs the lab's network.
     let (etcd, up) = std::thread::scope(|scope| {
         let up = scope.spawn(|| program.says(&["up"]).map_err(|error| error.to_string()));
         let etcd = start_etcd(&program, image, &directory);
@@ -238,7 +239,7 @@ fn existing(image: &NodeImage) -> Seen {
     Ok(format!("one that existed used after {took:.1?}"))
 }
 
-/// An etcd beside the lab.
+/// Starts an etcd process in the lab's network namespace, outside any node.
 fn start_etcd(program: &Program, image: &NodeImage, pki: &Utf8Path) -> Result<Ended> {
     let begun = Instant::now();
     let holder = loop {
@@ -248,7 +249,7 @@ fn start_etcd(program: &Program, image: &NodeImage, pki: &Utf8Path) -> Result<En
             Err(_) => std::thread::sleep(Duration::from_millis(100)),
         }
     };
-    // Its address comes with the nodes' network.
+    // The address exists only after the nodes' network has started.
     let script = format!(
         "until grep -q ' 198.18.0.1$' /proc/self/net/fib_trie; do sleep 0.1; done\n\
              exec {} --data-dir {pki}/data --listen-peer-urls http://127.0.0.1:2380 \
@@ -266,14 +267,14 @@ fn start_etcd(program: &Program, image: &NodeImage, pki: &Utf8Path) -> Result<En
     Ok(Ended(child))
 }
 
-/// The `etcd` of the store.
+/// Returns the store's `etcd` binary.
 fn binary(image: &NodeImage) -> Result<Utf8PathBuf> {
     let mut parts = image.parts.iter();
     let found = parts.find(|(name, _)| name.starts_with("etcd-"));
     Ok(found.ok_or("no etcd in the store")?.1.clone())
 }
 
-/// A CA, what the server shows, and what its clients do.
+/// Writes a CA, a server certificate and a client certificate.
 fn certificates(directory: &Utf8Path) -> Result {
     let mut params = CertificateParams::new(Vec::new())?;
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
@@ -286,7 +287,7 @@ fn certificates(directory: &Utf8Path) -> Result {
         let key = KeyPair::generate()?;
         let mut params = CertificateParams::new(Vec::new())?;
         params.subject_alt_names = vec![SanType::IpAddress(IpAddr::from(GATEWAY))];
-        // etcd's gateway is a client of its own server.
+        // etcd's gRPC gateway uses the server certificate as a client certificate.
         params.extended_key_usages = vec![usage, ExtendedKeyUsagePurpose::ClientAuth];
         let certificate = params.signed_by(&key, &authority)?;
         std::fs::write(directory.join(format!("{name}.crt")), certificate.pem())?;

@@ -1,4 +1,4 @@
-//! `up` killed, by itself, wherever it can be (`REGENT_FAILPOINT`), and begun again.
+//! Kills `up` at every failpoint (`REGENT_FAILPOINT`) and checks that the next `up` resumes.
 
 use std::fmt::Write as _;
 use std::time::{Duration, Instant};
@@ -12,10 +12,11 @@ use crate::harness::program::Program;
 use crate::harness::reports;
 use crate::scenarios::expect;
 
-/// Far more kills than there are points: an `up` that dies at one of them for ever must end.
+/// A limit far above the number of failpoints. It ends the test if `up` keeps dying at the same one.
 const KILLS: usize = 200;
 
-/// What no `up` from nothing does without, and the last no `up` after [`WITHOUT_DNS`]. Each is begun, and so killed right before that.
+/// Actions that every `up` of a new cluster must start, and so must be killed before. The last one is certain only
+/// after [`WITHOUT_DNS`].
 const ACTIONS: [&str; 9] = [
     "start lb1",
     "start m1",
@@ -28,7 +29,8 @@ const ACTIONS: [&str; 9] = [
     "settle",
 ];
 
-/// Leaves something to settle. A cluster goes on while `up` is dead, and may have become healthy with nobody waiting for it.
+/// Gives the `settle` action something to do. The cluster keeps running while `up` is dead, and may become healthy on
+/// its own.
 const WITHOUT_DNS: [&str; 5] = [
     "kubectl",
     "--namespace=kube-system",
@@ -40,7 +42,7 @@ const WITHOUT_DNS: [&str; 5] = [
 /// The report of [`each_failpoint_from_nothing`].
 const TABLE: &str = "failpoints.md";
 
-/// What stands above it.
+/// The text above the report's rows.
 const HEAD: &str = "\
 # `up`, killed
 
@@ -53,7 +55,7 @@ comes to has the scenario `killed_at_every_step`.
 |---|---|---|---|
 ";
 
-/// A cluster is brought up through a kill at every point; what was stored between two kills is there at the end.
+/// Creates a cluster while `up` is killed once at every failpoint. Objects stored between two kills must survive.
 pub fn killed_at_every_step(program: &Program) -> Seen {
     let passed = program.directory()?.join("passed");
     let each = format!("each:{passed}");
@@ -91,8 +93,8 @@ pub fn killed_at_every_step(program: &Program) -> Seen {
     ))
 }
 
-/// The same point by point, each from nothing; writes a report. With `REGENT_FAILPOINTS=TEXT` only the points whose names
-/// contain the text are done again, and those that the table has not got.
+/// Tests each failpoint separately on a new cluster, and writes a report. `REGENT_FAILPOINTS=TEXT` repeats only the
+/// failpoints whose names contain the text, and those missing from the report.
 pub fn each_failpoint_from_nothing(_: &NodeImage) -> Seen {
     let only = std::env::var("REGENT_FAILPOINTS").ok();
     let known = reports::read(TABLE);
@@ -121,7 +123,7 @@ pub fn each_failpoint_from_nothing(_: &NodeImage) -> Seen {
     Ok(format!("{count} of {reached} points, healthy after each"))
 }
 
-/// Every point that an `up` from nothing comes to.
+/// Returns every failpoint that `up` reaches when it creates a cluster.
 fn all() -> Result<Vec<String>> {
     let program = Program::new()?;
     let passed = program.directory()?.join("passed");
@@ -132,12 +134,13 @@ fn all() -> Result<Vec<String>> {
     Ok(points.lines().map(str::to_owned).collect())
 }
 
-/// The point of a row of the table.
+/// Returns the failpoint that a row of the report names.
 fn point(row: &str) -> Option<&str> {
     Some(row.strip_prefix("| `")?.split_once('`')?.0)
 }
 
-/// Kills an `up` from nothing at a point, and has another go on: the cells of its row, and whether all is well.
+/// Kills the first `up` of a new cluster at a failpoint, then resumes. Returns the cells of the report's row and the
+/// result of the checks.
 fn from_nothing(point: &str) -> Result<(String, Result)> {
     let program = Program::new()?;
     let begun = Instant::now();
@@ -161,7 +164,8 @@ fn from_nothing(point: &str) -> Result<(String, Result)> {
     Ok((row, healthy))
 }
 
-/// Stores a word if that can be, and has `up` go on; how long that took, and whether all is well.
+/// Stores a ConfigMap if the API is reachable, then resumes `up`. Returns how long `up` took and the result of the
+/// checks.
 fn goes_on(program: &Program) -> Result<(Duration, Result)> {
     let stored = program.stores("kept")?;
     let begun = Instant::now();

@@ -1,4 +1,5 @@
-//! Faults that leave a node alive: each is seen by somebody, and gone after healing. The same for both drivers.
+//! Checks for faults that leave a node running, shared by both drivers. Each fault must have an observable effect,
+//! which ends when it is healed.
 
 use std::error::Error;
 use std::time::{Duration, Instant};
@@ -14,10 +15,10 @@ use crate::scenarios::{expect, patiently};
 
 type Result<T = ()> = std::result::Result<T, Box<dyn Error>>;
 
-/// How late packets are made: far above what a busy machine makes of a ping.
+/// The injected packet delay. It is far above the ping time on a busy machine.
 const LATE: Duration = Duration::from_millis(400);
 
-/// An unplugged node lives on and is not heard; it needs no new boot to be back.
+/// A disconnected node is unreachable but keeps running, and returns without a reboot.
 pub fn cable(running: &Running, witness: &NodePlan, node: &NodePlan) -> Result {
     let identity = running.boot_identity(node)?;
     expect(hears(running, witness, node)?, "the cable is in")?;
@@ -25,7 +26,7 @@ pub fn cable(running: &Running, witness: &NodePlan, node: &NodePlan) -> Result {
     expect(!hears(running, witness, node)?, "the cable is out")?;
     running.heal(node)?;
     expect(hears(running, witness, node)?, "the cable is in again")?;
-    // `up` finds such a node silent, and makes sure that it runs.
+    // `up` finds such a node unreachable and ensures that it runs, which must reconnect it.
     running.inject(node, Fault::LinkDown)?;
     expect(!running.boot(node)?, "it was not started")?;
     expect(hears(running, witness, node)?, "`up` plugs it in")?;
@@ -35,17 +36,17 @@ pub fn cable(running: &Running, witness: &NodePlan, node: &NodePlan) -> Result {
     )
 }
 
-/// Packets are lost and late, also those of clients on this machine, but for regent's way in.
+/// Packet loss and delay affect all traffic, including clients on this machine, except regent's own SSH connection.
 pub fn packets(running: &Running, witness: &NodePlan, node: &NodePlan, driver: Driver) -> Result {
     running.impair(node, Impairment::PacketLoss(100))?;
     expect(!hears(running, witness, node)?, "every packet is lost")?;
-    // Nothing listens there, and to be refused would be an answer.
+    // Nothing listens on this port, so any packet that got through would cause a refusal.
     let knock = tokio::net::TcpStream::connect((node.address, 9));
     expect(running.within(knock)?.is_none(), "this machine's too")?;
     running.lift(node)?;
     expect(hears(running, witness, node)?, "no packet is lost any more")?;
 
-    // A container has the host's kernel, which need not know how.
+    // A container uses the host's kernel, which may not support packet delay.
     let late = Impairment::PacketDelay(LATE);
     let lacking = running.lacking(node, late)?;
     match running.impair(node, late) {
@@ -68,9 +69,9 @@ pub fn packets(running: &Running, witness: &NodePlan, node: &NodePlan, driver: D
     }
 }
 
-/// What etcd lives on: the other members, a disk that it can write to, memory. Each is seen to be gone, and to be back.
+/// Checks that faults take away etcd's peers, its writable disk and its memory, and that healing restores each.
 pub fn needs_of_etcd(running: &Running, node: &NodePlan) -> Result {
-    // Nothing listens on either port, and to be refused is an answer.
+    // Nothing listens on either port, so a refused connection proves that the port is reachable.
     let is_heard = |port: u16| -> Result<bool> {
         let knock = tokio::net::TcpStream::connect((node.address, port));
         Ok(running.within(knock)?.is_some())
@@ -94,7 +95,8 @@ pub fn needs_of_etcd(running: &Running, node: &NodePlan) -> Result {
     Ok(())
 }
 
-/// What only a machine of its own has: a clock, a disk, in full also a reset button, after which an emulated one boots for half a minute.
+/// Checks the faults that need a virtual machine: clock skew, and a full or slow disk. The long suite adds a reset,
+/// after which an emulated machine boots for half a minute.
 pub fn machine(running: &Running, node: &NodePlan) -> Result {
     let hour = Duration::from_secs(3600);
     running.impair(node, Impairment::ClockAhead(hour))?;
@@ -145,8 +147,9 @@ pub fn machine(running: &Running, node: &NodePlan) -> Result {
     expect(running.boot_identity(node)? == identity, "QEMU lives on")
 }
 
-/// What no server of a rack can suffer, which has this machine's kernel, is done to a virtual machine as to somebody's server. Each is proven, and ended by what the
-/// server would run if nobody came back.
+/// Tests the server faults that a rack cannot, because its servers share this machine's kernel. Each fault is applied
+/// to a virtual machine as if it were a server, observed, and ended by the revert service that runs if regent never
+/// returns.
 pub fn as_a_server(running: &mut Running, node: &NodePlan) -> Result {
     const FIRES: &str =
         "systemctl is-active regent-revert.timer && systemctl start --wait regent-revert.service";
@@ -163,7 +166,7 @@ pub fn as_a_server(running: &mut Running, node: &NodePlan) -> Result {
         Impairment::PacketDelay(LATE),
     ] {
         let shows = || -> Result<bool> {
-            // Of a server only Kubernetes' own packets are late.
+            // On a server only Kubernetes' own packets are delayed, so send one.
             running.within(tokio::net::TcpStream::connect((node.address, 6443)))?;
             running.shows(node, what)
         };
@@ -174,14 +177,14 @@ pub fn as_a_server(running: &mut Running, node: &NodePlan) -> Result {
     }
     let before = running.run(node, "cat /proc/sys/kernel/random/boot_id")?;
     let script = include_str!("../../src/infra/provider/machines/node.sh");
-    // An emulated machine may be gone before its answer is.
+    // An emulated machine may reset before it responds.
     let asked = running.run(node, &format!("set -- reset_host\n{script}"));
     running
         .answers_anew(node, &before)
         .map_err(|error| format!("{error}, after {asked:?}").into())
 }
 
-/// What a driver lacks is said before anything is done.
+/// A fault that the driver does not support is refused with the reason.
 pub fn nothing_missing_is_tried(running: &Running, node: &NodePlan) -> Result {
     for fault in Fault::ALL {
         if let Strength::Missing(why) = running.provider.strength(&node.name, fault) {
@@ -194,7 +197,7 @@ pub fn nothing_missing_is_tried(running: &Running, node: &NodePlan) -> Result {
     Ok(())
 }
 
-/// Whether a ping from `witness` is answered.
+/// Returns true if the node answers a ping from `witness`.
 pub fn hears(running: &Running, witness: &NodePlan, node: &NodePlan) -> Result<bool> {
     let ping = format!(
         "ping -c 1 -w 5 {} >/dev/null && echo heard || echo silent",

@@ -1,4 +1,4 @@
-//! Keys that a running cluster gets in the place of others.
+//! Rotation of keys and certificates on a running cluster.
 
 use std::collections::BTreeSet;
 use std::error::Error;
@@ -14,7 +14,7 @@ use crate::scenarios::lifecycle::during;
 use crate::scenarios::operations::{THREE, file};
 use crate::scenarios::recovery::SOON;
 
-/// Tokens are signed with another key, and every API server knows both: those that there are stay good.
+/// After a rotation, a new key signs tokens. Every API server accepts both keys, so existing tokens stay valid.
 pub async fn service_account_key_rotation(cluster: &Cluster) -> Seen {
     const TOKEN: &str = "kubectl --kubeconfig /etc/kubernetes/admin.conf create token default";
     let m1 = cluster.node("m1")?;
@@ -27,7 +27,7 @@ pub async fn service_account_key_rotation(cluster: &Cluster) -> Seen {
         format!("the second key signs, and the first is known: {signed:?}"),
     )?;
     let after = m1.script(TOKEN).run().await?;
-    // A token begins with the name of its key.
+    // A token's header names its key.
     let keys = [&before, &after].map(|token| token.split('.').next());
     expect(keys[0] != keys[1], format!("two keys, not {keys:?}"))?;
     let mut answers = BTreeSet::new();
@@ -51,7 +51,8 @@ pub async fn service_account_key_rotation(cluster: &Cluster) -> Seen {
     Ok(format!("in {took:.1?}"))
 }
 
-/// Everybody gets certificates by other authorities, and pods do not notice. A kubeconfig of before is good until the old ones go.
+/// A CA rotation reissues all certificates without restarting workload pods. An old kubeconfig works until the old CAs
+/// are removed.
 pub async fn authorities_are_replaced(cluster: &Cluster) -> Seen {
     const PODS: &str = r#"
         kubectl --kubeconfig /etc/kubernetes/admin.conf get pods --all-namespaces --output \
@@ -61,7 +62,7 @@ pub async fn authorities_are_replaced(cluster: &Cluster) -> Seen {
     let m1 = cluster.node("m1")?;
     let keep = format!("mkdir -p /run/regent\ncp /etc/kubernetes/admin.conf {OLD}");
     m1.script(keep).run().await?;
-    // Whoever is refused is refused each time.
+    // Retry transient errors. A rejected certificate fails every attempt.
     let ask = format!(
         "for turn in 1 2 3 4 5; do kubectl --kubeconfig {OLD} get --raw /version && exit; sleep 1; done; exit 1"
     );
@@ -84,9 +85,10 @@ pub async fn authorities_are_replaced(cluster: &Cluster) -> Seen {
     Ok(format!("in {}", took.join(" and ")))
 }
 
-/// What a renewal and both steps of other authorities cost clients. Each step is judged apart: the second ends the kubeconfigs of before the first.
+/// Measures the outage of a renewal and of both CA rotation steps. Each step has its own verification, because the
+/// second invalidates kubeconfigs from before the first.
 pub fn certificates_change_under_load(_: &NodeImage) -> Seen {
-    // Of two members neither can start again without an outage.
+    // Use three members: with two, neither can restart without an outage.
     let program = Program::with(&file(THREE))?;
     program.says(&["up"])?;
     for node in ["m1", "m2"] {
@@ -104,7 +106,8 @@ pub fn certificates_change_under_load(_: &NodeImage) -> Seen {
     ))
 }
 
-/// Tokens by the old key are good for as long as pods may have some. That the key goes after that hour is tried without a lab.
+/// Tokens signed with the old key stay valid for as long as pods may hold them. A test without a lab covers the key's
+/// removal after that hour.
 pub async fn the_old_key_for_tokens_stays(cluster: &Cluster) -> Result<(), Box<dyn Error>> {
     const SECRET: &str = r#"
         export KUBECONFIG=/etc/kubernetes/admin.conf

@@ -1,4 +1,4 @@
-//! Scenarios of labs: they come, suffer and go, and the machine is as before.
+//! Tests labs without Kubernetes: creation, faults and deletion, which must leave the host unchanged.
 
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
@@ -18,7 +18,7 @@ use crate::harness::runner::in_full;
 use crate::scenarios::faults;
 use crate::scenarios::{expect, patiently};
 
-/// Has a node be as at the moment in which runc sets the limits of a container, on version 1 of cgroups.
+/// Leaves a frozen cgroup on a node, as runc briefly does when it sets a container's limits on cgroup v1.
 pub const LEFT_FROZEN: &str = "
     [ -d /sys/fs/cgroup/freezer ] || exit 0
     cd /sys/fs/cgroup/freezer && mkdir container && systemd-run --quiet --unit frozen --service-type exec sleep 1d &&
@@ -26,11 +26,11 @@ pub const LEFT_FROZEN: &str = "
 
 /// A node boots as planned, a second `enter` changes nothing, `down` leaves nothing.
 pub fn lab_up_and_down(image: &NodeImage) -> Seen {
-    // What a libvirt that was killed may have left: in some hierarchies of cgroups, and not in others.
+    // Simulate the leftovers of a killed libvirt: a `machine` cgroup in only some hierarchies.
     for hierarchy in ["cpuset", "memory"] {
         let hierarchy = Utf8Path::new("/sys/fs/cgroup").join(hierarchy);
         if hierarchy.is_dir() {
-            // Another lab may be at work there, and then nothing is left over.
+            // The cgroup may already exist because another lab uses it.
             let _ = std::fs::create_dir(hierarchy.join("machine"));
         }
     }
@@ -52,7 +52,7 @@ pub fn lab_up_and_down(image: &NodeImage) -> Seen {
     let memory = first.memory.0.to_string();
     let expected = ["running", "m1", "systemd", &memory, "neighbour", "4"];
     assert_eq!(said.lines().collect::<Vec<_>>(), expected);
-    // Each has a cgroup root of its own, or they would see each other's units.
+    // Each node needs its own cgroup root, or the nodes would see each other's units.
     assert!(!running.run(first, "cat /proc/1/cgroup")?.contains("alpha"));
 
     let found = Lab::find(&paths)?.ok_or("the lab is not found")?;
@@ -65,7 +65,7 @@ pub fn lab_up_and_down(image: &NodeImage) -> Seen {
     }
     drop(running);
 
-    // An older copy of the record does not know who holds the lab, which runs on.
+    // Simulate an older copy of the record, which does not name the running lab's holder process.
     let mut record: serde_json::Value = serde_json::from_slice(&std::fs::read(paths.record())?)?;
     record["connection"]["holder"] = serde_json::Value::Null;
     std::fs::write(paths.record(), record.to_string())?;
@@ -87,7 +87,7 @@ pub fn lab_up_and_down(image: &NodeImage) -> Seen {
     ))
 }
 
-/// Each fault does what its name says, is healed, and is heard of as libvirt tells it.
+/// Each fault takes effect, can be healed, and produces the expected libvirt lifecycle events.
 pub fn faults_take_effect_and_heal(image: &NodeImage) -> Seen {
     let (state, plan) = (State::new()?, planned("beta")?);
     let [witness, node] = [&plan.nodes[0], &plan.nodes[1]];
@@ -97,7 +97,7 @@ pub fn faults_take_effect_and_heal(image: &NodeImage) -> Seen {
     let mut changes = running.on(running.provider.changes())?;
     let mut identity = running.boot_identity(node)?;
     assert!(identity.is_some());
-    // What was synced must survive anything.
+    // Synced data must survive every fault.
     running.run(
         node,
         "echo kept > /var/lib/etcd/proof; echo kept > /etc/proof; sync",
@@ -150,7 +150,7 @@ pub fn faults_take_effect_and_heal(image: &NodeImage) -> Seen {
         other => return Err(format!("pausing a paused node: {other:?}").into()),
     }
     let frozen = std::fs::read_to_string(&file)?;
-    // Twenty turns of the loop.
+    // Wait for twenty iterations of the loop.
     std::thread::sleep(Duration::from_millis(200));
     assert_eq!(
         std::fs::read_to_string(&file)?,
@@ -160,11 +160,11 @@ pub fn faults_take_effect_and_heal(image: &NodeImage) -> Seen {
     running.heal(node)?;
     counts_on(frozen.trim().parse()?)?;
     assert_eq!(running.boot_identity(node)?, identity);
-    // Processes that are frozen cannot even die.
+    // Frozen processes cannot be killed, but a power cut must still work.
     running.run(node, LEFT_FROZEN)?;
     running.inject(node, Fault::Pause)?;
     running.inject(node, Fault::PowerCut)?;
-    // libvirt may still believe that it runs.
+    // libvirt may still report the node as running.
     assert!(running.boot(node)?);
     running.run(node, LEFT_FROZEN)?;
     running.inject(node, Fault::Pause)?;
@@ -174,7 +174,7 @@ pub fn faults_take_effect_and_heal(image: &NodeImage) -> Seen {
     let mut heard: Vec<&str> = Vec::new();
     patiently(|| {
         heard.extend(std::iter::from_fn(|| Some(changes.try_recv().ok()?.change)));
-        // Of a container that libvirt destroys it tells twice if it hears of the end before it has done so itself.
+        // libvirt reports a destroyed container twice if it notices the exit before its own destroy call finishes.
         heard.dedup();
         let heard = heard.join(" ");
         expect(heard == expected, format!("{expected}, not {heard}"))
@@ -186,7 +186,7 @@ pub fn faults_take_effect_and_heal(image: &NodeImage) -> Seen {
     Ok(seen.join(", "))
 }
 
-/// Two labs with the same addresses live side by side; a second lab with the same name does not.
+/// Two labs with the same addresses can run side by side. A second lab with the same name is refused.
 pub fn labs_do_not_see_each_other(image: &NodeImage) -> Seen {
     let (state, elsewhere) = (State::new()?, State::new()?);
     let [one, two] = [planned("gamma")?, planned("delta")?];
@@ -202,7 +202,7 @@ pub fn labs_do_not_see_each_other(image: &NodeImage) -> Seen {
         Err(LabError::NameTaken { root, .. }) => assert_eq!(root, state.lab(&one).root()),
         other => return Err(format!("a second lab of the same name: {other:?}").into()),
     }
-    // Taking the refused one down must not harm the one that has the name.
+    // Deleting the refused lab must not harm the lab that owns the name.
     elsewhere.down(&one)?;
     first.heal(&one.nodes[1])?;
 
@@ -215,7 +215,7 @@ pub fn labs_do_not_see_each_other(image: &NodeImage) -> Seen {
     Ok("one was cut, healed and removed, the other did not notice".to_owned())
 }
 
-/// Daemons that are killed behind our back are missed, and `enter` starts them again; nodes live on.
+/// regent detects killed libvirt daemons, and `enter` restarts them. The nodes keep running.
 pub fn dead_daemons_are_started_again(image: &NodeImage) -> Seen {
     let (state, plan) = (State::new()?, planned("epsilon")?);
     let (paths, node) = (state.lab(&plan), &plan.nodes[1]);
@@ -224,7 +224,7 @@ pub fn dead_daemons_are_started_again(image: &NodeImage) -> Seen {
     let identity = running.boot_identity(node)?;
 
     let signal = |signal: &str, daemon: &str| -> Result {
-        // Their numbers are those of the lab's own PID namespace.
+        // The PID files hold PIDs of the lab's own PID namespace.
         let pid = std::fs::read_to_string(paths.libvirt().join(format!("run/{daemon}.pid")))?;
         let target = format!("--target={}", holder(&paths)?);
         let kill = Command::new("nsenter")
@@ -238,7 +238,7 @@ pub fn dead_daemons_are_started_again(image: &NodeImage) -> Seen {
     }
     let killed = Instant::now();
     while running.lab.libvirtd_answers() {
-        // Killed, and about to go.
+        // The daemon was killed but has not exited yet.
         expect(
             killed.elapsed() < Duration::from_secs(10),
             "a killed libvirtd is gone",
@@ -258,7 +258,7 @@ pub fn dead_daemons_are_started_again(image: &NodeImage) -> Seen {
     again.heal(node)?;
     drop(again);
 
-    // One that hangs takes connections, and never says a word.
+    // A hung daemon accepts connections but never responds.
     signal("-STOP", "libvirtd")?;
     let freed = Running::start(state.path(), &plan, image)?;
     assert!(!freed.boot(node)?);
@@ -268,18 +268,19 @@ pub fn dead_daemons_are_started_again(image: &NodeImage) -> Seen {
     Ok("the node lived on".to_owned())
 }
 
-/// In a libvirt that is not ours, only what is ours comes and goes. The machine whose libvirt it is, is another lab.
+/// In a shared libvirt, regent creates and deletes only its own objects. Another lab plays the host of that libvirt.
 pub fn case_foreign(image: &NodeImage) -> Seen {
     let (state, plan) = (State::new()?, planned("machine")?);
     let (paths, node) = (state.lab(&plan), &plan.nodes[1]);
     let machine = Running::start(state.path(), &plan, image)?;
     machine.boot(node)?;
     a_namesake_lives_on(&state, &machine, node, image)?;
-    // Somebody else's domains: one with a name that the guest will want, and one that runs under a name like its nodes'.
+    // Add two foreign domains: one with a name that the guest lab needs, and a running one with the guest lab's name
+    // prefix.
     foreign(&machine, "define", "guest-m2", "<init>/x</init>")?;
     foreign(&machine, "create", "guest-db", SLEEP)?;
 
-    // The host's root as the lab sees it.
+    // Translate a host path to its path inside the lab.
     let seen = |path: &Utf8Path| format!("/run/host{path}");
     let mut command = Command::new("nsenter");
     command
@@ -292,7 +293,7 @@ pub fn case_foreign(image: &NodeImage) -> Seen {
         machine: None,
         parts: vec![],
     };
-    // Temporary files below the lab's directory: its root is the host's, read by name only.
+    // Keep temporary files in the lab's directory. The lab's root is the host's, which it only reads by path.
     Part::Guest.set(command.env("TMPDIR", "/run/lab"), "".into(), &image);
     assert!(command.stdin(Stdio::null()).status()?.success());
 
@@ -301,17 +302,17 @@ pub fn case_foreign(image: &NodeImage) -> Seen {
     assert_eq!(virsh(&machine, &["domstate", "guest-db"])?, "running");
     drop(machine);
     state.down(&plan)?;
-    // This machine lacks the cgroup2 hierarchy, which libvirt 9 cannot bear beside version 1, so that the guest's own
-    // `down` did not see the group that its node had there.
+    // The simulated host lacks the cgroup2 hierarchy, which libvirt 9 cannot handle next to v1. The guest's own `down`
+    // therefore missed its node's cgroup there.
     state.down(&planned("guest")?)?;
     state.nothing_is_left()?;
     Ok("a guest came and went, the machine's own domains stayed".to_owned())
 }
 
-/// What runs in somebody else's container.
+/// The init process of a foreign container.
 const SLEEP: &str = "<init>/bin/sleep</init><initarg>600</initarg>";
 
-/// Has somebody else do something in a lab's libvirt, which must work; what that says.
+/// Runs `virsh` against a lab's libvirt, requires success, and returns the output.
 fn virsh(lab: &Running, arguments: &[&str]) -> Result<String> {
     let output = Command::new("virsh")
         .args(["--quiet", "--connect", &lab.lab.libvirt_uri()])
@@ -324,7 +325,7 @@ fn virsh(lab: &Running, arguments: &[&str]) -> Result<String> {
     Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned())
 }
 
-/// Defines somebody else's domain there, or creates it.
+/// Defines or creates a domain that does not belong to regent.
 fn foreign(lab: &Running, verb: &str, name: &str, init: &str) -> Result {
     let document = lab.lab.paths().root().join("foreign.xml");
     let text = format!(
@@ -334,7 +335,7 @@ fn foreign(lab: &Running, verb: &str, name: &str, init: &str) -> Result {
     virsh(lab, &[verb, document.as_str()]).map(drop)
 }
 
-/// A private lab's node goes and comes while another libvirt runs a domain of the same name.
+/// Recreating a private lab's node does not affect a domain with the same name in another libvirt.
 fn a_namesake_lives_on(state: &State, lab: &Running, node: &NodePlan, image: &NodeImage) -> Result {
     let plan = planned("elsewhere")?;
     let elsewhere = Running::start(state.path(), &plan, image)?;
@@ -347,7 +348,7 @@ fn a_namesake_lives_on(state: &State, lab: &Running, node: &NodePlan, image: &No
     lab.answers(node)
 }
 
-/// What runs on the machine of [`case_foreign`].
+/// The part of [`case_foreign`] that runs on the simulated host.
 pub fn guest(image: &NodeImage) -> Seen {
     let state = State::new()?;
     let mut spec = ClusterSpec::new("guest".parse()?);
@@ -358,7 +359,7 @@ pub fn guest(image: &NodeImage) -> Seen {
     let running = Running::start(state.path(), &plan, image)?;
     running.boot(node)?;
     running.inject(node, Fault::PowerCut)?;
-    // As after a boot of the machine.
+    // Unmount the node's root, as a reboot of the host would.
     let root = running.lab.paths().node(&node.name).join("root");
     let unmounted = Command::new("umount").arg("--lazy").arg(&root).status()?;
     expect(unmounted.success(), format!("{root} is mounted"))?;
@@ -373,14 +374,14 @@ pub fn guest(image: &NodeImage) -> Seen {
         other => return Err(format!("a node with somebody else's name: {other:?}").into()),
     }
     drop(running);
-    // The machine remembers how the nodes are reached.
+    // Even without the record, the host remembers how to reach the nodes.
     std::fs::remove_file(state.lab(&plan).record())?;
     state.down(&plan)?;
     state.nothing_is_left()?;
     Ok(String::new())
 }
 
-/// `up` is killed at many moments; `down` always cleans up, and `up` always goes on.
+/// Kills `up` at many different moments. `down` must always clean up, and another `up` must always resume.
 pub fn killed_at_any_moment(image: &NodeImage) -> Seen {
     let (state, plan) = (State::new()?, planned("zeta")?);
     let begin = || {
@@ -388,13 +389,13 @@ pub fn killed_at_any_moment(image: &NodeImage) -> Seen {
         Part::Up.set(&mut command, state.path(), image);
         command.stdin(Stdio::null()).stderr(Stdio::null()).spawn()
     };
-    // One that nobody disturbs takes about a second.
+    // Time an undisturbed `up`, which takes about a second.
     let begun = Instant::now();
     expect(begin()?.wait()?.success(), "an undisturbed `up`")?;
     let took = u64::try_from(begun.elapsed().as_millis())?;
     state.down(&plan)?;
     let rounds = if in_full() { 20 } else { 8 };
-    // The last ones are those of an `up` that has ended.
+    // The last moments fall after `up` has finished.
     let moments: Vec<u64> = (0..rounds)
         .map(|round| took * round * 5 / (rounds * 4))
         .collect();
@@ -413,7 +414,7 @@ pub fn killed_at_any_moment(image: &NodeImage) -> Seen {
     Ok(format!("{} times", moments.len()))
 }
 
-/// What [`killed_at_any_moment`] kills.
+/// The process that [`killed_at_any_moment`] kills.
 pub fn up(image: &NodeImage, state: &Utf8Path) -> Seen {
     let plan = planned("zeta")?;
     let running = Running::start(state, &plan, image)?;

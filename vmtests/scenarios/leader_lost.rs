@@ -1,4 +1,4 @@
-//! The node with etcd's leader loses power in the middle of an operation, as regent does.
+//! Kills regent in the middle of an operation, then cuts the power of the etcd leader's node.
 
 use std::fmt::Write as _;
 use std::os::unix::process::ExitStatusExt as _;
@@ -16,10 +16,10 @@ use crate::scenarios::operations::{
     FEWER, FROM_BACKUP, ONE, THREE, backup, file, lose_what_is_restored,
 };
 
-/// The name of the report.
+/// The report's file name.
 const TABLE: &str = "operations-leader-lost.md";
 
-/// What stands above it.
+/// The text above the report's rows.
 const HEAD: &str = "\
 # The leader lost, amid an operation
 
@@ -32,10 +32,10 @@ and between the two deaths where the API answered then.
 |---|---|---|---|---|
 ";
 
-/// Control-plane nodes of another size: each leaves and comes back.
+/// Control-plane nodes with more memory. Applying this removes and rejoins each node.
 const LARGER: &str = "controlPlane: { count: 3, memory: 3GiB }\nworkers: { count: 1 }\n";
 
-/// An operation: its name, the file's nodes before and after, what begins it, and where regent dies.
+/// A test case: the operation's name, the nodes before and after, the command, and the point at which regent is killed.
 struct Moment {
     name: &'static str,
     before: &'static str,
@@ -46,16 +46,17 @@ struct Moment {
 
 const UP: &[&str] = &["up"];
 
-/// No failpoint: a member was added and has no vote yet.
+/// A kill point that is not a failpoint: a member was added but does not vote yet.
 const LEARNER: &str = "etcd has a learner";
 
-/// Waits for one, on a control-plane node.
+/// Waits until etcd has a learner. Runs on a control-plane node.
 const LEARNS: &str = "
     cd /etc/kubernetes/pki/etcd
     ctl='etcdctl --cacert ca.crt --cert healthcheck-client.crt --key healthcheck-client.key'
     until $ctl member list | grep -q 'true$'; do sleep 0.3; done";
 
-/// The worst moments: a member was added, it votes, its predecessor is out, the only one has just begun anew.
+/// The riskiest moments: a member was just added, promoted or removed, or the only member has just restarted as a new
+/// cluster.
 const MOMENTS: [Moment; 9] = [
     Moment {
         name: "one control-plane node becomes three",
@@ -122,7 +123,7 @@ const MOMENTS: [Moment; 9] = [
     },
 ];
 
-/// One cluster goes through all of them; writes a report.
+/// Runs all cases on one cluster and writes a report.
 pub fn leader_lost_during_operations(image: &NodeImage) -> Seen {
     let program = Program::new()?;
     let backup = backup(&program, image)?;
@@ -156,7 +157,8 @@ pub fn leader_lost_during_operations(image: &NodeImage) -> Seen {
     Ok(format!("{} times, healthy after each", MOMENTS.len()))
 }
 
-/// Begins an operation, and has regent die, then the leader; whether the word was stored between the two, and the cells of the row.
+/// Starts an operation, kills regent, cuts the leader's power and resumes. Returns whether the ConfigMap `word` was
+/// stored between the kill and the cut, and the cells of the report's row.
 fn through(program: &Program, moment: &Moment, word: &str) -> Result<(bool, String)> {
     lose_what_is_restored(program, moment.begin)?;
     match moment.point {
@@ -164,11 +166,11 @@ fn through(program: &Program, moment: &Moment, word: &str) -> Result<(bool, Stri
         point => program.dies_at(moment.begin, point)?,
     }
     if moment.before == ONE {
-        // etcd has a second member.
+        // Rollback must be refused now that etcd has a second member.
         let refused = program.refuses(&["rollback"], FAILED)?;
         expect(refused.contains("no way back"), refused)?;
     }
-    // No etcd runs yet on the data that was just made.
+    // etcd does not run on the restored data yet, so there is no leader to look up.
     let leader = match moment.point.starts_with("recover etcd") {
         true => "m1".to_owned(),
         false => leader(program)?,
@@ -181,7 +183,7 @@ fn through(program: &Program, moment: &Moment, word: &str) -> Result<(bool, Stri
     Ok((stored, format!("{leader} | {took:.0} s")))
 }
 
-/// Begins an operation, and kills it as soon as etcd has a learner.
+/// Starts an operation and kills it as soon as etcd has a learner.
 fn dies_beside_a_learner(program: &Program, begin: &[&str]) -> Result {
     let mut command = program.command(begin)?;
     command.stdout(Stdio::null()).stderr(Stdio::null());
@@ -193,13 +195,13 @@ fn dies_beside_a_learner(program: &Program, begin: &[&str]) -> Result {
     expect(ended.signal() == Some(9), format!("killed, not {ended}"))
 }
 
-/// The node whose member leads, if one does.
+/// Returns the etcd leader's node from a `status` result, if there is a leader.
 pub fn leads(status: &serde_json::Value) -> Option<&str> {
     let mut nodes = status["nodes"].as_array()?.iter();
     nodes.find(|node| node["etcd"] == "leader")?["name"].as_str()
 }
 
-/// The same, as soon as one does.
+/// Waits until etcd has a leader and returns its node.
 pub fn leader(program: &Program) -> Result<String> {
     let begun = Instant::now();
     loop {

@@ -1,4 +1,4 @@
-//! Scenarios of a cluster's life: nodes come and go by editing the file, while somebody uses it.
+//! Adds and removes nodes by editing `cluster.yaml` while clients use the cluster.
 
 use std::fmt;
 use std::time::{Duration, Instant};
@@ -13,10 +13,11 @@ use crate::harness::program::{FAILED, Program, ROLLOUT, USAGE};
 use crate::scenarios::expect;
 use crate::scenarios::operations::file;
 
-/// A node answers within seconds of its start, on a busy machine too.
+/// The timeout for a started node to accept SSH. It takes seconds, even on a busy machine.
 const BOOTED: Duration = Duration::from_secs(60);
 
-/// Two pods with an image that every node has, one of which must always be there; and one that nobody would make again.
+/// A Deployment of two pods with a PodDisruptionBudget of one, and a pod without a controller. Every node has their
+/// image.
 const APP: &str = "\
 apiVersion: apps/v1
 kind: Deployment
@@ -44,8 +45,8 @@ spec:
   containers: [{name: pause, image: \"registry.k8s.io/pause:3.10.1\"}]
 ";
 
-/// A worker comes; it and a control-plane node go, pods first; the control-plane node comes back, and the first one is
-/// replaced. The API answers throughout.
+/// Adds a worker, drains and removes it with a control-plane node, adds the control-plane node back, and replaces the
+/// first one. The API stays available throughout.
 pub fn nodes_come_and_go(program: &Program) -> Seen {
     program.is_as_planned()?;
     let more = program.other_file("workers: { count: 1 }", "workers: { count: 2 }")?;
@@ -61,7 +62,7 @@ pub fn nodes_come_and_go(program: &Program) -> Seen {
     let refused = program.refuses(&["up"], USAGE)?;
     expect(refused.contains("default/alone"), refused)?;
     program.says(&["kubectl", "delete", "pod", "alone", "--now"])?;
-    // w2 was on its way out, and stays.
+    // Cancel the removal of w2.
     says(program.command_with(&more, &["up"])?)?;
     let fewer = program.other_file("controlPlane: { count: 2 }", "controlPlane: { count: 1 }")?;
 
@@ -73,7 +74,7 @@ pub fn nodes_come_and_go(program: &Program) -> Seen {
     let status = says(program.command_with(&fewer, &["status"])?)?;
     expect(!status.contains("w2") && !status.contains("m2"), status)?;
 
-    // What `init` gave others to join with has ended by now.
+    // Simulate the expiry of the join token and the uploaded certificates from `kubeadm init`.
     for secrets in [
         "secret/kubeadm-certs",
         "secrets --field-selector=type=bootstrap.kubernetes.io/token",
@@ -89,7 +90,7 @@ pub fn nodes_come_and_go(program: &Program) -> Seen {
     let file = program.file()?;
     let back = during(program, &file, "@regent up")?;
     program.is_healthy()?;
-    // The first of all, whose CA the others were made with.
+    // Replace the first node, which created the CA.
     let new = during(program, &file, "@regent replace m1")?;
     program.is_healthy()?;
     program.says(&["kubectl", "delete", "deployment,pdb", "app"])?;
@@ -109,7 +110,8 @@ pub fn nodes_come_and_go(program: &Program) -> Seen {
     ))
 }
 
-/// From one control-plane node to three, to five, and back to three. There are no workers: five of them are enough for two processors.
+/// Scales the control plane from one node to three, to five, and back to three. There are no workers, because five
+/// nodes are enough for two processors.
 pub fn the_control_plane_grows_and_shrinks(_: &NodeImage) -> Seen {
     let program = Program::with(&control_plane(1))?;
     program.down_after(grows_and_shrinks(&program))
@@ -133,8 +135,8 @@ fn grows_and_shrinks(program: &Program) -> Seen {
     Ok(told.join("; "))
 }
 
-/// etcd on a node that joins is stopped as it begins, so that its member stays a learner that nobody hears of. The others go on, `up`
-/// says what it waited for, and the next one takes the member out and has the node join.
+/// Stops etcd on a joining node as it starts, so that its member stays a learner that never starts. The cluster keeps
+/// working and `up` reports what it waited for. The next `up` removes the member and joins the node.
 pub fn a_learner_never_starts(program: &Program) -> Seen {
     program.is_as_planned()?;
     let fewer = program.other_file("controlPlane: { count: 2 }", "controlPlane: { count: 1 }")?;
@@ -143,7 +145,7 @@ pub fn a_learner_never_starts(program: &Program) -> Seen {
     let (told, stopped) = std::thread::scope(|scope| {
         let up = scope.spawn(|| refuses_of(program, &["up"]));
         let begun = Instant::now();
-        // The node has yet to boot.
+        // Retry until the node has booted.
         let stopped = loop {
             match program.says(&["ssh", "m2", stop]) {
                 Ok(_) => break Ok(()),
@@ -159,7 +161,7 @@ pub fn a_learner_never_starts(program: &Program) -> Seen {
         told.contains("kubeadm join") && told.contains("not started"),
         told,
     )?;
-    // The others go on.
+    // The cluster still accepts writes.
     program.note("beside-a-learner")?;
     let begun = Instant::now();
     program.says(&["up"])?;
@@ -171,25 +173,25 @@ pub fn a_learner_never_starts(program: &Program) -> Seen {
     ))
 }
 
-/// What `regent` says when it fails, for another thread.
+/// Like `Program::refuses`, with an error type that can cross threads.
 fn refuses_of(program: &Program, args: &[&str]) -> std::result::Result<String, String> {
     program
         .refuses(args, FAILED)
         .map_err(|error| error.to_string())
 }
 
-/// What something cost that was done under load.
+/// The duration, outage and data loss of an operation under load.
 pub struct Cost {
-    /// How long it took, in seconds.
+    /// The operation's duration, in seconds.
     pub took: f64,
-    /// The longest that a kind of client was without the cluster, in seconds.
+    /// The longest outage of any probe, in seconds.
     pub outage: f64,
-    /// How many acknowledged writes there are, and how many of them were lost.
+    /// The number of acknowledged writes, and how many of them were lost.
     writes: [u64; 2],
 }
 
 impl Cost {
-    /// Reads a verdict.
+    /// Extracts the figures from a verdict.
     pub fn of(verdict: &serde_json::Value) -> Result<Self> {
         let at = |phase: &str| verdict["phases"][phase].as_f64().ok_or("no such phase");
         let probes = verdict["probes"].as_object().ok_or("no probes")?;
@@ -219,7 +221,7 @@ impl fmt::Display for Cost {
     }
 }
 
-/// Does something under load: the verdict is a pass.
+/// Runs a script under load, requires the verdict `pass`, and returns its cost.
 pub fn during(program: &Program, file: &Utf8Path, script: &str) -> Result<Cost> {
     Cost::of(&program.passes_during(file, script)?)
 }

@@ -1,5 +1,5 @@
-//! The load balancers' own life: a second one comes and goes by editing the file, and whoever has the control plane endpoint's address
-//! may be lost, with all of it or a part.
+//! Load balancer scenarios: adding and removing a second one by editing `cluster.yaml`, and failures of the node or the
+//! services that hold the endpoint's virtual IP.
 
 use regent::store::image::NodeImage;
 use serde_json::Value;
@@ -9,7 +9,7 @@ use crate::harness::lab::Result;
 use crate::harness::program::{Program, at};
 use crate::scenarios::expect;
 
-/// The smallest cluster that has clients inside.
+/// The smallest cluster that has in-cluster clients.
 const ONE: &str = "\
 apiVersion: regent/v1
 name: omicron
@@ -19,7 +19,7 @@ workers: { count: 1 }
 loadBalancer: { count: 1 }
 ";
 
-/// Three control-plane nodes that are the load balancers.
+/// Three control-plane nodes that also act as the load balancers.
 const BESIDE: &str = "\
 apiVersion: regent/v1
 name: omicron
@@ -29,17 +29,18 @@ workers: { count: 1 }
 loadBalancer: { on: controlPlane }
 ";
 
-/// haproxy ends beside a living API server, where the address is.
+/// Kills haproxy on the node that holds the virtual IP. An API server on that node keeps running.
 const HAPROXY_ENDS: &str =
     r#"@regent ssh "$now" 'systemctl kill --signal=KILL haproxy' && sleep 3"#;
 
-/// Who has the address leaves, and comes back as one that has to hear the others before it takes it.
+/// Replaces the node that holds the virtual IP. The new node must listen for its peers before it claims the address.
 const HOLDER_REPLACED: &str = r#"@regent replace "$now""#;
 
-/// How long a lost load balancer stays lost: longer than the load's clients wait for one that is silent.
+/// How long a load balancer stays off, in seconds. This exceeds the timeout of the load's clients.
 const HOLD: &str = "14";
 
-/// Defines a wait until one node has the address, `$now`: on a machine that stalls it may move more than once. It says what it last saw.
+/// Defines `settle`, which waits until exactly one node holds the virtual IP and stores its name in `$now`. On a
+/// stalling machine the address may move more than once. On timeout it prints what it last saw.
 const SETTLE: &str = r#"
 holder() { @regent status | sed -n 's/^endpoint .* which \(.*\) has$/\1/p'; }
 settle() {
@@ -52,16 +53,16 @@ settle() {
 }
 "#;
 
-/// What somebody does to a load balancer.
+/// A failure of a load balancer.
 enum Loss {
-    /// This target of a verification loses power.
+    /// A power cut of this verification target.
     Power(&'static str),
-    /// A script beside which there is load, after which one of them has the address again.
+    /// A script that runs under load. Afterwards exactly one load balancer must hold the virtual IP.
     Part(&'static str),
 }
 
 impl Loss {
-    /// Has it come to pass under load; the verdict, which is a pass.
+    /// Causes the failure under load and returns the verdict, which must be `pass`.
     fn happens(&self, program: &Program, what: &str, budget: &str) -> Result<Value> {
         let verdict = match self {
             Self::Power(target) => {
@@ -78,7 +79,7 @@ impl Loss {
     }
 }
 
-/// What a cluster with several load balancers can lose of them.
+/// The failures that a cluster with several load balancers must survive.
 const LOSSES: [(&str, Loss); 6] = [
     ("the holder loses power", Loss::Power("virtual-ip-holder")),
     ("the other one does", Loss::Power("virtual-ip-standby")),
@@ -99,7 +100,7 @@ const LOSSES: [(&str, Loss); 6] = [
     ("both have the address", Loss::Part(DEAF)),
 ];
 
-/// One that has not the address hears nothing of the others, and takes it beside who has.
+/// Causes a split brain: a standby drops VRRP packets, and so claims the virtual IP too.
 const DEAF: &str = r#"
 deaf=${now%?}1
 [ "$deaf" != "$now" ] || deaf=${now%?}2
@@ -107,23 +108,24 @@ deaf=${now%?}1
     sleep 3 && @regent ssh "$deaf" 'nft delete table ip deaf' && sleep 3
 "#;
 
-/// How often a pair loses each of them: a percentile needs many.
+/// How often each failure is repeated on a pair. A percentile needs many samples.
 const ROUNDS: usize = 4;
 
-/// What any client may be without three control-plane nodes that balance. It keeps six connections to them, and where the address has moved while
-/// its former holder lives, it finds out one after the other, which takes 1.2 s at five requests a second.
+/// The outage budget when three control-plane nodes are the load balancers. Each client keeps six connections. If the
+/// virtual IP moves while its old holder still runs, the client finds them broken one by one, which takes 1.2 s at five
+/// requests a second.
 const FOUND_OUT: &str = "3s";
 
-/// What 95 of 100 losses of a pair cost at most, in seconds: new connections, and those that are kept.
+/// The target for a pair's 95th-percentile outage, in seconds: for new connections and for persistent ones.
 const AIM: (f64, f64) = (1.0, 2.0);
 
-/// Clients hardly notice any of it.
+/// Clients barely notice when a load balancer is added, fails or is removed.
 pub fn load_balancers_are_lost(_: &NodeImage) -> Seen {
     let program = Program::with(ONE)?;
     program.down_after(lives(&program))
 }
 
-/// The same of control-plane nodes that are the load balancers, each loss once: the budgets alone judge it.
+/// Causes each failure once on control-plane nodes that are also the load balancers. Only the budgets judge the result.
 pub fn control_plane_nodes_balance(_: &NodeImage) -> Seen {
     let program = Program::with(BESIDE)?;
     program.down_after(beside(&program))
@@ -165,7 +167,7 @@ fn lives(program: &Program) -> Seen {
     Ok(format!("{came_and_went}; {lost}"))
 }
 
-/// Has every loss come to pass so many times; what 95 of 100 cost at most.
+/// Causes every failure `rounds` times and returns the 95th-percentile outages.
 fn lost_in_turn(program: &Program, rounds: usize, budget: &str) -> Result<(f64, f64)> {
     let (mut new, mut kept) = (Vec::new(), Vec::new());
     for round in 1..=rounds {
@@ -179,13 +181,13 @@ fn lost_in_turn(program: &Program, rounds: usize, budget: &str) -> Result<(f64, 
     Ok((p95(new), p95(kept)))
 }
 
-/// The value that at least 95 of 100 do not exceed.
+/// Returns the 95th percentile.
 fn p95(mut values: Vec<f64>) -> f64 {
     values.sort_by(f64::total_cmp);
     values[(values.len() * 95).div_ceil(100) - 1]
 }
 
-/// What each loss cost, in a line.
+/// Formats the outages of these verdicts as one line.
 fn told(verdicts: &[(&str, Value)]) -> Seen {
     let told: Result<Vec<_>> = verdicts
         .iter()
@@ -194,7 +196,7 @@ fn told(verdicts: &[(&str, Value)]) -> Seen {
     Ok(told?.join("; "))
 }
 
-/// How long new and kept connections were without the cluster, in seconds.
+/// Returns the outages of new and of persistent connections, in seconds.
 fn outages(verdict: &Value) -> Result<(f64, f64)> {
     let of = |probe: &str| {
         let outage = verdict["probes"][probe]["outage_ms"].as_f64();

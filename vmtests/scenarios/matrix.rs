@@ -1,4 +1,4 @@
-//! `regent verify --matrix`: one that is ended early, on the cluster of the commands, and all of the one that comes with regent.
+//! Tests `regent verify --matrix`: small matrices that are interrupted and resumed, and the built-in matrices.
 
 use std::time::{Duration, Instant};
 
@@ -20,20 +20,22 @@ use crate::scenarios::commands::Ended;
 use crate::scenarios::expect;
 use crate::scenarios::operations::file;
 
-/// Not judged by the clock: whatever the pause costs, it is over by itself. Without m2 there is no quorum, so that the command is caught by it.
+/// A small matrix without timing requirements: the cluster must only recover by itself. Pausing m2 breaks the quorum,
+/// so the fault is sure to affect the command.
 const MATRIX: &str = "\
 - {faults: [pause], targets: [m2], hold: 5s, during: regent etcd defrag, expect: returns}
 - {faults: [disk-full], targets: [m1], expect: returns}
 - {faults: [component-kill kubelet], targets: [w1], hold: 5s, twin: {controlPlane.count: 1}, expect: returns}
 ";
 
-/// The first of them.
+/// The name of the first cell of `MATRIX`.
 const DURING: &str = "pause (5s) of m2 during regent etcd defrag";
 
-/// Looking at a healthy cluster takes a second or two, and pods for the load come to its nodes: on a machine that others use, minutes.
+/// The timeout for the first run to start. Checking a healthy cluster takes a second or two, and the load's pods must
+/// start. On a shared machine this can take minutes.
 const BEGUN: Duration = Duration::from_secs(240);
 
-/// It is to take an hour, and the bound is for a busy machine.
+/// The timeout for a matrix. The full one should take an hour, and the rest is for a busy machine.
 const WHOLE: Duration = Duration::from_secs(3 * 3600);
 
 /// A matrix of one cell is graded without data loss and written as JUnit. Timing is not judged.
@@ -52,8 +54,9 @@ pub fn a_matrix_runs_one_cell(program: &Program) -> Seen {
     Ok(matrix.headline())
 }
 
-/// A matrix that is ended in its first run says how it goes on, and does: one cell, whose fault strikes during a command, loses no data and is in full as
-/// expected, the second cannot be done to containers, the third is done to a twin. A node that there is not is refused before anything is done.
+/// A matrix that is interrupted in its first run prints the command to resume, and that command works. The first cell's
+/// fault hits during a command and must lose no data; the long suite also checks its expectation. The second cell is
+/// impossible on containers, and the third runs on a twin. An unknown node is refused up front.
 pub fn matrix_resume(program: &Program) -> Seen {
     program.is_as_planned()?;
     let directory = program.directory()?;
@@ -68,7 +71,7 @@ pub fn matrix_resume(program: &Program) -> Seen {
     let out = std::fs::File::create(&log)?;
     let mut command = program.command(&begin)?;
     let mut verify = Ended(command.stdout(out.try_clone()?).stderr(out).spawn()?);
-    // The load before the fault alone takes ten seconds more.
+    // After the check, the load runs for another ten seconds before the fault, which leaves time for the signal.
     let since = Instant::now();
     while !std::fs::read_to_string(&log)?.contains("check done") {
         expect(since.elapsed() < BEGUN, "the first run begins")?;
@@ -103,15 +106,15 @@ pub fn matrix_resume(program: &Program) -> Seen {
     Ok("one cell done, one impossible, one in a twin".to_owned())
 }
 
-/// The first cell's command, which is run again and again until the fault strikes, leaves what does not mend itself. That run shows nothing: the client
-/// inside goes with its Node.
+/// A matrix whose first cell leaves damage that does not repair itself. Its command is repeated until the fault hits.
+/// That run proves nothing, because the in-cluster client is deleted with its Node.
 const SCARRING: &str = "\
 - {faults: [component-kill kubelet], targets: [m1], hold: 5s, during: regent kubectl delete node w1 --ignore-not-found, expect: needs-help}
 - {faults: [component-kill kubelet], targets: [w1], hold: 5s, expect: returns}
 ";
 
-/// A cluster that a cell has left sick is put back to a snapshot, and the next cell is done to that. A snapshot that there is not is refused before anything
-/// is done.
+/// When a cell leaves the cluster unhealthy, `--restore` restores a snapshot before the next cell. An unknown snapshot
+/// is refused up front.
 pub fn matrix_resume_from_snapshot(program: &Program) -> Seen {
     program.is_as_planned()?;
     let file = program.directory()?.join("matrix.yaml");
@@ -137,7 +140,7 @@ pub fn matrix_resume_from_snapshot(program: &Program) -> Seen {
     ))
 }
 
-/// All of the matrix that comes with regent, on the cluster of `regent init`; writes a report of it, and one of its short part.
+/// Runs the full built-in matrix on the default cluster. Writes one report for it and one for its short part.
 pub fn the_whole_matrix(_: &NodeImage) -> Seen {
     let program = Program::with(&file(""))?;
     let write = |all: &Matrix| {
@@ -149,13 +152,13 @@ pub fn the_whole_matrix(_: &NodeImage) -> Seen {
     program.down_after(matrix(&program, &["verify", "--matrix", "all"], write))
 }
 
-/// Its short part; writes a report.
+/// Runs the short built-in matrix and writes a report.
 pub fn the_short_matrix(_: &NodeImage) -> Seen {
     let program = Program::with(&file(""))?;
     program.down_after(matrix(&program, &["verify", "--matrix"], write_short))
 }
 
-/// The one that is done to twins, of a cluster that does not run; writes a report, and leaves no lab.
+/// Runs the matrix of twins for a cluster that is not running. Writes a report and leaves no lab.
 pub fn the_matrix_of_twins(_: &NodeImage) -> Seen {
     let program = Program::with(&file(""))?;
     let seen = as_expected(&program, &["verify", "--matrix", "twins"], write_twins)?;
@@ -192,7 +195,7 @@ fn filled(program: &Program, args: &[&str]) -> Result<Matrix> {
     }
 }
 
-/// Whether the cluster broke its word about data.
+/// Returns true if the cell's run violated a data guarantee.
 fn breaks(cell: &Cell) -> bool {
     matches!(
         cell.seen,
@@ -203,13 +206,13 @@ fn breaks(cell: &Cell) -> bool {
     )
 }
 
-/// Does what is open of a matrix. What came of it is in its directory.
+/// Runs the open cells of a matrix. The results are in the matrix's directory.
 fn fill(program: &Program, args: &[&str]) -> Result {
     let ended = finish_within(program.command(args)?, WHOLE)?;
     expect(matches!(ended.status.code(), Some(0 | 1)), said(&ended))
 }
 
-/// The directory of the matrix that was begun last: their names begin with the time.
+/// Returns the directory of the most recent matrix. Directory names start with a timestamp.
 fn newest(program: &Program) -> Result<Utf8PathBuf> {
     let mut all = Vec::new();
     for run in program.directory()?.join("evidence").read_dir_utf8()? {
@@ -219,14 +222,14 @@ fn newest(program: &Program) -> Result<Utf8PathBuf> {
     Ok(all.into_iter().max().ok_or("no matrix was begun")?)
 }
 
-/// How long its runs took together.
+/// Returns the total duration of the matrix's runs.
 fn took(matrix: &Matrix) -> String {
     let figures = matrix.cells.iter().filter_map(|cell| cell.figures);
     let seconds: f64 = figures.map(|figures| figures.took_s).sum();
     duration(Duration::from_secs_f64(seconds))
 }
 
-/// What times depend on.
+/// Describes this machine's processors, on which the measured times depend.
 fn machine() -> String {
     let processors = std::thread::available_parallelism().map_or(1, usize::from);
     let known = std::fs::read_to_string("/proc/cpuinfo").unwrap_or_default();

@@ -1,4 +1,4 @@
-//! A cluster by plain `kubeadm init` becomes highly available in place, while somebody uses it.
+//! Migrates a single-node control plane from plain `kubeadm init` to high availability in place, while clients use it.
 
 use std::process::Command;
 use std::time::{Duration, Instant};
@@ -15,18 +15,19 @@ use crate::scenarios::expect;
 use crate::scenarios::leader_lost::leader;
 use crate::scenarios::operations::{ONE, THREE, file, lose_disks};
 
-/// The aims.
+/// The target durations of the migration and of a node replacement.
 pub const MOVED: Duration = Duration::from_secs(60);
 const REPLACED: Duration = Duration::from_secs(30);
 
-/// A load balancer finds a silent node within two seconds, on a busy machine later.
+/// The timeout for a load balancer to detect a dead node. It takes two seconds, or longer on a busy machine.
 const FOUND: Duration = Duration::from_secs(30);
 
-/// How many requests may meet the end of their connection as a healthy API server ends: it closes kept ones on which it has read none, and
-/// HTTP/1.1 has no word to say so before. Kubernetes' own clients speak HTTP/2, which has.
+/// How many requests may fail on a closed connection when a healthy API server shuts down. The server closes idle
+/// connections, and HTTP/1.1 cannot announce that in advance. Kubernetes' own clients use HTTP/2, which can.
 const CROSSED: u64 = 2;
 
-/// Asks an API server, twenty times a second on a connection each, from its first answer until a file is there.
+/// Polls an API server twenty times a second, on a new connection each time, from its first response until a stop file
+/// exists.
 const ASK: &str = r#"
 sed -n 's/^ *certificate-authority-data: //p' "$KUBECONFIG" | base64 -d >"$2"
 until curl -s -m 5 --fail --cacert "$2" -o /dev/null "https://$1:6443/readyz" || [ -e "$3" ]; do sleep 0.05; done
@@ -37,11 +38,11 @@ kill $!
 echo "$(wc -l <"$3-codes") $(grep -cv '^200$' "$3-codes")"
 "#;
 
-/// What of kubeadm's names the API server's old place.
+/// Lists the kubeadm files that contain the API server's old address.
 const NAMES: &str = "grep -rlF 198.18.0.21:6443 /etc/kubernetes /root/.kube /var/lib/kubelet/config.yaml 2>/dev/null | sort | xargs";
 
-/// It is stopped half-way and goes back; it goes through while clients ask the old and the new place and no question fails;
-/// the node that was the only one is lost like any other. Then another one dies and is replaced, and the first one is, which is well.
+/// An interrupted migration is rolled back. A complete one fails no request at the old or the new endpoint, and the
+/// cluster then survives the loss of the original node. Finally a dead node and the healthy original node are replaced.
 pub fn one_becomes_three(_: &NodeImage) -> Seen {
     let program = Program::with(&file(ONE))?;
     program.down_after(moves(&program))
@@ -93,8 +94,8 @@ fn moves(program: &Program) -> Seen {
     ))
 }
 
-/// A control-plane node has died with its disk, and another one takes its place. What its death costs others show, and it is none that leads:
-/// clients begin when it is over.
+/// Replaces a control-plane node that died with its disk. Other scenarios measure the failure itself, so the node is
+/// not the etcd leader and the clients start after the failure.
 fn a_dead_node_is_replaced(program: &Program) -> Seen {
     let dead = match &*leader(program)? {
         "m2" => "m3",
@@ -102,7 +103,7 @@ fn a_dead_node_is_replaced(program: &Program) -> Seen {
     };
     lose_disks(program, &[dead])?;
     is_missed_by_nobody(program, dead)?;
-    // More than the leader's stream to the dead member holds.
+    // Write more data than the leader's stream to the dead member can buffer.
     let large = format!("--from-literal=large={}", "x".repeat(100_000));
     program.says(&["kubectl", "create", "configmap", "large", &large])?;
     let (clients, took) = up_amid_clients(program.directory()?, |args| program.command(args))?;
@@ -111,7 +112,7 @@ fn a_dead_node_is_replaced(program: &Program) -> Seen {
     Ok(told)
 }
 
-/// Waits until the load balancer sends nobody to a dead node any more, and the API answers through it.
+/// Waits until the load balancer has marked the dead node as down and the API responds through it.
 fn is_missed_by_nobody(program: &Program, dead: &str) -> Result {
     let (begun, out) = (Instant::now(), format!("server not up: {dead}"));
     let ask = ["kubectl", "get", "--raw=/readyz", "--request-timeout=3s"];
@@ -130,7 +131,8 @@ fn a_healthy_node_is_replaced(program: &Program) -> Seen {
     replaced(program, &verdict, span(&verdict)?, CROSSED)
 }
 
-/// What a replacement cost clients, which is next to nothing, and how long it took.
+/// Checks that a replacement was fast and failed no request, except up to `crossed` on closed connections. Returns a
+/// summary.
 fn replaced(program: &Program, clients: &Value, took: Duration, crossed: u64) -> Seen {
     program.is_healthy()?;
     let asked = none_failed(clients, crossed)?;
@@ -145,7 +147,8 @@ fn replaced(program: &Program, clients: &Value, took: Duration, crossed: u64) ->
     Ok(format!("{took:.1?}, no request failed of {asked}{but}"))
 }
 
-/// `up` while clients use the cluster, which need not be healthy for them as for a verification; what they went through, and how long it took.
+/// Runs `up` while `regent probe` uses the cluster. Unlike `verify`, this needs no healthy cluster at the start.
+/// Returns the clients' results and the duration of `up`.
 pub fn up_amid_clients(
     directory: &Utf8Path,
     regent: impl Fn(&[&str]) -> Result<Command>,
@@ -159,7 +162,8 @@ pub fn up_amid_clients(
         "probe",
         "--json",
         "--budget=2s",
-        // Who may have that long asks five times a second, as a verification does where two processors have all nodes.
+        // This timeout lowers the rate to five requests a second, which a verification also uses when all nodes share
+        // two processors.
         "--timeout=2h",
         "--during",
         &until,
@@ -181,13 +185,14 @@ pub fn up_amid_clients(
     })
 }
 
-/// How long a command took.
+/// Returns the duration of the command that a verification ran.
 fn span(verdict: &Value) -> Result<Duration> {
     let at = |phase: &str| verdict["phases"][phase].as_u64().ok_or("no such phase");
     Ok(Duration::from_micros(at("applied_us")? - at("fault_us")?))
 }
 
-/// How long every write needed both of two etcd members, and how long writes took then.
+/// Describes how long etcd had two voting members, so that every write needed both, and the write latency in that
+/// period.
 fn two_members(verdict: &Value) -> Seen {
     let two = &verdict["two_members"];
     let of = |what: &Value| {
@@ -201,7 +206,7 @@ fn two_members(verdict: &Value) -> Seen {
     ))
 }
 
-/// No request of any kind of client may have failed, but for so many that met the end of their connection; how many there were.
+/// Checks that no request failed, except up to `crossed` on closed connections. Returns the total number of requests.
 pub fn none_failed(clients: &Value, crossed: u64) -> Result<u64> {
     let sum = |what: &str| -> Result<u64> {
         let probes = clients["probes"].as_object().ok_or("no probes")?;
@@ -218,7 +223,7 @@ pub fn none_failed(clients: &Value, crossed: u64) -> Result<u64> {
     sum("samples")
 }
 
-/// How many requests failed in one way.
+/// Counts the requests that failed with this outcome.
 fn failures(clients: &Value, way: &str) -> Result<u64> {
     let probes = clients["probes"].as_object().ok_or("no probes")?;
     let counts = probes
@@ -227,7 +232,7 @@ fn failures(clients: &Value, way: &str) -> Result<u64> {
     Ok(counts.sum())
 }
 
-/// Asks at an address until the file `stop` is there; how often. Every question must be answered.
+/// Polls an address until the file `stop` exists. Every request must succeed. Returns the number of requests.
 fn ask(program: &Program, at: &str) -> Result<u32> {
     let directory = program.directory()?;
     let (ca, stop) = (directory.join(format!("ca-{at}")), directory.join("stop"));
@@ -251,7 +256,7 @@ fn ask(program: &Program, at: &str) -> Result<u32> {
     Ok(asked.parse()?)
 }
 
-/// The old place is named where a control-plane node means itself, and nowhere else.
+/// Checks that the old address remains only where its control-plane node refers to itself.
 fn names(program: &Program) -> Result {
     let of = |node: &str| program.says(&["ssh", node, NAMES]);
     let own = [

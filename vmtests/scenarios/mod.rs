@@ -1,4 +1,4 @@
-//! The scenarios.
+//! The list of CI scenarios, the basic scenarios on the shared cluster, and assertion helpers.
 
 pub mod backup;
 pub mod baseline;
@@ -75,21 +75,21 @@ pub const ALL: &[Scenario] = suite![
     Parallel(labs::faults_take_effect_and_heal),
 ];
 
-/// The power of the node with the etcd leader is cut while clients read, write and watch. Others are elected, the
-/// load balancer drops the dead API server, and nothing that was acknowledged is lost.
+/// Cuts the power of the etcd leader's node while clients read, write and watch. New leaders are elected, the load
+/// balancer drops the dead API server, and no acknowledged write is lost.
 async fn failover_of_the_etcd_leader(cluster: &Cluster) -> Seen {
     cluster
         .survives(verify::Scenario::power_cut(Target::EtcdLeader))
         .await
 }
 
-/// `up` on a healthy cluster looks, and does nothing.
+/// `up` changes nothing on a healthy cluster.
 async fn up_again_changes_nothing(cluster: &Cluster) -> Seen {
     cluster.is_as_planned().await?;
     Ok("unchanged".to_owned())
 }
 
-/// Everything that a user does with a running cluster works from the command line.
+/// The everyday commands work on a running cluster.
 async fn the_commands_see_the_cluster(cluster: &Cluster) -> Seen {
     let nodes = cluster.regent(&["kubectl", "get", "nodes", "--no-headers"], 0)?;
     let ready = nodes
@@ -116,7 +116,7 @@ async fn the_commands_see_the_cluster(cluster: &Cluster) -> Seen {
         name == "m1\n",
         format!("master1 calls itself m1, not {name:?}"),
     )?;
-    // The exit code is the command's own.
+    // `ssh` and `exec` pass the command's exit code through.
     cluster.regent(&["ssh", "w1", "exit 7"], 7)?;
     cluster.regent(&["exec", "--", "sh", "-c", "exit 9"], 9)?;
 
@@ -129,7 +129,7 @@ async fn the_commands_see_the_cluster(cluster: &Cluster) -> Seen {
     let signed = cluster.regent(&["kubeconfig", "--user", "ada", "--ttl", "8h"], 0)?;
     is_adas_for_a_day(cluster, &signed).await?;
 
-    // Two that need no lab, and take this one for any cluster.
+    // `probe` and `doctor --cluster` need no lab, and treat this cluster like any other.
     let regent = env!("CARGO_BIN_EXE_regent");
     let probed = ["exec", "--", regent, "probe", "--for", "3s", "--json"];
     let probed = cluster.regent(&probed, 0)?;
@@ -157,14 +157,14 @@ async fn the_commands_see_the_cluster(cluster: &Cluster) -> Seen {
     let journal = cluster.regent(&["logs", "m1", "--unit", "kubelet", "--lines", "5"], 0)?;
     expect(journal.contains("kubelet"), "kubelet's journal is there")?;
     cluster.regent(&["logs", "m7"], 2)?;
-    // These scenarios hold the lab's lock; whoever else wants to change it is told so.
+    // The runner holds the lab's lock, so another `up` is refused.
     cluster.regent(&["up"], 4)?;
     Ok(format!(
         "kubectl, status, ssh, exec, kubeconfig, probe, doctor, logs; six machines examined in {took:.1?}"
     ))
 }
 
-/// A kubeconfig that was signed for somebody is hers, and ends after eight hours.
+/// Checks that an issued kubeconfig authenticates as the user `ada` and expires after eight hours.
 async fn is_adas_for_a_day(cluster: &Cluster, kubeconfig: &str) -> Result<(), Box<dyn Error>> {
     const ASK: &str = "
         umask 077
@@ -183,7 +183,8 @@ END
     expect(said == "ada", format!("ada's for eight hours: {said}"))
 }
 
-/// A load balancer, which needs to hand on no packets, does so after `--fix`, and not before.
+/// `doctor --fix` enables IP forwarding, and `doctor` alone only reports it. The test uses a load balancer, which does
+/// not need forwarding.
 async fn what_is_harmless_is_mended(cluster: &Cluster, regent: &str) -> Result<(), Box<dyn Error>> {
     const FINDING: &str = "IP forwarding is disabled";
     let lb1 = cluster.node("lb1")?;
@@ -198,7 +199,7 @@ async fn what_is_harmless_is_mended(cluster: &Cluster, regent: &str) -> Result<(
     expect(is_mended, format!("{found}\nand then\n{left}"))
 }
 
-/// What `regent doctor --ssh` says of all nodes, which are machines that `ssh` reaches, and no longer free.
+/// Runs `regent doctor --ssh` on all nodes, as if they were servers that are already in use, and returns its output.
 fn examined_as_machines(
     cluster: &Cluster,
     regent: &str,
@@ -236,13 +237,14 @@ fn examined_as_machines(
     )
 }
 
-/// While a worker loses one packet in a hundred, which alone passes and is proven however few it gets, somebody deletes an acknowledged write and takes CoreDNS away: the
-/// verdict is a failure, and says so of both. Nobody does before the fault, however long a busy machine takes to come so far:
-/// clients that are badly served hold it up.
+/// Deletes an acknowledged write and scales CoreDNS to zero during a run. The verdict must be `fail` and name both.
+///
+/// The run's own fault is 1 % packet loss on a worker, which passes on its own and can be proven with few packets. The
+/// sabotage waits for the fault, however long a busy machine takes, because failing clients would delay the fault.
 pub async fn sabotaged_cluster_fails_verification(cluster: &Cluster) -> Seen {
     const NAMESPACES: &str =
         "kubectl --kubeconfig /etc/kubernetes/admin.conf get namespaces --output name";
-    // Namespaces of runs before may still be there, and that of a load which was too much.
+    // Namespaces may remain from earlier runs, and from a load that was restarted because it overloaded the cluster.
     const SABOTAGE: &str = "
         export KUBECONFIG=/etc/kubernetes/admin.conf
         turns=40
@@ -292,10 +294,10 @@ pub async fn sabotaged_cluster_fails_verification(cluster: &Cluster) -> Seen {
     Ok(verdict.reasons.join("; "))
 }
 
-/// A machine that others use takes at most so long for what a quiet one has done at once.
+/// How long a shared machine may take for something that an idle one does at once.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// Tries something until it goes well, or is still wrong after a while.
+/// Retries `attempt` until it succeeds or the timeout `PATIENCE` expires.
 pub fn patiently<T>(
     mut attempt: impl FnMut() -> Result<T, Box<dyn Error>>,
 ) -> Result<T, Box<dyn Error>> {
@@ -308,7 +310,7 @@ pub fn patiently<T>(
     }
 }
 
-/// Fails with what should have been, unless it is.
+/// Returns an error that describes the expectation, unless `holds` is true.
 pub fn expect(holds: bool, what: impl Into<String>) -> Result<(), Box<dyn std::error::Error>> {
     if holds {
         Ok(())

@@ -1,4 +1,4 @@
-//! Clusters on servers that exist.
+//! Scenarios for clusters on existing servers, and the checks that they share.
 
 mod adopted;
 mod aged;
@@ -63,11 +63,11 @@ pub use speed::five_servers_become_a_cluster;
 pub use unlike::{adopted_from_inventory, mixed_servers_become_a_cluster, six_servers_are_checked};
 pub use upgrade::{adopted_node_is_upgraded_next_to_new_ones, adopted_nodes_are_upgraded};
 
-/// A node that joins is whole within 20 s on a quiet machine.
+/// The timeout for a node to settle. On an idle machine a node is fully joined within 20 s.
 const SETTLED: Duration = Duration::from_secs(90);
 
-/// Three servers become a highly available cluster, one is lost and comes back, and all are what they were when it is gone. In full an `up` is killed
-/// before, the cluster suffers more, and one server lets in no root.
+/// Three servers become a highly available cluster and survive the loss of one. `down` restores their original state.
+/// The long suite also kills an `up` first, injects more faults, and uses `sudo` instead of root on one server.
 pub fn servers_become_a_cluster(_: &NodeImage) -> Seen {
     let mut servers = Servers::start()?;
     if in_full() {
@@ -84,7 +84,7 @@ pub fn servers_become_a_cluster(_: &NodeImage) -> Seen {
     let begun = Instant::now();
     let up = finish(servers.regent("pi", &["up"])?)?;
     let took = begun.elapsed();
-    // Of two images and three servers; who is late on a busy machine is sent his own.
+    // Two images go to three servers, each in one transfer. On a busy machine, a late server gets its own transfer.
     let (told, sent) = (said(&up), 2..if in_full() { 3 } else { 6 });
     let is_once = sent.contains(&told.matches(": sending ").count());
     expect(up.status.success() && is_once, told)?;
@@ -108,7 +108,7 @@ pub fn servers_become_a_cluster(_: &NodeImage) -> Seen {
     a_reset_is_another_boot(&servers)?;
     if in_full() {
         faults_within_end_by_themselves(&servers, "m2")?;
-        // What it boots is there already.
+        // The server already has the image, so nothing may be sent.
         let replaced = finish(servers.command(&["replace", "m2"])?)?;
         let done = replaced.status.success() && !said(&replaced).contains("sending");
         expect(done, said(&replaced))?;
@@ -120,13 +120,13 @@ pub fn servers_become_a_cluster(_: &NodeImage) -> Seen {
     expect(left.contains("not removed: m3 on"), left)?;
     regent(&["down"])?;
     servers.are_as_before()?;
-    // The endpoint's address is free again, whoever still remembers it.
+    // The endpoint's address must count as free again, even if a neighbour still has it cached.
     regent(&["up", "--dry-run"])?;
     servers.end()?;
     Ok(format!("up in {took:.1?}"))
 }
 
-/// Two servers are load balancers and nothing else, before a third; either can be missed.
+/// Two servers are dedicated load balancers for a third. The cluster survives the loss of either.
 pub fn servers_are_load_balancers(_: &NodeImage) -> Seen {
     let servers = Servers::start()?;
     let others = servers.addresses().0[1..].join(", ");
@@ -147,14 +147,16 @@ pub fn servers_are_load_balancers(_: &NodeImage) -> Seen {
     Ok("the API was reached without either".to_owned())
 }
 
-/// What it costs to replace a control-plane node on a server is found out in the cluster's twin, which needs nothing of the servers. They sleep meanwhile: real ones have
-/// processors of their own, and six control-plane nodes on two made the twin sick.
+/// Rehearses the replacement of a control-plane node on a twin, which does not need the servers. The servers are frozen
+/// meanwhile: real ones have their own processors, and six control-plane nodes on two processors make the twin
+/// unhealthy.
 pub fn a_replacement_on_servers_is_rehearsed(_: &NodeImage) -> Seen {
     const SERVING: &str = "pgrep --exact 'etcd|kube-apiserver'";
     let servers = Servers::start()?;
     says(servers.regent("nu", &["up"])?)?;
     let before = servers.on(1, SERVING)?;
-    // Also for a program that knows nothing of twins a server's address is the twin's node: the server itself would not answer.
+    // A server's address must lead to the twin's node even for a tool that knows nothing of twins. The frozen server
+    // itself could not respond.
     let asks = format!("timeout 10 ssh-keyscan {}", servers.addresses().0[0]);
     let replace = at(
         &servers.cluster_file()?,
@@ -169,7 +171,8 @@ pub fn a_replacement_on_servers_is_rehearsed(_: &NodeImage) -> Seen {
     Ok(cost.to_string())
 }
 
-/// A cluster on servers goes to the next version of Kubernetes while clients use it: each server's node is made anew, with what it is sent.
+/// Upgrades a cluster on servers to the next Kubernetes version under load. Each server's node is recreated from a new
+/// image.
 pub fn servers_are_upgraded(_: &NodeImage) -> Seen {
     let servers = Servers::start()?;
     let [old, new] = newest()?;
@@ -185,7 +188,7 @@ pub fn servers_are_upgraded(_: &NodeImage) -> Seen {
     Ok(format!("{new} in {cost}"))
 }
 
-/// The file names another version, and every node comes to it while clients use the cluster.
+/// Changes the version in `cluster.yaml`, runs `up` under load, and checks that every node is upgraded.
 fn is_upgraded(servers: &Servers, old: KubernetesVersion, new: KubernetesVersion) -> Result<Cost> {
     servers.edit(&old.to_string(), &new.to_string())?;
     let cost = Cost::of(&goes_well(|| servers.under_load("up"))?)?;
@@ -193,7 +196,8 @@ fn is_upgraded(servers: &Servers, old: KubernetesVersion, new: KubernetesVersion
     Ok(cost)
 }
 
-/// Every kubelet and every program of the control plane is of this version, and so is whoever joins.
+/// Checks that every kubelet and control-plane component has this version, as does the kubeadm configuration for
+/// joining nodes.
 fn is_of(servers: &Servers, version: KubernetesVersion) -> Result {
     const ASKED: [&str; 3] = [
         "nodes -o=jsonpath={.items[*].status.nodeInfo.kubeletVersion}",
@@ -209,7 +213,8 @@ fn is_of(servers: &Servers, version: KubernetesVersion) -> Result {
     expect(is_so, format!("{tag}, not {all}\n{told}"))
 }
 
-/// Somebody's cluster is described, with nothing left to do. A node that has just joined is not heard of as all that it is at once.
+/// Adopts a cluster and checks that its plan is empty. Retries, because a node that has just joined does not report its
+/// full state at once.
 fn is_adopted(servers: &Servers, through: &str) -> Result {
     let begun = Instant::now();
     loop {
@@ -222,7 +227,7 @@ fn is_adopted(servers: &Servers, through: &str) -> Result {
     }
 }
 
-/// `up` has nothing to do.
+/// Checks that `up` has nothing to do.
 fn is_unchanged(servers: &Servers) -> Result {
     let up = says(servers.command(&["up", "--json"])?)?;
     expect(up.contains(r#""up":"unchanged""#), up)
@@ -233,7 +238,7 @@ fn has_nodes(servers: &Servers, wanted: &str) -> Result {
     expect(there == wanted, there)
 }
 
-/// An `up` is killed when images have begun to come, and there is no node yet; `down` leaves nothing of that.
+/// Kills `up` while it sends images and before any node exists. `down` must leave nothing behind.
 fn a_begun_cluster_goes(servers: &Servers) -> Result {
     let mut up = servers.regent("pi", &["up"])?;
     up.env("REGENT_FAILPOINT", "start m1/during:1500");
@@ -243,7 +248,7 @@ fn a_begun_cluster_goes(servers: &Servers) -> Result {
     servers.are_as_before()
 }
 
-/// The power of m1 is cut, and the API goes on: it stores a ConfigMap before, and one after.
+/// Cuts the power of m1, and checks that the API stores a ConfigMap before and after.
 fn m1_is_cut(servers: &Servers) -> Result {
     let regent = |args: &[&str]| says(servers.command(args)?);
     note("before", regent)?;
@@ -252,7 +257,8 @@ fn m1_is_cut(servers: &Servers) -> Result {
     note("meanwhile", regent)
 }
 
-/// The cluster loses the node of etcd's leader under load, and has all data afterwards, also what it had before; the verdict.
+/// Injects a fault on the etcd leader's node under load, and checks that no data is lost, including earlier data.
+/// Returns the verdict.
 fn survives(servers: &Servers, cluster: &str, fault: &str) -> Result<serde_json::Value> {
     let verify = [
         "verify",
@@ -265,7 +271,7 @@ fn survives(servers: &Servers, cluster: &str, fault: &str) -> Result<serde_json:
         "10",
     ];
     let verdict = judged(|| servers.command(&verify))?;
-    // Three servers share two cores here: what their clients went through is not judged by the clock.
+    // Three servers share two cores here, so timing is not judged.
     let (ledger, back) = (&verdict["ledger"], &verdict["recovery"]["node_serving_ms"]);
     let survived = verdict["verdict"] != "void" && ledger["read"] == true && ledger["lost"] == 0;
     expect(survived && !back.is_null(), verdict["reasons"].to_string())?;
@@ -278,10 +284,10 @@ fn survives(servers: &Servers, cluster: &str, fault: &str) -> Result<serde_json:
     Ok(verdict)
 }
 
-/// Somebody to whom backups are encrypted.
+/// An age recipient for backups.
 const RECIPIENT: &str = "age1ql3z7hjy54pw3hyww5ayyfg7zqgvc7w3j2elw8zmrj2kg5sfn9aqmcac8p";
 
-/// The same servers, which `ssh` reaches by a jump host and nobody by anything else: every command works on them as on others.
+/// Every command works on servers that can be reached only through an SSH jump host.
 pub fn servers_behind_a_jump_host(_: &NodeImage) -> Seen {
     let servers = Servers::start()?.behind_a_jump_host()?;
     let (addresses, _) = servers.addresses();
@@ -309,7 +315,7 @@ pub fn servers_behind_a_jump_host(_: &NodeImage) -> Seen {
     let told = &verdict["subject"]["versions"]["clients"];
     expect(told == "through ssh", format!("clients came {told}"))?;
     survives(&servers, "chi", "kill")?;
-    // The cluster is looked at anew after a command, by a process that is in its network already.
+    // After the command, `verify` observes the cluster again from a process that is already in the cluster's network.
     let verdict = judged(|| servers.under_load("replace m2"))?;
     let (operation, ledger) = (&verdict["operation"], &verdict["ledger"]);
     let done = operation["status"] == 0 && ledger["read"] == true && ledger["lost"] == 0;
@@ -324,8 +330,8 @@ pub fn servers_behind_a_jump_host(_: &NodeImage) -> Seen {
     Ok(format!("up in {took:.1?}"))
 }
 
-/// Of two control-plane nodes one's server is gone for good, and with it etcd's quorum: the file names another server, and what the first had
-/// goes on there.
+/// One of two control-plane servers is permanently lost, and etcd's quorum with it. After `cluster.yaml` names another
+/// server, `up --lost` recovers the cluster from the survivor's data.
 pub fn server_permanently_lost(_: &NodeImage) -> Seen {
     let servers = Servers::start()?;
     let (addresses, _) = servers.addresses();

@@ -1,4 +1,4 @@
-//! What changes a running cluster, killed at every point where it can be, and begun again.
+//! Kills each operation on a running cluster at every failpoint, and checks that it resumes.
 
 use std::time::Instant;
 
@@ -15,10 +15,10 @@ use crate::scenarios::expect;
 use crate::scenarios::leader_lost::leads;
 use crate::scenarios::versions::{build, in_place, newest};
 
-/// The name of the report.
+/// The report's file name.
 const TABLE: &str = "operations.md";
 
-/// What stands above it.
+/// The text above the report's rows.
 const HEAD: &str = "\
 # Operations, killed
 
@@ -37,10 +37,10 @@ the node that is worked on (`src/reconcile/planner/simulation.rs`), and nodes th
 |---|---|---|---|---|
 ";
 
-/// More kills than any operation has points.
+/// A limit above the number of failpoints in any operation.
 const KILLS: usize = 400;
 
-/// The nodes of a file.
+/// Node sections for `cluster.yaml`.
 pub const ONE: &str = "controlPlane: { count: 1, endpoint: none }\nworkers: { count: 1 }\n";
 pub const THREE: &str = "controlPlane: { count: 3 }\nworkers: { count: 1 }\n";
 pub const FEWER: &str = "controlPlane: { count: 2 }\nworkers: { count: 0 }\n";
@@ -48,10 +48,10 @@ const LARGER: &str = "controlPlane: { count: 3 }\nworkers: { count: 1, memory: 3
 const FIVE: &str = "controlPlane: { count: 5 }\nworkers: { count: 1, memory: 3GiB }\n";
 const NO_WORKERS: &str = "controlPlane: { count: 3 }\nworkers: { count: 0 }\n";
 
-/// What begins the return from a backup; both files are where the program is run.
+/// The arguments to restore from a backup. Both files are in regent's working directory.
 pub const FROM_BACKUP: &[&str] = &["restore", "--from", "backup.age", "--identity", "key.txt"];
 
-/// An operation: its name, the file's nodes, and what begins it.
+/// The operations: a name, the nodes in `cluster.yaml`, and the command.
 const OPERATIONS: [(&str, &str, &[&str]); 9] = [
     ("one control-plane node becomes three", THREE, &["up"]),
     (
@@ -72,12 +72,12 @@ const OPERATIONS: [(&str, &str, &[&str]); 9] = [
     ("five control-plane nodes become three", LARGER, &["up"]),
 ];
 
-/// Those in which the leader is lost as well.
+/// The names of the operations during which the etcd leader also loses power.
 const IN_PLACE: &str = "an upgrade in place while the leader is lost";
 const AUTHORITIES: &str = "other authorities while the leader is lost";
 const NEW_NODES: &str = "an upgrade by new nodes while the leader is lost";
 
-/// One cluster goes through all of them; writes a report.
+/// Runs all operations on one cluster and writes a report.
 pub fn operations_killed_at_every_point(image: &NodeImage) -> Seen {
     let program = Program::new()?;
     let backup = backup(&program, image)?;
@@ -97,26 +97,26 @@ pub fn operations_killed_at_every_point(image: &NodeImage) -> Seen {
     ))
 }
 
-/// Nodes that stay come to the next version: wherever regent dies, the node with etcd's leader loses power next.
+/// Kills an in-place upgrade at every failpoint, and cuts the etcd leader's power after each kill.
 pub fn an_upgrade_in_place_is_killed_with_the_leader(_: &NodeImage) -> Seen {
     let [old, new] = newest()?.map(|version| in_place(NO_WORKERS, version));
     with_the_leader(IN_PLACE, [&old, &new], &["up"])
 }
 
-/// The same as the cluster gets other authorities.
+/// Kills a CA rotation at every failpoint, and cuts the etcd leader's power after each kill.
 pub fn a_rotation_is_killed_with_the_leader(_: &NodeImage) -> Seen {
     let file = file(NO_WORKERS);
     with_the_leader(AUTHORITIES, [&file, &file], &["rotate", "ca"])
 }
 
-/// The same as new nodes bring the next version.
+/// Kills an upgrade by new nodes at every failpoint, and cuts the etcd leader's power after each kill.
 pub fn an_upgrade_by_new_nodes_is_killed_with_the_leader(_: &NodeImage) -> Seen {
     let [old, new] =
         newest()?.map(|version| format!("{}kubernetes: {version}\n", file(NO_WORKERS)));
     with_the_leader(NEW_NODES, [&old, &new], &["up"])
 }
 
-/// Makes the cluster of one file, and takes it through an operation with another.
+/// Creates a cluster from the configuration `before`, then runs the operation with `after`.
 fn with_the_leader(name: &str, [before, after]: [&str; 2], begin: &[&str]) -> Seen {
     let program = Program::with(before)?;
     build(&program)?;
@@ -127,7 +127,7 @@ fn with_the_leader(name: &str, [before, after]: [&str; 2], begin: &[&str]) -> Se
     Ok(format!("{kills} kills, then healthy"))
 }
 
-/// Writes the row of an operation; the others stay.
+/// Updates one operation's row in the report.
 fn note(name: &str, row: &str) -> Result {
     let known = reports::read(TABLE);
     let names = OPERATIONS.map(|(name, ..)| name).into_iter();
@@ -146,18 +146,18 @@ fn note(name: &str, row: &str) -> Result {
     reports::write(TABLE, &table)
 }
 
-/// A cluster's file with these nodes.
+/// Returns a `cluster.yaml` with these nodes.
 pub fn file(nodes: &str) -> String {
     format!("apiVersion: regent/v1\nname: omicron\nhypervisor: {{ driver: lxc }}\n{nodes}")
 }
 
-/// What a cluster's file says of backups; their key is made where the program is run.
+/// Generates an age key in regent's working directory, and returns the `backup` section for it.
 pub fn backup(program: &Program, image: &NodeImage) -> Result<String> {
     let (_, recipient) = age_key(program.directory()?, image, "key.txt")?;
     Ok(format!("backup: {{ recipient: {recipient} }}\n"))
 }
 
-/// Brings about what an operation is for: two of three disks are gone, or all of them, and there is a backup.
+/// Causes the loss that a restore is meant for: two of three disks, or all of them after a backup.
 pub fn lose_what_is_restored(program: &Program, begin: &[&str]) -> Result {
     if begin == FROM_BACKUP {
         program.says(&["backup", "--out", "backup.age"])?;
@@ -169,7 +169,7 @@ pub fn lose_what_is_restored(program: &Program, begin: &[&str]) -> Result {
     }
 }
 
-/// The disks of these nodes are gone for good.
+/// Cuts the power of these nodes and deletes their disks.
 pub fn lose_disks(program: &Program, nodes: &[&str]) -> Result {
     for node in nodes {
         program.says(&["node", "cut", node])?;
@@ -180,19 +180,19 @@ pub fn lose_disks(program: &Program, nodes: &[&str]) -> Result {
     Ok(())
 }
 
-/// Begins an operation, has it die at every point, and goes on with `up`; how often it died. With `leader` the node with etcd's leader loses power
-/// each time, if there is one then.
+/// Runs an operation, kills it at every failpoint, and resumes it. Returns the number of kills. With `leader`, the etcd
+/// leader's node also loses power after each kill, if there is a leader.
 fn through(program: &Program, name: &str, begin: &[&str], leader: bool) -> Result<usize> {
     println!("        {name}");
     let passed = passed(program, name)?;
-    // These do not go on: `up` brings back what they have taken away, and then they begin anew.
+    // These commands do not resume: `up` restores what they removed, and then they start again.
     let anew = ["replace", "rotate"].contains(&begin[0]);
     let (begun, mut kept, mut kills) = (Instant::now(), Vec::new(), 0);
     let mut words = begin;
     loop {
         let ended = program.with_failpoint(words, &format!("each:{passed}"))?;
         if ended.status.success() {
-            // A rotation has two halves, and the first says so.
+            // A rotation has two steps. The first one's output says that another follows.
             let goes_on =
                 (anew && words != begin) || said(&ended).contains("kubeconfigs work until");
             if !goes_on {
@@ -202,7 +202,7 @@ fn through(program: &Program, name: &str, begin: &[&str], leader: bool) -> Resul
             continue;
         }
         if !killed(&ended) && begin[0] == "restore" && words != ["up"] {
-            // The quorum is there again, and `up` goes on.
+            // The quorum is back, so `up` does the rest.
             expect(said(&ended).contains("etcd has a quorum"), said(&ended))?;
             words = &["up"];
             continue;
@@ -230,7 +230,7 @@ fn through(program: &Program, name: &str, begin: &[&str], leader: bool) -> Resul
     Ok(kills)
 }
 
-/// The file of the points at which an operation has died.
+/// Returns the file that lists the failpoints at which an operation was already killed.
 fn passed(program: &Program, name: &str) -> Result<Utf8PathBuf> {
     Ok(program
         .directory()?

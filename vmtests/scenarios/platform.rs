@@ -1,4 +1,5 @@
-//! What workloads expect of any cluster, on the shared one. Pods are asked from within the network of a node's CoreDNS.
+//! Checks on the shared cluster what workloads expect of any cluster. Requests from a pod use the network namespace of
+//! a node's CoreDNS.
 
 use std::error::Error;
 use std::time::{Duration, Instant};
@@ -9,10 +10,10 @@ use regent::plan::NodePlan;
 use crate::harness::cluster::{Cluster, RECOVERED, Seen};
 use crate::scenarios::expect;
 
-/// Runs what follows in the network of a pod of the node.
+/// A prefix that runs a command in the network namespace of one of the node's pods.
 const IN_A_POD: &str = "nsenter --net --target \"$(pgrep -x coredns | head -n 1)\"";
 
-/// Asks as a client does who has patience: a machine that others use drops a connection now and then.
+/// A `curl` with retries, because a shared machine sometimes drops a connection.
 const ASK: &str = "curl --silent --show-error --fail --insecure --max-time 5 --retry 5 --retry-delay 1 --retry-all-errors";
 
 /// The nodes that run pods.
@@ -21,7 +22,7 @@ fn pod_hosts(cluster: &Cluster) -> impl Iterator<Item = &NodePlan> {
     nodes.filter(|node| node.pod_subnet.is_some())
 }
 
-/// Every node's object says the range that its pods have: CNIs read it, and upstream's e2e_kubeadm looks for it.
+/// Every Node has its planned `podCIDR`. CNI plugins read it, and upstream's e2e_kubeadm checks it.
 pub async fn case_e2e(cluster: &Cluster) -> Seen {
     let path = r#"jsonpath={range .items[*]}{.metadata.name}={.spec.podCIDR}{"\n"}{end}"#;
     let said = cluster.regent(&["kubectl", "get", "nodes", "--output", path], 0)?;
@@ -34,7 +35,7 @@ pub async fn case_e2e(cluster: &Cluster) -> Seen {
     Ok(said.join(", "))
 }
 
-/// A pod reaches the control plane endpoint, which stands in every kubeconfig.
+/// Pods can reach the control plane endpoint, which every kubeconfig names.
 pub async fn case_pod_to_lb(cluster: &Cluster) -> Seen {
     let endpoint = cluster.site.plan.endpoint();
     for node in pod_hosts(cluster) {
@@ -48,7 +49,7 @@ pub async fn case_pod_to_lb(cluster: &Cluster) -> Seen {
     Ok(format!("from every node's pods to {endpoint}"))
 }
 
-/// CoreDNS runs on every node, and a pod's questions go to the one beside it.
+/// CoreDNS runs on every node, so that a pod's queries stay on its node.
 pub async fn case_dns(cluster: &Cluster) -> Seen {
     let path = r#"jsonpath={range .items[*]}{.spec.nodeName}{"\n"}{end}"#;
     let labels = [
@@ -72,8 +73,9 @@ pub async fn case_dns(cluster: &Cluster) -> Seen {
     Ok("one on every node".to_owned())
 }
 
-/// kube-proxy is killed on every node that runs pods, and comes back: its Services go on. It reads what its predecessor left
-/// in the kernel, and removes what it does not understand: without the names of protocols in its image that was everything.
+/// Services keep working after kube-proxy is killed and restarts on every node. kube-proxy reads its predecessor's
+/// rules from the kernel and removes those it cannot parse. That would be all of them if its image lacked the protocol
+/// names.
 pub async fn services_survive_a_restart_of_kube_proxy(cluster: &Cluster) -> Seen {
     const RESTART: &str = "
         pkill -KILL -x kube-proxy
@@ -112,8 +114,9 @@ pub async fn services_survive_a_restart_of_kube_proxy(cluster: &Cluster) -> Seen
     Ok(format!("https://{service} answers in a pod of every node"))
 }
 
-/// A verification's client inside is served again as soon as a dead backend has left its Service. The node's conntrack goes on leading the
-/// source ports of unanswered questions there; left to the kernel, which has few to give here, the next questions would have them again.
+/// A verification's in-cluster client recovers as soon as a dead backend leaves its Service. conntrack keeps routing
+/// the source ports of unanswered requests to that backend. If the client let the kernel choose from this small port
+/// range, later requests would reuse those ports.
 pub async fn a_dead_backend_does_not_outlast_its_endpoint(cluster: &Cluster) -> Seen {
     const ASKS: &str = r#"
 export KUBECONFIG=/etc/kubernetes/admin.conf
@@ -154,14 +157,15 @@ until_told 40 good"#;
     Ok("40 good answers in a row".to_owned())
 }
 
-/// A name outside the lab is denied at once, and so is an address: nobody waits for a server that is not there.
+/// DNS lookups of outside names and addresses fail at once, instead of waiting for an upstream server that does not
+/// exist.
 pub async fn case_dns_outside(cluster: &Cluster) -> Seen {
-    // Questions for example.com, type A, and 192.0.2.1, type PTR, as they are sent.
+    // DNS questions in wire format: example.com, type A, and 192.0.2.1, type PTR.
     const QUESTIONS: [&str; 2] = [
         r"\x07example\x03com\x00\x00\x01",
         r"\x011\x012\x010\x03192\x07in-addr\x04arpa\x00\x00\x0c",
     ];
-    // Asked with what bash has; printed: the answer's first bytes and its time.
+    // Sends the query with bash alone, and prints the response's first bytes and its latency.
     let ask = r#"
         exec 3<>/dev/udp/SERVER/53
         begin=$(date +%s%N)
@@ -195,7 +199,7 @@ pub async fn case_dns_outside(cluster: &Cluster) -> Seen {
             .run()
             .await?;
         let (answer, ms) = said.trim().split_once(' ').ok_or("no answer")?;
-        // The last digit of the flags is the answer's code; 3: there is no such name.
+        // The last hex digit of the flags is the response code. 3 is NXDOMAIN.
         expect(
             answer.ends_with('3'),
             format!("no such name as {question}, not {answer:?}"),
@@ -206,7 +210,7 @@ pub async fn case_dns_outside(cluster: &Cluster) -> Seen {
     Ok(format!("denied within {best} ms"))
 }
 
-/// Mounts that are passed on between a node and its pods, as storage drivers and node-exporter want them.
+/// Mount propagation works between a node and its pods, as storage drivers and node-exporter require.
 pub async fn case_propagation(cluster: &Cluster) -> Seen {
     let pod = r#"{
         "apiVersion": "v1", "kind": "Pod", "metadata": { "name": "propagation", "namespace": "default" },
@@ -253,7 +257,7 @@ pub async fn case_propagation(cluster: &Cluster) -> Seen {
     Ok("both directions, of / and /var/lib/kubelet".to_owned())
 }
 
-/// `systemctl reboot` on a node says nothing, reboots it, and the node comes back by itself.
+/// `systemctl reboot` on a node prints no error, and the node reboots and comes back by itself.
 pub async fn case_reboot(cluster: &Cluster) -> Seen {
     let name: NodeName = "w1".parse()?;
     let before = cluster.site.provider.boot_identity(&name).await?;

@@ -1,4 +1,4 @@
-//! etcd's quorum is lost for good, and the cluster comes back from what is left.
+//! Recovery from the permanent loss of etcd's quorum.
 
 use std::time::{Duration, Instant};
 
@@ -10,10 +10,11 @@ use crate::harness::program::{FAILED, Program, ROLLOUT};
 use crate::scenarios::expect;
 use crate::scenarios::operations::{THREE, file, lose_disks};
 
-/// How long `status` may take, whatever is dead.
+/// The time limit for `status`, whichever nodes are down.
 const TOLD: Duration = Duration::from_secs(1);
 
-/// One of two disks is gone for good, and the quorum with it: what the other one has goes on, and a new node joins it.
+/// One of two members loses its disk, and the quorum with it. The cluster recovers from the survivor's data, and a new
+/// node joins.
 pub fn one_of_two_members_is_lost(program: &Program) -> Seen {
     program.is_as_planned()?;
     let stored = "before-the-loss";
@@ -25,7 +26,8 @@ pub fn one_of_two_members_is_lost(program: &Program) -> Seen {
     Ok(format!("two voting members again after {took:.1?}"))
 }
 
-/// Gives these nodes' members up. What was `stored` at the revision `before` is there, and revisions go on; how long it took, and the next of them.
+/// Runs `restore` without the `lost` members. Checks that the ConfigMap `stored` survived and that revisions continue
+/// above `before`. Returns the duration and the next revision.
 fn goes_on(
     program: &Program,
     lost: &str,
@@ -45,8 +47,8 @@ fn goes_on(
     Ok((took, after))
 }
 
-/// Two of three disks are gone for good: every command says so and what can be done, nothing is done without consent; then what
-/// the third has goes on, revisions too, and the others join it.
+/// Two of three members lose their disks. Every command reports the lost quorum and the remedy, and changes nothing
+/// without consent. `restore` then recovers the third member's data and revision, and the other nodes rejoin.
 pub fn a_lost_quorum_is_restored(_: &NodeImage) -> Seen {
     let program = Program::with(&file(THREE))?;
     program.down_after(restored(&program))
@@ -78,7 +80,7 @@ fn restored(program: &Program) -> Seen {
 
     let (took, after) = goes_on(program, "m2,m3", ("before", before))?;
     let again = members_are_spoilt(program)?;
-    // Controllers and schedulers work on.
+    // The controllers and the scheduler must still work.
     let make = [
         "kubectl",
         "create",
@@ -94,14 +96,14 @@ fn restored(program: &Program) -> Seen {
     ))
 }
 
-/// The aim for a control plane that has its power back, in seconds.
+/// The target time for a control plane to accept writes after power returns, in seconds.
 const BACK: f64 = 20.0;
 
-/// Every control-plane node loses power at the same moment, under load; when they have it again the cluster is back by itself, with all
-/// that was acknowledged.
+/// All control-plane nodes lose power at once under load. When power returns, the cluster recovers by itself with every
+/// acknowledged write.
 pub fn the_whole_control_plane_loses_power(program: &Program) -> Seen {
     program.is_as_planned()?;
-    // By its budgets it fails: nobody is served meanwhile.
+    // The verdict is `fail`, because the outage exceeds the budgets.
     let verdict = program.judged(&["verify", "--json", "--target", "control-plane"])?;
     let ledger = &verdict["ledger"];
     let kept = ledger["read"] == true && ledger["lost"] == 0;
@@ -110,7 +112,7 @@ pub fn the_whole_control_plane_loses_power(program: &Program) -> Seen {
     let took = writes["outage_ms"].as_f64().ok_or("no power again")? / 1e3;
     let back = writes["recovered"] == true && took < BACK;
     expect(back, format!("writable within {BACK} s, not {writes}"))?;
-    // Controllers and pods follow.
+    // `up` waits for the controllers and pods to recover too.
     program.says(&["up"])?;
     program.is_as_planned()?;
     Ok(format!(
@@ -119,8 +121,8 @@ pub fn the_whole_control_plane_loses_power(program: &Program) -> Seen {
     ))
 }
 
-/// What two of the three have on their disks is of no use, though their nodes answer: they are given up all the same, and what
-/// they had is kept.
+/// Two of three members have corrupt data although their nodes are reachable. `restore` gives them up too, and sets
+/// their disks aside.
 fn members_are_spoilt(program: &Program) -> Seen {
     let before = write(program, "between")?;
     let spoil = "systemctl stop kubelet; pkill -KILL -x etcd; for log in /var/lib/etcd/member/wal/*.wal; do echo spoilt >$log; done";
@@ -148,7 +150,7 @@ fn members_are_spoilt(program: &Program) -> Seen {
     Ok(format!("two spoilt members given up in {took:.1?}"))
 }
 
-/// Stores something; returns its revision.
+/// Creates a ConfigMap and returns its revision.
 fn write(program: &Program, name: &str) -> Result<u64> {
     let field = "--output=jsonpath={.metadata.resourceVersion}";
     let revision = program.says(&["kubectl", "create", "configmap", name, field])?;

@@ -1,4 +1,4 @@
-//! What was done to nodes by hand, and one `up` that mends it, on the shared cluster. Nothing that was stored is lost.
+//! Damages nodes of the shared cluster by hand, and checks that one `up` repairs them without data loss.
 
 use std::time::Instant;
 
@@ -9,7 +9,8 @@ use crate::harness::cluster::{Cluster, RECOVERED, Seen};
 use crate::harness::runner::in_full;
 use crate::scenarios::expect;
 
-/// Everything that could have been mistaken for a mark goes, and the power: a node is what its etcd and its kubeadm say.
+/// A node loses all of regent's marker files, then its power. `up` must judge it by its etcd and kubeadm state, and
+/// keep its CA and data.
 pub async fn case_mark(cluster: &Cluster) -> Seen {
     let m1: NodeName = "m1".parse()?;
     cluster.note("mark").await?;
@@ -23,8 +24,8 @@ pub async fn case_mark(cluster: &Cluster) -> Seen {
     Ok(format!("m1 kept its CA and its data; {took}"))
 }
 
-/// A worker reset and deleted, another one's Node deleted, a control-plane node reset and deleted, in full also a member removed: each joins again, by
-/// one `up`.
+/// One `up` rejoins a node in each case: a worker reset and deleted, a Node object deleted, and a control-plane node
+/// reset and deleted. The long suite also removes an etcd member.
 pub async fn case_readd(cluster: &Cluster) -> Seen {
     const RESET: &str = "kubeadm reset --force";
     const MEMBER: &str = "
@@ -62,7 +63,7 @@ pub async fn case_readd(cluster: &Cluster) -> Seen {
     Ok(seen.join("; "))
 }
 
-/// What keeps nodes in a cluster is damaged on each of them, and what kubeadm put into the API goes: one `up` mends it.
+/// Damages essential files and services on every node, and deletes kube-proxy's DaemonSet. One `up` repairs it all.
 pub async fn damage_on_every_node_is_repaired(cluster: &Cluster) -> Seen {
     const DAMAGE: [(&str, &str); 6] = [
         ("lb1", "echo nonsense >/etc/haproxy/haproxy.cfg"),
@@ -103,8 +104,8 @@ pub async fn damage_on_every_node_is_repaired(cluster: &Cluster) -> Seen {
     Ok(took)
 }
 
-/// Cluster DNS is scaled to nothing, and its Service and configuration are deleted: one `up` makes them again. What somebody has edited of
-/// kubeadm's other objects stays.
+/// One `up` restores CoreDNS after it is scaled to zero and its Service and ConfigMap are deleted. A user's edits to
+/// kubeadm's other objects are kept.
 pub async fn deleted_dns_comes_back(cluster: &Cluster) -> Seen {
     let kubectl = |words: &[&str]| {
         let kube_system = ["kubectl", "--namespace", "kube-system"];
@@ -121,13 +122,13 @@ pub async fn deleted_dns_comes_back(cluster: &Cluster) -> Seen {
     Ok(took)
 }
 
-/// Has the certificate of a node's API server end within the month.
+/// Makes a node's API server certificate expire in ten days.
 pub const SOON: &str = "
     cd /etc/kubernetes/pki
     openssl x509 -in apiserver.crt -CA ca.crt -CAkey ca.key -days 10 -out /run/soon.crt 2>/dev/null
     cat /run/soon.crt >apiserver.crt";
 
-/// The same certificate, signed anew for a day that is over: `end CERTIFICATE AUTHORITY`.
+/// Defines `end CERTIFICATE AUTHORITY`, which re-signs a certificate with a validity period in the past.
 pub const END: &str = "
     end() {
         openssl x509 -in \"$1\" -CA \"$2.crt\" -CAkey \"$2.key\" \
@@ -136,14 +137,14 @@ pub const END: &str = "
     }
     cd /etc/kubernetes/pki";
 
-/// Certificates have ended on a control-plane node and on a worker.
+/// `up` renews expired certificates on a control-plane node and on a worker.
 pub async fn expired_certificates_are_renewed(cluster: &Cluster) -> Seen {
     const PEM: &str = "/var/lib/kubelet/pki/kubelet-client-current.pem";
     let (m2, w1): (NodeName, NodeName) = ("m2".parse()?, "w1".parse()?);
     cluster.note("ended").await?;
     let own = "end apiserver.crt ca\nend front-proxy-client.crt front-proxy-ca";
     run(cluster, &m2, &format!("{END}\n{own}")).await?;
-    // A worker has no CA's key.
+    // A worker has no CA key, so sign its certificate on m2.
     let certificate = run(cluster, &w1, &format!("openssl x509 -in {PEM}")).await?;
     let made =
         format!("{END}\necho '{certificate}' >/run/w1.crt\nend /run/w1.crt ca\ncat /run/w1.crt");
@@ -152,7 +153,7 @@ pub async fn expired_certificates_are_renewed(cluster: &Cluster) -> Seen {
         "key=$(openssl pkey -in {PEM})\necho '{ended}' >{PEM}\necho \"$key\" >>{PEM}\nsystemctl restart kubelet"
     );
     run(cluster, &w1, &put).await?;
-    // Those of the others end soon.
+    // The other control-plane nodes' certificates expire soon.
     let others: [NodeName; 2] = ["m1".parse()?, "m3".parse()?];
     for node in &others {
         run(cluster, node, SOON).await?;
@@ -176,7 +177,8 @@ pub async fn case_lost_disk(cluster: &Cluster) -> Seen {
     mended(cluster, "disk").await
 }
 
-/// Every node loses power. When `up` says that the cluster is up, it is: no check believes what was reported before.
+/// Every node loses power. `up` must not succeed until the cluster is really up, so no check may trust status from
+/// before the cut.
 pub async fn case_stale(cluster: &Cluster) -> Seen {
     cluster.note("stale").await?;
     for node in &cluster.site.plan.nodes {
@@ -185,7 +187,8 @@ pub async fn case_stale(cluster: &Cluster) -> Seen {
     mended(cluster, "stale").await
 }
 
-/// One `up`, after which everything holds at once and for a second look, and what was stored is there.
+/// Runs one `up`, which must change something. The cluster must then pass a separate `status` check and still have the
+/// marker `word`.
 async fn mended(cluster: &Cluster, word: &str) -> Seen {
     let begun = Instant::now();
     let changed = cluster.up().await? == Outcome::Changed;

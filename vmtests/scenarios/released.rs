@@ -1,4 +1,4 @@
-//! The current regent takes over what the released one made.
+//! Checks that the current regent works with a lab, a snapshot and a backup from the released version.
 
 #[path = "../../tests/compat/json_keys.rs"]
 mod json_keys;
@@ -21,10 +21,10 @@ use crate::scenarios::operations::file;
 /// The released commit.
 const RELEASE: &str = "20facab";
 
-/// Names a binary of that commit. Without it, the scenario builds one.
+/// The environment variable that names a binary of that commit. Without it, the scenario builds one.
 const VARIABLE: &str = "REGENT_RELEASED";
 
-/// A build from nothing takes five minutes on two idle cores.
+/// The build timeout. A clean build takes five minutes on two idle cores.
 const BUILD: Duration = Duration::from_secs(1800);
 
 const CLUSTER: &str = "\

@@ -1,4 +1,4 @@
-//! The scenario of a lab whose nodes are on another host.
+//! Tests a lab whose nodes run on a remote libvirt host.
 
 use std::io::{ErrorKind, Read as _};
 use std::net::Ipv4Addr;
@@ -20,7 +20,8 @@ use crate::harness::other_host::OtherHost;
 use crate::harness::process::wait;
 use crate::scenarios::expect;
 
-/// A machine is reached, loses power and comes back as one here would, and only images stay behind.
+/// A remote virtual machine can be reached, loses power and comes back like a local one. Only images remain on the host
+/// afterwards.
 pub fn a_lab_on_another_host(image: &NodeImage) -> Seen {
     let host = OtherHost::start(image)?;
     let state = State::new()?;
@@ -29,7 +30,7 @@ pub fn a_lab_on_another_host(image: &NodeImage) -> Seen {
     let uri: RemoteUri = host.uri().parse()?;
     let node = plan.control_plane().next().ok_or("no node")?.clone();
 
-    // Whoever does not know the host's key does not log in, and nothing is left of the try.
+    // An unknown host key is refused, and the attempt leaves nothing behind.
     let refused = examine_host(&uri).map_err(|error| error.to_string());
     expect(
         matches!(&refused, Err(said) if said.contains("Host key verification failed")),
@@ -64,13 +65,13 @@ pub fn a_lab_on_another_host(image: &NodeImage) -> Seen {
         std::fs::metadata(&disk)?,
     );
     assert_eq!(here.len(), there.len());
-    // Holes are not sent.
+    // The holes of the sparse disk image are not transferred.
     expect(
         there.blocks() * 512 < 3 << 30,
         format!("{} blocks", there.blocks()),
     )?;
 
-    // What nobody listens to is refused, and soon.
+    // A connection to a closed port is refused quickly.
     let (kind, took) = knock(&running, node.address, 6443)?;
     assert_eq!(kind, Some(ErrorKind::ConnectionReset));
     expect(
@@ -78,7 +79,7 @@ pub fn a_lab_on_another_host(image: &NodeImage) -> Seen {
         format!("refused after {took:.1?}"),
     )?;
     commands(&state, &uri)?;
-    // One `ssh` for all, and another where it was ended.
+    // All connections share one `ssh` process, which is restarted if it dies.
     let logins = host.logins();
     expect(logins.len() == 1, format!("{logins:?}"))?;
     Command::new("kill")
@@ -102,7 +103,7 @@ pub fn a_lab_on_another_host(image: &NodeImage) -> Seen {
     let cut = running.inject(&node, Fault::PowerCut)?;
     assert!(!host.runs(pid), "a cut left QEMU alive");
     assert_eq!(running.boot_identity(&node)?, None);
-    // Silent or reset, but not a word.
+    // The connection may time out or be reset, but no data may arrive.
     knock(&running, node.address, 22)?;
 
     let healing = Instant::now();
@@ -115,7 +116,7 @@ pub fn a_lab_on_another_host(image: &NodeImage) -> Seen {
         "cat /var/lib/etcd/proof; cat /run/proof 2>/dev/null || echo -",
     )?;
     assert_eq!(kept, "kept\n-\n");
-    // The node was prepared anew, and the image was there.
+    // The node was prepared again, without uploading the image again.
     assert_eq!(std::fs::metadata(&disk)?.ino(), there.ino());
     let console = running.on(running.provider.console(&node.name));
     assert!(console.is_some(), "the console says nothing");
@@ -142,8 +143,8 @@ pub fn a_lab_on_another_host(image: &NodeImage) -> Seen {
     ))
 }
 
-/// Connects to a port of a node as from here, and waits for a first word: how that ended, and after how long. None if
-/// nothing was heard for three seconds.
+/// Connects to a node's port from this machine and waits for a byte, which must not arrive. Returns the error kind and
+/// the elapsed time. The kind is `None` after three seconds without a response.
 fn knock(running: &Running, address: Ipv4Addr, port: u16) -> Result<(Option<ErrorKind>, Duration)> {
     let begun = Instant::now();
     let heard = running.within(async move {
@@ -157,7 +158,7 @@ fn knock(running: &Running, address: Ipv4Addr, port: u16) -> Result<(Option<Erro
     }
 }
 
-/// The commands that a user has, from a process of their own.
+/// Checks `regent ssh` and `regent exec` against the remote lab, as separate processes.
 fn commands(state: &State, uri: &RemoteUri) -> Result {
     let directory = tempfile::tempdir()?;
     let file = directory.path().join("cluster.yaml");
@@ -182,7 +183,7 @@ fn commands(state: &State, uri: &RemoteUri) -> Result {
     );
     let output = regent(&["exec", "--", "sh", "-c", "exit 7"]).output()?;
     assert_eq!(output.status.code(), Some(7), "{output:?}");
-    // A service manager tells regent alone: the program ended later than it, or never.
+    // A service manager signals only regent, which must forward the signal and wait for its child.
     let waits = "trap 'exit 9' TERM; echo begun; while :; do sleep 0.1; done";
     let mut exec = regent(&["exec", "--", "sh", "-c", waits]);
     let mut exec = exec.stdout(Stdio::piped()).spawn()?;

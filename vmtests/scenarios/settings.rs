@@ -1,4 +1,4 @@
-//! What the file says of labels, taints, names and flags reaches a cluster that runs.
+//! Changes to labels, taints, certificate names and flags in `cluster.yaml` reach a running cluster.
 
 use std::time::Instant;
 
@@ -11,7 +11,7 @@ use crate::scenarios::lifecycle::during;
 
 const WORKER: &str = "workers: { count: 1 }\n";
 
-/// What only the Nodes and the API servers' certificates have to hear of.
+/// Changes that affect only Node objects and the API servers' certificates.
 const NAMED: &str = "\
 workers: { count: 1, labels: { disk: ssd }, taints: ['dedicated=batch:NoSchedule'] }
 network: { extraSans: [api.example.com] }
@@ -22,7 +22,7 @@ workers: { count: 1 }
 kubeadm: { extraArgs: { apiServer: { profiling: \"false\" } } }
 ";
 
-/// Labels, taints and names in certificates come to nodes that stay, and the first two go again.
+/// Labels, taints and certificate names are applied without recreating nodes. Labels and taints can be removed again.
 pub fn labels_and_names_reach_a_running_cluster(program: &Program) -> Seen {
     program.is_as_planned()?;
     let started = || program.says(&["ssh", "m1", "cut -d ' ' -f 22 /proc/1/stat"]);
@@ -63,8 +63,8 @@ pub fn a_changed_flag_recreates_the_control_plane(program: &Program) -> Seen {
     Ok(format!("both API servers have it after {took:.1?}"))
 }
 
-/// A flag of API servers comes with new control-plane nodes, one after the other, under load, and goes the same way. One that they do not know
-/// is refused at once.
+/// Adding or removing an API server flag recreates the control-plane nodes one at a time. It is added under load. An
+/// unknown flag is refused up front.
 pub fn a_flag_reaches_a_running_cluster(program: &Program) -> Seen {
     program.is_as_planned()?;
     let misspelt = program.other_file(WORKER, &FLAGGED.replace("profiling", "profilling"))?;

@@ -1,14 +1,15 @@
-//! A lab is as it was: in a scenario of its own, and after others that failed.
+//! Lab snapshots: a scenario that tests them, and the steps that restore the cluster after another scenario fails.
 
 use crate::harness::cluster::Seen;
 use crate::harness::program::{FAILED, Program};
 use crate::harness::runner::in_full;
 use crate::scenarios::expect;
 
-/// How soon the API is to answer, in seconds from the command's begin, on a machine that does nothing else.
+/// The target time from the start of `snapshot restore` until the API responds, in seconds, on an idle machine.
 const ANSWERS: f64 = 15.0;
 
-/// A lab is kept, and taken down. It comes back with what it had then, and without what came later.
+/// Saves a snapshot and deletes the lab. The restored lab has the data from before the snapshot, and none from after
+/// it.
 pub fn snapshot_restore(program: &Program) -> Seen {
     program.is_as_planned()?;
     program.note("earlier")?;
@@ -42,17 +43,17 @@ pub fn snapshot_restore(program: &Program) -> Seen {
     Ok(format!("{}; {told}", saved.trim()))
 }
 
-/// The snapshot for scenarios that come after one that fails.
+/// The name of the snapshot that is restored after a failed scenario.
 const WELL: &str = "well";
 
-/// The cluster is as planned, and kept so.
+/// Checks that the cluster matches its plan, and saves a snapshot.
 pub fn the_cluster_is_kept(program: &Program) -> Seen {
     program.is_as_planned()?;
     let saved = program.says(&["snapshot", "save", WELL])?;
     Ok(saved.trim().to_owned())
 }
 
-/// The cluster is as it was kept, whatever was done to it since. Where that fails it is taken down, and the next scenario makes it from nothing.
+/// Restores the snapshot. If that fails, deletes the cluster so that the next scenario creates a new one.
 pub fn the_cluster_is_put_back(program: &Program) -> Seen {
     let restored = program.says(&["snapshot", "restore", WELL]);
     if let Err(error) = &restored {

@@ -186,7 +186,7 @@ async fn a_worker_is_lost(cluster: &Cluster) -> Seen {
     let lost = verify::Scenario::power_cut(Target::AnyWorker);
     let verdict = cluster.passes(lost).await?;
     let recovery = &verdict.recovery;
-    // None is Ready elsewhere before Kubernetes gives up those on the lost worker.
+    // No pod is Ready elsewhere until Kubernetes has given up on the lost worker.
     expect(
         recovery.not_ready_ms.is_some() && recovery.not_ready_ms < recovery.pods_elsewhere_ms,
         format!("the pods move once the worker is given up: {recovery:?}"),
@@ -194,26 +194,26 @@ async fn a_worker_is_lost(cluster: &Cluster) -> Seen {
     Ok(verify::headline(&verdict))
 }
 
-/// haproxy restarts: every connection ends, and clients come back.
+/// Restarting haproxy closes every connection, and the clients reconnect.
 async fn the_load_balancer_restarts(cluster: &Cluster) -> Seen {
     cluster
         .survives(verify::Scenario::restart_load_balancer())
         .await
 }
 
-/// A control-plane node without the leader loses power: no election, but its API server is gone.
+/// An etcd follower's node loses power. There is no etcd election, but one API server is lost.
 async fn failover_of_an_etcd_follower(cluster: &Cluster) -> Seen {
     cluster
         .survives(verify::Scenario::power_cut(Target::EtcdFollower))
         .await
 }
 
-/// A killed control-plane node is started from its disk: Ready within 30 s, its API server balanced again, its
-/// member in the quorum.
+/// A killed control-plane node restarts from its disk. It is Ready within 30 s, and rejoins the load balancer and
+/// etcd's quorum.
 async fn a_killed_node_comes_back(cluster: &Cluster) -> Seen {
     let m2 = "m2".parse()?;
     cluster.kill(&m2).await?;
-    // The node lease is renewed every 10 s; with fast tuning 20 s of silence make it not Ready.
+    // The node lease is renewed every 10 s. With fast tuning, the node becomes NotReady after 20 s without a renewal.
     cluster
         .until_ready(&m2, false, Duration::from_secs(60))
         .await?;
@@ -222,21 +222,21 @@ async fn a_killed_node_comes_back(cluster: &Cluster) -> Seen {
         .until_ready(&m2, true, Duration::from_secs(30))
         .await?;
     cluster.healthy(Duration::from_secs(60)).await?;
-    // A pod whose control groups are taken away while kubelet makes them comes 10 s later, if it is unlucky.
+    // A pod can start 10 s late if its cgroups are removed while kubelet creates them.
     let taken = "journalctl -b -u kubelet -o cat | grep 'devices/kubepods.*no such file' || true";
     let taken = cluster.node("m2")?.script(taken).run().await?;
     expect(taken.is_empty(), format!("control groups stay: {taken}"))?;
     Ok(format!("Ready {:.1} s after its start", took.as_secs_f64()))
 }
 
-/// The same node as in the main scenario, but its peers see their connections closed.
+/// Kills the etcd leader's node. Unlike in a power cut, its peers see their connections close.
 async fn soft_kill_of_the_etcd_leader(cluster: &Cluster) -> Seen {
     cluster
         .survives(verify::Scenario::kill(Target::EtcdLeader))
         .await
 }
 
-/// A worker loses a fifth of what it receives, which its own counters prove; nobody else notices much.
+/// A worker drops a fifth of its incoming packets, as its own counters prove. The cluster stays within its budgets.
 async fn a_worker_loses_packets(cluster: &Cluster) -> Seen {
     let loss = Fault::Node {
         fault: fault::Fault::Within(Impairment::PacketLoss(20)),
@@ -245,7 +245,7 @@ async fn a_worker_loses_packets(cluster: &Cluster) -> Seen {
     cluster.survives(verify::Scenario::new(loss)).await
 }
 
-/// What holds once must hold each time: the leader's power is cut again and again, and every cut is within budget.
+/// Cuts the etcd leader's power repeatedly. Every run must stay within the budgets.
 async fn ten_leaders_lost_in_a_row(cluster: &Cluster) -> Seen {
     for loss in 1..=LOSSES {
         let seen = cluster
@@ -257,11 +257,11 @@ async fn ten_leaders_lost_in_a_row(cluster: &Cluster) -> Seen {
     Ok(format!("{LOSSES} of {LOSSES}"))
 }
 
-/// A machine with more to do than it can is slow, not dead: the load balancer must not take a server out.
+/// An overloaded machine is slow but not dead, so the load balancer must not mark a server as down.
 async fn no_false_alarm_under_full_load(cluster: &Cluster) -> Seen {
     let began = Instant::now();
     let spinners = Spinners::start();
-    // The load is the subject, so there is nothing to wait for but its time.
+    // The test is the overload itself, so there is no condition to wait for.
     tokio::time::sleep(BUSY).await;
     drop(spinners);
     let log = cluster.balancer_log(began.elapsed()).await?;

@@ -1,4 +1,5 @@
-//! Every version of Kubernetes that regent builds, besides the one that all other scenarios run on.
+//! Tests every Kubernetes version that regent builds, and upgrades between them. Other scenarios use the default
+//! version.
 
 use std::collections::BTreeMap;
 use std::time::Instant;
@@ -18,18 +19,18 @@ use crate::scenarios::operations::{ONE, THREE, file};
 /// The report of [`every_version_of_kubernetes`].
 const TABLE: &str = "versions.md";
 
-/// The nodes of a cluster that goes from one version to the next: its workers go together.
+/// The nodes of a cluster for upgrade tests. Both workers are upgraded at once.
 const FIVE: &str = "controlPlane: { count: 3 }\nworkers: { count: 2, maxUnavailable: 2 }\n";
 
-/// The table's head.
+/// The report's header row.
 const HEAD: &str = "\
 | Kubernetes | etcd | up | without, as the leader is lost | upgrade to it | without, meanwhile | requests failed for |
 |---|---|---|---|---|---|---|
 ";
 
-/// Every version is built, some ten minutes each the first time, comes up and survives the loss of etcd's leader. Then a cluster goes from
-/// the first to the last, one after the other, while clients ask, store and watch. Writes a report. With `REGENT_VERSIONS=TEXT` only
-/// the versions that begin with one of its words; the others' rows stay.
+/// Builds every version, which takes about ten minutes each the first time. Each must start and survive the loss of the
+/// etcd leader. Then upgrades one cluster through all versions under load, and writes a report. `REGENT_VERSIONS=TEXT`
+/// selects the versions that start with one of its words, and keeps the other rows.
 pub fn every_version_of_kubernetes(_: &NodeImage) -> Seen {
     let only = std::env::var("REGENT_VERSIONS").ok();
     let chosen = |version: &KubernetesVersion| {
@@ -66,12 +67,13 @@ fn write_rows(rows: &BTreeMap<KubernetesVersion, String>) -> Result {
     reports::write(TABLE, &table)
 }
 
-/// How a cluster comes to the next version: regent dies right after an action, with nodes of both, and goes on.
+/// Returns an upgrade script that kills regent right after an action, while nodes have mixed versions, and then
+/// resumes.
 fn upgrade(killed_after: &str) -> String {
     format!("REGENT_FAILPOINT='{killed_after}/after' @regent up\nexec @regent up")
 }
 
-/// One cluster from the first of them to the last; what that took and cost goes into their rows.
+/// Upgrades one cluster through all these versions, and adds each upgrade's duration and outage to `rows`.
 fn from_each_to_the_next(
     versions: &[KubernetesVersion],
     rows: &mut BTreeMap<KubernetesVersion, String>,
@@ -103,13 +105,13 @@ fn from_each_to_the_next(
     is_short(longest)
 }
 
-/// Has what nodes of a file's version are made of be in the store.
+/// Builds the node image for the version in `cluster.yaml`.
 pub fn build(program: &Program) -> Result {
     let built = program.command(&["store", "build"])?.output()?;
     expect(built.status.success(), said(&built))
 }
 
-/// For how long the requests of a kind of client may fail during an upgrade, in seconds, all its outages together.
+/// The limit for one probe's total outage during an upgrade, in seconds.
 const SHORT: f64 = 2.0;
 
 fn is_short(failed: f64) -> Result {
@@ -117,7 +119,7 @@ fn is_short(failed: f64) -> Result {
     expect(failed <= SHORT, told)
 }
 
-/// For how long the requests of a kind of client failed in all, in seconds: each bad one stands for the time until the next is begun.
+/// Returns the worst probe's total outage, in seconds. Each bad request counts for one period of the load.
 fn failing(verdict: &serde_json::Value) -> Result<f64> {
     let rate = verdict["load"]["rate_hz"].as_f64().ok_or("no rate")?;
     let probes = verdict["probes"].as_object().ok_or("no probes")?;
@@ -128,8 +130,8 @@ fn failing(verdict: &serde_json::Value) -> Result<f64> {
     Ok(bad.fold(0.0, f64::max) / rate)
 }
 
-/// Every node, and what kubeadm runs on all of them, is of the version; the cluster is whole. What that cost, and for how long requests
-/// failed in all.
+/// Upgrades under load. Checks that every node, control-plane pod and kube-proxy has the version, and that the cluster
+/// is healthy. Returns the cost and the total outage.
 fn upgraded(
     program: &Program,
     version: KubernetesVersion,
@@ -151,7 +153,7 @@ fn upgraded(
     Ok((Cost::of(&verdict)?, failing(&verdict)?))
 }
 
-/// The last version but one, and the last.
+/// Returns the two newest versions, the older one first.
 pub fn newest() -> Result<[KubernetesVersion; 2]> {
     let mut newest = Versions::known().built.keys().rev().copied();
     match (newest.next(), newest.next()) {
@@ -160,13 +162,13 @@ pub fn newest() -> Result<[KubernetesVersion; 2]> {
     }
 }
 
-/// A file whose nodes stay when their version changes.
+/// Returns a `cluster.yaml` with the in-place upgrade strategy.
 pub fn in_place(nodes: &str, version: KubernetesVersion) -> String {
     let strategy = "upgrade: { strategy: in-place }";
     format!("{}kubernetes: {version}\n{strategy}\n", file(nodes))
 }
 
-/// From the last version but one to the last, while clients ask, store and watch: the nodes stay, and so do etcd's members.
+/// Upgrades in place between the two newest versions under load. The nodes and the etcd members are kept.
 pub fn in_place_upgrade(_: &NodeImage) -> Seen {
     let [old, new] = newest()?;
     let program = Program::with(&in_place(FIVE, old))?;
@@ -188,7 +190,7 @@ pub fn in_place_upgrade(_: &NodeImage) -> Seen {
     ))
 }
 
-/// The same with a single control-plane node, which has no other way, and without the clients.
+/// Upgrades a single control-plane node in place, which is its only option. Runs without load.
 pub fn in_place_upgrade_of_single_node(_: &NodeImage) -> Seen {
     let [old, new] = newest()?;
     let program = Program::with(&in_place(ONE, old))?;
@@ -206,7 +208,8 @@ pub fn in_place_upgrade_of_single_node(_: &NodeImage) -> Seen {
     Ok(format!("{new} in {took:.1?}"))
 }
 
-/// The nodes' Debian gets another package: they stay as they are until they are asked to be made anew, which clients hardly notice.
+/// After a Debian package is added to the node image, nodes stay unchanged until `up --renew` recreates them. Clients
+/// barely notice.
 pub fn rolling_debian_renewal(_: &NodeImage) -> Seen {
     let program = Program::with(&file(THREE))?;
     program.says(&["up"])?;
@@ -229,14 +232,14 @@ pub fn rolling_debian_renewal(_: &NodeImage) -> Seen {
     Ok(cost.to_string())
 }
 
-/// etcd's members by their identifiers.
+/// Lists etcd's members with their IDs.
 const MEMBERS: &str = "
 cd /etc/kubernetes/pki/etcd
 etcdctl --cacert ca.crt --cert healthcheck-client.crt --key healthcheck-client.key --endpoints https://127.0.0.1:2379 member list
 ";
 
-/// A version, the next one, and a flag that only API servers of the first take: the next one's feature gates are fewer. In the file's flags it would
-/// be refused, in a patch nobody looks for it.
+/// Two consecutive versions, and a feature gate that only the older API server accepts. The flag is in a patch, because
+/// regent would refuse it in `extraArgs` but does not check patches.
 const OLD: &str = "1.35";
 const NEW: &str = "1.36";
 const OLD_FLAG: &str = "\
@@ -245,7 +248,8 @@ const OLD_FLAG: &str = "\
   value: --feature-gates=HonorPVReclaimPolicy=true
 ";
 
-/// The first node of the next version does not come up: the others serve on, and the way back is said and works.
+/// The first node of the new version fails to start. The other nodes keep serving, and the error suggests `rollback`,
+/// which works.
 pub fn a_version_that_does_not_start(_: &NodeImage) -> Seen {
     let patched = "kubeadm: { patches: patches }";
     let of = |version| format!("{}{patched}\nkubernetes: {version}\n", file(THREE));
@@ -264,7 +268,7 @@ pub fn a_version_that_does_not_start(_: &NodeImage) -> Seen {
 fn goes_back(program: &Program, before: &str) -> Seen {
     let refused = program.refuses(&["up"], 4)?;
     expect(refused.contains(" rollback` to return"), refused)?;
-    // The others serve on.
+    // The other nodes still accept writes.
     program.note("meanwhile")?;
     let begun = Instant::now();
     program.says(&["rollback"])?;
@@ -280,7 +284,7 @@ fn goes_back(program: &Program, before: &str) -> Seen {
     Ok(format!("back in {back:.1?}"))
 }
 
-/// A version from nothing, and without the node of etcd's leader: the first cells of its row.
+/// Creates a cluster of this version and cuts the etcd leader's power. Returns the first cells of the version's row.
 fn survives(version: KubernetesVersion) -> Result<String> {
     let program = Program::with(&format!("{}kubernetes: {version}\n", file(THREE)))?;
     build(&program)?;

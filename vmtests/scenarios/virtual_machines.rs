@@ -1,4 +1,4 @@
-//! Scenarios of virtual machines, without Kubernetes. Where the processor does not run guests it is emulated.
+//! Tests virtual machines, mostly without Kubernetes. They are emulated if the host has no hardware virtualisation.
 
 use std::time::{Duration, Instant};
 
@@ -17,11 +17,11 @@ use crate::harness::own_cluster;
 use crate::scenarios::faults;
 use crate::scenarios::{expect, patiently};
 
-/// What a guest says of itself.
+/// Prints a guest's identity and system state.
 const WHO: &str = "hostname; systemctl is-system-running --wait; systemctl is-active containerd || true
     ip -4 -o addr show scope global | wc -l; stat -c %a /etc/ssh/ssh_host_ed25519_key; systemd-detect-virt --container || true";
 
-/// A machine suffers what somebody's server may, and no container can.
+/// Tests on a virtual machine the server faults that containers do not support.
 pub fn vm_with_server_faults(image: &NodeImage) -> Seen {
     let (state, plan) = (State::new()?, planned_machines("theta", 1)?);
     let mut running = Running::start(state.path(), &plan, image)?;
@@ -58,7 +58,8 @@ pub fn a_vm_boots_and_survives_a_power_cut(image: &NodeImage) -> Seen {
     Ok(format!("it answered after {booted:.1?}"))
 }
 
-/// Two machines boot with the identity that was planned for them, lose power, stand still, are shut down, and go; one comes back from a snapshot.
+/// Two virtual machines boot with their planned identity. One goes through a power cut, a pause and a shutdown, and is
+/// removed. The other is restored from a snapshot.
 pub fn machines_boot_and_lose_power(image: &NodeImage) -> Seen {
     let (state, plan) = (State::new()?, planned_machines("theta", 1)?);
     let (paths, [balancer, node]) = (state.lab(&plan), [&plan.nodes[0], &plan.nodes[1]]);
@@ -66,7 +67,7 @@ pub fn machines_boot_and_lose_power(image: &NodeImage) -> Seen {
     let begun = Instant::now();
     assert!(running.switch_on(node)?);
     assert!(running.switch_on(balancer)?);
-    // Answering takes the host key that was pinned, and the one that may log in.
+    // A successful login proves that the pinned host key and the authorized client key are installed.
     running.answers(node)?;
     let booted = begun.elapsed();
     running.answers(balancer)?;
@@ -87,7 +88,7 @@ pub fn machines_boot_and_lose_power(image: &NodeImage) -> Seen {
         assert_eq!(said.lines().collect::<Vec<_>>(), expected);
     }
     assert!(faults::hears(&running, balancer, node)?);
-    // A kernel of its own, with what was planned of memory and processors.
+    // The machine has its own kernel, and the planned memory and processors.
     let said = running.run(node, "uname -r; nproc; free -m | awk '/Mem/ {print $2}'")?;
     let [kernel, processors, memory] = said.lines().collect::<Vec<_>>()[..] else {
         return Err(format!("what a machine is made of: {said:?}").into());
@@ -124,7 +125,7 @@ pub fn machines_boot_and_lose_power(image: &NodeImage) -> Seen {
     )?;
     assert_eq!(kept, format!("{}\nkept\n-\n", node.name));
 
-    // Nothing of a paused machine answers, not even its kernel.
+    // A paused machine does not even answer a ping.
     let before = boot(node)?;
     running.inject(node, Fault::Pause)?;
     assert!(!faults::hears(&running, balancer, node)?);
@@ -190,22 +191,22 @@ pub fn machines_boot_and_lose_power(image: &NodeImage) -> Seen {
     ))
 }
 
-/// What the snapshot is called.
+/// The snapshot's name.
 const SNAPSHOT: &str = "then";
 
-/// Shows what is in a machine's memory alone.
+/// Prints state that exists only in a machine's memory.
 const MEMORY: &str = "cat /proc/sys/kernel/random/boot_id /run/proof";
 
-/// The only machine that runs is kept in a snapshot, and goes on with the time of now. Returns what it has in its memory.
+/// Snapshots the only running machine, which must resume with the current time. Returns the state in its memory.
 async fn goes_on(cluster: &Cluster) -> Seen {
     let site = &cluster.site;
     let balancer = site.plan.load_balancers().next().ok_or("no such node")?;
     let machine = cluster.node(balancer.name.as_str())?;
-    // Its clock has stood still for a day.
+    // Simulate a clock that was stopped for a day.
     let script = "echo then >/run/proof; date --set='1 day ago' >/dev/null";
     machine.script(script).run().await?;
     let memory = machine.script(MEMORY).run().await?;
-    // As `up` has it on record.
+    // Record the plan as applied, as `up` would.
     site.lab.brought_to(&site.plan)?;
     let store = site.lab.paths().state().join("store");
     ops::save(site, &store, &SNAPSHOT.parse()?).await?;
@@ -217,13 +218,13 @@ async fn goes_on(cluster: &Cluster) -> Seen {
     Ok(memory)
 }
 
-/// Emulated on two cores, the node of a new cluster was Ready after 189 s.
+/// The timeout for a new cluster's node to be Ready. It took 189 s, emulated on two cores.
 const INITIALISED: Duration = Duration::from_secs(600);
 
-/// Emulated on two cores, the API served its data 65 s after the machine was started again.
+/// The timeout for the API to serve its data after a restart. It took 65 s, emulated on two cores.
 const SERVES: Duration = Duration::from_secs(360);
 
-/// Stock kubeadm makes a control plane on a machine; its power is cut, and it is there again with what it had stored.
+/// Unmodified kubeadm creates a control plane on a virtual machine, which comes back with its data after a power cut.
 pub fn a_control_plane_loses_power(image: &NodeImage) -> Seen {
     let plan = planned_control_plane("kappa")?;
     own_cluster::run(&plan, image, |cluster| control_plane(cluster).boxed_local())
@@ -233,7 +234,8 @@ async fn control_plane(cluster: &Cluster) -> Seen {
     let mut nodes = cluster.site.plan.control_plane();
     let node = &nodes.next().ok_or("no such node")?.name;
     let begun = Instant::now();
-    // What is left of `up` then is CoreDNS, which takes as long again and says nothing about machines.
+    // Stop once the node is Ready. The rest of `up` waits for CoreDNS, which takes as long again and tests nothing
+    // about virtual machines.
     let ready = tokio::select! {
         up = cluster.up() => up.map(|_| begun.elapsed())?,
         ready = cluster.until_ready(node, true, INITIALISED) => ready?,

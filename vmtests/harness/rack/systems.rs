@@ -1,4 +1,4 @@
-//! What servers have: Debian as `mmdebstrap` installs it.
+//! The operating systems of the rack's servers: Debian variants installed by `mmdebstrap`.
 
 use std::fs;
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
@@ -12,14 +12,14 @@ use super::FILES;
 use crate::harness::lab::Result;
 use crate::harness::process::says;
 
-/// What is installed on a server.
+/// The definition of a server's root filesystem.
 #[derive(Hash)]
 pub struct System {
-    /// Debian's release.
+    /// The Debian release.
     suite: &'static str,
-    /// Packages besides the usual ones.
+    /// Additional packages.
     more: &'static str,
-    /// What is done in its tree then.
+    /// A script that runs in the root directory after the installation.
     script: &'static str,
 }
 
@@ -30,29 +30,30 @@ pub const DEBIAN: System = System {
     script: "",
 };
 
-/// The same with what a tutorial has installed before kubeadm: Debian's own containerd, which is 1.7. For a load balancer it has haproxy.
+/// Debian 13 with what a tutorial installs before kubeadm, including Debian's containerd 1.7. It also has haproxy, for
+/// use as a load balancer.
 pub const WITH_CONTAINERD: System = System {
     suite: "trixie",
     more: "conntrack containerd containernetworking-plugins haproxy openssl",
     script: "",
 };
 
-/// The same with other login shells.
+/// Debian 13 with containerd and other login shells.
 pub const WITH_SHELLS: System = System {
     suite: "trixie",
     more: "conntrack containerd containernetworking-plugins fish openssl tcsh",
     script: "",
 };
 
-/// The release of Debian before the one that nodes have.
+/// The Debian release before the one in the node image.
 pub const OLDER_DEBIAN: System = System {
     suite: "bookworm",
     more: "",
     script: "",
 };
 
-/// Debian 13 with those programs in which Ubuntu 26.04 differs from it for regent: coreutils and `sudo` written in Rust, and systemd-resolved. They are
-/// Debian's builds, which are older than Ubuntu's.
+/// Debian 13 with the Ubuntu 26.04 components that matter to regent: the Rust coreutils and `sudo`, and
+/// systemd-resolved. These are Debian's builds, which are older than Ubuntu's.
 pub const UBUNTU_S_PROGRAMS: System = System {
     suite: "trixie",
     more: "rust-coreutils sudo-rs systemd-resolved",
@@ -65,7 +66,7 @@ echo DNS=198.18.0.1 >>etc/systemd/resolved.conf
 };
 
 impl System {
-    /// Its tree, which is installed once and kept with what cargo builds.
+    /// Returns the root filesystem. It is installed once and cached in cargo's target directory.
     pub(super) fn installed(&self) -> Result<Utf8PathBuf> {
         // Two lanes may need the same tree.
         static INSTALLING: Mutex<()> = Mutex::new(());

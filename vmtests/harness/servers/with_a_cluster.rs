@@ -1,5 +1,5 @@
-//! Servers on which somebody has made a cluster, by the script `rack/tutorial`. Of regent's it has only what cannot be downloaded here: Kubernetes'
-//! programs and images.
+//! Servers with an existing kubeadm cluster, created by the script `rack/tutorial`. They take from regent only what the
+//! tests cannot download: the Kubernetes binaries and images.
 
 use camino::{Utf8Path, Utf8PathBuf};
 use regent::config::{Driver, KubernetesVersion};
@@ -12,10 +12,10 @@ use crate::harness::place;
 use crate::harness::rack::systems::{DEBIAN, System, WITH_CONTAINERD};
 use crate::harness::rack::{FILES, Server};
 
-/// What a cluster may call its endpoint.
+/// A DNS name for the control plane endpoint.
 const NAMED: &str = "api.rack.example";
 
-/// The machine before the servers, where there is one.
+/// The external load balancer, in scenarios that have one.
 fn balancer() -> Server {
     Server {
         name: "balancer".to_owned(),
@@ -23,7 +23,7 @@ fn balancer() -> Server {
     }
 }
 
-/// The archives of those of Kubernetes' images whose names begin so.
+/// Returns the archives of the Kubernetes images whose names start with `begin`.
 fn archives(
     image: &NodeImage,
     version: KubernetesVersion,
@@ -37,7 +37,7 @@ fn archives(
 }
 
 impl Servers {
-    /// Three servers, of which the first so many are ready for kubeadm.
+    /// Starts three servers and prepares the first `ready` of them for kubeadm.
     fn for_kubeadm(image: &NodeImage, ready: usize) -> Result<Self> {
         let mut systems = [&DEBIAN; 3];
         systems[..ready].fill(&WITH_CONTAINERD);
@@ -64,43 +64,44 @@ impl Servers {
         self.rack.put(server, "/root/programs", &programs)
     }
 
-    /// Does steps of the tutorial on a server; what they say.
+    /// Runs steps of the tutorial on a server and returns their output.
     fn tutorial(&self, server: &Server, steps: &[&str]) -> Result<String> {
         let steps = steps.iter().map(|step| format!("/root/tutorial {step}\n"));
         self.rack.on(server, &steps.collect::<String>())
     }
 
-    /// Has the cluster begin on the first server, which knows it by an endpoint.
+    /// Runs `kubeadm init` on the first server with this control plane endpoint.
     fn begin_at(&self, endpoint: &str) -> Result {
         let steps = [&format!("endpoint {endpoint}"), "nftables", "init"];
         self.tutorial(&self.all[0], &steps).map(drop)
     }
 
-    /// Has a server join, as a step on the first tells it.
+    /// Joins a server with the command that the tutorial step `invitation` prints on the first server.
     fn joins(&self, server: usize, invitation: &str) -> Result {
         let join = self.tutorial(&self.all[0], &[invitation])?;
         self.on(server, &join).map(drop)
     }
 
-    /// Has a server know another one by the endpoint's name.
+    /// Makes the endpoint's name resolve to `other` on a server.
     fn knows(&self, server: usize, other: &Server) -> Result {
         let known = format!("echo '{} {NAMED}' >>/etc/hosts", other.address());
         self.on(server, &known).map(drop)
     }
 
-    /// Three servers, with somebody's cluster on the first of them: no endpoint, and kube-proxy works by iptables.
+    /// Starts three servers with an existing cluster on the first. It has no endpoint, and kube-proxy uses iptables.
     pub fn with_a_cluster(image: &NodeImage) -> Result<Self> {
         Self::with_a_cluster_by(image, &["init"])
     }
 
-    /// The same on three servers with this system, which must have containerd.
+    /// Like `with_a_cluster`, on servers with this system, which must have containerd.
     pub fn with_a_cluster_on(image: &NodeImage, system: &System) -> Result<Self> {
         let servers = Self::of(&[system; 3])?;
         servers.prepare(&servers.all[0], image, KubernetesVersion::default())?;
         servers.begin_by(&["init"])
     }
 
-    /// The same, with more of its owner's: a key for its Secrets, another domain, less patience with its nodes, patches.
+    /// Like `with_a_cluster`, with custom settings: Secret encryption, another cluster domain, shorter node timeouts
+    /// and patches.
     pub fn with_a_hardened_cluster(image: &NodeImage) -> Result<Self> {
         Self::with_a_cluster_by(image, &["harden", "patch", "init"])
     }
@@ -117,7 +118,8 @@ impl Servers {
         Ok(self)
     }
 
-    /// The same, whose nodes know the first of them, the only control-plane node, by a name besides.
+    /// Starts three servers with an existing cluster on the first. Its endpoint is a DNS name for that only
+    /// control-plane node.
     pub fn with_a_named_cluster(image: &NodeImage) -> Result<Self> {
         let servers = Self::for_kubeadm(image, 1)?;
         servers.knows(0, &servers.all[0])?;
@@ -125,7 +127,7 @@ impl Servers {
         Ok(servers)
     }
 
-    /// The same, whose second server is a worker.
+    /// Starts three servers with an existing cluster: a control-plane node on the first and a worker on the second.
     pub fn with_a_worker(image: &NodeImage) -> Result<Self> {
         let servers = Self::for_kubeadm(image, 2)?;
         servers.tutorial(&servers.all[0], &["nftables", "init"])?;
@@ -133,7 +135,8 @@ impl Servers {
         Ok(servers)
     }
 
-    /// The same with somebody's cluster on the first so many of them, which everybody knows by the address of the first.
+    /// Starts three servers with an existing control plane on the first `nodes` of them. The endpoint is the first
+    /// server's address.
     pub fn behind_the_first(image: &NodeImage, nodes: usize) -> Result<Self> {
         let servers = Self::for_kubeadm(image, nodes)?;
         servers.begin_at(&format!("{}:6443", servers.all[0].address()))?;
@@ -141,7 +144,7 @@ impl Servers {
         Ok(servers)
     }
 
-    /// Starts a load balancer that leads to all of them.
+    /// Starts an external load balancer with all servers as backends.
     fn balance(&self, image: &NodeImage) -> Result<Server> {
         let Server { name, number } = balancer();
         let balancer = self.rack.boot(&name, number, &WITH_CONTAINERD)?;
@@ -151,7 +154,8 @@ impl Servers {
         Ok(balancer)
     }
 
-    /// The same with somebody's cluster on the first two of them, behind a load balancer that leads to all; that one's address.
+    /// Starts three servers with an existing control plane on the first two, behind an external load balancer that has
+    /// all three as backends. Also returns the load balancer's address.
     pub fn with_a_load_balancer(image: &NodeImage) -> Result<(Self, String)> {
         let servers = Self::for_kubeadm(image, 2)?;
         let balancer = servers.balance(image)?;
@@ -161,12 +165,13 @@ impl Servers {
         Ok((servers, balancer.address()))
     }
 
-    /// Runs a script on that load balancer.
+    /// Runs a script on the external load balancer.
     pub fn on_the_balancer(&self, script: &str) -> Result {
         self.rack.on(&balancer(), script).map(drop)
     }
 
-    /// Three servers with somebody's cluster on the first of them, whose load balancer and whose etcd are on another machine.
+    /// Starts three servers with an existing cluster on the first. Its load balancer and its etcd run on another
+    /// machine.
     pub fn with_an_external_etcd(image: &NodeImage) -> Result<Self> {
         let servers = Self::for_kubeadm(image, 1)?;
         let other = servers.balance(image)?;
@@ -177,13 +182,13 @@ impl Servers {
         Ok(servers)
     }
 
-    /// Five servers, with somebody's cluster of an older Kubernetes on the first of them. The last is his registry, which has kube-proxy of that
-    /// version, and of the one that `image` is of.
+    /// Starts five servers with an existing cluster of an older Kubernetes version on the first. The last is the
+    /// owner's registry, which has kube-proxy for the old version and for the version of `image`.
     pub fn with_an_older_cluster(image: &NodeImage, old: KubernetesVersion) -> Result<Self> {
         Self::older(image, old, 1)
     }
 
-    /// The same with the second of them as its worker.
+    /// Like `with_an_older_cluster`, with a worker on the second server.
     pub fn with_an_older_cluster_of_two(image: &NodeImage, old: KubernetesVersion) -> Result<Self> {
         let servers = Self::older(image, old, 2)?;
         servers.joins(1, "invite_worker")?;
@@ -211,7 +216,7 @@ impl Servers {
         Ok(servers)
     }
 
-    /// Has Kubernetes go from the first of them, as its owner would take it out. What a regent has that runs there must still be there.
+    /// Removes Kubernetes from the first server as its owner would. Fails if the server's own lab directories are gone.
     pub fn clear_first(&self) -> Result {
         self.on(0, "ls -d /var/lib/regent/labs /run/regent/labs")?;
         self.tutorial(&self.all[0], &["clear"]).map(drop)

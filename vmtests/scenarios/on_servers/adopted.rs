@@ -1,4 +1,4 @@
-//! Clusters that somebody else has made, on his servers.
+//! Scenarios that adopt an existing kubeadm cluster and then change it.
 
 use std::process::Stdio;
 use std::time::{Duration, Instant};
@@ -22,12 +22,12 @@ use crate::scenarios::expect;
 use crate::scenarios::lifecycle::Cost;
 use crate::scenarios::migration::{MOVED, none_failed, up_amid_clients};
 
-/// A cluster of one control-plane node, which somebody has made by kubeadm's guide, is described without a change, then gets two further ones
-/// and a load balancer in place.
+/// Adopts a single-node cluster from kubeadm's guide without changing it, then adds two control-plane nodes and a load
+/// balancer in place.
 pub fn adopted_cluster_becomes_highly_available(image: &NodeImage) -> Seen {
     let servers = Servers::with_a_cluster(image)?;
     let seen = becomes_highly_available(&servers, under_load)?;
-    // Its first node is a server, to which nobody would give its power back.
+    // A power cut is refused, because regent could not start an adopted server again.
     let refused = refuses(servers.command(&["node", "cut", "server1"])?, FAILED)?;
     expect(
         refused.contains("could not start an adopted server again"),
@@ -50,7 +50,7 @@ fn without_load(servers: Servers) -> Seen {
     Ok(seen)
 }
 
-/// The first node of such a cluster leaves, and its server becomes one of regent's own.
+/// Removes the adopted first node, then reuses its server for a node that regent creates.
 pub fn adopted_first_node_is_replaced(image: &NodeImage) -> Seen {
     let servers = Servers::with_a_cluster(image)?;
     let moved = becomes_highly_available(&servers, amid_clients)?;
@@ -73,22 +73,23 @@ pub fn adopted_first_node_is_replaced(image: &NodeImage) -> Seen {
     ))
 }
 
-/// What that would cost is found out in a twin, of a cluster whose only control-plane node has the endpoint's name; it itself stays as it is.
+/// Rehearses the migration on a twin, for a cluster whose endpoint is a DNS name of its only control-plane node. The
+/// real cluster is unchanged.
 pub fn adopted_cluster_is_rehearsed_on(image: &NodeImage) -> Seen {
     let servers = Servers::with_a_named_cluster(image)?;
     let regent = |args: &[&str]| says(servers.command(args)?);
     let (addresses, _) = servers.addresses();
     let found = regent(&["adopt", "--ssh", &addresses[0]])?;
     expect(found.contains("cluster.yaml; nothing to do"), found)?;
-    // Its API leads to the same node, and so to the same file.
+    // Adopting through the API finds the same node, and so writes the same `cluster.yaml`.
     let kubeconfig = regent(&["kubeconfig", "--path"])?;
     let found = regent(&["adopt", "--kubeconfig", kubeconfig.trim()])?;
     expect(found.contains("cluster.yaml; nothing to do"), found)?;
     has_two_more(&servers)?;
-    // That name would have to lead somewhere else.
+    // Drop the endpoint's name, which would otherwise have to resolve to the new address.
     servers.edit("  name: ", "  # ")?;
     let begun = Instant::now();
-    // Two API servers begin at once, on the processors that both clusters share.
+    // The budget is wide because two API servers start at once, on processors that both clusters share.
     passes(|| servers.command(&["rehearse", "--json", "--budget", "30s"]))?;
     let took = begun.elapsed();
     let status = regent(&["status"])?;
@@ -98,7 +99,7 @@ pub fn adopted_cluster_is_rehearsed_on(image: &NodeImage) -> Seen {
     Ok(format!("{took:.1?}"))
 }
 
-/// What the loss of a node would cost a cluster of three is found out in its twin.
+/// Rehearses the loss of a node on the twin of an adopted three-node cluster.
 pub fn adopted_loss_of_a_node_is_rehearsed(image: &NodeImage) -> Seen {
     const SERVERS: &str = "pgrep --exact 'etcd|kube-apiserver'";
     let servers = Servers::behind_the_first(image, 3)?;
@@ -111,7 +112,7 @@ pub fn adopted_loss_of_a_node_is_rehearsed(image: &NodeImage) -> Seen {
     let before = servers.on(0, SERVERS)?;
     let rehearse = ["rehearse", "--json", "--target", "server1", "--hold", "20"];
     let verdict = judged(|| servers.command(&rehearse))?;
-    // Everybody knows this cluster by that node's address, so its other two are of no use.
+    // The endpoint is that node's own address, so the other two nodes cannot take over.
     let outage = Cost::of(&verdict)?.outage;
     let shown = verdict["verdict"] == "fail" && verdict["ledger"]["lost"] == 0;
     expect(
@@ -126,7 +127,8 @@ pub fn adopted_loss_of_a_node_is_rehearsed(image: &NodeImage) -> Seen {
     Ok(format!("its twin is without its API for {outage:.1} s"))
 }
 
-/// A migration is rehearsed in a twin that has the data of a tutorial's cluster, from a backup: its application runs there, and its Secrets are gone.
+/// Rehearses a migration on a twin that is created from the adopted cluster's backup. The application runs in the twin,
+/// and the Secrets are removed.
 pub fn adopted_data_is_rehearsed_on(image: &NodeImage) -> Seen {
     let servers = Servers::with_a_cluster(image)?;
     let regent = |args: &[&str]| says(servers.command(args)?);
@@ -148,12 +150,12 @@ pub fn adopted_data_is_rehearsed_on(image: &NodeImage) -> Seen {
     Ok(format!("highly available in {cost}"))
 }
 
-/// Has the file say that the second and the third server are control-plane nodes too, and load balancers.
+/// Adds the second and third servers to `cluster.yaml` as control-plane nodes that are also load balancers.
 pub(super) fn has_two_more(servers: &Servers) -> Result {
     has_more(servers, &servers.addresses().0[1..3])
 }
 
-/// The same of any servers.
+/// Adds these servers to `cluster.yaml` as control-plane nodes that are also load balancers.
 pub(super) fn has_more(servers: &Servers, addresses: &[String]) -> Result {
     let (_, free) = servers.addresses();
     let machines = format!("  machines: [{}]\n", addresses.join(", "));
@@ -162,14 +164,15 @@ pub(super) fn has_more(servers: &Servers, addresses: &[String]) -> Result {
     servers.edit("loadBalancer:\n", &balanced)
 }
 
-/// `up` while nobody uses the cluster; how long it took.
+/// Runs `up` without load and returns how long it took.
 fn timed(servers: &Servers) -> Result<Duration> {
     let begun = Instant::now();
     says(servers.command(&["up"])?)?;
     Ok(begun.elapsed())
 }
 
-/// That has an aim, which two cores keep only when they have nothing else to do.
+/// Checks a migration's duration against its target. Only the long suite does, because two cores meet the target only
+/// when they are otherwise idle.
 fn in_time(took: Duration) -> Seen {
     expect(
         took < MOVED || !in_full(),
@@ -178,7 +181,7 @@ fn in_time(took: Duration) -> Seen {
     Ok(format!("{took:.1?}"))
 }
 
-/// `up` within that aim while clients ask five times a second, none of them in vain.
+/// Runs `up` while clients send five requests a second. It must meet the target time and fail no request.
 fn amid_clients(servers: &Servers) -> Seen {
     let (clients, took) = up_amid_clients(servers.directory()?, |args| servers.command(args))?;
     let requests = none_failed(&clients, 0)?;
@@ -188,8 +191,8 @@ fn amid_clients(servers: &Servers) -> Seen {
     ))
 }
 
-/// The same under all the load of a verification, of whose requests in full none fails. Its clients and three servers that unpack images have the same processors, so it may
-/// take three times as long.
+/// Runs `up` under a verification's full load. In the long suite no request may fail, and `up` may take three times the
+/// target, because the clients share the processors with three servers that unpack images.
 fn under_load(servers: &Servers) -> Seen {
     let asked = refuses(servers.command(&["verify", "--during", "true"])?, USAGE)?;
     expect(asked.contains("--i-know-this-is kubernetes"), asked)?;
@@ -207,7 +210,7 @@ fn under_load(servers: &Servers) -> Seen {
     Ok(format!("{cost}; no request failed of {requests}"))
 }
 
-/// Services answer a node that has joined, by rules that only a kube-proxy with iptables makes.
+/// Checks that a node reaches a Service through the rules that only kube-proxy's iptables mode creates.
 const SERVED: &str = "iptables-save -t nat | grep -q KUBE-SVC && curl -ks https://10.96.0.1/readyz";
 
 pub(super) fn reach_services(servers: &Servers, nodes: &[&str]) -> Result {
@@ -217,7 +220,8 @@ pub(super) fn reach_services(servers: &Servers, nodes: &[&str]) -> Result {
     })
 }
 
-/// A single member of etcd needs no port for others. That is said before anything is put on the new servers.
+/// A single-member etcd works with its peer port blocked. `up` must report the blocked port before it puts anything on
+/// the new servers.
 fn its_firewall_is_named(servers: &Servers) -> Result {
     let rule = |verb| {
         servers.on(
@@ -232,11 +236,12 @@ fn its_firewall_is_named(servers: &Servers) -> Result {
     servers.on(1, "test ! -e /var/lib/regent-node").map(drop)
 }
 
-/// What its owner has set for every login: a proxy, which leads to no node, and the member that he asks.
+/// Sets variables for every login, as an owner might: a proxy that reaches no node, and an etcdctl endpoint.
 const OWN_VARIABLES: &str = "printf '%s\\n' http_proxy=http://127.0.0.1:9 https_proxy=http://127.0.0.1:9 \
     ETCDCTL_ENDPOINTS=https://127.0.0.1:2379 >/etc/environment";
 
-/// The same on a server that is to get a node, whose image would be unpacked without its programs.
+/// Sets `TAR_OPTIONS` for every login on a new server. If regent inherited it, the node image would be unpacked without
+/// its binaries.
 const OWN_TAR: &str = "echo TAR_OPTIONS=--exclude=bin >/etc/environment";
 
 fn becomes_highly_available(servers: &Servers, up: impl FnOnce(&Servers) -> Seen) -> Seen {
@@ -278,8 +283,9 @@ fn becomes_highly_available(servers: &Servers, up: impl FnOnce(&Servers) -> Seen
     ))
 }
 
-/// Of a cluster behind a load balancer with a name, which somebody has made of two control-plane nodes, one leaves and one of regent's own comes. In
-/// full the other one leaves too, and when the cluster is gone another one begins behind the same load balancer.
+/// Adopts two control-plane nodes behind an external load balancer with a DNS name, and replaces one with a node that
+/// regent creates. The long suite also removes the other, deletes the cluster, and creates a new one behind the same
+/// load balancer.
 pub fn adopted_load_balancer_stays(image: &NodeImage) -> Seen {
     let (servers, balancer) = Servers::with_a_load_balancer(image)?;
     let regent = |args: &[&str]| says(servers.command(args)?);
@@ -315,7 +321,8 @@ pub fn adopted_load_balancer_stays(image: &NodeImage) -> Seen {
     Ok(format!("one for another in {took:.1?}"))
 }
 
-/// A cluster whose etcd is elsewhere gets two more control-plane nodes amid clients, and the first one leaves. The file names no certificate.
+/// An adopted cluster with an external etcd gets two more control-plane nodes under load, then its first node is
+/// removed. `cluster.yaml` names no etcd certificate.
 pub fn adopted_etcd_is_external(image: &NodeImage) -> Seen {
     let servers = Servers::with_an_external_etcd(image)?;
     let regent = |args: &[&str]| says(servers.command(args)?);
@@ -341,7 +348,7 @@ pub fn adopted_etcd_is_external(image: &NodeImage) -> Seen {
     has_nodes(&servers, "node/m1\nnode/m2\n")?;
     regent(&["kubectl", "get", "configmap", "kept"])?;
     is_ended(&servers)?;
-    // Of the routes to pods a server keeps what it had before, and none that his network has made.
+    // The server keeps its own route in the pod range, and none that the cluster's CNI plugin added.
     let left = servers.on(1, "ip route show root 10.244.0.0/16")?;
     expect(left.trim() == "blackhole 10.244.99.0/24", left)?;
     servers.end()?;
@@ -350,8 +357,8 @@ pub fn adopted_etcd_is_external(image: &NodeImage) -> Seen {
     ))
 }
 
-/// Two control-plane nodes, and everybody knows the first by its address: without it nobody would find the other. They get a third, and an address that
-/// is none of theirs.
+/// Adopts two control-plane nodes whose endpoint is the first node's address, a single point of failure. The cluster
+/// gets a third node and a virtual IP as its endpoint.
 pub fn adopted_endpoint_is_no_single_node(image: &NodeImage) -> Seen {
     let servers = Servers::behind_the_first(image, 2)?;
     let regent = |args: &[&str]| says(servers.command(args)?);
@@ -369,7 +376,7 @@ pub fn adopted_endpoint_is_no_single_node(image: &NodeImage) -> Seen {
     let took = in_time(timed(&servers)?)?;
     let told = examined(&servers)?;
     expect(!told.contains(&its_own), told)?;
-    // Nobody looks there any more.
+    // No kubeconfig may still use the old address, except where the first node refers to itself.
     let left = "grep -rl \"server: https://$1:6443\" /etc/kubernetes | grep -v -e controller-manager -e scheduler || true";
     for server in 0..3 {
         let left = servers.on(server, &format!("set -- {first}\n{left}"))?;
@@ -380,7 +387,7 @@ pub fn adopted_endpoint_is_no_single_node(image: &NodeImage) -> Seen {
     Ok(took)
 }
 
-/// The first node leaves, which somebody has made, and then the cluster goes; the next one is regent's from the beginning.
+/// Removes the adopted first node and deletes the cluster. Then regent creates a new cluster from scratch.
 fn another_cluster_begins(servers: &Servers, first: &str) -> Result {
     let regent = |args: &[&str]| says(servers.command(args)?);
     servers.edit(&format!("  adopted:\n    server1: \"{first}\"\n"), "")?;
@@ -389,7 +396,7 @@ fn another_cluster_begins(servers: &Servers, first: &str) -> Result {
     regent(&["kubectl", "get", "configmap", "kept"])?;
     is_ended(servers)?;
 
-    // That file was on the first node, which is gone.
+    // The audit policy file existed only on the first node, which is gone.
     servers.edit("audit-policy-file: /etc/kubernetes/audit.yaml", "v: \"1\"")?;
     servers.edit("cni: none", "cni: bridge")?;
     regent(&["up"])?;
@@ -397,7 +404,7 @@ fn another_cluster_begins(servers: &Servers, first: &str) -> Result {
     regent(&["down"]).map(drop)
 }
 
-/// Whoever is killed as he describes a cluster leaves nothing that keeps the next one from it, which takes a second.
+/// Kills `adopt` at several moments of the second that it takes. It must leave nothing that blocks the next attempt.
 fn adopting_is_killed(servers: &Servers, through: &str) -> Result {
     for moment in (100..1200).step_by(250) {
         let mut adopt = servers.command(&["adopt", "--ssh", through])?;
@@ -409,7 +416,7 @@ fn adopting_is_killed(servers: &Servers, through: &str) -> Result {
     Ok(())
 }
 
-/// Somebody's cluster behind a jump host is described, and becomes highly available, as any other, however long it takes that way.
+/// A cluster behind a jump host is adopted and made highly available like any other. Timing is not judged.
 pub fn adopted_cluster_behind_a_jump_host(image: &NodeImage) -> Seen {
     without_load(Servers::with_a_cluster(image)?.behind_a_jump_host()?)
 }

@@ -1,4 +1,4 @@
-//! A cluster with the marks of some years.
+//! Adoption of a cluster with the leftovers of several years of operation.
 
 use std::fs;
 
@@ -13,7 +13,8 @@ use crate::harness::program::{APP, FAILED};
 use crate::harness::servers::Servers;
 use crate::scenarios::expect;
 
-/// Its API server has got another name, and the certificate of before has ended beside the new one. Its etcd is as `etcdutl snapshot restore` leaves it.
+/// Ages a cluster. The API server's certificate gets another name, and an expired copy stays next to it. etcd gets the
+/// peer URL that `etcdutl snapshot restore` leaves.
 const YEARS: &str = r#"
 export KUBECONFIG=/etc/kubernetes/admin.conf
 cd /etc/kubernetes/pki
@@ -24,8 +25,8 @@ etcd() { kubectl --namespace kube-system exec etcd-server1 -- etcdctl --cacert "
 etcd member update "$(etcd member list | cut -d , -f 1)" --peer-urls http://localhost:2380
 "#;
 
-/// What its owner has to see to is named, and doing as he is told mends it. Then it gets an endpoint and a node, though its worker has an `admin.conf`,
-/// and that one leaves, though its pods come back there.
+/// `adopt` reports what the owner must repair, and the suggested command works. The cluster then gets an endpoint and a
+/// node, although its worker has an `admin.conf`. The worker is removed, although its pods keep returning to it.
 pub fn adopted_cluster_has_aged(image: &NodeImage) -> Seen {
     let servers = Servers::with_a_worker(image)?;
     let regent = |args: &[&str]| says(servers.command(args)?);
@@ -58,7 +59,8 @@ pub fn adopted_cluster_has_aged(image: &NodeImage) -> Seen {
     Ok("five things named, four in nobody's way".to_owned())
 }
 
-/// The worker's firewall drops what it sends to the endpoint, and kube-proxy has the proxy that `kubeadm init` had.
+/// `up` refuses to switch the endpoint while the worker's firewall blocks it, and while kube-proxy would send its
+/// requests to an HTTP proxy inherited from `kubeadm init`.
 fn nobody_is_led_astray(servers: &Servers) -> Result {
     let (addresses, free) = servers.addresses();
     let kubectl = "kubectl --kubeconfig /etc/kubernetes/admin.conf --namespace kube-system";
@@ -87,7 +89,7 @@ fn nobody_is_led_astray(servers: &Servers) -> Result {
     excepts(&format!("{},{free}", addresses[0]))
 }
 
-/// It does not leave while pods on the new node know no other API server.
+/// `up` refuses to remove the first node while pods on the new node use only its API server.
 fn the_first_is_needed(servers: &Servers) -> Result {
     let first = &servers.addresses().0[0];
     let told = format!(
@@ -103,8 +105,8 @@ fn the_first_is_needed(servers: &Servers) -> Result {
     )
 }
 
-/// The first server, the only adopted node, has the address of the load balancer as if by kube-vip, and tells no neighbour. It does not leave, ready
-/// or not.
+/// `up` refuses to remove the last adopted node while it holds the endpoint's address as kube-vip would, whether or not
+/// it is Ready. The node answers no ARP requests for that address.
 pub(super) fn the_last_holder_stays(servers: &Servers, endpoint: &str) -> Result {
     const NOT_READY: &str = r#"systemctl stop kubelet
         kubectl --kubeconfig /etc/kubernetes/admin.conf --server https://127.0.0.1:6443 --tls-server-name kubernetes patch node/server1 \

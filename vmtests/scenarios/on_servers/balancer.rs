@@ -1,4 +1,4 @@
-//! A load balancer that somebody has.
+//! Tests how regent measures an external load balancer.
 
 use regent::store::image::NodeImage;
 
@@ -10,13 +10,14 @@ use crate::harness::program::judged;
 use crate::harness::servers::Servers;
 use crate::scenarios::expect;
 
-/// From now on it only asks whether ports are open.
+/// Changes the load balancer's health check to a plain TCP port check.
 const BY_PORT: &str = "
 sed -i -e '/httpchk/d' -e 's/ check-ssl verify none//' /etc/haproxy/haproxy.cfg
 systemctl restart haproxy
 ";
 
-/// regent tells in figures that it balances, how soon it notices an API server that stands still or is killed, and that it does not when it no longer checks by TLS.
+/// regent reports how an external load balancer distributes connections, and how soon it detects a paused or killed API
+/// server. With a plain port check instead of TLS, the report shows that it misses a paused one.
 pub fn adopted_load_balancer_is_examined(image: &NodeImage) -> Seen {
     let (servers, _) = Servers::with_a_load_balancer(image)?;
     let (addresses, _) = servers.addresses();
@@ -49,7 +50,7 @@ pub fn adopted_load_balancer_is_examined(image: &NodeImage) -> Seen {
     ))
 }
 
-/// What a verification says of it as the second API server is paused, or killed.
+/// Pauses or kills the second API server in a verification, and returns the verdict's load balancer figures.
 fn while_one_suffers(servers: &Servers, fault: &str) -> Result<serde_json::Value> {
     let verify = format!(
         "verify --json --i-know-this-is kubernetes --fault {fault} --component kube-apiserver --target server2 --hold 25"

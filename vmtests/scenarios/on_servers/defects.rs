@@ -1,4 +1,4 @@
-//! What goes wrong with clusters that somebody has made, each thing made real.
+//! Reproduces common defects of existing clusters, and checks that regent reports and repairs them.
 
 use std::time::{Duration, Instant};
 
@@ -15,13 +15,13 @@ use crate::scenarios::recovery::END;
 
 const AS_ADMIN: &str = "export KUBECONFIG=/etc/kubernetes/admin.conf";
 
-/// Something that is wrong with a cluster of two control-plane nodes.
+/// A defect of a cluster with two control-plane nodes.
 struct Defect {
-    /// What makes it so.
+    /// The script that causes the defect.
     by: &'static str,
-    /// What `regent doctor --cluster` says of it.
+    /// The text with which `regent doctor --cluster` reports it.
     named: &'static str,
-    /// The step of `up` that mends it.
+    /// The step of `up` that repairs it.
     step: &'static str,
 }
 
@@ -53,7 +53,8 @@ const NO_ADMIN: Defect = Defect {
 };
 
 impl Defect {
-    /// It is made real on the second server, adopted, named, and gone when a third node has joined.
+    /// Causes the defect on the second server and adopts the cluster. `doctor` must report the defect, and adding a
+    /// third node must repair it.
     fn is_mended(&self, image: &NodeImage) -> Seen {
         let servers = adopted_after(image, self.by)?;
         names(&servers, &[self.named, &format!("step `{}`", self.step)])?;
@@ -69,7 +70,7 @@ impl Defect {
     }
 }
 
-/// A cluster of two behind a load balancer, on whose second server its administrator has done something.
+/// Creates a two-node cluster behind a load balancer, runs `script` on the second server, and adopts the cluster.
 fn adopted_after(image: &NodeImage, script: &str) -> Result<Servers> {
     let (servers, _) = Servers::with_a_load_balancer(image)?;
     servers.on(1, &format!("{AS_ADMIN}\n{script}"))?;
@@ -77,7 +78,7 @@ fn adopted_after(image: &NodeImage, script: &str) -> Result<Servers> {
     Ok(servers)
 }
 
-/// How long that took, and what was said.
+/// Adds a third control-plane node. Returns the duration and output of `up`.
 fn a_third_joins(servers: &Servers) -> Result<(Duration, String)> {
     let joins = format!(
         "controlPlane:\n  machines: [{}]\n",
@@ -90,27 +91,27 @@ fn a_third_joins(servers: &Servers) -> Result<(Duration, String)> {
     Ok((begun.elapsed(), said(&up)))
 }
 
-/// Two control-plane nodes, of which none may be lost.
+/// Two control-plane nodes tolerate no failure.
 pub fn adopted_two_nodes_get_a_third(image: &NodeImage) -> Seen {
     TWO.is_mended(image)
 }
 
-/// No pod finds a name without the first.
+/// All CoreDNS pods run on the first node, so cluster DNS depends on it.
 pub fn adopted_coredns_are_on_one_node(image: &NodeImage) -> Seen {
     CROWDED.is_mended(image)
 }
 
-/// What `--upload-certs` had left is gone.
+/// The Secret that `--upload-certs` created no longer exists.
 pub fn adopted_join_credentials_are_gone(image: &NodeImage) -> Seen {
     NO_KEYS.is_mended(image)
 }
 
-/// Nobody could look after the cluster from the second.
+/// The second node has no `admin.conf`, so the cluster cannot be administered from it.
 pub fn adopted_node_has_no_admin_conf(image: &NodeImage) -> Seen {
     NO_ADMIN.is_mended(image)
 }
 
-/// Its owner wants CoreDNS on one node. That keeps nobody from joining, stays, and is named.
+/// The owner has pinned CoreDNS to one node. regent reports this and keeps it, and nodes can still join.
 pub fn adopted_coredns_are_pinned(image: &NodeImage) -> Seen {
     const PINS: &str = r#"kubectl --namespace kube-system patch deployment/coredns \
             --patch '{"spec": {"template": {"spec": {"nodeSelector": {"kubernetes.io/hostname": "server1"}}}}}'
@@ -126,8 +127,8 @@ pub fn adopted_coredns_are_pinned(image: &NodeImage) -> Seen {
     Ok(format!("a third node in {took:.1?}"))
 }
 
-/// An autoscaler wants more CoreDNS than there will be nodes, and all are on one. They are spread, and again when it has left two on one node;
-/// their number stays.
+/// An autoscaler wants more CoreDNS pods than there will be nodes, and all run on one node. `up` spreads them without
+/// changing their number, and does so again after a scale-down leaves two on one node.
 pub fn adopted_coredns_are_autoscaled(image: &NodeImage) -> Seen {
     const SCALES: &str = "kubectl --namespace kube-system scale deployment/coredns --replicas 4
         kubectl --namespace kube-system autoscale deployment/coredns --min 4 --max 4";
@@ -157,19 +158,20 @@ pub fn adopted_coredns_are_autoscaled(image: &NodeImage) -> Seen {
     Ok(format!("spread in {took:.1?}"))
 }
 
-/// On the first control-plane node: etcd counts a member on a server from which somebody has tried to join in vain.
+/// For the first control-plane node: adds the etcd member that a failed join of the third server would leave.
 const FIRST: &str = "
 cd /etc/kubernetes/pki/etcd
 kubectl --namespace kube-system exec etcd-server1 -- etcdctl --cacert $PWD/ca.crt --cert $PWD/server.crt --key $PWD/server.key \\
     member add server3 --peer-urls https://THIRD:2380";
 
-/// On the second: its administrator's kubeconfig is gone, and its API server's certificate has ended.
+/// For the second control-plane node: expires the API server's certificate and deletes `admin.conf`.
 const SECOND: &str = "
 end apiserver.crt ca
 rm /etc/kubernetes/admin.conf
 sha256sum /var/lib/kubelet/config.yaml";
 
-/// A cluster of two control-plane nodes with all of that at once is described; `regent doctor --cluster` names each defect, and `up` with a third node mends all.
+/// Adopts a two-node cluster with all these defects at once. `regent doctor --cluster` reports each, and an `up` that
+/// adds a third node repairs them all.
 pub fn doctor_names_and_repairs_bad_state(image: &NodeImage) -> Seen {
     let (servers, _) = Servers::with_a_load_balancer(image)?;
     let (addresses, _) = servers.addresses();
@@ -185,7 +187,7 @@ pub fn doctor_names_and_repairs_bad_state(image: &NodeImage) -> Seen {
     .join("\n");
     servers.on(0, &spoils)?;
     let kubelet = servers.on(1, &format!("{END}\n{SECOND}"))?;
-    // Its etcd founded the cluster, and would begin anew with a static pod of regent's.
+    // This node's etcd bootstrapped the cluster, and would restart if regent rewrote its static pod.
     let etcd = "sha256sum /etc/kubernetes/manifests/etcd.yaml";
     let gone = "rm /etc/kubernetes/scheduler.conf /etc/kubernetes/kubelet.conf";
     let founder = servers.on(0, &format!("{gone}\n{etcd}"))?;
@@ -229,7 +231,8 @@ pub fn doctor_names_and_repairs_bad_state(image: &NodeImage) -> Seen {
     Ok(format!("seven defects named, mended in {took:.1?}"))
 }
 
-/// Has every certificate that kubeadm has made be one that has ended, and the controllers start with theirs. The API server runs on.
+/// Expires every certificate that kubeadm issued, and restarts the controller manager and scheduler with theirs. The
+/// API server keeps running.
 const A_YEAR_LATER: &str = "
 /root/tutorial configure 'kind: ClusterConfiguration' 'certificateValidityPeriod: 1s'
 kubeadm certs renew all --config /root/kubeadm.yaml
@@ -237,7 +240,8 @@ pkill --exact 'kube-(controller|scheduler)'
 turns=100
 while kubectl --kubeconfig /etc/kubernetes/admin.conf get nodes; do [ $((turns -= 1)) -gt 0 ]; sleep 0.1; done";
 
-/// Nobody has looked after a cluster for a year, and now nobody is let in. It is described as it is, and `up` has it serve again.
+/// After a year without maintenance all certificates have expired. `adopt` changes nothing, and `up` makes the cluster
+/// work again.
 pub fn adopted_certificates_have_expired(image: &NodeImage) -> Seen {
     const FILES: &str = "find /etc/kubernetes -type f -exec sha256sum {} + | sort";
     let servers = Servers::with_a_cluster(image)?;
@@ -274,7 +278,8 @@ pub fn adopted_certificates_have_expired(image: &NodeImage) -> Seen {
     Ok(format!("mended in {took:.1?}"))
 }
 
-/// Somebody has deleted one of three control-plane nodes, and left its member. That stays while it lives, and goes when its server is gone.
+/// One of three control-plane Nodes was deleted, but its etcd member was not. `up` keeps the member while it runs, and
+/// removes it once its server is gone.
 pub fn adopted_member_has_no_node(image: &NodeImage) -> Seen {
     let servers = Servers::behind_the_first(image, 3)?;
     let (addresses, _) = servers.addresses();
@@ -301,14 +306,14 @@ pub fn adopted_member_has_no_node(image: &NodeImage) -> Seen {
     Ok("kept while it lived, then taken out".to_owned())
 }
 
-/// What `regent doctor --cluster` says, however it ends.
+/// Returns the output of `regent doctor --cluster`, whatever its exit code.
 pub fn examined(servers: &Servers) -> Result<String> {
     let mut examine = servers.command(&["doctor", "--cluster"])?;
     examine.env_remove("KUBECONFIG");
     Ok(said(&finish(examine)?))
 }
 
-/// Waits until the cluster shows all of these: etcd complains of a member once in a while.
+/// Waits until `doctor` reports all these defects. etcd logs an unreachable member only now and then.
 fn names(servers: &Servers, defects: &[&str]) -> Result<String> {
     let begun = Instant::now();
     loop {

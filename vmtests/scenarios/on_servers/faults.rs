@@ -1,4 +1,4 @@
-//! Faults on servers, where nobody may be left to end them.
+//! Faults on servers. Each must revert itself, because regent may never return to revert it.
 
 use std::time::Instant;
 
@@ -8,7 +8,7 @@ use crate::harness::process::{finish, said, says};
 use crate::harness::servers::Servers;
 use crate::scenarios::expect;
 
-/// Whoever has paused a node never comes back, and it goes on all the same.
+/// A paused node resumes by itself when the fault's time limit expires.
 pub(super) fn a_fault_ends_by_itself(servers: &Servers) -> Result {
     let state = || -> Result<String> {
         let status = says(servers.command(&["status"])?)?;
@@ -25,13 +25,13 @@ pub(super) fn a_fault_ends_by_itself(servers: &Servers) -> Result {
         let waited = begun.elapsed();
         expect(waited < SETTLED, format!("m2 runs after {waited:.1?}"))?;
     }
-    // It is on record until somebody has seen that.
+    // The fault stays in the record until a command clears it.
     says(servers.command(&["node", "start", "m2"])?).map(drop)
 }
 
-/// What is done within a control-plane node leaves the way in open, and ends by itself as well.
+/// Faults inside a control-plane node keep SSH access open, and also revert themselves.
 pub(super) fn faults_within_end_by_themselves(servers: &Servers, node: &str) -> Result {
-    // How many tables of regent's there are, processes that stand still, and kubelets.
+    // Counts regent's nftables tables, stopped processes and kubelets.
     const SEEN: &str = "
         nft list tables | grep -c regent- || true
         cat /proc/[0-9]*/status 2>/dev/null | grep -c '^State:.T' || true
@@ -66,19 +66,19 @@ pub(super) fn faults_within_end_by_themselves(servers: &Servers, node: &str) -> 
     says(servers.command(&["node", "heal", node])?).map(drop)
 }
 
-/// A node's reset button boots it, and not its server; so does its own system when it is asked to.
+/// `node reset` and `systemctl reboot` both reboot the node but not its server.
 pub(super) fn a_reset_is_another_boot(servers: &Servers) -> Result {
     m2_boots_again(servers, &["ssh", "m2", "systemctl reboot"])?;
     m2_boots_again(servers, &["node", "reset", "m2"])?;
     says(servers.command(&["up"])?).map(drop)
 }
 
-/// Has regent do something after which m2 answers as a new boot on the same kernel.
+/// Runs a regent command, and checks that m2 then has a new boot on the same running kernel.
 fn m2_boots_again(servers: &Servers, args: &[&str]) -> Result {
     const BOOT: &str = "cat /proc/sys/kernel/random/boot_id; cut -d ' ' -f 22 /proc/1/stat";
     let boot = || says(servers.command(&["ssh", "m2", BOOT])?);
     let before = boot()?;
-    // Who is logged in to a node that goes down may lose the connection before the command has ended.
+    // The SSH connection to a rebooting node may drop before the command returns.
     let told = said(&finish(servers.command(args)?)?);
     let begun = Instant::now();
     let now = loop {
@@ -86,7 +86,7 @@ fn m2_boots_again(servers: &Servers, args: &[&str]) -> Result {
             Ok(now) if now != before => break now,
             seen => {
                 let waited = begun.elapsed();
-                // Its services alone have 90 s to end.
+                // systemd alone gives the node's services 90 s to stop.
                 expect(
                     waited < 2 * SETTLED,
                     format!("{args:?}: {told}; after {waited:.1?}: {seen:?}"),

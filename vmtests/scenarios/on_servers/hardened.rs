@@ -1,4 +1,5 @@
-//! A cluster whose owner has given it more than a tutorial does, and which needs files of his: a key for its Secrets, a policy for its log. Or less.
+//! Adoption of customised clusters: one that depends on its owner's files (a Secrets key, an audit policy), and one
+//! without kube-proxy.
 
 use std::fs;
 use std::time::Instant;
@@ -18,22 +19,22 @@ use crate::scenarios::expect;
 
 const BACKUP: [&str; 4] = ["--from", "before.age", "--identity", "key.txt"];
 
-/// Prints the word of the Secret, which is `plain`.
+/// Succeeds if the test Secret can be read and holds `plain`.
 const READS: &str = "kubectl get secret sealed --output=jsonpath={.data.word} | grep -qx cGxhaW4=";
 
-/// Holds on a node whose etcd has Secrets by a key of regent's, and that lacks their owner's.
+/// Succeeds on a node whose etcd has Secrets encrypted with regent's key, and that has no trace of the owner's key.
 const OTHER_KEY: &str = "grep -q k8s:enc:aescbc:v1:key1: /var/lib/etcd/member/snap/db && ! grep -rq secretbox /var/lib/etcd/member/snap/db /etc/kubernetes";
 
-/// Holds on a node whose static pods have what their owner's patches say, but for what may be secret.
+/// Succeeds on a node that has the owner's patches, except for values that may be secret.
 const PATCHED: &str = "cd /etc/kubernetes/manifests && grep -q failureThreshold:.20 etcd.yaml && grep -q memory:.5Gi kube-apiserver.yaml \
     && grep -q quota-backend-bytes=3221225472 etcd.yaml && grep -q maxPods:.77 /var/lib/kubelet/config.yaml \
     && grep -q GOGC kube-apiserver.yaml && ! grep -q OWN_TOKEN kube-apiserver.yaml";
 
-/// Takes a node's API server away, and waits until that has ended.
+/// Removes a node's API server manifest and waits until the process has exited.
 const LOSES_ITS_SERVER: &str = "rm /etc/kubernetes/manifests/kube-apiserver.yaml
 timeout 60 sh -c 'while pgrep -x kube-apiserver; do sleep 0.2; done'";
 
-/// Three servers with such a cluster on the first, adopted, with a Secret and a backup.
+/// Starts three servers with a hardened cluster on the first, adopts it, and creates a Secret and a backup.
 fn adopted(image: &NodeImage) -> Result<Servers> {
     let servers = Servers::with_a_hardened_cluster(image)?;
     is_adopted(&servers, &servers.addresses().0[0])?;
@@ -44,7 +45,7 @@ fn adopted(image: &NodeImage) -> Result<Servers> {
     Ok(servers)
 }
 
-/// The API servers of these nodes read that Secret, each by itself, and are patched as the first one was.
+/// Checks that each of these nodes' API servers can decrypt the Secret and has the first node's patches.
 fn read_it(servers: &Servers, nodes: &[usize]) -> Result {
     let (addresses, _) = servers.addresses();
     nodes.iter().try_for_each(|number| {
@@ -57,7 +58,9 @@ fn read_it(servers: &Servers, nodes: &[usize]) -> Result {
     })
 }
 
-/// Its twin has its patches and reads its Secret, by another key, and so do the nodes that join it, also one that has lost its API server's static pod. Its key cannot be taken away.
+/// A twin of the hardened cluster has its patches and can read its Secret, under another key. Joining nodes have the
+/// patches and can read the Secret too, even after losing the API server's manifest. Removing the encryption setting is
+/// refused.
 pub fn adopted_secrets_are_read_everywhere(image: &NodeImage) -> Seen {
     let servers = adopted(image)?;
     let regent = |args: &[&str]| says(servers.command(args)?);
@@ -91,12 +94,13 @@ pub fn adopted_secrets_are_read_everywhere(image: &NodeImage) -> Seen {
     Ok(format!("highly available in {took:.1?}"))
 }
 
-/// Its only node is gone, of which a backup was made. It comes back on two other servers, behind an endpoint, with its Secret, its Services and its application.
+/// The only node is lost after a backup. The cluster is restored on two other servers behind an endpoint, with its
+/// Secret, Services and application.
 pub fn adopted_cluster_is_restored_elsewhere(image: &NodeImage) -> Seen {
     let servers = adopted(image)?;
     let regent = |args: &[&str]| says(servers.command(args)?);
     regent(&["down"])?;
-    // The server is the registry, too.
+    // Reset the server instead of cutting its power, because it is also the registry.
     servers.on(0, "kubeadm reset --force >/dev/null 2>&1")?;
     let (addresses, _) = servers.addresses();
     has_two_more(&servers)?;
@@ -123,8 +127,8 @@ pub fn adopted_cluster_is_restored_elsewhere(image: &NodeImage) -> Seen {
     Ok(format!("in {took:.1?}"))
 }
 
-/// A cluster without kube-proxy, as one with Cilium may be, is described with a comment on that. Its plan has nothing to do, and whatever would change
-/// something is refused, until it has kube-proxy again and is described anew.
+/// A cluster without kube-proxy, as with Cilium, is adopted read-only with a comment that says why. Its plan is empty,
+/// and every change is refused until it has kube-proxy and is adopted again.
 pub fn adopted_cluster_is_only_described(image: &NodeImage) -> Seen {
     let servers = Servers::with_a_cluster(image)?;
     let regent = |args: &[&str]| says(servers.command(args)?);

@@ -1,4 +1,4 @@
-//! Whoever verifies a cluster on servers dies while one of them is cut off.
+//! Kills `regent verify` while it has a server disconnected.
 
 use std::process::Stdio;
 use std::time::{Duration, Instant};
@@ -13,14 +13,14 @@ use crate::harness::program::{FAILED, note};
 use crate::harness::servers::Servers;
 use crate::scenarios::expect;
 
-/// When the fault is to end by itself, in seconds: later than its hold would.
+/// The seconds after which the fault reverts itself. This is longer than the hold.
 const LIMIT: &str = "30";
 
-/// A load that is too much for the machine begins anew, twice at most.
+/// The timeout for the fault to be injected. A load that overloads the machine restarts at most twice.
 const INJECTED: Duration = Duration::from_secs(240);
 
-/// A verification is killed with SIGKILL while the cable of m2's server is out. Nobody calls regent, and the server is back all the same. The next
-/// verification is refused until somebody has seen that, and then finds all data.
+/// A verification gets SIGKILL while the link of m2's server is down. The server comes back without regent's help. The
+/// next verification is refused until `node heal` clears the fault, and then finds all data.
 pub fn server_recovers_from_killed_verifier(_: &NodeImage) -> Seen {
     let servers = Servers::start()?;
     let regent = |args: &[&str]| says(servers.regent("mu", args)?);
@@ -52,7 +52,7 @@ pub fn server_recovers_from_killed_verifier(_: &NodeImage) -> Seen {
     Ok(format!("heard again {back:.0?} after the kill"))
 }
 
-/// Waits until the first server hears the second, or does not; how long that took.
+/// Waits until a ping from the first server to the second succeeds, or until it fails. Returns how long that took.
 fn until_heard(servers: &Servers, heard: bool, patience: Duration) -> Result<Duration> {
     let ping = format!("ping -c 1 -w 2 {}", servers.addresses().0[1]);
     let begun = Instant::now();

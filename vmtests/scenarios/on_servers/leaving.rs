@@ -1,4 +1,4 @@
-//! Somebody's nodes on their way out of his cluster.
+//! Removal and loss of adopted nodes.
 
 use std::time::Instant;
 
@@ -12,7 +12,7 @@ use crate::harness::program::{FAILED, USAGE};
 use crate::harness::servers::Servers;
 use crate::scenarios::expect;
 
-/// A claim gets a volume that only the worker has.
+/// Binds a claim to a local volume on the worker.
 const CLAIMS: &str = "
 export KUBECONFIG=/etc/kubernetes/admin.conf
 kubectl apply --filename - <<end
@@ -32,19 +32,19 @@ spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Gi}}}
 end
 kubectl wait --for jsonpath={.status.phase}=Bound pv/data";
 
-/// Its owner begins another cluster on the worker.
+/// Resets the worker and creates another cluster on it.
 const MOVES_ON: &str =
     "kubeadm reset --force >/dev/null 2>&1; /root/tutorial nftables; /root/tutorial init";
 
-/// What the API has of a node that somebody has had join.
+/// Creates the Node object of a node that was joined without regent.
 const JOINS_BY_HAND: &str = r#"echo '{"apiVersion": "v1", "kind": "Node", "metadata": {"name": "server3"}}' |
     kubectl --kubeconfig /etc/kubernetes/admin.conf create --filename -"#;
 
-/// What that cluster is, as long as nobody touches it.
+/// Prints a fingerprint of the other cluster, which stays the same unless something touches it.
 const OTHER: &str = "find /etc/kubernetes -type f -exec sha256sum {} + | sort; pgrep --exact 'etcd|kube-apiserver|kubelet'";
 
-/// A worker does not leave with a volume in use. Then its owner makes it the only node of another cluster, which regent leaves alone: while
-/// the file still names it, and as it is forgotten.
+/// `up` refuses to remove a worker with a volume in use. The owner then makes the worker the only node of another
+/// cluster. regent must not touch it, either while `cluster.yaml` still lists it or when it is removed.
 pub fn adopted_worker_goes_to_another_cluster(image: &NodeImage) -> Seen {
     let servers = Servers::with_a_worker(image)?;
     let regent = |args: &[&str]| says(servers.command(args)?);
@@ -82,25 +82,26 @@ pub fn adopted_worker_goes_to_another_cluster(image: &NodeImage) -> Seen {
     Ok("kept for its volume; then forgotten, and the other cluster untouched".to_owned())
 }
 
-/// Gives a server the `mv` of Debian 12 and Ubuntu 24.04.
+/// Simulates the `mv` of Debian 12 and Ubuntu 24.04, which lacks `--exchange`.
 const OLDER_MV: &str = r#"
 printf '%s\n' '#!/bin/sh' '[ "$1" != --exchange ] && exec /usr/bin/mv "$@"' >/usr/local/bin/mv
 chmod +x /usr/local/bin/mv"#;
 
-/// Of two control-plane nodes one's server is gone for good, and with it etcd's quorum. The other has none of etcd's tools, and the cluster goes
-/// on with its data.
+/// One of two adopted control-plane servers is permanently lost, and etcd's quorum with it. The cluster recovers with
+/// its data, although the survivor has no etcd tools.
 pub fn adopted_quorum_is_lost(image: &NodeImage) -> Seen {
     goes_on_alone(image, |_| Ok(()))
 }
 
-/// etcd starts again, to show its metrics at the server's address as Prometheus wants them. Then the server has no `curl`.
+/// Restarts etcd with its metrics on the server's address, as for Prometheus. Then removes `curl` from the server.
 const CANNOT_BE_ASKED: &str = r#"
 pod=/etc/kubernetes/manifests/etcd.yaml
 sed -i -e '/--listen-metrics-urls=/s/127.0.0.1/ADDRESS/' -e 's/host: 127.0.0.1/host: ADDRESS/' $pod
 curl -sSf -o /dev/null --max-time 2 --retry 120 --retry-delay 1 --retry-all-errors http://ADDRESS:2381/metrics
 mv /usr/bin/curl /usr/bin/curl.away"#;
 
-/// The same where the member that is left has started since, and so answers no client. Nothing is given up before it has said itself that it has no quorum.
+/// Like `adopted_quorum_is_lost`, but the surviving member has restarted and so answers no client. regent gives up no
+/// member until the survivor itself confirms that it has no quorum.
 pub fn adopted_last_member_is_silent(image: &NodeImage) -> Seen {
     goes_on_alone(image, |servers| {
         let (addresses, _) = servers.addresses();
@@ -138,7 +139,7 @@ fn goes_on_alone(image: &NodeImage, after_the_loss: impl FnOnce(&Servers) -> Res
     Ok(format!("it serves again after {took:.1?}"))
 }
 
-/// A cluster whose last adopted node has left ends only for who names it.
+/// Checks that `down` requires the cluster's name once its last adopted node has left, and deletes the cluster.
 pub(super) fn is_ended(servers: &Servers) -> Result {
     let asked = refuses(servers.command(&["down"])?, USAGE)?;
     expect(asked.contains("--i-know-this-is kubernetes"), asked)?;

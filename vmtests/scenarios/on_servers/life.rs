@@ -1,4 +1,4 @@
-//! The whole life of a cluster that somebody has made as a tutorial has it.
+//! The full life cycle of an adopted cluster that was created from a tutorial.
 
 use std::process::Command;
 use std::time::{Duration, Instant};
@@ -19,7 +19,7 @@ use crate::scenarios::lifecycle::Cost;
 use crate::scenarios::migration::{none_failed, up_amid_clients};
 use crate::scenarios::versions::newest;
 
-/// Its owner has given the scheduler a flag, in its static pod.
+/// Adds a flag to the scheduler's static pod by hand.
 const BY_HAND: &str = "
 sed -i '/- kube-scheduler$/a\\    - --profiling=false' /etc/kubernetes/manifests/kube-scheduler.yaml
 export KUBECONFIG=/etc/kubernetes/admin.conf
@@ -27,8 +27,8 @@ until kubectl --namespace kube-system get pod kube-scheduler-server1 --output ya
 kubectl --namespace kube-system wait --for condition=Ready --timeout 90s pod/kube-scheduler-server1
 ";
 
-/// It is adopted, and gets two more control-plane nodes amid clients. The server on which it began loses its power for good, and another takes its place.
-/// Then it goes to the next version of Kubernetes under load. What was stored at each step is there in the end, and its pods run.
+/// Adopts a cluster and adds two control-plane nodes under load. The original server is then permanently lost and
+/// replaced, and the cluster is upgraded under load. The data from every step survives, and the pods run.
 pub fn adopted_cluster_outlives_its_first_node(image: &NodeImage) -> Seen {
     let [old, new] = newest()?;
     let servers = Servers::with_an_older_cluster(image, old)?;
@@ -50,7 +50,7 @@ pub fn adopted_cluster_outlives_its_first_node(image: &NodeImage) -> Seen {
     servers.lose(0)?;
     note("cut", regent)?;
     let replaced = first_is_replaced(&servers)?;
-    // They all ran there.
+    // All pods ran on the lost node, so wait for their replacements.
     regent(&ROLLOUT)?;
 
     let cost = is_upgraded(&servers, old, new)?;
@@ -68,7 +68,8 @@ pub fn adopted_cluster_outlives_its_first_node(image: &NodeImage) -> Seen {
     ))
 }
 
-/// The file's comment names that flag, and nobody joins until its owner says that they may do without.
+/// A comment in `cluster.yaml` names the manual flag, and joining is refused until the owner accepts that new nodes
+/// lack it.
 fn may_do_without(servers: &Servers) -> Result {
     let file = std::fs::read_to_string(servers.cluster_file()?)?;
     let named = [
@@ -81,7 +82,7 @@ fn may_do_without(servers: &Servers) -> Result {
     servers.edit("\njoining: refused\n", "\n")
 }
 
-/// The file names the fourth server in the place of the first, which is gone; how long that took.
+/// Replaces the lost first server with the fourth. Returns how long `up` took.
 fn first_is_replaced(servers: &Servers) -> Result<Duration> {
     let (addresses, _) = servers.addresses();
     let [first, _, third, fourth, _] = &*addresses else {
@@ -96,7 +97,8 @@ fn first_is_replaced(servers: &Servers) -> Result<Duration> {
     Ok(took)
 }
 
-/// Such a cluster is backed up as it is, and what the next version of Kubernetes would cost it is found out in its twin. The cluster and its file stay as they are.
+/// Backs up an adopted cluster and rehearses its upgrade on a twin. The real cluster and its `cluster.yaml` keep their
+/// version.
 pub fn adopted_upgrade_is_rehearsed(image: &NodeImage) -> Seen {
     let [old, new] = newest()?;
     let servers = Servers::with_an_older_cluster(image, old)?;
@@ -121,7 +123,8 @@ pub fn adopted_upgrade_is_rehearsed(image: &NodeImage) -> Seen {
     let verdict = verdict?;
     let versions = [regent(&["kubectl", "get", "nodes", version])?, twin?];
     expect(versions == [old.tag(), new.tag()], format!("{versions:?}"))?;
-    // Its only node is drained, and its only API server starts anew: that is what its owner is to learn, also where a busy host makes the run void.
+    // The only node is drained and the only API server restarts. The verdict must report that, even if a busy host
+    // makes the run void.
     let told =
         verdict["verdict"] != "pass" && verdict["reasons"].to_string().contains("cluster DNS");
     let done = verdict["operation"]["status"] == 0 && verdict["ledger"]["lost"] == 0;
@@ -130,7 +133,8 @@ pub fn adopted_upgrade_is_rehearsed(image: &NodeImage) -> Seen {
     Ok(format!("{new} in {}", Cost::of(&verdict)?))
 }
 
-/// Its only node makes a backup that has etcd's data and its keys, and keeps no program of regent's.
+/// Backs up the only node. The backup must contain etcd's data and the keys, and none of regent's binaries may stay on
+/// the node.
 pub(super) fn is_backed_up(servers: &Servers, image: &NodeImage) -> Result {
     let here = |script: &str| {
         let mut shell = Command::new("sh");

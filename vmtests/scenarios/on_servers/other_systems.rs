@@ -1,4 +1,4 @@
-//! Clusters on servers that have another system than their nodes.
+//! Clusters on servers whose operating system differs from the node image's.
 
 use std::time::Instant;
 
@@ -14,7 +14,7 @@ use crate::harness::rack::systems::{OLDER_DEBIAN, UBUNTU_S_PROGRAMS};
 use crate::harness::servers::Servers;
 use crate::scenarios::expect;
 
-/// Servers that have Debian 12, and only what its installer puts there, become a cluster: a node brings what it runs.
+/// Servers with a minimal Debian 12 become a cluster, because a node brings everything that it runs.
 pub fn servers_have_an_older_debian(_: &NodeImage) -> Seen {
     let servers = Servers::of(&[&OLDER_DEBIAN; 3])?;
     let release = servers.on(0, "cat /etc/debian_version")?;
@@ -25,7 +25,8 @@ pub fn servers_have_an_older_debian(_: &NodeImage) -> Seen {
     Ok(format!("up in {took:.1?}"))
 }
 
-/// The same with the programs that Ubuntu has in the place of Debian's, one server by its `sudo`. A node finds names by what systemd-resolved asks.
+/// Servers with Ubuntu's replacements for Debian's tools become a cluster, one of them through `sudo`. Nodes use
+/// systemd-resolved's upstream DNS servers.
 pub fn servers_with_ubuntu_binaries(_: &NodeImage) -> Seen {
     let servers = Servers::of(&[&UBUNTU_S_PROGRAMS; 3])?.with_an_admin()?;
     let has = servers.on(
@@ -49,7 +50,7 @@ pub fn servers_with_ubuntu_binaries(_: &NodeImage) -> Seen {
     Ok(format!("up in {took:.1?}"))
 }
 
-/// Every server hears only the first 20 MB of an image; the next `up` sends the rest.
+/// Every server receives only the first 20 MB of an image. The next `up` sends the rest.
 fn an_image_is_cut_off(servers: &Servers) -> Result {
     const DD: &str = "/usr/local/bin/dd";
     let on_all = |script: &str| (0..3).try_for_each(|at| servers.on(at, script).map(drop));

@@ -1,4 +1,4 @@
-//! How long servers take to be a cluster, beside a lab.
+//! Compares the time to create a cluster on servers with the time in a lab.
 
 use std::time::{Duration, Instant};
 
@@ -14,26 +14,28 @@ use crate::harness::runner::in_full;
 use crate::harness::servers::Servers;
 use crate::scenarios::expect;
 
-/// The aim for five servers, from `up` to the last node that is Ready.
+/// The target for five servers, from `up` until the last node is Ready.
 const READY: Duration = Duration::from_secs(60);
 
-/// By so much two runs of the same differ on two cores.
+/// The factor by which two identical runs can differ on two cores.
 const SPREAD: f64 = 1.15;
 
-/// So often servers and a lab are timed.
+/// How often the servers and the lab are each timed.
 const TURNS: usize = 3;
 
 /// The same cluster in a lab.
 const LAB: &str = "apiVersion: regent/v1\nname: omicron\nhypervisor: {driver: lxc}\nloadBalancer: {on: controlPlane}\n";
 
-/// Has a server keep what it was sent beyond `down`, and then have it again.
+/// `KEEPS` saves a server's images so that they survive `down`, and `HAS` puts them back.
 const KEEPS: &str = "cp -al /var/lib/regent-node/images /var/lib/images";
 const HAS: &str = "mkdir -m 700 /var/lib/regent-node; cp -al /var/lib/images /var/lib/regent-node";
 
-/// Three servers and two for workers are a cluster, and all are what they were when it is gone. The first `up` may have had to pack what it sends, so the
-/// second is what the aim is for. Then they and a lab take turns, and the fastest runs are compared: whatever else the host does only makes one slower. For these
-/// they have their images as a lab's nodes do, one copy for all. Five copies in one machine's memory and caches, and their unpacking on its two cores, say
-/// nothing of servers that have their own.
+/// Three control-plane servers and two workers become a cluster, and `down` restores their original state. The target
+/// time applies to the second `up`, because the first may have to pack the images.
+///
+/// The servers and a lab are then timed in turns. The fastest runs are compared, because other load on the host only
+/// slows a run. In these runs the servers share one copy of the images, as a lab's nodes do: five copies in one
+/// machine's memory, unpacked on two cores, would say nothing about real servers.
 pub fn five_servers_become_a_cluster(_: &NodeImage) -> Seen {
     let servers = Servers::of(&[&DEBIAN; 5])?.with_an_admin()?;
     let on_all = |script| (0..5).try_for_each(|server| servers.on(server, script).map(drop));
@@ -68,7 +70,7 @@ pub fn five_servers_become_a_cluster(_: &NodeImage) -> Seen {
     Ok(seen)
 }
 
-/// How long its `up` takes.
+/// Creates and deletes the lab. Returns how long `up` took.
 fn lab_up_and_down() -> Result<Duration> {
     let (lab, begun) = (Program::with(LAB)?, Instant::now());
     let up = lab.says(&["up"]);
@@ -76,7 +78,7 @@ fn lab_up_and_down() -> Result<Duration> {
     lab.down_after(up).map(|_| took)
 }
 
-/// The servers become a cluster, and are what they were when it is gone; how long the first took.
+/// Creates and deletes a cluster, and checks that the servers are unchanged. Returns how long `up` took.
 pub(super) fn comes_and_goes(servers: &Servers) -> Result<Duration> {
     let (took, _) = comes(servers)?;
     says(servers.command(&["down"])?)?;
@@ -84,7 +86,7 @@ pub(super) fn comes_and_goes(servers: &Servers) -> Result<Duration> {
     Ok(took)
 }
 
-/// The servers become a cluster; how long that took, and what was said.
+/// Creates a cluster on the servers. Returns the duration and output of `up`.
 fn comes(servers: &Servers) -> Result<(Duration, String)> {
     let begun = Instant::now();
     let up = finish(servers.regent("xi", &["up"])?)?;

@@ -1,4 +1,5 @@
-//! Servers of which no two are alike, nor reached alike. The configuration of `ssh` has nothing but their host keys.
+//! Servers that all differ in their setup and their SSH connection settings. The SSH configuration holds only their
+//! host keys.
 
 use std::fs;
 use std::process::Stdio;
@@ -16,15 +17,15 @@ use crate::harness::runner::in_full;
 use crate::harness::servers::Servers;
 use crate::scenarios::expect;
 
-/// The aim for a look at six servers.
+/// The target time for checking six servers.
 const LOOKED_AT: Duration = Duration::from_secs(10);
 
-/// The same for a cluster's description.
+/// The target time for adopting a cluster.
 const ADOPTED: Duration = Duration::from_secs(5);
 
 const OTHER_PORT: &str = "echo Port 2222 >/etc/ssh/sshd_config.d/port.conf; systemctl restart ssh";
 
-/// What is done to each of six servers, and what has to be said of it.
+/// For each of six servers: a script that causes a defect, and the text that must report it.
 const SPOILT: [[&str; 2]; 6] = [
     [
         "sysctl -w net.ipv4.ip_forward=0",
@@ -59,8 +60,9 @@ fn within(aim: Duration, begun: Instant) -> Result<Duration> {
     expect(fast, format!("within {aim:?}, not {took:.1?}")).map(|()| took)
 }
 
-/// Six servers have their default routes by an interface that reaches no other, and a defect each. One look, by an agent's key, takes the other interface
-/// and names every defect; the harmless one is mended.
+/// Six servers each have one defect, and a default route on an interface that reaches no other server. One `doctor`
+/// run, with a key from an SSH agent, picks the other interface and reports every defect. `--fix` enables IP
+/// forwarding.
 pub fn six_servers_are_checked(_: &NodeImage) -> Seen {
     let mut servers = Servers::of(&[&DEBIAN; 6])?.without_a_key()?;
     let mut hosts = Vec::new();
@@ -104,8 +106,8 @@ pub fn six_servers_are_checked(_: &NodeImage) -> Seen {
     Ok(format!("six defects named in {took:.1?}"))
 }
 
-/// One server has two interfaces, one lets in only an administrator at another port, one has Debian 12 and is behind a jump host. `init` writes their
-/// file, and they become a cluster, which gets over a tester that is killed.
+/// One server has two interfaces, one accepts only a `sudo` user on another port, and one runs Debian 12 behind a jump
+/// host. `init` writes their `cluster.yaml`, and they become a cluster that recovers from a killed verification.
 pub fn mixed_servers_become_a_cluster(_: &NodeImage) -> Seen {
     let servers = Servers::of(&[&DEBIAN, &DEBIAN, &OLDER_DEBIAN])?;
     let mut servers = servers.without_a_key()?.with_an_admin()?;
@@ -144,7 +146,8 @@ pub fn mixed_servers_become_a_cluster(_: &NodeImage) -> Seen {
     Ok(format!("up in {took:.1?}"))
 }
 
-/// A way that leads to another server is refused; a key that has moved is no change of the cluster, and is found from any directory.
+/// SSH settings that lead to a different server are refused. A moved key file is not a change to the cluster, and is
+/// found from any working directory.
 fn the_way_changes(servers: &Servers, first: &str, second: &str) -> Result {
     let (path, directory) = (servers.cluster_file()?, servers.directory()?);
     let right = fs::read_to_string(&path)?;
@@ -163,7 +166,7 @@ fn the_way_changes(servers: &Servers, first: &str, second: &str) -> Result {
     expect(who == "m3\n", who)
 }
 
-/// A verification has cut m2 and is killed. Its server gives it power and network back by itself.
+/// Kills a verification after it has cut m2's power. The server restores the node's power and network by itself.
 fn the_tester_is_killed(servers: &Servers) -> Result {
     let comes_to = |state: &str| {
         let until = format!("until {state}; do sleep 0.5; done");
@@ -188,7 +191,7 @@ fn the_tester_is_killed(servers: &Servers) -> Result {
     note("afterwards", regent)
 }
 
-/// Somebody's two nodes are adopted by his kubeconfig and his inventory, which Ansible reads, and a third joins them.
+/// Adopts two nodes from a kubeconfig and an Ansible inventory, then adds a third.
 pub fn adopted_from_inventory(image: &NodeImage) -> Seen {
     let (servers, _) = Servers::with_a_load_balancer(image)?;
     let servers = servers.without_a_key()?.with_an_admin()?;

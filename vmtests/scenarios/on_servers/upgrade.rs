@@ -1,4 +1,4 @@
-//! The next version of Kubernetes on nodes that somebody has set up, where they are.
+//! In-place Kubernetes upgrades of adopted nodes.
 
 use std::time::Instant;
 
@@ -15,7 +15,7 @@ use crate::harness::servers::Servers;
 use crate::scenarios::expect;
 use crate::scenarios::versions::newest;
 
-/// Kubernetes' programs are a package's, and kubelet has a setting of this node alone.
+/// Makes a Debian package own the Kubernetes binaries, and gives kubelet a node-specific setting.
 const HIS_OWN: &str = "
 mkdir -p /root/package/DEBIAN /root/package/usr/bin
 cp /usr/bin/kubeadm /usr/bin/kubectl /usr/bin/kubelet /root/package/usr/bin
@@ -26,13 +26,13 @@ dpkg --install /root/kubernetes.deb >/dev/null
 echo 'maxPods: 77' >>/var/lib/kubelet/config.yaml
 ";
 
-/// Its API server has a flag that the ConfigMap has not, and so has its etcd: one of 3.6, which 3.7 has no more.
+/// Adds an API server flag that kubeadm's ConfigMap lacks, and an etcd 3.6 flag that 3.7 has removed.
 const BY_HAND: &str = "
 sed -i '/- kube-apiserver$/a\\    - --service-node-port-range=20000-20099' kube-apiserver.yaml
 sed -i '/^    - etcd$/a\\    - --experimental-compaction-batch-limit=1000' etcd.yaml
 ";
 
-/// Has static pods be edited. They all begin anew: kubelet would take a minute for each.
+/// Runs `EDIT` on the static pod manifests and restarts all the pods at once. kubelet would take a minute for each.
 const EDITED: &str = "
 systemctl stop kubelet
 pkill -KILL --exact 'etcd|kube-(apiserver|controller|scheduler)'
@@ -42,8 +42,8 @@ systemctl start kubelet
 until curl -skf https://127.0.0.1:6443/readyz; do sleep 0.5; done
 ";
 
-/// What stands for settings that the next version has no more, and how it is told of: a file, a line more in it, the words. The kubelet that runs does not
-/// read them.
+/// Stand-ins for settings that the next version has removed: a file, a line to append, and the expected error text. The
+/// running kubelet does not read them.
 const ENDED: [[&str; 3]; 2] = [
     [
         "/etc/default/kubelet",
@@ -59,8 +59,9 @@ const ENDED: [[&str; 3]; 2] = [
 
 const IN_PLACE: [&str; 2] = ["\nworkers:", "\nupgrade: {strategy: in-place}\nworkers:"];
 
-/// A tutorial's cluster of a control-plane node and a worker comes to the next version without any node of regent's. What would not start is refused,
-/// and taken back; what its owner had set stays; his package brings no older kubelet back, until its node has left.
+/// Upgrades an adopted control-plane node and worker in place. Settings that would keep a component from starting are
+/// refused, and the attempt is rolled back. The owner's settings are kept. Reinstalling the owner's package does not
+/// bring back the old kubelet until the node has left the cluster.
 pub fn adopted_nodes_are_upgraded(image: &NodeImage) -> Seen {
     let [old, new] = newest()?;
     let servers = Servers::with_an_older_cluster_of_two(image, old)?;
@@ -114,7 +115,8 @@ pub fn adopted_nodes_are_upgraded(image: &NodeImage) -> Seen {
     Ok(format!("{new} in {took:.1?}, killed twice on the way"))
 }
 
-/// Nothing ends on a node whose kubelet or etcd would not start again, or that has a static pod twice, and the cluster can stay what it is.
+/// `up` stops nothing on a node whose kubelet or etcd would not restart, or that has a duplicate static pod manifest.
+/// `rollback` then keeps the old version.
 fn is_refused_and_taken_back(servers: &Servers, old: KubernetesVersion) -> Result {
     const RUNS: &str = "pgrep --exact 'kubelet|etcd|kube-apiserver'";
     let before = servers.on(0, RUNS)?;
@@ -138,7 +140,7 @@ fn is_refused_and_taken_back(servers: &Servers, old: KubernetesVersion) -> Resul
     expect(now == before, format!("{before} before, then {now}"))
 }
 
-/// The API server gives out the ports that its owner has chosen, and both kubelets take as many pods.
+/// Checks that the owner's NodePort range and both kubelets' `maxPods` survived the upgrade.
 fn has_what_was_set(servers: &Servers) -> Result {
     let kubectl = |args: &str| {
         let args: Vec<_> = ["kubectl"].into_iter().chain(args.split(' ')).collect();
@@ -151,8 +153,8 @@ fn has_what_was_set(servers: &Servers) -> Result {
     expect(pods == "77 77", pods)
 }
 
-/// Such a cluster with two control-plane nodes of regent's beside its own comes to the next version while clients use it. All API servers need a volume
-/// that the file has no words for.
+/// Upgrades a cluster with one adopted control-plane node and two that regent created, under load. All API servers need
+/// a volume that `cluster.yaml` cannot express.
 pub fn adopted_node_is_upgraded_next_to_new_ones(image: &NodeImage) -> Seen {
     let [old, new] = newest()?;
     let servers = Servers::with_an_older_cluster(image, old)?;
