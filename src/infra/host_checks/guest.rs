@@ -180,8 +180,7 @@ impl QemuInstall {
 
     /// Boots the test VM, or returns why it did not boot.
     fn boot(&self, kernel: &Utf8Path, initrd: &Utf8Path) -> Result<(), String> {
-        fs::File::open("cannot open /dev/kvm: {error}")
-            .map_err(|error| format!("/dev/kvm does not open: {error}"))?;
+        fs::File::open("/dev/kvm").map_err(|error| format!("cannot open /dev/kvm: {error}"))?;
         // `timeout` stops QEMU even if regent exits first.
         let output = Command::new("timeout")
             .args(["--signal=KILL", BOOT_TIMEOUT])
