@@ -89,7 +89,7 @@ const NEXT_ON_SERVERS: [(&str, &str); 3] = [
 impl Up {
     pub(super) fn run(self, context: &Context) -> Result<Outcome, Failure> {
         let start = Instant::now();
-        if !context.global.verbose {
+        if !context.global.verbose && std::env::var_os(crate::ops::STEPS_VARIABLE).is_none() {
             context.show.group_into_phases();
         }
         let options = up::Options {

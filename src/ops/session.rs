@@ -22,6 +22,9 @@ use crate::verify::Operation;
 /// The variable that passes `--file` to the commands that regent runs for its user.
 pub(crate) const FILE_VARIABLE: &str = "REGENT_FILE";
 
+/// The variable that makes `up` print every step instead of phases. A matrix's `after:` waits for a step's line.
+pub(crate) const STEPS_VARIABLE: &str = "REGENT_SHOW_STEPS";
+
 /// The output that a use case needs in addition to events. The command line implements it.
 pub(crate) trait Frontend: Sync {
     /// Shows the warnings about `cluster.yaml`.
@@ -164,6 +167,7 @@ impl Session<'_> {
             ),
             ("REGENT_STATE", self.state.to_string()),
             ("REGENT_STORE", self.store.to_string()),
+            (STEPS_VARIABLE, "1".to_owned()),
             ("PATH", format!("{directory}:{path}")),
         ];
         let environment = [&environment[..], variables].concat();
