@@ -6,7 +6,7 @@ use serde_json::Value;
 /// The next step for a cluster with one control-plane node.
 pub(super) const HIGHLY_AVAILABLE: &str = "\
 # To make the cluster highly available, add servers for two more control-plane nodes and a free address in the network,
-# remove `endpoint: none`, and run `regent up`:
+# remove `endpoint: none`, replace the `loadBalancer` section, and run `regent up`:
 #
 #   controlPlane:
 #     machines: [root@ADDRESS, root@ADDRESS]

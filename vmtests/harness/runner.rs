@@ -111,7 +111,7 @@ pub fn main(all: &'static [Scenario], long: &'static [Scenario]) -> ExitCode {
     let tally = Tally::new(long);
     if !switched_on("REGENT_VMTEST") {
         runner_tests::run(&tally);
-        println!("SKIPPED, every scenario: they make a lab, which takes minutes and needs root");
+        println!("SKIPPED all scenarios: they create a lab, which takes minutes and needs root");
         println!("`just vmtest` runs the main one, `just e2e` all; both set REGENT_VMTEST=1");
         tally.not_requested(chosen.len());
     } else if let Some(lacking) = lacking(needs()) {
@@ -410,6 +410,6 @@ fn switched_on(variable: &str) -> bool {
 fn way_in() -> String {
     let regent = format!("{} -f {}", env!("CARGO_BIN_EXE_regent"), place::FILE);
     format!(
-        "\nREGENT_KEEP: the cluster runs on. To get in:\n  {regent} status\n  {regent} ssh m1\n  {regent} kubectl get pods -A\nand to end it:\n  {regent} down"
+        "\nREGENT_KEEP: the cluster is still running. To inspect it:\n  {regent} status\n  {regent} ssh m1\n  {regent} kubectl get pods -A\nTo remove it:\n  {regent} down"
     )
 }
