@@ -125,6 +125,14 @@ pub fn mebibytes(bytes: u64) -> String {
     format!("{:.1} MiB", bytes as f64 / f64::from(1u32 << 20))
 }
 
+/// The first `limit` names, and how many more there are: `a, b and 3 more`.
+pub(crate) fn abridged(names: &[String], limit: usize) -> String {
+    match names.split_at_checked(limit) {
+        Some((first, rest @ [_, ..])) => format!("{} and {} more", first.join(", "), rest.len()),
+        _ => names.join(", "),
+    }
+}
+
 /// A sink for events. It is cheap to clone, and callable from any thread.
 #[derive(Clone)]
 pub struct Events(Arc<dyn Fn(Event) + Send + Sync>);

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::clients::kubernetes::{Kubernetes, LabelsAndTaints, NodeStatus, Peers, patiently};
-use crate::event::chain;
+use crate::event::{abridged, chain};
 use crate::infra::site::Site;
 use crate::name::NodeName;
 use crate::plan::{CONTROL_PLANE, NodePlan, NodeRole, Plan};
@@ -268,8 +268,5 @@ fn warn_of_lacking(site: &Site, node: &NodeName, lacking: &[String]) {
 }
 
 fn listed(items: &[String]) -> String {
-    match items.split_at_checked(NAMED) {
-        Some((first, rest @ [_, ..])) => format!("{} and {} more", first.join(", "), rest.len()),
-        _ => items.join(", "),
-    }
+    abridged(items, NAMED)
 }

@@ -12,6 +12,7 @@ use super::{Concern, Finding};
 use crate::clients::kubernetes::{
     Confidence, DataKind, Inventory, Kubernetes, LocalData, patiently,
 };
+use crate::event::abridged;
 use crate::infra::node::quoted;
 use crate::infra::provider::DomainState;
 use crate::infra::site::Site;
@@ -23,8 +24,8 @@ use crate::reconcile::observe::ObserveTimeouts;
 
 const HAS_FILES: &str = include_str!("../scripts/has-files.sh");
 
-/// How many pods and workloads a finding names for one path.
-const NAMED: usize = 5;
+/// How many pods and workloads one finding or warning names.
+pub(super) const NAMED: usize = 5;
 
 pub(super) async fn check(site: &Site, inventory: &Inventory, scope: &Scope<'_>) -> Vec<Finding> {
     let nodes = scope.leaving.iter();
@@ -138,7 +139,7 @@ fn finding(node: &NodeName, data: &LocalData, disk: Disk, verified: bool) -> Fin
             format!(
                 "{}, a hostPath volume of {}",
                 path.unwrap_or_default(),
-                abridged(users)
+                abridged(users, NAMED)
             ),
             format!("move the files off the node, or give them up with {discard}"),
         ),
@@ -169,15 +170,6 @@ fn finding(node: &NodeName, data: &LocalData, disk: Disk, verified: bool) -> Fin
         }
     };
     Finding::new(Concern::Loss, Some(node), problem, fix)
-}
-
-/// The first few names, and how many more there are.
-pub(super) fn abridged(names: &[String]) -> String {
-    let first: Vec<_> = names.iter().take(NAMED).map(String::as_str).collect();
-    match names.len().saturating_sub(NAMED) {
-        0 => first.join(", "),
-        more => format!("{} and {more} more", first.join(", ")),
-    }
 }
 
 #[cfg(test)]

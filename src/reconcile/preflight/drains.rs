@@ -4,10 +4,11 @@ use std::collections::BTreeSet;
 
 use jiff::Timestamp;
 
-use super::data::abridged;
+use super::data::NAMED;
 use super::scope::Scope;
 use super::{Concern, Finding, Report};
 use crate::clients::kubernetes::{BlockedDrain, Inventory, Outlook};
+use crate::event::abridged;
 use crate::infra::site::SkippableCheck;
 use crate::name::NodeName;
 use crate::reconcile::actions::drain::{self, STALL};
@@ -101,6 +102,6 @@ fn warnings(inventory: &Inventory, scope: &Scope<'_>, node: &NodeName) -> Vec<St
     ];
     let found = all.into_iter().filter(|(_, pods)| !pods.is_empty());
     found
-        .map(|(what, pods)| format!("{node}: {what} {}", abridged(&pods)))
+        .map(|(what, pods)| format!("{node}: {what} {}", abridged(&pods, NAMED)))
         .collect()
 }

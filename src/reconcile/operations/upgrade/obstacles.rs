@@ -7,6 +7,7 @@ use futures::future::{join_all, try_join_all};
 
 use crate::clients::kubernetes::{Kubernetes, NodeStatus, RemovedApi};
 use crate::config::KubernetesVersion;
+use crate::event::abridged;
 use crate::infra::node::{ScriptFile, script_file};
 use crate::infra::site::Site;
 use crate::plan::{NodeKind, NodePlan, Plan};
@@ -195,11 +196,7 @@ fn in_use(api: &RemovedApi, written: &[String]) -> Refusal {
         api.removed
     );
     if !written.is_empty() {
-        let named = &written[..written.len().min(MAX_NAMED)];
-        seen += &format!("; written through it: {}", named.join(", "));
-    }
-    if let Some(others @ 1..) = written.len().checked_sub(MAX_NAMED) {
-        seen += &format!(" and {others} more");
+        seen += &format!("; written through it: {}", abridged(written, MAX_NAMED));
     }
     Refusal {
         node: None,
