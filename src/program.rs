@@ -2,6 +2,7 @@
 
 use std::ffi::OsStr;
 use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use camino::Utf8PathBuf;
 
@@ -44,6 +45,31 @@ pub(crate) fn find(program: &str) -> Option<Utf8PathBuf> {
     search_path()
         .filter_map(|place| Utf8PathBuf::from_path_buf(place.join(program)).ok())
         .find(|candidate| candidate.is_file())
+}
+
+static IS_REGENT: AtomicBool = AtomicBool::new(false);
+
+/// Declares that this executable passes its arguments to [`cli::run::run`](crate::cli::run::run), so that it can run a
+/// lab's services. Any other executable that embeds the library needs a `regent` binary next to it or in `PATH`.
+pub fn declare_regent() {
+    IS_REGENT.store(true, Ordering::Relaxed);
+}
+
+/// Returns the path of the `regent` binary.
+pub(crate) fn regent() -> Option<PathBuf> {
+    let own = std::env::current_exe().ok();
+    if IS_REGENT.load(Ordering::Relaxed) && own.as_ref().is_some_and(|own| own.is_file()) {
+        return own;
+    }
+    let directory = own.as_ref().and_then(|own| own.parent());
+    // cargo puts test executables one directory below the package's binaries.
+    let directory = directory.and_then(|it| match it.ends_with("deps") {
+        true => it.parent(),
+        false => Some(it),
+    });
+    let sibling = directory.map(|directory| directory.join("regent"));
+    let sibling = sibling.filter(|path| path.is_file());
+    sibling.or_else(|| find("regent").map(PathBuf::from))
 }
 
 /// The version in `go version go1.26.8 linux/amd64`, or in `…go1.27rc1…`: (1, 26), (1, 27).

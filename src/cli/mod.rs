@@ -23,6 +23,7 @@ mod help;
 mod init;
 mod kubeconfig;
 mod kubectl;
+mod lab_service;
 mod lock;
 mod login;
 mod logs;

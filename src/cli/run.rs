@@ -16,6 +16,9 @@ use crate::store::image::LOCKED_VARIABLE;
 /// Parses `args`, runs the command, reports any error, and returns the process's exit code.
 pub fn run(args: impl IntoIterator<Item = OsString>) -> u8 {
     let args: Vec<OsString> = args.into_iter().collect();
+    if let Some(code) = super::lab_service::run(&args) {
+        return code;
+    }
     // Even a parse error must be JSON if `--json` was given.
     let json = args.iter().any(|arg| arg == "--json");
     let cli = match Cli::try_parse_from(args) {

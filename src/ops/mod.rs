@@ -18,6 +18,7 @@ pub(crate) mod etcd;
 mod flags;
 pub(crate) mod init;
 pub(crate) mod kubeconfig;
+pub(crate) mod lab_service;
 pub(crate) mod lock_file;
 pub(crate) mod node;
 mod nodes;

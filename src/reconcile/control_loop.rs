@@ -15,7 +15,7 @@ use crate::reconcile::error::refuse;
 use crate::reconcile::observe::state::{ObservedState, ReconcileProgress};
 use crate::reconcile::operations::{adopted, upgrade};
 use crate::reconcile::planner::decide;
-use crate::reconcile::{Action, ReconcileError};
+use crate::reconcile::{Action, ReconcileError, lab_services};
 
 /// Whether a run of `up` changed the cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -125,14 +125,14 @@ pub(super) async fn finish(run: &Reconciler<'_>) -> Result<Outcome, ReconcileErr
 pub(super) async fn bring(run: &Reconciler<'_>) -> Result<Outcome, ReconcileError> {
     let site = run.site;
     check_reachable(site.lab.paths(), &site.plan)?;
-    site.provider.ensure_network().await?;
+    let services = lab_services::ensure(site).await?;
     let recorded = recorded(site)?;
     let outcome = drive(&site.plan, recorded.as_ref(), run).await;
     // Runs even after a failure, so that the nodes that did join become usable.
     let given = Box::pin(node_settings::finish(site)).await;
     let outcome = match (outcome?, given?) {
-        (Outcome::Unchanged, given) => given,
-        (changed, _) => changed,
+        (Outcome::Unchanged, Outcome::Unchanged) => services,
+        _ => Outcome::Changed,
     };
     if site.plan.endpoint == Endpoint::None {
         endpoint::forget_saved(site)?;

@@ -11,6 +11,7 @@ mod failpoint;
 #[cfg(test)]
 mod fake_cluster;
 mod fingerprint;
+mod lab_services;
 mod lookup;
 mod observe;
 mod operations;

@@ -107,6 +107,16 @@ pub enum LabError {
         /// The daemon's standard error.
         said: String,
     },
+    /// One of the lab's services did not start.
+    #[error("the lab's service `{name}` did not start: {said}; its log is {log}")]
+    Service {
+        /// The service's name.
+        name: String,
+        /// The cause, and the end of its log.
+        said: String,
+        /// Its log.
+        log: Utf8PathBuf,
+    },
     /// Processes of the lab outlived a SIGKILL, which a stuck file system or disk can cause.
     #[error("process {pid} of the lab in {root} does not exit after SIGKILL")]
     Unkillable {

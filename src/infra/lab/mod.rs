@@ -16,6 +16,8 @@ mod record;
 mod remote;
 pub mod residue;
 mod secrets;
+#[allow(dead_code, reason = "no key of cluster.yaml starts a service yet")]
+pub(crate) mod services;
 mod snapshot;
 
 #[cfg(test)]

@@ -118,6 +118,11 @@ impl LabPaths {
         self.libvirt().join("var/lib/libvirt/qemu/save")
     }
 
+    /// The configuration, PID files and logs of the lab's services.
+    pub(crate) fn services(&self) -> Utf8PathBuf {
+        self.root.join("services")
+    }
+
     /// Every event of every command on this lab, one JSON object a line.
     pub fn events(&self) -> Utf8PathBuf {
         self.root.join("events.jsonl")
@@ -135,6 +140,7 @@ impl LabPaths {
             self.nodes(),
             self.all_set_aside(),
             self.libvirt(),
+            self.services(),
             self.events(),
         ];
         let name = entry.file_name().unwrap_or_default();

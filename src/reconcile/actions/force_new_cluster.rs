@@ -19,7 +19,7 @@ use crate::reconcile::observe::{ObserveTimeouts, observe_etcd};
 use crate::reconcile::operations::backup::OpenedBackup;
 use crate::reconcile::operations::preview::{Preview, preview};
 use crate::reconcile::operations::{adopted, replace};
-use crate::reconcile::{ReconcileError, Refusal};
+use crate::reconcile::{ReconcileError, Refusal, lab_services};
 use crate::store::image::NodeImage;
 
 /// Shell text that defines `keep DIRECTORY`, which archives old etcd data, and that clears an interrupted restore.
@@ -104,7 +104,7 @@ pub async fn restore(
     run.backup = backup;
     let in_twin = site.plan.network.stands_in && run.backup.as_ref().is_some_and(is_foreign);
     if in_twin || (site.plan.may_be_somebodys() && run.backup.is_some()) {
-        site.provider.ensure_network().await?;
+        lab_services::ensure(site).await?;
         reconcile_until_api_answers(&run, recorded(site)?.as_ref()).await?;
         match in_twin {
             true => twin::forget_servers(site).await?,

@@ -19,7 +19,7 @@ use crate::reconcile::operations::after_failure::clean_up_on_error;
 use crate::reconcile::operations::replace::{self, recreate};
 use crate::reconcile::operations::{recreation, rotate, upgrade};
 use crate::reconcile::preflight::{self, Operation};
-use crate::reconcile::{Action, ReconcileError, Refusal};
+use crate::reconcile::{Action, ReconcileError, Refusal, lab_services};
 use crate::store::image::NodeImage;
 
 /// The losses and risks that the user accepts for one `up`.
@@ -240,9 +240,13 @@ async fn repair_api(
     image: &NodeImage,
     before: Option<&Plan>,
 ) -> Result<Option<Outcome>, ReconcileError> {
-    site.provider.ensure_network().await?;
+    let services = lab_services::ensure(site).await?;
     let run = Reconciler::new(site, image);
-    Ok(reconcile_until_api_answers(&run, before).await.ok())
+    let repaired = reconcile_until_api_answers(&run, before).await.ok();
+    Ok(repaired.map(|outcome| match outcome {
+        Outcome::Unchanged => services,
+        changed => changed,
+    }))
 }
 
 /// The nodes that began to join with other flags than `cluster.yaml` now has, and that have no Node yet. The old flags

@@ -1,0 +1,128 @@
+use std::process::Child;
+
+use super::*;
+use crate::infra::lab::holder::{START, first_line};
+use crate::skipped;
+
+/// A stand-in for a holder: PID 1 of new PID and network namespaces.
+struct Bench {
+    services: Services,
+    unshare: Child,
+    _directory: tempfile::TempDir,
+}
+
+impl Bench {
+    fn start() -> Option<Self> {
+        if skipped::without_root() {
+            return None;
+        }
+        let script =
+            "read -r pid _ </proc/self/stat; echo $pid; exec env --ignore-signal=CHLD sleep 100";
+        let mut unshare = Command::new("unshare")
+            .args(["--net", "--pid", "--kill-child", "sh", "-c", script])
+            .stdout(Stdio::piped())
+            .spawn()
+            .unwrap();
+        let pid = first_line(unshare.stdout.take().unwrap(), START).unwrap();
+        let directory = tempfile::tempdir().unwrap();
+        let path = Utf8Path::from_path(directory.path()).unwrap();
+        let services = Services {
+            directory: path.join("services"),
+            holder: ProcessId::of(pid.parse().unwrap()).unwrap(),
+        };
+        Some(Self {
+            services,
+            unshare,
+            _directory: directory,
+        })
+    }
+}
+
+impl Drop for Bench {
+    fn drop(&mut self) {
+        let _ = self.unshare.kill();
+        let _ = self.unshare.wait();
+    }
+}
+
+fn shell(script: &str) -> Service {
+    Service {
+        name: "one".to_owned(),
+        program: Program::Other {
+            path: "/bin/sh".into(),
+            arguments: vec!["-c".to_owned(), script.to_owned()],
+        },
+        environment: vec![("WORD".to_owned(), "up".to_owned())],
+        config: Some("a".to_owned()),
+        ready: Ready::Logs("it is up".to_owned()),
+    }
+}
+
+const SLEEPS: &str = "echo it is $WORD; exec sleep 100";
+
+#[test]
+fn a_service_restarts_only_after_a_change_or_its_death() {
+    let Some(bench) = Bench::start() else { return };
+    let (services, mut service) = (&bench.services, shell(SLEEPS));
+    assert!(services.ensure(&service).unwrap());
+    let first = services.process("one").unwrap();
+    assert!(!services.ensure(&service).unwrap());
+    assert_eq!(services.process("one"), Some(first));
+
+    service.config = Some("b".to_owned());
+    assert!(services.ensure(&service).unwrap());
+    assert!(!first.is_alive());
+    let config = fs::read_to_string(services.file("one", "conf"));
+    assert_eq!(config.unwrap(), "b");
+
+    let second = services.process("one").unwrap();
+    second.kill().unwrap();
+    assert!(second.wait_gone(START).unwrap());
+    assert!(services.ensure(&service).unwrap());
+    assert_eq!(services.names(), ["one".to_owned()].into());
+
+    let third = services.process("one").unwrap();
+    assert!(services.stop("one").unwrap());
+    assert!(!third.is_alive() && !services.stop("one").unwrap());
+    assert_eq!(fs::read_dir(&services.directory).unwrap().count(), 0);
+}
+
+#[test]
+fn a_service_has_the_host_network_and_ends_with_the_holder() {
+    let Some(bench) = Bench::start() else { return };
+    let services = &bench.services;
+    let host = fs::read_link("/proc/thread-self/ns/net").unwrap();
+    std::thread::scope(|scope| {
+        scope.spawn(|| {
+            network::enter(&File::open(services.network()).unwrap()).unwrap();
+            services.ensure(&shell(SLEEPS)).unwrap();
+        });
+    });
+    let process = services.process("one").unwrap();
+    assert_eq!(process.namespace("net").as_deref(), host.to_str());
+    services.holder.kill().unwrap();
+    assert!(process.wait_gone(START).unwrap());
+}
+
+#[test]
+fn a_failed_start_quotes_the_log() {
+    let Some(bench) = Bench::start() else { return };
+    let mut service = shell("echo no such device >&2; exit 1");
+    service.ready = Ready::Probe(Box::new(|| false));
+    let error = bench.services.ensure(&service).unwrap_err().to_string();
+    assert!(error.contains("it exited: no such device"), "{error}");
+}
+
+/// After a reboot, the PID file may name an unrelated process.
+#[test]
+fn a_process_outside_the_lab_is_never_killed() {
+    let Some(bench) = Bench::start() else { return };
+    let services = &bench.services;
+    let other = ProcessId::of(bench.unshare.id()).unwrap();
+    private_directory(&services.directory).unwrap();
+    let stat = fs::read(format!("/proc/{}/stat", other.pid)).unwrap();
+    fs::write(services.file("one", "pid"), stat).unwrap();
+    assert!(!services.is_running("one"));
+    services.stop("one").unwrap();
+    assert!(other.is_alive());
+}

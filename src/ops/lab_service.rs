@@ -1,0 +1,15 @@
+//! `regent lab-service KIND CONFIG`: runs one of regent's own lab services. Only regent starts this command.
+
+use std::io;
+
+use camino::Utf8Path;
+
+use crate::infra::lab::services::relay;
+
+/// Runs a service until it is killed.
+pub(crate) fn run(kind: &str, config: &Utf8Path) -> io::Result<()> {
+    match kind {
+        relay::KIND => relay::run(config),
+        _ => Err(io::Error::other(format!("there is no service `{kind}`"))),
+    }
+}

@@ -1,0 +1,16 @@
+//! Creates the lab's network, and brings the services that connect it to the host to the plan.
+
+use crate::infra::site::Site;
+use crate::reconcile::{Outcome, ReconcileError};
+
+/// Runs before any node is started, and possibly several times in one command. Each step starts its services or, if
+/// the plan does not ask for them, stops them.
+pub(super) async fn ensure(site: &Site) -> Result<Outcome, ReconcileError> {
+    site.provider.ensure_network().await?;
+    #[allow(unused_mut, reason = "each kind of service adds a line")]
+    let mut changed = false;
+    Ok(match changed {
+        true => Outcome::Changed,
+        false => Outcome::Unchanged,
+    })
+}
