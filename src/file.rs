@@ -158,7 +158,7 @@ pub(crate) fn writable(path: &Utf8Path) -> io::Result<Utf8PathBuf> {
 }
 
 /// The directory that a file is in.
-fn directory(path: &Utf8Path) -> &Utf8Path {
+pub(crate) fn directory(path: &Utf8Path) -> &Utf8Path {
     let parent = path.parent().filter(|parent| !parent.as_str().is_empty());
     parent.unwrap_or(Utf8Path::new("."))
 }

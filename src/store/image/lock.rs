@@ -1,22 +1,21 @@
 //! `regent.lock`: every fetched input with its version and hash.
 
 use std::collections::BTreeSet;
-use std::fmt::Write as _;
 
 use camino::{Utf8Path, Utf8PathBuf};
 use serde::{Deserialize, Serialize};
 
-use super::embedded;
+use super::lock_document::LockDocument;
 use super::recipe::DebianRecipe;
-use crate::file::format::{Format, VersionField};
-use crate::store::{FileError, Sha256, at, write_atomically};
+use super::{embedded, pins};
+use crate::store::{FileError, Sha256, at};
 
 /// `regent.lock`: the pinned downloads. It names no mirror, so any mirror works. The `go.sum` files below `images/go`
 /// lock the Go modules.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Lock {
-    /// The format version, currently 2.
+    /// The format version of this part of the file, currently 2.
     pub version: u32,
     /// The Go toolchain.
     pub go: LockedGo,
@@ -116,18 +115,14 @@ pub enum Problem {
     },
 }
 
-/// The versions of `regent.lock` that can be read.
-const FORMAT: Format = Format {
-    field: VersionField::Number,
-    oldest: 2,
-    migrations: &[],
-};
-
 /// The prefix of the kernel package's name. The release follows it.
 const KERNEL: &str = "linux-image-";
 
 /// The lock file's name, in the current directory.
 pub(super) const NAME: &str = "regent.lock";
+
+/// The name of the compiled-in lock file in errors.
+pub(super) const BUILT_IN: &str = "the built-in regent.lock";
 
 impl Lock {
     /// Returns the lock file in force, and where it is: `regent.lock` in the current directory if there is one,
@@ -138,14 +133,15 @@ impl Lock {
     /// When the file cannot be read or understood.
     pub fn current() -> Result<(Self, Option<Utf8PathBuf>), LockError> {
         let path = Utf8Path::new(NAME);
-        match std::fs::read_to_string(path) {
-            Ok(text) => Ok((Self::parse(&text, path)?, Some(path.to_owned()))),
-            Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok((
-                Self::parse(embedded::LOCK, Utf8Path::new("the built-in regent.lock"))?,
-                None,
-            )),
-            Err(error) => Err(at(path)(error).into()),
+        match LockDocument::read(path)?.packages {
+            Some(lock) => Ok((lock, Some(path.to_owned()))),
+            None => Ok((Self::built_in()?, None)),
         }
+    }
+
+    /// Returns the lock file that was compiled in.
+    pub(super) fn built_in() -> Result<Self, LockError> {
+        Self::parse(embedded::LOCK, Utf8Path::new(BUILT_IN))
     }
 
     /// Identifies the current lock file by its path (`None` if built in) and the hash of its text.
@@ -166,17 +162,13 @@ impl Lock {
         }
     }
 
-    /// Parses a lock file; `path` is for the error.
+    /// Parses a lock file; `path` is for the error. A file that has only pins gives the built-in packages.
     ///
     /// # Errors
     /// When it is not a lock file, or of a later format.
     pub fn parse(text: &str, path: &Utf8Path) -> Result<Self, LockError> {
-        FORMAT
-            .parse(text.as_bytes())
-            .map_err(|error| LockError::Parse {
-                path: path.to_owned(),
-                source: error.into(),
-            })
+        let packages = LockDocument::parse(text, path)?.packages;
+        packages.map_or_else(Self::built_in, Ok)
     }
 
     /// Writes it to `regent.lock` in the current directory.
@@ -188,40 +180,10 @@ impl Lock {
         Ok(NAME.into())
     }
 
-    /// Writes the lock file to `path` atomically.
+    /// Writes the lock file to `path` atomically, and keeps the pins that it has.
     pub(super) fn save_to(&self, path: &Utf8Path) -> Result<(), LockError> {
-        write_atomically(
-            path,
-            self.to_text()
-                .map_err(|source| LockError::Parse {
-                    path: path.to_owned(),
-                    source,
-                })?
-                .as_bytes(),
-        )?;
+        pins::edit(path, |document| document.packages = Some(self.clone()))?;
         Ok(())
-    }
-
-    /// Writes it as JSON, one package a line, so that a diff shows packages.
-    fn to_text(&self) -> Result<String, serde_json::Error> {
-        let mut text = format!(
-            "{{\n\"version\": {},\n\"go\": {},\n",
-            self.version,
-            serde_json::to_string(&self.go)?
-        );
-        let _ = write!(
-            text,
-            "\"suite\": {},\n\"packages\": [\n",
-            serde_json::to_string(&self.suite)?
-        );
-        let lines: Vec<String> = self
-            .packages
-            .iter()
-            .map(serde_json::to_string)
-            .collect::<Result<_, _>>()?;
-        text.push_str(&lines.join(",\n"));
-        text.push_str("\n]\n}\n");
-        Ok(text)
     }
 
     /// Returns the mismatches with the recipe, without network access.
@@ -271,7 +233,16 @@ impl Lock {
 
 #[cfg(test)]
 mod tests {
+    use super::super::lock_document::PACKAGES_ONLY;
     use super::*;
+
+    fn to_text(lock: Lock) -> String {
+        let document = LockDocument {
+            packages: Some(lock),
+            ..LockDocument::default()
+        };
+        document.to_text().unwrap()
+    }
 
     fn package(name: &str) -> LockedPackage {
         LockedPackage {
@@ -291,7 +262,7 @@ mod tests {
             sum: "h1:x=".into(),
         };
         Lock {
-            version: FORMAT.current(),
+            version: PACKAGES_ONLY,
             go,
             suite: "trixie".into(),
             packages: vec![package("a"), package("b")],
@@ -300,7 +271,7 @@ mod tests {
 
     #[test]
     fn a_lock_file_reads_back_and_has_one_package_a_line() {
-        let text = lock().to_text().unwrap();
+        let text = to_text(lock());
         assert_eq!(Lock::parse(&text, Utf8Path::new("x")).unwrap(), lock());
         assert_eq!(
             text.lines().filter(|line| line.contains("sha256")).count(),
@@ -310,10 +281,12 @@ mod tests {
 
     #[test]
     fn invalid_lock_files_are_refused() {
-        let good = lock().to_text().unwrap();
+        let good = to_text(lock());
         for bad in [
             "",
             "{}",
+            "{\"version\": 2}",
+            &good.replace("\"suite\": \"trixie\",", ""),
             &good.replace("\"version\": 2", "\"version\": 1"),
             &good.replace("size", "length"),
             &good.replace("\"node\"", "\"nobody\""),
@@ -369,6 +342,7 @@ mod tests {
         let lock = Lock::parse(embedded::LOCK, Utf8Path::new("regent.lock")).unwrap();
         assert_eq!(lock.problems(&super::super::recipe::debian().unwrap()), []);
         assert!(!embedded::LOCK.contains("://"));
-        assert_eq!(lock.to_text().unwrap(), embedded::LOCK);
+        let document = LockDocument::parse(embedded::LOCK, NAME.into()).unwrap();
+        assert_eq!(document.to_text().unwrap(), embedded::LOCK);
     }
 }

@@ -18,12 +18,14 @@ mod etcd_path;
 mod golang;
 mod link;
 mod lock;
+mod lock_document;
 mod machine;
 mod new_version;
 mod node_image;
 mod node_root;
 mod oci;
 mod parts;
+mod pins;
 mod recipe;
 mod resolve;
 mod selection;
@@ -42,5 +44,7 @@ pub use node_image::{
 #[cfg(test)]
 pub(crate) use parts::archive_name;
 pub use parts::{Parts, parts};
+#[expect(unused_imports, reason = "no command records pins yet")]
+pub(crate) use pins::Pins;
 pub use resolve::{ResolveError, resolve};
 pub(crate) use selection::{LOCKED_VARIABLE, Selector};

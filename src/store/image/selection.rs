@@ -10,7 +10,8 @@ use std::io::ErrorKind;
 use camino::{Utf8Path, Utf8PathBuf};
 
 use super::embedded;
-use super::lock::{Lock, LockError, NAME};
+use super::lock::{BUILT_IN, Lock, LockError, NAME};
+use super::lock_document::LockDocument;
 use super::new_version::VERSIONS;
 use super::node_image::ImageError;
 use super::resolve::{ResolveError, resolve};
@@ -85,8 +86,12 @@ impl<'a> Selector<'a> {
             }
             Err(error) => return Err(at(&path)(error).into()),
         };
+        let built_in = Selected::parse(self.built_in, None, Origin::BuiltIn)?;
+        let Some(lock) = LockDocument::parse(&text, &path)?.packages else {
+            return Ok(built_in);
+        };
         // `./setup` runs in a checkout of regent, where this file is the source of the built-in one.
-        let origin = match text == self.built_in && self.directory.join(VERSIONS).exists() {
+        let origin = match lock == built_in.lock && self.directory.join(VERSIONS).exists() {
             true => Origin::BuiltIn,
             false => Origin::User,
         };
@@ -177,7 +182,7 @@ impl Selected {
     fn parse(text: &str, path: Option<Utf8PathBuf>, origin: Origin) -> Result<Self, LockError> {
         let name = path.as_deref();
         Ok(Self {
-            lock: Lock::parse(text, name.unwrap_or("the built-in regent.lock".into()))?,
+            lock: Lock::parse(text, name.unwrap_or(BUILT_IN.into()))?,
             path,
             sha256: Sha256::of(text.as_bytes()),
             origin,
