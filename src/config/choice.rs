@@ -75,6 +75,19 @@ pub enum Tuning {
 
 words!(Tuning, "a tuning", "fast" => Self::Fast, "kubeadm-docs" => Self::KubeadmDocs);
 
+/// How connections to a registry are secured.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum RegistryTls {
+    /// `verify`: HTTPS with a trusted certificate.
+    Verify,
+    /// `skip-verify`: HTTPS with any certificate.
+    SkipVerify,
+    /// `none`: plain HTTP.
+    None,
+}
+
+words!(RegistryTls, "a TLS mode", "verify" => Self::Verify, "skip-verify" => Self::SkipVerify, "none" => Self::None);
+
 /// The kind of control plane endpoint.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
 pub enum Endpoint {

@@ -19,6 +19,7 @@ mod machine;
 mod quantity;
 mod ranges;
 mod reader;
+mod registries;
 mod remote;
 mod rule;
 mod rules;
@@ -35,6 +36,7 @@ pub mod yaml;
 
 pub use backup::{Period, Recipient};
 pub use budgets::Budgets;
+pub use choice::RegistryTls;
 pub use choice::{
     ApiVersion, BalancerNodes, CertificateMode, Connect, Consent, Driver, DriverChoice,
     DriverDecision, Endpoint, PodNetwork, SecretsCipher, Tuning, UpgradeStrategy,
@@ -49,6 +51,8 @@ pub use lists::Taint;
 pub use load::{Loaded, MAX_BYTES, Overrides, load, load_with, text};
 pub use machine::Machine;
 pub(crate) use quantity::long_duration;
+pub use registries::{BinaryCache, Registries, RegistryMirror, RegistrySpec};
+pub(crate) use registries::{check_repository, parse_host as parse_registry_host};
 pub use remote::RemoteUri;
 pub(crate) use rule::boolean;
 pub use schema::{TEMPLATE, json_schema, reference_markdown};

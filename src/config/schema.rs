@@ -5,6 +5,7 @@ use std::fmt::Write;
 use serde_json::Value;
 
 use super::existing_machines::MACHINE;
+use super::registries::REGISTRY;
 use super::section::Key;
 use super::types::{ROOT, sections};
 use super::{BackupSpec, Budgets, EtcdSpec, Tuning, load};
@@ -19,6 +20,7 @@ pub fn json_schema() -> Value {
     schema["$schema"] = "https://json-schema.org/draft/2020-12/schema".into();
     schema["title"] = "cluster.yaml".into();
     schema["$defs"]["machine"] = MACHINE.schema(None);
+    schema["$defs"]["registry"] = REGISTRY.schema(None);
     // Unlike a section, the top level cannot be null.
     schema["type"] = "object".into();
     schema
@@ -56,6 +58,8 @@ pub fn reference_markdown() -> String {
                 &MACHINE,
                 &schema["$defs"]["machine"],
             );
+            let registry = &schema["$defs"]["registry"];
+            table(&mut page, "A registry", &REGISTRY, registry);
         }
     }
     let stock = Budgets::of(Tuning::KubeadmDocs).limits();

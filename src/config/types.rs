@@ -20,6 +20,7 @@ use super::flags::{ExtraArgs, extra_args};
 use super::labels::{node_labels, object_labels};
 use super::lists::{Taint, archives, domain, sans, taints};
 use super::reader::path;
+use super::registries::{BinaryCache, Registries, caches, registries};
 use super::rule::{
     at_least, cluster_name, cpus, directory, ipv4_range, nested, timeout, whole, word,
 };
@@ -85,6 +86,11 @@ section! {
         /// A directory of manifests, relative to this file. `regent up` applies them last, in name order, and recreates
         /// objects that were deleted. Removing a manifest does not delete its objects.
         manifests "manifests": Option<Utf8PathBuf> = None, directory("manifests"), omit "Option::is_none";
+        /// Mirrors, CAs and logins of image registries, as a map from `HOST[:PORT]` to the keys of a registry.
+        registries "registries": Registries = Registries::new(), registries(), omit "Registries::is_empty";
+        /// Binary caches: repositories that `regent store push` has filled. `regent up` takes the node image from them
+        /// instead of building it, if the lock file has its hashes.
+        caches "caches": Vec<BinaryCache> = Vec::new(), caches(), omit "Vec::is_empty";
         /// Encrypted backups of etcd and the cluster's keys.
         backup "backup": BackupSpec = BackupSpec::defaults(), nested(), omit "BackupSpec::is_none";
         /// Settings of `regent verify`. They apply at once, without `regent up`.

@@ -136,7 +136,9 @@ impl ClusterFile {
             .nodes
             .iter_mut()
             .filter_map(|node| node.machine.as_mut());
-        for key in machines.filter_map(|machine| machine.login.ssh.key.as_mut()) {
+        let keys = machines.filter_map(|machine| machine.login.ssh.key.as_mut());
+        let registries = plan.registries.values_mut();
+        for key in keys.chain(registries.flat_map(config::RegistrySpec::files_mut)) {
             *key = crate::file::key_path(&path.with_file_name(""), key);
         }
         Ok(Self {

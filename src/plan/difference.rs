@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 
 use super::{BackupPlan, ImageArchive, NetworkPlan, NodeRole, Plan};
+use crate::config::Registries;
 use crate::config::{BalancerNodes, Budgets, Endpoint, EndpointName, ExtraArgs, SECRETS_FLAG};
 
 /// The key of a [`Change`] of the control plane endpoint.
@@ -63,6 +64,7 @@ pub fn difference(now: &Plan, wanted: &Plan) -> Vec<Change> {
         upgrade: _,
         workers_at_once: _,
         drain_timeout: _,
+        caches: _,
         verify_labels: _,
         // Compared below: the endpoints and the client certificate.
         existing_etcd: _,
@@ -70,6 +72,7 @@ pub fn difference(now: &Plan, wanted: &Plan) -> Vec<Change> {
         extra_args,
         patches,
         images,
+        registries,
         backup,
         manifests,
         budgets,
@@ -143,6 +146,7 @@ pub fn difference(now: &Plan, wanted: &Plan) -> Vec<Change> {
         found.files(nodes, &wanted.nodes);
     }
     found.images(images, &wanted.images);
+    found.registries(registries, &wanted.registries);
     found.backup(backup.as_ref(), wanted.backup.as_ref());
     found.manifests(manifests, &wanted.manifests);
     found.budgets(budgets, &wanted.budgets);
@@ -254,6 +258,15 @@ impl Changes {
         };
         for (name, words) in differing(&of(now), &of(wanted)) {
             self.add(format!("images, {name}"), &words.0, &words.1, Reach::Up);
+        }
+    }
+
+    fn registries(&mut self, now: &Registries, wanted: &Registries) {
+        let of = |all: &Registries| {
+            Vec::from_iter(all.iter().map(|(host, it)| (host.clone(), it.to_string())))
+        };
+        for (host, words) in differing(&of(now), &of(wanted)) {
+            self.add(format!("registries, {host}"), &words.0, &words.1, Reach::Up);
         }
     }
 

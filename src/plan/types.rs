@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::identifiers::{MacAddress, Uuid};
 use crate::config::layout::{API_PORT, DNS_DOMAIN, ETCD_PORT};
+use crate::config::{BinaryCache, Registries};
 use crate::config::{
     Budgets, CertificateMode, Connect, Driver, Endpoint, EndpointName, EtcdEndpoint, ExtraArgs,
     KubernetesVersion, Limit, MachineAddress, Memory, Period, PodNetwork, Recipient, SecretsCipher,
@@ -55,6 +56,12 @@ pub struct Plan {
     /// The timeout for draining one node. With `None`, each pod gets its termination grace period plus three minutes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub drain_timeout: Option<Limit>,
+    /// The settings of image registries. Passwords appear only by reference.
+    #[serde(default, skip_serializing_if = "Registries::is_empty")]
+    pub registries: Registries,
+    /// The binary caches, in order.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub caches: Vec<BinaryCache>,
     /// The existing external etcd, if the cluster uses one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub existing_etcd: Option<ExistingEtcd>,
@@ -126,6 +133,7 @@ impl Plan {
     /// Copies the keys that configure regent's commands and not the cluster. They apply as soon as `cluster.yaml` has
     /// them, without `up`.
     pub(crate) fn take_command_options(&mut self, file: &Self) {
+        self.caches.clone_from(&file.caches);
         self.drain_timeout = file.drain_timeout;
         self.verify_labels.clone_from(&file.verify_labels);
     }
