@@ -85,6 +85,9 @@ pub enum StoreError {
     /// A download failed.
     #[error(transparent)]
     Fetch(#[from] FetchError),
+    /// A registry operation failed.
+    #[error(transparent)]
+    Oci(#[from] super::oci::OciError),
     /// Timed out waiting for another process to build a path.
     #[error("another regent process has been building {path} for {} minutes; its lock is {lock}", .waited.as_secs() / 60)]
     Held {
@@ -119,6 +122,7 @@ impl StoreError {
                 ..
             } => true,
             Self::Fetch(FetchError::File(error)) => error.is_full(),
+            Self::Oci(super::oci::OciError::File(error)) => error.is_full(),
             _ => false,
         }
     }

@@ -20,6 +20,8 @@ mod fetch;
 pub mod image;
 mod layout;
 mod mirror;
+#[doc(hidden)]
+pub mod oci;
 mod path;
 mod realise;
 mod registry;

@@ -12,6 +12,7 @@ pub mod place;
 pub mod process;
 pub mod program;
 pub mod rack;
+pub mod registry;
 pub mod reports;
 pub mod retry;
 pub mod runner;
