@@ -7,6 +7,7 @@ pub mod lab;
 pub mod lanes;
 pub mod long_suite;
 pub mod other_host;
+pub mod outside;
 pub mod own_cluster;
 pub mod place;
 pub mod process;

@@ -9,6 +9,7 @@ use regent::infra::lab::{LabPaths, Snapshot};
 
 use crate::harness::cluster::Seen;
 use crate::harness::lab::{Result, State};
+use crate::harness::outside::{self, Outside, Side};
 use crate::harness::place;
 use crate::harness::process::{finish, finish_within, killed, refuses, said, says};
 use crate::harness::retry::Retries;
@@ -79,6 +80,8 @@ pub struct Program {
     state: State,
     /// The user's working directory, which holds `cluster.yaml`.
     directory: tempfile::TempDir,
+    /// The directory of the [`Outside`] on whose host `regent` runs.
+    outside: Option<Utf8PathBuf>,
 }
 
 impl Program {
@@ -92,10 +95,17 @@ impl Program {
         let program = Self {
             state: State::new()?,
             directory: tempfile::tempdir()?,
+            outside: None,
         };
         evidence_stays(program.directory()?)?;
         program.write(cluster)?;
         Ok(program)
+    }
+
+    /// Makes `regent` run on a simulated host, which reaches nothing but its outside.
+    pub fn on(mut self, outside: &Outside) -> Self {
+        self.outside = Some(outside.directory().to_owned());
+        self
     }
 
     /// Deletes the cluster, whether the scenario passed or failed, and returns the scenario's result.
@@ -146,7 +156,11 @@ impl Program {
     /// Like `command`, with another configuration file.
     pub fn command_with(&self, file: &Utf8Path, args: &[&str]) -> Result<Command> {
         let (_, store) = place::directories();
-        let mut command = Command::new(env!("CARGO_BIN_EXE_regent"));
+        let regent = env!("CARGO_BIN_EXE_regent");
+        let mut command = match &self.outside {
+            Some(directory) => outside::command(directory, Side::Host, regent),
+            None => Command::new(regent),
+        };
         command
             .args(["-f", file.as_str()])
             .args(args)

@@ -27,6 +27,7 @@ pub mod released;
 pub mod remote_host;
 pub mod safety;
 pub mod settings;
+pub mod simulated_host;
 pub mod snapshot;
 pub mod soak;
 pub mod versions;

@@ -42,6 +42,7 @@ use crate::scenarios::released;
 use crate::scenarios::remote_host;
 use crate::scenarios::safety;
 use crate::scenarios::settings;
+use crate::scenarios::simulated_host;
 use crate::scenarios::snapshot;
 use crate::scenarios::versions;
 use crate::scenarios::virtual_machines;
@@ -151,6 +152,7 @@ pub const ALL: &[Scenario] = suite![
     Shared(recovery::case_lost_disk),
     Shared(recovery::case_stale),
     Alone(labs::labs_do_not_see_each_other),
+    Alone(simulated_host::simulated_hosts_reach_only_their_outside),
     Alone(labs::dead_daemons_are_started_again),
     Alone(labs::case_foreign),
     Alone(certificate::rewritten_certificates_keep_the_cross_certificate),
