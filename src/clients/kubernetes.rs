@@ -22,6 +22,7 @@ mod pages;
 mod peers;
 mod removed;
 mod retry;
+mod schedulable;
 mod secrets;
 mod serving;
 mod status;

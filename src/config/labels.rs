@@ -9,7 +9,7 @@ use super::lists::{is_host_name, pairs_schema, read_pairs};
 use super::rule::Rule;
 
 /// regent and kubeadm recognize control-plane nodes by this label.
-const CONTROL_PLANE: &str = "node-role.kubernetes.io/control-plane";
+pub(super) const CONTROL_PLANE: &str = "node-role.kubernetes.io/control-plane";
 
 /// Labels that the kubelet derives from its host.
 const HOST_FACTS: [&str; 5] = [

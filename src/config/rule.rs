@@ -242,12 +242,22 @@ fn in_range(
 /// Deserializes a boolean of a user's YAML file, quoted or not. Like kubectl, it accepts YAML 1.1's `yes` and `on`.
 pub(crate) fn boolean<'de, D: Deserializer<'de>>(deserializer: D) -> Result<bool, D::Error> {
     let text = String::deserialize(deserializer)?;
+    parse_boolean(&text).map_err(de::Error::custom)
+}
+
+/// A key that is `true` or `false`, in the spellings of [`boolean`].
+pub(super) fn switch() -> Rule<bool> {
+    let schema = json!({"type": ["boolean", "string"], "examples": ["true"]});
+    Rule::scalar(schema, |scalar| {
+        parse_boolean(scalar.text).map_err(ValueError::new)
+    })
+}
+
+fn parse_boolean(text: &str) -> Result<bool, String> {
     match text.to_ascii_lowercase().as_str() {
         "true" | "yes" | "on" => Ok(true),
         "false" | "no" | "off" => Ok(false),
-        _ => Err(de::Error::custom(format!(
-            "`{text}` is not `true` or `false`"
-        ))),
+        _ => Err(format!("`{text}` is not `true` or `false`")),
     }
 }
 

@@ -1,11 +1,12 @@
 //! Validation across keys, and against the host's resources.
 
 use super::diagnostic::{Mark, ValueError};
+use super::labels::CONTROL_PLANE;
 use super::reader::Positions;
 use super::suggest::list;
 use super::{
-    BalancerNodes, ClusterSpec, ControlPlaneSpec, DriverChoice, Endpoint, Machine, Memory,
-    capacity, existing_machines, external_etcd, flags, ranges,
+    BalancerNodes, ClusterSpec, Connect, ControlPlaneSpec, DriverChoice, Endpoint, Machine, Memory,
+    capacity, existing_machines, external_etcd, flags, mounts, ranges,
 };
 
 const COUNT: &str = "controlPlane.count";
@@ -21,6 +22,9 @@ pub(super) fn check(spec: &ClusterSpec, at: &Positions, machine: &Machine) -> Ve
     marks.extend(external_etcd::check(spec, at));
     marks.extend(driver(spec, at));
     marks.extend(backup(spec, at));
+    marks.extend(egress(spec, at));
+    marks.extend(schedulable(spec, at));
+    marks.extend(mounts::check(spec, at));
     marks.extend(flags::check(spec, at));
     marks.extend(ranges::check(spec, at));
     marks.extend(existing_machines::check(spec, at));
@@ -166,6 +170,33 @@ fn backup(spec: &ClusterSpec, at: &Positions) -> Option<Mark> {
     let message = "backups are encrypted, so they need `backup.recipient`";
     let hint = "`age-keygen -o KEY` (Debian package `age`) prints a recipient; write it as `recipient: age1…`";
     Some(ValueError::new(message).hint(hint).at(span))
+}
+
+/// Refuses egress where regent has no network namespace of its own to attach it to.
+fn egress(spec: &ClusterSpec, at: &Positions) -> Option<Mark> {
+    let span = at.of("network.egress").filter(|_| spec.network.egress)?;
+    let (message, hint) = match spec.connect() {
+        Connect::Private => return None,
+        Connect::Machines => (
+            "`network.egress` is for labs; nodes on servers use their servers' network",
+            "remove `egress`",
+        ),
+        Connect::Uri(_) | Connect::Remote(_) => (
+            "`network.egress` needs a private lab: on another libvirt it would change the host's firewall",
+            "remove `egress` or `hypervisor.connect`",
+        ),
+    };
+    Some(ValueError::new(message).hint(hint).at(span))
+}
+
+/// Refuses kubeadm's taint on a schedulable control plane.
+fn schedulable(spec: &ClusterSpec, at: &Positions) -> Option<Mark> {
+    let role = &spec.control_plane;
+    let mut taints = role.taints.iter().filter(|_| role.schedulable);
+    let taint = taints.find(|it| it.key == CONTROL_PLANE && it.effect == "NoSchedule")?;
+    let message = format!("`schedulable: true` removes the taint `{taint}`, which `taints` adds");
+    let error = ValueError::new(message).hint("remove one of the two");
+    Some(error.at(at.of("controlPlane.schedulable")?))
 }
 
 /// Checks that the driver matches the libvirt URI.

@@ -5,6 +5,7 @@ use std::fmt::Write;
 use serde_json::Value;
 
 use super::existing_machines::MACHINE;
+use super::mounts::MOUNT;
 use super::registries::REGISTRY;
 use super::section::Key;
 use super::types::{ROOT, sections};
@@ -51,6 +52,9 @@ pub fn reference_markdown() -> String {
         let names = path.split('.').filter(|name| !name.is_empty());
         let node = names.fold(&schema, |node, name| &node["properties"][name]);
         table(&mut page, &title, section, node);
+        if path.is_empty() {
+            table(&mut page, "A mount", &MOUNT, &MOUNT.schema(None));
+        }
         if path == "ssh" {
             table(
                 &mut page,
@@ -122,6 +126,7 @@ fn default(section: &Value, key: &str) -> String {
     match &section["properties"][key]["default"] {
         _ if required => "required".to_owned(),
         Value::String(text) => format!("`{text}`"),
+        _ if section["properties"][key]["type"][0] == "boolean" => "`false`".to_owned(),
         Value::Number(number) => format!("`{number}`"),
         _ => "none".to_owned(),
     }

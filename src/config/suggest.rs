@@ -24,6 +24,9 @@ const SYNONYMS: &[(&str, &str)] = &[
     ("podcidr", "podSubnet"),
     ("servicecidr", "serviceSubnet"),
     ("uri", "connect"),
+    ("containerpath", "nodePath"),
+    ("mountpath", "nodePath"),
+    ("extramounts", "mounts"),
     ("certs", "certificates"),
 ];
 

@@ -19,10 +19,11 @@ use super::external_etcd::{EtcdEndpoint, credential, endpoints, members};
 use super::flags::{ExtraArgs, extra_args};
 use super::labels::{node_labels, object_labels};
 use super::lists::{Taint, archives, domain, sans, taints};
+use super::mounts::{MountSpec, mounts};
 use super::reader::path;
 use super::registries::{BinaryCache, Registries, caches, registries};
 use super::rule::{
-    at_least, cluster_name, cpus, directory, ipv4_range, nested, timeout, whole, word,
+    at_least, cluster_name, cpus, directory, ipv4_range, nested, switch, timeout, whole, word,
 };
 use super::section::{Key, Section, section};
 use super::ssh::SshSpec;
@@ -91,6 +92,10 @@ section! {
         /// Binary caches: repositories that `regent store push` has filled. `regent up` takes the node image from them
         /// instead of building it, if the lock file has its hashes.
         caches "caches": Vec<BinaryCache> = Vec::new(), caches(), omit "Vec::is_empty";
+        /// Directories of the host that the nodes of a private lab see, for `hostPath` volumes. Each is
+        /// `HOST-PATH:NODE-PATH[:ro]`, or a map with the keys of a mount. Only containers can have them. A change
+        /// recreates no node.
+        mounts "mounts": Vec<MountSpec> = Vec::new(), mounts(), omit "Vec::is_empty";
         /// Encrypted backups of etcd and the cluster's keys.
         backup "backup": BackupSpec = BackupSpec::defaults(), nested(), omit "BackupSpec::is_none";
         /// Settings of `regent verify`. They apply at once, without `regent up`.
@@ -137,6 +142,9 @@ section! {
         /// CPUs per node: a whole number, or a Kubernetes quantity such as `2000m`.
         // kubeadm requires two (`ControlPlaneNumCPU`).
         cpus "cpus": u8 = 2, cpus(2..=64);
+        /// Whether these nodes run ordinary pods and back Services of type LoadBalancer. With `true` they have neither
+        /// kubeadm's control-plane taint nor its label `node.kubernetes.io/exclude-from-external-load-balancers`.
+        schedulable "schedulable": bool = false, switch(), omit "std::ops::Not::not";
         /// Node labels. Labels that a kubelet may not set, such as `node-role.kubernetes.io/worker`, are set through
         /// the API after the node joins.
         labels "labels": BTreeMap<String, String> = BTreeMap::new(), node_labels(), omit "BTreeMap::is_empty";
@@ -264,6 +272,9 @@ section! {
         cni "cni": PodNetwork = PodNetwork::default(), word();
         /// Extra host names and IP addresses for the API server certificates.
         extra_sans "extraSans": Vec<String> = Vec::new(), sans(), omit "Vec::is_empty";
+        /// Whether the nodes and pods of a private lab can resolve outside names and open outside connections, through
+        /// the host's resolver and proxy. They never reach the host's loopback. Needs `slirp4netns`.
+        egress "egress": bool = false, switch(), omit "std::ops::Not::not";
     }
 }
 

@@ -11,7 +11,7 @@ use crate::config::{
 };
 use crate::infra::lab::LabError;
 use crate::name::ClusterName;
-use crate::ops::referenced_files::{self, ReferencedFileError};
+use crate::ops::referenced_files::{self, ReferencedFileError, mounts};
 use crate::plan::Plan;
 use crate::plan::derive::{self, ReferencedFiles};
 
@@ -105,7 +105,14 @@ impl ClusterFile {
     ) -> Result<Self, ClusterFileError> {
         let text = config::text(bytes(path)?, path.as_str()).map_err(ClusterFileError::Wrong)?;
         let loaded = config::load_with(&text, path.as_str(), machine, overrides);
-        let loaded = loaded.map_err(ClusterFileError::Wrong)?;
+        let mut loaded = loaded.map_err(ClusterFileError::Wrong)?;
+        mounts::resolve(&mut loaded.spec.mounts, path);
+        if whole && let Err(problem) = mounts::check(&loaded.spec.mounts) {
+            let hint = mounts::HINT;
+            return Err(ClusterFileError::Wrong(
+                loaded.wrong("mounts", problem, hint),
+            ));
+        }
         let beside = match whole {
             true => referenced_files::read(&loaded.spec, path).map_err(|error| match error {
                 ReferencedFileError::Read { key, path, source } => {
@@ -119,6 +126,9 @@ impl ClusterFile {
         let choice = loaded.spec.hypervisor.driver;
         let mut failed = None;
         let driver = choice.resolve(&loaded.spec.connect(), || {
+            if let Some(decision) = loaded.spec.driver_for_mounts() {
+                return decision;
+            }
             auto(&loaded.spec.name).unwrap_or_else(|error| {
                 failed = Some(error);
                 DriverDecision {

@@ -1,5 +1,6 @@
 //! Compares two plans, and reports the differences with the keys and units of `cluster.yaml`.
 
+mod mounts;
 mod nodes;
 
 use std::collections::BTreeSet;
@@ -147,6 +148,7 @@ pub fn difference(now: &Plan, wanted: &Plan) -> Vec<Change> {
     }
     found.images(images, &wanted.images);
     found.registries(registries, &wanted.registries);
+    found.mounts(now, wanted);
     found.backup(backup.as_ref(), wanted.backup.as_ref());
     found.manifests(manifests, &wanted.manifests);
     found.budgets(budgets, &wanted.budgets);
@@ -198,6 +200,7 @@ impl Changes {
             pod_subnet,
             service_subnet,
             dns_domain: _,
+            egress,
             cni,
         } = now;
         let never = Reach::Never;
@@ -211,6 +214,7 @@ impl Changes {
         );
         self.compare("network.dnsDomain", &now.domain(), &wanted.domain(), never);
         self.compare("network.cni", cni, &wanted.cni, never);
+        self.compare("network.egress", egress, &wanted.egress, Reach::Up);
         if cidr == &wanted.cidr {
             self.compare("the network's gateway", gateway, &wanted.gateway, never);
         }

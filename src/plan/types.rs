@@ -8,6 +8,7 @@ use ipnet::Ipv4Net;
 use serde::{Deserialize, Serialize};
 
 use super::identifiers::{MacAddress, Uuid};
+use super::mounts::Mount;
 use crate::config::layout::{API_PORT, DNS_DOMAIN, ETCD_PORT};
 use crate::config::{BinaryCache, Registries};
 use crate::config::{
@@ -306,6 +307,9 @@ pub struct NetworkPlan {
     /// The DNS domain, if `cluster.yaml` sets one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub dns_domain: Option<String>,
+    /// Whether a lab's nodes and pods reach the network outside the lab.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub egress: bool,
 }
 
 impl NetworkPlan {
@@ -392,6 +396,12 @@ pub struct NodePlan {
     /// The taints of its Node, in addition to kubeadm's.
     #[serde(default)]
     pub taints: Vec<Taint>,
+    /// For a control-plane node, whether it runs ordinary pods and backs load balancers.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub schedulable: bool,
+    /// The directories of the host that it sees, sorted by their paths on the node.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub mounts: Vec<Mount>,
     /// The fingerprint of its kubeadm settings ([`Plan::settings`]). Empty in records that predate the field.
     #[serde(default)]
     pub settings: String,

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::node_metadata::{is_bound_to, is_controller_taint};
+use super::schedulable::{closed, transition};
 use super::status::taint_in_words;
 use super::{Kubernetes, KubernetesError, NodeStatus, failed};
 use crate::config::Taint;
@@ -145,7 +146,7 @@ impl LabelsAndTaints {
 impl NodeStatus {
     /// True if a Node has the planned labels and taints, and none that were dropped since the plan `before`.
     pub fn bears(&self, node: &NodePlan, before: Option<&NodePlan>) -> bool {
-        let before = before.map(by_file);
+        let (node, before) = transition(node, before);
         let label = |(key, value): (&String, _)| self.labels.get(key) == Some(value);
         let taint = |taint: &Taint| self.taints.contains(&written(taint));
         let left = before.as_ref().is_some_and(|before| {
@@ -157,8 +158,12 @@ impl NodeStatus {
         node.labels.iter().all(label) && node.taints.iter().all(taint) && !left
     }
 
-    /// Sets the planned labels and taints.
+    /// Sets the planned labels and taints, and kubeadm's on a control-plane node that is not schedulable.
     pub(crate) fn bear(&mut self, node: &NodePlan) {
+        let node = match node.role == NodeRole::ControlPlane && !node.schedulable {
+            true => &closed(node.clone()),
+            false => node,
+        };
         self.labels.clone_from(&node.labels);
         self.taints = node.taints.iter().map(written).collect();
     }
@@ -177,8 +182,8 @@ impl Kubernetes {
         let api: Api<Node> = Api::all(self.client());
         let known = api.get(node.name.as_str()).await;
         let known = known.map_err(failed("return a Node"))?;
-        let before = before.map(by_file);
-        let before = before.as_ref();
+        let (node, before) = transition(node, before);
+        let (node, before) = (&node, before.as_ref());
         let labels = before.into_iter().flat_map(|before| &before.labels);
         let mut labels: BTreeMap<_, _> = labels.map(|(key, _)| (key, None)).collect();
         labels.extend(node.labels.iter().map(|(key, value)| (key, Some(value))));

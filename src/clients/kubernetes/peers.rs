@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::labels::{UNBALANCED, by_file, taint_of};
 use super::node_metadata::{describes_machine, is_bound_to, is_controller_taint};
+use super::schedulable::closed;
 use super::status::taint_in_words;
 use super::{LabelsAndTaints, NodeStatus};
 use crate::plan::{CONTROL_PLANE, NodePlan};
@@ -21,7 +22,17 @@ pub(crate) struct Peers(Vec<LabelsAndTaints>);
 impl Peers {
     /// Adds a peer, without what its `plans` set: `cluster.yaml` decides that for each node.
     pub(crate) fn add(&mut self, mut peer: LabelsAndTaints, plans: &[&NodePlan]) {
-        let plans: Vec<_> = plans.iter().map(|plan| by_file(plan)).collect();
+        let mut plans: Vec<_> = plans.iter().map(|plan| by_file(plan)).collect();
+        // `schedulable` decides on kubeadm's taint and label, whether or not the peer has been changed yet. The first
+        // plan is the wanted one.
+        if let Some(at) = plans.iter().position(|plan| plan.schedulable) {
+            peer.removed_labels.clear();
+            match at {
+                0 => plans.push(closed(plans[at].clone())),
+                _ if peer.taints.contains(&default_taint()) => {}
+                _ => peer.taints.push(default_taint()),
+            }
+        }
         let is_planned = |key: &String| plans.iter().any(|plan| plan.labels.contains_key(key));
         peer.labels.retain(|key, _| !is_planned(key));
         peer.taints.retain(|words| {

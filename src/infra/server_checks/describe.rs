@@ -44,8 +44,13 @@ pub fn describe(
         Some(MachineAddress { address, login }.written(&ssh))
     });
     let control_plane: Vec<_> = written.by_ref().take(control_plane).collect();
+    let mut control_plane = json!({ "machines": control_plane });
     let workers = match written.collect::<Vec<_>>() {
-        none if none.is_empty() => json!({ "count": 0 }),
+        none if none.is_empty() => {
+            // Otherwise no node would accept a pod.
+            control_plane["schedulable"] = json!(true);
+            json!({ "count": 0 })
+        }
         some => json!({ "machines": some }),
     };
     let load_balancer = json!({ "on": "controlPlane", "address": endpoint });
@@ -53,7 +58,7 @@ pub fn describe(
         ("apiVersion", Some(json!("regent/v1"))),
         ("name", Some(json!("servers"))),
         ("ssh", (!ssh.is_empty()).then(|| json!(ssh))),
-        ("controlPlane", Some(json!({ "machines": control_plane }))),
+        ("controlPlane", Some(control_plane)),
         ("workers", Some(workers)),
         ("loadBalancer", Some(load_balancer)),
         ("network", Some(json!({ "cidr": cidr }))),

@@ -269,3 +269,29 @@ fn machines_get_a_file_that_leads_to_them_as_they_were_reached() {
     let apart = describe(&machines, 3, endpoint).unwrap_err().to_string();
     assert!(apart.ends_with("has 10.0.1.4/24 on eth0"), "{apart}");
 }
+
+/// Three tainted nodes and no workers could not run any pod.
+#[test]
+fn case_no_workers() {
+    let machines: Vec<_> = (1..=4).map(machine).collect();
+    let spec = |machines: &[Machine]| {
+        let text = describe(machines, 3, "10.0.0.10".parse().unwrap()).unwrap();
+        let loaded = crate::config::load(&text, "", &Default::default());
+        loaded.unwrap().spec
+    };
+    assert!(!spec(&machines).control_plane.schedulable);
+    let plan = crate::plan::derive::plan(
+        &spec(&machines[..3]),
+        crate::config::Driver::Lxc,
+        Default::default(),
+    );
+    let files = crate::plan::render::files(&plan, &[]).unwrap().into_iter();
+    let configs: Vec<_> = files
+        .filter(|(path, _)| path.as_str().contains("/kubeadm-"))
+        .collect();
+    assert_eq!(configs.len(), 3);
+    for (path, text) in configs {
+        let untainted = text.contains("taints: []") && !text.contains("NoSchedule");
+        assert!(untainted, "{path}: {text}");
+    }
+}

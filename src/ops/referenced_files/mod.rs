@@ -4,6 +4,7 @@
 mod etcd;
 mod images;
 mod manifests;
+pub(super) mod mounts;
 mod patches;
 
 use std::fmt;

@@ -13,7 +13,7 @@ use crate::plan::render;
 use crate::plan::render::network::ROUTES;
 use crate::plan::{
     BackupPlan, EtcdClient, ExistingEtcd, ImageArchive, NetworkPlan, NodePlan, NodeRole, PATCHES,
-    Plan, PlannedFile,
+    Plan, PlannedFile, mounts,
 };
 
 /// A role's name prefix, and its first offsets in the node network and the pod range.
@@ -146,6 +146,7 @@ pub fn plan(spec: &ClusterSpec, driver: Driver, beside: ReferencedFiles) -> Plan
         let own = std::mem::replace(&mut node.labels, labels.clone());
         node.labels.extend(own);
         node.taints.clone_from(taints);
+        node.mounts = mounts::of_node(&spec.mounts, node);
     }
     complete(&mut plan);
     plan
@@ -204,6 +205,7 @@ fn network(spec: &ClusterSpec, macs: &mut MacAddresses) -> NetworkPlan {
         service_subnet: spec.network.service_subnet.trunc(),
         dns_domain: spec.network.dns_domain.clone(),
         cni: spec.network.cni,
+        egress: spec.network.egress,
     }
 }
 
@@ -311,6 +313,8 @@ fn node(
         cpus,
         labels: machine.map(|machine| machine.labels).unwrap_or_default(),
         taints: Vec::new(),
+        schedulable: role == NodeRole::ControlPlane && spec.control_plane.schedulable,
+        mounts: Vec::new(),
         settings: String::new(),
         files: Vec::new(),
         name,

@@ -59,6 +59,10 @@ pub fn twin(plan: &Plan) -> Result<Plan, NoTwin> {
         identity::network(&twin.cluster, &mut macs);
     for node in &mut twin.nodes {
         (node.domain, node.uuid, node.mac) = identity::node(&twin.cluster, &node.name, &mut macs);
+        // A rehearsal must not change the user's files.
+        for mount in &mut node.mounts {
+            mount.read_only = true;
+        }
     }
     complete(&mut twin);
     Ok(twin)

@@ -43,6 +43,9 @@ impl Changes {
         };
         self.measures(&pairs, "memory", size, |node| node.memory.to_string());
         self.measures(&pairs, "cpus", size, |node| node.cpus.to_string());
+        self.measures(&pairs, "schedulable", Reach::Up, |node| {
+            node.schedulable.to_string()
+        });
         self.measures(&pairs, "labels", Reach::Up, |node| {
             let words = node
                 .labels
@@ -104,7 +107,9 @@ impl Changes {
                 cpus: _,
                 labels: _,
                 taints: _,
+                schedulable: _,
                 // Compared for the whole cluster.
+                mounts: _,
                 settings: _,
                 files: _,
             } = now;

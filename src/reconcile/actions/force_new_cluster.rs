@@ -130,6 +130,7 @@ pub async fn preview_restore(
 ) -> Result<Preview, ReconcileError> {
     if let Some(refusal) = refusal(site, backup).await {
         return Ok(Preview {
+            settings: Vec::new(),
             rounds: Vec::new(),
             refusals: vec![refusal],
         });

@@ -7,7 +7,7 @@ use serde::ser::{SerializeMap, SerializeSeq, Serializer};
 
 use crate::infra::site::Site;
 use crate::name::NodeName;
-use crate::plan::{NodePlan, Plan};
+use crate::plan::{NodePlan, Plan, difference};
 use crate::reconcile::actions::dispatch;
 use crate::reconcile::control_loop::{check_reachable, recorded};
 use crate::reconcile::observe::state::{ObservedState, ReconcileProgress};
@@ -15,6 +15,9 @@ use crate::reconcile::operations::{recreation, upgrade};
 use crate::reconcile::planner::{self, Refusal, next};
 use crate::reconcile::preflight::{self, Operation};
 use crate::reconcile::{Action, ReconcileError};
+
+/// The beginnings of the keys whose changes `up` applies without an [`Action`].
+const APPLIED_WITHOUT_ACTION: &[&str] = &["mounts", "network.egress"];
 
 /// The actions that [`up`](crate::reconcile::up()) would run, and its refusals.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -25,6 +28,9 @@ pub struct Preview {
     /// The refusals in the current state.
     #[serde(serialize_with = "words")]
     pub refusals: Vec<Refusal>,
+    /// The changes that no action stands for, each as `KEY: NOW → WANTED`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub settings: Vec<String>,
 }
 
 impl Preview {
@@ -55,7 +61,11 @@ impl Preview {
         let refusals = next(&without, Some(plan), &observed).refusals;
         let mut rounds = planner::foresee(&without, Some(plan), &mut observed);
         rounds.extend(planner::foresee(plan, Some(plan), &mut observed));
-        Self { rounds, refusals }
+        Self {
+            rounds,
+            refusals,
+            settings: Vec::new(),
+        }
     }
 
     /// The preview for a cluster whose nodes are all off, as after a reboot of the host. Further actions show only once
@@ -65,6 +75,7 @@ impl Preview {
         Self {
             rounds: vec![nodes.map(|node| Action::Start(node.name.clone())).collect()],
             refusals: Vec::new(),
+            settings: Vec::new(),
         }
     }
 
@@ -74,6 +85,7 @@ impl Preview {
             return Self {
                 rounds: Vec::new(),
                 refusals: vec![refusal],
+                settings: Vec::new(),
             };
         }
         let mut step = match recorded {
@@ -96,7 +108,11 @@ impl Preview {
             recreation::apply_wanted_settings(&mut step, &[node]);
             rounds.extend(planner::foresee(&step, Some(&step), &mut after));
         }
-        Self { rounds, refusals }
+        Self {
+            rounds,
+            refusals,
+            settings: Vec::new(),
+        }
     }
 }
 
@@ -120,6 +136,9 @@ pub async fn preview(
     if let Some(now) = &recorded {
         let obstacles = upgrade::obstacles_now(site, now, wanted, observed.run.removed_apis).await;
         preview.refusals.extend(obstacles);
+        let changes = difference(now, wanted).into_iter().map(|it| it.to_string());
+        let is_setting = |it: &String| APPLIED_WITHOUT_ACTION.iter().any(|key| it.starts_with(key));
+        preview.settings = changes.filter(is_setting).collect();
         crate::reconcile::actions::etcd_patch::announce(site, now, wanted).await;
     }
     let operation = Operation {
@@ -133,6 +152,9 @@ pub async fn preview(
 
 impl fmt::Display for Preview {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        for setting in &self.settings {
+            writeln!(f, "  ~  apply {setting}")?;
+        }
         for (number, round) in (1..).zip(&self.rounds) {
             for (at, action) in round.iter().enumerate() {
                 match at {
@@ -149,7 +171,7 @@ impl fmt::Display for Preview {
         for refusal in &self.refusals {
             writeln!(f, "  !  {refusal}")?;
         }
-        if self.rounds.is_empty() && self.refusals.is_empty() {
+        if self.rounds.is_empty() && self.settings.is_empty() && self.refusals.is_empty() {
             writeln!(f, "the cluster matches cluster.yaml; nothing to do")?;
         }
         Ok(())

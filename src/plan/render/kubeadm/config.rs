@@ -197,7 +197,8 @@ fn node_registration(plan: &Plan, node: &NodePlan) -> NodeRegistration {
         image_pull_policy: "IfNotPresent",
         ignore_preflight_errors: ignored_preflight_errors(plan.driver, node),
         kubelet_extra_args: kubelet_args(plan, node),
-        taints: (!node.taints.is_empty()).then(|| taints(node)),
+        // An empty list turns kubeadm's default off.
+        taints: (node.schedulable || !node.taints.is_empty()).then(|| taints(node)),
     }
 }
 
@@ -216,9 +217,9 @@ fn kubelet_args(plan: &Plan, node: &NodePlan) -> Vec<Arg> {
             .collect();
         flags.push(Arg::new("node-labels", labels.join(",")));
     }
-    if node.role == NodeRole::ControlPlane {
+    let taints: Vec<_> = taints(node).iter().map(Taint::to_string).collect();
+    if node.role == NodeRole::ControlPlane && !taints.is_empty() {
         // kubeadm taints the node only once its API server runs, and pods could be scheduled before that.
-        let taints: Vec<_> = taints(node).iter().map(Taint::to_string).collect();
         flags.push(Arg::new("register-with-taints", taints.join(",")));
     }
     if plan.may_be_somebodys() {
@@ -232,7 +233,8 @@ fn kubelet_args(plan: &Plan, node: &NodePlan) -> Vec<Arg> {
     flags
 }
 
-/// Returns the node's taints. Custom taints replace kubeadm's default, so this adds it back.
+/// Returns the node's taints. Custom taints replace kubeadm's default, so this adds it back unless the node is
+/// schedulable.
 fn taints(node: &NodePlan) -> Vec<Taint> {
     let own = Taint {
         key: CONTROL_PLANE.to_owned(),
@@ -241,7 +243,7 @@ fn taints(node: &NodePlan) -> Vec<Taint> {
     };
     let named = |taint: &Taint| taint.key == own.key && taint.effect == own.effect;
     let missing = node.role == NodeRole::ControlPlane && !node.taints.iter().any(named);
-    let own = missing.then_some(own);
+    let own = (missing && !node.schedulable).then_some(own);
     own.into_iter().chain(node.taints.iter().cloned()).collect()
 }
 
