@@ -2,7 +2,7 @@
 
 use super::{CommandError, Session};
 use crate::config::{Driver, Versions};
-use crate::event::Events;
+use crate::event::{Events, chain};
 use crate::store::image::{self, Lock, NodeImage, PatchImage, Selector};
 use crate::store::{Checked, Collected, Derivation, Finding, Registration, Store};
 
@@ -11,7 +11,21 @@ const INTERRUPTED: &str =
 
 /// Builds the node image of the session's cluster.
 pub(crate) fn build(session: &Session) -> Result<NodeImage, CommandError> {
-    session.image(&session.plan()?)
+    let image = session.image(&session.plan()?)?;
+    finish_building(session);
+    Ok(image)
+}
+
+/// Removes Go's caches at the end of a successful command. A failure is only a warning.
+pub(super) fn finish_building(session: &Session) {
+    let finished =
+        Store::open(&session.store).and_then(|store| store.finish_building(&session.events));
+    if let Err(error) = finished {
+        let cause = chain(&error);
+        session
+            .events
+            .warn(format!("cannot remove Go's build caches: {cause}"));
+    }
 }
 
 /// Rebuilds every part of the node image, and compares it with the stored copy.

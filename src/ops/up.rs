@@ -141,6 +141,7 @@ pub(crate) fn run(session: &Session, options: Options) -> Result<Outcome, Comman
         }
         None => error,
     })?;
+    ops::store::finish_building(session);
     Ok(Outcome::Applied {
         changed: outcome == reconcile::Outcome::Changed,
         on_servers,

@@ -169,6 +169,12 @@ impl Store {
         })
     }
 
+    /// Takes the exclusive lock, unless another process holds the store.
+    pub(super) fn hold_if_idle(&self) -> Result<Option<Locked>, StoreError> {
+        let path = self.lock_file("store");
+        Ok(try_held(&open_lock(&path)?, File::try_lock).map_err(at(&path))?)
+    }
+
     fn lock_file(&self, name: &str) -> Utf8PathBuf {
         self.root.join(".locks").join(name)
     }

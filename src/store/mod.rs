@@ -11,6 +11,7 @@
 //! STORE/.resolved/<hash>.lock      package versions that replace those of a built-in lock file
 //! ```
 
+mod build_caches;
 mod builder;
 mod collect;
 mod derivation;

@@ -47,4 +47,4 @@ pub use parts::{Parts, parts};
 #[expect(unused_imports, reason = "no command records pins yet")]
 pub(crate) use pins::Pins;
 pub use resolve::{ResolveError, resolve};
-pub(crate) use selection::{LOCKED_VARIABLE, Selector};
+pub(crate) use selection::{LOCKED_VARIABLE, Selector, is_on};

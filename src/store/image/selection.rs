@@ -21,8 +21,8 @@ use crate::store::{FetchError, RESOLVED, Sha256, StoreError, at};
 /// The variable that stands for `--locked`.
 pub(crate) const LOCKED_VARIABLE: &str = "REGENT_LOCKED";
 
-/// Whether a value of `REGENT_LOCKED` turns it on. Agrees with clap's `FalseyValueParser`.
-fn is_on(value: &str) -> bool {
+/// Whether the value of a variable such as `REGENT_LOCKED` turns it on. Agrees with clap's `FalseyValueParser`.
+pub(crate) fn is_on(value: &str) -> bool {
     let off = ["", "0", "f", "false", "n", "no", "off"];
     !off.iter().any(|word| value.eq_ignore_ascii_case(word))
 }
