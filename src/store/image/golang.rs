@@ -20,7 +20,7 @@ use crate::store::{
 const GO: Tool = Tool {
     program: "go",
     oldest_go: Some((1, 19)),
-    mend: "sudo ./setup",
+    mend: "apt-get install golang-go",
 };
 
 /// The pinned Go toolchain, so that the host's Go cannot affect the output.
@@ -187,6 +187,24 @@ pub(super) struct GoBinary {
     pub variables: BTreeMap<String, String>,
 }
 
+impl GoBinary {
+    /// Returns the flags of `go build`. `more_linker_flags` is empty or starts with a space.
+    pub(super) fn flags(&self, more_linker_flags: &str) -> [String; 6] {
+        let mut linker = format!("-s -w -buildid={more_linker_flags}");
+        for (name, value) in &self.variables {
+            linker.push_str(&format!(" -X {name}={value}"));
+        }
+        [
+            "-buildvcs=false".to_owned(),
+            "-trimpath".to_owned(),
+            COMPILER.to_owned(),
+            format!("-tags={}", self.tags.join(",")),
+            "-ldflags".to_owned(),
+            linker,
+        ]
+    }
+}
+
 impl Builder for GoBinary {
     fn encode(&self, encoding: &mut Encoding) {
         encoding.text("go-binary/3").text(&self.package);
@@ -205,24 +223,11 @@ impl Builder for GoBinary {
     }
 
     fn build(&self, build: &Build<'_>) -> Result<(), BuildError> {
-        let mut linker = "-s -w -buildid=".to_owned();
-        for (name, value) in &self.variables {
-            linker.push_str(&format!(" -X {name}={value}"));
-        }
         go(build, &self.toolchain)
             .directory(build.input(&self.modules))
-            .args([
-                "build",
-                "-buildvcs=false",
-                "-trimpath",
-                COMPILER,
-                &format!("-tags={}", self.tags.join(",")),
-                "-ldflags",
-                &linker,
-                "-o",
-                build.out.as_str(),
-                &self.package,
-            ])
+            .arg("build")
+            .args(self.flags(""))
+            .args(["-o", build.out.as_str(), &self.package])
             // The only state that builds share. With these flags it does not affect the output.
             .env("GOCACHE", build.cache.join("go-build"))
             .env("GOENV", "off")

@@ -47,6 +47,8 @@ pub enum Purpose {
     Boot,
     /// Tools that build a virtual machine's files and disk. No node runs them, but their versions affect the output.
     Tools,
+    /// The C compiler and libraries that runc is built with.
+    Compiler,
 }
 
 /// A Debian package.
@@ -313,6 +315,7 @@ mod tests {
             kernel: "linux-image-cloud-amd64".into(),
             boot: names(&[]),
             tools: names(&["b"]),
+            compiler: names(&[]),
             strip: names(&[]),
         };
         let mut lock = lock();

@@ -10,6 +10,7 @@
 //! ```
 
 mod boot;
+mod cgo;
 mod containerd;
 mod cpio;
 mod debian;

@@ -17,11 +17,15 @@ use crate::store::{Build, BuildError, Builder, Derivation, Encoding, FileError, 
 pub(super) struct NodeRoot {
     /// Debian.
     pub debian: Arc<Derivation>,
-    /// The name and derivation of each binary in `/usr/bin`.
+    /// The name and derivation of each binary. A name with a slash is a path below the root; the others are in
+    /// `/usr/bin`.
     pub binaries: Vec<(String, Arc<Derivation>)>,
     /// The other directories, links and masks.
     pub recipe: NodeRecipe,
 }
+
+/// The directory of CNI plugins, which `/opt/cni/bin` links to.
+pub(super) const CNI_PLUGINS: &str = "usr/lib/cni";
 
 /// The directory below `images/` whose files a node has.
 const FILES: &str = "node";
@@ -49,7 +53,10 @@ impl Builder for NodeRoot {
         link_tree(build.input(&self.debian), root)?;
         lay(root, &self.recipe, &embedded::directory(FILES))?;
         for (name, binary) in &self.binaries {
-            let path = make_room(root, &format!("usr/bin/{name}"))?;
+            let path = match name.contains('/') {
+                true => make_room(root, name)?,
+                false => make_room(root, &format!("usr/bin/{name}"))?,
+            };
             fs::hard_link(build.input(binary), &path).map_err(at(&path))?;
         }
         Ok(())

@@ -22,15 +22,52 @@ pub(super) struct OciImage {
     pub base: Option<Arc<Derivation>>,
     /// The files of the upper layer, mode 0755: path below the root, and where the content comes from.
     pub files: Vec<(String, Arc<Derivation>)>,
+    /// The output of [`CaBundle`], for a layer of its own that images share.
+    pub ca_bundle: Option<Arc<Derivation>>,
+    /// The default user, as `UID:GID`.
+    pub user: Option<String>,
+    /// Whether `files` get the capability `cap_net_bind_service`, which a user other than root needs for port 53.
+    pub binds_low_ports: bool,
 }
+
+/// A tree with only the CA bundle of a Debian root file system.
+#[derive(Debug)]
+pub(super) struct CaBundle(pub Arc<Derivation>);
+
+const CA_BUNDLE: &str = "etc/ssl/certs/ca-certificates.crt";
+
+impl Builder for CaBundle {
+    fn encode(&self, encoding: &mut Encoding) {
+        encoding.text("ca-bundle/1");
+    }
+
+    fn inputs(&self) -> Vec<Arc<Derivation>> {
+        vec![Arc::clone(&self.0)]
+    }
+
+    fn build(&self, build: &Build<'_>) -> Result<(), BuildError> {
+        let bundle = build.input(&self.0).join(CA_BUNDLE);
+        let install = build.command("install").args(["-D", "-m", "644"]);
+        install.args([bundle, build.out.join(CA_BUNDLE)]).run()
+    }
+}
+
+/// The PAX record for `cap_net_bind_service=+ep`: a `vfs_cap_data` of revision 2, with bit 10 permitted and effective.
+const NET_BIND_SERVICE: (&str, &[u8]) = (
+    "SCHILY.xattr.security.capability",
+    &[1, 0, 0, 2, 0, 4, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0],
+);
 
 impl Builder for OciImage {
     fn encode(&self, encoding: &mut Encoding) {
         encoding
-            .text("oci-image/1")
+            .text("oci-image/2")
             .text(&self.reference)
             .texts(&self.entrypoint);
         encoding.number(self.base.is_some().into());
+        encoding.number(self.ca_bundle.is_some().into());
+        encoding.text(self.user.as_deref().unwrap_or_default());
+        encoding.number(self.binds_low_ports.into());
         encoding.list(self.files.iter(), |encoding, (path, _)| {
             _ = encoding.text(path);
         });
@@ -39,6 +76,7 @@ impl Builder for OciImage {
     fn inputs(&self) -> Vec<Arc<Derivation>> {
         self.base
             .iter()
+            .chain(&self.ca_bundle)
             .chain(self.files.iter().map(|(_, file)| file))
             .cloned()
             .collect()
@@ -46,16 +84,19 @@ impl Builder for OciImage {
 
     fn build(&self, build: &Build<'_>) -> Result<(), BuildError> {
         let mut layers = Vec::new();
-        if let Some(base) = &self.base {
-            let tree = build.input(base);
-            layers.push(Blob::layer(&build.scratch.join("base"), |tar| {
+        for tree in self.ca_bundle.iter().chain(&self.base) {
+            let (file, tree) = (build.scratch.join(tree.name()), build.input(tree));
+            layers.push(Blob::layer(&file, |tar| {
                 append_tree(tar, tree.as_std_path())
             })?);
         }
         layers.push(Blob::layer(&build.scratch.join("files"), |tar| {
-            self.files
-                .iter()
-                .try_for_each(|(path, file)| append_binary(tar, path, &build.input(file)))
+            self.files.iter().try_for_each(|(path, file)| {
+                if self.binds_low_ports {
+                    tar.append_pax_extensions([NET_BIND_SERVICE])?;
+                }
+                append_binary(tar, path, &build.input(file))
+            })
         })?);
         self.archive(&build.out, &layers).map_err(at(&build.out))?;
         Ok(())
@@ -67,12 +108,15 @@ impl OciImage {
     fn archive(&self, out: &Utf8Path, layers: &[Blob]) -> io::Result<()> {
         let path = "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
         let digests: Vec<String> = layers.iter().map(Blob::digest).collect();
-        let config = json!({
+        let mut config = json!({
             "architecture": "amd64",
             "config": { "Entrypoint": self.entrypoint, "Env": [path] },
             "os": "linux",
             "rootfs": { "diff_ids": digests, "type": "layers" },
         });
+        if let Some(user) = &self.user {
+            config["config"]["User"] = json!(user);
+        }
         let config = config.to_string();
         let manifest = json!({
             "config": described("application/vnd.oci.image.config.v1+json", config.as_bytes()),
@@ -260,6 +304,9 @@ mod tests {
             entrypoint: vec!["/app".into()],
             base: None,
             files: vec![],
+            ca_bundle: None,
+            user: None,
+            binds_low_ports: false,
         };
         let layers = [
             Blob::layer(&directory.join("base"), |tar| append_tree(tar, &tree)).unwrap(),

@@ -3,14 +3,15 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use super::cgo::{self, CgoBinary};
 use super::containerd::ContainerdImages;
 use super::debian::{DebianRoot, Unpacked};
 use super::golang::{GoBinary, GoModules, GoToolchain};
 use super::lock::{Lock, LockedPackage, Purpose};
 use super::machine::MachineParts;
 use super::node_image::ImageError;
-use super::node_root::NodeRoot;
-use super::oci::OciImage;
+use super::node_root::{CNI_PLUGINS, NodeRoot};
+use super::oci::{CaBundle, OciImage};
 use super::recipe::{self, DebianRecipe, ImageRecipe, KubernetesRecipe};
 use crate::config::{Driver, KubernetesVersion, Versions};
 use crate::store::{Derivation, Download, StorePath};
@@ -81,12 +82,15 @@ pub fn parts(lock: &Lock, version: KubernetesVersion, driver: Driver) -> Result<
     let images: Vec<_> = kubernetes
         .images
         .iter()
-        .map(|recipe| image(recipe, &binary, &trees.base))
+        .map(|recipe| image(recipe, &binary, &trees))
         .collect::<Result<_, _>>()?;
     let on_node = kubernetes
         .node
         .iter()
         .map(|name| Ok((name.clone(), binary(name)?)));
+    let plugins = kubernetes.cni_plugins.iter();
+    let on_node =
+        on_node.chain(plugins.map(|name| Ok((format!("{CNI_PLUGINS}/{name}"), binary(name)?))));
     let node_root = NodeRoot {
         debian: Arc::clone(&trees.root),
         binaries: on_node.collect::<Result<_, ImageError>>()?,
@@ -148,7 +152,7 @@ pub(super) fn etcd_image(
         ..etcd.ok_or_else(|| unbuilt("etcd"))?
     };
     let trees = Trees::derive(lock, &recipe::debian()?)?;
-    image(&recipe, &binary, &trees.base)
+    image(&recipe, &binary, &trees)
 }
 
 /// The packages for a purpose, as downloads.
@@ -169,6 +173,7 @@ pub(super) fn packages(lock: &Lock, purpose: Purpose) -> Result<Vec<Arc<Derivati
 struct Trees {
     root: Arc<Derivation>,
     base: Arc<Derivation>,
+    ca_bundle: Arc<Derivation>,
 }
 
 impl Trees {
@@ -185,8 +190,10 @@ impl Trees {
             packages: packages(lock, Purpose::KubeProxy)?,
             strip: recipe.strip.clone(),
         };
+        let root = Derivation::build(&format!("debian-root-{}", lock.suite), root)?;
         Ok(Self {
-            root: Derivation::build(&format!("debian-root-{}", lock.suite), root)?,
+            ca_bundle: Derivation::build("ca-bundle", CaBundle(Arc::clone(&root)))?,
+            root,
             base: Derivation::build(&format!("nft-base-{}", lock.suite), base)?,
         })
     }
@@ -216,10 +223,15 @@ fn binaries(
                 tags: recipe.tags.iter().chain(more).cloned().collect(),
                 variables: recipe.variables.clone(),
             };
-            binaries.insert(
-                name.clone(),
-                Derivation::build(&format!("{name}-{}", recipe.version), binary)?,
-            );
+            let output = format!("{name}-{}", recipe.version);
+            let binary = match recipe.cgo {
+                true => {
+                    let compiler = cgo::compiler(lock)?;
+                    Derivation::build(&output, CgoBinary { binary, compiler })?
+                }
+                false => Derivation::build(&output, binary)?,
+            };
+            binaries.insert(name.clone(), binary);
         }
     }
     Ok(binaries)
@@ -228,7 +240,7 @@ fn binaries(
 fn image(
     recipe: &ImageRecipe,
     binary: &impl Fn(&str) -> Result<Arc<Derivation>, ImageError>,
-    base: &Arc<Derivation>,
+    trees: &Trees,
 ) -> Result<Arc<Derivation>, ImageError> {
     let files = recipe.binaries.iter().map(|name| {
         let path = if recipe.directory.is_empty() {
@@ -246,8 +258,14 @@ fn image(
             .entrypoint
             .clone()
             .unwrap_or_else(|| first.into_iter().collect()),
-        base: recipe.base.then(|| Arc::clone(base)),
+        base: recipe.base.then(|| Arc::clone(&trees.base)),
         files,
+        ca_bundle: recipe
+            .settings
+            .ca_bundle
+            .then(|| Arc::clone(&trees.ca_bundle)),
+        user: recipe.settings.user.clone(),
+        binds_low_ports: recipe.settings.binds_low_ports,
     };
     Ok(Derivation::build(&archive_name(&recipe.reference), image)?)
 }

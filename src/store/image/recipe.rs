@@ -29,6 +29,8 @@ pub(super) struct DebianRecipe {
     pub boot: Vec<String>,
     /// The tools that build a virtual machine's files and disk.
     pub tools: Vec<String>,
+    /// The C compiler and libraries for Go modules with `cgo`.
+    pub compiler: Vec<String>,
     /// The paths to remove. Any component may end with `*`.
     pub strip: Vec<String>,
 }
@@ -42,6 +44,8 @@ pub(super) struct KubernetesRecipe {
     pub modules: BTreeMap<String, ModuleRecipe>,
     /// The binaries that a node has in `/usr/bin`.
     pub node: Vec<String>,
+    /// The binaries that a node has in the directory of CNI plugins.
+    pub cni_plugins: Vec<String>,
     /// The container images that a node has, in the order of their import.
     pub images: Vec<ImageRecipe>,
 }
@@ -64,6 +68,9 @@ pub(super) struct ModuleRecipe {
     /// Go variables that the linker sets (`-X`).
     #[serde(default)]
     pub variables: BTreeMap<String, String>,
+    /// Whether its binaries contain C code.
+    #[serde(default)]
+    pub cgo: bool,
 }
 
 /// A container image.
@@ -82,6 +89,21 @@ pub(super) struct ImageRecipe {
     /// Whether the base layer has `nft` and its libraries.
     #[serde(default)]
     pub base: bool,
+    /// The user, CA bundle and file capability.
+    #[serde(default)]
+    pub settings: ImageSettings,
+}
+
+/// What upstream's image has in addition to its binaries.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "camelCase", default, deny_unknown_fields)]
+pub(super) struct ImageSettings {
+    /// The default user, as `UID:GID`. Without it, the image runs as root.
+    pub user: Option<String>,
+    /// Whether it has Debian's CA bundle.
+    pub ca_bundle: bool,
+    /// Whether its binaries have the file capability `cap_net_bind_service`.
+    pub binds_low_ports: bool,
 }
 
 /// `images/node.json` turns Debian into a node, together with the files in `images/node`. `images/machine.json` turns a
@@ -196,7 +218,8 @@ mod tests {
                 .images
                 .iter()
                 .flat_map(|image| &image.binaries)
-                .chain(&recipe.node);
+                .chain(&recipe.node)
+                .chain(&recipe.cni_plugins);
             for binary in used {
                 assert!(built.contains(&binary), "{binary} is used, but not built");
             }

@@ -111,6 +111,7 @@ fn resolve_at(mirror: &str, recipe: &DebianRecipe) -> Result<Vec<LockedPackage>,
         (Purpose::KubeProxy, apt.closure(recipe.kube_proxy.iter())?),
         (Purpose::Boot, boot),
         (Purpose::Tools, apt.closure(recipe.tools.iter())?),
+        (Purpose::Compiler, apt.closure(recipe.compiler.iter())?),
     ];
     let mut purposes = BTreeMap::<String, BTreeSet<Purpose>>::new();
     for (purpose, set) in sets {
