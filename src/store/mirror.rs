@@ -3,7 +3,10 @@
 use std::fs;
 use std::path::Path;
 
+use jiff::Timestamp;
+
 use super::error::FetchError;
+use super::snapshot::SnapshotArchive;
 
 /// The variable that lists mirrors: base URLs in order of preference, separated by spaces.
 const VARIABLE: &str = "REGENT_DEBIAN_MIRRORS";
@@ -14,18 +17,28 @@ const VARIABLE: &str = "REGENT_DEBIAN_MIRRORS";
 pub struct Mirrors(Vec<String>);
 
 impl Mirrors {
-    /// Reads `REGENT_DEBIAN_MIRRORS`, or else the main archive in the host's apt sources.
+    /// Reads `REGENT_DEBIAN_MIRRORS`, or else the main archive in the host's apt sources. A host without one, such as
+    /// Ubuntu, gets today's state of the snapshot archive.
     ///
     /// # Errors
-    /// When neither names a mirror.
+    /// When neither names a mirror, and the snapshot archive is switched off.
     pub fn of_this_machine() -> Result<Self, FetchError> {
         let named = std::env::var(VARIABLE).unwrap_or_default();
         let named: Vec<&str> = named.split_whitespace().collect();
         if named.is_empty() {
-            Self::from_sources(&apt_sources(), |list| fs::read_to_string(list).ok())
+            Self::from_sources(&apt_sources(), |list| fs::read_to_string(list).ok()).or_else(|_| {
+                Self::of_snapshot(SnapshotArchive::from_environment(), Timestamp::now())
+            })
         } else {
             Self::new(named)
         }
+    }
+
+    /// The archive as it was at the start of the day of `now`. That path of a snapshot archive is a complete mirror.
+    fn of_snapshot(archive: Option<SnapshotArchive>, now: Timestamp) -> Result<Self, FetchError> {
+        let day = now.strftime("%Y%m%dT000000Z");
+        let base = archive.map(|archive| format!("{}/archive/debian/{day}", archive.base()));
+        Self::new(base.as_deref())
     }
 
     /// Mirrors by base URL.
@@ -228,6 +241,17 @@ mod tests {
         Mirrors::from_sources(&[(name.to_owned(), text.to_owned())], list)
             .map(|mirrors| mirrors.0)
             .unwrap_or_default()
+    }
+
+    #[test]
+    fn a_host_without_a_debian_mirror_uses_the_snapshot_archive() {
+        let now = "2026-03-04T15:16:17Z".parse().unwrap();
+        let archive = SnapshotArchive::parse("http://snapshots.example/");
+        let mirrors = Mirrors::of_snapshot(archive, now).unwrap();
+        let expected = "http://snapshots.example/archive/debian/20260304T000000Z";
+        assert_eq!(Vec::from_iter(mirrors.bases()), [expected]);
+        let off = Mirrors::of_snapshot(None, now);
+        assert!(matches!(off, Err(FetchError::NoMirror)));
     }
 
     #[test]
