@@ -3,6 +3,8 @@
 # A root shell's PATH may have none of the toolchains that `setup` installs.
 export PATH := env("HOME", "/root") + "/.cargo/bin:/usr/local/go/bin:" + env("PATH")
 
+release_binary := env("CARGO_TARGET_DIR", "target") / "release/regent"
+
 [private]
 default:
     @just --list --unsorted
@@ -11,6 +13,27 @@ default:
 [private]
 build *TARGETS:
     cargo test --locked --no-run {{ TARGETS }}
+
+# Install an optimised regent with its completions and man pages (root, unless PREFIX is yours)
+install PREFIX="/usr/local": release
+    .packaging/install {{ quote(release_binary) }} {{ quote(PREFIX) }}
+
+# Remove what `install` installed; labs and the store stay
+uninstall PREFIX="/usr/local":
+    .packaging/uninstall {{ quote(PREFIX) }}
+
+# Build a .deb and a tarball in target/packages
+package: release
+    .packaging/package {{ quote(release_binary) }} target/packages
+
+# Install both packages in a clean Debian container, and run init, up and verify there (root)
+try-package: package
+    REGENT_SOURCE=build {{ quote(release_binary) }} -f examples/ha.yaml store build >/dev/null
+    vmtests/packages/try target/packages/regent_*.deb target/packages/regent-*.tar.gz
+
+[private]
+release:
+    cargo build --release --locked
 
 # Cluster up, failover proven, report written, cluster down (root)
 vmtest *SCENARIOS: (build "--test" "vmtests")

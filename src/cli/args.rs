@@ -9,7 +9,7 @@ use clap::{Args, Parser, Subcommand};
 
 use super::{
     adopt, backup, completions, doctor, down, etcd, exec, help, init, kubeconfig, kubectl, lock,
-    logs, node, plan, probe, rehearse, replace, report, restore, rollback, rotate, schema,
+    logs, man, node, plan, probe, rehearse, replace, report, restore, rollback, rotate, schema,
     snapshot, ssh, status, store, up, verify,
 };
 use crate::config::{KubernetesVersion, ValueError};
@@ -199,4 +199,5 @@ pub enum Command {
     Lock(lock::Lock),
     Schema(schema::Schema),
     Completions(completions::Completions),
+    Man(man::Man),
 }

@@ -87,7 +87,7 @@ fn check_host(context: &Context) -> Result<Outcome, Failure> {
         missing => Err(Failure::machine(format!(
             "this host does not meet {missing} of the requirements for a lab"
         ))
-        .hint("run `sudo ./setup` in regent's source directory to install them")),
+        .hint("run the commands above; in regent's source directory, `sudo ./setup` installs everything")),
     }
 }
 

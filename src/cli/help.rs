@@ -26,7 +26,10 @@ const GROUPS: [(&str, &[&str]); 6] = [
         &["replace", "rotate", "etcd", "backup", "restore", "snapshot"],
     ),
     ("Manage node images", &["store", "lock"]),
-    ("Set up your editor and shell", &["schema", "completions"]),
+    (
+        "Set up your editor and shell",
+        &["schema", "completions", "man"],
+    ),
 ];
 
 fn commands() -> clap::Command {

@@ -27,6 +27,7 @@ mod lab_service;
 mod lock;
 mod login;
 mod logs;
+mod man;
 mod node;
 mod overrides;
 mod plan;

@@ -101,8 +101,8 @@ impl From<UpError> for Failure {
         match error {
             UpError::NotAFile(_) => Self::usage(error).hint("`regent up` reads it twice for a new lab; save it to a file first"),
             UpError::Host { what, remedy, setup } => Self::machine(what).hint(remedy).hint(match setup {
-                HostSetup::Labs => "`./setup` installs everything that a lab needs",
-                HostSetup::VirtualMachines => "`REGENT_QEMU=1 ./setup` installs everything that VMs need",
+                HostSetup::Labs => "`regent doctor` lists everything that is missing; in regent's source directory, `sudo ./setup` installs it",
+                HostSetup::VirtualMachines => "in regent's source directory, `sudo REGENT_QEMU=1 ./setup` installs everything that VMs need",
                 HostSetup::StateDirectory => "run `regent doctor` to check this host",
             }),
             UpError::DuringUpgrade { error, previous } => Self::from(*error).hint(format!(

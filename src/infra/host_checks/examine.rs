@@ -294,7 +294,7 @@ fn virtual_machines(state: &Utf8Path) -> Finding {
         Ok(Guests::DoNot(why)) => fine(format!("`driver: auto` selects lxc: {why}")),
         Ok(Guests::Lacking(what)) => doubtful(
             format!("`driver: auto` selects lxc: {what}"),
-            "REGENT_QEMU=1 ./setup",
+            "apt-get install qemu-system-x86 qemu-utils libvirt-daemon-driver-qemu",
         ),
         Ok(Guests::Untried) => doubtful("KVM has not been tested yet", "sudo regent doctor"),
     };
