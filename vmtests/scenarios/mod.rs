@@ -17,6 +17,7 @@ pub mod load_balancers;
 pub mod login;
 pub mod matrix;
 pub mod migration;
+pub mod node_image;
 pub mod on_servers;
 pub mod operations;
 pub mod peer;
@@ -55,6 +56,8 @@ pub const ALL: &[Scenario] = suite![
     Shared(platform::case_pod_to_lb),
     Shared(platform::case_dns),
     Shared(platform::case_dns_outside),
+    Shared(node_image::case_userns),
+    Shared(node_image::case_own_images),
     Shared(recovery::damage_on_every_node_is_repaired),
     Shared(keys::service_account_key_rotation),
     Commands(failpoints::killed_at_every_step),
