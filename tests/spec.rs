@@ -263,8 +263,10 @@ fn the_schema_accepts_what_regent_accepts() {
         "apiVersion: regent/v1\nname: demo\nkubernetes: 1.36\nworkers: {labels: {spare: true}}\n";
     config::load(text, "cluster.yaml", &MACHINE).unwrap();
     let schema = &config::json_schema()["properties"];
-    let versions = schema["kubernetes"]["enum"].as_array().unwrap();
-    assert!(versions.contains(&json!(1.36)), "{versions:?}");
+    let versions = &schema["kubernetes"];
+    assert_eq!(versions["type"], json!(["string", "number"]));
+    let bound = |name: &str| versions[name].as_f64().unwrap();
+    assert!((bound("minimum")..bound("exclusiveMaximum")).contains(&1.36));
     let labels = &schema["workers"]["properties"]["labels"];
     let words = &labels["additionalProperties"]["type"];
     assert_eq!(words, &json!(["string", "number", "boolean"]));

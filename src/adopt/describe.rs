@@ -101,6 +101,9 @@ impl Cluster {
         kubeadm.extend((!flags.is_empty()).then(|| ("extraArgs".to_owned(), flags.into())));
         kubeadm.extend((!patches.is_empty()).then(|| ("patches".to_owned(), directory.into())));
         let version = self.text("/kubernetesVersion").unwrap_or_default();
+        if let Err(error) = version.parse::<crate::config::KubernetesVersion>() {
+            beyond.push(format!("Kubernetes: {}", error.in_full()));
+        }
         let sections = [
             ("apiVersion", Some(json!("regent/v1"))),
             ("name", Some(json!(name))),

@@ -87,7 +87,7 @@ pub(super) fn of<'a>(pods: &'a [Value], program: &str) -> impl Iterator<Item = &
     pods.iter().filter(is_its)
 }
 
-/// The default flags of kubeadm 1.34 to 1.37 (`app/phases/controlplane/manifests.go` and `app/phases/etcd/local.go`).
+/// The default flags of kubeadm 1.31 to 1.37 (`app/phases/controlplane/manifests.go` and `app/phases/etcd/local.go`).
 pub(super) fn kubeadms(program: &str) -> &'static [&'static str] {
     match program {
         "kube-apiserver" => &[

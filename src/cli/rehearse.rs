@@ -37,7 +37,7 @@ pub struct Rehearse {
     #[arg(conflicts_with = "faults", value_parser = NonEmptyStringValueParser::new())]
     command: Option<String>,
     /// Kubernetes version for `upgrade`; cluster.yaml is not changed
-    #[arg(long, value_name = "VERSION", required_if_eq("command", UPGRADE), value_parser = spelt::<KubernetesVersion>)]
+    #[arg(long, value_name = "VERSION", required_if_eq("command", UPGRADE), value_parser = pinned_version)]
     to: Option<KubernetesVersion>,
     /// Longest outage that the command may cause; with `0s` no request may fail
     #[arg(long, value_name = "DURATION", default_value = "2s", conflicts_with = "faults", value_parser = spelt::<Limit>)]
@@ -62,6 +62,18 @@ pub struct Rehearse {
 
     #[command(flatten, next_help_heading = "Fault instead of a command")]
     fault: Option<FaultArgs>,
+}
+
+/// Parses a version as `cluster.yaml` does: a minor version stands for the patch release that the lock file pins.
+fn pinned_version(text: &str) -> Result<KubernetesVersion, String> {
+    let version = spelt::<KubernetesVersion>(text)?;
+    if !KubernetesVersion::is_minor_version(text) {
+        return Ok(version);
+    }
+    let pinned = crate::ops::patch_release::pinned(version, ".".into());
+    Ok(pinned
+        .map_err(|error| crate::event::chain(&error))?
+        .unwrap_or(version))
 }
 
 impl Rehearse {

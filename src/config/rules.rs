@@ -6,7 +6,7 @@ use super::reader::Positions;
 use super::suggest::list;
 use super::{
     BalancerNodes, ClusterSpec, Connect, ControlPlaneSpec, DriverChoice, Endpoint, Machine, Memory,
-    capacity, existing_machines, external_etcd, flags, mounts, ranges,
+    capacity, existing_machines, external_etcd, flags, mounts, ranges, version,
 };
 
 const COUNT: &str = "controlPlane.count";
@@ -14,6 +14,7 @@ const COUNT: &str = "controlPlane.count";
 /// Checks every rule that involves several values. Skips values that were already reported as invalid.
 pub(super) fn check(spec: &ClusterSpec, at: &Positions, machine: &Machine) -> Vec<Mark> {
     let mut marks = Vec::new();
+    marks.extend(version::check(spec.kubernetes, at));
     marks.extend(quorum(spec, at));
     marks.extend(joining(spec, at));
     marks.extend(endpoint(spec, at));

@@ -45,7 +45,8 @@ section! {
             word().required("begin the file with `apiVersion: regent/v1`");
         /// The name of the cluster and its lab: at most 20 lower-case letters, digits and `-`.
         name "name": ClusterName = name, cluster_name().required("name the cluster, such as `name: demo`");
-        /// The Kubernetes version of every node.
+        /// The Kubernetes version of every node: any patch release of 1.31 or later. A minor version stands for the
+        /// patch release that `regent.lock` pins, or else a built-in one.
         kubernetes "kubernetes": KubernetesVersion = KubernetesVersion::default(), word();
         /// How `regent up` upgrades a running cluster.
         upgrade "upgrade": UpgradeSpec = UpgradeSpec::defaults(), nested();

@@ -1,6 +1,6 @@
-//! The Kubernetes versions that regent builds.
+//! Kubernetes versions: the supported range, the built-in releases, and how `cluster.yaml` spells them.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fmt;
 use std::str::FromStr;
 use std::sync::LazyLock;
@@ -9,11 +9,18 @@ use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::{Value, json};
 
-use super::diagnostic::ValueError;
+use super::diagnostic::{Mark, ValueError};
+use super::reader::Positions;
 use super::rule::Spelling;
-use super::suggest::list;
 
-/// `images/versions.json`: every version of Kubernetes that regent builds.
+/// The oldest minor version whose kubeadm reads regent's configuration, `kubeadm.k8s.io/v1beta4`.
+const OLDEST_MINOR: u16 = 31;
+
+/// The patch release that a minor version stands for if `images/versions.json` lists none. Changing an entry changes the
+/// meaning of users' files.
+const DEFAULT_PATCHES: [(u16, u16); 3] = [(31, 14), (32, 13), (33, 13)];
+
+/// `images/versions.json`: the releases of Kubernetes that need no pins in the lock file.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Versions {
@@ -58,7 +65,7 @@ impl fmt::Display for Versions {
     }
 }
 
-/// A Kubernetes version that regent can build: `1.35.4`.
+/// A Kubernetes release: `1.35.4`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct KubernetesVersion {
     /// `1`
@@ -83,30 +90,109 @@ impl fmt::Display for KubernetesVersion {
 
 impl FromStr for KubernetesVersion {
     type Err = ValueError;
-    /// Accepts a full version, or a minor version for its newest supported patch. The `v` is optional.
+    /// Accepts a release, or a minor version for its built-in patch release. The `v` is optional.
     fn from_str(text: &str) -> Result<Self, ValueError> {
         let wished = text.strip_prefix('v').unwrap_or(text);
-        let mut newest_first = Versions::known().built.keys().rev();
-        let found = newest_first.find(|version| version.spellings().any(|word| word == wished));
-        if let Some(version) = found {
-            return Ok(*version);
-        }
-        let numbers: Vec<_> = wished.split('.').map(str::parse::<u16>).collect();
-        let message = match matches!(numbers.len(), 2 | 3) && numbers.iter().all(Result::is_ok) {
-            true => format!("version {wished} is not supported"),
-            false => format!("`{text}` is not a version"),
+        let (release, suffix) = wished.split_at(wished.find(['-', '+']).unwrap_or(wished.len()));
+        // No sign and no leading zero.
+        let number = |part: &str| part.parse::<u16>().ok().filter(|it| it.to_string() == part);
+        let numbers: Option<Vec<u16>> = release.split('.').map(number).collect();
+        let supported = format!("regent supports any patch release of {}", Self::range());
+        let version = match numbers.as_deref() {
+            Some(&[major, minor]) => Self {
+                major,
+                ..Self::of_minor(minor)
+            },
+            Some(&[major, minor, patch]) => Self {
+                major,
+                minor,
+                patch,
+            },
+            _ => {
+                let default = Self::default();
+                let minor = default.minor_version();
+                let hint = format!(
+                    "write a release such as `{default}`, or a minor version such as `\"{minor}\"`"
+                );
+                return Err(ValueError::new(format!("`{text}` is not a version")).hint(hint));
+            }
         };
-        let supported: Vec<_> = Versions::known()
-            .built
-            .keys()
-            .map(Self::to_string)
-            .collect();
-        let versions = list(supported.iter().map(String::as_str), "and");
-        Err(ValueError::new(message).hint(format!("regent builds {versions}")))
+        if !version.is_supported() {
+            let hint = match wished {
+                // A tool that rewrites YAML drops the zero of an unquoted number.
+                "1.3" | "1.4" | "1.5" => {
+                    format!("{supported}; if this was {wished}0, put it in quotes")
+                }
+                _ => supported,
+            };
+            return Err(ValueError::new(format!("version {wished} is not supported")).hint(hint));
+        }
+        if !suffix.is_empty() {
+            let message = format!(
+                "`{text}` is a pre-release or a vendor's build, which regent cannot install"
+            );
+            return Err(
+                ValueError::new(message).hint(format!("write a release, such as `{release}`"))
+            );
+        }
+        Ok(version)
     }
 }
 
+/// Warns of a minor version that is newer than any that this regent was tested with.
+pub(super) fn check(version: KubernetesVersion, at: &Positions) -> Option<Mark> {
+    let span = at
+        .of("kubernetes")
+        .filter(|_| version.minor > KubernetesVersion::newest_minor())?;
+    let (minor, range) = (version.minor_version(), KubernetesVersion::range());
+    let warning = ValueError::new(format!(
+        "Kubernetes {minor} is newer than this regent, which supports {range}"
+    ));
+    let hint = "regent tries it with the settings of the newest version that it knows; update regent if that fails";
+    Some(warning.hint(hint).at(span).warning())
+}
+
 impl KubernetesVersion {
+    /// The release that a minor version stands for unless the lock file pins another.
+    pub(crate) fn of_minor(minor: u16) -> Self {
+        let mut built = Versions::known().built.keys();
+        let built = built.rfind(|version| version.minor == minor);
+        let listed = DEFAULT_PATCHES.iter().find(|(listed, _)| *listed == minor);
+        let patch = listed
+            .map(|(_, patch)| *patch)
+            .or(built.map(|version| version.patch));
+        Self {
+            major: 1,
+            minor,
+            patch: patch.unwrap_or(0),
+        }
+    }
+
+    /// Whether regent runs this version, or tries to because it is newer than regent.
+    pub(crate) fn is_supported(self) -> bool {
+        self.major == 1 && (OLDEST_MINOR..100).contains(&self.minor)
+    }
+
+    /// The supported minor versions, for messages: `1.31 to 1.37`.
+    pub(crate) fn range() -> String {
+        format!("1.{OLDEST_MINOR} to 1.{}", Self::newest_minor())
+    }
+
+    fn newest_minor() -> u16 {
+        let newest = Versions::known().built.keys().next_back();
+        newest.map_or(OLDEST_MINOR, |version| version.minor)
+    }
+
+    /// The version without its patch: `1.35`.
+    pub(crate) fn minor_version(self) -> String {
+        format!("{}.{}", self.major, self.minor)
+    }
+
+    /// Whether a valid spelling, such as `v1.35`, leaves the patch release open.
+    pub(crate) fn is_minor_version(spelling: &str) -> bool {
+        spelling.split('.').count() == 2
+    }
+
     /// Whether a cluster can upgrade from this version to `next`: a later patch, or the next minor version. Skipping
     /// and downgrading are not supported (<https://kubernetes.io/releases/version-skew-policy/>).
     pub fn leads_to(self, next: Self) -> bool {
@@ -135,11 +221,6 @@ impl KubernetesVersion {
     pub fn tag(&self) -> String {
         format!("v{self}")
     }
-
-    /// Returns the accepted spellings: `1.35.4`, and `1.35` for the newest patch.
-    fn spellings(&self) -> impl Iterator<Item = String> {
-        [self.to_string(), format!("{}.{}", self.major, self.minor)].into_iter()
-    }
 }
 
 impl Serialize for KubernetesVersion {
@@ -149,7 +230,7 @@ impl Serialize for KubernetesVersion {
 }
 
 impl<'de> Deserialize<'de> for KubernetesVersion {
-    /// Accepts any version: a cluster may run one that a later regent no longer builds.
+    /// Accepts any version: a cluster may run one that a later regent no longer supports.
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let text = String::deserialize(deserializer)?;
         Self::any(&text).ok_or_else(|| D::Error::custom(format_args!("`{text}` is not a version")))
@@ -158,14 +239,15 @@ impl<'de> Deserialize<'de> for KubernetesVersion {
 
 impl Spelling for KubernetesVersion {
     fn schema() -> Value {
-        let built = Versions::known().built.keys();
-        let versions: BTreeSet<_> = built.flat_map(Self::spellings).collect();
+        let default = Self::default();
         // YAML reads an unquoted `1.35` as a number.
-        let numbers = versions.iter().filter_map(|word| word.parse::<f64>().ok());
-        let numbers = numbers.map(Value::from);
-        let words = versions.iter().map(|word| Value::from(word.as_str()));
-        let all: Vec<_> = words.chain(numbers).collect();
-        json!({"type": ["string", "number"], "enum": all})
+        json!({
+            "type": ["string", "number"],
+            "pattern": "^v?1\\.(3[1-9]|[4-9][0-9])(\\.(0|[1-9][0-9]*))?$",
+            "minimum": 1.31,
+            "exclusiveMaximum": 2,
+            "examples": [default.minor_version(), default.to_string()],
+        })
     }
 }
 
@@ -199,6 +281,45 @@ mod tests {
         assert_eq!(Versions::known().to_string(), text);
     }
 
+    fn loaded(version: &str) -> Result<(String, String), String> {
+        let text = format!("apiVersion: regent/v1\nname: demo\nkubernetes: {version}\n");
+        match crate::config::load(&text, "cluster.yaml", &Default::default()) {
+            Ok(file) => Ok((file.spec.kubernetes.to_string(), file.warnings.to_string())),
+            Err(errors) => Err(errors.to_string()),
+        }
+    }
+
+    #[test]
+    fn any_patch_is_accepted_and_a_minor_version_keeps_its_meaning() {
+        for (written, meant) in [
+            ("1.31.0", "1.31.0"),
+            ("v1.33.4", "1.33.4"),
+            ("'1.37.25'", "1.37.25"),
+            ("1.31", "1.31.14"),
+            ("1.34", "1.34.4"),
+            ("\"1.36\"", "1.36.3"),
+            ("v1.37", "1.37.2"),
+        ] {
+            assert_eq!(loaded(written), Ok((meant.to_owned(), String::new())));
+        }
+    }
+
+    #[test]
+    fn a_trailing_zero_is_not_lost() {
+        let (version, warning) = loaded("1.90").unwrap();
+        assert_eq!(version, "1.90.0");
+        assert!(
+            warning.contains("Kubernetes 1.90 is newer than this regent"),
+            "{warning}"
+        );
+        let refused = loaded("1.30").unwrap_err();
+        assert!(
+            refused.contains("version 1.30 is not") && refused.contains("of 1.31 to 1."),
+            "{refused}"
+        );
+        assert!(loaded("1.4").unwrap_err().contains("if this was 1.40"));
+    }
+
     #[test]
     fn case_words() {
         for good in ["1.35.4", "v1.35.4", "1.35", "v1.35"] {
@@ -207,12 +328,19 @@ mod tests {
         }
         for (bad, said) in [
             ("", "`` is not a version"),
-            ("1.36.0", "version 1.36.0 is not supported"),
-            ("v1.33", "version 1.33 is not supported"),
+            ("1.30.9", "version 1.30.9 is not supported"),
+            ("v1.30", "version 1.30 is not supported"),
+            ("2.35.4", "version 2.35.4 is not supported"),
+            ("1.35.", "`1.35.` is not a version"),
+            ("1.35.4.1", "`1.35.4.1` is not a version"),
+            ("1.35.99999", "`1.35.99999` is not a version"),
             ("1", "`1` is not a version"),
             ("latest", "`latest` is not a version"),
-            ("1.35.4-rc.1", "`1.35.4-rc.1` is not a version"),
-            ("01.35.4", "version 01.35.4 is not supported"),
+            (
+                "1.35.4-rc.1",
+                "`1.35.4-rc.1` is a pre-release or a vendor's build, which regent cannot install",
+            ),
+            ("01.35.4", "`01.35.4` is not a version"),
             ("vv1.35.4", "`vv1.35.4` is not a version"),
         ] {
             let error = bad.parse::<KubernetesVersion>().unwrap_err();

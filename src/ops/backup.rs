@@ -3,7 +3,7 @@
 use camino::Utf8PathBuf;
 
 use super::{CommandError, LockMode, Session};
-use crate::config::{KubernetesVersion, Versions};
+use crate::config::KubernetesVersion;
 use crate::file;
 use crate::name::NodeName;
 use crate::reconcile::{self, Backup};
@@ -73,7 +73,7 @@ pub(crate) fn run(session: &Session, out: Option<Utf8PathBuf>) -> Result<Saved, 
 /// The version that a backup is labelled with, if this regent can build it.
 pub(crate) fn buildable(label: &str) -> Result<KubernetesVersion, Unbuildable> {
     match KubernetesVersion::any(label) {
-        Some(version) if Versions::known().built.contains_key(&version) => Ok(version),
+        Some(version) if version.is_supported() => Ok(version),
         Some(version) => Err(Unbuildable::NoRecipe(version)),
         None => Err(Unbuildable::NoVersion),
     }

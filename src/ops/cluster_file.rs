@@ -7,13 +7,14 @@ use camino::{Utf8Path, Utf8PathBuf};
 
 use crate::config::yaml::{self, Value};
 use crate::config::{
-    self, Consent, Diagnostics, Driver, DriverChoice, DriverDecision, Machine, Overrides,
+    self, Consent, Diagnostics, Driver, DriverChoice, DriverDecision, KubernetesVersion, Machine,
+    Overrides,
 };
 use crate::infra::lab::LabError;
 use crate::name::ClusterName;
 use crate::ops::referenced_files::{self, ReferencedFileError, mounts};
-use crate::plan::Plan;
 use crate::plan::derive::{self, ReferencedFiles};
+use crate::plan::{KUBERNETES, Plan};
 
 /// The hint for an unreadable referenced path.
 const NAMED: &str = "paths are relative to this file; nothing was built or changed";
@@ -31,6 +32,8 @@ pub struct ClusterFile {
     pub driver: DriverDecision,
     /// Warnings about the file.
     pub warnings: Diagnostics,
+    /// Whether the file leaves the Kubernetes patch release open. The plan then has the built-in one.
+    pub patch_is_open: bool,
 }
 
 /// An error in reading or validating `cluster.yaml`.
@@ -151,7 +154,11 @@ impl ClusterFile {
         for key in keys.chain(registries.flat_map(config::RegistrySpec::files_mut)) {
             *key = crate::file::key_path(&path.with_file_name(""), key);
         }
+        let written = top_level_values(&text, KUBERNETES);
+        let version = overrides.get(KUBERNETES).or(written.first());
         Ok(Self {
+            patch_is_open: version
+                .is_none_or(|it| it.is_empty() || KubernetesVersion::is_minor_version(it)),
             changes: loaded.spec.changes,
             choice,
             plan,

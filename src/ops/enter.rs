@@ -9,7 +9,7 @@ use crate::event::Events;
 use crate::infra::lab::{Lab, LabPaths, LockFile, Record};
 use crate::plan::Plan;
 use crate::reconcile;
-use crate::store::image::{self, ImageError, NodeImage};
+use crate::store::image::{self, Components, ImageError, NodeImage};
 
 /// The image that the lab's nodes already boot, if this regent and lock file would build a different one.
 ///
@@ -57,7 +57,11 @@ fn other_image(
     let Some(image) = record.image.take() else {
         return Ok(None);
     };
-    let wanted = image::names(store, plan.kubernetes, plan.driver)?;
+    let wanted = match image::names(store, plan.kubernetes, plan.driver) {
+        // Without the lock file that pins this release, the nodes' image is the only one that is known.
+        Err(ImageError::Version { .. }) => image.parts.clone(),
+        names => names?,
+    };
     let parts = differing(&image.parts, &wanted);
     let other = !parts.is_empty() || image.root.parent() != Some(store);
     Ok(other.then_some((record, image, parts)))
@@ -113,6 +117,10 @@ pub fn enter(
     events: &Events,
 ) -> Result<Lab, OpsError> {
     check_flags(image, plan, plan.kubernetes)?;
+    // A kept image may have outlived the lock file that pinned its components.
+    if let Some(kubeadm) = image.binary("kubeadm") {
+        Components::learn_from_kubeadm(plan.kubernetes, kubeadm)?;
+    }
     // During an upgrade, nodes get the new flags while they still run the old version.
     let before = image_before_upgrade(paths, store, plan, events)?;
     if let Some((version, image)) = &before {

@@ -23,6 +23,7 @@ pub(crate) mod lock_file;
 pub(crate) mod node;
 mod nodes;
 mod open;
+pub(crate) mod patch_release;
 pub(crate) mod plan;
 pub(crate) mod probe;
 pub(crate) mod programs;

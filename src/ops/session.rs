@@ -97,8 +97,9 @@ impl Session<'_> {
         )?)
     }
 
-    /// Replaces the file's plan by its twin's if the command works on the twin.
+    /// Chooses the file's patch release, and replaces its plan by its twin's if the command works on the twin.
     pub(crate) fn selected(&self, mut file: ClusterFile) -> Result<ClusterFile, CommandError> {
+        self.choose_patch(&mut file)?;
         if self.twin {
             file.plan = derive::twin(&file.plan)?;
         }

@@ -118,6 +118,25 @@ fn a_cluster_is_described_by_a_file_that_regent_takes() {
     );
 }
 
+/// Plain `kubeadm init` installs the newest patch release, which regent need not know.
+#[test]
+fn case_patch() {
+    let through: Destination = "admin@192.0.2.11".parse().unwrap();
+    let described = |version: &str| {
+        let mut cluster = cluster();
+        cluster.configuration["kubernetesVersion"] = json!(version);
+        for node in &mut cluster.nodes {
+            node["status"]["nodeInfo"]["kubeletVersion"] = json!(version);
+        }
+        cluster.file(&through)
+    };
+    for version in ["v1.37.3", "v1.34.0", "v1.31.4"] {
+        assert_eq!(read(&described(version).unwrap()).kubernetes.tag(), version);
+    }
+    let refused = format!("{:?}", described("v1.30.9").unwrap_err());
+    assert!(refused.contains("of 1.31 to"), "{refused}");
+}
+
 /// Text from the cluster cannot add keys to the file.
 #[test]
 fn a_name_of_several_lines_stays_in_its_comment() {

@@ -2,7 +2,7 @@
 
 use camino::Utf8Path;
 
-use crate::config::{KubernetesVersion, Versions};
+use crate::config::KubernetesVersion;
 use crate::infra::node::quoted;
 use crate::ops::backup::{Unbuildable, buildable};
 use crate::plan::Plan;
@@ -70,7 +70,8 @@ impl RestoreSteps<'_> {
 pub(super) fn unbuildable_hint(reason: Unbuildable) -> String {
     match reason {
         Unbuildable::NoRecipe(version) => format!(
-            "restoring it needs a regent that builds Kubernetes {version}: in a checkout of regent, `regent lock --update --kubernetes {version}` adds it"
+            "regent supports Kubernetes {}, not {version}: decrypt the backup with age, and restore etcd.db with `etcdutl snapshot restore`",
+            KubernetesVersion::range()
         ),
         Unbuildable::NoVersion => {
             "the backup names no Kubernetes version: decrypt it with age, and restore etcd.db with `etcdutl snapshot restore`".to_owned()
@@ -80,11 +81,7 @@ pub(super) fn unbuildable_hint(reason: Unbuildable) -> String {
 
 /// The versions that lead from `from` to `to`, one minor version at a time. Empty if `to` is not later.
 fn upgrades(from: KubernetesVersion, to: KubernetesVersion) -> Vec<KubernetesVersion> {
-    let newest = |minor| {
-        let mut built = Versions::known().built.keys().copied();
-        built.rfind(|version| version.minor == minor)
-    };
-    let between = (from.minor.saturating_add(1)..to.minor).filter_map(newest);
+    let between = (from.minor.saturating_add(1)..to.minor).map(KubernetesVersion::of_minor);
     between.chain((from < to).then_some(to)).collect()
 }
 
@@ -130,8 +127,11 @@ mod tests {
         assert_eq!(newer.len(), 2, "{newer:?}");
         assert_eq!(newer[0], "1. set `kubernetes: 1.36.3` in cluster.yaml");
 
+        let patch = hints("v1.35.99", &plan, false);
+        assert_eq!(patch[0], "1. set `kubernetes: 1.35.99` in cluster.yaml");
+
         // Removing the cluster would not help.
-        for version in ["v1.35.99", ""] {
+        for version in ["v1.30.9", ""] {
             let hints = hints(version, &plan, true).join("\n");
             assert!(!hints.contains("regent down"), "{hints}");
         }

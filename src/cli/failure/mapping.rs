@@ -195,6 +195,7 @@ impl From<ImageError> for Failure {
         match error {
             ImageError::Store(error) => error.into(),
             ImageError::LockFile(error) => error.into(),
+            ImageError::Pin(error) => (*error).into(),
             ImageError::Version { .. } | ImageError::Lock { .. } => Self::usage(error),
             _ => Self::operation(error),
         }
@@ -256,7 +257,7 @@ impl From<ResolveError> for Failure {
 impl From<NewVersionError> for Failure {
     fn from(error: NewVersionError) -> Self {
         match error {
-            NewVersionError::NoCheckout => Self::usage(error),
+            NewVersionError::NoCheckout | NewVersionError::Unpublished { .. } => Self::usage(error),
             _ => Self::operation(error),
         }
     }

@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 use crate::clients::kubernetes::{
     Kubernetes, KubernetesError, NodeStatus, PodStatus, Rollout, patiently,
 };
+use crate::config::KubernetesVersion;
 use crate::infra::provider::Capabilities;
 use crate::plan::{CONTROL_PLANE, Plan};
 use crate::reconcile::ReconcileError;
@@ -47,8 +48,7 @@ pub(in crate::reconcile) async fn ensure(
             kubernetes.patch_deployment(COREDNS, patch).await?;
         }
     }
-    let nearest = json!({ "spec": { "trafficDistribution": TRAFFIC_DISTRIBUTION } });
-    kubernetes.patch_service(SERVICE, nearest).await?;
+    prefer_own_node(plan, kubernetes, &nodes).await?;
     let corefile = match Capabilities::of(plan).outside_network {
         true => None,
         false => {
@@ -62,6 +62,29 @@ pub(in crate::reconcile) async fn ensure(
         kubernetes.patch_config(COREDNS, patch).await?;
     }
     assign_pod_cidrs(plan, kubernetes, &nodes).await
+}
+
+/// Sets [`TRAFFIC_DISTRIBUTION`] on the DNS Service, once every API server accepts it.
+async fn prefer_own_node(
+    plan: &Plan,
+    kubernetes: &Kubernetes,
+    nodes: &[NodeStatus],
+) -> Result<(), KubernetesError> {
+    let serves_api =
+        |node: &&NodeStatus| plan.control_plane().any(|it| it.name.as_str() == node.name);
+    let running = nodes
+        .iter()
+        .filter(serves_api)
+        .filter_map(|node| KubernetesVersion::any(&node.kubelet));
+    if running
+        .chain([plan.kubernetes])
+        .any(|version| version.minor < 34)
+    {
+        return Ok(());
+    }
+    let nearest = json!({ "spec": { "trafficDistribution": TRAFFIC_DISTRIBUTION } });
+    kubernetes.patch_service(SERVICE, nearest).await?;
+    Ok(())
 }
 
 /// Evicts one CoreDNS pod if all of several are on the same node. A scale-down ignores spread constraints.
@@ -97,7 +120,7 @@ pub(in crate::reconcile) fn outdated(
     addons: &BTreeMap<String, String>,
 ) -> BTreeMap<String, String> {
     let outdated = addons.iter().filter_map(|(addon, image)| {
-        let planned = planned_image(plan, image).filter(|planned| planned != image)?;
+        let planned = planned_image(plan.kubernetes, image).filter(|planned| planned != image)?;
         Some((addon.clone(), planned))
     });
     outdated.collect()
@@ -108,14 +131,20 @@ pub(in crate::reconcile) fn foreign<'a>(
     plan: &Plan,
     addons: &'a BTreeMap<String, String>,
 ) -> Vec<&'a String> {
-    let is_foreign = |image: &&String| planned_image(plan, image).is_none();
+    // Only the tags depend on the version, and the planned version may not be pinned yet.
+    let versions = [plan.kubernetes, KubernetesVersion::default()];
+    let is_foreign = |image: &&String| {
+        versions
+            .iter()
+            .all(|it| planned_image(*it, image).is_none())
+    };
     addons.values().filter(is_foreign).collect()
 }
 
-/// The planned version's image that differs from this one at most in its tag.
-fn planned_image(plan: &Plan, image: &str) -> Option<String> {
+/// A version's image that differs from this one at most in its tag.
+fn planned_image(version: KubernetesVersion, image: &str) -> Option<String> {
     let without_tag = |image: &str| image.rsplit_once(':').map(|(name, _)| name.to_owned());
-    let mut references = image::references(plan.kubernetes).ok()?.into_iter();
+    let mut references = image::references(version).ok()?.into_iter();
     references.find(|planned| without_tag(planned) == without_tag(image))
 }
 
@@ -128,6 +157,14 @@ pub(in crate::reconcile) async fn upgrade(
     kubernetes: &Kubernetes,
 ) -> Result<(), ReconcileError> {
     let founded = patiently(API_RETRY_TIMEOUT, || kubernetes.founded()).await?;
+    if plan.kubernetes.minor == 34 {
+        // The cluster may come from a version without this setting.
+        let nodes = patiently(API_RETRY_TIMEOUT, || kubernetes.nodes()).await?;
+        patiently(API_RETRY_TIMEOUT, || {
+            prefer_own_node(plan, kubernetes, &nodes)
+        })
+        .await?;
+    }
     let outdated = outdated(plan, &founded.addons);
     let patch = |addon: &str| {
         let image = outdated.get(addon)?;

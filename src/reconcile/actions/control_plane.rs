@@ -305,7 +305,7 @@ pub(in crate::reconcile) async fn join(
     }
     let config = render::kubeadm::join(&site.plan, plan, secrets)?;
     let use_endpoint = plan.has_member() && etcd_join_order::kubelet_may_use_endpoint(site).await;
-    let join_etcd = match plan.has_member() {
+    let join_etcd = match plan.has_member() && etcd_join_order::is_possible(site.plan.kubernetes) {
         true => {
             let member = planned(site, &member(site).await?)?;
             Some(etcd_join_order::add_and_promote_learner(

@@ -25,6 +25,12 @@ use crate::reconcile::actions::kubeadm::CONFIG;
 const EARLIER_PHASES: &str = "preflight,control-plane-prepare,check-etcd,kubelet-start";
 const LATER_PHASES: &str = "kubelet-wait-bootstrap,control-plane-join,wait-control-plane";
 
+/// Whether kubeadm runs the phase `etcd-join`: its feature gate `ControlPlaneKubeletLocalMode` is on from 1.33. An older
+/// kubeadm adds the learner itself, and retries for two minutes while another node's learner exists.
+pub(in crate::reconcile) fn is_possible(version: KubernetesVersion) -> bool {
+    version.minor >= 33
+}
+
 /// kubeadm's arguments for the phases before `etcd-join`.
 pub(in crate::reconcile) fn arguments_before_etcd() -> String {
     format!("join --config {CONFIG} --skip-phases=etcd-join,{LATER_PHASES}")

@@ -93,6 +93,12 @@ pub(in crate::reconcile) async fn refusals(site: &Site, now: &Plan, wanted: &Pla
 
 /// Tells a dry run which members [`before_upgrade`] would patch.
 pub(in crate::reconcile) async fn announce(site: &Site, now: &Plan, wanted: &Plan) {
+    if now.kubernetes < wanted.kubernetes && EtcdVersion::of(wanted.kubernetes).is_none() {
+        site.events.note(format!(
+            "etcd's upgrade path is not checked, because regent.lock does not pin Kubernetes {} yet; `regent store build` pins it",
+            wanted.kubernetes
+        ));
+    }
     if let Ok(Some(pending)) = pending_for_upgrade(site, now, wanted).await {
         site.events.note(pending.to_string());
     }
@@ -128,7 +134,13 @@ pub(in crate::reconcile) async fn before_join(
 async fn patch_peers(site: &Site, node: &NodeName, may_defer: bool) -> Result<(), ReconcileError> {
     let record = site.lab.record();
     let upgraded = record.image.filter(|_| !record.earlier.is_empty());
-    let (Some(image), Some(target)) = (upgraded, target(&site.plan)) else {
+    // The image also names its etcd when the lock file that pins it is not in the current directory.
+    let of_image = upgraded.as_ref().and_then(|image| {
+        let mut names = image.parts.iter();
+        names.find_map(|(name, _)| EtcdVersion::parse(name.strip_prefix("etcd-")?))
+    });
+    let target = target(&site.plan).or(of_image.filter(|_| site.plan.existing_etcd.is_none()));
+    let (Some(image), Some(target)) = (upgraded, target) else {
         return Ok(());
     };
     let etcd = observe_etcd(site, &[]).await;
@@ -404,7 +416,9 @@ mod tests {
             ("3.6.11 3.6.8 3.7.0", "3.7.0", "patch m2"),
             ("3.6.11 3.6.18 3.7.0", "3.7.0", "nothing"),
             ("3.6.5 3.6.5 3.6.5", "3.6.8", "nothing"),
-            ("3.5.21 3.5.33 3.6.5", "3.6.6", "refuse m1"),
+            ("3.5.21 3.5.33 3.6.5", "3.6.6", "patch m1"),
+            ("3.4.35 3.5.33 3.5.33", "3.6.6", "refuse m1"),
+            ("3.5.15 3.5.15 3.5.15", "3.5.21", "nothing"),
             ("3.5.33 3.6.8 3.6.8", "3.7.0", "refuse m1"),
             ("3.6.5! 3.6.5! 3.6.5!", "3.7.0", "nothing"),
             ("3.6.5! 3.6.8 3.6.8", "3.7.0", "refuse m1"),

@@ -14,7 +14,6 @@ use crate::reconcile::actions::load_balancer::API_RETRY_TIMEOUT;
 use crate::reconcile::actions::{control_plane, in_place, node_settings};
 use crate::reconcile::lookup::{known, session};
 use crate::reconcile::{Preview, ReconcileError, ReconcileProgress, Refusal, preview};
-use crate::store::image;
 
 /// The directory for binaries that regent lends a node during a backup, a restore or an upgrade. `/run` may be mounted
 /// `noexec`.
@@ -243,7 +242,8 @@ pub(in crate::reconcile) async fn spare_proxy(
     if !site.plan.may_be_somebodys() {
         return Ok(());
     }
-    let own = preloaded_proxy_images(image::references(site.plan.kubernetes)?, &site.plan.images);
+    let proxy = format!("registry.k8s.io/kube-proxy:{}", site.plan.kubernetes.tag());
+    let own = preloaded_proxy_images(vec![proxy], &site.plan.images);
     if own.is_empty() || supports_preloaded_proxy(site).await? {
         return Ok(());
     }

@@ -8,10 +8,11 @@ use std::sync::Arc;
 
 use camino::{Utf8Path, Utf8PathBuf};
 
+use super::components::Components;
 use super::lock::Lock;
 use super::node_image::ImageError;
 use super::parts::etcd_image;
-use crate::config::{KubernetesVersion, Versions};
+use crate::config::KubernetesVersion;
 use crate::event::Events;
 use crate::store::{Derivation, Store};
 
@@ -34,9 +35,9 @@ impl EtcdVersion {
         Some(Self::new(minor.parse().ok()?, patch.parse().ok()?))
     }
 
-    /// The release that kubeadm deploys, for the Kubernetes versions that regent builds.
+    /// The release that kubeadm deploys, if the Kubernetes version is built in or pinned.
     pub(crate) fn of(kubernetes: KubernetesVersion) -> Option<Self> {
-        Self::parse(Versions::known().built.get(&kubernetes)?.get("etcd")?)
+        Self::parse(Components::of(kubernetes).ok()?.etcd())
     }
 }
 
@@ -55,12 +56,11 @@ pub(crate) struct UpgradePath {
     pub(crate) via: Option<EtcdVersion>,
 }
 
-/// From the checklists of <https://etcd.io/docs/v3.7/upgrades/>. regent never deploys 3.5, so it builds no patch
-/// release of it.
+/// From the checklists of <https://etcd.io/docs/v3.7/upgrades/>.
 const PATHS: [UpgradePath; 2] = [
     UpgradePath {
         minimum: EtcdVersion::new(5, 32),
-        via: None,
+        via: Some(EtcdVersion::new(5, 37)),
     },
     UpgradePath {
         minimum: EtcdVersion::new(6, 11),
@@ -114,6 +114,7 @@ impl PatchImage {
 mod tests {
     use super::super::embedded;
     use super::*;
+    use crate::config::Versions;
 
     /// Fails when a Kubernetes version is added whose etcd has no entry in `PATHS`.
     #[test]

@@ -8,9 +8,9 @@ use std::sync::Arc;
 use camino::{Utf8Path, Utf8PathBuf};
 use serde::Deserialize;
 
+use super::build_pins::module_files;
 use super::debian::entries;
-use super::embedded;
-use super::lock::LockedGo;
+use super::lock::{LockError, LockedGo};
 use crate::program;
 use crate::store::{
     Build, BuildError, Builder, Derivation, Encoding, FileError, Lane, Sandboxed, Tool, at, remove,
@@ -112,18 +112,27 @@ fn finish_toolchain(root: &Utf8Path) -> Result<(), FileError> {
 pub(super) struct GoModules {
     /// The toolchain.
     pub toolchain: Arc<Derivation>,
-    /// The directory below `images/`.
-    pub directory: String,
+    /// The name and text of each of the module's own files.
+    files: Vec<(String, String)>,
+}
+
+impl GoModules {
+    /// The module of this name below `images/go`, or in the lock file.
+    pub(super) fn new(toolchain: &Arc<Derivation>, module: &str) -> Result<Self, LockError> {
+        Ok(Self {
+            toolchain: Arc::clone(toolchain),
+            files: module_files(module)?,
+        })
+    }
 }
 
 impl Builder for GoModules {
     fn encode(&self, encoding: &mut Encoding) {
-        encoding.text("go-modules/1").list(
-            embedded::directory(&self.directory).iter(),
-            |encoding, file| {
-                encoding.text(file.path).text(file.content);
-            },
-        );
+        encoding
+            .text("go-modules/1")
+            .list(self.files.iter(), |encoding, (name, text)| {
+                encoding.text(name).text(text);
+            });
     }
 
     fn inputs(&self) -> Vec<Arc<Derivation>> {
@@ -132,9 +141,9 @@ impl Builder for GoModules {
 
     fn build(&self, build: &Build<'_>) -> Result<(), BuildError> {
         fs::create_dir(&build.out).map_err(at(&build.out))?;
-        for file in embedded::directory(&self.directory) {
-            let path = build.out.join(file.path);
-            fs::write(&path, file.content).map_err(at(&path))?;
+        for (name, text) in &self.files {
+            let path = build.out.join(name);
+            fs::write(&path, text).map_err(at(&path))?;
         }
         if build.out.join("go.sum").exists() {
             let command = go(build, &self.toolchain)
@@ -156,7 +165,7 @@ const BOOT: &str = "/proc/sys/kernel/random/boot_id";
 
 /// Returns this boot's Go module cache, and removes those of earlier boots. Go verifies a download only once and does
 /// not sync it, so after a power loss it would build from empty files.
-fn module_cache(caches: &Utf8Path) -> Result<Utf8PathBuf, FileError> {
+pub(super) fn module_cache(caches: &Utf8Path) -> Result<Utf8PathBuf, FileError> {
     let boot = fs::read_to_string(BOOT).map_err(at(BOOT))?;
     let cache = caches.join(format!("go-mod-{}", boot.trim()));
     for other in entries(caches)? {
@@ -274,10 +283,7 @@ mod tests {
         fs::create_dir(&others).unwrap();
         let toolchain = Stub(&[("bin/go", STAND_IN)]).derivation("go");
         for (module, found) in [("bolt-canonical", ""), ("age-1.3.2", "fetched\n")] {
-            let modules = GoModules {
-                toolchain: Arc::clone(&toolchain),
-                directory: format!("go/{module}"),
-            };
+            let modules = GoModules::new(&toolchain, module).unwrap();
             let modules = Derivation::build(module, modules).unwrap();
             let path = store.realise(&modules, &Events::none()).unwrap();
             assert_eq!(fs::read_to_string(path.join("vendor")).unwrap(), found);

@@ -10,7 +10,9 @@
 //! ```
 
 mod boot;
+pub(crate) mod build_pins;
 mod cgo;
+mod components;
 mod containerd;
 mod cpio;
 mod debian;
@@ -33,6 +35,7 @@ mod selection;
 #[cfg(test)]
 mod stub;
 
+pub(crate) use components::Components;
 pub use containerd::DATABASES;
 pub(crate) use etcd_path::{EtcdVersion, PatchImage, UpgradePath};
 pub use link::link_tree;
@@ -45,7 +48,6 @@ pub use node_image::{
 #[cfg(test)]
 pub(crate) use parts::archive_name;
 pub use parts::{Parts, parts};
-#[expect(unused_imports, reason = "no command records pins yet")]
 pub(crate) use pins::Pins;
 pub use resolve::{ResolveError, resolve};
 pub(crate) use selection::{LOCKED_VARIABLE, Selector, is_on};

@@ -1,4 +1,5 @@
-//! `regent lock --update --kubernetes VERSION`: adds the recipes for a new Kubernetes version.
+//! Resolves the Go modules of a Kubernetes release. `regent lock --update --kubernetes VERSION` adds them to a checkout
+//! of regent; [`build_pins`](super::build_pins) pins them in the lock file.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -9,6 +10,7 @@ use std::process::Command;
 use camino::{Utf8Path, Utf8PathBuf};
 use serde::Deserialize;
 
+use super::components::Components;
 use super::golang::GoToolchain;
 use super::lock::Lock;
 use super::node_image::ImageError;
@@ -51,6 +53,27 @@ pub enum NewVersionError {
         path: Utf8PathBuf,
         /// The component.
         name: &'static str,
+    },
+    /// A release's kubeadm does not list its images.
+    #[error("`kubeadm config images list` of Kubernetes {version} failed: {said}")]
+    Kubeadm {
+        /// The release.
+        version: KubernetesVersion,
+        /// Its error output, or what its answer lacks.
+        said: String,
+    },
+    /// The Go module proxy does not have the release.
+    #[error(
+        "the Go module proxy has no Kubernetes {version}{}: {said}",
+        newest.map(|newest| format!(" (the newest patch release that it lists is {newest})")).unwrap_or_default()
+    )]
+    Unpublished {
+        /// The release.
+        version: KubernetesVersion,
+        /// The newest release of the same minor version.
+        newest: Option<KubernetesVersion>,
+        /// Go's error output.
+        said: String,
     },
 }
 
@@ -102,22 +125,12 @@ pub fn add_version(
         &GoToolchain(lock.go),
         scratch.path(),
     )?;
-    let name = format!("k8s.io/kubernetes@{}", version.tag());
-    let said = run(&mut Command::new(&go), &["mod", "download", "-json", &name])?;
-    let kubernetes: Module = serde_json::from_str(&said).map_err(|_| NewVersionError::Go {
-        command: format!("go mod download -json {name}"),
-        said,
-    })?;
-    let constants = read(&kubernetes.dir.join(CONSTANTS))?;
-    let mut others = BTreeMap::new();
-    for (part, constant) in NAMED {
-        let found = constant_of(&constants, constant).ok_or_else(|| NewVersionError::Unsaid {
-            path: kubernetes.dir.join(CONSTANTS),
-            name: part,
-        })?;
-        others.insert(part.to_owned(), found);
-    }
-    let staging = staging(&read(&kubernetes.go_mod)?, version);
+    let go = || Command::new(&go);
+    let Sources {
+        components,
+        staging,
+    } = Sources::download(version, &go)?;
+    let others = components.placeholders();
     let recipe = recipe::with(version, &others).map_err(Box::new)?;
     for (directory, module) in &recipe.modules {
         let path = Utf8Path::new("images/go").join(directory);
@@ -131,6 +144,34 @@ pub fn add_version(
     versions.built.insert(version, others.clone());
     write_atomically(list, versions.to_string().as_bytes())?;
     Ok(others)
+}
+
+/// The facts that a release's sources give.
+pub(super) struct Sources {
+    pub(super) components: Components,
+    /// The `replace` directives for Kubernetes' staging modules.
+    pub(super) staging: String,
+}
+
+impl Sources {
+    /// Downloads a release with the Go command that `go` prepares.
+    pub(super) fn download(
+        version: KubernetesVersion,
+        go: &dyn Fn() -> Command,
+    ) -> Result<Self, NewVersionError> {
+        let name = format!("k8s.io/kubernetes@{}", version.tag());
+        let said = run(&mut go(), &["mod", "download", "-json", &name])?;
+        let kubernetes: Module = serde_json::from_str(&said).map_err(|_| NewVersionError::Go {
+            command: format!("go mod download -json {name}"),
+            said,
+        })?;
+        let path = kubernetes.dir.join(CONSTANTS);
+        let components = components(&read(&path)?);
+        Ok(Self {
+            components: components.map_err(|name| NewVersionError::Unsaid { path, name })?,
+            staging: staging(&read(&kubernetes.go_mod)?, version),
+        })
+    }
 }
 
 /// Returns the lock file's Go, which will compile the modules. The host's Go may be too old for `tool` directives, as
@@ -150,11 +191,11 @@ fn toolchain(
 }
 
 /// Creates the Go module for some binaries atomically.
-fn lock_module(
+pub(super) fn lock_module(
     path: &Utf8Path,
     module: &ModuleRecipe,
     staging: &str,
-    go: &Utf8Path,
+    go: &dyn Fn() -> Command,
 ) -> Result<(), NewVersionError> {
     let parent = path.parent().unwrap_or(path);
     let directory = tempfile::tempdir_in(parent).map_err(at(parent))?;
@@ -175,13 +216,16 @@ fn lock_module(
     }
     let file = scratch.join("go.mod");
     fs::write(&file, text).map_err(at(&file))?;
-    run(Command::new(go).current_dir(&scratch), &get)?;
-    run(Command::new(go).current_dir(&scratch), &["mod", "tidy"])?;
+    run(go().current_dir(&scratch), &get)?;
+    run(go().current_dir(&scratch), &["mod", "tidy"])?;
     Ok(fs::rename(&scratch, path).map_err(at(path))?)
 }
 
 /// Runs Go with automatic toolchain downloads disabled.
-fn run(go: &mut Command, arguments: &[impl AsRef<str>]) -> Result<String, NewVersionError> {
+pub(super) fn run(
+    go: &mut Command,
+    arguments: &[impl AsRef<str>],
+) -> Result<String, NewVersionError> {
     let arguments: Vec<&str> = arguments.iter().map(AsRef::as_ref).collect();
     let failed = |said: String| NewVersionError::Go {
         command: format!("go {}", arguments.join(" ")),
@@ -189,7 +233,7 @@ fn run(go: &mut Command, arguments: &[impl AsRef<str>]) -> Result<String, NewVer
     };
     let output = go
         .args(&arguments)
-        .env("GOFLAGS", "-mod=mod")
+        .env("GOFLAGS", "-mod=mod -modcacherw")
         .env("GOTOOLCHAIN", "local")
         .output()
         .map_err(|error| failed(error.to_string()))?;
@@ -207,15 +251,22 @@ fn read(path: &Utf8Path) -> Result<String, FileError> {
     fs::read_to_string(path).map_err(at(path))
 }
 
-/// The version in Go's `NAME = "v1.14.6"`, without `v` and without the number of the image's build, `-0`.
+/// Reads the image tags from kubeadm's constants. Fails with the name of a component that has none.
+fn components(constants: &str) -> Result<Components, &'static str> {
+    Components::from_tags(|component| {
+        let (_, constant) = NAMED.iter().find(|(name, _)| *name == component)?;
+        constant_of(constants, constant)
+    })
+}
+
+/// The string in Go's `NAME = "v1.14.6"`, unless it is empty.
 fn constant_of(source: &str, name: &str) -> Option<String> {
     let line = source.lines().find_map(|line| {
         let (constant, value) = line.split_once('=')?;
         (constant.trim() == name).then_some(value)
     });
-    let version = line?.trim().trim_matches('"').trim_start_matches('v');
-    let version = version.split('-').next().unwrap_or_default();
-    (!version.is_empty()).then(|| version.to_owned())
+    let value = line?.split('"').nth(1)?;
+    (!value.is_empty()).then(|| value.to_owned())
 }
 
 /// Pins Kubernetes' staging modules. Kubernetes takes them from its source tree; other modules need the published ones,
@@ -267,10 +318,10 @@ echo "{\"Dir\": \"$GOMODCACHE/go\", \"Sum\": \"h1:x=\"}"
     fn component_versions_come_from_kubeadm_constants() {
         let source = "\t// CoreDNSVersion is the version of CoreDNS\n\tCoreDNSVersion = \"v1.14.6\"\n\
                       \tDefaultEtcdVersion = \"3.7.0-0\"\n\tPauseVersion = \"3.10.2\"\n\tEmpty = \"\"\n";
-        let found = NAMED.map(|(_, constant)| constant_of(source, constant));
+        let found = components(source).unwrap().placeholders();
         assert_eq!(
-            found,
-            ["1.14.6", "3.7.0", "3.10.2"].map(|version| Some(version.to_owned()))
+            Vec::from_iter(found.into_values()),
+            ["1.14.6", "3.7.0", "3.10.2"]
         );
         assert_eq!(constant_of(source, "Version"), None);
         assert_eq!(constant_of(source, "Empty"), None);

@@ -44,8 +44,10 @@ pub struct MachineImage {
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ImageError {
-    /// There is no recipe for this version of Kubernetes.
-    #[error("regent cannot build Kubernetes {version}")]
+    /// This version of Kubernetes is neither built in nor pinned in the lock file.
+    #[error(
+        "regent.lock in the current directory has no pins for Kubernetes {version}; `regent store build` adds them"
+    )]
     Version {
         /// The version.
         version: KubernetesVersion,
@@ -61,6 +63,9 @@ pub enum ImageError {
     /// The lock file cannot be used.
     #[error(transparent)]
     LockFile(#[from] LockError),
+    /// A version of Kubernetes cannot be pinned.
+    #[error(transparent)]
+    Pin(#[from] Box<super::NewVersionError>),
     /// The store failed.
     #[error(transparent)]
     Store(#[from] StoreError),
@@ -104,6 +109,7 @@ pub fn realise(
     driver: Driver,
     events: &Events,
 ) -> Result<NodeImage, ImageError> {
+    super::build_pins::ensure(store, version, events)?;
     let (store, parts) = Selector::new(store).build(events, |lock| {
         let parts = parts(lock, version, driver)?;
         let store = Store::open(store)?;

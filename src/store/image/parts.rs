@@ -209,10 +209,7 @@ fn binaries(
     )?;
     let mut binaries = BTreeMap::new();
     for (directory, recipe) in &kubernetes.modules {
-        let modules = GoModules {
-            toolchain: Arc::clone(&toolchain),
-            directory: format!("go/{directory}"),
-        };
+        let modules = GoModules::new(&toolchain, directory)?;
         let modules = Derivation::build(&format!("go-modules-{directory}"), modules)?;
         for (name, package) in &recipe.binaries {
             let more = recipe.more_tags.get(name).into_iter().flatten();

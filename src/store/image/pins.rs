@@ -2,14 +2,18 @@
 //!
 //! A lock file may hold pins alone. The Debian packages and the Go toolchain then stay those built into regent.
 
+use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::os::unix::fs::{MetadataExt, chown};
 
 use camino::{Utf8Path, Utf8PathBuf};
 use serde::{Deserialize, Serialize};
 
+use super::build_pins::PinnedModule;
+use super::components::Components;
 use super::lock::{LockError, NAME};
 use super::lock_document::LockDocument;
+use crate::config::KubernetesVersion;
 use crate::file::Locked;
 use crate::store::at;
 
@@ -18,11 +22,16 @@ use crate::store::at;
 #[serde(rename_all = "camelCase", default, deny_unknown_fields)]
 pub(crate) struct Pins {
     /// The patch release that each minor version of Kubernetes stands for, such as `1.36.8` for `1.36`.
-    #[serde(skip_serializing_if = "std::collections::BTreeMap::is_empty")]
-    pub(crate) kubernetes: std::collections::BTreeMap<String, String>,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) kubernetes: BTreeMap<String, KubernetesVersion>,
+    /// The images of etcd, CoreDNS and pause for each Kubernetes release that is not built in.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) components: BTreeMap<KubernetesVersion, Components>,
+    /// The Go modules that source builds of those releases need, such as `etcd-3.5.21`.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) go_modules: BTreeMap<String, PinnedModule>,
 }
 
-#[expect(dead_code, reason = "no command records pins yet")]
 impl Pins {
     /// Reads the pins of `regent.lock` in the current directory. Without that file there are none.
     pub(crate) fn current() -> Result<Self, LockError> {
@@ -91,8 +100,10 @@ mod tests {
 
     fn pin(directory: &Utf8Path, minor: u32) -> Option<Utf8PathBuf> {
         let insert = |pins: &mut Pins| {
-            pins.kubernetes
-                .insert(format!("1.{minor}"), format!("1.{minor}.8"));
+            pins.kubernetes.insert(
+                format!("1.{minor}"),
+                format!("1.{minor}.8").parse().unwrap(),
+            );
         };
         Pins::update_in(directory, insert).unwrap()
     }
@@ -111,7 +122,10 @@ mod tests {
         let text = fs::read_to_string(&path).unwrap();
         assert!(text.contains("\"version\": 3") && !text.contains("packages"));
         assert_eq!(Lock::parse(&text, &path).unwrap(), built_in());
-        assert_eq!(Pins::of(&directory).unwrap().kubernetes["1.36"], "1.36.8");
+        assert_eq!(
+            Pins::of(&directory).unwrap().kubernetes["1.36"].to_string(),
+            "1.36.8"
+        );
         assert_eq!(pin(&directory, 36), None);
     }
 

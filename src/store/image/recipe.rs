@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::Deserialize;
 
+use super::components::Components;
 use super::embedded;
 use super::node_image::ImageError;
 use crate::config::{KubernetesVersion, Versions};
@@ -151,8 +152,13 @@ pub(super) fn machine() -> Result<NodeRecipe, ImageError> {
 }
 
 pub(super) fn kubernetes(version: KubernetesVersion) -> Result<KubernetesRecipe, ImageError> {
-    let others = Versions::known().built.get(&version);
-    with(version, others.ok_or(ImageError::Version { version })?)
+    let components = Components::of(version)?;
+    let mut recipe = with(version, &components.placeholders())?;
+    let mut images = recipe.images.iter_mut();
+    if let Some(etcd) = images.find(|image| image.reference.contains("/etcd:")) {
+        etcd.reference = components.etcd_image();
+    }
+    Ok(recipe)
 }
 
 /// Returns the recipe for a version and its component versions.

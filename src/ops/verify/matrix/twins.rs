@@ -59,7 +59,12 @@ fn plan(session: &Session<'_>, machine: &Machine, overrides: &Overrides) -> Resu
     }
     let auto = |cluster: &_| session.auto_driver(cluster);
     match ClusterFile::overridden(&session.file, machine, auto, overrides) {
-        Ok(file) => derive::twin(&file.plan).map_err(|error| chain(&error)),
+        Ok(mut file) => {
+            session
+                .choose_patch(&mut file)
+                .map_err(|error| chain(&error))?;
+            derive::twin(&file.plan).map_err(|error| chain(&error))
+        }
         Err(ClusterFileError::Wrong(diagnostics)) => {
             let errors = diagnostics.iter();
             let errors = errors.filter(|one| one.severity == Severity::Error);

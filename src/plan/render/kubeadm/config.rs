@@ -159,7 +159,13 @@ pub fn upgrade_arguments(plan: &Plan, node: &NodePlan) -> String {
         Some(Patches { directory }) => format!(" --patches={directory}"),
         None => String::new(),
     };
-    format!("--skip-phases=control-plane,addon{kept} --ignore-preflight-errors={ignored}{patches}")
+    // Before 1.32 the add-ons are part of the phase `control-plane`, and kubeadm refuses to skip an unknown phase.
+    let addon = if plan.kubernetes.minor >= 32 {
+        ",addon"
+    } else {
+        ""
+    };
+    format!("--skip-phases=control-plane{addon}{kept} --ignore-preflight-errors={ignored}{patches}")
 }
 
 /// Returns the patch directory. An adopted node is already patched, and has no files from regent.
@@ -396,6 +402,8 @@ fn etcd(plan: &Plan) -> Option<Etcd> {
 fn kubelet(plan: &Plan) -> KubeletConfiguration {
     let lxc = plan.driver == Driver::Lxc;
     let fast = plan.tuning == Tuning::Fast;
+    // The feature gate exists from 1.32, and a kubelet exits on an unknown one.
+    let short_back_off = fast && plan.kubernetes.minor >= 32;
     KubeletConfiguration {
         meta: Meta {
             api_version: "kubelet.config.k8s.io/v1beta1",
@@ -418,12 +426,14 @@ fn kubelet(plan: &Plan) -> KubeletConfiguration {
         sync_frequency: "10s",
         // An API server exits while its etcd is not up yet, and its clients exit with it. After a boot each has crashed
         // twice or more, and the default back-off is 10 s, 20 s, 40 s.
-        crash_loop_back_off: fast.then_some(CrashLoopBackOff {
+        crash_loop_back_off: short_back_off.then_some(CrashLoopBackOff {
             max_container_restart_period: "3s",
         }),
-        // Enabled by default from 1.35. Set for all versions, because a kubelet may get the next version's
+        // Enabled by default from 1.35. Set for later versions too, because a kubelet may get the next version's
         // configuration before it is upgraded.
-        feature_gates: BTreeMap::from_iter(fast.then_some(("KubeletCrashLoopBackOffMax", true))),
+        feature_gates: BTreeMap::from_iter(
+            short_back_off.then_some(("KubeletCrashLoopBackOffMax", true)),
+        ),
     }
 }
 
