@@ -44,6 +44,7 @@ mod certificate;
 pub mod event;
 pub mod file;
 pub mod name;
+mod node_time;
 pub mod program;
 mod sha256;
 #[cfg(test)]

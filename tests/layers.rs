@@ -18,11 +18,12 @@ const LAYERS: [&str; 10] = [
 ];
 
 /// Single files that every layer may use, and that use no layer.
-const LEAVES: [&str; 8] = [
+const LEAVES: [&str; 9] = [
     "certificate",
     "event",
     "file",
     "name",
+    "node_time",
     "program",
     "sha256",
     "skipped",

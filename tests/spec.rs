@@ -163,6 +163,11 @@ fn every_key_sets_only_its_own_value() {
             document["controlPlane"]["count"] = json!(1);
             by_default.insert("controlPlane.count".to_owned(), json!(1));
         }
+        // Only virtual machines can be slowed.
+        if path == "hypervisor.slowdown" {
+            document["hypervisor"]["driver"] = json!("qemu");
+            by_default.insert("hypervisor.driver".to_owned(), json!("qemu"));
+        }
         // A schedule without a recipient is refused.
         if path.starts_with("backup.") {
             let recipient = &others["backup.recipient"];

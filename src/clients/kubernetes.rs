@@ -67,6 +67,7 @@ use tower::buffer::BufferLayer;
 use tower::retry::RetryLayer;
 use tower::util::MapResultLayer;
 
+use crate::node_time;
 use crate::plan::Plan;
 
 /// A connection to the API server that did not answer within this time is dead: the load balancer drops sessions
@@ -153,9 +154,9 @@ impl Kubernetes {
     ) -> Result<Self, KubernetesError> {
         let expiry = Expiry::of(&config.auth_info, admin);
         let explain_expiry = MapResultLayer::new(move |answer| expiry.explain(answer));
-        config.connect_timeout = Some(ANSWER);
-        config.read_timeout = Some(answer);
-        config.write_timeout = Some(ANSWER);
+        config.connect_timeout = Some(node_time::on_host(ANSWER));
+        config.read_timeout = Some(node_time::on_host(answer));
+        config.write_timeout = Some(node_time::on_host(ANSWER));
         config.reset_reader_on_write = true;
         let asks_again = std::mem::take(&mut config.default_retry);
         let client = ClientBuilder::try_from(config).or_else(|error| {

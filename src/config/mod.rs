@@ -26,6 +26,7 @@ mod rule;
 mod rules;
 mod schema;
 mod section;
+pub(crate) mod slowdown;
 mod ssh;
 mod suggest;
 mod types;

@@ -22,6 +22,7 @@ pub(super) fn check(spec: &ClusterSpec, at: &Positions, machine: &Machine) -> Ve
     marks.extend(balancers(spec, at));
     marks.extend(external_etcd::check(spec, at));
     marks.extend(driver(spec, at));
+    marks.extend(super::slowdown::check(spec, at));
     marks.extend(backup(spec, at));
     marks.extend(egress(spec, at));
     marks.extend(schedulable(spec, at));

@@ -304,8 +304,13 @@ section! {
     HypervisorSpec::defaults() {
         /// The kind of lab node: `lxc` for system containers, `qemu` for virtual machines. `auto` tests once whether
         /// hardware virtualisation works, and uses `qemu` if it does. Without hardware virtualisation `qemu` emulates
-        /// the CPU, which is at least ten times slower: two cores cannot run several control-plane nodes then.
+        /// the CPU, which is at least ten times slower: several control-plane nodes then need `slowdown`. `auto` also
+        /// uses `lxc` if the host has too little memory for virtual machines.
         driver "driver": DriverChoice = DriverChoice::Auto, word();
+        /// Emulates the virtual machines, and runs their clocks this many times slower, so that Kubernetes' and etcd's
+        /// timeouts fit an emulated CPU. regent's own timeouts and measurements follow. Two cores carry three
+        /// control-plane nodes with 20. It cannot be changed on an existing lab.
+        slowdown "slowdown": u8 = 1, whole(1..=super::slowdown::MAX), omit "super::slowdown::is_real_time";
         /// The libvirt daemon. `private` starts one for the lab. `lxc:///system` and `qemu:///system` use the host's
         /// daemon, which must run QEMU as root (`user` in qemu.conf) because only root can read a lab's files.
         /// `qemu+ssh://[USER@]HOST[:PORT]/system` uses the daemon of another host, where the user must be root. That

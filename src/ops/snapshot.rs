@@ -7,7 +7,6 @@ use std::time::{Duration, Instant};
 
 use camino::Utf8Path;
 use futures::future::{Either, join_all, select};
-use tokio::time::{sleep, timeout};
 
 use super::{CommandError, LockMode, OpsError, Session};
 use crate::clients::kubernetes::Kubernetes;
@@ -17,6 +16,7 @@ use crate::infra::lab::{ActiveFault, Lab, LabError, LabPaths, Record, Snapshot};
 use crate::infra::provider::{self, DomainState};
 use crate::infra::site::Site;
 use crate::name::SnapshotName;
+use crate::node_time;
 use crate::plan::Plan;
 use crate::reconcile::{self, ReconcileError, UpOptions};
 use crate::store::image::{self, NodeImage};
@@ -186,9 +186,9 @@ const API_RETRY_INTERVAL: Duration = Duration::from_millis(300);
 async fn api_answers(site: &Site) -> Instant {
     loop {
         let asked = async { Kubernetes::connect(&site.kubeconfig()).await?.nodes().await };
-        if let Ok(Ok(_)) = timeout(API_TIMEOUT, asked).await {
+        if let Ok(Ok(_)) = node_time::timeout(API_TIMEOUT, asked).await {
             return Instant::now();
         }
-        sleep(API_RETRY_INTERVAL).await;
+        node_time::sleep(API_RETRY_INTERVAL).await;
     }
 }

@@ -58,6 +58,7 @@ pub fn difference(now: &Plan, wanted: &Plan) -> Vec<Change> {
         tuning,
         certificates,
         driver,
+        slowdown,
         connect,
         network,
         nodes,
@@ -124,6 +125,7 @@ pub fn difference(now: &Plan, wanted: &Plan) -> Vec<Change> {
     );
     found.compare("network.extraSans", &sans.0, &sans.1, Reach::Up);
     found.compare("hypervisor.driver", driver, &wanted.driver, never);
+    found.compare("hypervisor.slowdown", slowdown, &wanted.slowdown, never);
     found.compare("hypervisor.connect", connect, &wanted.connect, never);
     // The mode affects only nodes that join later.
     found.compare(

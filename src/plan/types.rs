@@ -44,6 +44,12 @@ pub struct Plan {
     pub certificates: CertificateMode,
     /// The selected driver.
     pub driver: Driver,
+    /// How many times slower than the host's the clocks of virtual machines run.
+    #[serde(
+        default = "one",
+        skip_serializing_if = "crate::config::slowdown::is_real_time"
+    )]
+    pub slowdown: u8,
     /// The libvirt daemon, or servers.
     pub connect: Connect,
     /// The nodes' network.
@@ -137,6 +143,11 @@ impl Plan {
         self.caches.clone_from(&file.caches);
         self.drain_timeout = file.drain_timeout;
         self.verify_labels.clone_from(&file.verify_labels);
+    }
+
+    /// Whether the nodes' clocks run slower than the host's.
+    pub(crate) fn is_slowed(&self) -> bool {
+        self.slowdown > 1
     }
 
     /// Returns the nodes of a role, in order.

@@ -18,7 +18,6 @@ use std::time::Duration;
 
 use futures::future::{Either, join_all, select};
 use tokio::net::TcpStream;
-use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 use crate::clients::kubernetes::{self, Kubernetes};
@@ -26,6 +25,7 @@ use crate::config::Driver;
 use crate::infra::provider::DomainState;
 use crate::infra::site::Site;
 use crate::name::NodeName;
+use crate::node_time;
 use crate::plan::Plan;
 use crate::reconcile::ReconcileError;
 use crate::reconcile::actions::endpoint;
@@ -82,7 +82,8 @@ impl ObserveTimeouts {
 
     /// Connects to an unused port of the machine. Returns `None` on a timeout.
     async fn probe_kernel(self, address: Ipv4Addr) -> Option<Result<(), ErrorKind>> {
-        let probe_kernel = timeout(self.kernel, TcpStream::connect((address, UNUSED_PORT)));
+        let probe_kernel =
+            node_time::timeout(self.kernel, TcpStream::connect((address, UNUSED_PORT)));
         Some(
             probe_kernel
                 .await
@@ -108,7 +109,7 @@ impl ObserveTimeouts {
     ) -> Option<T> {
         // A refused connection is an answer too.
         let kernel = async { self.probe_kernel(address).await.is_some() };
-        let answer = pin!(timeout(limit, answer));
+        let answer = pin!(node_time::timeout(limit, answer));
         match select(answer, pin!(kernel)).await {
             Either::Left((answer, _)) => answer.ok(),
             Either::Right((true, answer)) => answer.await.ok(),

@@ -25,6 +25,7 @@ use crate::event::{Event, chain};
 use crate::infra::provider::DomainState;
 use crate::infra::site::{Site, SkippableCheck};
 use crate::name::NodeName;
+use crate::node_time;
 use crate::plan::{NodePlan, Plan};
 use crate::reconcile::actions::setup;
 use crate::reconcile::{ReconcileError, Refusal};
@@ -242,7 +243,7 @@ pub(super) async fn require(
     while others.is_empty() && !report.is_final() && !report.is_clear() {
         let waits = report.findings.iter().filter_map(|it| it.wait);
         let limit = waits.min().max(at_least).unwrap_or_default();
-        if began.elapsed() >= limit {
+        if node_time::since(began) >= limit {
             break;
         }
         let first = report.findings.first().map(|it| it.refusal.seen.clone());
@@ -251,7 +252,7 @@ pub(super) async fn require(
             let subject = "waiting".to_owned();
             site.events.emit(Event::Observed { subject, what });
         }
-        tokio::time::sleep(PAUSE).await;
+        node_time::sleep(PAUSE).await;
         report = check(site, operation).await?;
     }
     report.into_result(site, others, operation.loss_is_usage_error(site))

@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use crate::name::NodeName;
+use crate::node_time;
 use crate::reconcile::ReconcileError;
 
 /// A wait that has timed out.
@@ -34,11 +35,11 @@ pub(super) async fn until<T>(
     loop {
         match attempt().await {
             Ok(done) => return Ok(done),
-            Err(last) if began.elapsed() > limit => {
+            Err(last) if node_time::since(began) > limit => {
                 let after = began.elapsed();
                 return Err(Late { after, last });
             }
-            Err(_) => tokio::time::sleep(pause).await,
+            Err(_) => node_time::sleep(pause).await,
         }
     }
 }

@@ -23,6 +23,7 @@ use super::history::Stored;
 use super::sample::Outcome;
 use crate::clients::kubernetes::VERIFICATION;
 use crate::config::layout::API_PORT;
+use crate::node_time;
 use regent_load::{Answer, Endpoint, Metadata, Object, get, send};
 
 /// The name of a `ConfigMap` that exists in the load's namespace from the start.
@@ -239,7 +240,7 @@ impl Api {
     ) -> Result<(), E> {
         let denied = async {
             loop {
-                tokio::time::sleep(EVENT_POLL).await;
+                node_time::sleep(EVENT_POLL).await;
                 let mut failures = self.pod_failures(namespace).await.into_iter();
                 if let Some(denial) = failures.find(ApiError::is_denial) {
                     return denial;
@@ -296,13 +297,13 @@ impl Api {
         namespace: &str,
         interrupt: &CancellationToken,
     ) -> Result<Vec<Stored>, ApiError> {
-        let end = Instant::now() + FINAL_READ;
+        let end = Instant::now() + node_time::on_host(FINAL_READ);
         // The response is larger than any other in the run.
         let api = Self::new(self.endpoint.clone(), 5 * self.timeout);
         loop {
             match api.stored(namespace).await {
                 Err(_) if Instant::now() <= end && !interrupt.is_cancelled() => {
-                    tokio::time::sleep(Duration::from_millis(500)).await;
+                    node_time::sleep(Duration::from_millis(500)).await;
                 }
                 read => return read,
             }
@@ -350,7 +351,7 @@ impl Api {
         expected: &[u16],
         request: impl Future<Output = Result<Answer, Outcome>>,
     ) -> Result<Answer, ApiError> {
-        match tokio::time::timeout(self.timeout, request).await {
+        match node_time::timeout(self.timeout, request).await {
             Err(_) => Err(ApiError::new(what, Outcome::Timeout)),
             Ok(Err(outcome)) => Err(ApiError::new(what, outcome)),
             Ok(Ok(answer)) if expected.contains(&answer.status.as_u16()) => Ok(answer),

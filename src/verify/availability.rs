@@ -10,11 +10,11 @@ use std::time::Duration;
 use futures::future::join_all;
 use jiff::{SignedDuration, Timestamp};
 use regent_load::{Endpoint, Outcome, certificate};
-use tokio::time::{sleep, timeout};
 
 use crate::certificate::end_of_der;
 use crate::clients::kubernetes::{Kubernetes, KubernetesError, NodeStatus, PodStatus};
 use crate::infra::host_checks::{Finding, State, doubtful, finding, fine, missing};
+use crate::node_time;
 
 /// The cluster's state, as its API shows it.
 #[derive(Debug, Clone, PartialEq, Default)]
@@ -54,8 +54,8 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Returns each connection's certificate, which identifies its API server, and the number of TLS failures.
 async fn shown(endpoint: &Endpoint) -> (Vec<Option<Vec<u8>>>, usize) {
     let connections = (0..CONNECTIONS).map(async |turn| {
-        sleep(Duration::from_millis(100) * turn).await;
-        let shown = timeout(CONNECT_TIMEOUT, certificate(endpoint)).await;
+        node_time::sleep(Duration::from_millis(100) * turn).await;
+        let shown = node_time::timeout(CONNECT_TIMEOUT, certificate(endpoint)).await;
         shown.unwrap_or(Err(Outcome::Timeout))
     });
     let mut all = join_all(connections).await;

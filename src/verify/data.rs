@@ -6,12 +6,13 @@ use std::future::Future;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 use super::etcd::Etcd;
 use super::history::Kept;
 use crate::clients::etcd::{self, Client, Consistency, EtcdError};
 use crate::name::NodeName;
+use crate::node_time;
 
 /// A returning member catches up within seconds; a busy host may take ten times as long.
 const CATCH_UP: Duration = Duration::from_secs(30);
@@ -91,10 +92,12 @@ pub(super) async fn read(
 async fn attempt<T, F: Future<Output = Result<T, String>>>(
     ask: impl Fn() -> F,
 ) -> Result<T, String> {
-    let end = Instant::now() + CATCH_UP;
+    let end = Instant::now() + node_time::on_host(CATCH_UP);
     loop {
         match ask().await {
-            Err(_) if Instant::now() + PAUSE < end => sleep(PAUSE).await,
+            Err(_) if Instant::now() + node_time::on_host(PAUSE) < end => {
+                node_time::sleep(PAUSE).await
+            }
             done => return done,
         }
     }

@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 use super::clock::{Clock, Moment};
 use super::sample::SLOW;
 use crate::name::NodeName;
+use crate::node_time;
 
 pub(super) use clients::{Clients, ClientsError, GIVEN_UP};
 
@@ -103,6 +104,8 @@ fn questions(log: &str, node: &NodeName, clock: &Clock, ahead_us: i64) -> Vec<Qu
         let of = Dependency::ALL.into_iter().find(|of| of.word() == word)?;
         let begin = begin.parse::<i64>().ok()? / 1000 - ahead_us;
         let took = took.parse::<i64>().ok()?;
+        // The pod measured that in the node's time, and dates are in the host's.
+        let took = took.checked_mul(node_time::slowdown().into())?;
         let at = |micros| Some(clock.at_wall(Timestamp::from_microsecond(micros).ok()?));
         Some(Question {
             node: node.clone(),

@@ -21,6 +21,7 @@ use crate::infra::node::{Node, NodeError};
 use crate::infra::provider::{self, DomainChange, DomainState, ProviderError, Strength};
 use crate::infra::site::Site;
 use crate::name::NodeName;
+use crate::node_time;
 use crate::plan::{NodePlan, NodeRole};
 use crate::reconcile;
 use regent_load::Endpoint;
@@ -262,7 +263,7 @@ impl Injector<'_> {
             },
             async {
                 // A node without a link keeps running.
-                let reported = tokio::time::timeout(EVENT_TIMEOUT, noticed);
+                let reported = node_time::timeout(EVENT_TIMEOUT, noticed);
                 match effect {
                     Effect::Degraded | Effect::Momentary | Effect::Unreachable => None,
                     Effect::Paused | Effect::Off => Some(reported.await.unwrap_or(false)),

@@ -4,12 +4,13 @@
 use std::future::Future;
 use std::time::Duration;
 
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::{Instant, timeout_at};
 
 use crate::clients::kubernetes::Kubernetes;
 use crate::event::chain;
 use crate::infra::site::Site;
 use crate::name::NodeName;
+use crate::node_time;
 use crate::reconcile::{self, Check};
 
 /// The interval between checks. Each one queries every node.
@@ -63,7 +64,7 @@ async fn until_nothing_is_missing<F: Future<Output = Missing>>(
     timeout: Duration,
     pause: Duration,
 ) -> Vec<String> {
-    let end = Instant::now() + timeout;
+    let end = Instant::now() + node_time::on_host(timeout);
     let mut last = Vec::new();
     loop {
         let Ok((missing, changed)) = timeout_at(end, observe()).await else {
@@ -83,10 +84,10 @@ async fn until_nothing_is_missing<F: Future<Output = Missing>>(
             warn(&missing);
         }
         last = missing;
-        if Instant::now() + pause >= end {
+        if Instant::now() + node_time::on_host(pause) >= end {
             return last;
         }
-        sleep(pause).await;
+        node_time::sleep(pause).await;
     }
 }
 

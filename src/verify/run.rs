@@ -37,6 +37,7 @@ use super::verdict::Verdict;
 use super::{kubeconfig, left, workload};
 use crate::event::{Event, chain};
 use crate::infra::site::Site;
+use crate::node_time;
 use crate::plan::Plan;
 use crate::reconcile;
 use regent_load::{Endpoint, Load, Probes, ProbesError, Recording};
@@ -306,7 +307,7 @@ impl<'a> Run<'a> {
     /// Sleeps until the time is over or the run is interrupted.
     async fn pause(&self, time: Duration) {
         tokio::select! {
-            () = tokio::time::sleep(time) => {}
+            () = node_time::sleep(time) => {}
             () = self.site.interrupt.cancelled() => {}
         }
     }

@@ -11,6 +11,9 @@ use crate::sha256::Sha256;
 /// The key in `versions` for the accelerator of virtual machines.
 pub(super) const ACCELERATOR: &str = "accelerator";
 
+/// The key in `versions` for the factor by which the nodes' time, and with it every time of the run, was slowed.
+pub(super) const SLOWDOWN: &str = "slowdown";
+
 /// The key in `versions` for how the probes connected, if not directly.
 pub(super) const CLIENTS: &str = "clients";
 
@@ -26,6 +29,9 @@ pub(super) async fn subject(site: &Site, api: &Api, etcd: &Etcd) -> Subject {
         ("tuning".to_owned(), site.plan.tuning.to_string()),
         ("driver".to_owned(), site.plan.driver.to_string()),
     ]);
+    if site.plan.is_slowed() {
+        versions.insert(SLOWDOWN.to_owned(), site.plan.slowdown.to_string());
+    }
     if site.lab.is_remote() {
         versions.insert(CLIENTS.to_owned(), "through ssh".to_owned());
     }

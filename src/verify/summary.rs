@@ -44,10 +44,14 @@ pub fn headline(verdict: &Verdict) -> String {
     } else {
         format!("{} acknowledged writes not checked", ledger.acknowledged)
     };
-    let emulated = if is_emulated(verdict) {
-        " (emulated CPUs: times differ on real hardware)"
-    } else {
-        ""
+    let emulated = match verdict.subject.versions.get(super::subject::SLOWDOWN) {
+        Some(slowdown) => format!(
+            " (emulated CPUs, time slowed {slowdown} times: all times are by the nodes' clocks)"
+        ),
+        None if is_emulated(verdict) => {
+            " (emulated CPUs: times differ on real hardware)".to_owned()
+        }
+        None => String::new(),
     };
     format!("{word} {words}: {outages}, {data}{emulated}")
 }

@@ -8,6 +8,7 @@ use k8s_openapi::api::core::v1::Pod;
 use super::api::Api;
 use super::observation::PodState;
 use crate::name::NodeName;
+use crate::node_time;
 use crate::plan::Plan;
 
 /// Idle pods start in 2 to 4 s; a busy host may take ten times as long.
@@ -47,7 +48,7 @@ async fn await_ready(api: &Api, namespace: &str, replicas: u32) -> Result<(), Wo
     let mut ready = 0;
     let all_ready = async {
         while ready < replicas as usize {
-            tokio::time::sleep(Duration::from_millis(200)).await;
+            node_time::sleep(Duration::from_millis(200)).await;
             if let Ok(pods) = api.workload(namespace).await {
                 ready = pods
                     .iter()
@@ -56,7 +57,7 @@ async fn await_ready(api: &Api, namespace: &str, replicas: u32) -> Result<(), Wo
             }
         }
     };
-    let waited = tokio::time::timeout(START_TIMEOUT, all_ready).await;
+    let waited = node_time::timeout(START_TIMEOUT, all_ready).await;
     waited.map_err(|_| WorkloadError::NotReady {
         ready,
         wanted: replicas,

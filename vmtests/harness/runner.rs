@@ -399,7 +399,7 @@ async fn unless<T>(
 }
 
 /// Whether to keep the cluster when a scenario failed.
-fn keep() -> bool {
+pub fn keep() -> bool {
     switched_on("REGENT_KEEP")
 }
 

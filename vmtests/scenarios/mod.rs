@@ -29,6 +29,7 @@ pub mod remote_host;
 pub mod safety;
 pub mod settings;
 pub mod simulated_host;
+pub mod slowed_machines;
 pub mod snapshot;
 pub mod soak;
 pub mod versions;

@@ -43,6 +43,7 @@ use crate::scenarios::remote_host;
 use crate::scenarios::safety;
 use crate::scenarios::settings;
 use crate::scenarios::simulated_host;
+use crate::scenarios::slowed_machines;
 use crate::scenarios::snapshot;
 use crate::scenarios::versions;
 use crate::scenarios::virtual_machines;
@@ -84,6 +85,7 @@ pub const ALL: &[Scenario] = suite![
     Machines(remote_host::a_lab_on_another_host),
     Machines(etcd::etcd_durability),
     Machines(virtual_machines::a_control_plane_loses_power),
+    Machines(slowed_machines::three_control_plane_vms_lose_their_leader),
     Shared(a_worker_is_lost),
     Shared(the_load_balancer_restarts),
     Commands(lifecycle::nodes_come_and_go),

@@ -26,6 +26,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::wire;
 use super::{Consistency, KeyValue, MemberList, MemberStatus};
+use crate::node_time;
 
 /// The limit for a response, in case a member misbehaves. Callers limit the size of a page themselves.
 const MAX_ANSWER: usize = 64 << 20;
@@ -331,7 +332,7 @@ impl Client {
             }
             Ok::<_, Failure>(answer)
         };
-        let answer = tokio::time::timeout(limit, exchange).await;
+        let answer = node_time::timeout(limit, exchange).await;
         let answer = answer.map_err(|_| EtcdError::Silent { member, limit })?;
         let (status, body) = answer.map_err(|error| EtcdError::Connection {
             member,

@@ -13,6 +13,7 @@ use tower::BoxError;
 use tower::retry::Policy;
 
 use super::KubernetesError;
+use crate::node_time;
 
 /// The pause between two tries.
 const PAUSE: Duration = Duration::from_millis(200);
@@ -42,7 +43,7 @@ impl<T> Policy<Request<Body>, Response<T>, BoxError> for Retry {
         match answer {
             Err(error) if self.others > 0 && has_expired(&**error) => {
                 self.others -= 1;
-                Some(tokio::time::sleep(EXPIRED_RETRIES.1))
+                Some(node_time::sleep(EXPIRED_RETRIES.1))
             }
             _ => self.unready.retry(request, answer),
         }
@@ -99,12 +100,13 @@ pub async fn patiently<T>(
     let mut learns_since = started;
     loop {
         match ask().await {
-            told if started.elapsed() >= limit => return told,
+            told if node_time::since(started) >= limit => return told,
             Err(error) if error.is_nobody_there() => learns_since = Instant::now(),
-            Err(error) if error.is_forbidden() && learns_since.elapsed() < RBAC_WARM_UP => {}
+            Err(error) if error.is_forbidden() && node_time::since(learns_since) < RBAC_WARM_UP => {
+            }
             told => return told,
         }
-        tokio::time::sleep(PAUSE).await;
+        node_time::sleep(PAUSE).await;
     }
 }
 

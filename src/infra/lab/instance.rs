@@ -24,6 +24,7 @@ use crate::config::Driver;
 use crate::event::Events;
 use crate::infra::host::network;
 use crate::name::{LabId, NodeName};
+use crate::node_time;
 
 pub(super) use enter::check_complete;
 
@@ -181,12 +182,15 @@ impl Lab {
             .thread_name("regent-lab")
             .thread_stack_size(Self::STACK)
             .enable_all();
+        let slowdown = self.slowdown();
+        builder.on_thread_start(move || node_time::enter(slowdown));
         if let Some(namespace) = self.network()? {
             // Try it on a scratch thread first, because `on_thread_start` cannot return an error.
             std::thread::scope(|scope| scope.spawn(|| network::enter(&namespace)).join())
                 .unwrap_or_else(|_| Err(io::Error::other("the thread panicked")))
                 .map_err(self.io("entering the network of"))?;
             builder.on_thread_start(move || {
+                node_time::enter(slowdown);
                 #[expect(
                     clippy::expect_used,
                     reason = "the same call with the same open file has just worked"
@@ -222,14 +226,20 @@ impl Lab {
         self.place.route.network().is_some()
     }
 
-    /// Puts the calling thread into the lab's network namespace for the rest of its life.
+    /// Puts the calling thread into the lab's network namespace, and its nodes' time, for the rest of its life.
     pub fn enter_network(&self) -> Result<(), LabError> {
+        node_time::enter(self.slowdown());
         match self.network()? {
             Some(namespace) => {
                 network::enter(&namespace).map_err(self.io("entering the network of"))
             }
             None => Ok(()),
         }
+    }
+
+    /// How many times slower than the host's the nodes' clocks run.
+    fn slowdown(&self) -> u8 {
+        self.record().running().map_or(1, |plan| plan.slowdown)
     }
 
     /// The network namespace from which the nodes are reachable. `None` means this process's own.

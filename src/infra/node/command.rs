@@ -11,6 +11,7 @@ use super::error::{CommandError, CommandFailure, NodeError, tail};
 use super::log::{self, CommandLog};
 use super::script::{Capture, Frame, for_login_shell};
 use super::session::Node;
+use crate::node_time;
 
 /// Enough for any command that does not wait for something else.
 const DEFAULT_DEADLINE: Duration = Duration::from_secs(60);
@@ -185,7 +186,7 @@ impl Command {
     }
 
     async fn execute(self) -> Result<Output, NodeError> {
-        let end = Instant::now() + self.deadline;
+        let end = Instant::now() + node_time::on_host(self.deadline);
         let frame = self.node.has_foreign_shell().then(Frame::new);
         let mut got = Received {
             output: frame.as_ref().map(Frame::capture).unwrap_or_default(),

@@ -11,9 +11,9 @@ use russh::keys::key::PrivateKeyWithHashAlg;
 use russh::keys::{Algorithm, HashAlg, PrivateKey, PublicKey, PublicKeyOrCertificate};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
-use tokio::time::timeout;
 
 use super::Transport;
+use crate::node_time;
 
 /// A silent link is dead after three unanswered keepalives: 20 s after the last packet, well above a stall of a
 /// busy machine and well below the deadlines of long commands.
@@ -110,11 +110,11 @@ pub(super) async fn connect(
     let connected = match connector {
         Connector::Address(address) => {
             let stream = dial(*address, limit).await?;
-            timeout(HANDSHAKE, handshake(stream, client, host)).await
+            node_time::timeout(HANDSHAKE, handshake(stream, client, host)).await
         }
         Connector::Command(transport) => {
             let connected = async { handshake(transport.connect().await?, client, host).await };
-            timeout(LOGIN + HANDSHAKE, connected).await
+            node_time::timeout(LOGIN + HANDSHAKE, connected).await
         }
     };
     connected.map_err(|_| LinkError::Deadline(HANDSHAKE))?
@@ -122,12 +122,12 @@ pub(super) async fn connect(
 
 /// Connects by TCP within `limit`.
 async fn dial(address: SocketAddrV4, limit: Duration) -> Result<TcpStream, LinkError> {
-    let stream = timeout(limit, TcpStream::connect(address))
+    let stream = node_time::timeout(limit, TcpStream::connect(address))
         .await
         .map_err(|_| LinkError::Deadline(limit))??;
     // Commands are small packets that wait for an answer: Nagle's algorithm would hold each back.
     stream.set_nodelay(true)?;
-    let millis = USER_TIMEOUT.as_millis() as u32;
+    let millis = node_time::on_host(USER_TIMEOUT).as_millis() as u32;
     rustix::net::sockopt::set_tcp_user_timeout(&stream, millis).map_err(std::io::Error::from)?;
     Ok(stream)
 }
@@ -138,7 +138,7 @@ async fn handshake(
     host: &PublicKey,
 ) -> Result<Link, LinkError> {
     let config = client::Config {
-        keepalive_interval: Some(KEEPALIVE),
+        keepalive_interval: Some(node_time::on_host(KEEPALIVE)),
         keepalive_max: KEEPALIVES,
         preferred: russh::Preferred {
             // The kind of key that was pinned; else a server with several may show another.

@@ -13,6 +13,7 @@ use tokio::time::{sleep, timeout};
 use super::link::{Connector, Link, LinkError, connect};
 use super::{Command, KeyPair, NodeError, Transport};
 use crate::name::NodeName;
+use crate::node_time;
 
 /// For TCP's handshake: one repeated SYN (after 1 s) and its answer fit, on any network that nodes share.
 const CONNECT: Duration = Duration::from_secs(3);
@@ -104,7 +105,7 @@ impl Node {
 
     /// Waits up to `deadline` until the node runs a command. The error includes that of the last attempt.
     pub async fn wait_reachable(&self, deadline: Duration) -> Result<(), NodeError> {
-        let end = Instant::now() + deadline;
+        let end = Instant::now() + node_time::on_host(deadline);
         let mut last = None;
         loop {
             let left = end.saturating_duration_since(Instant::now());
@@ -129,7 +130,7 @@ impl Node {
                 });
             }
             // A refused connection answers in microseconds; ten tries a second cost nothing and lose little.
-            sleep(left.min(Duration::from_millis(100))).await;
+            sleep(left.min(node_time::on_host(Duration::from_millis(100)))).await;
         }
     }
 
@@ -169,13 +170,13 @@ impl Node {
         )]
         let permit = self.0.channels.acquire().await.expect("never closed");
         let link = self.link(CONNECT).await?;
-        if let Ok(Ok(channel)) = timeout(OPEN, link.channel_open_session()).await {
+        if let Ok(Ok(channel)) = node_time::timeout(OPEN, link.channel_open_session()).await {
             return Ok((channel, permit));
         }
         // The connection was dead. The command has not been sent yet, so a retry is safe.
         self.forget(&link).await;
         let link = self.link(CONNECT).await?;
-        match timeout(OPEN, link.channel_open_session()).await {
+        match node_time::timeout(OPEN, link.channel_open_session()).await {
             Ok(Ok(channel)) => Ok((channel, permit)),
             Ok(Err(error)) => Err(self.link_error(LinkError::Ssh(error))),
             Err(_) => Err(self.link_error(LinkError::Deadline(OPEN))),

@@ -26,7 +26,7 @@ pub(crate) struct Capabilities {
     pub(crate) timeouts: Timeouts,
 }
 
-/// Deadlines and polling intervals that depend on how fast nodes are.
+/// Deadlines and polling intervals that depend on how fast nodes are. They are in [the nodes' time](crate::node_time).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Timeouts {
     /// From the start of a node until it answers on SSH.
@@ -71,6 +71,13 @@ impl Timeouts {
         poll_interval: Duration::from_secs(2),
         etcd_request: Duration::from_secs(3),
     };
+
+    /// In its own time, a slowed machine is about as fast as a container on a busy host.
+    const SLOWED_MACHINE: Self = Self {
+        etcd_request: Self::VIRTUAL_MACHINE.etcd_request,
+        settle_interval: Duration::from_secs(1),
+        ..Self::CONTAINER
+    };
 }
 
 impl Capabilities {
@@ -79,6 +86,7 @@ impl Capabilities {
         let servers = plan.connect == Connect::Machines;
         let (own_kernel, timeouts) = match plan.driver {
             Driver::Lxc => (false, Timeouts::CONTAINER),
+            Driver::Qemu if plan.is_slowed() => (true, Timeouts::SLOWED_MACHINE),
             Driver::Qemu => (true, Timeouts::VIRTUAL_MACHINE),
         };
         Self {

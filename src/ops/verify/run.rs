@@ -11,6 +11,7 @@ use crate::config::Limit;
 use crate::infra::fault;
 use crate::infra::provider::DomainState;
 use crate::infra::site::Site;
+use crate::node_time;
 use crate::ops::{CommandError, Session};
 use crate::verify::{self, Operation, Scenario};
 
@@ -87,7 +88,7 @@ pub(super) async fn healing_on_interrupt(
     let before = site.provider.nodes().await?;
     let overdue = async {
         session.interrupt.cancelled().await;
-        tokio::time::sleep(WIND_UP_TIMEOUT).await;
+        node_time::sleep(WIND_UP_TIMEOUT).await;
     };
     let verdict = tokio::select! {
         verdict = verify::run(site, scenario, during, &directory) => Some(verdict),
@@ -106,7 +107,7 @@ pub(super) async fn healing_on_interrupt(
         .into_iter()
         .filter(|(_, state)| *state == DomainState::Running);
     let failures = join_all(running.map(|(node, _)| async move {
-        match tokio::time::timeout(HEAL_TIMEOUT, fault::revert(site, &node)).await {
+        match node_time::timeout(HEAL_TIMEOUT, fault::revert(site, &node)).await {
             Ok(Ok(())) => None,
             Ok(Err(error)) => Some((node, error.to_string())),
             Err(_) => Some((

@@ -117,6 +117,7 @@ pub fn plan(spec: &ClusterSpec, driver: Driver, beside: ReferencedFiles) -> Plan
         tuning: spec.load_balancer.tuning,
         certificates: spec.certificates,
         driver,
+        slowdown: spec.hypervisor.slowdown,
         connect: spec.connect(),
         network,
         nodes,
@@ -341,6 +342,10 @@ fn node_files(plan: &Plan, node: &NodePlan) -> Vec<PlannedFile> {
         content,
     };
     let mut files = vec![file("/etc/hosts", render::network::hosts(plan))];
+    if plan.is_slowed() {
+        let service = render::node_clock::SERVICE.to_owned();
+        files.push(file(render::node_clock::PATH, service));
+    }
     if node.balances() {
         let config = render::haproxy::config(plan);
         files.push(file("/etc/haproxy/haproxy.cfg", config));

@@ -165,6 +165,21 @@ fn virtual_machines_ignore_other_preflight_errors() {
     );
 }
 
+/// The files are rendered for a host with KVM, which a slowed machine does not use.
+#[test]
+fn slowed_machines_are_emulated_and_keep_their_date() {
+    let mut slowed = spec(1, 0);
+    slowed.hypervisor.slowdown = 20;
+    let plan = super::plan(&slowed, Driver::Qemu, ReferencedFiles::default());
+    let files: String = files_of(&plan)
+        .into_iter()
+        .filter(|(path, _)| path.as_str().contains("m1"))
+        .filter(|(path, _)| path.starts_with("libvirt") || path.ends_with("regent-clock.service"))
+        .map(|(path, text)| format!("=== {path}\n{text}\n"))
+        .collect();
+    compare("slowed-1+0", &files);
+}
+
 #[test]
 fn on_another_host_files_are_volumes() {
     let mut remote = spec(1, 0);

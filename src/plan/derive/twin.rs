@@ -48,7 +48,7 @@ pub fn twin(plan: &Plan) -> Result<Plan, NoTwin> {
     let mut twin = plan.clone();
     twin.cluster = plan.cluster.twin();
     if plan.connect != Connect::Private {
-        (twin.connect, twin.driver) = (Connect::Private, Driver::Lxc);
+        (twin.connect, twin.driver, twin.slowdown) = (Connect::Private, Driver::Lxc, 1);
     }
     if plan.connect == Connect::Machines {
         on_machines(plan, &mut twin)?;

@@ -9,5 +9,6 @@ pub mod kubeadm;
 pub mod kubelet;
 pub mod libvirt;
 pub mod network;
+pub(crate) mod node_clock;
 
 pub use files::{FilesError, files};

@@ -11,6 +11,7 @@ use crate::clients::kubernetes::{
 };
 use crate::config::KubernetesVersion;
 use crate::infra::provider::Capabilities;
+use crate::node_time;
 use crate::plan::{CONTROL_PLANE, Plan};
 use crate::reconcile::ReconcileError;
 use crate::reconcile::actions::load_balancer::API_RETRY_TIMEOUT;
@@ -188,7 +189,7 @@ pub(in crate::reconcile) async fn upgrade(
         if rollout.complete() {
             return Ok(());
         }
-        if began.elapsed() > ROLLOUT_TIMEOUT {
+        if node_time::since(began) > ROLLOUT_TIMEOUT {
             let Rollout {
                 available, wanted, ..
             } = rollout;
@@ -199,7 +200,7 @@ pub(in crate::reconcile) async fn upgrade(
                 )],
             });
         }
-        tokio::time::sleep(Duration::from_millis(500)).await;
+        node_time::sleep(Duration::from_millis(500)).await;
     }
 }
 

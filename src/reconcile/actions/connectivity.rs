@@ -6,11 +6,11 @@ use std::fmt;
 use std::time::{Duration, Instant};
 
 use futures::future::try_join_all;
-use tokio::time::sleep;
 
 use crate::infra::node::script_file;
 use crate::infra::site::Site;
 use crate::name::NodeName;
+use crate::node_time;
 use crate::plan::Plan;
 use crate::reconcile::ReconcileError;
 use crate::reconcile::lookup::{session, silent};
@@ -89,9 +89,11 @@ pub(in crate::reconcile) async fn check(site: &Site) -> Result<(), ReconcileErro
     let mut failed = failed?;
     let begun = Instant::now();
     let is_starting = |link: &Link| adopted.contains(&link.to);
-    while !failed.is_empty() && failed.iter().all(is_starting) && begun.elapsed() < RESTART_TIMEOUT
+    while !failed.is_empty()
+        && failed.iter().all(is_starting)
+        && node_time::since(begun) < RESTART_TIMEOUT
     {
-        sleep(RETRY_INTERVAL).await;
+        node_time::sleep(RETRY_INTERVAL).await;
         failed = failing(site, &failed).await?;
     }
     if failed.is_empty() {

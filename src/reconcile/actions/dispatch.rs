@@ -10,6 +10,7 @@ use crate::event::{Event, chain};
 use crate::infra::provider::Capabilities;
 use crate::infra::site::Site;
 use crate::name::NodeName;
+use crate::node_time;
 use crate::plan::render::kubeadm::JoinSecrets;
 use crate::reconcile::actions::force_new_cluster::Survivor;
 use crate::reconcile::actions::load_balancer::API_RETRY_TIMEOUT;
@@ -327,9 +328,9 @@ impl<'a> Reconciler<'a> {
         let started = Instant::now();
         // The load balancer has yet to see the API server. Joining nodes would wait for that too.
         while addons::ensure(&self.site.plan, &kubernetes).await.is_err()
-            && started.elapsed() < API_RETRY_TIMEOUT
+            && node_time::since(started) < API_RETRY_TIMEOUT
         {
-            tokio::time::sleep(Duration::from_millis(200)).await;
+            node_time::sleep(Duration::from_millis(200)).await;
         }
         Ok(())
     }
@@ -352,7 +353,7 @@ impl<'a> Reconciler<'a> {
                 *self.settled.lock().await = Some(world);
                 return Ok(());
             }
-            if started.elapsed() > timeouts.settle {
+            if node_time::since(started) > timeouts.settle {
                 return Err(ReconcileError::Unhealthy {
                     after: started.elapsed(),
                     checks: missing,
@@ -368,7 +369,7 @@ impl<'a> Reconciler<'a> {
                 });
                 last = missing;
             }
-            tokio::time::sleep(pause).await;
+            node_time::sleep(pause).await;
         }
     }
 }

@@ -9,6 +9,7 @@ use crate::event::chain;
 use crate::infra::node::script_file;
 use crate::infra::site::Site;
 use crate::name::NodeName;
+use crate::node_time;
 use crate::plan::{NodeRole, Plan};
 use crate::reconcile::ReconcileError;
 use crate::reconcile::actions::load_balancer::{self, API_RETRY_TIMEOUT};
@@ -151,31 +152,31 @@ pub(in crate::reconcile) async fn evicted(
         if nodes.iter().any(ready) {
             unready = None;
         } else {
-            let since = unready.get_or_insert_with(Instant::now).elapsed();
+            let since = node_time::since(*unready.get_or_insert_with(Instant::now));
             if since > NOT_READY_TIMEOUT || !holds(site, node, "true").await.unwrap_or(false) {
                 return Ok(false);
             }
         }
-        if deadline.has_passed(began.elapsed(), left.len()) {
+        if deadline.has_passed(node_time::since(began), left.len()) {
             return Err(ReconcileError::Drain {
                 node: node.clone(),
                 after: began.elapsed(),
                 left,
             });
         }
-        tokio::time::sleep(PAUSE).await;
+        node_time::sleep(PAUSE).await;
     }
 }
 
 /// If pods linger on the node, waits until kube-proxy has removed them from their Services. Their eviction started
 /// after `since`.
 async fn wait_for_endpoint_propagation(kubernetes: &Kubernetes, node: &NodeName, since: Instant) {
-    while since.elapsed() < ENDPOINT_PROPAGATION {
+    while node_time::since(since) < ENDPOINT_PROPAGATION {
         let pods = kubernetes.hosted(node.as_str()).await;
         if pods.is_ok_and(|pods| pods.iter().all(|pod| pod.fate != Fate::Lingers)) {
             return;
         }
-        tokio::time::sleep(PAUSE).await;
+        node_time::sleep(PAUSE).await;
     }
 }
 
@@ -244,8 +245,8 @@ async fn stop_control_plane(
     let servers = || patiently(API_RETRY_TIMEOUT, || kubernetes.servers());
     let address = planned.address.to_string();
     // Only in-cluster clients depend on this, so a timeout is no error.
-    while servers().await?.contains(&address) && began.elapsed() < LEAVE_SERVICE_TIMEOUT {
-        tokio::time::sleep(PAUSE).await;
+    while servers().await?.contains(&address) && node_time::since(began) < LEAVE_SERVICE_TIMEOUT {
+        node_time::sleep(PAUSE).await;
     }
     // If this fails, the API server stops with its node.
     let _ = session.script(KILL_API_SERVER).run().await;

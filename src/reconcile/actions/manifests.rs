@@ -10,6 +10,7 @@ use crate::config::yaml;
 use crate::infra::node::Node;
 use crate::infra::site::Site;
 use crate::name::NodeName;
+use crate::node_time;
 use crate::reconcile::actions::control_plane;
 use crate::reconcile::lookup::session;
 use crate::reconcile::{ReconcileError, fingerprint};
@@ -42,7 +43,7 @@ pub(in crate::reconcile) async fn applied(
     }
     let mut lasting = objects(manifests);
     lasting.retain(|object| !deletes_itself(object));
-    let looked = tokio::time::timeout(OBSERVE_TIMEOUT, kubernetes.lacks_any(&lasting));
+    let looked = node_time::timeout(OBSERVE_TIMEOUT, kubernetes.lacks_any(&lasting));
     let lacks = looked.await.unwrap_or(false);
     Ok(applied.filter(|_| !lacks))
 }
@@ -117,7 +118,7 @@ async fn apply_all(
             && refused
                 .iter()
                 .any(|(_, message)| !is_transient(message, &created));
-        if hopeless || begun.elapsed() > RETRY_TIMEOUT {
+        if hopeless || node_time::since(begun) > RETRY_TIMEOUT {
             let mut all = Vec::new();
             for (manifest, message) in refused {
                 all.extend(errors_by_document(session, manifest, message).await?);
@@ -131,7 +132,7 @@ async fn apply_all(
             };
         }
         left = refused.into_iter().map(|(manifest, _)| manifest).collect();
-        tokio::time::sleep(PAUSE).await;
+        node_time::sleep(PAUSE).await;
     }
 }
 

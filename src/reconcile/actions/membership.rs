@@ -12,6 +12,7 @@ use crate::infra::node::script_file;
 use crate::infra::provider::Capabilities;
 use crate::infra::site::Site;
 use crate::name::NodeName;
+use crate::node_time;
 use crate::plan::{CONTROL_PLANE, NodePlan, NodeRole};
 use crate::reconcile::actions::kubeadm::{self, Spare};
 use crate::reconcile::actions::load_balancer::API_RETRY_TIMEOUT;
@@ -50,10 +51,10 @@ pub(in crate::reconcile) async fn remove_etcd_member(
             return Ok(());
         };
         seen.can_lose(member).map_err(|why| kept(node, why))?;
-        if let Some(going) = going.filter(|_| began.elapsed() < stream::JAM_TIMEOUT)
+        if let Some(going) = going.filter(|_| node_time::since(began) < stream::JAM_TIMEOUT)
             && stream::is_jammed(site, &seen, going).await
         {
-            tokio::time::sleep(Duration::from_millis(200)).await;
+            node_time::sleep(Duration::from_millis(200)).await;
             continue;
         }
         // The request goes to another member, because the removed one exits.
@@ -73,10 +74,10 @@ pub(in crate::reconcile) async fn remove_etcd_member(
             .await
         {
             Ok(()) => return Ok(()),
-            Err(error) if began.elapsed() > REMOVAL_TIMEOUT => {
+            Err(error) if node_time::since(began) > REMOVAL_TIMEOUT => {
                 return Err(kept(node, chain(&error)));
             }
-            Err(_) => tokio::time::sleep(Duration::from_secs(1)).await,
+            Err(_) => node_time::sleep(Duration::from_secs(1)).await,
         }
     }
 }
@@ -313,7 +314,7 @@ pub(in crate::reconcile) async fn await_etcd(
 ) -> Result<(), ReconcileError> {
     let limit = Capabilities::of(&site.plan).timeouts.etcd_start;
     let began = Instant::now();
-    while began.elapsed() < limit {
+    while node_time::since(began) < limit {
         let seen = observe_etcd(site, &[]).await;
         let mut nodes = nodes.iter().filter_map(|name| site.plan.node(name));
         let answers = |node| seen.member(node).is_none_or(|member| seen.answers(member));
@@ -322,7 +323,7 @@ pub(in crate::reconcile) async fn await_etcd(
         if settled && nodes.all(answers) {
             return Ok(());
         }
-        tokio::time::sleep(Duration::from_millis(300)).await;
+        node_time::sleep(Duration::from_millis(300)).await;
     }
     Ok(())
 }
@@ -340,8 +341,8 @@ pub(in crate::reconcile) async fn await_api(
             Err(error) if error.is_forbidden() && admin_lacks_permissions(kubernetes).await => {
                 return Ok(());
             }
-            Err(error) if began.elapsed() > limit => return Err(error.into()),
-            Err(_) => tokio::time::sleep(Duration::from_millis(300)).await,
+            Err(error) if node_time::since(began) > limit => return Err(error.into()),
+            Err(_) => node_time::sleep(Duration::from_millis(300)).await,
         }
     }
 }

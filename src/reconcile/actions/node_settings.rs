@@ -10,6 +10,7 @@ use crate::clients::kubernetes::{Kubernetes, LabelsAndTaints, NodeStatus, Peers,
 use crate::event::{abridged, chain};
 use crate::infra::site::Site;
 use crate::name::NodeName;
+use crate::node_time;
 use crate::plan::{CONTROL_PLANE, NodePlan, NodeRole, Plan};
 use crate::reconcile::actions::load_balancer::API_RETRY_TIMEOUT;
 use crate::reconcile::actions::serving;
@@ -130,7 +131,7 @@ pub(in crate::reconcile) async fn while_joining(
     let apply_early = async {
         if let Some(early) = &early {
             while !matches!(patch(site, &kubernetes, node, early).await, Ok(true)) {
-                tokio::time::sleep(POLL).await;
+                node_time::sleep(POLL).await;
             }
         }
         std::future::pending::<()>().await;

@@ -10,6 +10,7 @@ use crate::event::chain;
 use crate::infra::provider::Capabilities;
 use crate::infra::site::Site;
 use crate::name::NodeName;
+use crate::node_time;
 use crate::plan::{NodeKind, Plan};
 use crate::reconcile::{Outcome, ReconcileError};
 
@@ -39,7 +40,7 @@ pub(in crate::reconcile) async fn ensure(
 ) -> Result<Outcome, ReconcileError> {
     // The API server answers 503 for a kubelet that it cannot reach. This client does not retry that.
     let kubernetes = &Kubernetes::connect_to_evict(&site.kubeconfig()).await?;
-    let deadline = Instant::now() + timeout(&site.plan);
+    let deadline = Instant::now() + node_time::on_host(timeout(&site.plan));
     let (mut review, mut waiting) = (Review::default(), new);
     let mut outcome = Outcome::Unchanged;
     loop {
@@ -72,7 +73,7 @@ pub(in crate::reconcile) async fn ensure(
         if waiting.is_empty() {
             return Ok(outcome);
         }
-        tokio::time::sleep(PAUSE).await;
+        node_time::sleep(PAUSE).await;
     }
 }
 

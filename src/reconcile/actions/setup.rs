@@ -89,6 +89,12 @@ fn apply_files(node: &NodePlan) -> String {
     if node.role == NodeRole::ControlPlane {
         script += &apply_backup_timer(node);
     }
+    if render::node_clock::runs_on(node) {
+        script += &format!(
+            "systemctl enable --quiet --now {}\n",
+            render::node_clock::UNIT
+        );
+    }
     script
         + &script_file!("../scripts/record-node-fingerprint.sh").with([fingerprint::of_node(node)])
 }

@@ -6,6 +6,7 @@ use super::ObserveTimeouts;
 use crate::clients::kubernetes::{self, Kubernetes, KubernetesError};
 use crate::event::chain;
 use crate::infra::site::Site;
+use crate::node_time;
 use crate::reconcile::actions::manifests;
 use crate::reconcile::observe::state::{Api, ApiObservation, Kubeconfig};
 
@@ -54,7 +55,7 @@ pub(in crate::reconcile) async fn admin_lacks_permissions(kubernetes: &Kubernete
         if !forbidden || !kubernetes.ready().await {
             return false;
         }
-        tokio::time::sleep(PAUSE).await;
+        node_time::sleep(PAUSE).await;
     }
     true
 }

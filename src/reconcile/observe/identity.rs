@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures::stream::{self, FuturesUnordered};
 use futures::{Stream, StreamExt as _};
 use jiff::Timestamp;
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::time::{Instant, timeout_at};
 
 use crate::certificate;
 use crate::clients::etcd::Identity;
@@ -16,6 +16,7 @@ use crate::clients::kubernetes;
 use crate::infra::node::{Node, NodeError};
 use crate::infra::site::Site;
 use crate::name::NodeName;
+use crate::node_time;
 use crate::plan::{NodePlan, NodeRole};
 use crate::reconcile::ReconcileError;
 
@@ -84,7 +85,7 @@ pub(super) async fn identity(
     };
     let asked = staggered(asked.collect(), late);
     let answers = collect_answers(asked, trusted.as_deref(), nodes.len(), time_limit);
-    timeout(time_limit, answers).await.ok().flatten()
+    node_time::timeout(time_limit, answers).await.ok().flatten()
 }
 
 /// A live node returns its files within milliseconds.
@@ -98,7 +99,7 @@ fn staggered<F: Future>(asked: Vec<F>, late: Duration) -> impl Stream<Item = F::
             asked.extend(left.next());
             let answer = match left.len() {
                 0 => asked.next().await,
-                _ => match timeout(late, asked.next()).await {
+                _ => match node_time::timeout(late, asked.next()).await {
                     Ok(answer) => answer,
                     Err(_) => continue,
                 },
@@ -116,7 +117,10 @@ async fn collect_answers(
     nodes: usize,
     time_limit: Duration,
 ) -> Option<Identity> {
-    let (mut asked, soon) = (pin!(asked), Instant::now() + time_limit / 2);
+    let (mut asked, soon) = (
+        pin!(asked),
+        Instant::now() + node_time::on_host(time_limit / 2),
+    );
     let (mut found, mut answered) = (BTreeMap::new(), 0);
     loop {
         let next = asked.next();

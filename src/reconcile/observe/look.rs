@@ -7,13 +7,13 @@
 use std::collections::BTreeSet;
 
 use jiff::Timestamp;
-use tokio::time::timeout;
 
 use super::ObserveTimeouts;
 use super::certificates::{Certificate, Certificates, certificates};
 use crate::certificate;
 use crate::event::chain;
 use crate::infra::node::{Node, NodeError, script_file};
+use crate::node_time;
 use crate::plan::render::backup::ID;
 use crate::plan::render::haproxy::{ADMIN_SOCKET, CLUSTER_CA};
 use crate::plan::{NodeKind, NodePlan, NodeRole, Plan, PlannedFile};
@@ -100,7 +100,7 @@ pub(in crate::reconcile) async fn at(
     let answer = match node.kind().is_on_server() {
         false => timeouts.heard(node.address, timeouts.node, running).await,
         // A server's firewall may drop the probe of its kernel, so only the script's answer counts.
-        true => timeout(timeouts.node, running).await.ok(),
+        true => node_time::timeout(timeouts.node, running).await.ok(),
     };
     match answer {
         Some(Ok(text)) => Ok(read(&text, node, Timestamp::now())),

@@ -11,6 +11,7 @@ use crate::clients::kubernetes::{
 use crate::config::CertificateMode;
 use crate::infra::site::{Site, SkippableCheck};
 use crate::name::NodeName;
+use crate::node_time;
 use crate::plan::{NodePlan, Plan};
 use crate::reconcile::ReconcileError;
 use crate::reconcile::error::refuse;
@@ -129,10 +130,10 @@ async fn require(site: &Site, writes: &[DryRun], limit: Duration) -> Result<(), 
     loop {
         let findings = rejected(site, writes).await.unwrap_or_default();
         let may_clear = !findings.is_empty() && findings.iter().all(|it| it.wait.is_some());
-        if !may_clear || began.elapsed() >= limit {
+        if !may_clear || node_time::since(began) >= limit {
             return refuse(findings.into_iter().map(|it| it.refusal).collect());
         }
-        tokio::time::sleep(PAUSE).await;
+        node_time::sleep(PAUSE).await;
     }
 }
 

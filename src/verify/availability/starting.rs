@@ -2,9 +2,8 @@
 
 use std::time::{Duration, Instant};
 
-use tokio::time::sleep;
-
 use crate::clients::kubernetes::{Kubernetes, KubernetesError, NodeStatus, PodStatus};
+use crate::node_time;
 
 /// The kubelet first runs etcd's startup probe 10 s after either starts, and then every 10 s. Until then even a healthy
 /// member is not ready.
@@ -15,10 +14,12 @@ pub(super) async fn members(kubernetes: &Kubernetes) -> Result<Vec<PodStatus>, K
     let began = Instant::now();
     loop {
         let members = kubernetes.pods("kube-system", "component=etcd").await?;
-        if began.elapsed() > PROBED || !may_be_starting(&members, &kubernetes.nodes().await?) {
+        if node_time::since(began) > PROBED
+            || !may_be_starting(&members, &kubernetes.nodes().await?)
+        {
             return Ok(members);
         }
-        sleep(Duration::from_secs(1)).await;
+        node_time::sleep(Duration::from_secs(1)).await;
     }
 }
 

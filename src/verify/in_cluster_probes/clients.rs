@@ -15,6 +15,7 @@ use crate::infra::node::{Node, NodeError, ScriptFile, script_file};
 use crate::infra::provider::Capabilities;
 use crate::infra::site::Site;
 use crate::name::NodeName;
+use crate::node_time;
 use crate::plan::Plan;
 use crate::reconcile::{self, ReconcileError};
 use crate::verify::api::{Api, ApiError};
@@ -127,10 +128,10 @@ impl<'a> Clients<'a> {
         let good = async {
             while let Err(missing) = self.answered(node, shown).await {
                 last = missing;
-                tokio::time::sleep(Duration::from_millis(300)).await;
+                node_time::sleep(Duration::from_millis(300)).await;
             }
         };
-        let waited = tokio::time::timeout(START_TIMEOUT, good).await;
+        let waited = node_time::timeout(START_TIMEOUT, good).await;
         waited.map_err(|_| ClientsError::NotGood {
             node: node.clone(),
             last,

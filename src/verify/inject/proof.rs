@@ -12,6 +12,7 @@ use crate::infra::fault::{self, Effect, Impairment};
 use crate::infra::node::script_file;
 use crate::infra::provider::{self, DomainState};
 use crate::name::NodeName;
+use crate::node_time;
 use crate::plan::NodeRole;
 use crate::verify::evidence::Proof;
 use crate::verify::sample::Outcome;
@@ -72,7 +73,7 @@ impl Injector<'_> {
         fault: provider::Fault,
         before: &str,
     ) -> Proof {
-        let end = Instant::now() + MEASURE_TIMEOUT;
+        let end = Instant::now() + node_time::on_host(MEASURE_TIMEOUT);
         loop {
             let now = self.measure(node, fault).await.unwrap_or_default();
             let (before, now) = (before.trim(), now.trim());
@@ -90,20 +91,20 @@ impl Injector<'_> {
             if holds || Instant::now() > end {
                 return Proof { what, holds };
             }
-            tokio::time::sleep(POLL_INTERVAL).await;
+            node_time::sleep(POLL_INTERVAL).await;
         }
     }
 
     /// Measures an in-node fault until it shows, or the timeout.
     pub(super) async fn await_proof(&self, name: &NodeName, impairment: Impairment) -> Proof {
-        let end = Instant::now() + PROOF_TIMEOUT;
+        let end = Instant::now() + node_time::on_host(PROOF_TIMEOUT);
         loop {
             let (what, holds) = self.measure_in_node(name, impairment).await;
             if holds || Instant::now() > end {
                 return Proof { what, holds };
             }
             let _ =
-                tokio::time::timeout(POLL_INTERVAL, self.generate_traffic(name, impairment)).await;
+                node_time::timeout(POLL_INTERVAL, self.generate_traffic(name, impairment)).await;
         }
     }
 
@@ -114,7 +115,7 @@ impl Injector<'_> {
             if impairment.needs_traffic() {
                 self.silent(name).await;
             }
-            tokio::time::sleep(TRAFFIC_INTERVAL).await;
+            node_time::sleep(TRAFFIC_INTERVAL).await;
         }
     }
 
@@ -152,8 +153,7 @@ impl Injector<'_> {
                 Effect::Unreachable if self.silent(node).await => Ok(()),
                 Effect::Unreachable => Err(revived(node)),
                 Effect::Paused | Effect::Off => {
-                    let result =
-                        tokio::time::timeout(LIST_TIMEOUT, self.site.provider.nodes()).await;
+                    let result = node_time::timeout(LIST_TIMEOUT, self.site.provider.nodes()).await;
                     let result = result
                         .map_err(|_| format!("no answer within {} s", LIST_TIMEOUT.as_secs()));
                     still_off(
@@ -178,7 +178,7 @@ impl Injector<'_> {
             NodeRole::LoadBalancer => (6443, "/readyz"),
         };
         let endpoint = self.endpoint.at(SocketAddr::from((planned.address, port)));
-        match tokio::time::timeout(ANSWER_TIMEOUT, get(&endpoint, path)).await {
+        match node_time::timeout(ANSWER_TIMEOUT, get(&endpoint, path)).await {
             Err(_) | Ok(Err(Outcome::Connect)) => true,
             // A remote host's tunnel accepts the connection, and closes it when it cannot reach the node.
             Ok(Err(Outcome::Tls)) if self.site.plan.connect.remote().is_some() => {

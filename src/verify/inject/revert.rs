@@ -10,6 +10,7 @@ use crate::config::layout::API_PORT;
 use crate::infra::fault::{self, FaultError};
 use crate::infra::provider::{DomainState, ProviderError};
 use crate::name::NodeName;
+use crate::node_time;
 use crate::plan::{NodePlan, NodeRole};
 use crate::reconcile;
 use crate::verify::api::Api;
@@ -134,10 +135,10 @@ async fn wait_until(
     let back = async {
         while let Err(what) = check().await {
             missing = what;
-            tokio::time::sleep(POLL_INTERVAL).await;
+            node_time::sleep(POLL_INTERVAL).await;
         }
     };
-    let waited = tokio::time::timeout(RECOVERY_TIMEOUT, back).await;
+    let waited = node_time::timeout(RECOVERY_TIMEOUT, back).await;
     waited.map_err(|_| InjectError::Return {
         node: node.clone(),
         missing,

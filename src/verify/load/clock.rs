@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use crate::node_time;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
@@ -35,11 +36,12 @@ impl Moment {
 }
 
 /// The monotonic clock that times every sample and event of a run. The wall-clock time of its epoch is used only to
-/// date the run and to convert external timestamps, such as the journal's.
+/// date the run and to convert external timestamps, such as the journal's. It runs in the nodes' time.
 #[derive(Debug, Clone, Copy)]
 pub struct Clock {
     epoch: Instant,
     wall: Timestamp,
+    slowdown: u32,
 }
 
 impl Clock {
@@ -48,6 +50,7 @@ impl Clock {
         Self {
             epoch: Instant::now(),
             wall: Timestamp::now(),
+            slowdown: node_time::slowdown(),
         }
     }
 
@@ -63,18 +66,20 @@ impl Clock {
 
     /// Converts an instant to a moment. An instant before the epoch maps to the epoch.
     pub fn at(&self, instant: Instant) -> Moment {
-        Moment(micros(instant.saturating_duration_since(self.epoch)))
+        Moment(micros(
+            instant.saturating_duration_since(self.epoch) / self.slowdown,
+        ))
     }
 
     /// Converts a wall-clock time to a moment. A time before the epoch maps to the epoch.
     pub fn at_wall(&self, time: Timestamp) -> Moment {
         let micros = time.as_microsecond() - self.wall.as_microsecond();
-        Moment(u64::try_from(micros).unwrap_or(0))
+        Moment(u64::try_from(micros).unwrap_or(0) / u64::from(self.slowdown))
     }
 
     /// Returns the instant of a moment.
     pub fn instant(&self, moment: Moment) -> Instant {
-        self.epoch + Duration::from_micros(moment.0)
+        self.epoch + Duration::from_micros(moment.0) * self.slowdown
     }
 }
 

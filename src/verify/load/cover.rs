@@ -9,6 +9,7 @@ use rustls::pki_types::CertificateDer;
 
 use crate::connection::Connection;
 use crate::endpoint::Endpoint;
+use crate::node_time;
 
 /// Maps each API server's certificate to the server's index.
 pub(crate) type Known = HashMap<CertificateDer<'static>, usize>;
@@ -45,7 +46,7 @@ pub(crate) async fn connections(
                 break;
             }
             let Ok(connection) = Connection::open(endpoint).await else {
-                tokio::time::sleep(Duration::from_millis(50)).await;
+                node_time::sleep(Duration::from_millis(50)).await;
                 continue;
             };
             let shown = connection.certificate.as_ref();
@@ -57,7 +58,7 @@ pub(crate) async fn connections(
         }
     };
     // On timeout, use the connections opened so far.
-    let _ = tokio::time::timeout(patience, opening).await;
+    let _ = node_time::timeout(patience, opening).await;
     (found, known)
 }
 

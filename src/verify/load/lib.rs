@@ -11,6 +11,7 @@ mod cover;
 mod endpoint;
 pub mod history;
 mod kinds;
+pub mod node_time;
 mod rate;
 mod register;
 pub mod sample;

@@ -19,6 +19,7 @@ use crate::connection::{Answer as Reply, request};
 use crate::endpoint::Endpoint;
 use crate::history::{Fate, fate};
 use crate::kinds::{Clients, Object, Pool};
+use crate::node_time;
 use crate::sample::Outcome;
 
 pub use list::Listing;
@@ -232,7 +233,7 @@ impl Registers {
     async fn call(&self, register: String, client: u32, kind: Kind) {
         let (ask, version) = self.question(kind, &register);
         let start = self.clock.now();
-        let reply = tokio::time::timeout(self.timeout, self.send(&register, ask, version)).await;
+        let reply = node_time::timeout(self.timeout, self.send(&register, ask, version)).await;
         let reply = reply.unwrap_or(Err(Outcome::Timeout));
         let answer = self.answer(&register, ask, reply);
         self.calls.borrow_mut().push(Call {

@@ -23,6 +23,7 @@ use crate::endpoint::Endpoint;
 use crate::history::fate;
 use crate::history::{Covered, History, Write};
 use crate::kinds::{Clients, FOR_EACH, Pool, Shown};
+use crate::node_time;
 use crate::rate::Load;
 use crate::register::Registers;
 use crate::sample::{Outcome, Probe, Sample};
@@ -264,7 +265,10 @@ async fn work(
     let mut recording = Recording {
         began,
         ended,
-        cpu_share: spent.as_secs_f64() / clock.now().since(began).as_secs_f64().max(1e-3),
+        cpu_share: spent.as_secs_f64()
+            / node_time::on_host(clock.now().since(began))
+                .as_secs_f64()
+                .max(1e-3),
         samples: shared.samples.take(),
         history: History {
             covered,
@@ -353,7 +357,7 @@ impl Shared {
         let name = format!("w-{turn:06}");
         let content = format!("{} {turn}", self.clients.run);
         let write = self.clients.write(&name, &content, shown);
-        let (outcome, version) = tokio::time::timeout(self.load.timeout(), write)
+        let (outcome, version) = node_time::timeout(self.load.timeout(), write)
             .await
             .unwrap_or((Outcome::Timeout, None));
         if outcome == Outcome::Good {
@@ -370,7 +374,7 @@ impl Shared {
     }
 
     async fn bounded(&self, request: impl Future<Output = Outcome>) -> Outcome {
-        let bounded = tokio::time::timeout(self.load.timeout(), request).await;
+        let bounded = node_time::timeout(self.load.timeout(), request).await;
         bounded.unwrap_or(Outcome::Timeout)
     }
 }
@@ -387,12 +391,12 @@ async fn drain<T>(shared: &Shared, watches: &[(Rc<Watcher>, T)]) {
         };
         for (watcher, _) in watches {
             while !watcher.has_all(&names) {
-                tokio::time::sleep(Duration::from_millis(50)).await;
+                node_time::sleep(Duration::from_millis(50)).await;
             }
         }
     };
     let longest = shared.load.timeout() + DRAIN;
-    let _ = tokio::time::timeout(longest, complete).await;
+    let _ = node_time::timeout(longest, complete).await;
 }
 
 /// Gives the calling thread the lowest real-time priority, so that the measurement does not wait for the cluster on the

@@ -14,6 +14,7 @@ use crate::connection::{Connection, get, request};
 use crate::endpoint::Endpoint;
 use crate::history::{Delivery, How, Interruption};
 use crate::kinds::Object;
+use crate::node_time;
 use crate::sample::Outcome;
 
 /// The delay between two connection attempts. It equals the default period of the other probes.
@@ -108,7 +109,7 @@ impl Watcher {
                     self.relist().await;
                 }
             }
-            tokio::time::sleep(RETRY).await;
+            node_time::sleep(RETRY).await;
         }
     }
 
@@ -144,7 +145,7 @@ impl Watcher {
                 connection,
             ))
         };
-        let (response, _connection) = tokio::time::timeout(self.silence, opening)
+        let (response, _connection) = node_time::timeout(self.silence, opening)
             .await
             .map_err(|_| Outcome::Timeout)??;
         match response.status().as_u16() {
@@ -160,7 +161,7 @@ impl Watcher {
     async fn stream(&self, mut body: Incoming) -> End {
         let mut buffer = Vec::new();
         loop {
-            let frame = match tokio::time::timeout(self.silence, body.frame()).await {
+            let frame = match node_time::timeout(self.silence, body.frame()).await {
                 Err(_) => return End::Broken(format!("silent for {} s", self.silence.as_secs())),
                 Ok(None) => return End::Broken("ended by the server".to_owned()),
                 Ok(Some(Err(_))) => return End::Broken(Outcome::Closed.to_string()),
@@ -252,7 +253,7 @@ impl Watcher {
         loop {
             let next = &all.metadata.next;
             let page = format!("{}?limit=500&continue={next}", self.collection);
-            let answer = tokio::time::timeout(self.silence, get(&self.endpoint, &page)).await;
+            let answer = node_time::timeout(self.silence, get(&self.endpoint, &page)).await;
             let page: List = serde_json::from_slice(&answer.ok()?.ok()?.body).ok()?;
             all.items.extend(page.items);
             all.metadata = page.metadata;

@@ -7,6 +7,7 @@ use serde::Deserialize;
 
 use super::recorder::Recorder;
 use crate::infra::node::Node;
+use crate::node_time;
 use crate::verify::observation::{Occurrence, ServerState};
 
 /// The polling interval. The journal's timestamps are exact, however late they are read.
@@ -52,7 +53,7 @@ impl Journal {
     pub(super) async fn run(mut self) {
         loop {
             self.poll().await;
-            tokio::time::sleep(PAUSE).await;
+            node_time::sleep(PAUSE).await;
         }
     }
 

@@ -41,7 +41,7 @@ pub(super) async fn watch<F>(
     };
     let ask = &ask;
     let again = |node: NodeName, last: Moment| async move {
-        tokio::time::sleep_until((clock.instant(last) + pause).into()).await;
+        tokio::time::sleep_until(clock.instant(last.after(pause)).into()).await;
         let asked = clock.now();
         (ask(node.clone()).await, node, last, asked)
     };

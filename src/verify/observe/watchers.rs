@@ -15,6 +15,7 @@ use crate::clients::kubernetes::Leaving;
 use crate::infra::node::Node;
 use crate::infra::provider::{DomainChange, DomainState};
 use crate::name::NodeName;
+use crate::node_time;
 use crate::verify::api::Api;
 use crate::verify::etcd::Etcd;
 use crate::verify::observation::{Occurrence, PodState};
@@ -106,7 +107,7 @@ trait Poll: Send {
 
 /// Polls twice a second. A change happened at some time since the last successful poll.
 async fn watch(mut subject: impl Poll, recorder: Recorder) {
-    let mut ticks = tokio::time::interval(PAUSE);
+    let mut ticks = tokio::time::interval(node_time::on_host(PAUSE));
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     let mut last = recorder.clock.now();
     loop {

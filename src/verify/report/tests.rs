@@ -272,6 +272,16 @@ fn emulated_times_are_called_so() {
 }
 
 #[test]
+fn slowed_time_is_stated() {
+    let mut verdict = judge(&evidence());
+    let versions = &mut verdict.subject.versions;
+    versions.insert("slowdown".to_owned(), "20".to_owned());
+    let said = "time slowed 20 times";
+    assert!(headline(&verdict).contains(said));
+    assert!(page(&evidence(), &verdict).unwrap().contains(said));
+}
+
+#[test]
 fn a_saturated_host_is_noted_with_the_reasons() {
     for (mut run, busy, told) in [
         (failed(), 0.99, true),

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use regent_load::Probes;
 
 use super::{Run, pace};
+use crate::node_time;
 use crate::verify::clock::Moment;
 use crate::verify::in_cluster_probes::Question;
 use crate::verify::judge::UNHEALTHY_SHARE;
@@ -32,7 +33,7 @@ impl Run<'_> {
     /// Runs the load until every probe has been stable for the scenario's baseline duration. The judge checks that
     /// period again, with every sample.
     pub(super) async fn baseline(&mut self, probes: &Probes) -> Result<(), NoBaseline> {
-        let deadline = Instant::now() + STABILIZE_TIMEOUT;
+        let deadline = Instant::now() + node_time::on_host(STABILIZE_TIMEOUT);
         loop {
             let (from, before) = (self.recorder.clock.now(), outside(probes));
             self.record.phases.baseline = Some(from);

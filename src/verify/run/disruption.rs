@@ -8,6 +8,7 @@ use super::Run;
 use crate::event::chain;
 use crate::infra::site::Site;
 use crate::name::NodeName;
+use crate::node_time;
 use crate::verify::evidence::Proof;
 use crate::verify::inject::{InjectError, Injector, each};
 use crate::verify::left;
@@ -193,7 +194,7 @@ impl Run<'_> {
         };
         let checks = async {
             loop {
-                tokio::time::sleep(CHECK_INTERVAL).await;
+                node_time::sleep(CHECK_INTERVAL).await;
                 let ended = check(false).await;
                 if !ended.is_empty() {
                     return ended;
@@ -212,9 +213,9 @@ impl Run<'_> {
 
     /// Waits until the hold is over. For a lost worker, that is when its pods are Ready elsewhere.
     async fn held(&self, from: Instant) {
-        let end = from + self.longest_hold();
+        let end = from + node_time::on_host(self.longest_hold());
         loop {
-            let rest = end.saturating_duration_since(Instant::now());
+            let rest = self.longest_hold().saturating_sub(node_time::since(from));
             self.pause(rest.min(Duration::from_secs(1))).await;
             let mut so_far = self.record.clone();
             so_far.phases.end = self.recorder.clock.now();

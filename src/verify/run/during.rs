@@ -9,6 +9,7 @@ use tokio_util::task::AbortOnDropHandle;
 use super::Run;
 use crate::event::{Event, Events, chain};
 use crate::infra::lab::Lent;
+use crate::node_time;
 use crate::verify::evidence::Proof;
 use crate::verify::observation::Phase;
 use crate::verify::operation::{Ended, Operation, in_brief};
@@ -66,7 +67,7 @@ impl Run<'_> {
         };
         let head_start = async {
             cued.cancelled().await;
-            tokio::time::sleep(HEAD_START).await;
+            node_time::sleep(HEAD_START).await;
         };
         let why = tokio::select! {
             () = head_start => return Some(under_way),

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use regent_load::{Order, Probes, ProbesError, Server};
 
@@ -117,9 +117,7 @@ impl Run<'_> {
         let is_back = self.record.phases.serving.is_some();
         if is_back && !all_logged(&asked, end, every(self.record.load)) {
             // A request that hangs is logged only when it times out.
-            let told = clock.instant(end) + GIVEN_UP;
-            self.pause(told.saturating_duration_since(Instant::now()))
-                .await;
+            self.pause(end.after(GIVEN_UP).since(clock.now())).await;
             (asked, unread) = clients.read(&hit, &clock).await;
         }
         let unread = unread.iter().map(|error| chain(error));

@@ -10,6 +10,7 @@ use crate::infra::fault::script::STATE_DIR;
 use crate::infra::fault::{Parameter, Reach};
 use crate::infra::provider::Strength;
 use crate::plan::NodePlan;
+use crate::plan::render::node_clock;
 
 pub(super) struct ClockAhead(pub(super) Duration);
 
@@ -29,8 +30,8 @@ impl InNodeFault for ClockAhead {
         format!("{node}'s clock is {} s ahead", self.0.as_secs())
     }
 
-    fn strength(&self, _: &NodePlan, reach: Reach) -> Strength {
-        strength(reach)
+    fn strength(&self, node: &NodePlan, reach: Reach) -> Strength {
+        strength(node, reach)
     }
 
     fn inject(&self, _: Reach) -> String {
@@ -72,8 +73,8 @@ impl InNodeFault for ClockBehind {
         format!("{node}'s clock is {} s behind", self.0.as_secs())
     }
 
-    fn strength(&self, _: &NodePlan, reach: Reach) -> Strength {
-        strength(reach)
+    fn strength(&self, node: &NodePlan, reach: Reach) -> Strength {
+        strength(node, reach)
     }
 
     fn inject(&self, _: Reach) -> String {
@@ -106,8 +107,11 @@ impl InNodeFault for ClockBehind {
 
 const NOW: &str = "date +%s";
 
-fn strength(reach: Reach) -> Strength {
+fn strength(node: &NodePlan, reach: Reach) -> Strength {
     match reach {
+        _ if node_clock::runs_on(node) => {
+            Strength::Missing("with `hypervisor.slowdown`, the node keeps resetting its date")
+        }
         Reach::Lab {
             driver: Driver::Lxc,
             ..

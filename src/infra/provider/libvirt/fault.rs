@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 
 use super::{DomainState, Fault, Hypervisor, ProviderError};
 use crate::name::NodeName;
+use crate::node_time;
 
 type Result<T> = std::result::Result<T, ProviderError>;
 
@@ -80,7 +81,7 @@ impl Hypervisor {
             if last == wanted {
                 return Ok(());
             }
-            if begun.elapsed() > timeout {
+            if node_time::since(begun) > timeout {
                 return Err(ProviderError::Deadline {
                     node: node.clone(),
                     wanted,
@@ -88,7 +89,7 @@ impl Hypervisor {
                     waited: timeout,
                 });
             }
-            tokio::time::sleep(POLL_INTERVAL).await;
+            node_time::sleep(POLL_INTERVAL).await;
         }
     }
 }

@@ -11,6 +11,7 @@ use super::document::{
 use super::element::{Interface, Kind, Link, Memory, Metadata, Model};
 use super::files::{CREDENTIALS, MachineFiles};
 use crate::name::{LabId, NodeName};
+use crate::plan::render::node_clock;
 use crate::plan::{NodePlan, Plan};
 use crate::xml::{self, XmlError};
 
@@ -89,9 +90,16 @@ pub fn qemu_domain(
     node: &NodePlan,
     machine: &Machine<'_>,
 ) -> Result<String, XmlError> {
-    let Machine {
-        accelerator, files, ..
-    } = *machine;
+    let files = machine.files;
+    let (accelerator, arguments) = match plan.is_slowed() {
+        // With KVM the guest would take its time from the host.
+        true => {
+            let common = Accelerator::Emulated.kernel_arguments();
+            let slow = node_clock::kernel_arguments(plan.slowdown);
+            (Accelerator::Emulated, format!("{common} {slow}"))
+        }
+        false => (machine.accelerator, machine.accelerator.kernel_arguments()),
+    };
     let entries = CREDENTIALS
         .iter()
         .zip(&files.credentials)
@@ -113,11 +121,7 @@ pub fn qemu_domain(
                 kind: "fwcfg",
                 entries,
             }),
-            os: Os::of(
-                machine.kernel,
-                machine.initrd,
-                accelerator.kernel_arguments(),
-            ),
+            os: Os::of(machine.kernel, machine.initrd, arguments),
             // Without ACPI the guest would ignore its power button and not find fw_cfg.
             features: Features { acpi: (), apic: () },
             cpu: Cpu {

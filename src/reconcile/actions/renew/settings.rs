@@ -7,6 +7,7 @@ use serde_json::{Map, Value};
 use crate::clients::kubernetes::{Kubernetes, patiently};
 use crate::config::yaml;
 use crate::infra::site::Site;
+use crate::node_time;
 use crate::reconcile::ReconcileError;
 use crate::reconcile::actions::load_balancer::API_RETRY_TIMEOUT;
 
@@ -32,7 +33,7 @@ impl Settings {
             let api = Kubernetes::connect(&site.kubeconfig()).await?;
             api.cluster_configuration().await
         };
-        match tokio::time::timeout(READ_TIMEOUT, read).await {
+        match node_time::timeout(READ_TIMEOUT, read).await {
             Ok(Ok(configuration)) => Self::of(&configuration),
             Ok(Err(_)) | Err(_) => {
                 site.events.note(

@@ -10,6 +10,7 @@ use super::{REGISTERS, Registers, name};
 use crate::clock::Moment;
 use crate::connection::request;
 use crate::history::Stored;
+use crate::node_time;
 use crate::watcher::List;
 
 /// The page size. Two other objects sort before the registers, so the registers span two pages.
@@ -56,7 +57,7 @@ impl Registers {
     /// Lists the registers and records the result. An incomplete list proves nothing and is discarded.
     pub(super) async fn list(&self, client: u32, newest: bool) {
         let start = self.clock.now();
-        let listed = tokio::time::timeout(self.timeout, self.pages(newest)).await;
+        let listed = node_time::timeout(self.timeout, self.pages(newest)).await;
         if let Ok(Some((revision, shown))) = listed {
             self.lists.borrow_mut().push(Listing {
                 client,
