@@ -4,6 +4,7 @@ mod backup_version;
 mod commands;
 mod lab;
 mod mapping;
+mod power;
 mod servers;
 
 use std::collections::BTreeSet;

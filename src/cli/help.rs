@@ -11,11 +11,21 @@ use super::args::Command;
 const GROUPS: [(&str, &[&str]); 6] = [
     (
         "Create and change a cluster",
-        &["init", "adopt", "doctor", "plan", "up", "rollback", "down"],
+        &[
+            "init", "adopt", "doctor", "plan", "up", "rollback", "stop", "start", "down",
+        ],
     ),
     (
         "Use a cluster",
-        &["status", "kubectl", "kubeconfig", "exec", "ssh", "logs"],
+        &[
+            "list",
+            "status",
+            "kubectl",
+            "kubeconfig",
+            "exec",
+            "ssh",
+            "logs",
+        ],
     ),
     (
         "Test availability",

@@ -94,6 +94,8 @@ pub(crate) enum CommandError {
     #[error(transparent)]
     Down(#[from] DownError),
     #[error(transparent)]
+    Power(#[from] super::power::PowerError),
+    #[error(transparent)]
     Init(#[from] InitError),
     #[error(transparent)]
     AdoptRefused(#[from] AdoptRefusal),

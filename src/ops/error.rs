@@ -19,6 +19,9 @@ pub enum OpsError {
     /// There is no such lab, or it has stopped.
     #[error("no lab `{0}` is running")]
     NotRunning(ClusterName),
+    /// `regent stop` or a reboot of the host has stopped the lab, and `regent start` can start it.
+    #[error("the lab `{0}` is stopped")]
+    Stopped(ClusterName),
     /// The running cluster cannot be changed to the plan.
     #[error(transparent)]
     Recipe(#[from] ReconcileError),

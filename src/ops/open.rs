@@ -37,6 +37,7 @@ pub struct Opened {
 pub fn open(paths: &LabPaths, hold: LockMode) -> Result<Opened, OpsError> {
     tracing::debug!(directory = %paths.root(), locked = hold == LockMode::Change, "opening the lab");
     let found = match hold {
+        _ if Lab::is_marked_stopped(paths) => None,
         LockMode::Look => Lab::find(paths)?,
         LockMode::Change => Lab::hold(paths)?,
     };
@@ -49,7 +50,10 @@ pub fn open(paths: &LabPaths, hold: LockMode) -> Result<Opened, OpsError> {
             plan,
         })
     });
-    opened.ok_or_else(|| OpsError::NotRunning(paths.cluster().clone()))
+    opened.ok_or_else(|| match Record::read(paths) {
+        Ok(Some(record)) if record.settled().is_some() => OpsError::Stopped(record.cluster),
+        _ => OpsError::NotRunning(paths.cluster().clone()),
+    })
 }
 
 impl Opened {

@@ -32,6 +32,7 @@ pub mod simulated_host;
 pub mod slowed_machines;
 pub mod snapshot;
 pub mod soak;
+pub mod stop_and_start;
 pub mod versions;
 pub mod virtual_machines;
 

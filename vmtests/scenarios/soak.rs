@@ -45,6 +45,7 @@ use crate::scenarios::settings;
 use crate::scenarios::simulated_host;
 use crate::scenarios::slowed_machines;
 use crate::scenarios::snapshot;
+use crate::scenarios::stop_and_start;
 use crate::scenarios::versions;
 use crate::scenarios::virtual_machines;
 use crate::scenarios::{self, expect};
@@ -94,6 +95,7 @@ pub const ALL: &[Scenario] = suite![
     Alone(keys::certificates_change_under_load),
     Commands(quorum::the_whole_control_plane_loses_power),
     Alone(migration::one_becomes_three),
+    Alone(stop_and_start::a_lab_stops_and_starts),
     Alone(peer::new_nodes_work_like_their_peers),
     Alone(on_servers::server_permanently_lost),
     Alone(on_servers::server_recovers_from_killed_verifier),

@@ -49,6 +49,7 @@ impl From<CommandError> for Failure {
             CommandError::Up(error) => error.into(),
             CommandError::LostServer(error) => error.into(),
             CommandError::Down(error) => error.into(),
+            CommandError::Power(error) => error.into(),
             CommandError::Init(error) => error.into(),
             CommandError::AdoptRefused(error) => error.into(),
             CommandError::Rollback(error) => error.into(),

@@ -123,6 +123,7 @@ impl From<OpsError> for Failure {
             OpsError::Image(error) => error.into(),
             OpsError::Fault(error) => (*error).into(),
             OpsError::Faulty { .. } | OpsError::Elsewhere(_) => Self::operation(error),
+            OpsError::Stopped(_) => Self::operation(error).hint("run `regent start` to start it"),
             OpsError::NotRunning(_) => Self::operation(error).hint("run `regent up` to start it"),
             OpsError::Flags { .. } => Self::usage(error).hint(
                 "nothing was changed; correct the flags in cluster.yaml and run `regent up`. Add flags that only the next version accepts after the upgrade",

@@ -9,6 +9,7 @@ use super::record::{Connection, Record};
 use super::{LabError, LabPaths, holder};
 use crate::event::{Events, chain};
 use crate::file;
+use crate::infra::host::process::ProcessId;
 use crate::infra::host::{cgroup, mounts};
 use crate::infra::provider;
 use crate::name::{LabId, NodeName};
@@ -43,6 +44,20 @@ pub(super) fn down(
             swept => swept?,
         }
     }
+    end_processes(paths, host, recorded, events)?;
+    mounts::unmount_below(paths.root()).map_err(failed("unmounting"))?;
+    file::remove_directory(paths.root()).map_err(failed("removing"))?;
+    host.unregister(paths, events)
+}
+
+/// Kills the lab's holder with everything below it, and removes the nodes' cgroups.
+pub(super) fn end_processes(
+    paths: &LabPaths,
+    host: &Host,
+    recorded: Option<ProcessId>,
+    events: &Events,
+) -> Result<(), LabError> {
+    let failed = |doing| LabError::io(doing, paths.root());
     holder::end(paths, recorded)?;
     let ours = host.is_ours(paths).unwrap_or_else(|error| {
         events.warn(format!(
@@ -72,9 +87,7 @@ pub(super) fn down(
             ));
         }
     }
-    mounts::unmount_below(paths.root()).map_err(failed("unmounting"))?;
-    file::remove_directory(paths.root()).map_err(failed("removing"))?;
-    host.unregister(paths, events)
+    Ok(())
 }
 
 /// Removes nodes that run outside a private lab: in an external libvirt or on servers.

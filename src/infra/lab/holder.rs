@@ -212,11 +212,14 @@ fn is_trusted_mark(users: &[u32], theirs: Option<String>, ours: Option<&str>) ->
 /// Writes the daemons' configuration and gathers the drivers that they may load.
 fn prepare(directory: &Utf8Path, driver: Driver) -> Result<(), LabError> {
     let (configuration, drivers) = (directory.join("etc"), directory.join("drivers"));
-    match fs::remove_dir_all(&drivers) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => {
-            return Err(LabError::io("removing", &drivers)(error));
+    // libvirt expects a reboot to empty /run. The PIDs in its old state would name other processes of the new holder.
+    for stale in [&drivers, &directory.join("run/libvirt")] {
+        match fs::remove_dir_all(stale) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => {
+                return Err(LabError::io("removing", stale)(error));
+            }
+            _ => {}
         }
-        _ => {}
     }
     for directory in [&configuration, &drivers] {
         fs::create_dir_all(directory).map_err(LabError::io("creating", directory))?;

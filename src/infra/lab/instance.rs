@@ -2,6 +2,7 @@
 
 mod enter;
 mod recorded;
+pub(super) mod stop;
 mod ways;
 
 use std::fs::{self, File};

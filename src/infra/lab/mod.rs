@@ -24,6 +24,7 @@ mod snapshot;
 pub(crate) mod tests;
 
 pub use error::LabError;
+pub(crate) use instance::stop::{Presence, all};
 pub use instance::{Lab, Lent};
 pub use paths::LabPaths;
 pub(crate) use place::LabLocation;

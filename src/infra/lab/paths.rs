@@ -66,6 +66,11 @@ impl LabPaths {
         self.root.join("entered-in.json")
     }
 
+    /// Exists from the start of `regent stop` until the lab is entered again.
+    pub(super) fn stopped(&self) -> Utf8PathBuf {
+        self.root.join("stopped")
+    }
+
     /// The lock that a process holds while it changes the lab.
     pub fn lock(&self) -> Utf8PathBuf {
         // Outside the lab's directory, so that `down` can hold it while it removes the directory.
@@ -134,6 +139,7 @@ impl LabPaths {
             self.secrets(),
             self.record(),
             self.entered_in(),
+            self.stopped(),
             self.lock_below(),
             self.kubeconfig(),
             self.saved(),

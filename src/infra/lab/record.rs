@@ -251,6 +251,12 @@ impl Record {
         self.plan.as_ref().or_else(|| self.target())
     }
 
+    /// The last applied plan, unless an operation has begun to apply another.
+    pub(crate) fn settled(&self) -> Option<&Plan> {
+        let is_target = |plan: &&Plan| self.target().is_none_or(|target| target == *plan);
+        self.plan.as_ref().filter(is_target)
+    }
+
     /// Whether `wanted` has a different Kubernetes version than the cluster.
     pub fn is_upgraded_by(&self, wanted: &Plan) -> bool {
         let now = self.plan.as_ref();

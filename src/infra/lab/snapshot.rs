@@ -239,7 +239,7 @@ pub(super) fn clear(lab: &LabPaths) -> Result<(), LabError> {
 }
 
 /// Syncs the copy, so that a named snapshot is complete even after a power cut.
-fn sync(path: &Utf8Path) -> Result<(), LabError> {
+pub(super) fn sync(path: &Utf8Path) -> Result<(), LabError> {
     run("sync", &["--file-system", path.as_str()], path)
 }
 

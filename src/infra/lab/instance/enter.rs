@@ -10,6 +10,7 @@ use crate::config::{Connect, Driver, MachineAddress};
 use crate::event::Events;
 use crate::infra::lab::holder::{self, Holder};
 use crate::infra::lab::host::Host;
+use crate::infra::lab::lock::Lock;
 use crate::infra::lab::own::{record_location, refuse_copy, refuse_foreign};
 use crate::infra::lab::place::log_in;
 use crate::infra::lab::record::{Connection, Record};
@@ -24,7 +25,15 @@ impl Lab {
     /// dead daemons are restarted.
     pub fn enter(paths: &LabPaths, plan: &Plan, events: &Events) -> Result<Self, LabError> {
         private_directory(paths.root())?;
-        let lock = lock_or_borrow(paths)?;
+        Self::enter_locked(paths, lock_or_borrow(paths)?, plan, events)
+    }
+
+    pub(super) fn enter_locked(
+        paths: &LabPaths,
+        lock: Lock,
+        plan: &Plan,
+        events: &Events,
+    ) -> Result<Self, LabError> {
         // Again: a `down` may have removed it between the first time and the lock.
         private_directory(paths.root())?;
         // A damaged file stops the command here, before anything is written.
@@ -80,6 +89,7 @@ impl Lab {
         record.begins(plan);
         record.write(paths)?;
         record_location(paths)?;
+        super::stop::unmark(paths)?;
         drop(written);
         let secrets = Secrets::ensure(paths, plan.nodes.iter().map(|node| &node.name))?;
         if record.connection.uri.is_none() {
