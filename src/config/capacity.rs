@@ -45,7 +45,7 @@ pub(super) fn check(spec: &ClusterSpec, at: &Positions, available: Memory) -> Ve
             let error = ValueError::new(format!("{path}: {memory} is more than this host has"));
             Some(
                 error
-                    .hint(format!("{} are available", rounded(available)))
+                    .hint(format!("{} are available", available.rounded()))
                     .at(at.of(&path)?),
             )
         })
@@ -76,19 +76,19 @@ fn check_total(at: &Positions, idle: Memory, limits: Memory, available: Memory) 
         "name",
     ];
     let span = places.iter().find_map(|path| at.of(path))?;
-    let has = rounded(available);
+    let has = available.rounded();
     if idle > available {
         let error = ValueError::new(format!(
             "this host has too little memory for the cluster: {has} available"
         ));
         let hint = format!(
             "the idle nodes need {}: use fewer nodes, or free some memory",
-            rounded(idle)
+            idle.rounded()
         );
         return Some(error.hint(hint).at(span));
     }
     if limits.0 > available.0.saturating_mul(OVERCOMMIT) {
-        let limits = rounded(limits);
+        let limits = limits.rounded();
         let error = ValueError::new(format!(
             "the nodes may use up to {limits} in total, but only {has} are available"
         ));
@@ -98,7 +98,9 @@ fn check_total(at: &Positions, idle: Memory, limits: Memory, available: Memory) 
     None
 }
 
-/// Formats an amount as GiB with one decimal.
-fn rounded(memory: Memory) -> String {
-    format!("{:.1} GiB", memory.0 as f64 / f64::from(1 << 30))
+impl Memory {
+    /// Formats the amount as GiB with one decimal.
+    pub(crate) fn rounded(self) -> String {
+        format!("{:.1} GiB", self.0 as f64 / f64::from(1 << 30))
+    }
 }

@@ -1,5 +1,6 @@
 //! `regent up`: checks the host, the servers and the change, builds the image, and reconciles the cluster.
 
+mod driver;
 mod host;
 mod lost_servers;
 
@@ -167,7 +168,11 @@ fn read_file(session: &Session, options: &Options) -> Result<(ClusterFile, bool)
         session.require_root()?;
         session.probe_virtualisation()?;
     }
-    Ok((session.read_file(&Machine::observe())?, true))
+    let file = match driver_is_open {
+        true => driver::read_file(session, &Machine::observe())?,
+        false => session.read_file(&Machine::observe())?,
+    };
+    Ok((file, true))
 }
 
 /// Runs the preflight of a changed plan before its image is built, which can take minutes.
@@ -234,7 +239,7 @@ pub(crate) fn apply(
     let backup = backup.map(|backup| backup.open(&image, &plan, &paths.kubeconfig()));
     let backup = backup.transpose()?;
     if plan.connect.remote().is_none() {
-        session.warn_of_emulation(&image)?;
+        session.warn_of_emulation(&plan, &image)?;
     }
     session.frontend.record_events(&paths.events());
     let lab = {
@@ -291,7 +296,7 @@ fn preview(
                 Ok(session.or_interrupt(NOTHING_CHANGED, preview).await??)
             })
         }
-        Err(OpsError::NotRunning(_)) => {
+        Err(OpsError::NotRunning(_) | OpsError::Stopped(_)) => {
             let record = Record::read(paths)?;
             if record.as_ref().and_then(Record::running).is_none() {
                 return Ok(Preview::of_first(wanted, progress));

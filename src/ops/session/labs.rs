@@ -99,7 +99,21 @@ impl Session<'_> {
     }
 
     /// Warns if VMs will be emulated, which turns seconds into minutes.
-    pub(crate) fn warn_of_emulation(&self, image: &NodeImage) -> Result<(), CommandError> {
+    pub(crate) fn warn_of_emulation(
+        &self,
+        plan: &Plan,
+        image: &NodeImage,
+    ) -> Result<(), CommandError> {
+        if plan.is_slowed() {
+            let slowdown = plan.slowdown;
+            self.events.note(format!(
+                "VMs are emulated, and their time is slowed {slowdown} times"
+            ));
+            if let Some(doubt) = host_checks::emulation_doubt() {
+                self.events.warn(doubt);
+            }
+            return Ok(());
+        }
         let Some(MachineImage { kernel, initrd, .. }) = image.machine.clone() else {
             return Ok(());
         };
@@ -115,6 +129,11 @@ impl Session<'_> {
                 guests.reason,
                 doubt.unwrap_or_default()
             ));
+            if plan.control_plane().count() > 1 {
+                self.events.warn(
+                    "a second emulated control-plane node is too slow to join on a small host; create the lab with `slowdown: 20` under `hypervisor`",
+                );
+            }
         }
         Ok(())
     }
