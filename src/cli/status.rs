@@ -33,6 +33,7 @@ impl Status {
 /// Past commands appear without backticks, because every command in backticks gets the lab's flags.
 fn text(report: &Report) -> String {
     let mut text = table(&report.status);
+    text.push_str(&report.access.to_string());
     for fault in &report.faults {
         let ActiveFault {
             node,
@@ -209,6 +210,7 @@ mod tests {
             faults: vec![fault],
             operation: None,
             differs: None,
+            access: Default::default(),
         };
         let output = led(&text(&report), " -f edge.yaml");
         for command in [

@@ -101,12 +101,13 @@ impl Up {
             backup: self.from.source(),
             overrides: self.preflight.overrides(),
         };
-        let (changed, on_servers) = match up::run(&context.session(), options)? {
+        let (changed, on_servers, access) = match up::run(&context.session(), options)? {
             up::Outcome::Preview(preview) => return context.print_preview(preview),
             up::Outcome::Applied {
                 changed,
                 on_servers,
-            } => (changed, on_servers),
+                access,
+            } => (changed, on_servers, access),
         };
         let (word, result) = match changed {
             true => ("changed", "the cluster is up"),
@@ -116,7 +117,7 @@ impl Up {
             ),
         };
         let elapsed = start.elapsed();
-        let mut text = format!("{result} ({})\n\nNext:\n", duration(elapsed));
+        let mut text = format!("{result} ({})\n{access}\nNext:\n", duration(elapsed));
         for (command, purpose) in if on_servers {
             NEXT_ON_SERVERS
         } else {
@@ -124,9 +125,10 @@ impl Up {
         } {
             text += &format!("  {:<34} {purpose}\n", format!("`regent {command}`"));
         }
-        context.done(
-            &context.show.led(&text),
-            &json!({ "up": word, "seconds": elapsed.as_secs_f64() }),
-        )
+        let mut object = json!({ "up": word, "seconds": elapsed.as_secs_f64() });
+        if !access.is_empty() {
+            object["access"] = json!(access);
+        }
+        context.done(&context.show.led(&text), &object)
     }
 }

@@ -6,6 +6,7 @@ mod addons;
 mod admission;
 #[cfg(test)]
 pub(crate) mod authority;
+mod backends;
 mod configuration;
 mod endpoint;
 mod error;
@@ -31,6 +32,7 @@ mod volumes;
 
 pub use access::Access;
 pub(crate) use admission::{DryRun, Rejection};
+pub(crate) use backends::Backends;
 pub use configuration::KubeadmSettings;
 use endpoint::lead;
 pub use endpoint::{Founded, Named, addressed, server};

@@ -3,6 +3,7 @@
 //! [`load`] turns the file's text into a [`ClusterSpec`], or into [`Diagnostics`] that list every error with its
 //! position, a snippet and a hint.
 
+mod access;
 mod backup;
 mod budgets;
 mod capacity;
@@ -36,6 +37,7 @@ mod value_tests;
 mod version;
 pub mod yaml;
 
+pub use access::{KubeconfigSpec, PortMapping, PortTarget};
 pub use backup::{Period, Recipient};
 pub use budgets::Budgets;
 pub use choice::RegistryTls;

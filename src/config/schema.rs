@@ -31,6 +31,7 @@ pub fn json_schema() -> Value {
 fn defaults() -> serde_json::Result<Value> {
     let mut defaults = serde_json::to_value(load::default_spec())?;
     defaults["etcd"] = serde_json::to_value(EtcdSpec::defaults())?;
+    defaults["kubeconfig"] = serde_json::to_value(super::KubeconfigSpec::defaults())?;
     defaults["backup"] = serde_json::to_value(BackupSpec::defaults())?;
     Ok(defaults)
 }

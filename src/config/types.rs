@@ -6,6 +6,7 @@ use std::net::Ipv4Addr;
 use camino::Utf8PathBuf;
 use ipnet::Ipv4Net;
 
+use super::access::{KubeconfigSpec, PortMapping, ports};
 use super::backup::{Period, Recipient, on_nodes, recipient};
 use super::budgets::Budgets;
 use super::choice::{
@@ -73,6 +74,12 @@ section! {
         load_balancer "loadBalancer": LoadBalancerSpec = LoadBalancerSpec::defaults(), nested();
         /// Address ranges, DNS and the CNI plugin.
         network "network": NetworkSpec = NetworkSpec::defaults(), nested();
+        /// The lab's entry in your kubeconfig.
+        kubeconfig "kubeconfig": KubeconfigSpec = KubeconfigSpec::defaults(), nested(), omit "KubeconfigSpec::is_default";
+        /// TCP ports of the host that lead into a private lab, at most 64. Each entry has a `hostPort`, and either a
+        /// `service` (`NAMESPACE/NAME`, with its `port` by number or name if it has several) or a `nodePort`. It listens
+        /// on 127.0.0.1 unless it has an `address`.
+        ports "ports": Vec<PortMapping> = Vec::new(), ports(), omit "Vec::is_empty";
         /// The hypervisor that runs a lab's nodes.
         hypervisor "hypervisor": HypervisorSpec = HypervisorSpec::defaults(), nested();
         /// How joining control-plane nodes get the cluster's certificates: `upload` uses `kubeadm init --upload-certs`,

@@ -5,7 +5,7 @@ use serde::Serialize;
 use super::{CommandError, LockMode, NOTHING_CHANGED, Session};
 use crate::clients::kubernetes::Kubernetes;
 use crate::event::chain;
-use crate::infra::lab::{ActiveFault, Record};
+use crate::infra::lab::{AccessStatus, ActiveFault, Record};
 use crate::infra::site::Site;
 use crate::reconcile::{self, Status};
 
@@ -22,6 +22,9 @@ pub struct Report {
     pub operation: Option<String>,
     /// How `cluster.yaml` differs from the running cluster.
     pub differs: Option<String>,
+    /// The kubeconfig context and the host ports.
+    #[serde(skip_serializing_if = "AccessStatus::is_empty")]
+    pub access: AccessStatus,
 }
 
 /// The status of the session's cluster.
@@ -59,6 +62,7 @@ pub async fn report(site: &Site, record: &Record, differs: Option<String>) -> Re
         status,
         faults: record.faults.clone(),
         operation: operation(record),
+        access: AccessStatus::of(&site.lab, &site.plan),
         differs,
     }
 }

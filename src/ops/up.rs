@@ -16,6 +16,7 @@ use super::{
     on_own_thread, servers,
 };
 use crate::config::{Connect, DriverChoice, KubernetesVersion, Machine};
+use crate::infra::lab::access::{self, AccessStatus};
 use crate::infra::lab::{LabPaths, Record};
 use crate::infra::provider::Capabilities;
 use crate::infra::site::{Overrides, SkippableCheck};
@@ -57,6 +58,7 @@ pub(crate) enum Outcome {
         changed: bool,
         /// Whether the nodes are on existing servers, not in a lab.
         on_servers: bool,
+        access: AccessStatus,
     },
 }
 
@@ -99,6 +101,7 @@ pub(crate) fn run(session: &Session, options: Options) -> Result<Outcome, Comman
     servers::check_new(session, &paths, &plan)?;
     host::check(session, &plan, is_new)?;
     ops::check(&paths, &session.store, &plan)?;
+    access::check(&paths, &plan, &session.events)?;
     session.events.note(format!(
         "using the {} driver: {}",
         driver.driver, driver.reason
@@ -127,6 +130,7 @@ pub(crate) fn run(session: &Session, options: Options) -> Result<Outcome, Comman
         }
     };
     let on_servers = Capabilities::of(&plan).existing_servers;
+    let wanted = plan.clone();
     let outcome = apply(
         session,
         &paths,
@@ -143,8 +147,10 @@ pub(crate) fn run(session: &Session, options: Options) -> Result<Outcome, Comman
         None => error,
     })?;
     ops::store::finish_building(session);
+    let (added, access) = access::finish(&paths, &wanted)?;
     Ok(Outcome::Applied {
-        changed: outcome == reconcile::Outcome::Changed,
+        changed: added || outcome == reconcile::Outcome::Changed,
+        access,
         on_servers,
     })
 }

@@ -77,6 +77,7 @@ pub fn difference(now: &Plan, wanted: &Plan) -> Vec<Change> {
         registries,
         backup,
         manifests,
+        access,
         budgets,
     } = now;
     let mut found = Changes::default();
@@ -153,6 +154,7 @@ pub fn difference(now: &Plan, wanted: &Plan) -> Vec<Change> {
     found.mounts(now, wanted);
     found.backup(backup.as_ref(), wanted.backup.as_ref());
     found.manifests(manifests, &wanted.manifests);
+    found.0.extend(access.changes(&wanted.access));
     found.budgets(budgets, &wanted.budgets);
     found.0
 }

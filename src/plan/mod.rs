@@ -1,6 +1,7 @@
 //! The plan: the names, addresses, identifiers and files that follow from `cluster.yaml`, and the differences between
 //! plans. Uses no I/O, randomness or clock.
 
+mod access;
 pub mod derive;
 mod difference;
 mod identifiers;
@@ -13,6 +14,7 @@ mod settings;
 mod summary;
 mod types;
 
+pub use access::AccessPlan;
 pub use difference::{Change, ENCRYPTION, ENDPOINT, KUBERNETES, Reach, difference};
 pub use identifiers::{MacAddress, Uuid};
 pub(crate) use kind::NodeKind;

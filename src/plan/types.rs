@@ -92,6 +92,9 @@ pub struct Plan {
     /// Labels on every object that a verification creates.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub verify_labels: BTreeMap<String, String>,
+    /// The ways from the host into the lab.
+    #[serde(default, skip_serializing_if = "super::AccessPlan::is_empty")]
+    pub access: super::AccessPlan,
     /// The limits for `regent verify`.
     pub budgets: Budgets,
 }

@@ -1,5 +1,6 @@
 //! Creates the lab's network, and brings the services that connect it to the host to the plan.
 
+use crate::infra::lab::access;
 use crate::infra::site::Site;
 use crate::reconcile::{Outcome, ReconcileError};
 
@@ -7,8 +8,8 @@ use crate::reconcile::{Outcome, ReconcileError};
 /// the plan does not ask for them, stops them.
 pub(super) async fn ensure(site: &Site) -> Result<Outcome, ReconcileError> {
     site.provider.ensure_network().await?;
-    #[allow(unused_mut, reason = "each kind of service adds a line")]
     let mut changed = false;
+    changed |= access::ensure(&site.lab, &site.plan, &site.events)?;
     Ok(match changed {
         true => Outcome::Changed,
         false => Outcome::Unchanged,

@@ -97,6 +97,10 @@ impl From<LabError> for Failure {
             LabError::Io { ref source, .. } if source.kind() == ErrorKind::PermissionDenied => {
                 Self::machine(error).hint("labs need root; run it with sudo")
             }
+            LabError::Access(error) => {
+                let remedy = error.remedy();
+                Self::operation(error).hint(remedy)
+            }
             LabError::Busy { .. } => Self::operation(error)
                 .hint("wait for that command or stop it; `regent down` then works from any state"),
             LabError::NameTaken { .. } => Self::operation(error)

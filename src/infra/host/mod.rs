@@ -5,3 +5,4 @@ pub(crate) mod links;
 pub(crate) mod mounts;
 pub(crate) mod network;
 pub(crate) mod process;
+pub(crate) mod user;

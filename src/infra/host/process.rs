@@ -129,6 +129,11 @@ impl ProcessId {
             .any(|pid| pid == ancestor)
     }
 
+    /// Returns the parent, its parent, and so on.
+    pub(crate) fn ancestors(self) -> impl Iterator<Item = Self> {
+        std::iter::successors(Some(self), |process| Self::of(process.parent()?)).skip(1)
+    }
+
     fn parent(self) -> Option<u32> {
         let stat = fs::read_to_string(format!("/proc/{}/stat", self.pid)).ok()?;
         fields(&stat)?.nth(1)?.parse().ok()

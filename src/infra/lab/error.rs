@@ -107,6 +107,9 @@ pub enum LabError {
         /// The daemon's standard error.
         said: String,
     },
+    /// The lab's kubeconfig context or one of its host ports cannot be set up.
+    #[error(transparent)]
+    Access(#[from] super::AccessError),
     /// One of the lab's services did not start.
     #[error("the lab's service `{name}` did not start: {said}; its log is {log}")]
     Service {

@@ -138,7 +138,8 @@ impl Lab {
         if !is_meant && down::ends_an_adopted_cluster(paths, &host) {
             return Err(LabError::Inherited(paths.cluster().clone()));
         }
-        down::down(paths, &lock, &host, lost, events)?;
+        let down = || down::down(paths, &lock, &host, lost, events);
+        super::access::removing_context(paths, events, down)?;
         snapshot::clear(paths)?;
         unlock(paths, lock)
     }

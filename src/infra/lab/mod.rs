@@ -1,6 +1,7 @@
 //! A lab is one cluster's presence on this host: its state directory, its secrets and, in private mode, its namespaces
 //! and libvirt daemon.
 
+pub(crate) mod access;
 mod daemons;
 mod down;
 mod error;
@@ -16,13 +17,17 @@ mod record;
 mod remote;
 pub mod residue;
 mod secrets;
-#[allow(dead_code, reason = "no key of cluster.yaml starts a service yet")]
+#[allow(
+    dead_code,
+    reason = "no key of cluster.yaml starts a third-party service yet"
+)]
 pub(crate) mod services;
 mod snapshot;
 
 #[cfg(test)]
 pub(crate) mod tests;
 
+pub use access::{AccessError, AccessStatus, ContextStatus, PortStatus};
 pub use error::LabError;
 pub(crate) use instance::stop::{Presence, all};
 pub use instance::{Lab, Lent};

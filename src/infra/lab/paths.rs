@@ -123,6 +123,11 @@ impl LabPaths {
         self.libvirt().join("var/lib/libvirt/qemu/save")
     }
 
+    /// The API's port on the host, and the kubeconfigs that have the lab's context (JSON).
+    pub(crate) fn access(&self) -> Utf8PathBuf {
+        self.root.join("access.json")
+    }
+
     /// The configuration, PID files and logs of the lab's services.
     pub(crate) fn services(&self) -> Utf8PathBuf {
         self.root.join("services")
@@ -146,6 +151,7 @@ impl LabPaths {
             self.nodes(),
             self.all_set_aside(),
             self.libvirt(),
+            self.access(),
             self.services(),
             self.events(),
         ];

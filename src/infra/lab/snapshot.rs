@@ -180,6 +180,7 @@ impl Snapshot {
         let back = refuse_elsewhere(lab)
             .and_then(|()| refuse_mounted(lab))
             .and_then(|()| copy(kept.root(), &partial))
+            .and_then(|()| super::access::carry_over(lab, &partial))
             .and_then(|()| sync(&partial))
             .and_then(|()| down::down(lab, &lock, &Host::new(), &[], events))
             .and_then(|()| {

@@ -136,6 +136,7 @@ pub fn plan(spec: &ClusterSpec, driver: Driver, beside: ReferencedFiles) -> Plan
         registries: spec.registries.clone(),
         caches: spec.caches.clone(),
         verify_labels: spec.verify.labels.clone(),
+        access: crate::plan::AccessPlan::of(spec),
         budgets: spec.budgets,
     };
     for node in &mut plan.nodes {

@@ -47,6 +47,8 @@ pub fn twin(plan: &Plan) -> Result<Plan, NoTwin> {
     }
     let mut twin = plan.clone();
     twin.cluster = plan.cluster.twin();
+    // The host's ports and the context belong to the original.
+    twin.access = crate::plan::AccessPlan::default();
     if plan.connect != Connect::Private {
         (twin.connect, twin.driver, twin.slowdown) = (Connect::Private, Driver::Lxc, 1);
     }

@@ -9,6 +9,7 @@ use camino::Utf8PathBuf;
 use crate::certificate;
 use crate::clients::kubernetes;
 use crate::config::CertificateMode;
+use crate::infra::lab::access;
 use crate::infra::node::{NodeFile, script_file};
 use crate::infra::provider::Capabilities;
 use crate::infra::site::Site;
@@ -233,7 +234,9 @@ pub(in crate::reconcile) fn keep_kubeconfig(
     let text = addressed(site, node, text)?;
     let path = site.kubeconfig();
     crate::file::write_whole(&path, text.as_bytes(), 0o600)
-        .map_err(|source| ReconcileError::File { path, source })
+        .map_err(|source| ReconcileError::File { path, source })?;
+    access::refresh_context(site.lab.paths(), &site.plan, &site.events);
+    Ok(())
 }
 
 /// Rewrites a node's kubeconfig for use on this machine.
