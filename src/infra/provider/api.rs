@@ -29,6 +29,13 @@ pub trait Provider: fmt::Debug + Send + Sync {
     /// or resumed. Idempotent.
     fn ensure_node<'a>(&'a self, node: &'a NodePlan, media: &'a NodeMedia) -> Answer<'a, bool>;
 
+    /// Capability: host directories. Gives the nodes that exist exactly their planned mounts. A node that starts gets
+    /// them without this call. Returns true if anything changed. Idempotent.
+    fn ensure_mounts<'a>(&'a self, nodes: &'a [NodePlan]) -> Answer<'a, bool> {
+        let _ = nodes;
+        async { Ok(false) }.boxed()
+    }
+
     /// Removes the node and its disk. Idempotent. If it `comes_back`, its image may stay.
     fn remove_node<'a>(&'a self, node: &'a NodeName, comes_back: bool) -> Answer<'a, ()>;
 

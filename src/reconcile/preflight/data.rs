@@ -5,6 +5,7 @@
 
 use std::collections::BTreeSet;
 
+use camino::Utf8PathBuf;
 use futures::future::join_all;
 
 use super::scope::{Disk, Scope};
@@ -76,6 +77,13 @@ async fn state(site: &Site, node: &NodeName) -> Result<DomainState, ReconcileErr
 async fn on_node(site: &Site, inventory: &Inventory, node: &NodeName, disk: Disk) -> Vec<Finding> {
     let mut places = inventory.local_data(node.as_str());
     places.retain(|data| !site.overrides.discard.contains(&name(node, data)));
+    // Files below a mount are on the host, and stay there.
+    let record = site.lab.record();
+    let recorded = record.plan.as_ref().and_then(|plan| plan.node(node));
+    let mounts = recorded.iter().flat_map(|node| &node.mounts);
+    let mounts: Vec<_> = mounts.map(|mount| mount.node_path.as_str()).collect();
+    let is_mounted = |path: &Utf8PathBuf| mounts.iter().any(|mount| path.starts_with(mount));
+    places.retain(|data| !data.path.as_ref().is_some_and(is_mounted));
     if disk == Disk::Kept {
         let is_volume = |data: &LocalData| matches!(data.kind, DataKind::Volume { .. });
         places.retain(|data| is_volume(data) && data.confidence == Confidence::Certain);
@@ -84,7 +92,8 @@ async fn on_node(site: &Site, inventory: &Inventory, node: &NodeName, disk: Disk
         .iter()
         .filter(|it| it.confidence < Confidence::Certain);
     let paths: BTreeSet<_> = uncertain.filter_map(|it| it.path.as_deref()).collect();
-    let with_files = paths_with_files(site, node, paths.into_iter().map(|it| it.as_str())).await;
+    let paths = paths.into_iter().map(|it| it.as_str());
+    let with_files = paths_with_files(site, node, paths, &mounts).await;
     let findings = places.iter().filter_map(|data| {
         let path = data.path.as_ref().map_or("", |path| path.as_str());
         let verified = match (data.confidence, &with_files) {
@@ -100,11 +109,12 @@ async fn on_node(site: &Site, inventory: &Inventory, node: &NodeName, disk: Disk
     findings.collect()
 }
 
-/// Those of the paths that hold files on the node. None if the node cannot be asked.
+/// Those of the paths that hold files on the node, outside its `mounts`. None if the node cannot be asked.
 async fn paths_with_files(
     site: &Site,
     node: &NodeName,
     paths: impl Iterator<Item = &str>,
+    mounts: &[&str],
 ) -> Option<BTreeSet<String>> {
     let input: String = paths.flat_map(|path| [path, "\n"]).collect();
     if input.is_empty() {
@@ -113,7 +123,9 @@ async fn paths_with_files(
     if state(site, node).await.ok()? != DomainState::Running {
         return None;
     }
-    let command = site.node(node)?.command(["sh", "-c", HAS_FILES]);
+    let command = site
+        .node(node)?
+        .command([&["sh", "-c", HAS_FILES, "sh"], mounts].concat());
     let deadline = ASK.max(ObserveTimeouts::to_act(site.plan.driver).node);
     let output = command.stdin(input).deadline(deadline).run().await.ok()?;
     Some(output.lines().map(str::to_owned).collect())

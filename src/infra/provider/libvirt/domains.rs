@@ -108,6 +108,9 @@ impl Inner {
         if self.wake(node, domain)? {
             return Ok(());
         }
+        if let Some(planned) = self.plan.node(node) {
+            self.ensure_mounts(planned)?;
+        }
         let _alone = self.starting.lock().unwrap_or_else(PoisonError::into_inner);
         self.libvirt.start(domain)
     }

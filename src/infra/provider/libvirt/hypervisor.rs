@@ -87,6 +87,18 @@ impl Provider for Hypervisor {
         .boxed()
     }
 
+    fn ensure_mounts<'a>(&'a self, nodes: &'a [NodePlan]) -> Answer<'a, bool> {
+        let nodes = nodes.to_vec();
+        self.bounded(CREATE_TIMEOUT, "mounting directories", move |inner| {
+            let mut changed = false;
+            for node in &nodes {
+                changed |= inner.ensure_mounts(node)?;
+            }
+            Ok(changed)
+        })
+        .boxed()
+    }
+
     fn remove_node<'a>(&'a self, node: &'a NodeName, _: bool) -> Answer<'a, ()> {
         let node = node.clone();
         self.blocking(move |inner| inner.remove(&node)).boxed()

@@ -14,6 +14,7 @@ mod host;
 mod hypervisor;
 mod lxc;
 mod managed_save;
+mod mounts;
 mod network;
 mod qemu;
 mod remote;
