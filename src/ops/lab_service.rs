@@ -5,6 +5,7 @@ use std::io;
 use camino::Utf8Path;
 
 use crate::infra::lab::access::port;
+use crate::infra::lab::egress::proxy;
 use crate::infra::lab::services::relay;
 
 /// Runs a service until it is killed.
@@ -12,6 +13,7 @@ pub(crate) fn run(kind: &str, config: &Utf8Path) -> io::Result<()> {
     match kind {
         relay::KIND => relay::run(config),
         port::KIND => port::run(config),
+        proxy::KIND => proxy::run(config),
         _ => Err(io::Error::other(format!("there is no service `{kind}`"))),
     }
 }

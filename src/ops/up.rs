@@ -17,6 +17,7 @@ use super::{
 };
 use crate::config::{Connect, DriverChoice, KubernetesVersion, Machine};
 use crate::infra::lab::access::{self, AccessStatus};
+use crate::infra::lab::egress::HostProxy;
 use crate::infra::lab::{LabPaths, Record};
 use crate::infra::provider::Capabilities;
 use crate::infra::site::{Overrides, SkippableCheck};
@@ -255,6 +256,7 @@ pub(crate) fn apply(
             ops::enter(&paths, &store, &plan, &image, &events)
         })??
     };
+    HostProxy::record(paths, &plan, &session.events)?;
     session.on_lab(
         Arc::new(lab),
         plan,

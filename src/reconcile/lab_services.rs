@@ -10,6 +10,8 @@ pub(super) async fn ensure(site: &Site) -> Result<Outcome, ReconcileError> {
     site.provider.ensure_network().await?;
     let mut changed = false;
     changed |= access::ensure(&site.lab, &site.plan, &site.events)?;
+    changed |= site.lab.ensure_egress(&site.plan)?;
+    changed |= site.provider.ensure_mounts(&site.plan.nodes).await?;
     Ok(match changed {
         true => Outcome::Changed,
         false => Outcome::Unchanged,

@@ -20,6 +20,7 @@ use crate::scenarios::backup;
 use crate::scenarios::baseline;
 use crate::scenarios::certificate;
 use crate::scenarios::commands;
+use crate::scenarios::egress;
 use crate::scenarios::etcd;
 use crate::scenarios::etcd_space;
 use crate::scenarios::external_etcd;
@@ -32,6 +33,7 @@ use crate::scenarios::load_balancers;
 use crate::scenarios::login;
 use crate::scenarios::matrix;
 use crate::scenarios::migration;
+use crate::scenarios::mounts;
 use crate::scenarios::on_servers;
 use crate::scenarios::operations;
 use crate::scenarios::peer;
@@ -157,6 +159,8 @@ pub const ALL: &[Scenario] = suite![
     Shared(recovery::case_stale),
     Alone(labs::labs_do_not_see_each_other),
     Alone(simulated_host::simulated_hosts_reach_only_their_outside),
+    Alone(egress::egress_is_switched_on_a_running_lab),
+    Alone(mounts::mounts_outlive_their_nodes),
     Alone(labs::dead_daemons_are_started_again),
     Alone(labs::case_foreign),
     Alone(certificate::rewritten_certificates_keep_the_cross_certificate),

@@ -10,6 +10,7 @@ use serde::Serialize;
 use super::facts;
 use super::guest::{Guests, guests};
 use crate::config::Machine;
+use crate::infra::lab::egress::STACK;
 use crate::infra::lab::holder::libvirt_drivers;
 use crate::program;
 
@@ -98,6 +99,7 @@ pub fn examine(state: &Utf8Path, store: &Utf8Path) -> Vec<Finding> {
         "network",
         "libvirt-daemon-driver-lxc",
     ));
+    findings.push(for_egress(false));
     findings.extend([virtual_machines(state), go(), memory()]);
     findings.push(overlay(state));
     findings.push(disk("disk of the state", state));
@@ -118,6 +120,29 @@ pub fn for_machines() -> Vec<Finding> {
     let programs = MACHINE_PROGRAMS.iter().map(program_finding);
     let driver = libvirt_driver_finding("qemu", "libvirt-daemon-driver-qemu");
     programs.chain([driver]).collect()
+}
+
+/// Checks what `network.egress` needs. Unless it is `needed`, a lack is only a warning.
+pub(crate) fn for_egress(needed: bool) -> Finding {
+    const TUN: &str = "/dev/net/tun";
+    let lack = |what: String, mend: String| {
+        let what = format!("{what}; `network.egress` needs it");
+        match needed {
+            true => missing(what, mend),
+            false => doubtful(what, mend),
+        }
+    };
+    let state = match program::find(STACK) {
+        None => lack(
+            format!("`{STACK}` is not installed"),
+            format!("apt-get install {STACK}"),
+        ),
+        Some(_) if !Path::new(TUN).exists() => {
+            lack(format!("{TUN} is missing"), "modprobe tun".to_owned())
+        }
+        Some(path) => fine(path.to_string()),
+    };
+    finding(STACK, state)
 }
 
 pub(crate) fn finding(subject: impl Into<String>, state: State) -> Finding {

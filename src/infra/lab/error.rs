@@ -120,6 +120,12 @@ pub enum LabError {
         /// Its log.
         log: Utf8PathBuf,
     },
+    /// The routes or the firewall of the lab's own network namespace could not be set.
+    #[error("cannot apply `network.egress` in the lab's network namespace: {said}")]
+    Egress {
+        /// The standard error of `ip` or `iptables`.
+        said: String,
+    },
     /// Processes of the lab outlived a SIGKILL, which a stuck file system or disk can cause.
     #[error("process {pid} of the lab in {root} does not exit after SIGKILL")]
     Unkillable {

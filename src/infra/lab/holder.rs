@@ -47,7 +47,7 @@ const fn parts(driver: Driver) -> [(&'static str, &'static str); 2] {
 }
 
 /// The daemons' configuration, by file below `etc`.
-const CONFIGURATION: [(&str, &str); 3] = [
+const CONFIGURATION: [(&str, &str); 4] = [
     // Access is limited by the lab's directory, which only root may enter. One command saves the memory of all VMs at
     // once: with the default of 5 requests per client in flight, libvirtd would miss that client's keepalives.
     (
@@ -56,6 +56,8 @@ const CONFIGURATION: [(&str, &str); 3] = [
     ),
     // Nodes are privileged containers, which a generic security profile would only break.
     ("lxc.conf", "security_driver = \"none\"\n"),
+    // Read from libvirt 10.4 on. The rules for egress could not override those of its nftables backend.
+    ("network.conf", "firewall_backend = \"iptables\"\n"),
     ("qemu.conf", include_str!("qemu.conf")),
 ];
 

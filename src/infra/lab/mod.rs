@@ -4,6 +4,7 @@
 pub(crate) mod access;
 mod daemons;
 mod down;
+pub(crate) mod egress;
 mod error;
 pub(crate) mod holder;
 mod host;

@@ -20,6 +20,10 @@ pub(crate) enum HostSetup {
 
 pub(super) fn check(session: &Session, plan: &Plan, is_new: bool) -> Result<(), CommandError> {
     check_programs(session, plan)?;
+    require(
+        Vec::from_iter(mount_in_a_lab(session, plan)),
+        HostSetup::StateDirectory,
+    )?;
     if is_new && has_local_disks(plan) {
         require(
             vec![host_checks::overlay(&session.state)],
@@ -27,6 +31,17 @@ pub(super) fn check(session: &Session, plan: &Plan, is_new: bool) -> Result<(), 
         )?;
     }
     Ok(())
+}
+
+/// Reports a mounted directory that `regent down` would delete with its lab.
+fn mount_in_a_lab(session: &Session, plan: &Plan) -> Option<Finding> {
+    let paths = session.paths(&plan.cluster);
+    let labs = paths.root().parent()?.canonicalize_utf8().ok()?;
+    let mut mounts = plan.nodes.iter().flat_map(|node| &node.mounts);
+    let path = &mounts.find(|it| it.host_path.starts_with(&labs))?.host_path;
+    let what = format!("cannot mount {path}: regent deletes the directories in {labs}");
+    let state = host_checks::missing(what, "move the directory elsewhere");
+    Some(host_checks::finding("mounts", state))
 }
 
 /// Whether the nodes' disks are overlays in the state directory.
@@ -46,6 +61,9 @@ fn check_programs(session: &Session, plan: &Plan) -> Result<(), CommandError> {
     }
     if plan.connect == Connect::Private {
         require(host_checks::for_labs(), HostSetup::Labs)?;
+    }
+    if plan.network.egress {
+        require(vec![host_checks::for_egress(true)], HostSetup::Labs)?;
     }
     if capabilities.own_kernel {
         require(host_checks::for_machines(), HostSetup::VirtualMachines)?;

@@ -18,7 +18,7 @@ use crate::reconcile::actions::load_balancer::API_RETRY_TIMEOUT;
 use crate::store::image;
 
 /// kubeadm's names for the objects and containers of CoreDNS and kube-proxy, and for the DNS Service.
-const COREDNS: &str = "coredns";
+pub(super) const COREDNS: &str = "coredns";
 pub(in crate::reconcile) const PROXY: &str = "kube-proxy";
 const SERVICE: &str = "kube-dns";
 
@@ -50,17 +50,8 @@ pub(in crate::reconcile) async fn ensure(
         }
     }
     prefer_own_node(plan, kubernetes, &nodes).await?;
-    let corefile = match Capabilities::of(plan).outside_network {
-        true => None,
-        false => {
-            kubernetes
-                .config_value("kube-system", COREDNS, "Corefile")
-                .await?
-        }
-    };
-    if let Some(text) = corefile.and_then(|text| without_forwarding(&text)) {
-        let patch = json!({ "data": { "Corefile": text } });
-        kubernetes.patch_config(COREDNS, patch).await?;
+    if !Capabilities::of(plan).outside_network && !plan.network.egress {
+        patch_corefile(plan, kubernetes).await?;
     }
     assign_pod_cidrs(plan, kubernetes, &nodes).await
 }
@@ -86,6 +77,38 @@ async fn prefer_own_node(
     let nearest = json!({ "spec": { "trafficDistribution": TRAFFIC_DISTRIBUTION } });
     kubernetes.patch_service(SERVICE, nearest).await?;
     Ok(())
+}
+
+/// Makes a lab's CoreDNS forward outside names exactly if the lab has egress. Returns whether that changed the Corefile.
+pub(super) async fn patch_corefile(
+    plan: &Plan,
+    kubernetes: &Kubernetes,
+) -> Result<bool, KubernetesError> {
+    let corefile = kubernetes.config_value("kube-system", COREDNS, "Corefile");
+    let change = match plan.network.egress {
+        true => with_forwarding,
+        false => without_forwarding,
+    };
+    let Some(text) = corefile.await?.and_then(|text| change(&text)) else {
+        return Ok(false);
+    };
+    let patch = json!({ "data": { "Corefile": text } });
+    kubernetes.patch_config(COREDNS, patch).await?;
+    Ok(true)
+}
+
+/// Whether every CoreDNS pod that a node accepts is up to date and available.
+pub(super) async fn is_dns_rolled_out(
+    plan: &Plan,
+    kubernetes: &Kubernetes,
+) -> Result<bool, KubernetesError> {
+    let closed = closed(plan, &kubernetes.nodes().await?).count();
+    // If the owner has pinned CoreDNS, not every replica may be schedulable.
+    let is_rolled_out = |dns: Rollout| match dns.pinned {
+        true => dns.observed && dns.available > 0,
+        false => dns.complete_but(closed),
+    };
+    Ok(kubernetes.dns().await?.is_some_and(is_rolled_out))
 }
 
 /// Evicts one CoreDNS pod if all of several are on the same node. A scale-down ignores spread constraints.
@@ -301,21 +324,37 @@ fn pod(plan: &Plan) -> Value {
     pod
 }
 
+/// The parts of kubeadm's Corefile that concern outside names.
+const FORWARD: &str = "    forward . /etc/resolv.conf {\n       max_concurrent 1000\n    }\n";
+const ZONES: &str = " in-addr.arpa ip6.arpa {\n";
+const FALLTHROUGH: &str = "       fallthrough in-addr.arpa ip6.arpa\n";
+
+/// The zones of a CoreDNS that is the authority for every name.
+const ALL_ZONES: &str = " in-addr.arpa ip6.arpa . {\n";
+
 /// Returns kubeadm's Corefile without forwarding to outside resolvers. None if the Corefile was customised.
 ///
 /// A lab has no outside resolver, so CoreDNS would try for 2 s and fail. As the authority for every zone it answers
 /// NXDOMAIN at once, and clients do not retry. The same holds for reverse lookups, which have no plugin to fall through
 /// to.
 fn without_forwarding(corefile: &str) -> Option<String> {
-    const FORWARD: &str = "    forward . /etc/resolv.conf {\n       max_concurrent 1000\n    }\n";
-    const ZONES: &str = " in-addr.arpa ip6.arpa {\n";
-    const FALLTHROUGH: &str = "       fallthrough in-addr.arpa ip6.arpa\n";
     if !corefile.contains(FORWARD) || !corefile.contains(ZONES) {
         return None;
     }
-    let zones = ZONES.replace("ip6.arpa {", "ip6.arpa . {");
     let own = corefile.replace(FORWARD, "").replace(FALLTHROUGH, "");
-    Some(own.replace(ZONES, &zones))
+    Some(own.replace(ZONES, ALL_ZONES))
+}
+
+/// Undoes [`without_forwarding`]. None if the Corefile is not its result.
+fn with_forwarding(corefile: &str) -> Option<String> {
+    let mut text = corefile.replace(ALL_ZONES, ZONES);
+    for (line, next) in [
+        ("       pods insecure\n", FALLTHROUGH),
+        ("    prometheus :9153\n", FORWARD),
+    ] {
+        text = text.replacen(line, &format!("{line}{next}"), 1);
+    }
+    (without_forwarding(&text)? == corefile).then_some(text)
 }
 
 /// Returns the planned nodes whose Node has no pod CIDR, each with its planned one. Kubernetes' own allocator would

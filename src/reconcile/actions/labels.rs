@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::clients::kubernetes::{Kubernetes, Rollout};
+use crate::clients::kubernetes::Kubernetes;
 use crate::event::chain;
 use crate::infra::site::Site;
 use crate::name::NodeName;
@@ -36,15 +36,10 @@ pub(in crate::reconcile) async fn label(
         let describe = |error| chain(&error);
         if tainted {
             addons::ensure(&both, kubernetes).await.map_err(describe)?;
-            let nodes = kubernetes.nodes().await.map_err(describe)?;
-            let closed = addons::closed(&both, &nodes).count();
-            let dns = kubernetes.dns().await.map_err(describe)?;
-            // If the owner has pinned CoreDNS, not every replica may be schedulable.
-            let is_rolled_out = |dns: Rollout| match dns.pinned {
-                true => dns.observed && dns.available > 0,
-                false => dns.complete_but(closed),
-            };
-            if !dns.is_some_and(is_rolled_out) {
+            if !addons::is_dns_rolled_out(&both, kubernetes)
+                .await
+                .map_err(describe)?
+            {
                 return Err("the CoreDNS rollout is not complete".to_owned());
             }
         }

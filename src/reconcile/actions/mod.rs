@@ -23,6 +23,7 @@ pub(super) mod load_balancer;
 pub(super) mod manifests;
 pub(super) mod membership;
 pub(super) mod node_settings;
+pub(super) mod outside_dns;
 pub(super) mod recover;
 pub(super) mod renew;
 pub(super) mod serving;

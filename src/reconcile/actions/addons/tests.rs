@@ -76,6 +76,15 @@ fn case_dns_outside() {
     assert_eq!(without_forwarding(&own), None);
 }
 
+#[test]
+fn egress_restores_the_corefile_of_kubeadm() {
+    let sealed = without_forwarding(COREFILE).unwrap();
+    assert_eq!(with_forwarding(&sealed).as_deref(), Some(COREFILE));
+    assert_eq!(with_forwarding(COREFILE), None);
+    let own = COREFILE.replace("/etc/resolv.conf", "198.18.0.1");
+    assert_eq!(with_forwarding(&own), None);
+}
+
 /// Replicas must be on different nodes: with all of them on a failed node, DNS is down for 31 s.
 #[test]
 fn case_dns() {

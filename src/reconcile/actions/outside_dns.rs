@@ -1,0 +1,61 @@
+//! Switches CoreDNS between forwarding outside names and denying them, as `network.egress` changes.
+
+use std::time::Duration;
+
+use serde_json::json;
+
+use super::addons::{self, COREDNS};
+use super::load_balancer::API_RETRY_TIMEOUT;
+use crate::clients::kubernetes::{Kubernetes, patiently};
+use crate::event::chain;
+use crate::infra::provider::Capabilities;
+use crate::infra::site::Site;
+use crate::plan::Plan;
+use crate::reconcile::{Outcome, ReconcileError, wait};
+
+const PAUSE: Duration = Duration::from_millis(300);
+
+/// Gives CoreDNS the Corefile for the plan's egress, and restarts it if that has changed since the `recorded` plan. By
+/// itself, CoreDNS would take up to two minutes to notice.
+pub(in crate::reconcile) async fn ensure(
+    site: &Site,
+    recorded: Option<&Plan>,
+) -> Result<Outcome, ReconcileError> {
+    let plan = &site.plan;
+    let egress = plan.network.egress;
+    let switched = recorded.is_some_and(|before| before.network.egress != egress);
+    if !egress && !switched {
+        return Ok(Outcome::Unchanged);
+    }
+    let kubernetes = Kubernetes::connect(&site.kubeconfig()).await?;
+    let patched = patiently(API_RETRY_TIMEOUT, || {
+        addons::patch_corefile(plan, &kubernetes)
+    })
+    .await?;
+    if !patched && !switched {
+        return Ok(Outcome::Unchanged);
+    }
+    site.events.note("restarting CoreDNS for `network.egress`");
+    // As `kubectl rollout restart` does.
+    let restart = json!({ "kubectl.kubernetes.io/restartedAt": jiff::Timestamp::now() });
+    let patch = json!({ "spec": { "template": { "metadata": { "annotations": restart } } } });
+    patiently(API_RETRY_TIMEOUT, || {
+        kubernetes.patch_deployment(COREDNS, patch.clone())
+    })
+    .await?;
+    let timeout = Capabilities::of(plan).timeouts.settle;
+    let restarted = wait::until(timeout, PAUSE, async || {
+        match addons::is_dns_rolled_out(plan, &kubernetes).await {
+            Ok(true) => Ok(()),
+            Ok(false) => Err("its rollout is not complete".to_owned()),
+            Err(error) => Err(chain(&error)),
+        }
+    });
+    restarted.await.map_err(|late| {
+        let (seconds, last) = (timeout.as_secs(), late.last);
+        ReconcileError::Mismatch(format!(
+            "CoreDNS did not restart within {seconds} s: {last}"
+        ))
+    })?;
+    Ok(Outcome::Changed)
+}
