@@ -4,6 +4,7 @@
 mod access;
 mod addons;
 mod admission;
+mod apply;
 #[cfg(test)]
 pub(crate) mod authority;
 mod backends;

@@ -120,12 +120,19 @@ pub enum PodNetwork {
     Bridge,
     /// `none`: the cluster runs its own plugin.
     None,
+    /// `flannel`: regent installs Flannel with VXLAN.
+    Flannel,
 }
 
-words!(PodNetwork, "a supported CNI setting", "bridge" => Self::Bridge, "none" => Self::None);
+words!(PodNetwork, "a supported CNI setting", "bridge" => Self::Bridge, "flannel" => Self::Flannel, "none" => Self::None);
 
 impl PodNetwork {
-    /// Whether regent sets up the pod network.
+    /// Whether the cluster's owner provides the CNI plugin.
+    pub(crate) fn is_users(self) -> bool {
+        self == Self::None
+    }
+
+    /// Whether regent plans each node's pod subnet and routes.
     pub fn is_bridge(&self) -> bool {
         *self == Self::Bridge
     }

@@ -246,7 +246,7 @@ pub(super) fn check(spec: &ClusterSpec, at: &Positions) -> Vec<Mark> {
             Some("`loadBalancer.tuning` sets it, unless the tuning is `kubeadm-docs`")
         } else if is_of_key && !spec.encryption.secrets.is_none() {
             Some("`encryption.secrets` sets it")
-        } else if is_of_key && (!spec.on_machines() || spec.network.cni.is_bridge()) {
+        } else if is_of_key && (!spec.on_machines() || !spec.network.cni.is_users()) {
             Some(
                 "only an adopted cluster can use its own encryption configuration; use `encryption.secrets`",
             )

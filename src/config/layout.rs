@@ -13,6 +13,9 @@ pub const VIRTUAL_IP_HOST: u32 = 10;
 /// The offset of the first load balancer.
 pub const FIRST_LOAD_BALANCER_HOST: u32 = 11;
 
+/// The first and last offset of the default addresses for Services of type LoadBalancer. No node can get one of them.
+pub(crate) const SERVICE_HOSTS: [u32; 2] = [13, 20];
+
 /// The offset of the first control-plane node.
 pub const FIRST_CONTROL_PLANE_HOST: u32 = 21;
 

@@ -4,6 +4,7 @@
 //! position, a snippet and a hint.
 
 mod access;
+mod addons;
 mod backup;
 mod budgets;
 mod capacity;
@@ -38,6 +39,7 @@ mod version;
 pub mod yaml;
 
 pub use access::{KubeconfigSpec, PortMapping, PortTarget};
+pub use addons::{AddonsSpec, AddressRange};
 pub use backup::{Period, Recipient};
 pub use budgets::Budgets;
 pub use choice::RegistryTls;

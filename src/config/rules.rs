@@ -30,6 +30,7 @@ pub(super) fn check(spec: &ClusterSpec, at: &Positions, machine: &Machine) -> Ve
     marks.extend(flags::check(spec, at));
     marks.extend(ranges::check(spec, at));
     marks.extend(super::access::check(spec, at));
+    marks.extend(super::addons::check(spec, at));
     marks.extend(existing_machines::check(spec, at));
     // This host's memory says nothing about a remote host or servers.
     if let Some(available) = machine.available_memory

@@ -7,6 +7,7 @@ use camino::Utf8PathBuf;
 use ipnet::Ipv4Net;
 
 use super::access::{KubeconfigSpec, PortMapping, ports};
+use super::addons::AddonsSpec;
 use super::backup::{Period, Recipient, on_nodes, recipient};
 use super::budgets::Budgets;
 use super::choice::{
@@ -80,6 +81,8 @@ section! {
         /// `service` (`NAMESPACE/NAME`, with its `port` by number or name if it has several) or a `nodePort`. It listens
         /// on 127.0.0.1 unless it has an `address`.
         ports "ports": Vec<PortMapping> = Vec::new(), ports(), omit "Vec::is_empty";
+        /// Optional cluster services: storage, addresses for Services of type LoadBalancer, and resource metrics.
+        addons "addons": AddonsSpec = AddonsSpec::defaults(), nested(), omit "AddonsSpec::is_default";
         /// The hypervisor that runs a lab's nodes.
         hypervisor "hypervisor": HypervisorSpec = HypervisorSpec::defaults(), nested();
         /// How joining control-plane nodes get the cluster's certificates: `upload` uses `kubeadm init --upload-certs`,
@@ -274,9 +277,9 @@ section! {
         service_subnet "serviceSubnet": Ipv4Net = range([10, 96, 0, 0], 12), ipv4_range();
         /// The cluster's DNS domain, `cluster.local` by default. Cannot be changed after the cluster is created.
         dns_domain "dnsDomain": Option<String> = None, domain(), omit "Option::is_none";
-        /// The CNI plugin. `bridge` sets up a bridge on every node and routes between the nodes. With `none`, the
-        /// cluster runs its own plugin, such as Flannel, Calico or Cilium, which is already installed or comes from
-        /// `manifests`. Cannot be changed after the cluster is created.
+        /// The CNI plugin. `bridge` sets up a bridge on every node and routes between the nodes. `flannel` installs
+        /// Flannel with VXLAN. With `none`, the cluster runs its own plugin, such as Calico or Cilium, which is already
+        /// installed or comes from `manifests`. Cannot be changed after the cluster is created.
         cni "cni": PodNetwork = PodNetwork::default(), word();
         /// Extra host names and IP addresses for the API server certificates.
         extra_sans "extraSans": Vec<String> = Vec::new(), sans(), omit "Vec::is_empty";

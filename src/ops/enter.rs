@@ -136,6 +136,7 @@ pub fn enter(
         retain(&lab, store, image)?;
     }
     retain(&lab, store, image)?;
+    super::addons::retain(paths, store, plan)?;
     Ok(lab)
 }
 

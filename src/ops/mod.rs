@@ -6,6 +6,7 @@
 //! Most commands work on the lab's record and need only the name from `cluster.yaml`. A command that changes a cluster
 //! holds the lab's lock from start to end; a command that only reads takes no lock.
 
+mod addons;
 pub(crate) mod adopt;
 pub(crate) mod backup;
 pub mod cluster_file;

@@ -9,9 +9,11 @@ use crate::store::{Checked, Collected, Derivation, Finding, Registration, Store}
 const INTERRUPTED: &str =
     "finished work is kept and the store is consistent; run the same command to resume";
 
-/// Builds the node image of the session's cluster.
+/// Builds the node image and the add-ons of the session's cluster.
 pub(crate) fn build(session: &Session) -> Result<NodeImage, CommandError> {
-    let image = session.image(&session.plan()?)?;
+    let plan = session.plan()?;
+    let image = session.image(&plan)?;
+    session.addon_images(&plan)?;
     finish_building(session);
     Ok(image)
 }
@@ -33,8 +35,13 @@ pub(crate) fn check_reproducible(session: &Session) -> Result<Vec<Checked>, Comm
     let plan = session.plan()?;
     on_store(session, move |store, events| {
         let lock = Selector::new(store.root()).select()?.lock;
-        let all = image::parts(&lock, plan.kubernetes, plan.driver)?.closure();
-        Ok(store.check(&all, events)?)
+        let mut tops = image::parts(&lock, plan.kubernetes, plan.driver)?.tops();
+        tops.extend(
+            image::addon_images(&lock, &plan)?
+                .into_iter()
+                .map(|image| image.archive),
+        );
+        Ok(store.check(&Derivation::closure(&tops), events)?)
     })
 }
 
@@ -57,6 +64,10 @@ pub(crate) fn collect_garbage(session: &Session) -> Result<Collected, CommandErr
             .map(|resolved| resolved.lock);
         let mut keep = Vec::new();
         for lock in resolved.iter().chain([&pinned]) {
+            for addon in image::all_addon_images(lock)? {
+                let all = Derivation::closure(&[addon.archive]);
+                keep.extend(all.iter().map(|derivation| derivation.path().clone()));
+            }
             for version in Versions::known().built.keys() {
                 for driver in [Driver::Lxc, Driver::Qemu] {
                     let all = image::parts(lock, *version, driver)?.closure();

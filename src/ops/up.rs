@@ -233,7 +233,7 @@ fn preflight_before_build(
 pub(crate) fn apply(
     session: &Session,
     paths: &LabPaths,
-    plan: Plan,
+    mut plan: Plan,
     (accepted, overrides): (&UpOptions, Overrides),
     backup: Option<&BackupSource>,
     left: &str,
@@ -243,6 +243,7 @@ pub(crate) fn apply(
         false => ops::kept_image(paths, &session.store, &plan, &session.events)?,
     };
     let image = kept.map_or_else(|| session.image(&plan), Ok)?;
+    ops::addons::prepare(session, paths, &image, &mut plan)?;
     let backup = backup.map(|backup| backup.open(&image, &plan, &paths.kubeconfig()));
     let backup = backup.transpose()?;
     if plan.connect.remote().is_none() {

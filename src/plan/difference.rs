@@ -1,5 +1,6 @@
 //! Compares two plans, and reports the differences with the keys and units of `cluster.yaml`.
 
+mod addons;
 mod mounts;
 mod nodes;
 
@@ -75,6 +76,7 @@ pub fn difference(now: &Plan, wanted: &Plan) -> Vec<Change> {
         patches,
         images,
         registries,
+        addons,
         backup,
         manifests,
         access,
@@ -152,6 +154,7 @@ pub fn difference(now: &Plan, wanted: &Plan) -> Vec<Change> {
     found.images(images, &wanted.images);
     found.registries(registries, &wanted.registries);
     found.mounts(now, wanted);
+    found.addons(addons, &wanted.addons);
     found.backup(backup.as_ref(), wanted.backup.as_ref());
     found.manifests(manifests, &wanted.manifests);
     found.0.extend(access.changes(&wanted.access));

@@ -2,6 +2,7 @@
 //! plans. Uses no I/O, randomness or clock.
 
 mod access;
+mod addons;
 pub mod derive;
 mod difference;
 mod identifiers;
@@ -15,6 +16,8 @@ mod summary;
 mod types;
 
 pub use access::AccessPlan;
+pub(crate) use addons::Addon;
+pub use addons::AddonsPlan;
 pub use difference::{Change, ENCRYPTION, ENDPOINT, KUBERNETES, Reach, difference};
 pub use identifiers::{MacAddress, Uuid};
 pub(crate) use kind::NodeKind;

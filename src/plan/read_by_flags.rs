@@ -74,7 +74,7 @@ impl Plan {
     /// Whether the cluster may have been adopted. It then has settings that `cluster.yaml` lacks, and pulls images from
     /// its own registries.
     pub fn may_be_somebodys(&self) -> bool {
-        self.nodes.iter().any(|node| node.machine.is_some()) && !self.network.cni.is_bridge()
+        self.nodes.iter().any(|node| node.machine.is_some()) && self.network.cni.is_users()
     }
 }
 

@@ -7,6 +7,7 @@ use camino::Utf8PathBuf;
 use ipnet::Ipv4Net;
 use serde::{Deserialize, Serialize};
 
+use super::addons::AddonsPlan;
 use super::identifiers::{MacAddress, Uuid};
 use super::mounts::Mount;
 use crate::config::layout::{API_PORT, DNS_DOMAIN, ETCD_PORT};
@@ -84,6 +85,9 @@ pub struct Plan {
     /// The image archives for every node that runs pods.
     #[serde(default)]
     pub images: Vec<ImageArchive>,
+    /// The add-ons.
+    #[serde(default, skip_serializing_if = "AddonsPlan::is_empty")]
+    pub addons: AddonsPlan,
     /// The backup settings, or `None` without a recipient.
     #[serde(default)]
     pub backup: Option<BackupPlan>,

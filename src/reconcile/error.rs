@@ -174,6 +174,14 @@ pub enum ReconcileError {
         /// Each rejected file, with its error message.
         refused: Vec<(String, String)>,
     },
+    /// An add-on's object could not be read, applied or deleted.
+    #[error("add-ons: {object}: {problem}")]
+    Addon {
+        /// Its kind and name.
+        object: String,
+        /// The API server's message.
+        problem: String,
+    },
     /// The cluster did not become healthy in time.
     #[error("not healthy after {}s: {}", .after.as_secs(), .checks.join("; "))]
     Unhealthy {

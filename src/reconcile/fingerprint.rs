@@ -1,7 +1,7 @@
 //! Fingerprints of applied files and manifests. Each is stored next to what it describes, so that a later observation
 //! can tell whether that is up to date.
 
-use crate::plan::NodePlan;
+use crate::plan::{Addon, NodePlan, Plan, render};
 use crate::sha256::Sha256;
 
 /// Returns the fingerprint of a node's planned files: SHA-256 over path, mode and content, each with its length.
@@ -23,6 +23,12 @@ pub(super) fn of_manifests(manifests: &[(String, String)]) -> String {
         feed(&mut all, text);
     }
     Sha256::of(&all).to_string()
+}
+
+/// Returns the fingerprint of an add-on's objects.
+pub(super) fn of_addon(plan: &Plan, addon: Addon) -> String {
+    let objects = serde_json::Value::from(render::addons::objects(plan, addon));
+    Sha256::of(objects.to_string().as_bytes()).to_string()
 }
 
 fn feed(all: &mut Vec<u8>, text: &str) {

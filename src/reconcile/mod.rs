@@ -32,8 +32,8 @@ pub use observe::disks::examine_disks;
 pub(crate) use observe::health::CheckKind;
 pub use observe::health::{Check, check as health};
 pub use observe::state::{
-    Api, ApiObservation, Etcd, Inside, Kubeadm, Kubeconfig, NodeObservation, ObservedState,
-    ReconcileProgress, Stage,
+    Api, ApiObservation, Etcd, Inside, InstalledAddon, Kubeadm, Kubeconfig, NodeObservation,
+    ObservedState, ReconcileProgress, Stage,
 };
 pub use observe::{ObserveTimeouts, observe};
 pub use operations::adopted::adopt;

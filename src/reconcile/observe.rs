@@ -1,6 +1,7 @@
 //! Observes the current state of the nodes and the cluster. Observation changes nothing, and waits no longer than a
 //! live component needs to answer.
 
+pub(super) mod addons;
 mod api;
 mod certificates;
 pub(super) mod disks;

@@ -14,6 +14,7 @@
 //! 9. A node that runs pods is drained before it is removed, and the last copy of the cluster's data is never removed.
 
 mod action;
+mod addons;
 mod adopted;
 mod authority;
 mod balancers;
@@ -260,6 +261,9 @@ fn bootstrap(facts: &Facts<'_>, next: &mut Next) {
         }
         next.actions
             .extend(control_plane::first(facts).map(Action::Init));
+        if !next.actions.is_empty() {
+            addons::load_images(facts, next);
+        }
         return;
     };
     let trusted = match &observed.kubeconfig {
@@ -281,6 +285,11 @@ fn join_nodes(facts: &Facts<'_>, next: &mut Next) {
     let Some(api) = facts.observed.api.seen() else {
         return;
     };
+    // An add-on's pod starts as soon as its node joins, and would back off without its image.
+    addons::load_images(facts, next);
+    if !next.actions.is_empty() {
+        return;
+    }
     let silent = facts.observed.etcd.silent();
     for node in facts.nodes() {
         let (name, known) = (node.name.clone(), api.node(&node.name));
@@ -320,6 +329,7 @@ fn join_nodes(facts: &Facts<'_>, next: &mut Next) {
             },
         }
     }
+    addons::install_early(facts, next);
 }
 
 /// Renews expiring certificates, waits for health, upgrades in place, and applies add-ons and manifests.
@@ -351,8 +361,10 @@ fn finish(facts: &Facts<'_>, next: &mut Next) {
     let unapplied = !wanted.manifests.is_empty()
         && applied != Some(&*fingerprint::of_manifests(&wanted.manifests));
     // No node becomes Ready until the manifests have installed the CNI plugin.
-    if unapplied && !wanted.network.cni.is_bridge() {
+    if unapplied && wanted.network.cni.is_users() {
         next.actions.push(Action::Manifests);
+    } else if addons::are_pending(facts) {
+        next.actions.push(Action::InstallAddons);
     } else if !observed.healthy() {
         next.actions.push(Action::Settle);
     } else if let outdated @ [_, ..] = &*version::outdated(facts) {

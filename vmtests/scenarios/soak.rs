@@ -16,6 +16,7 @@ use crate::harness::cluster::{Cluster, Seen};
 use crate::harness::own_cluster;
 use crate::harness::runner::{Scenario, suite};
 use crate::harness::spinners::Spinners;
+use crate::scenarios::addons;
 use crate::scenarios::backup;
 use crate::scenarios::baseline;
 use crate::scenarios::certificate;
@@ -69,6 +70,8 @@ pub const ALL: &[Scenario] = suite![
     Commands(lifecycle::a_learner_never_starts),
     Commands(safety::drain_waits_for_a_slow_pod),
     Alone(safety::preflight_time_by_cluster_size),
+    Alone(addons::addons_serve_an_application),
+    Alone(addons::addons_run_on_flannel),
     Shared(no_false_alarm_under_full_load),
     Shared(ten_leaders_lost_in_a_row),
     Shared(failover_of_an_etcd_follower),

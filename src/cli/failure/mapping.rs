@@ -348,6 +348,8 @@ impl From<ReconcileError> for Failure {
             }
             ReconcileError::Manifests { .. } => Self::operation(error)
                 .hint("the cluster keeps running; correct the manifests, and run `regent up` to apply them again"),
+            ReconcileError::Addon { .. } => Self::operation(error)
+                .hint("the cluster keeps running; run `regent up` to try again"),
             ReconcileError::Unregistered { ref node, .. } => {
                 let hint = format!("see the kubelet's log: `regent logs {node} --unit kubelet`");
                 Self::operation(error).hint(hint)

@@ -15,11 +15,9 @@ const BUILD: &str = "building the node image";
 const OTHER: &str = "repairing nodes";
 
 /// Each phase with the names of its steps.
-const PHASES: [(&str, &[&str]); 11] = [
-    (
-        "starting nodes",
-        &["start", "configure", "images", "connectivity"],
-    ),
+const PHASES: [(&str, &[&str]); 13] = [
+    ("starting nodes", &["start", "configure", "connectivity"]),
+    ("loading images", &["images"]),
     (
         "waiting for the control plane",
         &["await kubeadm", "await etcd", "await API"],
@@ -62,6 +60,7 @@ const PHASES: [(&str, &[&str]); 11] = [
         "applying settings",
         &["configuration", "add-ons", "labels", "manifests"],
     ),
+    ("installing add-ons", &["install add-ons"]),
     ("waiting until the cluster is healthy", &["settle"]),
 ];
 

@@ -1,5 +1,9 @@
 //! Opens the session's lab, chooses its driver and builds its node image.
 
+use std::collections::BTreeMap;
+
+use camino::Utf8PathBuf;
+
 use super::Session;
 use crate::config::{Driver, DriverDecision, Machine};
 use crate::infra::host_checks::{self, Guests};
@@ -95,6 +99,27 @@ impl Session<'_> {
         let (store, events) = (self.store.clone(), self.events.clone());
         let (version, driver) = (plan.kubernetes, plan.driver);
         let build = move || image::realise(&store, version, driver, &events);
+        Ok(self.blocking(BUILD_INTERRUPTED, build)??)
+    }
+
+    /// The archive of each image of a plan's add-ons. Builds those that the store lacks.
+    pub(crate) fn addon_images(
+        &self,
+        plan: &Plan,
+    ) -> Result<BTreeMap<String, Utf8PathBuf>, CommandError> {
+        let (store, plan, events) = (self.store.clone(), plan.clone(), self.events.clone());
+        let build = move || image::realise_addons(&store, &plan, &events);
+        Ok(self.blocking(BUILD_INTERRUPTED, build)??)
+    }
+
+    /// The image's containerd directory with these archives imported too, if the store can build one.
+    pub(crate) fn preloaded_images(
+        &self,
+        image: &NodeImage,
+        archives: Vec<Utf8PathBuf>,
+    ) -> Result<Option<Utf8PathBuf>, CommandError> {
+        let (store, image, events) = (self.store.clone(), image.clone(), self.events.clone());
+        let build = move || image::realise_preloaded(&store, &image, archives, &events);
         Ok(self.blocking(BUILD_INTERRUPTED, build)??)
     }
 

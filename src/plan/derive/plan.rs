@@ -129,6 +129,7 @@ pub fn plan(spec: &ClusterSpec, driver: Driver, beside: ReferencedFiles) -> Plan
         extra_args: spec.kubeadm.extra_args.clone(),
         patches: beside.patches,
         images: beside.images,
+        addons: Default::default(),
         backup: backup(spec),
         manifests: beside.manifests,
         workers_at_once: spec.workers.max_unavailable,
@@ -150,6 +151,7 @@ pub fn plan(spec: &ClusterSpec, driver: Driver, beside: ReferencedFiles) -> Plan
         node.taints.clone_from(taints);
         node.mounts = mounts::of_node(&spec.mounts, node);
     }
+    plan.derive_addons(spec);
     complete(&mut plan);
     plan
 }

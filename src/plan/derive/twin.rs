@@ -162,9 +162,12 @@ fn assign_pod_subnets(twin: &mut Plan) -> Result<(), NoTwin> {
     Ok(())
 }
 
-/// Whether an address is a node's, or the endpoint's.
+/// Whether an address is a node's, the endpoint's, or set aside for Services.
 fn is_taken(plan: &Plan, address: Ipv4Addr) -> bool {
-    address == plan.network.endpoint || plan.nodes.iter().any(|node| node.address == address)
+    let services = plan.addons.load_balancer;
+    services.is_some_and(|range| range.contains(address))
+        || address == plan.network.endpoint
+        || plan.nodes.iter().any(|node| node.address == address)
 }
 
 /// Returns the `n`-th unused address from the end of the node network, counted from 1.

@@ -30,6 +30,7 @@ pub enum FilesError {
 /// - `nodes/<node>/root/…`: the files that `up` writes on the node
 /// - `nodes/<node>/kubeadm-init.yaml`, `kubeadm-etcd.yaml`, or `kubeadm-join.yaml` and `discovery.conf`, with
 ///   placeholders for secrets and the CA
+/// - `addons/<name>.yaml`: the objects of each add-on
 /// - `manifests/…`: the user's manifests
 pub fn files(plan: &Plan, foreseen: &[String]) -> Result<Vec<(Utf8PathBuf, String)>, FilesError> {
     let mut steps = String::new();
@@ -63,6 +64,10 @@ pub fn files(plan: &Plan, foreseen: &[String]) -> Result<Vec<(Utf8PathBuf, Strin
         }
         let kubeadm = kubeadm(plan, node)?.into_iter();
         files.extend(kubeadm.map(|(name, text)| (directory.join(name), text)));
+    }
+    for addon in plan.enabled_addons() {
+        let path = format!("addons/{}.yaml", addon.name());
+        files.push((path.into(), super::addons::manifest(plan, addon)?));
     }
     for (name, text) in &plan.manifests {
         files.push((format!("manifests/{name}").into(), text.clone()));

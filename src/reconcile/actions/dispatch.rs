@@ -317,6 +317,10 @@ impl<'a> Reconciler<'a> {
             }
             Action::Label(node) => labels::label(site, &self.kubernetes().await?, node).await,
             Action::Settle => self.settle().await,
+            Action::InstallAddons => {
+                let kubernetes = self.kubernetes().await?;
+                Box::pin(super::install_addons::reconcile(site, &kubernetes)).await
+            }
             Action::Manifests => manifests::apply(site, &self.kubernetes().await?).await,
         };
         done.map(|()| action.outcome())

@@ -23,7 +23,8 @@ pub(in crate::reconcile) async fn load(site: &Site, name: &NodeName) -> Result<(
         timeouts,
     )
     .await;
-    for archive in &site.plan.images {
+    let addons = site.plan.addon_archives(planned(site, name)?);
+    for archive in site.plan.images.iter().chain(addons) {
         if !seen.as_ref().is_ok_and(|observed| observed.loaded(archive)) {
             import(site, name, archive).await?;
         }
@@ -52,7 +53,9 @@ pub async fn give_image(
 }
 
 /// Fails if an archive is missing or has changed, because a new node could then not get its images.
-pub(in crate::reconcile) fn check(archives: &[ImageArchive]) -> Result<(), ReconcileError> {
+pub(in crate::reconcile) fn check<'a>(
+    archives: impl IntoIterator<Item = &'a ImageArchive>,
+) -> Result<(), ReconcileError> {
     for archive in archives {
         let found = File::open(&archive.source).and_then(Sha256::of_all);
         let found = found.map_err(|error| unreadable(archive, error))?;

@@ -17,6 +17,7 @@ pub(super) mod force_new_cluster;
 pub(super) mod images;
 pub(super) mod in_place;
 pub(super) mod init;
+pub(super) mod install_addons;
 pub(super) mod kubeadm;
 pub(super) mod labels;
 pub(super) mod load_balancer;

@@ -77,6 +77,7 @@ async fn ask(site: &Site, kubernetes: &Kubernetes) -> Result<ApiObservation, Kub
     let of_pods = async {
         let pods = |labels| kubernetes.pods("kube-system", labels);
         Ok::<_, KubernetesError>(ApiObservation {
+            installed_addons: super::addons::installed(&site.plan, kubernetes).await?,
             dns: kubernetes.dns().await?,
             dns_pods: kubernetes.dns_pods().await?,
             controller_pods: pods(CONTROLLERS).await?,

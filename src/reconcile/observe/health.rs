@@ -24,7 +24,7 @@ use crate::reconcile::observe::{ObserveTimeouts, observe};
 #[serde(rename_all = "camelCase")]
 pub struct Check {
     /// What was checked: `domains`, `load balancer`, `etcd`, `API`, `controllers`, `nodes`, `DNS`, `kube-proxy`,
-    /// `certificates`.
+    /// `certificates`, and `add-ons` if the cluster has any.
     pub name: &'static str,
     /// The problem in one line, or `None` if the check passes.
     pub missing: Option<String>,
@@ -42,6 +42,7 @@ pub(crate) enum CheckKind {
     Dns,
     KubeProxy,
     Certificates,
+    Addons,
 }
 
 impl CheckKind {
@@ -61,6 +62,7 @@ impl CheckKind {
             Self::Dns => "DNS",
             Self::KubeProxy => "kube-proxy",
             Self::Certificates => "certificates",
+            Self::Addons => "add-ons",
         }
     }
 }
@@ -121,11 +123,13 @@ pub(in crate::reconcile) fn checks(plan: &Plan, observed: &ObservedState) -> Vec
         (CheckKind::Dns, dns(plan, observed)),
         (CheckKind::KubeProxy, proxies(plan, observed)),
         (CheckKind::Certificates, certificates(plan, observed)),
+        (CheckKind::Addons, super::addons::problem(plan, observed)),
     ];
     let balanced = plan.load_balancers().next().is_some();
     named
         .into_iter()
         .filter(|(kind, _)| *kind != CheckKind::LoadBalancer || balanced)
+        .filter(|(kind, _)| *kind != CheckKind::Addons || plan.enabled_addons().next().is_some())
         .map(|(kind, missing)| Check {
             name: kind.name(),
             missing,
@@ -134,7 +138,10 @@ pub(in crate::reconcile) fn checks(plan: &Plan, observed: &ObservedState) -> Vec
 }
 
 /// Formats `WHAT: a, b`, or returns `None` for an empty list.
-fn listed<T: ToString>(what: &str, names: impl IntoIterator<Item = T>) -> Option<String> {
+pub(super) fn listed<T: ToString>(
+    what: &str,
+    names: impl IntoIterator<Item = T>,
+) -> Option<String> {
     let names: Vec<String> = names.into_iter().map(|name| name.to_string()).collect();
     if names.is_empty() {
         None
@@ -144,7 +151,7 @@ fn listed<T: ToString>(what: &str, names: impl IntoIterator<Item = T>) -> Option
 }
 
 /// Joins all problems into one line.
-fn join_problems(missing: impl IntoIterator<Item = Option<String>>) -> Option<String> {
+pub(super) fn join_problems(missing: impl IntoIterator<Item = Option<String>>) -> Option<String> {
     let missing: Vec<String> = missing.into_iter().flatten().collect();
     (!missing.is_empty()).then(|| missing.join("; "))
 }

@@ -48,7 +48,7 @@ fn script(node: &NodePlan, plan: &Plan, timeouts: ObserveTimeouts) -> String {
     let paths: Vec<_> = node.files.iter().map(|file| file.path.as_str()).collect();
     // Paths that can be written to a node need no quotes.
     script.extend(["sha256sum ", &paths.join(" "), " 2>/dev/null\n"]);
-    if node.joins() && !plan.images.is_empty() {
+    if node.joins() && !(plan.images.is_empty() && plan.addons.images.is_empty()) {
         // If containerd is down, `ctr` would wait ten seconds, and the whole node would count as unreachable.
         let wait = format!("{}ms", (timeouts.node / 2).as_millis());
         script += &script_file!("../scripts/observe-images.sh").with([wait]);

@@ -271,6 +271,27 @@ pub struct ApiObservation {
     pub proxy_pods: Vec<PodStatus>,
     /// The fingerprint of the planned manifests, if they were applied and all their objects still exist.
     pub manifests: Option<String>,
+    /// The add-ons of `cluster.yaml` that regent has installed, by name.
+    pub installed_addons: BTreeMap<String, InstalledAddon>,
+}
+
+/// An add-on in the cluster.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct InstalledAddon {
+    /// The fingerprint of its objects as they were applied. Empty if some are missing.
+    pub fingerprint: String,
+    /// Its objects that are not ready.
+    pub unready: Vec<String>,
+}
+
+impl InstalledAddon {
+    pub(in crate::reconcile) fn ready(fingerprint: String) -> Self {
+        let unready = Vec::new();
+        Self {
+            fingerprint,
+            unready,
+        }
+    }
 }
 
 impl ApiObservation {

@@ -97,6 +97,7 @@ fn check_replaceable(
     }
     if joins {
         images::check(&site.plan.images)?;
+        images::check(site.plan.addons.images.values())?;
     }
     Ok(joins)
 }

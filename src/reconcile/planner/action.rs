@@ -94,6 +94,8 @@ pub enum Action {
     Settle,
     /// Applies the user's manifests.
     Manifests,
+    /// Installs, updates and removes the add-ons of `cluster.yaml`.
+    InstallAddons,
 }
 
 /// Defines the actions' names and a list of them. Tests use the list to find an action that has no test, or no entry in
@@ -155,6 +157,7 @@ impl Action {
         Self::Label(_) => "labels",
         Self::Settle => "settle",
         Self::Manifests => "manifests",
+        Self::InstallAddons => "install add-ons",
     }
 
     /// The action's node, or `None` for a cluster-wide action.
@@ -199,6 +202,7 @@ impl Action {
             | Self::Configuration
             | Self::Addons
             | Self::Settle
+            | Self::InstallAddons
             | Self::Manifests => None,
         }
     }
@@ -295,6 +299,7 @@ impl Action {
             Self::Label(node) => format!("{node}: set labels and taints"),
             Self::Settle => "wait until every node is Ready and CoreDNS is rolled out".to_owned(),
             Self::Manifests => "apply the manifests".to_owned(),
+            Self::InstallAddons => "install or remove add-ons".to_owned(),
         }
     }
 }

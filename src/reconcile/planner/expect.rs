@@ -11,7 +11,7 @@ use crate::plan::{NodePlan, NodeRole, Plan};
 use crate::reconcile::actions::addons;
 use crate::reconcile::observe::state::kubeadm::{KEYS, whole};
 use crate::reconcile::observe::state::{
-    Api, ApiObservation, Inside, Kubeconfig, NodeObservation, ObservedState, Stage,
+    Api, ApiObservation, Inside, InstalledAddon, Kubeconfig, NodeObservation, ObservedState, Stage,
 };
 use crate::reconcile::{Check, control_loop, fingerprint};
 
@@ -69,6 +69,16 @@ pub(in crate::reconcile) fn after_up(wanted: &Plan) -> ObservedState {
 /// Stands for the fingerprint of a CA that does not exist yet.
 const CA: &str = "the cluster's CA";
 
+impl ApiObservation {
+    fn install_addons(&mut self, wanted: &Plan) {
+        let installed = wanted.enabled_addons().map(|addon| {
+            let fingerprint = fingerprint::of_addon(wanted, addon);
+            (addon.name().to_owned(), InstalledAddon::ready(fingerprint))
+        });
+        self.installed_addons = installed.collect();
+    }
+}
+
 impl ObservedState {
     /// Applies the effect of a successful action.
     pub(super) fn expect(&mut self, wanted: &Plan, action: &Action) {
@@ -80,7 +90,8 @@ impl ObservedState {
             }
             Action::Load(node) => {
                 let guest = self.guest_mut(node);
-                for archive in &wanted.images {
+                let addons = wanted.node(node).map(|node| wanted.addon_archives(node));
+                for archive in wanted.images.iter().chain(addons.into_iter().flatten()) {
                     guest.archives.insert(archive.sha256.clone());
                     guest.images.extend(archive.names.iter().cloned());
                 }
@@ -211,6 +222,7 @@ impl ObservedState {
                     missing: None,
                 }];
             }
+            Action::InstallAddons => self.api_mut().install_addons(wanted),
             Action::Manifests => {
                 self.api_mut().manifests = Some(fingerprint::of_manifests(&wanted.manifests));
             }
@@ -265,6 +277,7 @@ impl ObservedState {
         }
         let api = self.api_mut();
         api.manifests = Some(fingerprint::of_manifests(&wanted.manifests));
+        api.install_addons(wanted);
         api.endpoint = Named::of(wanted);
         self.api_answers();
     }

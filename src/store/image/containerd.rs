@@ -3,6 +3,8 @@
 use std::fs;
 use std::sync::Arc;
 
+use camino::Utf8PathBuf;
+
 use super::embedded;
 use crate::store::{Build, BuildError, Builder, Derivation, Encoding, at, remove};
 
@@ -45,34 +47,37 @@ impl Builder for ContainerdImages {
     }
 
     fn build(&self, build: &Build<'_>) -> Result<(), BuildError> {
-        for (name, path) in [("import", IMPORT), ("config.toml", CONFIG)] {
-            let file = build.scratch.join(name);
-            fs::write(&file, embedded::file(path).unwrap_or_default()).map_err(at(&file))?;
-        }
         fs::create_dir(&build.out).map_err(at(&build.out))?;
-        let root = build.input(&self.root);
-        let count = self.images.len().to_string();
-        let images = self
-            .images
-            .iter()
-            .map(|image| build.input(image).into_string());
-        build
-            .command("sh")
-            .args([
-                "import",
-                root.as_str(),
-                "config.toml",
-                build.out.as_str(),
-                &count,
-            ])
-            .args(images)
-            .run()?;
-        // A random identifier, which each containerd must generate itself.
-        remove(&build.out.join("io.containerd.grpc.v1.introspection"))?;
-        let databases = DATABASES.map(|database| build.out.join(database).into_string());
-        build
-            .command(build.input(&self.canonical))
-            .args(databases)
-            .run()
+        let tools = [&self.root, &self.canonical].map(|tool| build.input(tool));
+        let archives: Vec<_> = self.images.iter().map(|image| build.input(image)).collect();
+        import(build, tools.each_ref(), &archives, archives.len())
     }
+}
+
+/// Imports archives into the build's output, with the containerd of `root`. The output then has `count` images.
+pub(super) fn import(
+    build: &Build<'_>,
+    [root, canonical]: [&Utf8PathBuf; 2],
+    archives: &[Utf8PathBuf],
+    count: usize,
+) -> Result<(), BuildError> {
+    for (name, path) in [("import", IMPORT), ("config.toml", CONFIG)] {
+        let file = build.scratch.join(name);
+        fs::write(&file, embedded::file(path).unwrap_or_default()).map_err(at(&file))?;
+    }
+    build
+        .command("sh")
+        .args([
+            "import",
+            root.as_str(),
+            "config.toml",
+            build.out.as_str(),
+            &count.to_string(),
+        ])
+        .args(archives.iter().map(|archive| archive.as_str()))
+        .run()?;
+    // A random identifier, which each containerd must generate itself.
+    remove(&build.out.join("io.containerd.grpc.v1.introspection"))?;
+    let databases = DATABASES.map(|database| build.out.join(database).into_string());
+    build.command(canonical.as_str()).args(databases).run()
 }

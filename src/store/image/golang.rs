@@ -232,9 +232,12 @@ impl Builder for GoBinary {
     }
 
     fn build(&self, build: &Build<'_>) -> Result<(), BuildError> {
+        // A module's overlay replaces files of its dependencies, such as those that need cgo.
+        let has_overlay = build.input(&self.modules).join("overlay.json").exists();
         go(build, &self.toolchain)
             .directory(build.input(&self.modules))
             .arg("build")
+            .args(has_overlay.then_some("-overlay=overlay.json"))
             .args(self.flags(""))
             .args(["-o", build.out.as_str(), &self.package])
             // The only state that builds share. With these flags it does not affect the output.

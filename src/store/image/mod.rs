@@ -9,6 +9,7 @@
 //!                                └──▶ modules ─────────────────────────────────────▶ machine-disk
 //! ```
 
+mod addons;
 mod boot;
 pub(crate) mod build_pins;
 mod cgo;
@@ -29,12 +30,15 @@ mod node_root;
 mod oci;
 mod parts;
 mod pins;
+mod preloaded;
 mod recipe;
 mod resolve;
 mod selection;
 #[cfg(test)]
 mod stub;
 
+pub use addons::realise_addons;
+pub(crate) use addons::{addon_images, all_addon_images};
 pub(crate) use components::Components;
 pub use containerd::DATABASES;
 pub(crate) use etcd_path::{EtcdVersion, PatchImage, UpgradePath};
@@ -49,5 +53,6 @@ pub use node_image::{
 pub(crate) use parts::archive_name;
 pub use parts::{Parts, parts};
 pub(crate) use pins::Pins;
+pub(crate) use preloaded::realise_preloaded;
 pub use resolve::{ResolveError, resolve};
 pub(crate) use selection::{LOCKED_VARIABLE, Selector, is_on};

@@ -199,7 +199,7 @@ impl Trees {
     }
 }
 
-fn binaries(
+pub(super) fn binaries(
     lock: &Lock,
     kubernetes: &KubernetesRecipe,
 ) -> Result<BTreeMap<String, Arc<Derivation>>, ImageError> {

@@ -183,7 +183,7 @@ pub(super) fn versions(text: &str) -> Result<Versions, ImageError> {
     read("versions.json", text)
 }
 
-fn parse<T: serde::de::DeserializeOwned>(path: &str) -> Result<T, ImageError> {
+pub(super) fn parse<T: serde::de::DeserializeOwned>(path: &str) -> Result<T, ImageError> {
     read(path, text(path)?)
 }
 

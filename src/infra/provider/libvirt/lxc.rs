@@ -61,7 +61,10 @@ impl Driver for Lxc {
                 &node.name,
                 &directory.join("var").join(name),
                 |target| match (containerd, name) {
-                    (Some(images), "containerd") => copy_images(&node.name, images, target),
+                    (Some(images), "containerd") => {
+                        let images = plan.addons.containerd_directory(images);
+                        copy_images(&node.name, images, target)
+                    }
                     _ => make_directory(&node.name, target, 0o755),
                 },
             )?;

@@ -161,7 +161,7 @@ chains_of_others() {
 forget_rules() {
 	# shellcheck disable=SC2086 # family and name
 	nft -a list table $1 2>/dev/null | awk -v table="$1" -v others="$2" '
-		function is_ours(chain) { return chain ~ /^(KUBE|CNI)-/ && !index(others, " " chain " ") }
+		function is_ours(chain) { return chain ~ /^(KUBE|CNI|FLANNEL)-/ && !index(others, " " chain " ") }
 		$1 == "chain" { chain = $2; if (is_ours(chain)) ours[chain] }
 		/ jump / { to = $0; sub(/.* jump /, "", to); sub(/ .*/, "", to) }
 		/ jump / && is_ours(to) { print "delete rule " table " " chain " handle " $NF }
@@ -207,6 +207,11 @@ forget_network() {
 		sleep 0.1
 	done
 	[ -n "$(on_bridge)" ] || ip link delete cni0 2>/dev/null || true
+	# Flannel leaves its VXLAN device and its tables behind.
+	if grep -qs '"flannel"' $node/upper/etc/cni/net.d/*; then
+		ip link delete flannel.1 2>/dev/null || true
+		drop_tables 'ip flannel-ipv4|ip6 flannel-ipv6'
+	fi
 	ip route flush proto 98 2>/dev/null || true
 	forget_routes
 	address=$(endpoint)

@@ -14,11 +14,12 @@ use crate::reconcile::{Action, Outcome, ReconcileError};
 
 /// Actions that no repair with an unchanged plan needs. Other tests in this folder run them. The simulation and the
 /// scenarios cover those for an external etcd and for add-ons with images.
-const ELSEWHERE: [&str; 13] = [
+const ELSEWHERE: [&str; 14] = [
     "add-ons",
     "configuration",
     "drain",
     "found etcd",
+    "install add-ons",
     "join etcd",
     "labels",
     "recover etcd",

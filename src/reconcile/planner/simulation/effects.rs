@@ -229,6 +229,7 @@ impl Model {
             | Action::Mark(_)
             | Action::Endpoint
             | Action::Manifests
+            | Action::InstallAddons
             | Action::AwaitApi => {
                 return Err(ReconcileError::Mismatch(
                     "the API does not answer".to_owned(),
