@@ -5,6 +5,7 @@ mod with_a_cluster;
 use std::fs;
 use std::os::unix::fs::symlink;
 use std::process::Command;
+use std::sync::OnceLock;
 
 use camino::{Utf8Path, Utf8PathBuf};
 
@@ -15,6 +16,7 @@ use crate::harness::process::says;
 use crate::harness::program::{at, deploy, evidence_stays};
 use crate::harness::rack::systems::{DEBIAN, System};
 use crate::harness::rack::{self, NETWORK, Rack, Server};
+use crate::harness::registry::Registry;
 use crate::scenarios::expect;
 
 /// Makes a server look used: it has had a login, and it holds lab directories as if regent also ran there.
@@ -59,6 +61,8 @@ ip link delete owners
 
 /// A set of simulated servers, and the working directory of their owner.
 pub struct Servers {
+    /// The owner's registry, once a server is prepared for kubeadm.
+    registry: OnceLock<Registry>,
     rack: Rack,
     all: Vec<Server>,
     /// Each server as `cluster.yaml` names it.
@@ -88,6 +92,7 @@ impl Servers {
             all.push(server);
         }
         let mut servers = Self {
+            registry: OnceLock::new(),
             rack,
             named: all.iter().map(Server::address).collect(),
             all,
@@ -321,6 +326,7 @@ impl Servers {
 
     /// Deletes the servers and checks that nothing is left.
     pub fn end(self) -> Result {
+        drop(self.registry);
         self.rack.end()?;
         self.state.nothing_is_left()
     }

@@ -1,16 +1,20 @@
 //! Servers with an existing kubeadm cluster, created by the script `rack/tutorial`. They take from regent only what the
-//! tests cannot download: the Kubernetes binaries and images.
+//! tests cannot download: the binaries and images of Kubernetes and Flannel.
+
+use std::fs;
 
 use camino::{Utf8Path, Utf8PathBuf};
-use regent::config::{Driver, KubernetesVersion};
+use regent::config::{ClusterSpec, Driver, KubernetesVersion, PodNetwork};
 use regent::event::Events;
+use regent::plan::derive::{self, ReferencedFiles};
 use regent::store::image::{self, NodeImage};
 
 use super::Servers;
 use crate::harness::lab::Result;
 use crate::harness::place;
 use crate::harness::rack::systems::{DEBIAN, System, WITH_CONTAINERD};
-use crate::harness::rack::{FILES, Server};
+use crate::harness::rack::{self, FILES, Server};
+use crate::harness::registry::{Options, Registry};
 
 /// A DNS name for the control plane endpoint.
 const NAMED: &str = "api.rack.example";
@@ -49,14 +53,38 @@ impl Servers {
     }
 
     fn prepare(&self, server: &Server, image: &NodeImage, version: KubernetesVersion) -> Result {
+        if self.registry.get().is_none() {
+            let registry = self.serve_flannel()?;
+            self.registry.get_or_init(|| registry);
+        }
         let images = archives(image, version, "")?;
         self.download(server, image, &["kubeadm", "kubectl", "kubelet"])?;
         self.rack.put(server, "/root/images", &images)?;
         self.tutorial(server, &["prepare"]).map(drop)
     }
 
+    /// Starts a registry with Flannel's images on the rack's switch, where it outlives every server.
+    fn serve_flannel(&self) -> Result<Registry> {
+        let mut spec = ClusterSpec::new("rack".parse()?);
+        spec.network.cni = PodNetwork::Flannel;
+        let plan = derive::plan(&spec, Driver::Lxc, ReferencedFiles::default());
+        let images = image::realise_addons(&place::directories().1, &plan, &Events::none())?;
+        let switch = fs::read_to_string(self.rack.directory().join("switch/pid"))?;
+        let registry = Registry::start(Options {
+            namespace: Some(format!("/proc/{}/ns/net", switch.trim()).into()),
+            address: rack::address(1).parse()?,
+            port: 5000,
+            ..Options::default()
+        })?;
+        for (reference, archive) in images {
+            let name = reference.split(['/', ':']).nth(1).ok_or("no image name")?;
+            registry.push_archive(archive.as_std_path(), &format!("{name}:rack"))?;
+        }
+        Ok(registry)
+    }
+
     fn download(&self, server: &Server, image: &NodeImage, programs: &[&str]) -> Result {
-        let files = ["tutorial", "kubeadm.yaml", "pod-network.yaml"];
+        let files = ["tutorial", "kubeadm.yaml", "kube-flannel.yaml"];
         let files = files.map(|file| Utf8Path::new(FILES).join(file));
         self.rack.put(server, "/root", &files)?;
         let bin = image.root.join("usr/bin");
