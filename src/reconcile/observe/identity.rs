@@ -344,7 +344,11 @@ mod tests {
                 .collect();
             let time_limit = Duration::from_millis(200);
             let answered = collect_answers(asked, trusted, nodes, time_limit);
-            timeout(time_limit, answered).await.ok().flatten().is_some()
+            node_time::timeout(time_limit, answered)
+                .await
+                .ok()
+                .flatten()
+                .is_some()
         };
         assert!(!collect_answers(Some("ours"), 2, true).await);
         assert!(collect_answers(Some("ours"), 2, false).await);
