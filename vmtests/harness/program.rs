@@ -90,7 +90,7 @@ impl Program {
         Self::with(CLUSTER)
     }
 
-    /// Like `new`, with a custom `cluster.yaml`. The cluster's name must stay the same.
+    /// Like `new`, with a custom `cluster.yaml`.
     pub fn with(cluster: &str) -> Result<Self> {
         let program = Self {
             state: State::new()?,
@@ -131,7 +131,9 @@ impl Program {
 
     /// Returns the lab's paths.
     pub fn paths(&self) -> Result<LabPaths> {
-        Ok(LabPaths::new(self.state.path(), &"omicron".parse()?))
+        let named = regent::ops::cluster_file::head(&self.file()?).map(|head| head.name);
+        let name = named.or_else(|_| "omicron".parse())?;
+        Ok(LabPaths::new(self.state.path(), &name))
     }
 
     /// Fails if a twin of the cluster still exists.

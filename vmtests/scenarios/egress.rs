@@ -15,7 +15,7 @@ use crate::scenarios::{expect, patiently};
 /// One schedulable control-plane node, and no worker.
 const CLUSTER: &str = "\
 apiVersion: regent/v1
-name: omicron
+name: egress
 hypervisor: {driver: lxc}
 controlPlane: {count: 1, endpoint: none, schedulable: true}
 workers: {count: 0}

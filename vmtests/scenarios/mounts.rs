@@ -15,7 +15,7 @@ use crate::scenarios::{expect, patiently};
 
 const CLUSTER: &str = "\
 apiVersion: regent/v1
-name: omicron
+name: mounts
 hypervisor: {driver: lxc}
 controlPlane: {count: 1, endpoint: none, schedulable: true}
 workers: {count: 1}
@@ -76,7 +76,6 @@ fn life(program: &Program, data: &Utf8Path) -> Seen {
     find.arg(program.paths()?.state());
     find.args(["-name", PRECIOUS, "-ignore_readdir_race"]);
     let copies = says(find);
-    // A restore starts the lab in new namespaces, as after a reboot of the host.
     let restored = program.says(&["snapshot", "restore", "mounted"]);
     program.says(&["snapshot", "remove", "mounted"])?;
     restored?;
@@ -84,6 +83,11 @@ fn life(program: &Program, data: &Utf8Path) -> Seen {
     expect(copies.is_empty(), format!("no copies, not {copies}"))?;
     has(program, "w1", "/mnt/config /srv/data")?;
     is_read_only(program, true)?;
+
+    // A stopped lab has lost its namespaces, as after a reboot of the host.
+    program.says(&["stop"])?;
+    program.says(&["start"])?;
+    has(program, "w1", "/mnt/config /srv/data")?;
 
     // The node's own files next to a mount still count.
     program.says(&["ssh", "w1", "touch /srv/own"])?;
