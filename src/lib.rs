@@ -29,6 +29,10 @@
 //!
 //! The paths of release 0.1.0, such as `regent::recipe` and `regent::spec`, remain as aliases.
 
+// The test registry is shared with other test programs, and names this crate as they do.
+#[cfg(test)]
+extern crate self as regent;
+
 pub mod adopt;
 pub mod cli;
 pub mod clients;

@@ -2,12 +2,15 @@
 
 use std::fmt::Write;
 
+use camino::Utf8PathBuf;
 use clap::{Args, Subcommand};
 
 use super::context::Context;
 use super::failure::{Failure, Outcome};
+use crate::config::{BinaryCache, ValueError};
 use crate::event::mebibytes;
 use crate::ops::store;
+use crate::ops::store_transfer::{self, Transfer};
 use crate::store::Checked;
 
 /// Manage the store of built and downloaded artifacts
@@ -16,6 +19,8 @@ use crate::store::Checked;
 Examples:
   regent store build               build the cluster's node image
   regent store build --check       rebuild it, and check that the result is identical
+  regent store push                upload what the cluster needs to its binary cache
+  regent store export lab.bundle   write it to a file, for a machine without a network
   regent store verify              check every path against its hash
   regent store gc                  remove what no lab and no lock file needs")]
 pub struct Store {
@@ -44,6 +49,46 @@ Examples:
     /// Remove paths that no lab and no lock file needs
     #[command(after_help = "Example:\n  regent store gc")]
     Gc,
+    /// Upload what the cluster needs to a binary cache, and pin its hashes
+    ///
+    /// Builds what is missing first. Commit regent.lock afterwards: only paths that it pins are taken from a cache.
+    #[command(after_help = "\
+Examples:
+  regent store push
+  regent store push registry.example.com/regent-cache")]
+    Push {
+        /// A repository of an OCI registry [default: the first of `caches` in cluster.yaml]
+        #[arg(value_parser = cache)]
+        cache: Option<BinaryCache>,
+    },
+    /// Download what the cluster needs from a binary cache, without building
+    #[command(after_help = "\
+Examples:
+  regent store pull
+  regent store pull registry.example.com/regent-cache")]
+    Pull {
+        /// A repository of an OCI registry [default: `caches` in cluster.yaml]
+        #[arg(value_parser = cache)]
+        cache: Option<BinaryCache>,
+    },
+    /// Write what the cluster needs into one file, and pin its hashes
+    #[command(after_help = "Example:\n  regent store export lab.bundle")]
+    Export {
+        /// The file to write
+        bundle: Utf8PathBuf,
+    },
+    /// Add an exported file to the store, and its pins to regent.lock
+    ///
+    /// A bundle contains programs that run as root. Paths that regent.lock pins must match it; for the others you trust
+    /// the bundle. With `--locked`, every path must be pinned.
+    #[command(after_help = "\
+Examples:
+  regent store import lab.bundle
+  regent store import --locked lab.bundle")]
+    Import {
+        /// The file that `regent store export` wrote
+        bundle: Utf8PathBuf,
+    },
 }
 
 impl Store {
@@ -54,8 +99,44 @@ impl Store {
             Verb::List => list(context),
             Verb::Verify => verify(context),
             Verb::Gc => collect(context),
+            Verb::Push { cache } => {
+                let pushed = store_transfer::push(&context.session(), cache)?;
+                report(context, "pushed", &pushed)
+            }
+            Verb::Pull { cache } => {
+                let pulled = store_transfer::pull(&context.session(), cache)?;
+                report(context, "pulled", &pulled)
+            }
+            Verb::Export { bundle } => {
+                let exported = store_transfer::export(&context.session(), &bundle)?;
+                report(context, "exported", &exported)
+            }
+            Verb::Import { bundle } => {
+                let imported =
+                    store_transfer::import(&context.session(), bundle, context.global.locked)?;
+                report(context, "imported", &imported)
+            }
         }
     }
+}
+
+fn cache(text: &str) -> Result<BinaryCache, String> {
+    text.parse().map_err(|error: ValueError| error.in_full())
+}
+
+fn report(context: &Context, verb: &str, transfer: &Transfer) -> Result<Outcome, Failure> {
+    let mut text = format!("{verb} {} paths", transfer.transferred);
+    if let Some(bytes) = transfer.bytes {
+        let _ = write!(text, ", {}", mebibytes(bytes));
+    }
+    let present = transfer.paths.len() - transfer.transferred;
+    if present > 0 {
+        let _ = write!(text, "; {present} were there already");
+    }
+    if let Some(path) = &transfer.lock_file {
+        let _ = write!(text, "\nwrote {path}");
+    }
+    context.done(&(text + "\n"), transfer)
 }
 
 fn build(context: &Context) -> Result<Outcome, Failure> {

@@ -23,6 +23,8 @@ pub(crate) struct HostReport {
 
 /// Checks what labs need on this host, and on the file's remote libvirt host if it has one.
 pub(crate) fn host(session: &Session) -> Result<HostReport, CommandError> {
+    // The file comes first, because the test VM's kernel may be in one of its caches.
+    let plan = session.plan().ok();
     if session.require_root().is_ok()
         && let Err(error) = session.probe_virtualisation()
     {
@@ -34,11 +36,11 @@ pub(crate) fn host(session: &Session) -> Result<HostReport, CommandError> {
             .events
             .warn(format!("cannot test hardware virtualisation: {why}"));
     }
-    let findings = host_checks::examine(&session.state, &session.store);
-    let uri = session
-        .plan()
-        .ok()
-        .and_then(|plan| plan.connect.remote().cloned());
+    let findings = match super::store_transfer::is_prebuilt(session, plan.as_ref()) {
+        true => host_checks::examine_prebuilt(&session.state, &session.store),
+        false => host_checks::examine(&session.state, &session.store),
+    };
+    let uri = plan.and_then(|plan| plan.connect.remote().cloned());
     let remote = uri.map(|uri| Ok(session.blocking(NOTHING_CHANGED, move || examine_host(&uri))??));
     Ok(HostReport { findings, remote })
 }

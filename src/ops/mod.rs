@@ -41,6 +41,7 @@ mod session;
 pub(crate) mod snapshot;
 pub(crate) mod status;
 pub(crate) mod store;
+pub(crate) mod store_transfer;
 pub(crate) mod twin;
 pub(crate) mod up;
 pub(crate) mod verify;

@@ -17,6 +17,7 @@ use crate::config::{Consent, Diagnostics, KubernetesVersion, Limit, Machine};
 use crate::event::Events;
 use crate::name::ClusterName;
 use crate::plan::{KUBERNETES, Plan, derive};
+use crate::store::{Caches, OnMiss};
 use crate::verify::Operation;
 
 /// The variable that passes `--file` to the commands that regent runs for its user.
@@ -97,9 +98,14 @@ impl Session<'_> {
         )?)
     }
 
-    /// Chooses the file's patch release, and replaces its plan by its twin's if the command works on the twin.
+    /// Chooses the file's patch release, puts its binary caches to use, and replaces its plan by its twin's if the command
+    /// works on the twin.
     pub(crate) fn selected(&self, mut file: ClusterFile) -> Result<ClusterFile, CommandError> {
         self.choose_patch(&mut file)?;
+        let Plan {
+            caches, registries, ..
+        } = &file.plan;
+        Caches::set(&self.store, caches, registries, OnMiss::Build);
         if self.twin {
             file.plan = derive::twin(&file.plan)?;
         }

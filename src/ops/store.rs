@@ -79,12 +79,14 @@ pub(crate) fn collect_garbage(session: &Session) -> Result<Collected, CommandErr
             let all = Derivation::closure(&[patch.derivation(&pinned)?]);
             keep.extend(all.iter().map(|derivation| derivation.path().clone()));
         }
+        // A machine without a network could not get these again.
+        keep.extend(image::Pins::current()?.outputs.into_keys());
         Ok(store.collect(&keep, events)?)
     })
 }
 
 /// Opens the store and runs `work` on a thread that an interrupt abandons.
-fn on_store<T: Send + 'static>(
+pub(super) fn on_store<T: Send + 'static>(
     session: &Session,
     work: impl FnOnce(&Store, &Events) -> Result<T, CommandError> + Send + 'static,
 ) -> Result<T, CommandError> {

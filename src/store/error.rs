@@ -85,6 +85,9 @@ pub enum StoreError {
     /// A download failed.
     #[error(transparent)]
     Fetch(#[from] FetchError),
+    /// A bundle or a binary cache cannot be used.
+    #[error(transparent)]
+    Bundle(#[from] super::BundleError),
     /// A registry operation failed.
     #[error(transparent)]
     Oci(#[from] super::oci::OciError),
@@ -122,6 +125,7 @@ impl StoreError {
                 ..
             } => true,
             Self::Fetch(FetchError::File(error)) => error.is_full(),
+            Self::Bundle(super::BundleError::NoRoom { .. }) => true,
             Self::Oci(super::oci::OciError::File(error)) => error.is_full(),
             _ => false,
         }

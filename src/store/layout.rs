@@ -32,6 +32,19 @@ pub struct Store {
     root: Utf8PathBuf,
 }
 
+/// A directory in `.tmp` that no sweep removes while this value exists.
+pub(super) struct Scratch {
+    path: Utf8PathBuf,
+    _directory: tempfile::TempDir,
+    _lock: Locked,
+}
+
+impl Scratch {
+    pub(super) fn path(&self) -> &Utf8Path {
+        &self.path
+    }
+}
+
 impl Store {
     /// Opens the store at `root` (`REGENT_STORE`), and creates its directories if needed.
     ///
@@ -132,6 +145,11 @@ impl Store {
         })
     }
 
+    /// Whether a path can be used as it is. Reads its content only if the quick check fails.
+    pub(super) fn has(&self, path: &StorePath) -> bool {
+        self.is_valid(path) || self.is_sound(path)
+    }
+
     /// Takes the lock of a path if it is free.
     pub(super) fn try_lock(&self, path: &StorePath) -> Result<Option<Locked>, StoreError> {
         let file = self.lock_file(path.as_str());
@@ -204,6 +222,22 @@ impl Store {
             .prefix(&format!("{path}."))
             .tempdir_in(&directory)
             .map_err(at(&directory))?)
+    }
+
+    /// Creates a temporary directory for work that is not about one path. Work of the same name runs one at a time.
+    pub(super) fn scratch(&self, name: &str, events: &Events) -> Result<Scratch, StoreError> {
+        let owner = StorePath::new(super::Sha256::of(b"scratch"), name);
+        let owner = owner.map_err(|error| at(name)(std::io::Error::other(error)))?;
+        let lock = self.lock(&owner, events)?;
+        let directory = self.temporary(&owner)?;
+        let path = super::realise::utf8(directory.path().to_owned())?;
+        // It may hold setuid programs that have not been checked yet.
+        fs::set_permissions(&path, fs::Permissions::from_mode(0o700)).map_err(at(&path))?;
+        Ok(Scratch {
+            path,
+            _directory: directory,
+            _lock: lock,
+        })
     }
 
     /// Removes the leftovers of killed builds.

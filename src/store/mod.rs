@@ -11,8 +11,10 @@
 //! STORE/.resolved/<hash>.lock      package versions that replace those of a built-in lock file
 //! ```
 
+mod binary_cache;
 mod build_caches;
 mod builder;
+mod bundle;
 mod collect;
 mod derivation;
 mod encoding;
@@ -30,13 +32,17 @@ mod sandbox;
 mod schedule;
 mod sent;
 mod snapshot;
+mod substitute;
 #[cfg(test)]
 pub(crate) mod test_server;
 mod tree;
 mod verify;
 
 pub use crate::sha256::{Sha256, Sha256Error, Sha256Writer};
+pub(crate) use binary_cache::Cache;
 pub use builder::{Build, Builder, Tool};
+pub use bundle::BundleError;
+pub(crate) use bundle::{Bundle, Extras};
 pub use collect::Collected;
 pub use derivation::Derivation;
 pub use encoding::Encoding;
@@ -56,5 +62,6 @@ pub use schedule::Lane;
 pub(crate) use sent::{archive, packed};
 #[cfg(test)]
 pub(crate) use snapshot::SnapshotArchive;
+pub(crate) use substitute::{Caches, OnMiss};
 pub use tree::{Tree, normalise};
 pub use verify::{Checked, Finding};

@@ -14,6 +14,7 @@ use super::derivation::How;
 use super::error::{BuildError, FetchError, FileError, StoreError, at};
 use super::fetch::{Fetcher, Progress, Sources};
 use super::sandbox::begin_log;
+use super::substitute::Caches;
 use super::{Derivation, Download, Registration, Store, StorePath, Tree, schedule, tree};
 use crate::event::{Event, Events};
 
@@ -24,7 +25,7 @@ impl Store {
     /// Realises a derivation, and returns the location of its output.
     ///
     /// An intact path is reused within a few milliseconds, without checking its inputs. A missing or damaged path is
-    /// built, inputs first.
+    /// taken from a binary cache, or else built, inputs first.
     ///
     /// # Errors
     /// When a download or build fails. No partial output is left.
@@ -54,7 +55,12 @@ impl Store {
     ) -> Result<(), StoreError> {
         let _no_collection = self.hold(false, events)?;
         self.sweep()?;
-        let missing = self.missing(tops);
+        let mut missing = self.missing(tops);
+        if let Some(caches) = Caches::of(self).filter(|_| !missing.is_empty()) {
+            // Deriving `tops` has already reported an unreadable lock file.
+            let pins = super::image::Pins::current().unwrap_or_default();
+            missing = caches.supply(self, tops, &pins.outputs, events)?;
+        }
         if missing.is_empty() {
             return Ok(());
         }
@@ -81,7 +87,7 @@ impl Store {
     }
 
     /// Returns the missing derivations, each once and inputs first. Skips the inputs of paths that exist.
-    fn missing(&self, tops: &[Arc<Derivation>]) -> Vec<Arc<Derivation>> {
+    pub(super) fn missing(&self, tops: &[Arc<Derivation>]) -> Vec<Arc<Derivation>> {
         fn visit(
             store: &Store,
             derivation: &Arc<Derivation>,
@@ -89,7 +95,7 @@ impl Store {
             into: &mut Vec<Arc<Derivation>>,
         ) {
             let path = derivation.path();
-            if seen.insert(path.clone()) && !store.is_valid(path) && !store.is_sound(path) {
+            if seen.insert(path.clone()) && !store.has(path) {
                 derivation
                     .inputs()
                     .iter()
@@ -187,6 +193,16 @@ impl Store {
                 .collect(),
         };
         persist(out)?;
+        self.publish(&registration, out)
+    }
+
+    /// Moves an output that is on the disk to its place.
+    pub(super) fn publish(
+        &self,
+        registration: &Registration,
+        out: &Utf8Path,
+    ) -> Result<(), StoreError> {
+        let path = &registration.path;
         registration.save(&self.registry_file(path))?;
         let output = self.output(path);
         fs::rename(out, &output).map_err(at(&output))?;
@@ -245,7 +261,7 @@ fn tools(derivation: &Derivation) -> &'static [super::Tool] {
 }
 
 /// A path below the store's root, which is UTF-8.
-fn utf8(path: PathBuf) -> Result<Utf8PathBuf, FileError> {
+pub(super) fn utf8(path: PathBuf) -> Result<Utf8PathBuf, FileError> {
     Utf8PathBuf::try_from(path).map_err(|error| {
         let path = error.as_path().to_path_buf();
         at(path)(error.into_io_error())
@@ -253,7 +269,7 @@ fn utf8(path: PathBuf) -> Result<Utf8PathBuf, FileError> {
 }
 
 /// Syncs a file or tree to disk.
-fn persist(out: &Utf8Path) -> Result<(), FileError> {
+pub(super) fn persist(out: &Utf8Path) -> Result<(), FileError> {
     let sync = || {
         let file = File::open(out)?;
         // One call for a tree of thousands of files, instead of one for each.

@@ -22,7 +22,7 @@ pub enum Lane {
 const WORKERS: [(Lane, usize); 3] = [(Lane::Download, 4), (Lane::Compile, 1), (Lane::Other, 1)];
 
 impl Lane {
-    fn of(derivation: &Derivation) -> Self {
+    pub(super) fn of(derivation: &Derivation) -> Self {
         match &derivation.how {
             How::Fetch(_) => Self::Download,
             How::Build(builder) => builder.lane(),

@@ -3,14 +3,15 @@
 use std::cmp::Ordering;
 use std::ffi::OsStr;
 use std::fs::{self, File, Metadata};
-use std::io;
+use std::io::{self, BufReader};
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
 use rustix::fs::{AtFlags, CWD, Timespec, Timestamps};
+use serde::{Deserialize, Serialize};
 
-use super::{Encoding, Sha256, Sha256Writer};
+use super::{Encoding, Sha256};
 
 /// The modification time of everything in a store, in seconds since 1970, and `SOURCE_DATE_EPOCH` of
 /// every builder: times are the commonest reason why two builds differ.
@@ -23,46 +24,65 @@ pub(super) const EPOCH: u64 = 1_760_000_000;
 /// inode numbers.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Tree {
-    entries: Vec<Entry>,
-    bytes: u64,
+    pub(super) entries: Vec<Entry>,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq)]
-struct Entry {
-    path: PathBuf,
-    digest: Sha256,
+/// Everything that the hash covers about one entry. Bundles store this form.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Entry {
+    /// The path below the top.
+    pub(super) path: PathBuf,
+    pub(super) kind: Kind,
+    pub(super) mode: u32,
+    pub(super) uid: u32,
+    pub(super) gid: u32,
+    /// The names and values of the extended attributes, sorted.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) xattrs: Vec<(Vec<u8>, Vec<u8>)>,
+}
+
+/// The type of an entry, with its content.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) enum Kind {
+    File(Content),
+    Directory,
+    Symlink(PathBuf),
+    CharacterDevice(u64),
+    BlockDevice(u64),
+    Fifo,
+    Socket,
+}
+
+/// The size and hash of a file's content.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) struct Content {
+    pub(crate) size: u64,
+    pub(crate) sha256: Sha256,
 }
 
 impl Tree {
     /// Reads everything at and below `top`.
     pub fn read(top: &Path) -> io::Result<Self> {
-        let mut tree = Self {
-            entries: Vec::new(),
-            bytes: 0,
-        };
+        let mut entries = Vec::new();
         walk(top, &mut |path, metadata| {
-            let mut encoding = attributes(metadata);
-            content(path, metadata, &mut encoding)?;
-            extended_attributes(path, &mut encoding)?;
-            tree.bytes += size(metadata);
-            tree.entries.push(Entry {
+            entries.push(Entry {
                 path: below(top, path),
-                digest: encoding.hash(),
+                kind: Kind::read(path, metadata)?,
+                mode: mode(metadata),
+                uid: metadata.uid(),
+                gid: metadata.gid(),
+                xattrs: extended_attributes(path)?,
             });
             Ok(())
         })?;
-        Ok(tree)
+        Ok(Self { entries })
     }
 
     /// Returns the hash of the tree.
     pub fn hash(&self) -> Sha256 {
-        let mut encoding = Encoding::new("tree/1");
-        encoding.list(self.entries.iter(), |encoding, entry| {
-            encoding
-                .bytes(entry.path.as_os_str().as_bytes())
-                .bytes(entry.digest.as_bytes());
-        });
-        encoding.hash()
+        hash(&self.entries)
     }
 
     /// Returns the number of entries, the top included.
@@ -72,7 +92,7 @@ impl Tree {
 
     /// Returns the bytes in files.
     pub fn bytes(&self) -> u64 {
-        self.bytes
+        bytes(&self.entries)
     }
 
     /// Returns the first path that differs between two trees. An empty path means the top.
@@ -90,6 +110,80 @@ impl Tree {
     }
 }
 
+/// Returns the hash of the tree that has these entries.
+pub(super) fn hash(entries: &[Entry]) -> Sha256 {
+    let mut encoding = Encoding::new("tree/1");
+    encoding.list(entries.iter(), |encoding, entry| {
+        encoding
+            .bytes(entry.path.as_os_str().as_bytes())
+            .bytes(entry.digest().as_bytes());
+    });
+    encoding.hash()
+}
+
+/// Returns the bytes in the files among these entries.
+pub(super) fn bytes(entries: &[Entry]) -> u64 {
+    let sizes = entries.iter().filter_map(Entry::content).map(|it| it.size);
+    sizes.fold(0, u64::saturating_add)
+}
+
+impl Entry {
+    /// Returns the content of a regular file.
+    pub(super) fn content(&self) -> Option<Content> {
+        match self.kind {
+            Kind::File(content) => Some(content),
+            _ => None,
+        }
+    }
+
+    /// Hashes everything but the path.
+    pub(super) fn digest(&self) -> Sha256 {
+        let mut encoding = attributes(self.kind.name(), self.mode, self.uid, self.gid);
+        match &self.kind {
+            Kind::File(file) => _ = encoding.number(file.size).bytes(file.sha256.as_bytes()),
+            Kind::Symlink(target) => _ = encoding.bytes(target.as_os_str().as_bytes()),
+            Kind::CharacterDevice(number) | Kind::BlockDevice(number) => {
+                encoding.number(*number);
+            }
+            Kind::Directory | Kind::Fifo | Kind::Socket => {}
+        }
+        encoding.list(self.xattrs.iter(), |encoding, (name, value)| {
+            encoding.bytes(name).bytes(value);
+        });
+        encoding.hash()
+    }
+}
+
+impl Kind {
+    fn read(path: &Path, metadata: &Metadata) -> io::Result<Self> {
+        let kind = metadata.file_type();
+        Ok(match () {
+            () if kind.is_file() => Self::File(Content {
+                size: metadata.len(),
+                sha256: Sha256::of_all(BufReader::with_capacity(1 << 16, File::open(path)?))?,
+            }),
+            () if kind.is_dir() => Self::Directory,
+            () if kind.is_symlink() => Self::Symlink(fs::read_link(path)?),
+            () if kind.is_char_device() => Self::CharacterDevice(metadata.rdev()),
+            () if kind.is_block_device() => Self::BlockDevice(metadata.rdev()),
+            () if kind.is_fifo() => Self::Fifo,
+            () => Self::Socket,
+        })
+    }
+
+    fn name(&self) -> &'static str {
+        match self {
+            Self::File(_) => "file",
+            Self::Directory => "directory",
+            Self::Symlink(_) => "symlink",
+            Self::CharacterDevice(_) => "character device",
+            Self::BlockDevice(_) => "block device",
+            Self::Fifo => "fifo",
+            Self::Socket => "socket",
+        }
+    }
+}
+
 /// Hashes the `lstat` data of every entry, including modification times.
 ///
 /// It reads no content, so it is cheap enough for every use (12 000 entries take about 40 ms). It detects missing and
@@ -98,7 +192,7 @@ pub(super) fn fingerprint(top: &Path) -> io::Result<Sha256> {
     let mut encoding = Encoding::new("fingerprint/1");
     walk(top, &mut |path, metadata| {
         encoding.bytes(below(top, path).as_os_str().as_bytes());
-        encoding.bytes(attributes(metadata).hash().as_bytes());
+        encoding.bytes(attributes_hash(path, metadata)?.as_bytes());
         encoding.number(size(metadata));
         encoding
             .number(metadata.mtime() as u64)
@@ -148,6 +242,14 @@ fn bytewise(a: &OsStr, b: &OsStr) -> Ordering {
     a.as_bytes().cmp(b.as_bytes())
 }
 
+/// Returns the location of an entry. Joining the top's empty path would add a slash.
+pub(super) fn join(top: &Path, entry: &Entry) -> PathBuf {
+    match entry.path.as_os_str().is_empty() {
+        true => top.to_owned(),
+        false => top.join(&entry.path),
+    }
+}
+
 fn below(top: &Path, path: &Path) -> PathBuf {
     path.strip_prefix(top).unwrap_or(path).to_path_buf()
 }
@@ -161,47 +263,34 @@ fn size(metadata: &Metadata) -> u64 {
     }
 }
 
-fn attributes(metadata: &Metadata) -> Encoding {
-    let kind = metadata.file_type();
-    let kind = match () {
-        () if kind.is_file() => "file",
-        () if kind.is_dir() => "directory",
-        () if kind.is_symlink() => "symlink",
-        () if kind.is_char_device() => "character device",
-        () if kind.is_block_device() => "block device",
-        () if kind.is_fifo() => "fifo",
-        () => "socket",
-    };
+/// Returns the permission bits. A symbolic link has none of its own.
+fn mode(metadata: &Metadata) -> u32 {
+    match metadata.is_symlink() {
+        true => 0,
+        false => metadata.mode() & 0o7777,
+    }
+}
+
+fn attributes(kind: &str, mode: u32, uid: u32, gid: u32) -> Encoding {
     let mut encoding = Encoding::new(kind);
-    // A symbolic link has no permissions of its own.
-    let mode = if metadata.is_symlink() {
-        0
-    } else {
-        metadata.mode() & 0o7777
-    };
     encoding
         .number(mode.into())
-        .number(metadata.uid().into())
-        .number(metadata.gid().into());
+        .number(uid.into())
+        .number(gid.into());
     encoding
 }
 
-fn content(path: &Path, metadata: &Metadata, encoding: &mut Encoding) -> io::Result<()> {
-    let kind = metadata.file_type();
-    if kind.is_file() {
-        let mut writer = Sha256Writer::new(io::sink());
-        io::copy(&mut File::open(path)?, &mut writer)?;
-        let (_, digest, length) = writer.finish();
-        encoding.number(length).bytes(digest.as_bytes());
-    } else if kind.is_symlink() {
-        encoding.bytes(fs::read_link(path)?.as_os_str().as_bytes());
-    } else if kind.is_char_device() || kind.is_block_device() {
-        encoding.number(metadata.rdev());
-    }
-    Ok(())
+/// Hashes the type, mode and owner, without reading a file or a link.
+fn attributes_hash(path: &Path, metadata: &Metadata) -> io::Result<Sha256> {
+    let kind = match () {
+        () if metadata.is_file() => "file",
+        () if metadata.is_symlink() => "symlink",
+        () => Kind::read(path, metadata)?.name(),
+    };
+    Ok(attributes(kind, mode(metadata), metadata.uid(), metadata.gid()).hash())
 }
 
-fn extended_attributes(path: &Path, encoding: &mut Encoding) -> io::Result<()> {
+fn extended_attributes(path: &Path) -> io::Result<Vec<(Vec<u8>, Vec<u8>)>> {
     // The kernel's own limits: XATTR_LIST_MAX and XATTR_SIZE_MAX.
     let mut list = vec![0; 65536];
     let length = match rustix::fs::llistxattr(path, &mut list[..]) {
@@ -213,13 +302,12 @@ fn extended_attributes(path: &Path, encoding: &mut Encoding) -> io::Result<()> {
         .filter(|name| !name.is_empty())
         .collect();
     names.sort_unstable();
-    encoding.number(names.len() as u64);
-    for name in names {
+    let read = |name: &[u8]| {
         let mut value = vec![0; 65536];
         let length = rustix::fs::lgetxattr(path, name, &mut value[..])?;
-        encoding.bytes(name).bytes(&value[..length]);
-    }
-    Ok(())
+        Ok((name.to_vec(), value[..length].to_vec()))
+    };
+    names.into_iter().map(read).collect()
 }
 
 #[cfg(test)]

@@ -217,6 +217,8 @@ impl From<StoreError> for Failure {
                 .hint("nothing in it was changed; point REGENT_STORE or `--store` at a directory that holds only the store"),
             StoreError::Fetch(error) => error.into(),
             StoreError::Record(error) => error.into(),
+            StoreError::Bundle(crate::store::BundleError::Zstd(_)) => Self::machine(error).hint("apt-get install zstd"),
+            StoreError::Bundle(crate::store::BundleError::NoCache) => Self::usage(error),
             StoreError::File(ref file) if needs_root(file) => {
                 Self::machine(error).hint("only the store's owner can use it; run the command with sudo")
             }

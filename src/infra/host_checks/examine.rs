@@ -60,7 +60,8 @@ const PROGRAMS: &[(&str, &str, bool)] = &[
     ("mount", "mount", true),
     ("nsenter", "util-linux", true),
     ("unshare", "util-linux", true),
-    ("mmdebstrap", "mmdebstrap", true),
+    // Only a build of the node image needs it, and that checks for it before it starts.
+    ("mmdebstrap", "mmdebstrap", false),
     ("ssh", "openssh-client", false),
 ];
 
@@ -90,8 +91,28 @@ const MEMORY: u64 = 3 << 30;
 /// for virtual machines), plus a lab's overlays.
 const DISK: u64 = 14 << 30;
 
+/// Disk space for a node image from a bundle or a binary cache, with that for virtual machines, plus a lab's overlays.
+const DISK_PREBUILT: u64 = 4 << 30;
+
 /// Runs every check for a lab with these state and store directories.
 pub fn examine(state: &Utf8Path, store: &Utf8Path) -> Vec<Finding> {
+    examine_with(state, store, (DISK, "a first build of the store"))
+}
+
+/// Like [`examine`], for a host that gets its node image from a bundle or a binary cache and builds nothing.
+pub(crate) fn examine_prebuilt(state: &Utf8Path, store: &Utf8Path) -> Vec<Finding> {
+    let mut findings = examine_with(state, store, (DISK_PREBUILT, "a lab with its node image"));
+    for finding in &mut findings {
+        let is_for_builds = matches!(&*finding.subject, "go" | "mmdebstrap");
+        if is_for_builds && !matches!(finding.state, State::Fine { .. }) {
+            finding.state = fine("not needed: the node image comes from a bundle or a cache");
+        }
+    }
+    findings
+}
+
+/// `space` is the disk space that is needed, and what for.
+fn examine_with(state: &Utf8Path, store: &Utf8Path, space: (u64, &str)) -> Vec<Finding> {
     let mut findings = for_labs();
     findings.push(libvirt_driver_finding("lxc", "libvirt-daemon-driver-lxc"));
     // Part of libvirt-daemon in Debian 12, of its own from 13 on, where the lxc driver depends on it.
@@ -102,8 +123,8 @@ pub fn examine(state: &Utf8Path, store: &Utf8Path) -> Vec<Finding> {
     findings.push(for_egress(false));
     findings.extend([virtual_machines(state), go(), memory()]);
     findings.push(overlay(state));
-    findings.push(disk("disk of the state", state));
-    findings.push(disk("disk of the store", store));
+    findings.push(disk("disk of the state", state, space));
+    findings.push(disk("disk of the store", store, space));
     findings
 }
 
@@ -382,18 +403,18 @@ fn memory() -> Finding {
     finding("memory", state)
 }
 
-fn disk(subject: &str, dir: &Utf8Path) -> Finding {
+fn disk(subject: &str, dir: &Utf8Path, (needed, purpose): (u64, &str)) -> Finding {
     // The directory may not exist yet, so measure its nearest existing ancestor.
     let existing = dir.ancestors().find(|dir| dir.exists()).unwrap_or(dir);
     let state = match rustix::fs::statvfs(existing.as_std_path()) {
         Ok(stat) => {
             let free = stat.f_bavail.saturating_mul(stat.f_frsize);
             let what = format!("{} free at {existing}", gib(free));
-            if free >= DISK {
+            if free >= needed {
                 fine(what)
             } else {
                 doubtful(
-                    format!("{what}; a first build of the store needs {}", gib(DISK)),
+                    format!("{what}; {purpose} needs {}", gib(needed)),
                     "free some disk space, or set REGENT_STATE and REGENT_STORE to a larger disk",
                 )
             }

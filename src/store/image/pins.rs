@@ -21,6 +21,9 @@ use crate::store::at;
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default, deny_unknown_fields)]
 pub(crate) struct Pins {
+    /// The tree hash of each store path that was pushed or exported. A cache or bundle must supply exactly that.
+    #[serde(skip_serializing_if = "std::collections::BTreeMap::is_empty")]
+    pub(crate) outputs: crate::store::binary_cache::Hashes,
     /// The patch release that each minor version of Kubernetes stands for, such as `1.36.8` for `1.36`.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) kubernetes: BTreeMap<String, KubernetesVersion>,
