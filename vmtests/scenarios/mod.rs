@@ -11,6 +11,7 @@ pub mod etcd_space;
 pub mod external_etcd;
 pub mod failpoints;
 pub mod faults;
+pub mod first_verdict;
 pub mod keys;
 pub mod labs;
 pub mod leader_lost;

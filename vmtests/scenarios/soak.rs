@@ -26,6 +26,7 @@ use crate::scenarios::etcd;
 use crate::scenarios::etcd_space;
 use crate::scenarios::external_etcd;
 use crate::scenarios::failpoints;
+use crate::scenarios::first_verdict;
 use crate::scenarios::keys;
 use crate::scenarios::labs;
 use crate::scenarios::leader_lost;
@@ -80,6 +81,8 @@ pub const ALL: &[Scenario] = suite![
     Shared(a_worker_loses_packets),
     Alone(load_balancers::load_balancers_are_lost),
     Alone(load_balancers::control_plane_nodes_balance),
+    Alone(first_verdict::first_verdict_from_a_bundle),
+    Alone(first_verdict::first_verdict_from_a_cache),
     Alone(versions::every_version_of_kubernetes),
     Alone(versions::in_place_upgrade),
     Alone(versions::rolling_debian_renewal),

@@ -1,0 +1,37 @@
+#!/bin/sh
+# Goes from an empty store to a verdict on a host without Go and mmdebstrap, and prints the seconds that passed.
+#   first_verdict.sh REGENT [BUNDLE]
+# Runs in a mount namespace of its own, in a directory with cluster.yaml. With a bundle it also needs a network namespace
+# of its own; without one, the file must name a cache.
+set -eu
+regent=$1 bundle=${2:-}
+export REGENT_STORE="$PWD/store" REGENT_STATE="$PWD/state" REGENT_SOURCE=auto
+[ ! -e "$REGENT_STORE" ]
+
+# Should regent turn to upstream, it must find a closed port.
+closed=http://127.0.0.1:9
+export REGENT_KUBERNETES_MIRROR=$closed REGENT_GITHUB_MIRROR=$closed REGENT_REGISTRY_MIRROR=$closed
+export REGENT_DEBIAN_MIRRORS=$closed GOPROXY=off
+
+# regent also searches the standard directories, so a shorter PATH would not hide these.
+for program in go mmdebstrap; do
+	for directory in $(echo "$PATH" | tr : ' ') /usr/local/go/bin /usr/local/bin /usr/bin; do
+		[ ! -f "$directory/$program" ] || mount --bind /dev/null "$directory/$program"
+	done
+done
+
+begun=$(date +%s)
+lap() { echo "lap $1 $(($(date +%s) - begun))"; }
+trap '"$regent" down >&2' EXIT
+if [ -n "$bundle" ]; then
+	"$regent" store import "$bundle" >&2
+	lap import
+fi
+"$regent" up >&2
+lap up
+status=0
+"$regent" verify >&2 || status=$?
+lap verdict
+"$regent" doctor --json >doctor.json
+"$regent" store verify >&2
+exit "$status"
