@@ -7,6 +7,9 @@ REGENT_QEMU=0 ./regent/setup
 export PATH="$PWD/regent/target/debug:$HOME/.cargo/bin:/usr/local/go/bin:$PATH"
 cargo build --quiet --locked --manifest-path regent/Cargo.toml
 
+# Fails at once if the cache lacks something, which `regent up` would build instead.
+if grep -q '^caches:' cluster.yaml; then regent store pull; fi
+
 trap 'regent down' EXIT
 regent up
 status=0
