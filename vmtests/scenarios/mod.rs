@@ -1,5 +1,6 @@
 //! The list of CI scenarios, the basic scenarios on the shared cluster, and assertion helpers.
 
+pub mod access;
 pub mod addons;
 pub mod backup;
 pub mod baseline;

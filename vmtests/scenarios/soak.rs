@@ -16,6 +16,7 @@ use crate::harness::cluster::{Cluster, Seen};
 use crate::harness::own_cluster;
 use crate::harness::runner::{Scenario, suite};
 use crate::harness::spinners::Spinners;
+use crate::scenarios::access;
 use crate::scenarios::addons;
 use crate::scenarios::backup;
 use crate::scenarios::baseline;
@@ -59,6 +60,7 @@ pub const ALL: &[Scenario] = suite![
     Alone(failpoints::each_failpoint_from_nothing),
     Alone(operations::operations_killed_at_every_point),
     Alone(leader_lost::leader_lost_during_operations),
+    Alone(access::the_host_reaches_a_lab),
     Alone(matrix::the_whole_matrix),
     Alone(matrix::the_short_matrix),
     Alone(matrix::the_matrix_of_twins),
