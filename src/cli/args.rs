@@ -185,6 +185,7 @@ pub enum Command {
     Kubeconfig(kubeconfig::Kubeconfig),
     Exec(exec::Exec),
     Ssh(ssh::Ssh),
+    Load(super::load::Load),
     Logs(logs::Logs),
     Node(node::Node),
     Replace(replace::Replace),

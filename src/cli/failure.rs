@@ -3,6 +3,7 @@
 mod backup_version;
 mod commands;
 mod lab;
+mod load;
 mod mapping;
 mod power;
 mod servers;

@@ -22,6 +22,7 @@ const GROUPS: [(&str, &[&str]); 6] = [
             "status",
             "kubectl",
             "kubeconfig",
+            "load",
             "exec",
             "ssh",
             "logs",

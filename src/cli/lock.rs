@@ -10,15 +10,24 @@ use crate::ops::lock_file::{self, LockCheck};
 
 /// Check or update the lock file
 ///
-/// `regent.lock` pins every download by version and hash. Without `--update`, this command changes nothing.
+/// `regent.lock` pins every download by version and hash. Without `--update` or `--images`, this command changes nothing.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
   regent lock                      check the lock file against the build recipes and the mirrors
   regent lock --update             pin the versions that the mirrors have today
+  regent lock --images             pin the container images that the running lab has pulled
   regent lock --update --kubernetes 1.36.1
                                    add a Kubernetes version, in a checkout of regent")]
 pub struct Lock {
+    /// Pin the container images that the running lab has pulled; a sealed lab then gets exactly those
+    #[arg(long, conflicts_with = "update")]
+    images: bool,
+
+    /// With `--images`, remove the pins of all other container images
+    #[arg(long, requires = "images")]
+    prune: bool,
+
     /// Resolve all packages again and write the file
     #[arg(long)]
     update: bool,
@@ -37,6 +46,9 @@ fn version(text: &str) -> Result<KubernetesVersion, String> {
 
 impl Lock {
     pub(super) fn run(self, context: &Context) -> Result<Outcome, Failure> {
+        if self.images {
+            return pin_images(context, self.prune);
+        }
         match (self.kubernetes, self.update) {
             (Some(version), _) => add_version(context, version),
             (None, true) => {
@@ -46,6 +58,21 @@ impl Lock {
             (None, false) => check(context),
         }
     }
+}
+
+fn pin_images(context: &Context, prune: bool) -> Result<Outcome, Failure> {
+    let pinned = crate::ops::image_cache::pin(&context.session(), prune)?;
+    let kept = pinned.images.iter();
+    let kept = kept.map(|(image, digest)| format!("pinned {image} to {digest}\n"));
+    let removed = pinned.removed.iter().map(|it| format!("unpinned {it}\n"));
+    let end = match &pinned.wrote {
+        Some(path) => format!("wrote {path}\n"),
+        None => "regent.lock is up to date\n".to_owned(),
+    };
+    context.done(
+        &kept.chain(removed).chain([end]).collect::<String>(),
+        &pinned,
+    )
 }
 
 fn check(context: &Context) -> Result<Outcome, Failure> {

@@ -25,6 +25,7 @@ mod kubeconfig;
 mod kubectl;
 mod lab_service;
 mod list;
+mod load;
 mod lock;
 mod login;
 mod logs;

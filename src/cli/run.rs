@@ -106,6 +106,7 @@ fn dispatch(command: Command, context: &Context) -> Result<Outcome, Failure> {
         Command::Kubeconfig(command) => command.run(context),
         Command::Exec(command) => command.run(context),
         Command::Ssh(command) => command.run(context),
+        Command::Load(command) => command.run(context),
         Command::Logs(command) => command.run(context),
         Command::Node(command) => command.run(context),
         Command::Replace(command) => command.run(context),

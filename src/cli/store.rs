@@ -42,11 +42,15 @@ Examples:
     },
     /// List the store's paths and their sizes
     #[command(after_help = "Example:\n  regent store list --json | jq .")]
-    List,
+    List {
+        /// List the container images that labs have pulled instead
+        #[arg(long)]
+        images: bool,
+    },
     /// Check every path against its hash, and remove damaged ones
     #[command(after_help = "Example:\n  regent store verify")]
     Verify,
-    /// Remove paths that no lab and no lock file needs
+    /// Remove paths and cached images that no lab and no lock file needs
     #[command(after_help = "Example:\n  regent store gc")]
     Gc,
     /// Upload what the cluster needs to a binary cache, and pin its hashes
@@ -96,7 +100,8 @@ impl Store {
         match self.verb {
             Verb::Build { check: false } => build(context),
             Verb::Build { check: true } => check(context),
-            Verb::List => list(context),
+            Verb::List { images: false } => list(context),
+            Verb::List { images: true } => list_images(context),
             Verb::Verify => verify(context),
             Verb::Gc => collect(context),
             Verb::Push { cache } => {
@@ -185,6 +190,19 @@ fn list(context: &Context) -> Result<Outcome, Failure> {
     context.done(&text, &all)
 }
 
+fn list_images(context: &Context) -> Result<Outcome, Failure> {
+    let all = store::list_images(&context.session())?;
+    let mut text = String::new();
+    for it in &all {
+        let (size, private) = (
+            mebibytes(it.bytes),
+            if it.private { "  private" } else { "" },
+        );
+        let _ = writeln!(text, "{size:>13}  {}@{}{private}", it.image, it.digest);
+    }
+    context.done(&text, &all)
+}
+
 fn verify(context: &Context) -> Result<Outcome, Failure> {
     let findings = store::verify(&context.session())?;
     let mut text = String::new();
@@ -198,8 +216,17 @@ fn verify(context: &Context) -> Result<Outcome, Failure> {
         };
         let _ = writeln!(text, "{word:<8} {}", finding.path);
     }
+    let layers = store::verify_images(&context.session())?;
+    for digest in &layers {
+        let _ = writeln!(text, "{:<8} {digest} in the image cache", "damaged");
+    }
     context.print(&text, &findings)?;
     match damaged {
+        0 if !layers.is_empty() => Err(Failure::operation(format!(
+            "{} damaged files were removed from the image cache",
+            layers.len()
+        ))
+        .hint("the next pull downloads them again")),
         0 => Ok(Outcome::Done),
         _ => Err(
             Failure::operation(format!("{damaged} damaged paths were removed"))
@@ -209,13 +236,15 @@ fn verify(context: &Context) -> Result<Outcome, Failure> {
 }
 
 fn collect(context: &Context) -> Result<Outcome, Failure> {
+    // The images go first, because the disk may be full.
+    let image_bytes = store::collect_images(&context.session())?;
     let collected = store::collect_garbage(&context.session())?;
-    context.done(
-        &format!(
-            "removed {} paths, {}\n",
-            collected.removed.len(),
-            mebibytes(collected.bytes)
-        ),
-        &collected,
-    )
+    let (paths, bytes) = (collected.removed.len(), mebibytes(collected.bytes));
+    let mut text = format!("removed {paths} paths, {bytes}\n");
+    if image_bytes > 0 {
+        let _ = writeln!(text, "removed {} of cached images", mebibytes(image_bytes));
+    }
+    let mut result = serde_json::json!(collected);
+    result["imageBytes"] = image_bytes.into();
+    context.done(&text, &result)
 }

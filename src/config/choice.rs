@@ -112,6 +112,26 @@ pub enum BalancerNodes {
 
 words!(BalancerNodes, "a place for load balancers", "ownNodes" => Self::Own, "controlPlane" => Self::ControlPlane);
 
+/// Whether a lab's nodes pull images through the store's cache.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub enum ImageCacheMode {
+    /// `auto`: if the lab has egress, or the lock file pins images.
+    #[default]
+    Auto,
+    /// `enabled`
+    Enabled,
+    /// `disabled`
+    Disabled,
+}
+
+words!(ImageCacheMode, "a setting of the image cache", "auto" => Self::Auto, "enabled" => Self::Enabled, "disabled" => Self::Disabled);
+
+impl ImageCacheMode {
+    pub(super) fn is_auto(&self) -> bool {
+        *self == Self::Auto
+    }
+}
+
 /// The CNI plugin.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
 pub enum PodNetwork {

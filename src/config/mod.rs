@@ -13,6 +13,7 @@ mod diagnostic;
 mod existing_machines;
 mod external_etcd;
 mod flags;
+mod image_cache;
 mod labels;
 pub mod layout;
 mod lists;
@@ -42,6 +43,7 @@ pub use access::{KubeconfigSpec, PortMapping, PortTarget};
 pub use addons::{AddonsSpec, AddressRange};
 pub use backup::{Period, Recipient};
 pub use budgets::Budgets;
+pub use choice::ImageCacheMode;
 pub use choice::RegistryTls;
 pub use choice::{
     ApiVersion, BalancerNodes, CertificateMode, Connect, Consent, Driver, DriverChoice,

@@ -10,6 +10,7 @@ use super::access::{KubeconfigSpec, PortMapping, ports};
 use super::addons::AddonsSpec;
 use super::backup::{Period, Recipient, on_nodes, recipient};
 use super::budgets::Budgets;
+use super::choice::ImageCacheMode;
 use super::choice::{
     ApiVersion, BalancerNodes, CertificateMode, Connect, Consent, DriverChoice, Endpoint,
     PodNetwork, SecretsCipher, Tuning, UpgradeStrategy,
@@ -95,6 +96,10 @@ section! {
         /// Image archives to load on every node: tar files from `docker save` or with an OCI layout, relative to this
         /// file. `regent up` loads new archives, and loads all of them on new nodes.
         images "images": Vec<Utf8PathBuf> = Vec::new(), archives(), omit "Vec::is_empty";
+        /// Whether nodes pull images through a cache in the store, which all labs share. With `auto` they do if
+        /// `network.egress` is on, or if `regent.lock` pins images. A sealed lab gets only the pinned images, or without
+        /// pins any cached image.
+        image_cache "imageCache": ImageCacheMode = ImageCacheMode::default(), word(), omit "ImageCacheMode::is_auto";
         /// A directory of manifests, relative to this file. `regent up` applies them last, in name order, and recreates
         /// objects that were deleted. Removing a manifest does not delete its objects.
         manifests "manifests": Option<Utf8PathBuf> = None, directory("manifests"), omit "Option::is_none";

@@ -116,7 +116,7 @@ impl ClusterFile {
                 loaded.wrong("mounts", problem, hint),
             ));
         }
-        let beside = match whole {
+        let mut beside = match whole {
             true => referenced_files::read(&loaded.spec, path).map_err(|error| match error {
                 ReferencedFileError::Read { key, path, source } => {
                     let message = format!("cannot read {path}: {source}");
@@ -126,6 +126,7 @@ impl ClusterFile {
             })?,
             false => ReferencedFiles::default(),
         };
+        beside.image_pins = super::image_cache::lock_file_pins();
         let choice = loaded.spec.hypervisor.driver;
         let mut failed = None;
         let driver = choice.resolve(&loaded.spec.connect(), || {

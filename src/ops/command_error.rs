@@ -61,6 +61,8 @@ pub(crate) enum CommandError {
     },
     #[error("the lab's record names no node image")]
     NoImage,
+    #[error("the lab has pulled no image through the image cache")]
+    NoPulledImages,
     #[error("kubectl is not installed on this host")]
     NoKubectl,
     #[error("cannot write {path}: {source}")]
@@ -99,6 +101,8 @@ pub(crate) enum CommandError {
     Init(#[from] InitError),
     #[error(transparent)]
     AdoptRefused(#[from] AdoptRefusal),
+    #[error(transparent)]
+    Load(#[from] super::load::LoadError),
     #[error(transparent)]
     Rollback(#[from] RollbackError),
     #[error(transparent)]

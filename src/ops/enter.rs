@@ -129,6 +129,7 @@ pub fn enter(
     if let Some(record) = Record::read(paths)? {
         reconcile::build_etcd_patch(&record, plan, image, events)?;
     }
+    let cache_program = super::image_cache::build(store, plan, events)?;
     let lab = Lab::enter(paths, plan, events)?;
     // Check again: the previous holder of the lock may have changed the lab.
     check(paths, store, plan)?;
@@ -137,6 +138,7 @@ pub fn enter(
     }
     retain(&lab, store, image)?;
     super::addons::retain(paths, store, plan)?;
+    super::image_cache::prepare(paths, store, plan, cache_program, events)?;
     Ok(lab)
 }
 

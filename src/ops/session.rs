@@ -12,7 +12,7 @@ pub(super) use labs::other_labs;
 pub(crate) use runtime::on_own_thread;
 
 use super::cluster_file::{self, ClusterFile, Head};
-use super::{CommandError, LockMode};
+use super::{CommandError, LockMode, load};
 use crate::config::{Consent, Diagnostics, KubernetesVersion, Limit, Machine};
 use crate::event::Events;
 use crate::name::ClusterName;
@@ -98,16 +98,18 @@ impl Session<'_> {
         )?)
     }
 
-    /// Chooses the file's patch release, puts its binary caches to use, and replaces its plan by its twin's if the command
-    /// works on the twin.
+    /// Chooses the file's patch release, puts its binary caches to use, adds the images from `regent load`, and
+    /// replaces its plan by its twin's if the command works on the twin.
     pub(crate) fn selected(&self, mut file: ClusterFile) -> Result<ClusterFile, CommandError> {
         self.choose_patch(&mut file)?;
         let Plan {
             caches, registries, ..
         } = &file.plan;
         Caches::set(&self.store, caches, registries, OnMiss::Build);
+        load::carry_over(&self.paths(&file.plan.cluster), &mut file.plan);
         if self.twin {
             file.plan = derive::twin(&file.plan)?;
+            load::carry_over(&self.paths(&file.plan.cluster), &mut file.plan);
         }
         Ok(file)
     }

@@ -4,6 +4,8 @@ use super::{CommandError, Session};
 use crate::config::{Driver, Versions};
 use crate::event::{Events, chain};
 use crate::store::image::{self, Lock, NodeImage, PatchImage, Selector};
+use crate::store::image_cache::{CachedImage, ImageCache};
+use crate::store::oci::Digest;
 use crate::store::{Checked, Collected, Derivation, Finding, Registration, Store};
 
 const INTERRUPTED: &str =
@@ -14,6 +16,9 @@ pub(crate) fn build(session: &Session) -> Result<NodeImage, CommandError> {
     let plan = session.plan()?;
     let image = session.image(&plan)?;
     session.addon_images(&plan)?;
+    on_store(session, move |store, events| {
+        Ok(super::image_cache::build(store.root(), &plan, events)?)
+    })?;
     finish_building(session);
     Ok(image)
 }
@@ -49,6 +54,26 @@ pub(crate) fn list(session: &Session) -> Result<Vec<Registration>, CommandError>
     on_store(session, |store, _| Ok(store.list()?))
 }
 
+/// The tags in the image cache.
+pub(crate) fn list_images(session: &Session) -> Result<Vec<CachedImage>, CommandError> {
+    on_store(session, |store, _| Ok(ImageCache::of(store.root()).list()?))
+}
+
+/// Compares every file of the image cache with its digest. Removes the damaged ones, and returns their digests.
+pub(crate) fn verify_images(session: &Session) -> Result<Vec<Digest>, CommandError> {
+    on_store(session, |store, _| {
+        Ok(ImageCache::of(store.root()).verify()?)
+    })
+}
+
+/// Removes the cached images that no lab and no lock file needs, and returns their size.
+pub(crate) fn collect_images(session: &Session) -> Result<u64, CommandError> {
+    on_store(session, |store, events| {
+        let pins = image::Pins::current()?.images;
+        Ok(ImageCache::of(store.root()).collect(&pins, events)?)
+    })
+}
+
 /// Compares every path with its hash, and removes the damaged ones.
 pub(crate) fn verify(session: &Session) -> Result<Vec<Finding>, CommandError> {
     on_store(session, |store, events| Ok(store.verify(events)?))
@@ -81,6 +106,12 @@ pub(crate) fn collect_garbage(session: &Session) -> Result<Collected, CommandErr
         }
         // A machine without a network could not get these again.
         keep.extend(image::Pins::current()?.outputs.into_keys());
+        let cache_program = Derivation::closure(&[image::cache_program(&pinned)?]);
+        keep.extend(
+            cache_program
+                .iter()
+                .map(|derivation| derivation.path().clone()),
+        );
         Ok(store.collect(&keep, events)?)
     })
 }

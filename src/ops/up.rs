@@ -238,6 +238,8 @@ pub(crate) fn apply(
     backup: Option<&BackupSource>,
     left: &str,
 ) -> Result<reconcile::Outcome, CommandError> {
+    // The lab may have been removed or changed since the file was read.
+    ops::load::carry_over(paths, &mut plan);
     let kept = match accepted.renewal {
         true => None,
         false => ops::kept_image(paths, &session.store, &plan, &session.events)?,

@@ -75,6 +75,7 @@ pub fn difference(now: &Plan, wanted: &Plan) -> Vec<Change> {
         extra_args,
         patches,
         images,
+        image_cache,
         registries,
         addons,
         backup,
@@ -146,6 +147,8 @@ pub fn difference(now: &Plan, wanted: &Plan) -> Vec<Change> {
     let there = reach_of_flags(extra_args, &wanted.extra_args);
     found.compare("kubeadm.extraArgs", extra_args, &wanted.extra_args, there);
     found.patches(patches, &wanted.patches);
+    let cache = super::image_cache::changes(image_cache.as_ref(), wanted.image_cache.as_ref());
+    found.0.extend(cache);
     // Other node fields follow from the keys above, unless another regent version made the plan.
     if found.0.is_empty() {
         found.identities(nodes, &wanted.nodes);

@@ -88,6 +88,9 @@ pub struct Plan {
     /// The add-ons.
     #[serde(default, skip_serializing_if = "AddonsPlan::is_empty")]
     pub addons: AddonsPlan,
+    /// The pull-through image cache, if the lab has one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub image_cache: Option<super::ImageCachePlan>,
     /// The backup settings, or `None` without a recipient.
     #[serde(default)]
     pub backup: Option<BackupPlan>,

@@ -12,6 +12,7 @@ pub(super) async fn ensure(site: &Site) -> Result<Outcome, ReconcileError> {
     changed |= access::ensure(&site.lab, &site.plan, &site.events)?;
     changed |= site.lab.ensure_egress(&site.plan)?;
     changed |= site.provider.ensure_mounts(&site.plan.nodes).await?;
+    changed |= super::image_cache::ensure(site)?;
     Ok(match changed {
         true => Outcome::Changed,
         false => Outcome::Unchanged,

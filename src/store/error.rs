@@ -91,6 +91,9 @@ pub enum StoreError {
     /// A registry operation failed.
     #[error(transparent)]
     Oci(#[from] super::oci::OciError),
+    /// The cache of container images lacks a file, or was offered a wrong one.
+    #[error(transparent)]
+    ImageCache(#[from] super::ImageCacheError),
     /// Timed out waiting for another process to build a path.
     #[error("another regent process has been building {path} for {} minutes; its lock is {lock}", .waited.as_secs() / 60)]
     Held {

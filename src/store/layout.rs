@@ -89,6 +89,7 @@ impl Store {
         let known = |name: &String| {
             DIRECTORIES.contains(&name.as_str())
                 || name == RESOLVED
+                || name == super::image_cache::DIRECTORY
                 || name.parse::<StorePath>().is_ok()
         };
         if names(&self.root)?.iter().all(known) {
@@ -165,26 +166,20 @@ impl Store {
                 path.name()
             ));
         };
-        wait_for(&file, File::try_lock, waiting)?.ok_or_else(|| StoreError::Held {
-            path: path.clone(),
-            lock: file,
-            waited: LOCK_TIMEOUT,
+        wait_for(&open_lock(&file)?, &file, File::try_lock, waiting)?.ok_or_else(|| {
+            StoreError::Held {
+                path: path.clone(),
+                lock: file,
+                waited: LOCK_TIMEOUT,
+            }
         })
     }
 
     /// Takes the store-wide lock: shared for builds, exclusive for garbage collection.
     pub(super) fn hold(&self, exclusive: bool, events: &Events) -> Result<Locked, StoreError> {
         let file = self.lock_file("store");
-        let attempt = if exclusive {
-            File::try_lock
-        } else {
-            File::try_lock_shared
-        };
         let waiting = || events.note("another regent process is using the store; waiting for it");
-        wait_for(&file, attempt, waiting)?.ok_or(StoreError::Busy {
-            lock: file,
-            waited: LOCK_TIMEOUT,
-        })
+        hold(&open_lock(&file)?, &file, exclusive, waiting)
     }
 
     /// Takes the exclusive lock, unless another process holds the store.
@@ -311,17 +306,35 @@ fn try_held(lock: &File, attempt: Attempt) -> std::io::Result<Option<Locked>> {
     }
 }
 
+/// Takes a shared or exclusive lock on `lock`, which is the open file or directory `path`.
+pub(super) fn hold(
+    lock: &File,
+    path: &Utf8Path,
+    exclusive: bool,
+    waiting: impl FnOnce(),
+) -> Result<Locked, StoreError> {
+    let attempt = if exclusive {
+        File::try_lock
+    } else {
+        File::try_lock_shared
+    };
+    wait_for(lock, path, attempt, waiting)?.ok_or_else(|| StoreError::Busy {
+        lock: path.to_owned(),
+        waited: LOCK_TIMEOUT,
+    })
+}
+
 /// Waits for a lock until the timeout. Calls `waiting` once if the first attempt fails.
 fn wait_for(
+    lock: &File,
     file: &Utf8Path,
     attempt: Attempt,
     waiting: impl FnOnce(),
 ) -> Result<Option<Locked>, FileError> {
-    let lock = open_lock(file)?;
     let begun = Instant::now();
     let mut waiting = Some(waiting);
     loop {
-        if let Some(held) = try_held(&lock, attempt).map_err(at(file))? {
+        if let Some(held) = try_held(lock, attempt).map_err(at(file))? {
             return Ok(Some(held));
         }
         if begun.elapsed() > LOCK_TIMEOUT {

@@ -21,6 +21,7 @@ mod encoding;
 mod error;
 mod fetch;
 pub mod image;
+pub(crate) mod image_cache;
 mod layout;
 mod mirror;
 #[doc(hidden)]
@@ -51,6 +52,7 @@ pub use error::{BuildError, FetchError, FileError, StoreError};
 #[cfg(test)]
 pub(crate) use fetch::Sources;
 pub use fetch::{Download, is_offered};
+pub use image_cache::ImageCacheError;
 pub use layout::Store;
 pub(crate) use layout::{RESOLVED, remove};
 pub use mirror::Mirrors;

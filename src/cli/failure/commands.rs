@@ -32,6 +32,8 @@ impl From<CommandError> for Failure {
                 let hint = format!("its nodes are {}", names.join(", "));
                 Self::usage(error).hint(hint)
             }
+            CommandError::NoPulledImages => Self::operation(error)
+                .hint("set `network.egress: true`, run `regent up` and start your pods; regent.lock was not changed"),
             CommandError::NoKubectl => Self::operation(error)
                 .hint("install kubectl; the first `regent up` that creates a node also builds one, as part of the node image"),
             // These paths are the user's, so the hint of `operation` for a full state directory does not apply.
@@ -52,6 +54,7 @@ impl From<CommandError> for Failure {
             CommandError::Power(error) => error.into(),
             CommandError::Init(error) => error.into(),
             CommandError::AdoptRefused(error) => error.into(),
+            CommandError::Load(error) => error.into(),
             CommandError::Rollback(error) => error.into(),
             CommandError::BackupFailed(error) => error.into(),
             CommandError::Adopt(error) => (*error).into(),

@@ -133,6 +133,11 @@ impl LabPaths {
         self.root.join("services")
     }
 
+    /// The archives from `regent load`, and the image cache's settings and records.
+    pub(crate) fn images(&self) -> Utf8PathBuf {
+        self.root.join("images")
+    }
+
     /// Every event of every command on this lab, one JSON object a line.
     pub fn events(&self) -> Utf8PathBuf {
         self.root.join("events.jsonl")
@@ -148,6 +153,7 @@ impl LabPaths {
             self.lock_below(),
             self.kubeconfig(),
             self.saved(),
+            self.images(),
             self.nodes(),
             self.all_set_aside(),
             self.libvirt(),

@@ -68,7 +68,9 @@ pub(super) fn read(
 }
 
 /// Returns the archive's hash and image names, or the reason why it is unusable.
-fn inspect(path: &Utf8Path) -> io::Result<Result<(Sha256, BTreeSet<String>), String>> {
+pub(in crate::ops) fn inspect(
+    path: &Utf8Path,
+) -> io::Result<Result<(Sha256, BTreeSet<String>), String>> {
     let sha256 = Sha256::of_all(open(path)?)?;
     let names = contents(path)?.and_then(|contents| {
         contents.runs()?;
@@ -196,7 +198,7 @@ fn of_index(text: &[u8]) -> serde_json::Result<Vec<String>> {
 }
 
 /// Qualifies an image name as the kubelet does: `app` becomes `docker.io/library/app:latest`.
-fn full(name: &str) -> String {
+pub(in crate::ops) fn full(name: &str) -> String {
     let (host, path) = match name.split_once('/') {
         Some((host, path)) if host.contains(['.', ':']) || host == "localhost" => (host, path),
         _ => ("docker.io", name),

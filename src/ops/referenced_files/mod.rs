@@ -15,6 +15,7 @@ use camino::{Utf8Path, Utf8PathBuf};
 
 use crate::config::ClusterSpec;
 use crate::plan::derive::ReferencedFiles;
+pub(super) use images::{full as qualified_image_name, inspect as inspect_image_archive};
 
 /// An error in a referenced file. Displays as `FILE:LINE: MESSAGE`.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -98,6 +99,7 @@ pub fn read(spec: &ClusterSpec, path: &Utf8Path) -> Result<ReferencedFiles, Refe
         manifests,
         patches,
         images,
+        image_pins: Default::default(),
         etcd_client,
     })
 }

@@ -1,5 +1,6 @@
 //! Derives a [`Plan`] from a validated [`ClusterSpec`].
 
+use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 
 use ipnet::Ipv4Net;
@@ -9,6 +10,7 @@ use crate::config::{
     BalancerNodes, ClusterSpec, Driver, Endpoint, MachineSpec, Memory, SecretsCipher, layout,
 };
 use crate::name::NodeName;
+use crate::plan::image_cache::{self, ImageCachePlan};
 use crate::plan::render;
 use crate::plan::render::network::ROUTES;
 use crate::plan::{
@@ -54,6 +56,8 @@ pub struct ReferencedFiles {
     pub patches: Vec<(String, String)>,
     /// Archives of images.
     pub images: Vec<ImageArchive>,
+    /// The lock file's image digests, by fully qualified name.
+    pub image_pins: BTreeMap<String, String>,
     /// The client certificate for an existing etcd.
     pub etcd_client: Option<EtcdClient>,
 }
@@ -130,6 +134,7 @@ pub fn plan(spec: &ClusterSpec, driver: Driver, beside: ReferencedFiles) -> Plan
         patches: beside.patches,
         images: beside.images,
         addons: Default::default(),
+        image_cache: ImageCachePlan::derive(spec, beside.image_pins),
         backup: backup(spec),
         manifests: beside.manifests,
         workers_at_once: spec.workers.max_unavailable,
@@ -379,6 +384,9 @@ fn node_files(plan: &Plan, node: &NodePlan) -> Vec<PlannedFile> {
         });
         files.push(file(service, render::backup::service()));
         files.push(file(timer, render::backup::timer(backup)));
+    }
+    if plan.image_cache.is_some() && node.joins() {
+        files.push(file(image_cache::HOSTS_FILE, image_cache::hosts_file(plan)));
     }
     let [config, environment, runtime] = render::kubelet::FILES;
     let without_network = node.joins() && !plan.network.cni.is_bridge();

@@ -376,6 +376,7 @@ fn plans_read_back_as_they_were_written() {
             names: ["docker.io/library/app:1".to_owned()].into(),
             versioned: false,
         }],
+        image_pins: Default::default(),
         etcd_client: Some(EtcdClient {
             certificate: "00ff".to_owned(),
             files: None,

@@ -1,14 +1,17 @@
 //! Imports image archives into a node's containerd.
 
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::io;
+
+use futures::future::join_all;
 
 use crate::infra::node::{script_file, sending};
 use crate::infra::site::Site;
 use crate::name::NodeName;
 use crate::plan::ImageArchive;
 use crate::reconcile::ReconcileError;
-use crate::reconcile::lookup::{holds, planned, session};
+use crate::reconcile::lookup::{holds, planned, session, silent};
 use crate::reconcile::observe::{ObserveTimeouts, look};
 use crate::reconcile::operations::upgrade;
 use crate::sha256::Sha256;
@@ -24,12 +27,53 @@ pub(in crate::reconcile) async fn load(site: &Site, name: &NodeName) -> Result<(
     )
     .await;
     let addons = site.plan.addon_archives(planned(site, name)?);
+    let mut overwritten = BTreeSet::new();
     for archive in site.plan.images.iter().chain(addons) {
-        if !seen.as_ref().is_ok_and(|observed| observed.loaded(archive)) {
+        // If two archives have an image of the same name, the later one counts, as on a new node.
+        let is_current = seen.as_ref().is_ok_and(|observed| observed.loaded(archive));
+        if !is_current || !archive.names.is_disjoint(&overwritten) {
             import(site, name, archive).await?;
+            overwritten.extend(archive.names.iter().cloned());
         }
     }
     Ok(())
+}
+
+/// The result of [`import_everywhere`] on each node.
+#[derive(Debug, Default)]
+pub(crate) struct Imports {
+    pub(crate) done: Vec<NodeName>,
+    /// The nodes that do not answer.
+    pub(crate) silent: Vec<NodeName>,
+    pub(crate) failed: Vec<ReconcileError>,
+}
+
+/// Imports archives, in order, on every node that runs pods and answers.
+pub(crate) async fn import_everywhere(
+    site: &Site,
+    archives: &[ImageArchive],
+) -> Result<Imports, ReconcileError> {
+    let silent = silent(site).await?;
+    let nodes = site.plan.nodes.iter().filter(|node| node.joins());
+    let names = nodes.map(|node| node.name.clone());
+    let (silent, answering): (Vec<_>, Vec<_>) = names.partition(|name| silent.contains(name));
+    let all = answering.into_iter().map(async |name| {
+        for archive in archives {
+            import(site, &name, archive).await?;
+        }
+        Ok::<_, ReconcileError>(name)
+    });
+    let mut imports = Imports {
+        silent,
+        ..Imports::default()
+    };
+    for result in join_all(all).await {
+        match result {
+            Ok(name) => imports.done.push(name),
+            Err(error) => imports.failed.push(error),
+        }
+    }
+    Ok(imports)
 }
 
 /// Imports one of regent's images on an adopted node, unless the node has it.

@@ -7,6 +7,7 @@ use crate::infra::node::{NodeFile, script_file};
 use crate::infra::provider::{Boot, Capabilities, NodeMedia};
 use crate::infra::site::Site;
 use crate::name::NodeName;
+use crate::plan::image_cache::{HOSTS_FILE, HOSTS_MARK};
 use crate::plan::render;
 use crate::plan::render::backup::TIMER;
 use crate::plan::render::libvirt::Accelerator;
@@ -86,6 +87,9 @@ fn apply_files(node: &NodePlan) -> String {
         false => "networkd",
     };
     let mut script = script_file!("../scripts/apply-node-files.sh").with([network]);
+    if !node.kind().is_on_server() && !node.files.iter().any(|file| file.path == HOSTS_FILE) {
+        script += &script_file!("../scripts/remove-marked-file.sh").with([HOSTS_FILE, HOSTS_MARK]);
+    }
     if node.role == NodeRole::ControlPlane {
         script += &apply_backup_timer(node);
     }

@@ -12,6 +12,7 @@
 mod addons;
 mod boot;
 pub(crate) mod build_pins;
+mod cache_program;
 mod carried_lock;
 mod cgo;
 mod components;
@@ -40,6 +41,7 @@ mod stub;
 
 pub use addons::realise_addons;
 pub(crate) use addons::{addon_images, all_addon_images};
+pub(crate) use cache_program::cache_program;
 pub(crate) use carried_lock::CarriedLock;
 pub(crate) use components::Components;
 pub use containerd::DATABASES;

@@ -24,6 +24,9 @@ pub(crate) struct Pins {
     /// The tree hash of each store path that was pushed or exported. A cache or bundle must supply exactly that.
     #[serde(skip_serializing_if = "std::collections::BTreeMap::is_empty")]
     pub(crate) outputs: crate::store::binary_cache::Hashes,
+    /// The container images that a sealed lab's pods get.
+    #[serde(skip_serializing_if = "std::collections::BTreeMap::is_empty")]
+    pub(crate) images: crate::store::image_cache::ImageDigests,
     /// The patch release that each minor version of Kubernetes stands for, such as `1.36.8` for `1.36`.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) kubernetes: BTreeMap<String, KubernetesVersion>,

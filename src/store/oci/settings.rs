@@ -190,7 +190,7 @@ fn from_auth_file(text: &str, host: &str) -> Result<Credentials, String> {
 }
 
 /// Reads the host's `ca` file, and returns its certificates in DER.
-pub(super) fn authorities(registries: &Registries, host: &str) -> Result<Vec<Vec<u8>>, OciError> {
+pub(crate) fn authorities(registries: &Registries, host: &str) -> Result<Vec<Vec<u8>>, OciError> {
     let Some(file) = registries.get(host).and_then(|spec| spec.ca.as_ref()) else {
         return Ok(Vec::new());
     };
