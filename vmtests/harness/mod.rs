@@ -3,6 +3,7 @@
 pub mod bench;
 pub mod cluster;
 pub mod gate;
+pub mod images;
 pub mod lab;
 pub mod lanes;
 pub mod long_suite;

@@ -28,10 +28,12 @@ use crate::scenarios::etcd_space;
 use crate::scenarios::external_etcd;
 use crate::scenarios::failpoints;
 use crate::scenarios::first_verdict;
+use crate::scenarios::image_cache;
 use crate::scenarios::keys;
 use crate::scenarios::labs;
 use crate::scenarios::leader_lost;
 use crate::scenarios::lifecycle;
+use crate::scenarios::load;
 use crate::scenarios::load_balancers;
 use crate::scenarios::login;
 use crate::scenarios::matrix;
@@ -81,6 +83,9 @@ pub const ALL: &[Scenario] = suite![
     Shared(soft_kill_of_the_etcd_leader),
     Shared(a_killed_node_comes_back),
     Shared(a_worker_loses_packets),
+    Alone(image_cache::images_are_pulled_once_and_pinned),
+    Alone(image_cache::image_cache_failures_and_switching),
+    Alone(load::images_are_loaded_from_every_source),
     Alone(load_balancers::load_balancers_are_lost),
     Alone(load_balancers::control_plane_nodes_balance),
     Alone(first_verdict::first_verdict_from_a_bundle),
