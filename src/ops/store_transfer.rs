@@ -12,7 +12,8 @@ use crate::config::{BinaryCache, Connect, Driver, DriverChoice, Machine};
 use crate::event::{Events, abridged};
 use crate::plan::Plan;
 use crate::store::image::{self, CarriedLock, ImageError, Pins};
-use crate::store::oci::Client;
+use crate::store::image_cache::ImageCache;
+use crate::store::oci::{Client, Digest};
 use crate::store::{
     Bundle, BundleError, Cache, Caches, Extras, OnMiss, Store, StoreError, StorePath, at,
 };
@@ -98,8 +99,13 @@ pub(crate) fn export(session: &Session, out: &Utf8Path) -> Result<Transfer, Comm
     Bundle::check_replaceable(&target)?;
     let paths: Group = realise(session, &file)?.into_iter().flatten().collect();
     super::store::finish_building(session);
+    let images = super::image_cache::pinned(&file.plan)?;
+    let client = Client::new(&file.plan.registries);
     on_store(session, move |store, events| {
-        let blobs = Vec::new(); // IMAGE-CACHE
+        let cache = ImageCache::of(store.root());
+        cache.fill(&images, &client, events)?;
+        let files = cache.pinned_files(&images)?.into_iter();
+        let blobs = files.map(|(digest, file)| (digest.0, file)).collect();
         let lock_file = pin(store, &paths, events)?;
         let lock = Some(CarriedLock::text(store.root())?);
         let bytes = store.pack(&paths, Extras { lock, blobs }, &target, events)?;
@@ -139,10 +145,10 @@ pub(crate) fn import(
             ));
         }
         let unpacked = bundle.unpack(store, &paths, events)?;
-        for (_sha256, blob) in &unpacked.blobs {
-            let _content = std::fs::File::open(blob)
-                .map_err(at(blob))
-                .map_err(StoreError::from)?; // IMAGE-CACHE
+        for (sha256, blob) in &unpacked.blobs {
+            let content = std::fs::File::open(blob).map_err(at(blob));
+            ImageCache::of(store.root())
+                .add(Digest(*sha256), content.map_err(StoreError::from)?)?;
         }
         let merged = lock.map(|lock| lock.merge_into(Utf8Path::new("")));
         let (lock_file, conflicts) = merged.transpose()?.unwrap_or_default();
@@ -217,6 +223,11 @@ fn realise(session: &Session, file: &ClusterFile) -> Result<Vec<Group>, CommandE
         groups.extend([vec![boot.0, boot.1], image(Driver::Qemu)?]);
     }
     groups.push(session.addon_images(plan)?.into_values().collect());
+    let cached = plan.clone();
+    groups.extend(on_store(session, move |store, events| {
+        let program = super::image_cache::build(store.root(), &cached, events)?;
+        Ok(program.map(|path| vec![store.output(&path)]))
+    })?);
     let mut seen = Group::new();
     let mut own = |outputs: Vec<Utf8PathBuf>| -> Result<Group, ImageError> {
         let names = outputs.iter().filter_map(|output| output.file_name());
