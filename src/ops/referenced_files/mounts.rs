@@ -1,6 +1,6 @@
 //! The host directories that `mounts` names.
 
-use camino::Utf8Path;
+use camino::{Utf8Path, Utf8PathBuf};
 
 use crate::config::MountSpec;
 
@@ -13,6 +13,8 @@ pub(in crate::ops) const HINT: &str =
 pub(in crate::ops) fn resolve(mounts: &mut [MountSpec], file: &Utf8Path) {
     for mount in mounts {
         let path = file.with_file_name("").join(&mount.host_path);
+        // Without a trailing slash.
+        let path: Utf8PathBuf = path.components().collect();
         let resolved = path.canonicalize_utf8();
         let absolute = resolved.or_else(|_| camino::absolute_utf8(&path));
         mount.host_path = absolute.unwrap_or(path);
