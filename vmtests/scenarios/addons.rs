@@ -40,7 +40,7 @@ const STORAGE_AND_ADDRESSES: &str = "addons: {storage: true, loadBalancer: true}
 
 fn file(masters: u8, workers: u8, more: &str) -> String {
     format!(
-        "apiVersion: regent/v1\nname: omicron\nhypervisor: {{driver: lxc}}\ncontrolPlane: {{count: {masters}}}\nworkers: {{count: {workers}}}\n{more}\n"
+        "apiVersion: regent/v1\nname: addons\nhypervisor: {{driver: lxc}}\ncontrolPlane: {{count: {masters}}}\nworkers: {{count: {workers}}}\n{more}\n"
     )
 }
 

@@ -10,6 +10,7 @@ use serde_json::Value;
 use crate::clients::kubernetes::{Kubernetes, KubernetesError, patiently};
 use crate::event::chain;
 use crate::infra::site::Site;
+use crate::node_time;
 use crate::plan::render::addons::{LABEL, objects};
 use crate::plan::{Addon, Plan};
 use crate::reconcile::actions::load_balancer::API_RETRY_TIMEOUT;
@@ -119,7 +120,7 @@ async fn install(plan: &Plan, kubernetes: &Kubernetes, addon: Addon) -> Result<(
                 let stored = kubernetes.stored(&object).await?;
                 match stored.map(|it| it["metadata"]["deletionTimestamp"].is_null()) {
                     // Applying would succeed, and the object would disappear all the same.
-                    Some(false) => tokio::time::sleep(PAUSE).await,
+                    Some(false) => node_time::sleep(PAUSE).await,
                     Some(true) if keep => return Ok(()),
                     _ => return kubernetes.apply(&object).await,
                 }
@@ -164,18 +165,18 @@ async fn retry<T, F: Future<Output = Result<T, KubernetesError>>>(
 ) -> Result<T, ReconcileError> {
     let started = Instant::now();
     let problem = loop {
-        match tokio::time::timeout(RETRY_TIMEOUT, request()).await {
+        match node_time::timeout(RETRY_TIMEOUT, request()).await {
             Ok(Ok(answer)) => return Ok(answer),
             Ok(Err(error)) => {
                 // An API server that has just started denies every request.
-                let warming_up = error.is_forbidden() && started.elapsed() < WARM_UP;
-                if !(error.may_pass() || warming_up) || started.elapsed() > RETRY_TIMEOUT {
+                let warming_up = error.is_forbidden() && node_time::since(started) < WARM_UP;
+                if !(error.may_pass() || warming_up) || node_time::since(started) > RETRY_TIMEOUT {
                     break chain(&error);
                 }
             }
             Err(_) => break "it is still being deleted; check its finalizers".to_owned(),
         }
-        tokio::time::sleep(PAUSE).await;
+        node_time::sleep(PAUSE).await;
     };
     let object = describe(object);
     Err(ReconcileError::Addon { object, problem })
