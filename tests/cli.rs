@@ -17,6 +17,7 @@ fn regent(directory: &Path, args: &[&str]) -> Output {
         .unwrap()
         .env_clear()
         .env("PATH", "/usr/bin:/bin")
+        .env("REGENT_SOURCE", "build")
         .env("REGENT_STATE", directory.join("state"))
         .env("REGENT_STORE", directory.join("store"))
         .current_dir(directory)
@@ -58,6 +59,7 @@ fn a_file_from_a_pipe_refuses_changes_too() {
     for command in ["up", "down"] {
         let mut regent = Command::cargo_bin("regent").unwrap();
         regent
+            .env("REGENT_SOURCE", "build")
             .env("REGENT_STATE", scratch.path())
             .args(["-f", "/dev/stdin", command]);
         let output = regent
@@ -247,6 +249,7 @@ fn on_terminal(directory: &Path, term: &str, args: &str) -> std::process::Comman
     script
         .args(["60", "script", "-qec", &command, "/dev/null"])
         .env("TERM", term)
+        .env("REGENT_SOURCE", "build")
         .env("REGENT_STORE", directory.join("store"))
         .env_remove("NO_COLOR")
         .current_dir(directory)

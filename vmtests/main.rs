@@ -29,9 +29,17 @@ mod harness;
 mod scenarios;
 
 fn main() -> std::process::ExitCode {
+    keep_away_from_upstream();
     regent::infra::host_checks::set_umask();
     harness::lab::Part::play()
         .unwrap_or_else(|| harness::runner::main(scenarios::ALL, scenarios::soak::ALL))
+}
+
+/// Makes every regent that a scenario starts build from source. A scenario with a mirror overrides the variable.
+#[expect(unsafe_code, reason = "the scenarios start regent in many ways")]
+fn keep_away_from_upstream() {
+    // SAFETY: `main` has started no thread yet.
+    unsafe { std::env::set_var("REGENT_SOURCE", "build") };
 }
 
 fn print_line(mut output: impl std::io::Write, line: std::fmt::Arguments<'_>) {

@@ -2,6 +2,7 @@
 
 mod backup_version;
 mod commands;
+mod download;
 mod lab;
 mod load;
 mod mapping;

@@ -34,6 +34,9 @@ impl Status {
 fn text(report: &Report) -> String {
     let mut text = table(&report.status);
     text.push_str(&report.access.to_string());
+    if let Some(source) = report.source {
+        text.push_str(&format!("source   {source}\n"));
+    }
     for fault in &report.faults {
         let ActiveFault {
             node,
@@ -211,6 +214,7 @@ mod tests {
             operation: None,
             differs: None,
             access: Default::default(),
+            source: None,
         };
         let output = led(&text(&report), " -f edge.yaml");
         for command in [

@@ -100,6 +100,27 @@ pub enum Endpoint {
 
 words!(Endpoint, "an endpoint", "loadBalancer" => Self::LoadBalancer, "none" => Self::None);
 
+/// The origin of Kubernetes' binaries and images.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
+pub enum Source {
+    /// `auto`: what the cluster, the lock file or the store has; else upstream; else a build.
+    #[default]
+    Auto,
+    /// `upstream`: the official releases.
+    Upstream,
+    /// `build`: compiled from Go modules.
+    Build,
+}
+
+words!(Source, "a source", "auto" => Self::Auto, "upstream" => Self::Upstream, "build" => Self::Build);
+
+impl Source {
+    /// Whether regent chooses the source.
+    pub fn is_auto(&self) -> bool {
+        *self == Self::Auto
+    }
+}
+
 /// The nodes on which haproxy and keepalived run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
 pub enum BalancerNodes {

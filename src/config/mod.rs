@@ -30,6 +30,7 @@ mod rules;
 mod schema;
 mod section;
 pub(crate) mod slowdown;
+mod source;
 mod ssh;
 mod suggest;
 mod types;
@@ -47,7 +48,7 @@ pub use choice::ImageCacheMode;
 pub use choice::RegistryTls;
 pub use choice::{
     ApiVersion, BalancerNodes, CertificateMode, Connect, Consent, Driver, DriverChoice,
-    DriverDecision, Endpoint, PodNetwork, SecretsCipher, Tuning, UpgradeStrategy,
+    DriverDecision, Endpoint, PodNetwork, SecretsCipher, Source, Tuning, UpgradeStrategy,
 };
 pub use diagnostic::{Diagnostic, Diagnostics, Severity, ValueError};
 pub use existing_machines::{EndpointName, MachineAddress, MachineSpec};
@@ -65,6 +66,7 @@ pub(crate) use registries::{check_repository, parse_host as parse_registry_host}
 pub use remote::RemoteUri;
 pub(crate) use rule::boolean;
 pub use schema::{TEMPLATE, json_schema, reference_markdown};
+pub use source::{DownloadMirror, DownloadsSpec, SourceSettings};
 pub use ssh::{Destination, Jump, SshSpec};
 pub use types::{
     BackupSpec, ClusterSpec, ControlPlaneSpec, EncryptionSpec, EtcdSpec, ExternalEtcdSpec,

@@ -13,7 +13,7 @@ use super::budgets::Budgets;
 use super::choice::ImageCacheMode;
 use super::choice::{
     ApiVersion, BalancerNodes, CertificateMode, Connect, Consent, DriverChoice, Endpoint,
-    PodNetwork, SecretsCipher, Tuning, UpgradeStrategy,
+    PodNetwork, SecretsCipher, Source, Tuning, UpgradeStrategy,
 };
 use super::existing_machines::{
     EndpointName, MachineSpec, address, adopted, counted, endpoint_name, machines,
@@ -29,6 +29,7 @@ use super::rule::{
     at_least, cluster_name, cpus, directory, ipv4_range, nested, switch, timeout, whole, word,
 };
 use super::section::{Key, Section, section};
+use super::source::DownloadsSpec;
 use super::ssh::SshSpec;
 use super::units::{Limit, Memory};
 use super::version::KubernetesVersion;
@@ -51,6 +52,13 @@ section! {
         /// The Kubernetes version of every node: any patch release of 1.31 or later. A minor version stands for the
         /// patch release that `regent.lock` pins, or else a built-in one.
         kubernetes "kubernetes": KubernetesVersion = KubernetesVersion::default(), word();
+        /// Where Kubernetes' binaries and images come from. `upstream` downloads the official releases, and `build`
+        /// compiles them. `auto` takes what the running cluster, the lock file or the store has; else upstream; else, if
+        /// upstream cannot be reached, a build. `REGENT_SOURCE` overrides it. A running cluster changes its source at
+        /// an upgrade or with `regent up --renew`.
+        source "source": Source = Source::default(), word(), omit "Source::is_auto";
+        /// Mirrors of upstream's download sites. Mirrors of image registries go under `registries`.
+        downloads "downloads": DownloadsSpec = DownloadsSpec::defaults(), nested(), omit "DownloadsSpec::is_empty";
         /// How `regent up` upgrades a running cluster.
         upgrade "upgrade": UpgradeSpec = UpgradeSpec::defaults(), nested();
         /// The timeout for draining one node: a Go duration of at most 24h. By default each pod gets its termination

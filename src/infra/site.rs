@@ -73,6 +73,13 @@ pub enum SiteError {
 }
 
 impl Site {
+    /// Returns where the binaries and images of regent's own nodes came from, or `None` if there is no such node.
+    pub(crate) fn source(&self) -> Option<crate::config::Source> {
+        let mut nodes = self.plan.nodes.iter();
+        let has_image = !self.parts.is_empty() && nodes.any(|node| node.kind().has_regent_image());
+        has_image.then(|| crate::store::image::source_of(&self.parts))
+    }
+
     /// Connects to the lab's libvirt and describes every node of the plan; no node need be there yet. Runs on the
     /// lab's runtime.
     ///

@@ -20,7 +20,7 @@ pub(crate) fn prepare(
     plan: &mut Plan,
 ) -> Result<(), CommandError> {
     plan.reset_addon_images();
-    let built = session.addon_images(plan)?;
+    let built = session.addon_images(plan, image)?;
     for archive in plan.addons.images.values_mut() {
         if let Some(path) = archive.names.first().and_then(|name| built.get(name)) {
             let hash = File::open(path).and_then(Sha256::of_all).map_err(at(path));

@@ -152,6 +152,7 @@ impl ClusterFile {
             .filter_map(|node| node.machine.as_mut());
         let keys = machines.filter_map(|machine| machine.login.ssh.key.as_mut());
         let registries = plan.registries.values_mut();
+        let keys = keys.chain(&mut plan.sources.downloads.ca_file);
         for key in keys.chain(registries.flat_map(config::RegistrySpec::files_mut)) {
             *key = crate::file::key_path(&path.with_file_name(""), key);
         }

@@ -9,7 +9,7 @@ use crate::event::Events;
 use crate::infra::lab::{Lab, LabPaths, LockFile, Record};
 use crate::plan::Plan;
 use crate::reconcile;
-use crate::store::image::{self, Components, ImageError, NodeImage};
+use crate::store::image::{self, Components, ImageError, NodeImage, Request};
 
 /// The image that the lab's nodes already boot, if this regent and lock file would build a different one.
 ///
@@ -23,6 +23,9 @@ pub fn kept_image(
     plan: &Plan,
     events: &Events,
 ) -> Result<Option<NodeImage>, OpsError> {
+    if let Some(image) = image_of_other_source(paths, store, plan, events)? {
+        return Ok(Some(image));
+    }
     let other = other_image(paths, store, plan)?;
     let Some((record, image, parts)) = other.filter(|(_, image, _)| image.is_there()) else {
         return Ok(None);
@@ -42,6 +45,31 @@ pub fn kept_image(
     Ok(Some(image))
 }
 
+/// The image that the nodes boot, if the user now asks for the other source.
+fn image_of_other_source(
+    paths: &LabPaths,
+    store: &Utf8Path,
+    plan: &Plan,
+    events: &Events,
+) -> Result<Option<NodeImage>, OpsError> {
+    let record = Record::read(paths)?.filter(|record| !record.is_upgraded_by(plan));
+    let Some(image) = record.and_then(|record| record.image) else {
+        return Ok(None);
+    };
+    let Some(wanted) = Request::new(store, plan, Some(image.clone()), events)?.pending_source()
+    else {
+        return Ok(None);
+    };
+    let now = image.source();
+    if !image.is_there() {
+        return Err(OpsError::OtherSource { now, wanted });
+    }
+    events.note(format!(
+        "nodes keep the source `{now}` until a Kubernetes upgrade or `regent up --renew` changes it to `{wanted}`"
+    ));
+    Ok(Some(image))
+}
+
 /// If the nodes boot another image than this regent would use: the record, that image and the parts that differ.
 ///
 /// No parts differ if it is the same image in another store.
@@ -57,11 +85,11 @@ fn other_image(
     let Some(image) = record.image.take() else {
         return Ok(None);
     };
-    let wanted = match image::names(store, plan.kubernetes, plan.driver) {
-        // Without the lock file that pins this release, the nodes' image is the only one that is known.
-        Err(ImageError::Version { .. }) => image.parts.clone(),
-        names => names?,
-    };
+    let request = Request::new(store, plan, Some(image.clone()), &Events::none())?;
+    // Without the lock file that pins this release, the nodes' image is the only one that is known.
+    let wanted = request
+        .running_names()?
+        .unwrap_or_else(|| image.parts.clone());
     let parts = differing(&image.parts, &wanted);
     let other = !parts.is_empty() || image.root.parent() != Some(store);
     Ok(other.then_some((record, image, parts)))
@@ -122,7 +150,7 @@ pub fn enter(
         Components::learn_from_kubeadm(plan.kubernetes, kubeadm)?;
     }
     // During an upgrade, nodes get the new flags while they still run the old version.
-    let before = image_before_upgrade(paths, store, plan, events)?;
+    let before = image_before_upgrade(paths, store, plan, image, events)?;
     if let Some((version, image)) = &before {
         check_flags(image, plan, *version)?;
     }
@@ -142,18 +170,23 @@ pub fn enter(
     Ok(lab)
 }
 
-/// If the plan is an upgrade: the current version and its image, which is built first for an adopted cluster.
+/// If the plan is an upgrade: the current version and its image, which is realised first for an adopted cluster,
+/// from the source of `next`, the new version's image.
 fn image_before_upgrade(
     paths: &LabPaths,
     store: &Utf8Path,
     plan: &Plan,
+    next: &NodeImage,
     events: &Events,
 ) -> Result<Option<(KubernetesVersion, NodeImage)>, OpsError> {
     let now = Record::read(paths)?.and_then(|record| Some((record.plan?.kubernetes, record.image)));
     let Some((version, image)) = now.filter(|(version, _)| *version < plan.kubernetes) else {
         return Ok(None);
     };
-    let built = || image::realise(store, version, plan.driver, events);
+    let built = || {
+        let request = Request::new(store, plan, Some(next.clone()), events)?;
+        request.for_version(version).resolve()?.realise()
+    };
     Ok(Some((version, image.map_or_else(built, Ok)?)))
 }
 

@@ -50,6 +50,16 @@ pub enum OpsError {
         /// Each component's own message.
         refused: Vec<String>,
     },
+    /// The nodes' image is gone from the store, and the user asks for the other source.
+    #[error(
+        "the nodes' image has the source `{now}` and is not in the store; set the source to `{now}` to get it again, or run `regent up --renew` to change to `{wanted}`"
+    )]
+    OtherSource {
+        /// The source of the nodes' image.
+        now: crate::config::Source,
+        /// The source in `REGENT_SOURCE` or `cluster.yaml`.
+        wanted: crate::config::Source,
+    },
     /// The nodes' image is gone from the store, and this regent and lock file would build a different one.
     #[error(
         "the nodes' image, built by {recorded}, is not in the store, and {current} builds a different {}; nothing was changed", .parts.join(", ")

@@ -4,6 +4,7 @@
 
 mod labs;
 mod runtime;
+mod sources;
 
 use camino::{Utf8Path, Utf8PathBuf};
 use tokio_util::sync::CancellationToken;

@@ -4,6 +4,7 @@ use serde::Serialize;
 
 use super::{CommandError, LockMode, NOTHING_CHANGED, Session};
 use crate::clients::kubernetes::Kubernetes;
+use crate::config::Source;
 use crate::event::chain;
 use crate::infra::lab::{AccessStatus, ActiveFault, Record};
 use crate::infra::site::Site;
@@ -25,6 +26,8 @@ pub struct Report {
     /// The kubeconfig context and the host ports.
     #[serde(skip_serializing_if = "AccessStatus::is_empty")]
     pub access: AccessStatus,
+    /// Where the nodes' binaries and images came from. `None` if every node is adopted.
+    pub source: Option<Source>,
 }
 
 /// The status of the session's cluster.
@@ -63,6 +66,7 @@ pub async fn report(site: &Site, record: &Record, differs: Option<String>) -> Re
         faults: record.faults.clone(),
         operation: operation(record),
         access: AccessStatus::of(&site.lab, &site.plan),
+        source: site.source(),
         differs,
     }
 }

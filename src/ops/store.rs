@@ -15,7 +15,7 @@ const INTERRUPTED: &str =
 pub(crate) fn build(session: &Session) -> Result<NodeImage, CommandError> {
     let plan = session.plan()?;
     let image = session.image(&plan)?;
-    session.addon_images(&plan)?;
+    session.addon_images(&plan, &image)?;
     on_store(session, move |store, events| {
         Ok(super::image_cache::build(store.root(), &plan, events)?)
     })?;
@@ -38,14 +38,10 @@ pub(super) fn finish_building(session: &Session) {
 /// Rebuilds every part of the node image, and compares it with the stored copy.
 pub(crate) fn check_reproducible(session: &Session) -> Result<Vec<Checked>, CommandError> {
     let plan = session.plan()?;
+    let source = session.resolve_source(&plan)?;
     on_store(session, move |store, events| {
         let lock = Selector::new(store.root()).select()?.lock;
-        let mut tops = image::parts(&lock, plan.kubernetes, plan.driver)?.tops();
-        tops.extend(
-            image::addon_images(&lock, &plan)?
-                .into_iter()
-                .map(|image| image.archive),
-        );
+        let tops = source.derivations(&lock, &plan)?;
         Ok(store.check(&Derivation::closure(&tops), events)?)
     })
 }
@@ -93,6 +89,7 @@ pub(crate) fn collect_garbage(session: &Session) -> Result<Collected, CommandErr
                 let all = Derivation::closure(&[addon.archive]);
                 keep.extend(all.iter().map(|derivation| derivation.path().clone()));
             }
+            keep.extend(image::pinned_paths(lock)?);
             for version in Versions::known().built.keys() {
                 for driver in [Driver::Lxc, Driver::Qemu] {
                     let all = image::parts(lock, *version, driver)?.closure();

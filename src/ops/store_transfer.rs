@@ -11,7 +11,7 @@ use super::{CommandError, Session};
 use crate::config::{BinaryCache, Connect, Driver, DriverChoice, Machine};
 use crate::event::{Events, abridged};
 use crate::plan::Plan;
-use crate::store::image::{self, CarriedLock, ImageError, Pins};
+use crate::store::image::{self, CarriedLock, ImageError, NodeImage, Pins};
 use crate::store::image_cache::ImageCache;
 use crate::store::oci::{Client, Digest};
 use crate::store::{
@@ -200,15 +200,16 @@ fn cache_of<'a>(
 /// Realises everything that `up` needs at run time, and returns it without its build inputs.
 fn realise(session: &Session, file: &ClusterFile) -> Result<Vec<Group>, CommandError> {
     let plan = &file.plan;
-    let image = |driver| -> Result<Vec<Utf8PathBuf>, CommandError> {
-        let plan = Plan {
+    let image = |driver| {
+        session.image(&Plan {
             driver,
             ..plan.clone()
-        };
-        let parts = session.image(&plan)?.parts.into_iter();
-        Ok(parts.map(|(_, path)| path).collect())
+        })
     };
-    let mut groups = vec![image(Driver::Lxc)?];
+    let paths = |image: NodeImage| Vec::from_iter(image.parts.into_iter().map(|(_, path)| path));
+    let containers = image(Driver::Lxc)?;
+    let addons = session.addon_images(plan, &containers)?;
+    let mut groups = vec![paths(containers)];
     // Another host may resolve `auto` the other way. To find out, it boots the kernel.
     let is_open = file.choice == DriverChoice::Auto && plan.connect == Connect::Private;
     if is_open {
@@ -220,9 +221,9 @@ fn realise(session: &Session, file: &ClusterFile) -> Result<Vec<Group>, CommandE
         let boot = on_store(session, |store, events| {
             Ok(image::realise_kernel(store.root(), events)?)
         })?;
-        groups.extend([vec![boot.0, boot.1], image(Driver::Qemu)?]);
+        groups.extend([vec![boot.0, boot.1], paths(image(Driver::Qemu)?)]);
     }
-    groups.push(session.addon_images(plan)?.into_values().collect());
+    groups.push(addons.into_values().collect());
     let cached = plan.clone();
     groups.extend(on_store(session, move |store, events| {
         let program = super::image_cache::build(store.root(), &cached, events)?;

@@ -65,6 +65,7 @@ pub fn difference(now: &Plan, wanted: &Plan) -> Vec<Change> {
         nodes,
         // These control operations, and are not part of the cluster's state.
         upgrade: _,
+        sources: _,
         workers_at_once: _,
         drain_timeout: _,
         caches: _,

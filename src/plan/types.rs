@@ -15,7 +15,7 @@ use crate::config::{BinaryCache, Registries};
 use crate::config::{
     Budgets, CertificateMode, Connect, Driver, Endpoint, EndpointName, EtcdEndpoint, ExtraArgs,
     KubernetesVersion, Limit, MachineAddress, Memory, Period, PodNetwork, Recipient, SecretsCipher,
-    Taint, Tuning, UpgradeStrategy, kubelet_may_set,
+    SourceSettings, Taint, Tuning, UpgradeStrategy, kubelet_may_set,
 };
 use crate::name::{ClusterName, NodeName};
 
@@ -33,6 +33,9 @@ pub struct Plan {
     pub cluster: ClusterName,
     /// The Kubernetes version of every node.
     pub kubernetes: KubernetesVersion,
+    /// Where its binaries and images come from.
+    #[serde(default, skip_serializing_if = "SourceSettings::is_default")]
+    pub sources: SourceSettings,
     /// The upgrade strategy.
     #[serde(default)]
     pub upgrade: UpgradeStrategy,
@@ -152,6 +155,7 @@ impl Plan {
     pub(crate) fn take_command_options(&mut self, file: &Self) {
         self.caches.clone_from(&file.caches);
         self.drain_timeout = file.drain_timeout;
+        self.sources.clone_from(&file.sources);
         self.verify_labels.clone_from(&file.verify_labels);
     }
 

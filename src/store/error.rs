@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use camino::{Utf8Path, Utf8PathBuf};
 
-use super::{Sha256, StorePath};
+use super::{DownloadError, Sha256, StorePath};
 
 /// A file operation that failed.
 #[derive(Debug, thiserror::Error)]
@@ -82,6 +82,9 @@ pub enum StoreError {
         #[source]
         source: BuildError,
     },
+    /// A download from upstream or one of its mirrors failed.
+    #[error(transparent)]
+    Download(#[from] DownloadError),
     /// A download failed.
     #[error(transparent)]
     Fetch(#[from] FetchError),
@@ -119,6 +122,7 @@ impl StoreError {
     pub fn is_full(&self) -> bool {
         match self {
             Self::File(error)
+            | Self::Download(DownloadError::File(error))
             | Self::Build {
                 source: BuildError::File(error),
                 ..
@@ -142,6 +146,12 @@ pub enum BuildError {
     /// A file operation failed.
     #[error(transparent)]
     File(#[from] FileError),
+    /// The builder downloads a file, and that failed.
+    #[error(transparent)]
+    Download(#[from] DownloadError),
+    /// The builder pulls an image, and that failed.
+    #[error(transparent)]
+    Oci(#[from] super::oci::OciError),
     /// The disk filled up while a program ran.
     #[error("the disk of {path} is full")]
     Full {
@@ -200,6 +210,9 @@ pub enum FetchError {
     /// A file operation failed.
     #[error(transparent)]
     File(#[from] FileError),
+    /// A file is far too large, or a download setting is invalid.
+    #[error(transparent)]
+    Download(#[from] DownloadError),
     /// No mirror is configured.
     #[error("no Debian mirror is configured: set REGENT_DEBIAN_MIRRORS")]
     NoMirror,

@@ -1,17 +1,15 @@
-//! Downloading locked files.
+//! Downloads locked Debian packages from the first mirror that has them.
 
-use std::fs::File;
-use std::io::{self, Read, Write};
+use std::cell::Cell;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
-use std::time::Duration;
 
 use camino::Utf8Path;
-use ureq::tls::{PemItem, RootCerts, TlsConfig, parse_pem};
 
-use super::error::{FetchError, at};
+use super::download::{DownloadError, Expected, Http, PROXY_REFUSED, Retries};
+use super::error::FetchError;
 use super::snapshot::SnapshotArchive;
-use super::{Mirrors, Sha256, Sha256Writer};
+use super::{Mirrors, Sha256};
 use crate::event::{Event, Events};
 
 /// A file on a mirror, identified by its hash.
@@ -31,14 +29,8 @@ const CONCURRENT_CHECKS: usize = 4;
 /// The attempts per mirror: the second covers a hiccup, and the third a restart.
 const ATTEMPTS: u32 = 3;
 
-/// The pause before a retry. It grows with each attempt.
-const PAUSE: Duration = Duration::from_millis(500);
-
-/// The timeout for connecting to a mirror and for each read.
-const IO_TIMEOUT: Duration = Duration::from_secs(20);
-
-/// How much to read before progress is reported: about a hundred reports for a whole set of packages.
-const CHUNK: usize = 1 << 20;
+/// The bytes by which a file may exceed its locked size and still be hashed for the error.
+const EXCESS: u64 = 1 << 20;
 
 /// The largest answer that is read from the snapshot archive's JSON interface, in bytes.
 const DOCUMENT_LIMIT: u64 = 8 << 20;
@@ -62,7 +54,7 @@ impl Sources {
 /// Downloads from the first mirror that has a file.
 #[derive(Debug)]
 pub(super) struct Fetcher {
-    agent: ureq::Agent,
+    http: Http,
     mirrors: Mirrors,
     snapshot: Option<SnapshotArchive>,
 }
@@ -76,31 +68,14 @@ struct Unavailable {
     trouble: Option<String>,
 }
 
-/// The reason why one request to one mirror failed.
-enum Miss {
-    /// The mirror does not have the file.
-    Absent,
-    /// The mirror's file has another hash.
-    Mismatch(Sha256),
-    /// A transient failure.
-    Trouble(String),
-    /// A local file operation failed.
-    File(super::error::FileError),
-}
-
 impl Fetcher {
     pub(super) fn new(mirrors: Mirrors) -> Result<Self, FetchError> {
-        let tls = TlsConfig::builder().root_certs(root_certificates()).build();
-        let config = ureq::Agent::config_builder()
-            .http_status_as_error(false)
-            .timeout_connect(Some(IO_TIMEOUT))
-            .timeout_recv_response(Some(IO_TIMEOUT))
-            .timeout_per_read(Some(IO_TIMEOUT))
-            .user_agent(concat!("regent/", env!("CARGO_PKG_VERSION")))
-            .tls_config(tls)
-            .build();
+        let retries = Retries {
+            attempts: ATTEMPTS,
+            ..Retries::PATIENT
+        };
         Ok(Self {
-            agent: config.into(),
+            http: Http::new(retries, None)?,
             mirrors,
             snapshot: None,
         })
@@ -114,8 +89,8 @@ impl Fetcher {
         })
     }
 
-    /// Downloads to `out`, which does not exist yet, and checks length and hash. A wrong hash from a mirror is an error
-    /// even if the snapshot archive has the file.
+    /// Downloads to `out`, resuming what it holds, and checks the hash. A wrong hash from a mirror is an error even
+    /// if the snapshot archive has the file.
     pub(super) fn fetch(
         &self,
         download: &Download,
@@ -156,19 +131,23 @@ impl Fetcher {
     ) -> Result<Option<Unavailable>, FetchError> {
         let (mut unavailable, mut mismatch) = (Unavailable::default(), None);
         for url in urls {
-            let told = Mirrors::told(&url);
-            match retried(|| self.download_once(&url, download, out, progress)) {
+            match self.download(&url, download, out, progress) {
                 Ok(()) => return Ok(None),
-                Err(Miss::Absent) => unavailable.absent = true,
-                Err(Miss::Trouble(last)) => unavailable.trouble = Some(format!("{told}: {last}")),
-                Err(Miss::File(error)) => return Err(error.into()),
-                Err(Miss::Mismatch(found)) => {
+                Err(DownloadError::NotFound { .. }) => unavailable.absent = true,
+                Err(DownloadError::File(error)) => return Err(error.into()),
+                Err(DownloadError::Mismatch {
+                    url,
+                    expected,
+                    found,
+                }) => {
                     mismatch = Some(FetchError::Mismatch {
-                        url: told,
-                        expected: download.sha256,
+                        url,
+                        expected,
                         found,
                     });
                 }
+                Err(error @ DownloadError::TooLarge { .. }) => mismatch = Some(error.into()),
+                Err(error) => unavailable.trouble = Some(trouble(error)),
             }
         }
         mismatch.map_or(Ok(Some(unavailable)), Err)
@@ -206,33 +185,25 @@ impl Fetcher {
 
     /// Downloads a small document; none if the server does not have it.
     fn document(&self, url: &str) -> Result<Option<Vec<u8>>, String> {
-        let read = retried(|| {
-            let mut response = self.request(url, true)?;
-            let body = response.body_mut().with_config().limit(DOCUMENT_LIMIT);
-            body.read_to_vec()
-                .map_err(|error| Miss::Trouble(error.to_string()))
-        });
-        match read {
+        match through_proxy(url, |url| self.http.document(url, DOCUMENT_LIMIT)) {
             Ok(body) => Ok(Some(body)),
-            Err(Miss::Trouble(trouble)) => Err(trouble),
-            Err(_) => Ok(None),
+            Err(DownloadError::NotFound { .. }) => Ok(None),
+            Err(DownloadError::Unreachable { reason, .. }) => Err(reason),
+            Err(error) => Err(error.to_string()),
         }
     }
 
     /// Whether any mirror has the file, judged by a HEAD request.
     fn is_offered(&self, file: &str) -> Result<bool, FetchError> {
-        let mut trouble = None;
+        let mut last = None;
         for base in self.mirrors.bases() {
-            let url = format!("{base}/{file}");
-            match self.request(&url, false) {
-                Ok(_) => return Ok(true),
-                Err(Miss::Trouble(last)) => {
-                    trouble = Some(format!("{}: {last}", Mirrors::told(&url)));
-                }
-                Err(_) => {}
+            match through_proxy(&format!("{base}/{file}"), |url| self.http.head(url)) {
+                Ok(()) => return Ok(true),
+                Err(DownloadError::NotFound { .. }) => {}
+                Err(error) => last = Some(trouble(error)),
             }
         }
-        match trouble {
+        match last {
             Some(last) => Err(FetchError::Unreachable {
                 file: file.to_owned(),
                 last,
@@ -241,79 +212,49 @@ impl Fetcher {
         }
     }
 
-    /// Sends a HEAD or GET request. `ureq` tunnels through proxies, which usually allow only port 443, so a refused
-    /// request is repeated on that port. The hash is checked either way.
-    fn request(&self, url: &str, whole: bool) -> Result<ureq::http::Response<ureq::Body>, Miss> {
-        let call = |url: &str| match whole {
-            true => self.agent.get(url).call(),
-            false => self.agent.head(url).call(),
-        };
-        let answer = match (call(url), url.strip_prefix("http://")) {
-            (Err(ureq::Error::ConnectProxyFailed(_)), Some(rest)) => {
-                call(&format!("https://{rest}"))
-            }
-            (answer, _) => answer,
-        };
-        let response = answer.map_err(|error| Miss::Trouble(error.to_string()))?;
-        match response.status().as_u16() {
-            200 => Ok(response),
-            404 | 410 => Err(Miss::Absent),
-            // An overloaded or failing mirror may still have the file.
-            status => Err(Miss::Trouble(format!("HTTP status {status}"))),
-        }
-    }
-
-    fn download_once(
+    fn download(
         &self,
         url: &str,
         download: &Download,
         out: &Utf8Path,
         progress: &Progress<'_>,
-    ) -> Result<(), Miss> {
-        let mut response = self.request(url, true)?;
-        let announced = response.body().content_length();
-        let file = File::create(out).map_err(|error| Miss::File(at(out)(error)))?;
-        let mut writer = Sha256Writer::new(file);
-        // One byte more than expected is enough to see that it is too long.
-        let mut body = response.body_mut().as_reader().take(download.size + 1);
-        let mut counted = 0;
-        let copied = copy(&mut body, &mut writer, |count| {
-            counted += count;
-            progress.add(count);
-        });
-        let forget = |miss| {
-            progress.remove(counted);
-            miss
+    ) -> Result<(), DownloadError> {
+        let expected = Expected {
+            sha256: download.sha256,
+            limit: download.size.saturating_add(EXCESS),
         };
-        match copied {
-            Ok(()) => {}
-            Err(CopySide::Read(error)) => return Err(forget(Miss::Trouble(error.to_string()))),
-            Err(CopySide::Write(error)) => return Err(Miss::File(at(out)(error))),
-        }
-        let (file, found, length) = writer.finish();
-        // A short answer that is complete is another file, not an interrupted download.
-        if length < download.size && announced != Some(length) {
-            return Err(forget(Miss::Trouble(format!(
-                "the response ended after {length} of {} bytes",
-                download.size
-            ))));
-        }
-        if found != download.sha256 {
-            return Err(forget(Miss::Mismatch(found)));
-        }
-        file.sync_all().map_err(|error| Miss::File(at(out)(error)))
+        let counted = Cell::new(0);
+        let count = |done: u64, _| {
+            let done = done.min(download.size);
+            progress.remove(counted.replace(done));
+            progress.add(done);
+        };
+        let result = through_proxy(url, |url| self.http.file(url, expected, out, &count));
+        result.inspect_err(|_| progress.remove(counted.get()))
     }
 }
 
-/// Repeats a request that may succeed on another try.
-fn retried<T>(request: impl Fn() -> Result<T, Miss>) -> Result<T, Miss> {
-    let mut attempt = 1;
-    loop {
-        match request() {
-            Err(Miss::Trouble(_)) if attempt < ATTEMPTS => thread::sleep(PAUSE * attempt),
-            end => return end,
+/// Sends a request. `ureq` tunnels through proxies, which usually allow only port 443, so a refused request is repeated
+/// on that port. The hash is checked either way.
+fn through_proxy<T>(
+    url: &str,
+    request: impl Fn(&str) -> Result<T, DownloadError>,
+) -> Result<T, DownloadError> {
+    match (request(url), url.strip_prefix("http://")) {
+        (Err(DownloadError::Unreachable { reason, .. }), Some(rest))
+            if reason.starts_with(PROXY_REFUSED) =>
+        {
+            request(&format!("https://{rest}"))
         }
-        attempt += 1;
+        (result, _) => result,
+    }
+}
+
+/// Describes the failure of one mirror.
+fn trouble(error: DownloadError) -> String {
+    match error {
+        DownloadError::Unreachable { url, reason } => format!("{url}: {reason}"),
+        error => error.to_string(),
     }
 }
 
@@ -342,51 +283,6 @@ pub fn is_offered(files: &[&str]) -> Result<Vec<bool>, FetchError> {
         });
         Ok(answers.collect::<Result<Vec<_>, _>>()?.concat())
     })
-}
-
-/// The side of a copy that failed.
-enum CopySide {
-    Read(io::Error),
-    Write(io::Error),
-}
-
-fn copy(
-    from: &mut impl Read,
-    to: &mut impl Write,
-    mut progress: impl FnMut(u64),
-) -> Result<(), CopySide> {
-    let mut buffer = vec![0; CHUNK];
-    let mut filled = 0;
-    loop {
-        let count = from.read(&mut buffer[filled..]).map_err(CopySide::Read)?;
-        filled += count;
-        if filled == buffer.len() || count == 0 {
-            to.write_all(&buffer[..filled]).map_err(CopySide::Write)?;
-            progress(filled as u64);
-            filled = 0;
-        }
-        if count == 0 {
-            return Ok(());
-        }
-    }
-}
-
-/// Returns the host's trusted CAs, including local ones, or else the built-in roots.
-fn root_certificates() -> RootCerts {
-    let file = std::env::var("SSL_CERT_FILE")
-        .unwrap_or_else(|_| "/etc/ssl/certs/ca-certificates.crt".into());
-    let pem = std::fs::read(file).unwrap_or_default();
-    let mut certificates = Vec::new();
-    for item in parse_pem(&pem).flatten() {
-        if let PemItem::Certificate(certificate) = item {
-            certificates.push(certificate);
-        }
-    }
-    if certificates.is_empty() {
-        RootCerts::WebPki
-    } else {
-        RootCerts::new_with_certs(&certificates)
-    }
 }
 
 /// The combined progress of all downloads, in bytes.

@@ -11,6 +11,7 @@ use camino::{Utf8Path, Utf8PathBuf};
 
 use super::builder::Build;
 use super::derivation::How;
+use super::download::{finish, partial};
 use super::error::{BuildError, FetchError, FileError, StoreError, at};
 use super::fetch::{Fetcher, Progress, Sources};
 use super::sandbox::begin_log;
@@ -118,6 +119,12 @@ impl Store {
             return Ok(());
         }
         self.make_way(path, events)?;
+        // A download reports its own progress.
+        let quiet = Events::none();
+        let events = match schedule::Lane::of(derivation) {
+            schedule::Lane::Download => &quiet,
+            _ => events,
+        };
         let begun = Instant::now();
         events.emit(Event::BuildStarted {
             derivation: derivation.name().to_owned(),
@@ -169,9 +176,13 @@ impl Store {
             tree::normalise(build.out.as_std_path()).map_err(at(&build.out))?;
             Ok(())
         };
-        run().map_err(|source: BuildError| StoreError::Build {
-            derivation: derivation.name().to_owned(),
-            source,
+        run().map_err(|source| match source {
+            BuildError::Download(error) => StoreError::Download(error),
+            BuildError::Oci(error) => StoreError::Oci(error),
+            source => StoreError::Build {
+                derivation: derivation.name().to_owned(),
+                source,
+            },
         })?;
         Ok(build.out)
     }
@@ -240,7 +251,9 @@ impl Store {
         self.make_way(path, events)?;
         let temporary = self.temporary(path)?;
         let out = utf8(temporary.path().join(OUT))?;
-        fetcher.fetch(download, &out, progress)?;
+        let part = partial(&self.directory(".cache"), path.as_str())?;
+        fetcher.fetch(download, &part, progress)?;
+        finish(&part, &out)?;
         tree::normalise(out.as_std_path()).map_err(at(&out))?;
         self.register(derivation, &out)
     }

@@ -4,9 +4,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Instant;
 
-use super::derivation::How;
 use super::error::{StoreError, at};
-use super::{Derivation, Store, StorePath, Tree, normalise};
+use super::{Derivation, Lane, Store, StorePath, Tree, normalise};
 use crate::event::{Event, Events};
 
 /// The result of verifying one path.
@@ -88,7 +87,7 @@ impl Store {
         derivations: &[Arc<Derivation>],
         events: &Events,
     ) -> Result<Vec<Checked>, StoreError> {
-        let is_build = |derivation: &&Arc<Derivation>| matches!(derivation.how, How::Build(_));
+        let is_build = |derivation: &&Arc<Derivation>| Lane::of(derivation) != Lane::Download;
         let builds: Vec<Arc<Derivation>> = derivations.iter().filter(is_build).cloned().collect();
         let Some(last) = builds.last() else {
             return Ok(Vec::new());

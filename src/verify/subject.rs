@@ -32,6 +32,10 @@ pub(super) async fn subject(site: &Site, api: &Api, etcd: &Etcd) -> Subject {
     if site.plan.is_slowed() {
         versions.insert(SLOWDOWN.to_owned(), site.plan.slowdown.to_string());
     }
+    versions.extend(
+        site.source()
+            .map(|it| ("source".to_owned(), it.to_string())),
+    );
     if site.lab.is_remote() {
         versions.insert(CLIENTS.to_owned(), "through ssh".to_owned());
     }

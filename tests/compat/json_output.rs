@@ -18,6 +18,7 @@ pub(crate) fn regent(scratch: &Scratch, args: &[&str]) -> Output {
     regent
         .env_clear()
         .env("PATH", "/usr/bin:/bin")
+        .env("REGENT_SOURCE", "build")
         .env("REGENT_STATE", scratch.path().join("state"))
         .env("REGENT_STORE", scratch.path().join("store"));
     regent

@@ -137,6 +137,7 @@ impl From<OpsError> for Failure {
                 );
                 Self::usage(error).hint(hint)
             }
+            OpsError::OtherSource { .. } => Self::usage(error),
             OpsError::OtherImage { .. } => Self::usage(error).hint(
                 "use the regent and the lock file that created the lab (a `regent.lock` in the current directory overrides the built-in one), or create a new cluster with `regent down` and `regent up`",
             ),
@@ -195,6 +196,9 @@ impl From<ImageError> for Failure {
     fn from(error: ImageError) -> Self {
         match error {
             ImageError::Store(error) => error.into(),
+            ImageError::NoRelease { .. } => Self::usage(error)
+                .hint("check `kubernetes` in cluster.yaml against https://kubernetes.io/releases/, and that the mirror has that release"),
+            ImageError::Unpinned { .. } => Self::usage(error),
             ImageError::LockFile(error) => error.into(),
             ImageError::Pin(error) => (*error).into(),
             ImageError::Version { .. } | ImageError::Lock { .. } => Self::usage(error),
@@ -216,6 +220,7 @@ impl From<StoreError> for Failure {
             StoreError::Foreign { .. } => Self::usage(error)
                 .hint("nothing in it was changed; point REGENT_STORE or `--store` at a directory that holds only the store"),
             StoreError::Fetch(error) => error.into(),
+            StoreError::Download(error) if !full => error.into(),
             StoreError::Record(error) => error.into(),
             StoreError::Bundle(crate::store::BundleError::Zstd(_)) => Self::machine(error).hint("apt-get install zstd"),
             StoreError::Bundle(crate::store::BundleError::NoCache) => Self::usage(error),

@@ -1,10 +1,9 @@
 //! Opens the session's lab, chooses its driver and builds its node image.
 
-use std::collections::BTreeMap;
-
 use camino::Utf8PathBuf;
 
 use super::Session;
+use super::sources::BUILD_INTERRUPTED;
 use crate::config::{Driver, DriverDecision, Machine};
 use crate::infra::host_checks::{self, Guests};
 use crate::infra::lab::{Lab, LabError, LabPaths};
@@ -14,8 +13,6 @@ use crate::ops::{self, CommandError, LockMode, Opened};
 use crate::plan::Plan;
 use crate::plan::render::libvirt::Accelerator;
 use crate::store::image::{self, MachineImage, NodeImage};
-
-const BUILD_INTERRUPTED: &str = "finished builds are kept; run the same command to build the rest";
 
 impl Session<'_> {
     /// The paths of a cluster's lab.
@@ -92,24 +89,6 @@ impl Session<'_> {
             host_checks::try_guest(&state, &kernel, &initrd)?;
             Ok(())
         })?
-    }
-
-    /// The node image for a plan. Builds the parts that the store lacks.
-    pub(crate) fn image(&self, plan: &Plan) -> Result<NodeImage, CommandError> {
-        let (store, events) = (self.store.clone(), self.events.clone());
-        let (version, driver) = (plan.kubernetes, plan.driver);
-        let build = move || image::realise(&store, version, driver, &events);
-        Ok(self.blocking(BUILD_INTERRUPTED, build)??)
-    }
-
-    /// The archive of each image of a plan's add-ons. Builds those that the store lacks.
-    pub(crate) fn addon_images(
-        &self,
-        plan: &Plan,
-    ) -> Result<BTreeMap<String, Utf8PathBuf>, CommandError> {
-        let (store, plan, events) = (self.store.clone(), plan.clone(), self.events.clone());
-        let build = move || image::realise_addons(&store, &plan, &events);
-        Ok(self.blocking(BUILD_INTERRUPTED, build)??)
     }
 
     /// The image's containerd directory with these archives imported too, if the store can build one.

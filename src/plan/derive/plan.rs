@@ -7,7 +7,8 @@ use ipnet::Ipv4Net;
 
 use super::identity::{self, MacAddresses};
 use crate::config::{
-    BalancerNodes, ClusterSpec, Driver, Endpoint, MachineSpec, Memory, SecretsCipher, layout,
+    BalancerNodes, ClusterSpec, Driver, Endpoint, MachineSpec, Memory, SecretsCipher,
+    SourceSettings, layout,
 };
 use crate::name::NodeName;
 use crate::plan::image_cache::{self, ImageCachePlan};
@@ -116,6 +117,10 @@ pub fn plan(spec: &ClusterSpec, driver: Driver, beside: ReferencedFiles) -> Plan
     let mut plan = Plan {
         cluster: spec.name.clone(),
         kubernetes: spec.kubernetes,
+        sources: SourceSettings {
+            source: spec.source,
+            downloads: spec.downloads.clone(),
+        },
         upgrade: spec.upgrade.strategy,
         endpoint: control_plane.endpoint,
         tuning: spec.load_balancer.tuning,

@@ -25,7 +25,7 @@ use crate::reconcile::observe::{ObserveTimeouts, client, observe_etcd};
 use crate::reconcile::operations::defrag::caught_up;
 use crate::reconcile::operations::{rotate, upgrade};
 use crate::reconcile::{ReconcileError, Refusal, wait};
-use crate::store::image::{EtcdVersion, ImageError, NodeImage, PatchImage, UpgradePath};
+use crate::store::image::{EtcdVersion, ImageError, NodeImage, PatchImage, Request, UpgradePath};
 
 const MANIFEST: &str = "/etc/kubernetes/manifests/etcd.yaml";
 
@@ -48,7 +48,10 @@ pub(crate) fn build_image(
     let Some((minimum, via)) = path.and_then(|path| Some((path.minimum, path.via?))) else {
         return Ok(());
     };
-    let build = || PatchImage(via).realise(store(image), events);
+    let build = || {
+        let request = Request::new(store(image), wanted, None, events)?;
+        PatchImage(via).realise(&request.following(image)?)
+    };
     let now = record.plan.as_ref().map(|now| now.kubernetes);
     let older = now.filter(|now| *now < wanted.kubernetes);
     if older.is_some_and(|now| EtcdVersion::of(now).is_none_or(|etcd| etcd < minimum)) {

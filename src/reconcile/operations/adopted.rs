@@ -225,11 +225,17 @@ pub(in crate::reconcile) async fn finish_restore(site: &Site) -> Result<(), Reco
     Ok(())
 }
 
-/// True if kube-proxy uses nftables, the only mode that regent's kube-proxy image supports. In iptables mode, kubeadm's
-/// default, that image exits at once and Services do not work on the node.
+/// True if the store's kube-proxy image works in this cluster. Upstream's always does. regent's build supports only
+/// nftables: in iptables mode, kubeadm's default, it exits at once and Services do not work on the node.
 pub(in crate::reconcile) async fn supports_preloaded_proxy(
     site: &Site,
 ) -> Result<bool, ReconcileError> {
+    // During an upgrade, nodes may be created from any of these.
+    let mut sources: Vec<_> = site.lab.record().images().map(|it| it.source()).collect();
+    sources.dedup();
+    if sources == [crate::config::Source::Upstream] {
+        return Ok(true);
+    }
     let kubernetes = Kubernetes::connect(&site.kubeconfig()).await?;
     Ok(patiently(API_RETRY_TIMEOUT, || kubernetes.proxies_by_nftables()).await?)
 }

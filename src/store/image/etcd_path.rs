@@ -12,9 +12,10 @@ use super::components::Components;
 use super::lock::Lock;
 use super::node_image::ImageError;
 use super::parts::etcd_image;
+use super::source::{Resolved, pinned_patch};
+use super::upstream::Supplied;
 use crate::config::KubernetesVersion;
-use crate::event::Events;
-use crate::store::{Derivation, Store};
+use crate::store::Derivation;
 
 /// A release of etcd 3.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -93,20 +94,27 @@ impl PatchImage {
     }
 
     pub(crate) fn derivation(self, lock: &Lock) -> Result<Arc<Derivation>, ImageError> {
-        etcd_image(lock, &self.0.to_string(), self.reference())
+        etcd_image(
+            lock,
+            &self.0.to_string(),
+            self.reference(),
+            &Supplied::default(),
+        )
     }
 
-    /// The path of its archive in a store, whether or not it has been built.
+    /// The path of its archive in a store: the one with upstream's binaries if that exists, and else regent's build,
+    /// whether or not it exists.
     pub(crate) fn archive(self, store: &Utf8Path) -> Result<Utf8PathBuf, ImageError> {
         let (lock, _) = Lock::current()?;
-        Ok(store.join(self.derivation(&lock)?.path().as_str()))
+        let released = pinned_patch(&lock, self)?.map(|name| store.join(name));
+        let built = store.join(self.derivation(&lock)?.path().as_str());
+        Ok(released.filter(|path| path.exists()).unwrap_or(built))
     }
 
-    /// Builds it, unless the store has it.
-    pub(crate) fn realise(self, store: &Utf8Path, events: &Events) -> Result<(), ImageError> {
+    /// Downloads or builds it, unless the store has it.
+    pub(crate) fn realise(self, source: &Resolved) -> Result<(), ImageError> {
         let (lock, _) = Lock::current()?;
-        Store::open(store)?.realise_all(&[self.derivation(&lock)?], events)?;
-        Ok(())
+        source.realise_all(&[source.etcd_patch(&lock, self)?])
     }
 }
 

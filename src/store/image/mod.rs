@@ -36,11 +36,13 @@ mod preloaded;
 mod recipe;
 mod resolve;
 mod selection;
+mod source;
 #[cfg(test)]
 mod stub;
+mod upstream;
 
+pub(crate) use addons::all_addon_images;
 pub use addons::realise_addons;
-pub(crate) use addons::{addon_images, all_addon_images};
 pub(crate) use cache_program::cache_program;
 pub(crate) use carried_lock::CarriedLock;
 pub(crate) use components::Components;
@@ -60,3 +62,6 @@ pub(crate) use pins::Pins;
 pub(crate) use preloaded::realise_preloaded;
 pub use resolve::{ResolveError, resolve};
 pub(crate) use selection::{LOCKED_VARIABLE, Selector, is_on};
+pub(crate) use source::{Request, Resolved, pinned_paths, source_of};
+#[expect(unused_imports, reason = "no command asks for the newest release yet")]
+pub(crate) use {source::chosen_source, upstream::Upstream};

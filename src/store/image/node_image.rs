@@ -6,13 +6,13 @@ use camino::{Utf8Path, Utf8PathBuf};
 use serde::{Deserialize, Serialize};
 
 use super::boot::Boot;
-use super::lock::{LockError, Problem};
-use super::parts::{archive_name, parts};
+use super::lock::{Lock, LockError, Problem};
+use super::parts::{Parts, archive_name, parts};
 use super::recipe;
 use super::selection::Selector;
-use crate::config::{Driver, KubernetesVersion};
+use crate::config::{Driver, KubernetesVersion, Source};
 use crate::event::Events;
-use crate::store::{Store, StoreError, StorePathError};
+use crate::store::{DownloadError, Store, StoreError, StorePathError};
 
 /// The built store paths that a node needs.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -51,6 +51,22 @@ pub enum ImageError {
     Version {
         /// The version.
         version: KubernetesVersion,
+    },
+    /// Upstream has not released this version of Kubernetes, or the mirror lacks it.
+    #[error("upstream has no Kubernetes {version}: {url} does not exist")]
+    NoRelease {
+        /// The version.
+        version: KubernetesVersion,
+        /// The URL of kubeadm's checksum.
+        url: String,
+    },
+    /// A file or image from upstream has no pin, and `--locked` allows no new one.
+    #[error(
+        "regent.lock does not pin {what}; run `regent store build` without `--locked` to pin it"
+    )]
+    Unpinned {
+        /// The file or image.
+        what: String,
     },
     /// The lock file does not fit the recipes.
     #[error(
@@ -95,7 +111,25 @@ pub enum ImageError {
     Path(#[from] StorePathError),
 }
 
-/// Realises the node image for `version` and a kind of node in the store at `store`, building what is missing.
+impl From<DownloadError> for ImageError {
+    fn from(error: DownloadError) -> Self {
+        Self::Store(error.into())
+    }
+}
+
+impl ImageError {
+    /// Whether one of upstream's servers, or its mirror, could not be reached.
+    pub(crate) fn is_unreachable(&self) -> bool {
+        match self {
+            Self::Store(StoreError::Download(error)) => error.is_unreachable(),
+            Self::Store(StoreError::Oci(error)) => error.is_unreachable(),
+            _ => false,
+        }
+    }
+}
+
+/// Realises the node image for `version` and a kind of node in the store at `store`, building what is missing from
+/// source.
 ///
 /// A package that the mirrors have dropped comes from Debian's snapshot archive. If that fails too and the lock file is
 /// the built-in one, the mirrors' current versions are recorded in the store and used from then on, unless
@@ -110,8 +144,17 @@ pub fn realise(
     events: &Events,
 ) -> Result<NodeImage, ImageError> {
     super::build_pins::ensure(store, version, events)?;
+    realise_parts(store, events, |lock| parts(lock, version, driver))
+}
+
+/// Like [`realise`], for the parts that `derive` gives for a lock file.
+pub(super) fn realise_parts(
+    store: &Utf8Path,
+    events: &Events,
+    derive: impl Fn(&Lock) -> Result<Parts, ImageError>,
+) -> Result<NodeImage, ImageError> {
     let (store, parts) = Selector::new(store).build(events, |lock| {
-        let parts = parts(lock, version, driver)?;
+        let parts = derive(lock)?;
         let store = Store::open(store)?;
         // Realise more than nodes need: the evidence names these paths, so they must exist.
         store.realise_all(&parts.named(), events)?;
@@ -178,6 +221,11 @@ pub fn references(version: KubernetesVersion) -> Result<Vec<String>, ImageError>
 }
 
 impl NodeImage {
+    /// Returns where its binaries and images came from: [`Source::Upstream`] or [`Source::Build`].
+    pub fn source(&self) -> Source {
+        super::source_of(&self.parts)
+    }
+
     /// Whether the image is still in the store.
     pub fn is_there(&self) -> bool {
         let disk = self.machine.as_ref().map(|machine| &machine.disk);

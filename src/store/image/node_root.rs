@@ -57,7 +57,7 @@ impl Builder for NodeRoot {
                 true => make_room(root, name)?,
                 false => make_room(root, &format!("usr/bin/{name}"))?,
             };
-            fs::hard_link(build.input(binary), &path).map_err(at(&path))?;
+            link_tree(build.input(binary), &path)?;
         }
         Ok(())
     }

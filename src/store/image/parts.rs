@@ -13,6 +13,7 @@ use super::node_image::ImageError;
 use super::node_root::{CNI_PLUGINS, NodeRoot};
 use super::oci::{CaBundle, OciImage};
 use super::recipe::{self, DebianRecipe, ImageRecipe, KubernetesRecipe};
+use super::upstream::Supplied;
 use crate::config::{Driver, KubernetesVersion, Versions};
 use crate::store::{Derivation, Download, StorePath};
 
@@ -64,13 +65,25 @@ impl Parts {
 /// # Errors
 /// When there is no recipe for the version, or the lock file does not match the recipes.
 pub fn parts(lock: &Lock, version: KubernetesVersion, driver: Driver) -> Result<Parts, ImageError> {
-    let debian = recipe::debian()?;
     let kubernetes = recipe::kubernetes(version)?;
+    parts_from(lock, version, driver, &kubernetes, &Supplied::default())
+}
+
+/// Like [`parts`], with binaries and images that are supplied instead of built.
+pub(super) fn parts_from(
+    lock: &Lock,
+    version: KubernetesVersion,
+    driver: Driver,
+    kubernetes: &KubernetesRecipe,
+    supplied: &Supplied,
+) -> Result<Parts, ImageError> {
+    let debian = recipe::debian()?;
     if let Some(problem) = lock.problems(&debian).into_iter().next() {
         return Err(ImageError::Lock { problem });
     }
     let trees = Trees::derive(lock, &debian)?;
-    let binaries = binaries(lock, &kubernetes)?;
+    let mut binaries = binaries(lock, kubernetes)?;
+    binaries.extend(supplied.binaries.clone());
     let binary = |name: &str| {
         binaries
             .get(name)
@@ -82,7 +95,10 @@ pub fn parts(lock: &Lock, version: KubernetesVersion, driver: Driver) -> Result<
     let images: Vec<_> = kubernetes
         .images
         .iter()
-        .map(|recipe| image(recipe, &binary, &trees))
+        .map(|recipe| match supplied.images.get(&recipe.reference) {
+            Some(archive) => Ok(Arc::clone(archive)),
+            None => image(recipe, &binary, &trees),
+        })
         .collect::<Result<_, _>>()?;
     let on_node = kubernetes
         .node
@@ -129,18 +145,20 @@ pub fn parts(lock: &Lock, version: KubernetesVersion, driver: Driver) -> Result<
 }
 
 /// Derives the image of an etcd release that no Kubernetes version deploys. It is built like the others, under another
-/// name.
+/// name, unless its binaries are supplied.
 pub(super) fn etcd_image(
     lock: &Lock,
     release: &str,
     reference: String,
+    supplied: &Supplied,
 ) -> Result<Arc<Derivation>, ImageError> {
     let version = KubernetesVersion::default();
     let others = Versions::known().built.get(&version);
     let mut others = others.ok_or(ImageError::Version { version })?.clone();
     others.insert("etcd".to_owned(), release.to_owned());
     let kubernetes = recipe::with(version, &others)?;
-    let binaries = binaries(lock, &kubernetes)?;
+    let mut binaries = binaries(lock, &kubernetes)?;
+    binaries.extend(supplied.binaries.clone());
     let unbuilt = |name: &str| ImageError::Unbuilt {
         binary: name.to_owned(),
     };

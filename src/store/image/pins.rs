@@ -36,6 +36,9 @@ pub(crate) struct Pins {
     /// The Go modules that source builds of those releases need, such as `etcd-3.5.21`.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) go_modules: BTreeMap<String, PinnedModule>,
+    /// The hashes of upstream's files, and the digests of its images.
+    #[serde(skip_serializing_if = "super::upstream::UpstreamPins::is_empty")]
+    pub(crate) upstream: super::upstream::UpstreamPins,
 }
 
 impl Pins {

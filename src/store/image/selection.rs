@@ -67,6 +67,11 @@ impl<'a> Selector<'a> {
         }
     }
 
+    /// Whether only pinned versions may be used.
+    pub(super) fn is_locked(self) -> bool {
+        self.locked
+    }
+
     /// Reads the lock file that applies.
     pub(crate) fn select(self) -> Result<Selected, LockError> {
         let pinned = self.pinned()?;

@@ -25,21 +25,34 @@ impl Client {
         out: &Utf8Path,
         progress: Progress<'_>,
     ) -> Result<Image, OciError> {
+        self.pull_archive_through(from, names, out, None, progress)
+    }
+
+    /// Like [`pull_archive`](Self::pull_archive). The blobs are downloaded into the directory `blobs` and stay there, so
+    /// that another call resumes an interrupted one.
+    pub(crate) fn pull_archive_through(
+        &self,
+        from: &Reference,
+        names: &[String],
+        out: &Utf8Path,
+        blobs: Option<&Utf8Path>,
+        progress: Progress<'_>,
+    ) -> Result<Image, OciError> {
         let image = self.image(from)?;
         let parent = out.parent().filter(|parent| *parent != "");
         let parent = parent.unwrap_or(Utf8Path::new("."));
         let scratch = tempfile::tempdir_in(parent).map_err(at(parent))?;
         let directory = Utf8Path::from_path(scratch.path()).unwrap_or(parent);
-        let (part, blob_file) = (directory.join("archive"), directory.join("blob"));
+        let (part, kept) = (directory.join("archive"), blobs.unwrap_or(directory));
         let file = File::create(&part).map_err(at(out))?;
         let mut tar = tar::Builder::new(BufWriter::new(file));
         append_documents(&mut tar, &image, names).map_err(at(out))?;
         let blobs = image.manifest.blobs().map(|blob| (blob.digest, blob));
         for (digest, blob) in BTreeMap::from_iter(blobs) {
+            let blob_file = kept.join(digest.0.to_string());
             self.blob_to_file(from, blob, &blob_file, progress)?;
             File::open(&blob_file)
                 .and_then(|content| append(&mut tar, &path_of(digest), blob.size, content))
-                .and_then(|()| fs::remove_file(&blob_file))
                 .map_err(at(out))?;
         }
         tar.into_inner()
