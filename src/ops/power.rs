@@ -8,7 +8,7 @@ use futures::future::join_all;
 use super::session::other_labs;
 use super::{CommandError, LockMode, OpsError, Session, on_own_thread};
 use crate::event::{Event, chain};
-use crate::infra::lab::{Lab, LabPaths, Presence, Record};
+use crate::infra::lab::{Lab, LabPaths, Presence, Record, access};
 use crate::infra::provider::{Capabilities, DomainState, Fault, ProviderError};
 use crate::infra::site::Site;
 use crate::name::{ClusterName, NodeName};
@@ -64,11 +64,12 @@ pub(crate) fn start(
 ) -> Result<Switched, CommandError> {
     let by_file = name.is_none();
     let (paths, record) = find(session, name)?;
-    startable(&record)?;
+    let (recorded, _) = startable(&record)?;
     if Presence::of(&paths, &record) == Presence::Stopping {
         // A node that is still shutting down would look as if it ran.
         switch_off(session, &paths)?;
     }
+    access::check(&paths, recorded, &session.events)?;
     session.frontend.record_events(&paths.events());
     let (lab, plan) = {
         let (paths, events) = (paths.clone(), session.events.clone());
@@ -80,7 +81,7 @@ pub(crate) fn start(
         })??
     };
     let record = lab.record();
-    let (_, image) = startable(&record)?;
+    let (recorded, image) = startable(&record)?;
     image::retain(&session.store, record.images(), paths.root()).map_err(OpsError::from)?;
     let outcome = on_own_thread(|| {
         session.on_lab(Arc::new(lab), plan, image.parts.clone(), async |site| {
@@ -89,13 +90,14 @@ pub(crate) fn start(
             Ok::<_, CommandError>(session.or_interrupt(START_INTERRUPTED, up).await??)
         })
     })?;
+    let (context_added, _) = access::finish(&paths, recorded)?;
     if by_file && session.file.is_file() {
         // This mentions it if the file differs from the cluster.
         session.open(LockMode::Look)?;
     }
     Ok(Switched {
         name: paths.cluster().clone(),
-        changed: outcome == Outcome::Changed,
+        changed: context_added || outcome == Outcome::Changed,
     })
 }
 
