@@ -99,7 +99,8 @@ impl From<LabError> for Failure {
             }
             LabError::Access(error) => {
                 let remedy = error.remedy();
-                Self::operation(error).hint(remedy)
+                // The usual hint for a full disk is about regent's own directories.
+                Self::new(super::Kind::Operation, error).hint(remedy)
             }
             LabError::Busy { .. } => Self::operation(error)
                 .hint("wait for that command or stop it; `regent down` then works from any state"),
