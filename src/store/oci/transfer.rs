@@ -98,7 +98,7 @@ impl Client {
         }
     }
 
-    /// Uploads a small blob, unless the repository has it.
+    /// Uploads a blob from memory.
     ///
     /// # Errors
     /// When the registry is unreachable, or refuses it.
@@ -114,7 +114,7 @@ impl Client {
         Ok(blob)
     }
 
-    /// Uploads a file as a blob, unless the repository has it. The registry checks the digest.
+    /// Uploads a file as a blob, unless it is large and the repository has it. The registry checks the digest.
     ///
     /// # Errors
     /// When the registry is unreachable, or refuses it.
@@ -143,7 +143,9 @@ impl Client {
         let (open, meter) = (&open, &Meter::new(progress));
         self.push(to, &name(to, blob), |to| async move {
             let digest = blob.digest.to_string();
-            if !within(STALL, to.library.blob_exists(&to.reference, &digest)).await? {
+            let is_there = to.library.blob_exists(&to.reference, &digest);
+            // A small blob is always sent, so that it also tests the right to push.
+            if blob.size <= PIECE || !within(STALL, is_there).await? {
                 send(&to, blob, open()?, meter).await?;
             }
             meter.reach(blob.size);
