@@ -26,7 +26,7 @@ pub fn first_verdict_from_a_bundle(image: &NodeImage) -> Seen {
     let mut export = store_command(image, online.path(), "export")?;
     export.arg(&bundle);
     says(export)?;
-    let laps = first_verdict(offline.path(), Some(&bundle))?;
+    let laps = first_verdict(offline.path(), "http://127.0.0.1", Some(&bundle))?;
     let size = fs::metadata(bundle)?.len() >> 20;
     Ok(format!("{laps}; the bundle has {size} MiB"))
 }
@@ -45,7 +45,7 @@ pub fn first_verdict_from_a_cache(image: &NodeImage) -> Seen {
     says(store_command(image, developer.path(), "push")?)?;
     let [from, to] = [&developer, &runner].map(|it| it.path().join("regent.lock"));
     fs::copy(from, to)?;
-    first_verdict(runner.path(), None)
+    first_verdict(runner.path(), &registry.url(), None)
 }
 
 fn store(image: &NodeImage) -> Result<&Path> {
@@ -69,11 +69,13 @@ fn store_command(image: &NodeImage, directory: &Path, verb: &str) -> Result<Comm
 }
 
 /// Runs the script, and returns the time at the end of each step.
-fn first_verdict(directory: &Path, bundle: Option<&Path>) -> Seen {
+fn first_verdict(directory: &Path, mirror: &str, bundle: Option<&Path>) -> Seen {
     let mut script = Command::new("unshare");
     script.current_dir(directory).arg("--mount");
     script.args(bundle.map(|_| "--net"));
-    script.args(["sh", "-c", SCRIPT, "sh", REGENT]).args(bundle);
+    script
+        .args(["sh", "-c", SCRIPT, "sh", REGENT, mirror])
+        .args(bundle);
     let said = says(script)?;
     let doctor = fs::read_to_string(directory.join("doctor.json"))?;
     let demands = ["golang", "install mmdebstrap", "a first build"];

@@ -1,17 +1,16 @@
 #!/bin/sh
 # Goes from an empty store to a verdict on a host without Go and mmdebstrap, and prints the seconds that passed.
-#   first_verdict.sh REGENT [BUNDLE]
+#   first_verdict.sh REGENT MIRROR [BUNDLE]
 # Runs in a mount namespace of its own, in a directory with cluster.yaml. With a bundle it also needs a network namespace
 # of its own; without one, the file must name a cache.
 set -eu
-regent=$1 bundle=${2:-}
+regent=$1 mirror=$2 bundle=${3:-}
 export REGENT_STORE="$PWD/store" REGENT_STATE="$PWD/state" REGENT_SOURCE=auto
 [ ! -e "$REGENT_STORE" ]
 
-# Should regent turn to upstream, it must find a closed port.
-closed=http://127.0.0.1:9
-export REGENT_KUBERNETES_MIRROR=$closed REGENT_GITHUB_MIRROR=$closed REGENT_REGISTRY_MIRROR=$closed
-export REGENT_DEBIAN_MIRRORS=$closed GOPROXY=off
+# Should regent try to download something, it must ask a server of the test's own that does not have it.
+export REGENT_KUBERNETES_MIRROR="$mirror" REGENT_GITHUB_MIRROR="$mirror" REGENT_REGISTRY_MIRROR="$mirror"
+export REGENT_DEBIAN_MIRRORS="$mirror" GOPROXY=off
 
 # regent also searches the standard directories, so a shorter PATH would not hide these.
 for program in go mmdebstrap; do
