@@ -77,6 +77,10 @@ porcupine *EVIDENCE:
 bench RUNS="3":
     cargo test --quiet --locked --test vmtests -- --bench {{ RUNS }}
 
+# The time of `up` with the file from `regent init`, as a ratio to a bare file (root)
+bench-init RUNS="3": (build "--test" "vmtests")
+    vmtests/bench-init target/debug/regent {{ RUNS }}
+
 # Build everything in the store again, for containers and machines, and compare the bits (root)
 reproduce:
     cargo run --quiet --locked -- -f examples/machines.yaml store build
