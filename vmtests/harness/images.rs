@@ -11,18 +11,29 @@ use crate::harness::lab::Result;
 use crate::harness::program::Program;
 use crate::scenarios::{expect, patiently};
 
-/// Writes runnable images as `docker save` would. Each runs `/pause VERSION`.
+/// Writes runnable images as `docker save` would. Each runs one static program with the argument `VERSION`.
 pub struct Images {
-    pause: Vec<u8>,
+    /// The program's file name and content.
+    program: (String, Vec<u8>),
     directory: Utf8PathBuf,
 }
 
 impl Images {
+    /// Images of `/pause`.
     pub fn new(node: &NodeImage, directory: &Utf8Path) -> Result<Self> {
         let mut parts = node.parts.iter();
         let pause = parts.find(|(name, _)| name.starts_with("pause-"));
+        Self::of_program(
+            "pause",
+            &pause.ok_or("the node image has no pause")?.1,
+            directory,
+        )
+    }
+
+    /// Images that have `file` as `/NAME`.
+    pub fn of_program(name: &str, file: &Utf8Path, directory: &Utf8Path) -> Result<Self> {
         Ok(Self {
-            pause: std::fs::read(&pause.ok_or("the node image has no pause")?.1)?,
+            program: (name.to_owned(), std::fs::read(file)?),
             directory: directory.to_owned(),
         })
     }
@@ -32,12 +43,13 @@ impl Images {
         let mut padding = vec![0; mebibytes << 20];
         let random = ring::rand::SystemRandom::new();
         ring::rand::SecureRandom::fill(&random, &mut padding).map_err(|_| "no random bytes")?;
-        let base = tar(&[("pause", &self.pause)])?;
+        let (program, content) = &self.program;
+        let base = tar(&[(program, content)])?;
         let own = tar(&[("version", version.as_bytes()), ("padding", &padding)])?;
         let layers = [&base, &own].map(|layer| format!("sha256:{}", Sha256::of(layer)));
         let config = json!({
             "architecture": "amd64", "os": "linux",
-            "config": {"Entrypoint": ["/pause", version]},
+            "config": {"Entrypoint": [format!("/{program}"), version]},
             "rootfs": {"type": "layers", "diff_ids": layers},
         });
         let config = config.to_string();

@@ -22,4 +22,5 @@ pub mod runner_tests;
 pub mod servers;
 pub mod spinners;
 pub mod tally;
+pub mod third_party;
 pub mod verdicts;

@@ -15,10 +15,8 @@ use crate::harness::cluster::Seen;
 use crate::harness::lab::Result;
 use crate::harness::process::{refuses, says};
 use crate::harness::program::{FAILED, Program};
+use crate::harness::third_party::KUBECTL;
 use crate::scenarios::{expect, patiently};
-
-/// A kubectl that regent did not build. `./setup` installs it.
-const KUBECTL: &str = "/var/cache/regent-tests/kubernetes-1.34.3/bin/kubectl";
 
 const NOBODY: u32 = 65534;
 

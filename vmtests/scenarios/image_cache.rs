@@ -92,7 +92,8 @@ impl World {
     }
 }
 
-fn options(outside: &Outside, port: u16) -> Result<Options> {
+/// The options of a plain registry in the outside.
+pub fn options(outside: &Outside, port: u16) -> Result<Options> {
     let pid = std::fs::read_to_string(outside.directory().join("outside.pid"))?;
     Ok(Options {
         namespace: Some(format!("/proc/{}/ns/net", pid.trim()).into()),

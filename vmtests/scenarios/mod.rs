@@ -12,6 +12,7 @@ pub mod etcd_space;
 pub mod external_etcd;
 pub mod failpoints;
 pub mod faults;
+pub mod first_half_hour;
 pub mod first_verdict;
 pub mod image_cache;
 pub mod keys;
@@ -81,6 +82,7 @@ pub const ALL: &[Scenario] = suite![
     Commands(backup::a_backup_recreates_the_cluster),
     Commands(settings::a_changed_flag_recreates_the_control_plane),
     Alone(labs::lab_up_and_down),
+    Parallel(first_half_hour::a_first_half_hour),
     Parallel(on_servers::adopted_cluster_gets_two_more_nodes),
     Parallel(external_etcd::a_load_balancer_and_a_node_of_etcd_are_lost),
     Machines(virtual_machines::a_vm_boots_and_survives_a_power_cut),
