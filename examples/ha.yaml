@@ -1,12 +1,37 @@
 # A highly available Kubernetes cluster with 3 control-plane nodes, stacked etcd, 2 workers and a load balancer.
-# Only apiVersion and name are required. All other values below are the defaults. See docs/cluster-yaml.md.
+# Only apiVersion and name are required. The values below are the defaults, except for the four that are `true`:
+# remove those for a sealed lab without add-ons. `regent schema` and docs/cluster-yaml.md describe every key.
 apiVersion: regent/v1
 
 # The name of the cluster and its lab. libvirt domains are named NAME-NODE, such as demo-m1.
 name: demo
 
-# The Kubernetes version of every node.
+# The Kubernetes version of every node: any patch release of 1.31 to 1.37.
 kubernetes: 1.37.2
+
+# `upstream` downloads the official release, and `build` compiles it. `auto` builds if upstream cannot be reached.
+# source: auto
+
+# `regent up` adds the context regent-NAME to your kubeconfig, and `regent down` removes it.
+kubeconfig:
+  context: true
+  # The API's port on 127.0.0.1. By default regent picks a free one.
+  # port: 16443
+
+# Ports on 127.0.0.1 that lead to Services or node ports.
+# ports: [{hostPort: 8080, service: default/web}, {hostPort: 8081, nodePort: 30080}]
+
+# Directories of the host that the nodes see, for hostPath volumes. Only containers can have them.
+# mounts: [./src:/src]
+
+addons:
+  # The default StorageClass, by local-path-provisioner.
+  storage: true
+  # Addresses for Services of type LoadBalancer, by MetalLB. On servers, also set their range.
+  loadBalancer: true
+  # loadBalancerRange: 198.18.0.200-198.18.0.250
+  # For `kubectl top` and autoscaling.
+  # metricsServer: true
 
 # Upgrades go node by node. `replace` recreates each node, which also updates Debian and containerd.
 # `in-place` runs kubeadm upgrade and keeps the nodes. Use it for a single control-plane node.
@@ -40,6 +65,8 @@ controlPlane:
   # machines: [root@192.0.2.11, root@192.0.2.12, root@192.0.2.13]
   # Existing nodes that regent did not create. `regent adopt` writes this.
   # adopted: {server1: root@192.0.2.11}
+  # Run ordinary pods on these nodes too.
+  # schedulable: true
   # Node labels, and taints in addition to kubeadm's control-plane taint.
   # labels: {disk: ssd}
   # taints: [dedicated=etcd:PreferNoSchedule]
@@ -83,14 +110,18 @@ network:
   serviceSubnet: 10.96.0.0/12
   # The cluster's DNS domain. The default is cluster.local.
   # dnsDomain: k8s.example.com
-  # `bridge` sets up a bridge on every node. With `none`, install a CNI plugin such as Flannel through `manifests`.
+  # `bridge` sets up a bridge on every node, and `flannel` installs Flannel. With `none`, use `manifests` for your own.
   cni: bridge
+  # Nodes and pods reach the outside, and pull images through a cache that all labs share.
+  egress: true
   # Extra host names and IP addresses for the API server certificates.
   # extraSans: [api.example.com, 203.0.113.7]
 
 hypervisor:
   # `lxc` runs system containers, `qemu` virtual machines. `auto` uses qemu if hardware virtualisation works.
   driver: auto
+  # Without hardware virtualisation, slow the clocks of qemu's nodes, so that several control-plane nodes work.
+  # slowdown: 20
   # `private` starts a libvirt daemon for the lab. To use a running daemon, write lxc:///system, qemu:///system
   # or qemu+ssh://root@HOST/system.
   connect: private
@@ -110,6 +141,21 @@ encryption:
 
 # Image archives to load on every node (docker save, or an OCI layout as a tar file), relative to this file.
 # images: [app.tar]
+
+# `auto` pulls images through the cache if `network.egress` is on, or if regent.lock pins images.
+# imageCache: auto
+
+# Mirrors, CAs and logins of image registries.
+# registries: {registry.example.com: {ca: ca.pem, username: ci, passwordEnv: REGISTRY_TOKEN}}
+
+# Registries that hold ready-made node images, filled by `regent store push`.
+# caches: [registry.example.com/regent-cache]
+
+# Mirrors of upstream's download sites, and an extra CA for them.
+downloads:
+  # kubernetes: https://mirror.example.com/dl.k8s.io
+  # github: https://mirror.example.com/github.com
+  # caFile: company-ca.pem
 
 # A directory of manifests, relative to this file. They are applied last, in name order.
 # manifests: manifests

@@ -74,9 +74,14 @@ fn the_examples_are_good() {
 }
 
 #[test]
-fn the_template_has_the_defaults() {
+fn the_template_has_the_defaults_and_opens_the_lab() {
     let loaded = config::load(config::TEMPLATE, "cluster.yaml", &MACHINE).unwrap();
-    assert_eq!(loaded.spec, ClusterSpec::new("demo".parse().unwrap()));
+    let mut expected = ClusterSpec::new("demo".parse().unwrap());
+    expected.kubeconfig.context = true;
+    expected.network.egress = true;
+    expected.addons.storage = true;
+    expected.addons.load_balancer = true;
+    assert_eq!(loaded.spec, expected);
 }
 
 /// The template has exactly the keys of the schema. The reader accepts the template, so it knows the same keys.
