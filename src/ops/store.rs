@@ -1,7 +1,7 @@
 //! `regent store`: builds, lists, verifies and cleans the store.
 
 use super::{CommandError, Session};
-use crate::config::{Driver, Versions};
+use crate::config::Driver;
 use crate::event::{Events, chain};
 use crate::store::image::{self, Lock, NodeImage, PatchImage, Selector};
 use crate::store::image_cache::{CachedImage, ImageCache};
@@ -90,7 +90,7 @@ pub(crate) fn collect_garbage(session: &Session) -> Result<Collected, CommandErr
                 keep.extend(all.iter().map(|derivation| derivation.path().clone()));
             }
             keep.extend(image::pinned_paths(lock)?);
-            for version in Versions::known().built.keys() {
+            for version in &image::build_pins::pinned_releases()? {
                 for driver in [Driver::Lxc, Driver::Qemu] {
                     let all = image::parts(lock, *version, driver)?.closure();
                     keep.extend(all.iter().map(|derivation| derivation.path().clone()));

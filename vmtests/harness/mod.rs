@@ -7,6 +7,7 @@ pub mod images;
 pub mod lab;
 pub mod lanes;
 pub mod long_suite;
+pub mod mirror;
 pub mod other_host;
 pub mod outside;
 pub mod own_cluster;

@@ -80,6 +80,7 @@ pub struct Program {
     state: State,
     /// The user's working directory, which holds `cluster.yaml`.
     directory: tempfile::TempDir,
+    environment: Vec<(&'static str, String)>,
     /// The directory of the [`Outside`] on whose host `regent` runs.
     outside: Option<Utf8PathBuf>,
 }
@@ -95,6 +96,7 @@ impl Program {
         let program = Self {
             state: State::new()?,
             directory: tempfile::tempdir()?,
+            environment: Vec::new(),
             outside: None,
         };
         evidence_stays(program.directory()?)?;
@@ -105,6 +107,12 @@ impl Program {
     /// Makes `regent` run on a simulated host, which reaches nothing but its outside.
     pub fn on(mut self, outside: &Outside) -> Self {
         self.outside = Some(outside.directory().to_owned());
+        self
+    }
+
+    /// Sets these variables for every command.
+    pub fn environment(mut self, variables: Vec<(&'static str, String)>) -> Self {
+        self.environment = variables;
         self
     }
 
@@ -168,6 +176,7 @@ impl Program {
             .args(args)
             .current_dir(self.directory()?)
             .stdin(Stdio::null())
+            .envs(self.environment.iter().cloned())
             .env("REGENT_STATE", self.state.path())
             .env("REGENT_STORE", store);
         Ok(command)

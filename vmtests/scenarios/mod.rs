@@ -2,6 +2,7 @@
 
 pub mod access;
 pub mod addons;
+pub mod any_version;
 pub mod backup;
 pub mod baseline;
 pub mod certificate;

@@ -18,6 +18,7 @@ use crate::harness::runner::{Scenario, suite};
 use crate::harness::spinners::Spinners;
 use crate::scenarios::access;
 use crate::scenarios::addons;
+use crate::scenarios::any_version;
 use crate::scenarios::backup;
 use crate::scenarios::baseline;
 use crate::scenarios::certificate;
@@ -91,6 +92,10 @@ pub const ALL: &[Scenario] = suite![
     Alone(first_verdict::first_verdict_from_a_bundle),
     Alone(first_verdict::first_verdict_from_a_cache),
     Alone(versions::every_version_of_kubernetes),
+    Alone(any_version::mirrored_1_31_survives_a_failover),
+    Alone(any_version::mirrored_1_33_survives_a_failover),
+    Alone(any_version::mirrored_1_34_survives_a_failover),
+    Alone(any_version::mirrored_1_33_upgrades_to_1_34),
     Alone(versions::in_place_upgrade),
     Alone(versions::rolling_debian_renewal),
     Alone(versions::a_version_that_does_not_start),

@@ -17,7 +17,7 @@ use super::node_image::ImageError;
 use super::pins::Pins;
 use super::recipe;
 use super::selection::Selector;
-use crate::config::KubernetesVersion;
+use crate::config::{KubernetesVersion, Versions};
 use crate::event::Events;
 use crate::program;
 use crate::store::{Derivation, Store, at};
@@ -81,6 +81,17 @@ pub(crate) fn is_pinned(version: KubernetesVersion) -> Result<bool, ImageError> 
         }
     }
     Ok(true)
+}
+
+/// Every release that can be built without new pins.
+pub(crate) fn pinned_releases() -> Result<Vec<KubernetesVersion>, ImageError> {
+    let mut releases = Vec::from_iter(Versions::known().built.keys().copied());
+    for version in Pins::current()?.components.into_keys() {
+        if is_pinned(version)? {
+            releases.push(version);
+        }
+    }
+    Ok(releases)
 }
 
 /// Pins what a source build of `version` needs, unless it [is pinned](is_pinned). Writes all pins or none.
@@ -211,7 +222,6 @@ fn without_direct(proxies: &str) -> Option<&str> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::Versions;
 
     #[test]
     fn the_newest_patch_is_a_release_of_the_minor_version() {
