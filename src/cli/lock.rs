@@ -18,7 +18,7 @@ Examples:
   regent lock --update             pin the versions that the mirrors have today
   regent lock --images             pin the container images that the running lab has pulled
   regent lock --update --kubernetes 1.36.1
-                                   add a Kubernetes version, in a checkout of regent")]
+                                   build a Kubernetes release into regent, in a checkout of it")]
 pub struct Lock {
     /// Pin the container images that the running lab has pulled; a sealed lab then gets exactly those
     #[arg(long, conflicts_with = "update")]
@@ -28,7 +28,7 @@ pub struct Lock {
     #[arg(long, requires = "images")]
     prune: bool,
 
-    /// Resolve all packages again and write the file
+    /// Resolve all packages again, pin the newest patch of a minor Kubernetes version, and write the file
     #[arg(long)]
     update: bool,
 
@@ -51,10 +51,7 @@ impl Lock {
         }
         match (self.kubernetes, self.update) {
             (Some(version), _) => add_version(context, version),
-            (None, true) => {
-                let path = lock_file::update(&context.session())?;
-                context.done(&format!("wrote {path}\n"), &json!({ "wrote": path }))
-            }
+            (None, true) => update(context),
             (None, false) => check(context),
         }
     }
@@ -73,6 +70,15 @@ fn pin_images(context: &Context, prune: bool) -> Result<Outcome, Failure> {
         &kept.chain(removed).chain([end]).collect::<String>(),
         &pinned,
     )
+}
+
+fn update(context: &Context) -> Result<Outcome, Failure> {
+    let updated = lock_file::update(&context.session())?;
+    let moved = updated.kubernetes.iter().map(|(minor, release)| {
+        format!("Kubernetes {minor} now means {release}; `regent up` upgrades a cluster with an earlier patch\n")
+    });
+    let wrote = format!("wrote {}\n", updated.wrote);
+    context.done(&moved.chain([wrote]).collect::<String>(), &updated)
 }
 
 fn check(context: &Context) -> Result<Outcome, Failure> {

@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 
 use camino::Utf8PathBuf;
+use serde::Serialize;
 
-use super::{CommandError, NOTHING_CHANGED, Session};
+use super::{CommandError, NOTHING_CHANGED, Session, newest_patch};
 use crate::config::KubernetesVersion;
-use crate::store::image::{self, Problem, Selector};
+use crate::store::image::{self, Pins, Problem, Selector};
 
 /// The result of checking the lock file.
 #[derive(Debug)]
@@ -30,12 +31,25 @@ pub(crate) fn check(session: &Session) -> Result<LockCheck, CommandError> {
     })
 }
 
-/// Resolves every package against the mirrors, writes the lock file and returns its path.
-pub(crate) fn update(session: &Session) -> Result<Utf8PathBuf, CommandError> {
+/// The result of updating the lock file.
+#[derive(Debug, Serialize)]
+pub(crate) struct Updated {
+    pub(crate) wrote: Utf8PathBuf,
+    /// The new patch release of each minor version whose pin has moved.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) kubernetes: BTreeMap<String, KubernetesVersion>,
+}
+
+/// Resolves every package against the mirrors, moves minor versions of Kubernetes to their newest patch release, and
+/// writes the lock file.
+pub(crate) fn update(session: &Session) -> Result<Updated, CommandError> {
     let lock = Selector::new(&session.store).select()?.lock;
-    let events = session.events.clone();
+    let (events, patches) = (session.events.clone(), newest_patch::Update::new(session)?);
     session.blocking("regent.lock was not changed", move || {
-        Ok(image::resolve(&lock, &events)?.save()?)
+        let kubernetes = patches.look_up();
+        let wrote = image::resolve(&lock, &events)?.save()?;
+        Pins::update(|pins| pins.kubernetes.extend(kubernetes.clone()))?;
+        Ok(Updated { wrote, kubernetes })
     })?
 }
 

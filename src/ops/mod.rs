@@ -24,6 +24,7 @@ pub(crate) mod lab_service;
 pub(crate) mod list;
 pub(crate) mod load;
 pub(crate) mod lock_file;
+pub(crate) mod newest_patch;
 pub(crate) mod node;
 mod nodes;
 mod open;

@@ -265,7 +265,9 @@ impl From<ResolveError> for Failure {
 impl From<NewVersionError> for Failure {
     fn from(error: NewVersionError) -> Self {
         match error {
-            NewVersionError::NoCheckout | NewVersionError::Unpublished { .. } => Self::usage(error),
+            NewVersionError::NoCheckout
+            | NewVersionError::Locked { .. }
+            | NewVersionError::Unpublished { .. } => Self::usage(error),
             _ => Self::operation(error),
         }
     }

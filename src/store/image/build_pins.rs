@@ -103,6 +103,9 @@ pub(crate) fn ensure(
     if is_pinned(version)? {
         return Ok(());
     }
+    if Selector::new(store).is_locked() {
+        return Err(Box::new(NewVersionError::Locked { version }).into());
+    }
     // This needs no toolchain, so a mistyped version fails at once.
     check_published(version).map_err(Box::new)?;
     let locked = Selector::new(store).select()?.lock.go;

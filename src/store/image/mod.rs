@@ -63,5 +63,4 @@ pub(crate) use preloaded::realise_preloaded;
 pub use resolve::{ResolveError, resolve};
 pub(crate) use selection::{LOCKED_VARIABLE, Selector, is_on};
 pub(crate) use source::{Request, Resolved, pinned_paths, source_of};
-#[expect(unused_imports, reason = "no command asks for the newest release yet")]
 pub(crate) use {source::chosen_source, upstream::Upstream};

@@ -62,6 +62,14 @@ pub enum NewVersionError {
         /// Its error output, or what its answer lacks.
         said: String,
     },
+    /// A release is not pinned, and `--locked` allows no new pins.
+    #[error(
+        "regent.lock does not pin the Go modules of Kubernetes {version}; run the command once without `--locked`"
+    )]
+    Locked {
+        /// The release.
+        version: KubernetesVersion,
+    },
     /// The Go module proxy does not have the release.
     #[error(
         "the Go module proxy has no Kubernetes {version}{}: {said}",

@@ -114,7 +114,6 @@ impl Upstream {
     }
 
     /// Returns the newest patch release of a minor version, or the newest release of all.
-    #[cfg_attr(not(test), expect(dead_code, reason = "no command asks for it yet"))]
     pub(crate) fn newest(&self, minor: Option<u16>) -> Result<KubernetesVersion, DownloadError> {
         let url = self.url(Site::Kubernetes, &layout::marker(minor));
         let version = KubernetesVersion::any(self.http()?.text(&url)?.trim());
