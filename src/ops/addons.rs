@@ -5,6 +5,7 @@ use std::fs::{self, File};
 use camino::Utf8Path;
 
 use super::{CommandError, Session};
+use crate::event::chain;
 use crate::infra::lab::{LabPaths, Record};
 use crate::infra::provider::Capabilities;
 use crate::plan::Plan;
@@ -30,8 +31,14 @@ pub(crate) fn prepare(
     }
     let is_new = Record::read(paths)?.is_none_or(|record| record.plan.is_none());
     if is_new && !built.is_empty() && Capabilities::of(plan).local_containers {
-        let preloaded = session.preloaded_images(image, built.into_values().collect())?;
-        plan.addons.preloaded = preloaded.map(|path| [image.containerd.clone(), path]);
+        match session.preloaded_images(image, built.into_values().collect()) {
+            Ok(path) => plan.addons.preloaded = path.map(|path| [image.containerd.clone(), path]),
+            Err(error) if error.is_interrupted() => return Err(error),
+            Err(error) => session.events.warn(format!(
+                "each node will import the add-ons' images itself: {}",
+                chain(&error)
+            )),
+        }
     }
     Ok(())
 }
