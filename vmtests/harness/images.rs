@@ -8,8 +8,18 @@ use regent::store::image::NodeImage;
 use serde_json::json;
 
 use crate::harness::lab::Result;
+use crate::harness::process::says;
 use crate::harness::program::Program;
 use crate::scenarios::{expect, patiently};
+
+/// Builds the program of the image cache, which a lab with egress needs. A simulated host cannot download its sources.
+pub fn build_cache_program() -> Result {
+    let file =
+        "apiVersion: regent/v1\nname: cache\nhypervisor: {driver: lxc}\nimageCache: enabled\n";
+    let mut build = Program::with(file)?.command(&["store", "build"])?;
+    build.env("REGENT_KEEP_CACHES", "1");
+    says(build).map(drop)
+}
 
 /// Writes runnable images as `docker save` would. Each runs one static program with the argument `VERSION`.
 pub struct Images {

@@ -54,6 +54,7 @@ pub struct Outside {
 impl Outside {
     /// Creates the namespaces and starts the DNS server.
     pub fn new() -> Result<Self> {
+        crate::harness::images::build_cache_program()?;
         let mut hold = Command::new(SCRIPT);
         hold.arg("hold")
             .stdin(Stdio::piped())
