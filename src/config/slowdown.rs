@@ -4,7 +4,7 @@ use super::diagnostic::{Mark, ValueError};
 use super::reader::Positions;
 use super::{ClusterSpec, Driver, DriverChoice};
 
-/// The largest factor. A join must finish within the 30 real minutes for which its token is valid.
+/// The largest factor. Joins must begin within the two real hours for which kubeadm keeps uploaded certificates.
 pub(super) const MAX: u8 = 30;
 
 /// Whether the value is the default, with which nodes run in real time.

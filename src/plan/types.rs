@@ -164,6 +164,11 @@ impl Plan {
         self.slowdown > 1
     }
 
+    /// The lifetime of a bootstrap token: 30 minutes of the nodes' time. It expires by the date, which is never slowed.
+    pub(crate) fn token_minutes(&self) -> u32 {
+        30 * u32::from(self.slowdown)
+    }
+
     /// Returns the nodes of a role, in order.
     pub fn nodes_with(&self, role: NodeRole) -> impl Iterator<Item = &NodePlan> {
         self.nodes.iter().filter(move |node| node.role == role)

@@ -178,6 +178,10 @@ fn slowed_machines_are_emulated_and_keep_their_date() {
         .map(|(path, text)| format!("=== {path}\n{text}\n"))
         .collect();
     compare("slowed-1+0", &files);
+    assert!(
+        everything(&plan).contains("ttl: 600m0s"),
+        "the token outlasts slow joins"
+    );
 }
 
 #[test]

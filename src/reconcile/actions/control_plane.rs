@@ -256,7 +256,10 @@ pub(in crate::reconcile) async fn create_join_secrets(
 ) -> Result<JoinSecrets, ReconcileError> {
     let member = serving(site).await?;
     let created = session(site, &member)?
-        .script("kubeadm token create --ttl 30m")
+        .script(format!(
+            "kubeadm token create --ttl {}m",
+            site.plan.token_minutes()
+        ))
         .run()
         .await?;
     let token = Token::try_from(created.trim().to_owned()).map_err(|why| {

@@ -61,7 +61,7 @@ fn written(
             meta: Meta::kubeadm("InitConfiguration"),
             bootstrap_tokens: [BootstrapToken {
                 token: secrets.token.as_str(),
-                ttl: "30m0s",
+                ttl: format!("{}m0s", plan.token_minutes()),
             }],
             node_registration: node_registration(plan, node),
             local_api_endpoint: ApiEndpoint {

@@ -57,7 +57,7 @@ pub(super) struct InitConfiguration<'a> {
 #[derive(Serialize)]
 pub(super) struct BootstrapToken<'a> {
     pub(super) token: &'a str,
-    pub(super) ttl: &'static str,
+    pub(super) ttl: String,
 }
 
 #[derive(Serialize)]
