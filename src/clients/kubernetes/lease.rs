@@ -7,13 +7,14 @@ use k8s_openapi::api::coordination::v1 as coordination;
 use kube::api::{Api, Patch, PatchParams};
 
 use super::{Kubernetes, KubernetesError, failed};
+use crate::node_time;
 
 /// A lease that a kubelet renews.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Lease {
     /// The last renewal, by the holder's clock.
     pub renewed: Option<Timestamp>,
-    /// How long a renewal is valid.
+    /// How long a renewal is valid, in real time like `renewed`.
     pub seconds: i32,
 }
 
@@ -26,7 +27,7 @@ impl Kubernetes {
             let spec = lease.spec.unwrap_or_default();
             let lease_of = Lease {
                 renewed: spec.renew_time.map(|time| time.0),
-                seconds: spec.lease_duration_seconds.unwrap_or(40),
+                seconds: real_seconds(spec.lease_duration_seconds.unwrap_or(40)),
             };
             (lease.metadata.name.unwrap_or_default(), lease_of)
         };
@@ -59,5 +60,23 @@ impl Kubernetes {
             }
         }
         Ok(())
+    }
+}
+
+/// Converts a duration of the nodes' time, in which a kubelet renews its lease.
+fn real_seconds(seconds: i32) -> i32 {
+    seconds.saturating_mul(i32::try_from(node_time::slowdown()).unwrap_or(1))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_lease_lasts_longer_in_slowed_time() {
+        node_time::enter(20);
+        let slowed = real_seconds(20);
+        node_time::enter(1);
+        assert_eq!((slowed, real_seconds(20)), (400, 20));
     }
 }

@@ -236,7 +236,7 @@ fn booted(now: Timestamp, uptime: &str, init: &str) -> Option<Timestamp> {
     // Field 2 is a name in parentheses, which may contain spaces.
     let (_, values) = init.rsplit_once(')')?;
     let started: f64 = values.split_whitespace().nth(19)?.parse().ok()?;
-    let age = (uptime - started / 100.0).max(0.0);
+    let age = (uptime - started / 100.0).max(0.0) * f64::from(node_time::slowdown());
     now.checked_sub(jiff::SignedDuration::try_from_secs_f64(age).ok()?)
         .ok()
 }
