@@ -347,7 +347,7 @@ impl<'a> Reconciler<'a> {
             let looked = Instant::now();
             let world = self.look().await?;
             // Leaves the CPUs to the cluster for at least two thirds of the time.
-            let pause = timeouts.settle_interval.max(looked.elapsed() * 2);
+            let pause = timeouts.settle_interval.max(node_time::since(looked) * 2);
             let missing: Vec<String> = world
                 .checks
                 .iter()
