@@ -226,7 +226,7 @@ impl Diagnostics {
     }
 }
 
-/// Masks age private keys without changing any byte offset.
+/// Masks age private keys and the logins in HTTP URLs without changing any byte offset.
 fn without_secrets(text: &str) -> String {
     const MARK: &str = "AGE-SECRET-KEY-";
     let mut parts = text.split(MARK);
@@ -235,6 +235,15 @@ fn without_secrets(text: &str) -> String {
         let end = part.find(|char: char| !char.is_ascii_alphanumeric());
         let (secret, rest) = part.split_at(end.unwrap_or(part.len()));
         shown.extend([MARK, &"*".repeat(secret.len()), rest]);
+    }
+    let lower = text.to_ascii_lowercase();
+    let schemes = lower.match_indices("http://");
+    for (at, scheme) in schemes.chain(lower.match_indices("https://")) {
+        let start = at + scheme.len();
+        let url = text[start..].split(char::is_whitespace).next();
+        if let Some(length) = url.and_then(|url| url.rfind('@')) {
+            shown.replace_range(start..start + length, &"*".repeat(length));
+        }
     }
     shown
 }

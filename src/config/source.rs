@@ -72,7 +72,8 @@ impl FromStr for DownloadMirror {
         }
         let rest = rest.trim_end_matches('/');
         let host = rest.split('/').next().unwrap_or_default();
-        if host.contains('@') {
+        // A password with a slash would otherwise pass for a port and a path.
+        if rest.contains('@') {
             return Err(ValueError::new("a mirror's URL must not contain a login")
                 .hint("put `machine HOST login USER password PASSWORD` in ~/.netrc"));
         }
@@ -122,6 +123,15 @@ mod tests {
     }
 
     #[test]
+    fn the_quoted_line_does_not_show_a_login() {
+        let text = "apiVersion: regent/v1\nname: a\ndownloads:\n  github: https://ada:s\u{e9}cret@m.example\n";
+        let loaded = crate::config::load(text, "cluster.yaml", &Default::default());
+        let shown = loaded.unwrap_err().to_string();
+        assert!(shown.contains("https://***********@m.example"), "{shown}");
+        assert!(!shown.contains("cret"), "{shown}");
+    }
+
+    #[test]
     fn invalid_mirrors_are_refused_with_the_cause() {
         for (text, cause) in [
             ("", "must begin with"),
@@ -132,6 +142,7 @@ mod tests {
             ("https://m.example/a b", "invalid host"),
             ("https://m.example/?token=secret", "query"),
             ("https://ada:secret@m.example", "login"),
+            ("https://ada:1/secret@m.example", "login"),
         ] {
             let error = text.parse::<DownloadMirror>().unwrap_err().to_string();
             assert!(error.contains(cause), "{text}: {error}");

@@ -91,7 +91,9 @@ fn upstream_reply(path: &str, content: &dyn Fn(&str) -> Vec<u8>) -> Reply {
 /// A mirror of upstream, except for the paths that `other` answers.
 fn mirror(other: impl Fn(&str) -> Option<Reply> + Send + 'static) -> Server {
     Server::answering(move |request| {
-        other(&request.path).unwrap_or_else(|| upstream_reply(&request.path, &released))
+        // A registry mirror is told the image's own registry in the query.
+        let path = request.path.split('?').next().unwrap();
+        other(path).unwrap_or_else(|| upstream_reply(path, &released))
     })
 }
 
