@@ -96,7 +96,7 @@ async fn attempt<T, F: Future<Output = Result<T, String>>>(
     loop {
         match ask().await {
             Err(_) if Instant::now() + node_time::on_host(PAUSE) < end => {
-                node_time::sleep(PAUSE).await
+                node_time::sleep(PAUSE).await;
             }
             done => return done,
         }
