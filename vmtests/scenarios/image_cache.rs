@@ -66,8 +66,8 @@ impl World {
     }
 
     /// Prepares a lab with one control-plane node and a password file. Starts nothing.
-    fn lab(&self) -> Result<Program> {
-        let program = Program::with("")?.on(&self.outside);
+    fn lab(&self, name: &str) -> Result<Program> {
+        let program = Program::with(&file(name, 0, ""))?.on(&self.outside);
         std::fs::write(program.directory()?.join("password"), PASSWORD)?;
         Ok(program)
     }
@@ -118,7 +118,7 @@ fn up(program: &Program, cluster: &str) -> Result<String> {
 /// Two labs share the cache. The second gets an image while its registry is off, and sealed exactly the pinned ones.
 pub fn images_are_pulled_once_and_pinned(node: &NodeImage) -> Seen {
     let mut world = World::new(node)?;
-    let (first, second) = (world.lab()?, world.lab()?);
+    let (first, second) = (world.lab("pulls-a")?, world.lab("pulls-b")?);
     let seen = share_and_pin(&mut world, &first, &second);
     first.down_after(second.down_after(seen))
 }
@@ -171,7 +171,7 @@ fn share_and_pin(world: &mut World, first: &Program, second: &Program) -> Seen {
 /// Each failure explains itself in the pod's events, a mirror works through a slow proxy, and `up` switches the cache.
 pub fn image_cache_failures_and_switching(node: &NodeImage) -> Seen {
     let world = World::new(node)?;
-    let program = world.lab()?;
+    let program = world.lab("pulls-c")?;
     let seen = failures(&world, &program)
         .and_then(|()| slow_mirror(&world, &program))
         .and_then(|()| switching(&program));
