@@ -450,3 +450,23 @@ const PROXY: KubeProxyConfiguration = KubeProxyConfiguration {
         min: 0,
     },
 };
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::plan::derive::tests::planned;
+
+    /// The kubelet of 1.31 exits on the feature gate, and its kubeadm refuses to skip the phase.
+    #[test]
+    fn settings_from_1_32_are_left_out_before() {
+        for (version, expected) in [("1.31.4", false), ("1.32.0", true)] {
+            let plan = planned(|spec| spec.kubernetes = version.parse().unwrap());
+            let kubelet = yaml::to_string(&kubelet(&plan)).unwrap();
+            for setting in ["KubeletCrashLoopBackOffMax", "crashLoopBackOff"] {
+                assert_eq!(kubelet.contains(setting), expected, "{kubelet}");
+            }
+            let arguments = upgrade_arguments(&plan, &plan.nodes[0]);
+            assert_eq!(arguments.contains(",addon"), expected, "{arguments}");
+        }
+    }
+}
