@@ -23,7 +23,7 @@ use super::{Sha256, StorePath};
 /// The first bytes of a bundle. A change of the format changes the number.
 const MAGIC: &[u8; 16] = b"regent-bundle/1\n";
 
-/// The size limit of the catalogue. That of a node image has 5 MB.
+/// The size limit of the catalogue. That of a node image has 2.4 MB.
 const MAX_CATALOGUE: u64 = 64 << 20;
 
 /// The limit of the bytes in a bundle's files, holes and copies included. A node image with a VM disk has 8 GiB.
