@@ -12,13 +12,14 @@ use crate::harness::process::{finish, said, says};
 use crate::harness::program::{PODS, Program};
 use crate::scenarios::{expect, patiently};
 
-/// One schedulable control-plane node, and no worker.
+/// One schedulable control-plane node, and no worker. The simulated host could not build the image cache's program.
 const CLUSTER: &str = "\
 apiVersion: regent/v1
 name: egress
 hypervisor: {driver: lxc}
 controlPlane: {count: 1, endpoint: none, schedulable: true}
 workers: {count: 0}
+imageCache: disabled
 ";
 
 /// A pod with its node's programs. `VOLUME` is a further directory of the node, at `/data`.
