@@ -16,7 +16,8 @@ use crate::scenarios::{expect, patiently};
 pub fn build_cache_program() -> Result {
     let file =
         "apiVersion: regent/v1\nname: cache\nhypervisor: {driver: lxc}\nimageCache: enabled\n";
-    let mut build = Program::with(file)?.command(&["store", "build"])?;
+    let program = Program::with(file)?;
+    let mut build = program.command(&["store", "build"])?;
     build.env("REGENT_KEEP_CACHES", "1");
     says(build).map(drop)
 }
