@@ -97,7 +97,7 @@ fn switch(program: &Program, outside: &Outside) -> Seen {
     program.is_as_planned()?;
     program.says(&["snapshot", "save", "open"])?;
     let restored = program.says(&["snapshot", "restore", "open"]);
-    program.says(&["snapshot", "remove", "open"])?;
+    program.says(&["snapshot", "rm", "open"])?;
     restored?;
     patiently(|| fetches(program, &IN_POD, &[SITE], "outside"))?;
 

@@ -77,7 +77,7 @@ fn life(program: &Program, data: &Utf8Path) -> Seen {
     find.args(["-name", PRECIOUS, "-ignore_readdir_race"]);
     let copies = says(find);
     let restored = program.says(&["snapshot", "restore", "mounted"]);
-    program.says(&["snapshot", "remove", "mounted"])?;
+    program.says(&["snapshot", "rm", "mounted"])?;
     restored?;
     let copies = copies?;
     expect(copies.is_empty(), format!("no copies, not {copies}"))?;
