@@ -204,12 +204,15 @@ impl Reader {
                 format!(" in `{name}`")
             };
             let mut error = ValueError::new(format!("unknown key `{text}`{place}"));
-            let meant = closest(text, known.iter().copied());
+            // A valid key of another section is more likely misplaced than misspelt by several letters.
+            let elsewhere = belongs_elsewhere(text);
+            let meant = closest(text, known.iter().copied())
+                .filter(|meant| elsewhere.is_none() || strsim::levenshtein(text, meant) <= 1);
             if text.contains('\u{a0}') {
                 error = error.hint(RETYPE_SPACE);
             } else if let Some(meant) = meant {
                 error = error.hint(format!("did you mean `{meant}`?"));
-            } else if let Some(place) = belongs_elsewhere(text) {
+            } else if let Some(place) = elsewhere {
                 error = error.hint(place);
             } else if !listed {
                 // List the keys only once.
