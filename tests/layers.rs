@@ -74,7 +74,10 @@ fn imports_point_down() {
             .take_while(|line| !line.ends_with("mod tests {"));
         for line in code.filter(|line| !line.trim_start().starts_with("//")) {
             for rest in line.split("crate::").skip(1) {
-                let used = rest.split(|c: char| !c.is_alphanumeric()).next().unwrap();
+                let used = rest
+                    .split(|c: char| !c.is_alphanumeric() && c != '_')
+                    .next()
+                    .unwrap();
                 checked += 1;
                 if !below.contains(&used) && !LEAVES.contains(&used) {
                     upward.push(format!("src/{name}: {}", line.trim()));

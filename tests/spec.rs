@@ -173,6 +173,11 @@ fn every_key_sets_only_its_own_value() {
             document["hypervisor"]["driver"] = json!("qemu");
             by_default.insert("hypervisor.driver".to_owned(), json!("qemu"));
         }
+        // A port without the context is refused.
+        if path == "kubeconfig.port" {
+            document["kubeconfig"]["context"] = json!(true);
+            by_default.insert("kubeconfig.context".to_owned(), json!(true));
+        }
         // A schedule without a recipient is refused.
         if path.starts_with("backup.") {
             let recipient = &others["backup.recipient"];

@@ -241,7 +241,17 @@ impl Spelling for KubernetesVersion {
     fn schema() -> Value {
         let default = Self::default();
         // YAML reads an unquoted `1.35` as a number.
+        let built_in = Versions::known().built.keys().flat_map(|version| {
+            let minor = version.minor_version();
+            [
+                json!(version.to_string()),
+                json!(minor.parse::<f64>().ok()),
+                json!(minor),
+            ]
+        });
         json!({
+            // Editors offer the first list for completion.
+            "anyOf": [{"enum": Vec::from_iter(built_in)}, {}],
             "type": ["string", "number"],
             "pattern": "^v?1\\.(3[1-9]|[4-9][0-9])(\\.(0|[1-9][0-9]*))?$",
             "minimum": 1.31,
