@@ -18,10 +18,6 @@ mod record;
 mod remote;
 pub mod residue;
 mod secrets;
-#[allow(
-    dead_code,
-    reason = "no key of cluster.yaml starts a third-party service yet"
-)]
 pub(crate) mod services;
 mod snapshot;
 

@@ -66,8 +66,6 @@ pub(crate) enum Program {
 pub(crate) enum Ready {
     /// Its output contains this text.
     Logs(String),
-    /// This function returns true. It runs on the thread that calls [`Services::ensure`].
-    Probe(Box<dyn Fn() -> bool + Send + Sync>),
 }
 
 impl Ready {
@@ -210,10 +208,8 @@ impl Services {
             // A complete PID file shows that the process has started.
             let identity = fs::read_to_string(self.file(name, "pid"));
             if identity.is_ok_and(|line| line.ends_with('\n')) {
-                let is_ready = match &service.ready {
-                    Ready::Logs(text) => self.output(name).contains(text),
-                    Ready::Probe(probe) => probe(),
-                };
+                let Ready::Logs(text) = &service.ready;
+                let is_ready = self.output(name).contains(text);
                 if !self.is_running(name) {
                     return Err(self.failure(name, "it exited"));
                 }

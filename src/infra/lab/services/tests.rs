@@ -107,8 +107,7 @@ fn a_service_has_the_host_network_and_ends_with_the_holder() {
 #[test]
 fn a_failed_start_quotes_the_log() {
     let Some(bench) = Bench::start() else { return };
-    let mut service = shell("echo no such device >&2; exit 1");
-    service.ready = Ready::Probe(Box::new(|| false));
+    let service = shell("echo no such device >&2; exit 1");
     let error = bench.services.ensure(&service).unwrap_err().to_string();
     assert!(error.contains("it exited: no such device"), "{error}");
 }
