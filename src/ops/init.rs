@@ -6,8 +6,8 @@ use std::net::Ipv4Addr;
 
 use camino::Utf8PathBuf;
 
-use super::{CommandError, Session, servers};
-use crate::config::{self, Destination, Diagnostics, Machine, TEMPLATE};
+use super::{CommandError, Session, newest_patch, servers};
+use crate::config::{self, Destination, Diagnostics, KubernetesVersion, Machine, TEMPLATE};
 use crate::infra::server_checks;
 
 pub(crate) const NOTHING_WRITTEN: &str = "no file was written";
@@ -42,9 +42,9 @@ pub(crate) fn run(
     let path = &session.file;
     let exists = || InitError::Exists(path.clone()).into();
     let text = match servers {
-        Some(_) if !force && path.exists() => return Err(exists()),
+        _ if !force && path.exists() => return Err(exists()),
         Some(servers) => describe(session, servers)?,
-        None => TEMPLATE.to_owned(),
+        None => template(newest_patch::for_init()),
     };
     let mut options = OpenOptions::new();
     options.write(true);
@@ -60,6 +60,12 @@ pub(crate) fn run(
         ErrorKind::AlreadyExists => exists(),
         _ => CommandError::cannot_write(path)(error),
     })
+}
+
+/// Returns the commented template, with `version` in place of the default one.
+fn template(version: KubernetesVersion) -> String {
+    let line = |version| format!("\nkubernetes: {version}\n");
+    TEMPLATE.replace(&line(KubernetesVersion::default()), &line(version))
 }
 
 /// Inspects the servers, and returns a valid file for them.

@@ -19,7 +19,6 @@ const PROXY_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Returns upstream's newest patch release of the default minor version, or the built-in default if upstream does not
 /// name one within a few seconds. Sends no request if `REGENT_SOURCE` is `build`.
-#[expect(dead_code, reason = "`regent init` does not call it yet")]
 pub(crate) fn for_init() -> KubernetesVersion {
     let (default, settings) = (KubernetesVersion::default(), SourceSettings::default());
     if !matches!(
