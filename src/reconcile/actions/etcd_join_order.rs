@@ -25,10 +25,10 @@ use crate::reconcile::actions::kubeadm::CONFIG;
 const EARLIER_PHASES: &str = "preflight,control-plane-prepare,check-etcd,kubelet-start";
 const LATER_PHASES: &str = "kubelet-wait-bootstrap,control-plane-join,wait-control-plane";
 
-/// Whether kubeadm runs the phase `etcd-join`: its feature gate `ControlPlaneKubeletLocalMode` is on from 1.33. An older
-/// kubeadm adds the learner itself, and retries for two minutes while another node's learner exists.
+/// Whether regent orders the joins. The script needs the phase `etcd-join`, which kubeadm runs from 1.33, and is tuned to
+/// etcd 3.6, which comes with 1.34. Plain `kubeadm join` retries for two minutes while another node's learner exists.
 pub(in crate::reconcile) fn is_possible(version: KubernetesVersion) -> bool {
-    version.minor >= 33
+    version.minor >= 34
 }
 
 /// kubeadm's arguments for the phases before `etcd-join`.
