@@ -19,10 +19,11 @@ use serde::de::DeserializeOwned;
 use super::holder::{LEAVE_SESSION, PATH, missing};
 use super::instance::private_directory;
 use super::{Lab, LabError};
+use crate::file;
 use crate::infra::host::network;
 use crate::infra::host::process::{self, ProcessId};
+use crate::program;
 use crate::sha256::Sha256;
-use crate::{file, program};
 
 /// The hidden subcommand that runs one of regent's own services: `regent lab-service KIND CONFIG`.
 pub(crate) const SUBCOMMAND: &str = "lab-service";
