@@ -33,7 +33,9 @@ pub(in crate::reconcile) async fn ensure(
 ) -> Result<(), KubernetesError> {
     let nodes = kubernetes.nodes().await?;
     let closed = closed(plan, &nodes).count();
-    match kubernetes.dns().await? {
+    let dns = kubernetes.dns().await?;
+    let is_on_every_node = closed == 0 && !dns.is_some_and(|dns| dns.pinned);
+    match dns {
         // The owner has pinned CoreDNS to some nodes, so one replica per node could not be scheduled.
         Some(dns) if dns.pinned => {}
         Some(dns) if plan.may_be_somebodys() && kubernetes.is_autoscaled(COREDNS).await? => {
@@ -49,18 +51,19 @@ pub(in crate::reconcile) async fn ensure(
             kubernetes.patch_deployment(COREDNS, patch).await?;
         }
     }
-    prefer_own_node(plan, kubernetes, &nodes).await?;
+    prefer_own_node(plan, kubernetes, &nodes, is_on_every_node).await?;
     if !Capabilities::of(plan).outside_network && !plan.network.egress {
         patch_corefile(plan, kubernetes).await?;
     }
     assign_pod_cidrs(plan, kubernetes, &nodes).await
 }
 
-/// Sets [`TRAFFIC_DISTRIBUTION`] on the DNS Service, once every API server accepts it.
+/// Makes the DNS Service use the CoreDNS of a pod's own node, as far as the oldest API server allows.
 async fn prefer_own_node(
     plan: &Plan,
     kubernetes: &Kubernetes,
     nodes: &[NodeStatus],
+    is_on_every_node: bool,
 ) -> Result<(), KubernetesError> {
     let serves_api =
         |node: &&NodeStatus| plan.control_plane().any(|it| it.name.as_str() == node.name);
@@ -68,15 +71,32 @@ async fn prefer_own_node(
         .iter()
         .filter(serves_api)
         .filter_map(|node| KubernetesVersion::any(&node.kubelet));
-    if running
-        .chain([plan.kubernetes])
-        .any(|version| version.minor < 34)
-    {
-        return Ok(());
+    let oldest = running.fold(plan.kubernetes, Ord::min);
+    let is_own_lab = !Capabilities::of(plan).existing_servers && !plan.network.stands_in;
+    let spec = routing(oldest, is_own_lab.then_some(is_on_every_node));
+    if !spec.is_empty() {
+        kubernetes
+            .patch_service(SERVICE, json!({ "spec": spec }))
+            .await?;
     }
-    let nearest = json!({ "spec": { "trafficDistribution": TRAFFIC_DISTRIBUTION } });
-    kubernetes.patch_service(SERVICE, nearest).await?;
     Ok(())
+}
+
+/// Returns the routing fields of the DNS Service. `is_on_every_node` is `None` outside a lab.
+///
+/// Before 1.34 only `internalTrafficPolicy: Local` keeps queries away from a dead node. It has no fallback when the
+/// node's own CoreDNS is down, so real clusters do not get it.
+fn routing(
+    oldest: KubernetesVersion,
+    is_on_every_node: Option<bool>,
+) -> BTreeMap<&'static str, &'static str> {
+    let can_prefer = oldest.minor >= 34;
+    let policy = is_on_every_node.map(|everywhere| match everywhere && !can_prefer {
+        true => ("internalTrafficPolicy", "Local"),
+        false => ("internalTrafficPolicy", "Cluster"),
+    });
+    let preference = can_prefer.then_some(("trafficDistribution", TRAFFIC_DISTRIBUTION));
+    policy.into_iter().chain(preference).collect()
 }
 
 /// Makes a lab's CoreDNS forward outside names exactly if the lab has egress. Returns whether that changed the Corefile.

@@ -172,3 +172,16 @@ fn case_e2e() {
     let expected = expected.map(|(node, range)| (node.to_owned(), range.to_owned()));
     assert_eq!(without_range(&plan, &nodes), expected);
 }
+
+#[test]
+fn only_an_old_lab_with_coredns_everywhere_keeps_queries_local() {
+    let fields = |version: &str, is_on_every_node| {
+        let spec = routing(version.parse().unwrap(), is_on_every_node);
+        Vec::from_iter(spec.into_values()).join(" ")
+    };
+    assert_eq!(fields("1.33.4", Some(true)), "Local");
+    assert_eq!(fields("1.33.4", Some(false)), "Cluster");
+    assert_eq!(fields("1.33.4", None), "");
+    assert_eq!(fields("1.34.3", Some(true)), "Cluster PreferSameNode");
+    assert_eq!(fields("1.34.3", None), "PreferSameNode");
+}
