@@ -205,7 +205,7 @@ pub(in crate::reconcile) async fn upgrade(
         // The cluster may come from a version without this setting.
         let nodes = patiently(API_RETRY_TIMEOUT, || kubernetes.nodes()).await?;
         patiently(API_RETRY_TIMEOUT, || {
-            prefer_own_node(plan, kubernetes, &nodes)
+            prefer_own_node(plan, kubernetes, &nodes, false)
         })
         .await?;
     }
