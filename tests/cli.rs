@@ -49,7 +49,13 @@ fn init_then_plan() {
     assert_eq!(code(&init), 0, "{}", stderr(&init));
     let plan = regent(scratch.path(), &["plan"]);
     assert_eq!(code(&plan), 0, "{}", stderr(&plan));
-    assert!(stdout(&plan).contains("kubeadm init"));
+    for row in [
+        "kubeadm init",
+        "context       regent-demo",
+        "default StorageClass",
+    ] {
+        assert!(stdout(&plan).contains(row), "{}", stdout(&plan));
+    }
     assert_eq!(stderr(&plan), "");
 }
 

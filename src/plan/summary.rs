@@ -1,10 +1,11 @@
 //! The output of `regent plan`.
 
+use std::collections::BTreeSet;
 use std::fmt::Write;
 
 use super::difference::etcd_topology;
 use super::{NodeRole, Plan};
-use crate::config::{CertificateMode, Connect, Driver, Endpoint, Tuning};
+use crate::config::{CertificateMode, Connect, Driver, Endpoint, PodNetwork, Source, Tuning};
 
 /// Formats the plan's settings, its nodes and the expected steps.
 pub fn summary(plan: &Plan, steps: &[String]) -> String {
@@ -74,6 +75,9 @@ fn write(plan: &Plan, foreseen: &[String], text: &mut String) -> std::fmt::Resul
     ] {
         writeln!(text, "{what:<13} {is}")?;
     }
+    for (what, is) in options(plan) {
+        writeln!(text, "{what:<13} {is}")?;
+    }
     if let Some(warning) = plan.warning() {
         writeln!(text, "{:<13} {warning}", "note")?;
     }
@@ -120,6 +124,43 @@ fn write(plan: &Plan, foreseen: &[String], text: &mut String) -> std::fmt::Resul
         }
     }
     Ok(())
+}
+
+/// Returns a row for each optional feature that the plan has.
+fn options(plan: &Plan) -> Vec<(&'static str, String)> {
+    let (addons, source) = (&plan.addons, plan.sources.source);
+    let row = |is_on: bool, what, is: &str| is_on.then(|| (what, is.to_owned()));
+    let pool = addons.load_balancer.as_ref();
+    let schedulable = plan.control_plane().any(|node| node.schedulable);
+    let switches = [
+        row(source != Source::Auto, "source", &source.to_string()),
+        row(plan.network.cni == PodNetwork::Flannel, "cni", "Flannel"),
+        row(schedulable, "scheduling", "control-plane nodes run pods"),
+        row(
+            plan.network.egress,
+            "egress",
+            "nodes and pods reach the outside",
+        ),
+        row(plan.image_cache.is_some(), "image cache", "on"),
+        row(addons.storage, "add-on", "default StorageClass"),
+        pool.map(|pool| ("add-on", format!("LoadBalancer addresses {pool}"))),
+        row(addons.metrics_server, "add-on", "metrics-server"),
+        row(
+            plan.access.kubeconfig.context,
+            "context",
+            &format!("regent-{}", plan.cluster),
+        ),
+    ];
+    let ports = plan.access.ports.iter();
+    let ports = ports.map(|port| ("port", format!("{} to {}", port.listen(), port.target)));
+    let mounts = plan.nodes.iter().flat_map(|node| &node.mounts);
+    let mounts: BTreeSet<_> = mounts.map(|mount| ("mount", mount.to_string())).collect();
+    switches
+        .into_iter()
+        .flatten()
+        .chain(ports)
+        .chain(mounts)
+        .collect()
 }
 
 /// Writes the steps, numbered.
