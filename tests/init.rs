@@ -1,4 +1,4 @@
-//! `regent init` asks upstream for the newest patch release.
+//! The first commands of a new user: `regent init` and `regent plan`.
 
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::TcpListener;
@@ -36,4 +36,17 @@ fn init_writes_the_newest_patch_or_else_the_built_in_one() {
 
     // Nothing listens there now.
     assert_eq!(version_line(&base).unwrap(), "kubernetes: 1.37.2");
+}
+
+#[test]
+fn plan_names_a_missing_ca_file() {
+    let scratch = tempfile::tempdir().unwrap();
+    let file = "apiVersion: regent/v1\nname: a\nregistries: {r.example: {ca: nosuch.pem}}\n";
+    std::fs::write(scratch.path().join("cluster.yaml"), file).unwrap();
+    let mut plan = Command::cargo_bin("regent").unwrap();
+    plan.env_clear()
+        .env("REGENT_STATE", scratch.path().join("state"));
+    let refused = plan.current_dir(&scratch).arg("plan").assert().code(2);
+    let said = String::from_utf8_lossy(&refused.get_output().stderr);
+    assert!(said.contains("cannot read nosuch.pem"), "{said}");
 }

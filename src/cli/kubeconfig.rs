@@ -12,8 +12,8 @@ use crate::reconcile::ADMINISTRATORS;
 
 /// Print the admin kubeconfig, or issue an expiring one for a user
 ///
-/// The kubeconfig points at the control plane endpoint. A lab's endpoint is reachable only from the lab's network: see
-/// `regent exec`.
+/// The kubeconfig points at the control plane endpoint. For a lab, it works only inside `regent exec`. For the
+/// host's kubectl, set `kubeconfig: {context: true}` in cluster.yaml.
 ///
 /// The admin kubeconfig is valid for a year. With `--user`, regent signs a certificate for a new key, which it does not
 /// store. Kubernetes cannot revoke a certificate: until it expires, you can only remove its permissions.

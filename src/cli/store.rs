@@ -30,7 +30,7 @@ pub struct Store {
 
 #[derive(Debug, Subcommand)]
 enum Verb {
-    /// Build the cluster's node image
+    /// Download or build the cluster's node image
     #[command(after_help = "\
 Examples:
   regent store build

@@ -15,8 +15,8 @@ use crate::ops::up;
 
 /// Create the cluster, or change and repair it to match cluster.yaml
 ///
-/// Builds the node image if the store lacks it, starts the nodes, and waits until all are Ready. Changes nothing on a
-/// healthy cluster that matches the file. After an interruption, run it again to resume.
+/// Downloads or builds the node image if the store lacks it, starts the nodes, and waits until all are Ready. Changes
+/// nothing on a healthy cluster that matches the file. After an interruption, run it again to resume.
 ///
 /// Never removes an etcd member that the quorum needs, so an unreachable member can block adding and removing others.
 /// Name it with `--accept-data-loss`: regent then waits for it, powers its node off, keeps its disk, and creates a

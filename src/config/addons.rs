@@ -168,7 +168,7 @@ fn addresses(spec: &ClusterSpec, at: &Positions) -> Option<Mark> {
     let (problem, hint) = if range.first <= cidr.network() || range.last >= cidr.broadcast() {
         let hint = "nodes announce these addresses by ARP, so they must be in the nodes' network; omit its first and last address";
         (
-            format!("is not within network.cidr {cidr}"),
+            format!("is not within the host addresses of network.cidr {cidr}"),
             hint.to_owned(),
         )
     } else if spec.on_machines() {

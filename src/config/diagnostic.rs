@@ -226,7 +226,7 @@ impl Diagnostics {
     }
 }
 
-/// Masks age private keys and the logins in HTTP URLs without changing any byte offset.
+/// Masks age private keys, the logins in HTTP URLs and the values of `password` keys, without changing any byte offset.
 fn without_secrets(text: &str) -> String {
     const MARK: &str = "AGE-SECRET-KEY-";
     let mut parts = text.split(MARK);
@@ -244,6 +244,13 @@ fn without_secrets(text: &str) -> String {
         if let Some(length) = url.and_then(|url| url.rfind('@')) {
             shown.replace_range(start..start + length, &"*".repeat(length));
         }
+    }
+    for (at, key) in lower.match_indices("password: ") {
+        let start = at + key.len();
+        let length = text[start..]
+            .find(['\r', '\n'])
+            .unwrap_or(text.len() - start);
+        shown.replace_range(start..start + length, &"*".repeat(length));
     }
     shown
 }

@@ -7,7 +7,7 @@ use std::ops::Range;
 use super::diagnostic::{Mark, ValueError};
 use super::rule::{Read, Reading, Rule};
 use super::section::{Key, Section};
-use super::suggest::{closest, list};
+use super::suggest::{closest, is_near, list};
 use super::types::{ROOT, sections};
 use crate::config::yaml::{Node, RETYPE_SPACE, Value};
 
@@ -207,7 +207,7 @@ impl Reader {
             // A valid key of another section is more likely misplaced than misspelt by several letters.
             let elsewhere = belongs_elsewhere(text);
             let meant = closest(text, known.iter().copied())
-                .filter(|meant| elsewhere.is_none() || strsim::levenshtein(text, meant) <= 1);
+                .filter(|meant| elsewhere.is_none() || is_near(text, meant));
             if text.contains('\u{a0}') {
                 error = error.hint(RETYPE_SPACE);
             } else if let Some(meant) = meant {

@@ -101,7 +101,7 @@ impl fmt::Display for DownloadMirror {
 serde_as_text!(DownloadMirror, "a mirror's URL");
 
 fn mirror() -> Rule<Option<DownloadMirror>> {
-    let schema: Value = json!({"type": "string", "pattern": "^https?://[^\\s?#]+$"});
+    let schema: Value = json!({"type": "string", "pattern": "^https?://[^\\s?#]+$", "examples": ["https://mirror.example.com/upstream"]});
     Rule::scalar(schema, |scalar| scalar.text.parse().map(Some))
 }
 
@@ -129,6 +129,17 @@ mod tests {
         let shown = loaded.unwrap_err().to_string();
         assert!(shown.contains("https://***********@m.example"), "{shown}");
         assert!(!shown.contains("cret"), "{shown}");
+    }
+
+    #[test]
+    fn the_quoted_line_does_not_show_a_password() {
+        let text = "apiVersion: regent/v1\nname: a\nregistries:\n  r.example:\n    password: h\u{e9}rring\n";
+        let loaded = crate::config::load(text, "cluster.yaml", &Default::default());
+        let shown = loaded.unwrap_err().to_string();
+        assert!(
+            shown.contains("password: ********") && !shown.contains("rring"),
+            "{shown}"
+        );
     }
 
     #[test]

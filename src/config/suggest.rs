@@ -27,6 +27,11 @@ const SYNONYMS: &[(&str, &str)] = &[
     ("containerpath", "nodePath"),
     ("mountpath", "nodePath"),
     ("extramounts", "mounts"),
+    ("cafile", "ca"),
+    ("ca", "caFile"),
+    ("insecure", "tls"),
+    ("password", "passwordFile"),
+    ("metallb", "loadBalancer"),
     ("certs", "certificates"),
 ];
 
@@ -35,6 +40,12 @@ const MAX_DISTANCE: usize = 2;
 
 /// The shortest prefix that matches a candidate.
 const MIN_PREFIX: usize = 3;
+
+/// Whether `word` is a synonym of `candidate`, or differs from it by at most one edit.
+pub(super) fn is_near(word: &str, candidate: &str) -> bool {
+    SYNONYMS.contains(&(&word.to_lowercase(), candidate))
+        || strsim::levenshtein(word, candidate) <= 1
+}
 
 /// Returns the candidate that `word` probably means. It may differ in case, `-` and `_`, be a synonym, start with
 /// `word`, or differ by up to two edits that affect less than half of its letters.

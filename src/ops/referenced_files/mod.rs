@@ -93,6 +93,7 @@ pub fn read(spec: &ClusterSpec, path: &Utf8Path) -> Result<ReferencedFiles, Refe
         Some(directory) => patches::read(&path.with_file_name(directory), spec.kubernetes)?,
         None => Vec::new(),
     };
+    check_cas(spec, &path.with_file_name(""))?;
     let images = images::read(&path.with_file_name(""), &spec.images)?;
     let etcd_client = etcd::read(&path.with_file_name(""), &spec.etcd.external)?;
     Ok(ReferencedFiles {
@@ -102,6 +103,19 @@ pub fn read(spec: &ClusterSpec, path: &Utf8Path) -> Result<ReferencedFiles, Refe
         image_pins: Default::default(),
         etcd_client,
     })
+}
+
+/// Checks that the CA files of registries and download mirrors exist. They are read only when a request needs them.
+fn check_cas(spec: &ClusterSpec, directory: &Utf8Path) -> Result<(), ReferencedFileError> {
+    let registries = spec.registries.values();
+    let files = registries.map(|registry| ("registries", &registry.ca));
+    for (key, file) in files.chain([("downloads.caFile", &spec.downloads.ca_file)]) {
+        if let Some(path) = file.as_ref().filter(|file| !file.as_str().starts_with('~')) {
+            let path = directory.join(path);
+            std::fs::metadata(&path).map_err(unreadable(key, &path))?;
+        }
+    }
+    Ok(())
 }
 
 /// Returns a mapper from an I/O error to the error for this key and path.

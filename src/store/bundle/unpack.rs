@@ -51,6 +51,9 @@ impl Bundle {
     /// Reads and checks the catalogue. `origin` names the bundle in errors.
     pub(crate) fn open(file: &Utf8Path, origin: &str) -> Result<Self, StoreError> {
         let invalid = |reason: String| BundleError::invalid(origin, reason);
+        if file.is_dir() {
+            return Err(invalid("is a directory, not a regent bundle".to_owned()).into());
+        }
         let mut stream = Zstd::decompress(File::open(file).map_err(at(file))?)?;
         let (mut magic, mut length) = ([0; MAGIC.len()], [0; 8]);
         let foreign = match stream.read_exact(&mut magic) {
