@@ -17,7 +17,13 @@ use crate::reconcile::preflight::{self, Operation};
 use crate::reconcile::{Action, ReconcileError};
 
 /// The beginnings of the keys whose changes `up` applies without an [`Action`].
-const APPLIED_WITHOUT_ACTION: &[&str] = &["kubeconfig", "mounts", "network.egress", "ports"];
+const APPLIED_WITHOUT_ACTION: &[&str] = &[
+    "imageCache",
+    "kubeconfig",
+    "mounts",
+    "network.egress",
+    "ports",
+];
 
 /// The actions that [`up`](crate::reconcile::up()) would run, and its refusals.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
