@@ -91,7 +91,7 @@ fn life(program: &Program, data: &Utf8Path) -> Seen {
 
     // The node's own files next to a mount still count.
     program.says(&["ssh", "w1", "touch /srv/own"])?;
-    let refused = program.refuses(&["replace", "w1"], FAILED)?;
+    let refused = program.refuses(&["replace", "w1"], USAGE)?;
     let only_parent = refused.contains("w1:/srv`") && !refused.contains("w1:/srv/data");
     expect(only_parent, refused)?;
     program.write(&format!("{CLUSTER}mounts: [./config:/srv]\n"))?;
