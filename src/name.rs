@@ -237,6 +237,11 @@ impl fmt::Debug for LabId {
 }
 
 impl NodeName {
+    /// Returns the name under which a kubelet registers a server with this host name.
+    pub(crate) fn of_host(host_name: &str) -> Result<Self, NameError> {
+        host_name.trim().to_ascii_lowercase().try_into()
+    }
+
     /// Whether this is a name that regent generates: `m1`, `w1`, `lb1`, `e1`…
     pub fn is_regents(&self) -> bool {
         self.is_one_of(&["m", "w", "lb", "e"])

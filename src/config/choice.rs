@@ -121,6 +121,25 @@ impl Source {
     }
 }
 
+/// How regent installs a node on a server.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
+pub enum Install {
+    /// `container`: a system container that boots regent's node image.
+    #[default]
+    Container,
+    /// `host`: containerd and kubelet are services of the server, as in kubeadm's guide.
+    Host,
+}
+
+words!(Install, "a way to install nodes", "container" => Self::Container, "host" => Self::Host);
+
+impl Install {
+    /// Whether this is the default.
+    pub fn is_container(&self) -> bool {
+        *self == Self::Container
+    }
+}
+
 /// The nodes on which haproxy and keepalived run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
 pub enum BalancerNodes {

@@ -14,6 +14,7 @@ mod existing_machines;
 mod external_etcd;
 mod flags;
 mod image_cache;
+mod install;
 mod labels;
 pub mod layout;
 mod lists;
@@ -45,6 +46,7 @@ pub use addons::{AddonsSpec, AddressRange};
 pub use backup::{Period, Recipient};
 pub use budgets::Budgets;
 pub use choice::ImageCacheMode;
+pub use choice::Install;
 pub use choice::RegistryTls;
 pub use choice::{
     ApiVersion, BalancerNodes, CertificateMode, Connect, Consent, Driver, DriverChoice,

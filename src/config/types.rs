@@ -11,6 +11,7 @@ use super::addons::AddonsSpec;
 use super::backup::{Period, Recipient, on_nodes, recipient};
 use super::budgets::Budgets;
 use super::choice::ImageCacheMode;
+use super::choice::Install;
 use super::choice::{
     ApiVersion, BalancerNodes, CertificateMode, Connect, Consent, DriverChoice, Endpoint,
     PodNetwork, SecretsCipher, Source, Tuning, UpgradeStrategy,
@@ -70,6 +71,10 @@ section! {
         /// With `refused`, the cluster is read-only: every command that would change it fails at once. `regent adopt`
         /// sets this, and explains it in a comment, if the cluster has a setup that regent does not support.
         changes "changes": Consent = Consent::default(), word(), omit "Consent::is_allowed";
+        /// How regent installs nodes on servers. With `host`, containerd and kubelet are services of the server, and the
+        /// Node has the server's host name. With `container`, each node is a system container. A machine can override
+        /// it. `regent up` converts container nodes to host nodes one at a time, but not the other way round.
+        install "install": Install = Install::default(), word(), omit "Install::is_container";
         /// Default SSH settings for all servers. Each machine can override them. Unset values come from root's
         /// `~/.ssh/config`.
         ssh "ssh": SshSpec = SshSpec::defaults(), nested(), omit "SshSpec::is_empty";

@@ -114,7 +114,9 @@ impl Site {
                 None => Node::new(name, *address, &secrets.client, host)?,
                 Some(machine) => {
                     let way = match planned.kind() {
-                        NodeKind::Adopted => provider::way_to_host(machine, host, &secrets.client),
+                        NodeKind::Host | NodeKind::Adopted => {
+                            provider::way_to_host(machine, host, &secrets.client)
+                        }
                         NodeKind::Lab | NodeKind::ServerContainer => provider::way_in(machine),
                     };
                     Node::through(way, name, *address, &secrets.client, host)?

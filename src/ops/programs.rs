@@ -104,7 +104,7 @@ fn ssh_options(lab: &Lab, node: &NodePlan) -> Result<Vec<String>, CommandError> 
             NodeKind::Lab | NodeKind::ServerContainer => {
                 provider::way_in(machine).proxy_command(None)
             }
-            NodeKind::Adopted => {
+            NodeKind::Host | NodeKind::Adopted => {
                 let transport = provider::way_to_host(machine, host, &secrets.client);
                 let path = per_node("ssh_told");
                 write_whole(&path, &transport.preamble, 0o600)

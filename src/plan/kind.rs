@@ -1,6 +1,8 @@
 //! The kinds of node, and what regent may do to each.
 
-use super::NodePlan;
+use super::{NodePlan, NodeRole, Plan};
+use crate::config::Install;
+use crate::name::NodeName;
 
 /// What a node is. Callers ask for a capability, such as [`is_recreatable`](Self::is_recreatable), where one fits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -9,33 +11,52 @@ pub(crate) enum NodeKind {
     Lab,
     /// A system container on an existing server, booted from the store's image.
     ServerContainer,
+    /// A server on which regent installed containerd and kubelet as ordinary services.
+    Host,
     /// A server that its owner set up as a node before regent adopted the cluster.
     Adopted,
 }
 
 impl NodeKind {
-    /// The kind of a node, from the two fields in which a plan stores it.
-    pub(crate) fn of(on_server: bool, adopted: bool) -> Self {
-        match (on_server, adopted) {
-            (_, true) => Self::Adopted,
-            (true, false) => Self::ServerContainer,
-            (false, false) => Self::Lab,
+    /// The kind of a node, from the fields in which a plan stores it.
+    pub(crate) fn of(on_server: bool, adopted: bool, install: Install) -> Self {
+        match (on_server, adopted, install) {
+            (_, true, _) => Self::Adopted,
+            (_, false, Install::Host) => Self::Host,
+            (true, false, Install::Container) => Self::ServerContainer,
+            (false, false, Install::Container) => Self::Lab,
         }
     }
 
-    /// Whether regent may reset the node or delete its disk, and create it again.
+    /// Whether the node is the server itself, whoever installed it.
+    pub(crate) fn is_host(self) -> bool {
+        match self {
+            Self::Host | Self::Adopted => true,
+            Self::Lab | Self::ServerContainer => false,
+        }
+    }
+
+    /// Whether regent installs, configures, joins and removes the node. Only such a node has planned files.
+    pub(crate) fn is_installed_by_regent(self) -> bool {
+        match self {
+            Self::Lab | Self::ServerContainer | Self::Host => true,
+            Self::Adopted => false,
+        }
+    }
+
+    /// Whether regent may delete the node's disk, and create the node again.
     pub(crate) fn is_recreatable(self) -> bool {
         match self {
             Self::Lab | Self::ServerContainer => true,
-            Self::Adopted => false,
+            Self::Host | Self::Adopted => false,
         }
     }
 
-    /// Whether the node boots regent's image, and so has regent's binaries, units and generated files.
+    /// Whether the node boots regent's image, and so has regent's tools and units.
     pub(crate) fn has_regent_image(self) -> bool {
         match self {
             Self::Lab | Self::ServerContainer => true,
-            Self::Adopted => false,
+            Self::Host | Self::Adopted => false,
         }
     }
 
@@ -43,7 +64,7 @@ impl NodeKind {
     pub(crate) fn is_on_server(self) -> bool {
         match self {
             Self::Lab => false,
-            Self::ServerContainer | Self::Adopted => true,
+            Self::ServerContainer | Self::Host | Self::Adopted => true,
         }
     }
 }
@@ -51,6 +72,39 @@ impl NodeKind {
 impl NodePlan {
     /// The node's kind.
     pub(crate) fn kind(&self) -> NodeKind {
-        NodeKind::of(self.machine.is_some(), self.adopted)
+        NodeKind::of(self.machine.is_some(), self.adopted, self.install)
+    }
+
+    /// Returns the short name of a host node, such as `m1`, if its own name differs. Commands accept both.
+    pub(crate) fn alias(&self) -> Option<NodeName> {
+        let short = self.role.node_name(self.number);
+        (self.kind() == NodeKind::Host && short != self.name).then_some(short)
+    }
+}
+
+impl NodeRole {
+    /// Returns the name of this role's node with a number, such as `m1`.
+    pub(crate) fn node_name(self, number: u8) -> NodeName {
+        let prefix = match self {
+            Self::LoadBalancer => "lb",
+            Self::Etcd => "e",
+            Self::ControlPlane => "m",
+            Self::Worker => "w",
+        };
+        #[expect(
+            clippy::expect_used,
+            reason = "a letter or two and a number of at most three digits are a node name"
+        )]
+        let name = format!("{prefix}{number}")
+            .parse()
+            .expect("a letter and digits");
+        name
+    }
+}
+
+impl Plan {
+    /// Returns the nodes that are servers themselves: those that regent installed, and adopted ones.
+    pub(crate) fn hosts(&self) -> impl Iterator<Item = &NodePlan> {
+        self.nodes.iter().filter(|node| node.kind().is_host())
     }
 }

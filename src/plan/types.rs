@@ -11,7 +11,7 @@ use super::addons::AddonsPlan;
 use super::identifiers::{MacAddress, Uuid};
 use super::mounts::Mount;
 use crate::config::layout::{API_PORT, DNS_DOMAIN, ETCD_PORT};
-use crate::config::{BinaryCache, Registries};
+use crate::config::{BinaryCache, Install, Registries};
 use crate::config::{
     Budgets, CertificateMode, Connect, Driver, Endpoint, EndpointName, EtcdEndpoint, ExtraArgs,
     KubernetesVersion, Limit, MachineAddress, Memory, Period, PodNetwork, Recipient, SecretsCipher,
@@ -385,7 +385,7 @@ pub enum NodeRole {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct NodePlan {
-    /// `lb1`, `e1`…, `m1`…, `w1`…
+    /// `lb1`, `e1`…, `m1`…, `w1`…; for a host node or an adopted node, its Node's name.
     pub name: NodeName,
     /// libvirt's name for its domain: `<cluster>-<node>`.
     pub domain: String,
@@ -414,6 +414,9 @@ pub struct NodePlan {
     /// Whether the node is adopted. regent then generates no files for it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub adopted: bool,
+    /// How regent installs the node on its server. Lab nodes and adopted nodes have the default.
+    #[serde(default, skip_serializing_if = "Install::is_container")]
+    pub install: Install,
     /// Its /24 of the pod range. `None` if it runs no pods, or another CNI plugin assigns addresses.
     pub pod_subnet: Option<Ipv4Net>,
     /// Its memory.

@@ -17,6 +17,7 @@ use crate::config::rule::{Rule, nested};
 use crate::config::section::{Key, Section, section};
 use crate::config::ssh::{self, Destination, Jump, SshSpec};
 use crate::config::yaml::{Node, Value};
+use crate::config::{Install, install};
 use crate::name::{NameError, NodeName};
 
 section! {
@@ -26,6 +27,11 @@ section! {
         /// The server's address in the cluster, on any interface. `regent init --ssh` finds the one that reaches the
         /// other servers.
         address "address": Ipv4Addr = address, super::address().required("write the address at which the other nodes reach this server");
+        /// The name of a host node. The default is the server's host name in lower case. It cannot be changed while the
+        /// node is in the cluster.
+        name "name": Option<NodeName> = None, install::node_name(), omit "Option::is_none";
+        /// Overrides the top-level `install`. Setting `host` here converts one container node.
+        install "install": Option<Install> = None, install::of_machine(), omit "Option::is_none";
         /// The SSH host name or address, if it differs from `address`. regent changes nothing on a host that does not
         /// have `address`.
         host "host": Option<String> = None, ssh::host(), omit "Option::is_none";

@@ -30,11 +30,13 @@ impl Reach {
     /// The limits for a planned node.
     pub fn of(plan: &Plan, node: &NodePlan) -> Self {
         match node.kind() {
-            kind @ (NodeKind::ServerContainer | NodeKind::Adopted) => Self::Server {
-                address: node.address,
-                endpoint: plan.endpoint().port(),
-                adopted: kind == NodeKind::Adopted,
-            },
+            kind @ (NodeKind::ServerContainer | NodeKind::Host | NodeKind::Adopted) => {
+                Self::Server {
+                    address: node.address,
+                    endpoint: plan.endpoint().port(),
+                    adopted: kind.is_host(),
+                }
+            }
             NodeKind::Lab => Self::Lab {
                 driver: plan.driver,
                 spared: plan.network.gateway,

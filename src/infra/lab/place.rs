@@ -11,7 +11,7 @@ use super::holder::{HOST, Holder, LAB};
 use super::record::{Connection, Record};
 use super::remote::{JumpHost, RemoteHost, Route, jump_host};
 use super::{LabError, LabPaths};
-use crate::config::{MachineAddress, RemoteUri};
+use crate::config::{Install, MachineAddress, RemoteUri};
 use crate::event::Events;
 use crate::infra::host::mounts;
 use crate::name::{LabId, NodeName};
@@ -33,6 +33,8 @@ pub(crate) struct LabLocation {
     pub(crate) machines: BTreeMap<NodeName, MachineAddress>,
     /// The adopted nodes among them.
     pub(crate) adopted: BTreeSet<NodeName>,
+    /// The host nodes among them that regent installs.
+    pub(crate) hosts: BTreeSet<NodeName>,
 }
 
 impl LabLocation {
@@ -41,6 +43,10 @@ impl LabLocation {
         NodeKind::of(
             self.machines.contains_key(node),
             self.adopted.contains(node),
+            match self.hosts.contains(node) {
+                true => Install::Host,
+                false => Install::Container,
+            },
         )
     }
 
@@ -113,6 +119,7 @@ impl Connection {
             route,
             machines: self.machines.clone(),
             adopted: self.adopted.clone(),
+            hosts: self.hosts.clone(),
         }
     }
 }

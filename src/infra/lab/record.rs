@@ -82,6 +82,9 @@ pub(super) struct Connection {
     /// The adopted nodes among them.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub(super) adopted: BTreeSet<NodeName>,
+    /// The host nodes among them that regent installs.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub(super) hosts: BTreeSet<NodeName>,
     /// Whether the cluster ever had an adopted node. It then stays an adopted cluster, even after the last one leaves.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) inherited: bool,
@@ -97,6 +100,7 @@ impl Connection {
             reachable: Vec::new(),
             machines: BTreeMap::new(),
             adopted: BTreeSet::new(),
+            hosts: BTreeSet::new(),
             inherited: false,
         }
     }

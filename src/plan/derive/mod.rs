@@ -1,6 +1,7 @@
 //! Derives the plan from `cluster.yaml`: names, addresses, identifiers and the text of every file. Uses no I/O,
 //! randomness or clock.
 
+mod files;
 mod identity;
 mod plan;
 mod twin;

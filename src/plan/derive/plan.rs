@@ -5,47 +5,36 @@ use std::net::Ipv4Addr;
 
 use ipnet::Ipv4Net;
 
+use super::files::node_files;
 use super::identity::{self, MacAddresses};
 use crate::config::{
-    BalancerNodes, ClusterSpec, Driver, Endpoint, MachineSpec, Memory, SecretsCipher,
+    BalancerNodes, ClusterSpec, Driver, Endpoint, Install, MachineSpec, Memory, SecretsCipher,
     SourceSettings, layout,
 };
 use crate::name::NodeName;
-use crate::plan::image_cache::{self, ImageCachePlan};
-use crate::plan::render;
-use crate::plan::render::network::ROUTES;
+use crate::plan::image_cache::ImageCachePlan;
 use crate::plan::{
-    BackupPlan, EtcdClient, ExistingEtcd, ImageArchive, NetworkPlan, NodePlan, NodeRole, PATCHES,
-    Plan, PlannedFile, mounts,
+    BackupPlan, EtcdClient, ExistingEtcd, ImageArchive, NetworkPlan, NodePlan, NodeRole, Plan,
+    mounts,
 };
 
-/// A role's name prefix, and its first offsets in the node network and the pod range.
+/// A role's first offsets in the node network and the pod range.
 struct RoleLayout {
-    prefix: &'static str,
     address: u32,
     pods: Option<u32>,
 }
 
 fn role_layout(role: NodeRole) -> RoleLayout {
-    let (prefix, address, pods) = match role {
-        NodeRole::LoadBalancer => ("lb", layout::FIRST_LOAD_BALANCER_HOST, None),
-        NodeRole::Etcd => ("e", layout::FIRST_ETCD_HOST, None),
+    let (address, pods) = match role {
+        NodeRole::LoadBalancer => (layout::FIRST_LOAD_BALANCER_HOST, None),
+        NodeRole::Etcd => (layout::FIRST_ETCD_HOST, None),
         NodeRole::ControlPlane => (
-            "m",
             layout::FIRST_CONTROL_PLANE_HOST,
             Some(layout::FIRST_CONTROL_PLANE_SUBNET),
         ),
-        NodeRole::Worker => (
-            "w",
-            layout::FIRST_WORKER_HOST,
-            Some(layout::FIRST_WORKER_SUBNET),
-        ),
+        NodeRole::Worker => (layout::FIRST_WORKER_HOST, Some(layout::FIRST_WORKER_SUBNET)),
     };
-    RoleLayout {
-        prefix,
-        address,
-        pods,
-    }
+    RoleLayout { address, pods }
 }
 
 /// The files that `cluster.yaml` references. Manifests and patches are pairs of name and text, sorted by name.
@@ -265,21 +254,13 @@ fn members(spec: &ClusterSpec, role: NodeRole, count: u8) -> impl Iterator<Item 
 
 /// A node that regent names.
 fn member(spec: &ClusterSpec, role: NodeRole, number: u8) -> Member {
-    let RoleLayout {
-        prefix, address, ..
-    } = role_layout(role);
+    let address = role_layout(role).address;
     let index = number - 1;
-    #[expect(
-        clippy::expect_used,
-        reason = "a letter or two and a number of at most three digits are a node name"
-    )]
-    let name = format!("{prefix}{number}")
-        .parse()
-        .expect("a letter and digits");
     let machine = machines(spec, role).get(usize::from(index));
     let own = || host(spec.network.cidr, address + u32::from(index));
+    let named = machine.and_then(|machine| machine.name.clone());
     Member {
-        name,
+        name: named.unwrap_or_else(|| role.node_name(number)),
         number,
         address: machine.map_or_else(own, |machine| machine.address),
         machine: machine.cloned(),
@@ -300,6 +281,10 @@ fn node(
         machine,
     } = member;
     let adopted = number == 0;
+    let install = match &machine {
+        Some(machine) if !adopted && role != NodeRole::LoadBalancer => spec.install_of(machine),
+        _ => Install::Container,
+    };
     let own_pods = role_layout(role)
         .pods
         .filter(|_| !adopted && spec.network.cni.is_bridge());
@@ -321,6 +306,7 @@ fn node(
         address,
         machine: machine.as_ref().map(|machine| machine.reached(&spec.ssh)),
         adopted,
+        install,
         pod_subnet: own_pods
             .map(|first| pods(spec.network.pod_subnet, first + u32::from(number - 1))),
         memory,
@@ -343,81 +329,4 @@ pub(super) fn host(range: Ipv4Net, n: u32) -> Ipv4Addr {
 /// Returns the `n`-th /24 of a range, from 0. A valid spec's range is large enough.
 pub(super) fn pods(range: Ipv4Net, n: u32) -> Ipv4Net {
     Ipv4Net::new_assert(host(range, n << 8), 24)
-}
-
-fn node_files(plan: &Plan, node: &NodePlan) -> Vec<PlannedFile> {
-    if node.adopted {
-        return Vec::new();
-    }
-    let file = |path: &str, content: String| PlannedFile {
-        path: path.into(),
-        mode: 0o644,
-        content,
-    };
-    let mut files = vec![file("/etc/hosts", render::network::hosts(plan))];
-    if plan.is_slowed() {
-        let service = render::node_clock::SERVICE.to_owned();
-        files.push(file(render::node_clock::PATH, service));
-    }
-    if node.balances() {
-        let config = render::haproxy::config(plan);
-        files.push(file("/etc/haproxy/haproxy.cfg", config));
-        let config = render::keepalived::config(plan, node);
-        files.push(file("/etc/keepalived/keepalived.conf", config));
-    }
-    if node.balances() && node.joins() {
-        let [path, text] = render::network::ENDPOINT_SYSCTL;
-        files.push(file(path, text.to_owned()));
-    }
-    if let Some(subnet) = node.pod_subnet {
-        let conflist = render::cni::conflist(subnet);
-        // containerd uses the first file by name. Restoring a backup briefly adds the original cluster's file, such as
-        // `00-multus.conf`.
-        let path = match plan.network.stands_in {
-            true => "/etc/cni/net.d/00-0-regent.conflist",
-            false => "/etc/cni/net.d/10-regent.conflist",
-        };
-        files.push(file(path, conflist));
-    }
-    if let (Some(backup), NodeRole::ControlPlane) = (&plan.backup, node.role) {
-        let [script, service, timer] = render::backup::FILES;
-        let own = plan.control_plane().filter(|node| !node.adopted);
-        let own: Vec<_> = own.map(|node| node.address).collect();
-        files.push(PlannedFile {
-            mode: 0o755,
-            ..file(script, render::backup::script(&plan.cluster, &own, backup))
-        });
-        files.push(file(service, render::backup::service()));
-        files.push(file(timer, render::backup::timer(backup)));
-    }
-    if plan.image_cache.is_some() && node.joins() {
-        files.push(file(image_cache::HOSTS_FILE, image_cache::hosts_file(plan)));
-    }
-    let [config, environment, runtime] = render::kubelet::FILES;
-    let without_network = node.joins() && !plan.network.cni.is_bridge();
-    if without_network || node.role == NodeRole::Etcd {
-        files.push(file(runtime, render::kubelet::runtime()));
-    }
-    if node.role == NodeRole::Etcd {
-        files.push(file(config, render::kubelet::config(plan)));
-        files.push(file(environment, render::kubelet::environment()));
-    }
-    if node.role != NodeRole::LoadBalancer {
-        let patches = plan.patches.iter().map(|(name, text)| PlannedFile {
-            mode: 0o600,
-            ..file(&format!("{PATCHES}/{name}"), text.clone())
-        });
-        files.extend(patches);
-    }
-    match node.machine {
-        // A server has its own address and DNS configuration.
-        Some(_) => files.push(file(ROUTES, render::network::routes(plan, node))),
-        None => {
-            files.push(file("/etc/resolv.conf", render::network::resolver(plan)));
-            let interface = render::network::interface(plan, node);
-            files.push(file("/etc/systemd/network/10-lab.network", interface));
-        }
-    }
-    files.sort_by(|a, b| a.path.cmp(&b.path));
-    files
 }

@@ -90,6 +90,7 @@ fn on_machines(plan: &Plan, twin: &mut Plan) -> Result<(), NoTwin> {
     let mut names = BTreeSet::new();
     for node in &mut twin.nodes {
         (node.machine, node.adopted) = (None, false);
+        node.install = crate::config::Install::Container;
         if node.role == NodeRole::ControlPlane && plan.extra_args.own_key().is_some() {
             node.secrets = SecretsCipher::Aescbc;
         }

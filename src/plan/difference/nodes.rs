@@ -101,6 +101,7 @@ impl Changes {
                 machine: _,
                 // Follows from the node's name.
                 adopted: _,
+                install,
                 pod_subnet,
                 // Compared per role.
                 memory: _,
@@ -124,6 +125,7 @@ impl Changes {
             self.compare(format!("{name}'s UUID"), uuid, &wanted.uuid, never);
             self.compare(format!("{name}'s MAC address"), mac, &wanted.mac, never);
             self.compare(format!("{name}'s address"), address, &wanted.address, never);
+            self.compare(format!("{name}'s install"), install, &wanted.install, never);
             let (old, new) = (pods(pod_subnet), pods(&wanted.pod_subnet));
             self.compare(format!("{name}'s pods"), &old, &new, never);
         }

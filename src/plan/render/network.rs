@@ -77,8 +77,8 @@ pub fn interface(plan: &Plan, node: &NodePlan) -> String {
 /// The unit that [`routes`] writes.
 pub const ROUTES: &str = "/etc/systemd/system/pod-routes.service";
 
-/// Renders the unit that routes a server to other nodes' pods. regent does not manage a server's network, so the unit
-/// restores removed routes within half a minute.
+/// Renders the unit that routes a server to other nodes' pods, and loads [`MASQUERADE`]. regent does not manage a
+/// server's network, so the unit restores removed routes and rules within half a minute.
 pub fn routes(plan: &Plan, node: &NodePlan) -> String {
     let others = plan.nodes.iter().filter(|other| other.name != node.name);
     let routes = others.filter_map(|other| {
@@ -87,20 +87,52 @@ pub fn routes(plan: &Plan, node: &NodePlan) -> String {
             " ip route replace {pods} via {address} proto {ROUTE_PROTOCOL};"
         ))
     });
-    let routes: String = routes.collect();
+    let mut routes: String = routes.collect();
+    let mut load = String::new();
+    if node.pod_subnet.is_some() {
+        load = format!("ExecStartPre=nft -f {MASQUERADE}\n");
+        // Reloading a firewall can flush every table.
+        routes += &format!(
+            " nft list table ip {MASQUERADE_TABLE} >/dev/null 2>&1 || nft -f {MASQUERADE};"
+        );
+    }
     format!(
         "[Unit]
 Description=Routes to the pods of other nodes
 
 [Service]
 ExecStartPre=-ip route flush proto {ROUTE_PROTOCOL}
-ExecStart=/bin/sh -c 'while :; do{routes} sleep 30; done'
+{load}ExecStart=/bin/sh -c 'while :; do{routes} sleep 30; done'
 Restart=always
 
 [Install]
 WantedBy=multi-user.target
 "
     )
+}
+
+/// The nftables file that masquerades the traffic of a server's pods.
+pub(crate) const MASQUERADE: &str = "/etc/regent/pod-masquerade.nft";
+
+/// The table that [`MASQUERADE`] replaces.
+pub(crate) const MASQUERADE_TABLE: &str = "regent_pods";
+
+/// Renders [`MASQUERADE`], if the node's pods are on regent's bridge. The servers' network has no route to pods, so
+/// traffic that leaves the pod range gets the server's address. The bridge plugin's `ipMasq` would also hide a pod's
+/// address from the pods of other nodes.
+pub(crate) fn masquerade(plan: &Plan, node: &NodePlan) -> Option<String> {
+    let (own, all) = (node.pod_subnet?, plan.network.pod_subnet);
+    Some(format!(
+        "add table ip {MASQUERADE_TABLE}
+delete table ip {MASQUERADE_TABLE}
+table ip {MASQUERADE_TABLE} {{
+    chain postrouting {{
+        type nat hook postrouting priority 110; policy accept;
+        ip saddr {own} ip daddr != {all} ip daddr != 224.0.0.0/4 masquerade fully-random
+    }}
+}}
+"
+    ))
 }
 
 /// The routing protocol number that marks these routes. It is unassigned in iproute2's `rt_protos`.

@@ -67,6 +67,7 @@ impl Lab {
         let connection = &record.connection;
         (record.connection.machines, record.connection.adopted) =
             reached(connection, machines(record.plan.as_ref(), plan));
+        record.connection.hosts = hosts(&record.connection, plan);
         record.connection.inherited |= !record.connection.adopted.is_empty();
         let route = match reach(paths, plan, &record.connection, events) {
             Ok(route) => route,
@@ -130,6 +131,20 @@ pub(super) fn machines(
         found.collect(),
         adopted.map(|node| node.name.clone()).collect(),
     )
+}
+
+/// Returns the host nodes among the servers of `connection`. A node that `plan` does not list keeps its recorded kind.
+pub(super) fn hosts(connection: &Connection, plan: &Plan) -> BTreeSet<NodeName> {
+    let is_host = |name: &&NodeName| match plan.node(name) {
+        Some(node) => node.kind() == NodeKind::Host,
+        None => connection.hosts.contains(*name),
+    };
+    connection
+        .machines
+        .keys()
+        .filter(is_host)
+        .cloned()
+        .collect()
 }
 
 /// Adds the servers on which an interrupted `up` may have created a node, even if `cluster.yaml` no longer lists them.
@@ -198,7 +213,7 @@ pub(super) fn check_keys(
     secrets: Option<&Secrets>,
 ) -> Result<(), LabError> {
     let nodes = record.and_then(|record| Some(&record.plan.as_ref()?.nodes));
-    // Adopted nodes receive their key with every connection.
+    // Host nodes receive their key with every connection.
     let own = nodes
         .into_iter()
         .flatten()

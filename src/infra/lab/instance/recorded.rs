@@ -5,7 +5,7 @@ use std::fs::File;
 use std::sync::{MutexGuard, PoisonError};
 
 use super::Lab;
-use super::enter::machines;
+use super::enter::{hosts, machines};
 use crate::clients::kubernetes::LabelsAndTaints;
 use crate::config::KubernetesVersion;
 use crate::infra::lab::record::Record;
@@ -86,6 +86,7 @@ impl Lab {
             faults.retain(|fault| plan.node(&fault.node).is_some());
             let connection = &mut record.connection;
             (connection.machines, connection.adopted) = machines(None, plan);
+            connection.hosts = hosts(connection, plan);
         })
     }
 
@@ -130,6 +131,7 @@ impl Lab {
             let connection = &mut record.connection;
             connection.machines.retain(|node, _| !gone.contains(node));
             connection.adopted.retain(|node| !gone.contains(node));
+            connection.hosts.retain(|node| !gone.contains(node));
         })
     }
 

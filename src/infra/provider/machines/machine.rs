@@ -166,7 +166,7 @@ impl Machine {
     /// Reads the node's status.
     pub(super) fn status(&self) -> Result<NodeStatus> {
         let function = match self.kind {
-            NodeKind::Adopted => "host",
+            NodeKind::Host | NodeKind::Adopted => "host",
             NodeKind::Lab | NodeKind::ServerContainer => "state",
         };
         let said = self.call("checking the node's state", function)?;

@@ -190,7 +190,7 @@ forget_routes() {
 # What the node has made of the machine's network, and what a machine that lost its power would not have any more.
 forget_network() {
 	hear
-	drop_tables 'ip6? kube-proxy|inet (regent-loss|regent-outbound-loss|regent-delay|regent-partition|regent-outbound-partition)'
+	drop_tables 'ip6? kube-proxy|ip regent_pods|inet (regent-loss|regent-outbound-loss|regent-delay|regent-partition|regent-outbound-partition)'
 	for link in /sys/class/net/*; do
 		tc qdisc delete dev "${link##*/}" root handle 7e9e: 2>/dev/null || true
 	done

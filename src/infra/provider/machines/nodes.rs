@@ -229,7 +229,7 @@ impl Inner {
 /// Refuses an action on an adopted node, which regent could not undo.
 fn refuse_adopted(machine: &Machine, node: &NodeName, action: &'static str) -> Result<()> {
     match machine.kind {
-        NodeKind::Adopted => Err(ProviderError::Missing {
+        NodeKind::Host | NodeKind::Adopted => Err(ProviderError::Missing {
             node: node.clone(),
             action,
             why: "it is an adopted node, and regent does this only to nodes that it created",

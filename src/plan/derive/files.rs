@@ -1,0 +1,92 @@
+//! The generated files of each node.
+
+use crate::plan::render::network::{MASQUERADE, ROUTES};
+use crate::plan::{NodePlan, NodeRole, PATCHES, Plan, PlannedFile, image_cache, render};
+
+/// Returns the files that `up` writes on a node, sorted by path. A host node keeps its server's names, resolver and
+/// containerd settings.
+pub(super) fn node_files(plan: &Plan, node: &NodePlan) -> Vec<PlannedFile> {
+    if node.adopted {
+        return Vec::new();
+    }
+    let file = |path: &str, content: String| PlannedFile {
+        path: path.into(),
+        mode: 0o644,
+        content,
+    };
+    let has_image = node.kind().has_regent_image();
+    let mut files = Vec::new();
+    if has_image {
+        files.push(file("/etc/hosts", render::network::hosts(plan)));
+    }
+    if plan.is_slowed() {
+        let service = render::node_clock::SERVICE.to_owned();
+        files.push(file(render::node_clock::PATH, service));
+    }
+    if node.balances() {
+        let config = render::haproxy::config(plan);
+        files.push(file("/etc/haproxy/haproxy.cfg", config));
+        let config = render::keepalived::config(plan, node);
+        files.push(file("/etc/keepalived/keepalived.conf", config));
+    }
+    if node.balances() && node.joins() {
+        let [path, text] = render::network::ENDPOINT_SYSCTL;
+        files.push(file(path, text.to_owned()));
+    }
+    if let Some(subnet) = node.pod_subnet {
+        let conflist = render::cni::conflist(subnet);
+        // containerd uses the first file by name. Restoring a backup briefly adds the original cluster's file, such as
+        // `00-multus.conf`.
+        let path = match plan.network.stands_in {
+            true => "/etc/cni/net.d/00-0-regent.conflist",
+            false => "/etc/cni/net.d/10-regent.conflist",
+        };
+        files.push(file(path, conflist));
+    }
+    if let (Some(backup), NodeRole::ControlPlane) = (&plan.backup, node.role) {
+        let [script, service, timer] = render::backup::FILES;
+        let own = plan.control_plane().filter(|node| !node.adopted);
+        let own: Vec<_> = own.map(|node| node.address).collect();
+        files.push(PlannedFile {
+            mode: 0o755,
+            ..file(script, render::backup::script(&plan.cluster, &own, backup))
+        });
+        files.push(file(service, render::backup::service()));
+        files.push(file(timer, render::backup::timer(backup)));
+    }
+    if plan.image_cache.is_some() && node.joins() {
+        files.push(file(image_cache::HOSTS_FILE, image_cache::hosts_file(plan)));
+    }
+    let [config, environment, runtime] = render::kubelet::FILES;
+    let without_network = has_image && node.joins() && !plan.network.cni.is_bridge();
+    if without_network || node.role == NodeRole::Etcd {
+        files.push(file(runtime, render::kubelet::runtime()));
+    }
+    if node.role == NodeRole::Etcd {
+        files.push(file(config, render::kubelet::config(plan)));
+        files.push(file(environment, render::kubelet::environment()));
+    }
+    if node.role != NodeRole::LoadBalancer {
+        let patches = plan.patches.iter().map(|(name, text)| PlannedFile {
+            mode: 0o600,
+            ..file(&format!("{PATCHES}/{name}"), text.clone())
+        });
+        files.extend(patches);
+    }
+    match node.machine {
+        // A server has its own address and DNS configuration.
+        Some(_) if has_image || plan.network.cni.is_bridge() => {
+            files.push(file(ROUTES, render::network::routes(plan, node)));
+            let rules = render::network::masquerade(plan, node);
+            files.extend(rules.map(|rules| file(MASQUERADE, rules)));
+        }
+        Some(_) => {}
+        None => {
+            files.push(file("/etc/resolv.conf", render::network::resolver(plan)));
+            let interface = render::network::interface(plan, node);
+            files.push(file("/etc/systemd/network/10-lab.network", interface));
+        }
+    }
+    files.sort_by(|a, b| a.path.cmp(&b.path));
+    files
+}
