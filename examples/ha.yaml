@@ -69,6 +69,7 @@ controlPlane:
   # schedulable: true
   # Node labels, and taints in addition to kubeadm's control-plane taint.
   # labels: {disk: ssd}
+  # nodeLabels: {m1: {ingress-ready: "true"}}
   # taints: [dedicated=etcd:PreferNoSchedule]
 
 # By default etcd is stacked, with one member on each control-plane node.
@@ -85,6 +86,7 @@ workers:
   # machines: [root@192.0.2.21]
   # adopted: {server2: root@192.0.2.21}
   # labels: {disk: ssd, node-role.kubernetes.io/worker: ""}
+  # nodeLabels: {w2: {disk: nvme}}
   # taints: [dedicated=batch:NoSchedule]
 
 # haproxy on layer 4, in front of the API servers. With 2 load balancers, failover takes less than a second.
@@ -136,6 +138,11 @@ encryption:
 # kubeadm:
   # Extra flags for apiServer, controllerManager, scheduler, etcd and kubelet, without the leading --.
   # extraArgs: {apiServer: {v: "2"}, kubelet: {max-pods: "50"}}
+  # Files for the nodes. A static pod mounts those that its flags name.
+  # files: [{path: /etc/kubernetes/audit.yaml, from: audit.yaml, nodes: controlPlane}]
+  # extraVolumes: {apiServer: [{name: logs, hostPath: /var/log/audit, mountPath: /var/log/audit}]}
+  # kubeletConfig: {maxPods: 200}
+  # kubeProxy: nftables
   # A directory of kubeadm patches such as kube-apiserver+json.yaml, relative to this file.
   # patches: patches
 
@@ -189,6 +196,8 @@ budgets:
   clusterDnsSilence: 3s
   kubernetesServiceSilence: 3s
   podServiceSilence: 3s
+  # The share of that pod's DNS lookups that may fail in any 30 s.
+  # clusterDnsFailures: 10%
   # Time from the loss of a worker until its pods are Ready on other nodes.
   podsElsewhere: 40s
   # Time from the restart of a killed node until it is Ready.

@@ -136,6 +136,7 @@ fn valid() -> impl Strategy<Value = ClusterSpec> {
             serving,
         ] = budgets;
         spec.budgets = Budgets {
+            cluster_dns_failures: Default::default(),
             new_connection_outage: new,
             reused_connection_outage: reused,
             read_outage: read,

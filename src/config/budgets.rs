@@ -1,9 +1,14 @@
 //! The `budgets` section: limits on what `regent verify` measures.
 
+use std::fmt;
+use std::str::FromStr;
+
 use serde::Deserialize;
+use serde_json::{Value, json};
 
 use super::choice::Tuning;
-use super::rule::word;
+use super::diagnostic::ValueError;
+use super::rule::{Spelling, serde_as_text, word};
 use super::section::{Key, Section, section};
 use super::units::Limit;
 
@@ -36,6 +41,9 @@ section! {
         hanging_requests "hangingRequests": Limit = by(tuning, 9, 15), word();
         /// Longest gap between successful cluster DNS lookups, from a pod on an unaffected node.
         cluster_dns_silence "clusterDnsSilence": Limit = by(tuning, 3, 5), word();
+        /// Highest share of failed or slow DNS lookups from such a pod in any 30 s, `10%` by default. Before Kubernetes
+        /// 1.34, a lost node's CoreDNS keeps its share of lookups on servers, so `init` and `adopt` write `60%` there.
+        cluster_dns_failures "clusterDnsFailures": FailureShare = FailureShare::default(), word(), omit "FailureShare::is_default";
         /// Longest gap between successful requests to the `kubernetes` Service, from such a pod.
         kubernetes_service_silence "kubernetesServiceSilence": Limit = by(tuning, 3, 10), word();
         /// Longest gap between successful requests to a Service with pods on every node, from such a pod.
@@ -58,10 +66,62 @@ fn by(tuning: Tuning, fast: u64, kubeadm_docs: u64) -> Limit {
 }
 
 impl Budgets {
-    /// Returns each key with its limit, in declaration order.
+    /// Returns each key that has a time limit, with that limit, in declaration order.
     pub(crate) fn limits(self) -> impl Iterator<Item = (&'static str, String)> {
         let values = serde_json::to_value(self).unwrap_or_default();
         let text = move |key: &Key| values[key.name].as_str().unwrap_or_default().to_owned();
-        Self::KEYS.iter().map(move |key| (key.name, text(key)))
+        let times = Self::KEYS
+            .iter()
+            .filter(|it| it.name != "clusterDnsFailures");
+        times.map(move |key| (key.name, text(key)))
     }
 }
+
+/// The share of requests that may fail, in percent. The default is that of DNS lookups.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct FailureShare(u8);
+
+impl FailureShare {
+    /// The limit of an ordinary Service, whose dead backend keeps its share until its node is NotReady.
+    pub(crate) const ORDINARY_SERVICE: Self = Self(60);
+
+    pub(crate) fn is_default(&self) -> bool {
+        *self == Self::default()
+    }
+
+    /// The share, from 0 to 1.
+    pub(crate) fn share(self) -> f64 {
+        f64::from(self.0) / 100.0
+    }
+}
+
+impl Default for FailureShare {
+    fn default() -> Self {
+        Self(10)
+    }
+}
+
+impl fmt::Display for FailureShare {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}%", self.0)
+    }
+}
+
+impl FromStr for FailureShare {
+    type Err = ValueError;
+    fn from_str(text: &str) -> Result<Self, ValueError> {
+        match text.strip_suffix('%').map(|it| it.trim_end().parse()) {
+            Some(Ok(percent @ 0..=100)) => Ok(Self(percent)),
+            _ => Err(ValueError::new(format!("`{text}` is not a percentage"))
+                .hint("write a whole number from `0%` to `100%`")),
+        }
+    }
+}
+
+impl Spelling for FailureShare {
+    fn schema() -> Value {
+        json!({"type": "string", "pattern": "^[0-9]{1,3} ?%$", "examples": ["60%"]})
+    }
+}
+
+serde_as_text!(FailureShare, "a percentage");

@@ -41,8 +41,13 @@ macro_rules! words {
         serde_as_text!($type, $what);
     };
 }
+pub(super) use words;
 
-fn choose<T: Copy>(text: &str, what: &str, words: &[(&'static str, T)]) -> Result<T, ValueError> {
+pub(super) fn choose<T: Copy>(
+    text: &str,
+    what: &str,
+    words: &[(&'static str, T)],
+) -> Result<T, ValueError> {
     if let Some((_, value)) = words.iter().find(|(word, _)| *word == text) {
         return Ok(*value);
     }

@@ -68,7 +68,7 @@ pub(crate) fn kubelet_may_set(key: &str) -> bool {
         || TOPOLOGY.contains(&key)
 }
 
-fn check_node_label(key: &str, value: &str) -> Result<(), ValueError> {
+pub(super) fn check_node_label(key: &str, value: &str) -> Result<(), ValueError> {
     check_syntax(key, value)?;
     let message = match key {
         CONTROL_PLANE => format!("kubeadm sets the label `{key}`, on control-plane nodes only"),

@@ -104,6 +104,33 @@ impl<T> Rule<T> {
     }
 }
 
+impl<S: Section + 'static> Rule<Vec<S>> {
+    /// A list of maps with the keys of `item`. `check` runs on the whole list once every item is valid.
+    pub(super) fn sections(
+        item: &'static Key,
+        example: &'static str,
+        defaults: fn() -> S,
+        check: fn(&[S]) -> Result<(), ValueError>,
+    ) -> Self {
+        let schema = json!({"type": "array", "items": item.schema(None), "examples": [example]});
+        Self::items(schema, move |reader, path, node| {
+            let at_list = |error| vec![(error, node.span.clone())];
+            let yaml::Value::Sequence(items) = &node.value else {
+                let error = ValueError::new("must be a list");
+                return Err(at_list(error.hint(format!("such as `{example}`"))));
+            };
+            let errors = reader.marks.len();
+            let items = items.iter().enumerate();
+            let read = |(index, item)| reader.item(&format!("{path}[{index}]"), item, defaults());
+            let items: Vec<_> = items.map(read).collect();
+            if reader.marks.len() == errors {
+                check(&items).map_err(at_list)?;
+            }
+            Ok(items)
+        })
+    }
+}
+
 /// A scalar as written in the file.
 #[derive(Clone, Copy)]
 pub(super) struct Scalar<'t> {
@@ -253,7 +280,7 @@ pub(super) fn switch() -> Rule<bool> {
     })
 }
 
-fn parse_boolean(text: &str) -> Result<bool, String> {
+pub(super) fn parse_boolean(text: &str) -> Result<bool, String> {
     match text.to_ascii_lowercase().as_str() {
         "true" | "yes" | "on" => Ok(true),
         "false" | "no" | "off" => Ok(false),

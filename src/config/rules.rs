@@ -28,6 +28,9 @@ pub(super) fn check(spec: &ClusterSpec, at: &Positions, machine: &Machine) -> Ve
     marks.extend(schedulable(spec, at));
     marks.extend(mounts::check(spec, at));
     marks.extend(flags::check(spec, at));
+    marks.extend(super::node_files::check(spec, at));
+    marks.extend(super::node_labels::check(spec, at));
+    marks.extend(super::kubeadm_choices::check(spec, at));
     marks.extend(super::image_cache::check(spec, at));
     marks.extend(ranges::check(spec, at));
     marks.extend(super::access::check(spec, at));

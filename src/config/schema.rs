@@ -6,9 +6,11 @@ use serde_json::Value;
 
 use super::existing_machines::MACHINE;
 use super::mounts::MOUNT;
+use super::node_files::NODE_FILE;
 use super::registries::REGISTRY;
 use super::section::Key;
 use super::types::{ROOT, sections};
+use super::volumes::VOLUME;
 use super::{BackupSpec, Budgets, EtcdSpec, Tuning, load};
 
 /// A commented `cluster.yaml` with every default. `regent init` writes it.
@@ -55,6 +57,10 @@ pub fn reference_markdown() -> String {
         table(&mut page, &title, section, node);
         if path.is_empty() {
             table(&mut page, "A mount", &MOUNT, &MOUNT.schema(None));
+        }
+        if path == "kubeadm.extraVolumes" {
+            table(&mut page, "A volume", &VOLUME, &VOLUME.schema(None));
+            table(&mut page, "A file", &NODE_FILE, &NODE_FILE.schema(None));
         }
         if path == "ssh" {
             table(

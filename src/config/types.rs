@@ -21,9 +21,13 @@ use super::existing_machines::{
 };
 use super::external_etcd::{EtcdEndpoint, credential, endpoints, members};
 use super::flags::{ExtraArgs, extra_args};
+use super::kubeadm_choices::{KubeProxyMode, kube_proxy_mode};
+use super::kubelet::kubelet_config;
 use super::labels::{node_labels, object_labels};
 use super::lists::{Taint, archives, domain, sans, taints};
 use super::mounts::{MountSpec, mounts};
+use super::node_files::{NodeFileSpec, node_files};
+use super::node_labels::{NodeLabels, labels_by_node};
 use super::reader::path;
 use super::registries::{BinaryCache, Registries, caches, registries};
 use super::rule::{
@@ -34,6 +38,7 @@ use super::source::DownloadsSpec;
 use super::ssh::SshSpec;
 use super::units::{Limit, Memory};
 use super::version::KubernetesVersion;
+use super::volumes::ExtraVolumes;
 use crate::name::{ClusterName, NodeName};
 
 /// The maximum number of control-plane nodes. etcd advises at most 7; the address layout reserves 9.
@@ -177,6 +182,8 @@ section! {
         /// Node labels. Labels that a kubelet may not set, such as `node-role.kubernetes.io/worker`, are set through
         /// the API after the node joins.
         labels "labels": BTreeMap<String, String> = BTreeMap::new(), node_labels(), omit "BTreeMap::is_empty";
+        /// Labels for single nodes of a lab, by node name. They take precedence over `labels`.
+        node_labels "nodeLabels": NodeLabels = NodeLabels::new(), labels_by_node("{m1: {ingress-ready: \"true\"}}"), omit "BTreeMap::is_empty";
         /// Node taints, in addition to kubeadm's control-plane taint. Each is `key=value:Effect`, or a map with `key`,
         /// `value` and `effect`.
         taints "taints": Vec<Taint> = Vec::new(), taints(), omit "Vec::is_empty";
@@ -242,6 +249,8 @@ section! {
         /// Node labels. Labels that a kubelet may not set, such as `node-role.kubernetes.io/worker`, are set through
         /// the API after the node joins.
         labels "labels": BTreeMap<String, String> = BTreeMap::new(), node_labels(), omit "BTreeMap::is_empty";
+        /// Labels for single nodes of a lab, by node name. They take precedence over `labels`.
+        node_labels "nodeLabels": NodeLabels = NodeLabels::new(), labels_by_node("{w2: {disk: ssd}}"), omit "BTreeMap::is_empty";
         /// Node taints. Each is `key=value:Effect`, or a map with `key`, `value` and `effect`.
         taints "taints": Vec<Taint> = Vec::new(), taints(), omit "Vec::is_empty";
     }
@@ -363,6 +372,16 @@ section! {
         /// `--`. Each is a map, or kubeadm's list of `name` and `value`. regent refuses flags that it depends on, and
         /// flags that the component does not know.
         extra_args "extraArgs": ExtraArgs = ExtraArgs::default(), extra_args(), omit "ExtraArgs::is_empty";
+        /// Extra `hostPath` volumes of the control plane's static pods.
+        extra_volumes "extraVolumes": ExtraVolumes = ExtraVolumes::defaults(), nested(), omit "ExtraVolumes::is_empty";
+        /// Text files to write on the nodes, each a map with the keys of a file. A static pod mounts the files that its
+        /// flags name, and restarts when one changes. Not for secrets. A removed entry leaves its file on the nodes.
+        files "files": Vec<NodeFileSpec> = Vec::new(), node_files(), omit "Vec::is_empty";
+        /// Fields of every kubelet's `KubeletConfiguration`. They are merged over regent's and the cluster's settings.
+        kubelet_config "kubeletConfig": BTreeMap<String, serde_json::Value> = BTreeMap::new(), kubelet_config(), omit "BTreeMap::is_empty";
+        /// kube-proxy's mode in a cluster that regent creates, `nftables` by default. `iptables` and `ipvs` need
+        /// upstream's images. `none` installs no kube-proxy. Cannot be changed after the cluster is created.
+        kube_proxy "kubeProxy": Option<KubeProxyMode> = None, kube_proxy_mode(), omit "Option::is_none";
         /// A directory of kubeadm patches, relative to this file. Files are named `TARGET[SUFFIX][+TYPE].yaml` or
         /// `.json`, as for `kubeadm init --patches`. The patches apply on every node.
         patches "patches": Option<Utf8PathBuf> = None, directory("patches"), omit "Option::is_none";

@@ -59,6 +59,10 @@ pub(crate) enum CommandError {
         name: NodeName,
         nodes: Vec<NodeName>,
     },
+    #[error(
+        "`kubeadm.kubeProxy: {0}` needs upstream's image, but this cluster's source is a build"
+    )]
+    ProxyModeNotBuilt(crate::config::KubeProxyMode),
     #[error("the lab's record names no node image")]
     NoImage,
     #[error("the lab has pulled no image through the image cache")]

@@ -75,6 +75,7 @@ pub fn difference(now: &Plan, wanted: &Plan) -> Vec<Change> {
         extra_sans,
         extra_args,
         patches,
+        custom,
         images,
         image_cache,
         registries,
@@ -148,6 +149,7 @@ pub fn difference(now: &Plan, wanted: &Plan) -> Vec<Change> {
     let there = reach_of_flags(extra_args, &wanted.extra_args);
     found.compare("kubeadm.extraArgs", extra_args, &wanted.extra_args, there);
     found.patches(patches, &wanted.patches);
+    found.0.extend(custom.changes(&wanted.custom));
     let cache = super::image_cache::changes(image_cache.as_ref(), wanted.image_cache.as_ref());
     found.0.extend(cache);
     // Other node fields follow from the keys above, unless another regent version made the plan.
@@ -254,7 +256,10 @@ impl Changes {
 
     fn patches(&mut self, now: &[(String, String)], wanted: &[(String, String)]) {
         for (name, words) in differing(now, wanted) {
-            let key = format!("kubeadm.patches, {name}");
+            let key = match name.as_str() {
+                super::custom::KUBELET_PATCH => "kubeadm.kubeletConfig".to_owned(),
+                _ => format!("kubeadm.patches, {name}"),
+            };
             // Only `kubeadm init` creates these add-ons.
             let addons = ["corednsdeployment", "kubeproxydaemonset"];
             let reach = match addons.iter().any(|addon| name.starts_with(addon)) {
@@ -311,6 +316,8 @@ impl Changes {
     }
 
     fn budgets(&mut self, now: &Budgets, wanted: &Budgets) {
+        let [old, new] = [now, wanted].map(|it| it.cluster_dns_failures);
+        self.compare("budgets.clusterDnsFailures", &old, &new, Reach::Up);
         for ((key, now), (_, wanted)) in now.limits().zip(wanted.limits()) {
             self.compare(format!("budgets.{key}"), &now, &wanted, Reach::Up);
         }

@@ -3,6 +3,7 @@
 
 mod access;
 mod addons;
+pub(crate) mod custom;
 pub mod derive;
 mod difference;
 mod identifiers;
@@ -19,6 +20,7 @@ mod types;
 pub use access::AccessPlan;
 pub(crate) use addons::Addon;
 pub use addons::AddonsPlan;
+pub use custom::CustomSettings;
 pub use difference::{Change, ENCRYPTION, ENDPOINT, KUBERNETES, Reach, difference};
 pub use identifiers::{MacAddress, Uuid};
 pub use image_cache::ImageCachePlan;

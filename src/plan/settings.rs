@@ -9,7 +9,7 @@ use crate::sha256::Sha256;
 const DIGITS: usize = 16;
 
 impl Plan {
-    /// Returns the fingerprint of the flags and patches (`kubeadm:`) of a node's components. A node is recreated if it
+    /// Returns the fingerprint of the flags, volumes and patches (`kubeadm:`) of a node's components. A node is recreated if it
     /// changes.
     pub fn settings(&self, node: &NodePlan) -> String {
         let flags = &self.extra_args;
@@ -31,6 +31,9 @@ impl Plan {
             let patches: Vec<_> = patches.filter(|(file, _)| file.starts_with(name)).collect();
             runs.then(|| json!([name, flags, patches]))
         });
+        let volumes = &self.custom.volumes;
+        let has_volumes = node.role == NodeRole::ControlPlane && !volumes.is_empty();
+        let told = told.chain(has_volumes.then(|| json!(volumes)));
         let told = Value::from_iter(told).to_string();
         let mut digits = Sha256::of(told.as_bytes()).to_string();
         digits.truncate(DIGITS);

@@ -85,6 +85,9 @@ pub struct Plan {
     /// kubeadm's patches, in order: file name and text.
     #[serde(default)]
     pub patches: Vec<(String, String)>,
+    /// Extra volumes and files, and kube-proxy's mode.
+    #[serde(default, skip_serializing_if = "super::CustomSettings::is_empty")]
+    pub custom: super::CustomSettings,
     /// The image archives for every node that runs pods.
     #[serde(default)]
     pub images: Vec<ImageArchive>,

@@ -134,7 +134,9 @@ fn run() -> RunRecord {
             stolen_share: 0.0,
             busy_share: Some(0.62),
         },
+        cluster_dns_failures: Default::default(),
         budgets_ms: limits(&Budgets {
+            cluster_dns_failures: Default::default(),
             new_connection_outage: Limit::seconds(2),
             reused_connection_outage: Limit::seconds(2),
             read_outage: Limit::seconds(3),

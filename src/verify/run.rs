@@ -364,6 +364,7 @@ fn blank_record(site: &Site, scenario: &Scenario, clock: Clock, out: &Utf8Path) 
         inside: Vec::new(),
         tester: Tester::default(),
         budgets_ms: limits(&site.plan.budgets),
+        cluster_dns_failures: site.plan.budgets.cluster_dns_failures,
         subject: Subject::default(),
     }
 }

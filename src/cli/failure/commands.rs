@@ -26,6 +26,8 @@ impl From<CommandError> for Failure {
             CommandError::ChangesRefused(_) => Self::usage(error)
                 .hint("if `regent adopt` wrote the file, the comment at its top lists what regent does not support in this cluster")
                 .hint("`regent doctor --cluster` and `regent probe` need only a kubeconfig"),
+            CommandError::ProxyModeNotBuilt(_) => Self::usage(error)
+                .hint("regent's build of kube-proxy supports only nftables; remove the key, or set `source: upstream`"),
             CommandError::UnknownLab { error, others } => Self::from(*error).hint(others),
             CommandError::NoSuchNode { ref nodes, .. } => {
                 let names: Vec<_> = nodes.iter().map(NodeName::as_str).collect();

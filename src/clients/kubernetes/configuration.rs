@@ -9,6 +9,7 @@ use super::{Kubernetes, KubernetesError};
 use crate::config::KubernetesVersion;
 use crate::config::layout::API_PORT;
 use crate::config::yaml;
+use crate::plan::custom::VOLUME_PREFIX;
 use crate::plan::render::kubeadm::configuration;
 use crate::plan::{Plan, is_kubeadms, is_written};
 
@@ -18,13 +19,16 @@ pub(super) const KEY: &str = "ClusterConfiguration";
 const VERSION: &str = "/kubernetesVersion";
 
 /// The JSON pointers of the keys that follow `cluster.yaml`.
-const MANAGED_KEYS: [&str; 6] = [
+const MANAGED_KEYS: [&str; 9] = [
     VERSION,
     "/apiServer/certSANs",
     "/apiServer/extraArgs",
     "/controllerManager/extraArgs",
     "/scheduler/extraArgs",
     "/etcd/local/extraArgs",
+    "/apiServer/extraVolumes",
+    "/controllerManager/extraVolumes",
+    "/scheduler/extraVolumes",
 ];
 
 /// The JSON pointers of the keys that depend on the control plane endpoint.
@@ -70,6 +74,12 @@ impl KubeadmSettings {
         let said = places.iter().map(|place| {
             let mut value = configuration.pointer(place).cloned();
             if let Some(Value::Array(all)) = &mut value {
+                if is_volumes(place) {
+                    all.retain(is_planned_volume);
+                    // kubeadm omits default values when it stores its configuration.
+                    let volumes = all.iter_mut().filter_map(Value::as_object_mut);
+                    volumes.for_each(|it| it.retain(|_, value| *value != false && *value != ""));
+                }
                 // Flags are the same in any order.
                 all.sort_by_key(|one| one["name"].as_str().map(str::to_owned));
             }
@@ -87,8 +97,12 @@ impl KubeadmSettings {
     /// Writes the settings into a `ClusterConfiguration`, and keeps its other keys.
     fn put_into(&self, configuration: &mut Value) {
         for (place, value) in &self.0 {
+            let there = configuration.pointer(place);
             let value = match *place {
-                ENVIRONMENT => environment(configuration.pointer(place), value.as_ref()),
+                ENVIRONMENT => {
+                    shared_list(there, value.as_ref(), |it| it["name"] == "NODE_ADDRESS")
+                }
+                _ if is_volumes(place) => shared_list(there, value.as_ref(), is_planned_volume),
                 _ => value.clone(),
             };
             let (section, key) = place.rsplit_once('/').unwrap_or_default();
@@ -110,16 +124,29 @@ impl KubeadmSettings {
     }
 }
 
-/// The existing variables without regent's own, followed by the planned ones.
-fn environment(there: Option<&Value>, planned: Option<&Value>) -> Option<Value> {
-    let all = |variables: Option<&Value>| -> Vec<Value> {
-        let variables = variables.and_then(Value::as_array);
-        variables.cloned().unwrap_or_default()
+/// Updates a list that regent shares with the cluster's owner: the owner's items, followed by the planned ones.
+fn shared_list(
+    there: Option<&Value>,
+    planned: Option<&Value>,
+    is_regents: fn(&Value) -> bool,
+) -> Option<Value> {
+    let all = |items: Option<&Value>| -> Vec<Value> {
+        items.and_then(Value::as_array).cloned().unwrap_or_default()
     };
     let mut kept = all(there);
-    kept.retain(|variable| variable["name"] != "NODE_ADDRESS");
+    kept.retain(|item| !is_regents(item));
     kept.extend(all(planned));
     (!kept.is_empty()).then(|| kept.into())
+}
+
+fn is_volumes(place: &str) -> bool {
+    place.ends_with("/extraVolumes")
+}
+
+/// Whether a volume comes from `cluster.yaml`.
+fn is_planned_volume(volume: &Value) -> bool {
+    let name = volume["name"].as_str();
+    name.is_some_and(|it| it.starts_with(VOLUME_PREFIX))
 }
 
 /// The host paths that static pods read and kubeadm does not create, such as an audit policy or keys.
@@ -132,7 +159,9 @@ fn read_by_servers(configuration: &Value) -> Vec<String> {
                 .into_iter()
                 .flatten()
         };
-        let paths = all("extraVolumes").flat_map(|volume| read_in(volume, all("extraArgs")));
+        let paths = all("extraVolumes")
+            .filter(|it| !is_planned_volume(it))
+            .flat_map(|volume| read_in(volume, all("extraArgs")));
         read.extend(paths.map(Utf8PathBuf::into_string));
     }
     read

@@ -5,6 +5,7 @@ mod etcd;
 mod images;
 mod manifests;
 pub(super) mod mounts;
+mod node_files;
 mod patches;
 
 use std::fmt;
@@ -99,6 +100,7 @@ pub fn read(spec: &ClusterSpec, path: &Utf8Path) -> Result<ReferencedFiles, Refe
     Ok(ReferencedFiles {
         manifests,
         patches,
+        node_files: node_files::read(&path.with_file_name(""), &spec.kubeadm.files)?,
         images,
         image_pins: Default::default(),
         etcd_client,
@@ -110,7 +112,7 @@ fn check_cas(spec: &ClusterSpec, directory: &Utf8Path) -> Result<(), ReferencedF
     let registries = spec.registries.values();
     let files = registries.map(|registry| ("registries", &registry.ca));
     for (key, file) in files.chain([("downloads.caFile", &spec.downloads.ca_file)]) {
-        if let Some(path) = file.as_ref().filter(|file| !file.as_str().starts_with('~')) {
+        if let Some(path) = file {
             let path = directory.join(path);
             std::fs::metadata(&path).map_err(unreadable(key, &path))?;
         }

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use camino::Utf8PathBuf;
 
 use super::Session;
+use crate::config::KubeProxyMode;
 use crate::infra::lab::Record;
 use crate::ops::CommandError;
 use crate::plan::Plan;
@@ -34,7 +35,15 @@ impl Session<'_> {
     /// Chooses the source of a plan's binaries and images, and pins what the lock file lacks.
     pub(crate) fn resolve_source(&self, plan: &Plan) -> Result<Resolved, CommandError> {
         let request = Request::new(&self.store, plan, self.running_image(plan), &self.events)?;
-        Ok(self.blocking(BUILD_INTERRUPTED, move || request.resolve())??)
+        let resolved = self.blocking(BUILD_INTERRUPTED, move || request.resolve())??;
+        match plan.custom.kube_proxy {
+            Some(mode @ (KubeProxyMode::Iptables | KubeProxyMode::Ipvs))
+                if resolved.is_build() && plan.adopted().next().is_none() =>
+            {
+                Err(CommandError::ProxyModeNotBuilt(mode))
+            }
+            _ => Ok(resolved),
+        }
     }
 
     /// The image of the plan's cluster, if that exists. A new twin follows the cluster that it stands for.

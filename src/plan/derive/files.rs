@@ -87,6 +87,7 @@ pub(super) fn node_files(plan: &Plan, node: &NodePlan) -> Vec<PlannedFile> {
             files.push(file("/etc/systemd/network/10-lab.network", interface));
         }
     }
+    plan.custom.add_files(node, &mut files);
     files.sort_by(|a, b| a.path.cmp(&b.path));
     files
 }

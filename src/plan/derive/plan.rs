@@ -12,6 +12,7 @@ use crate::config::{
     SourceSettings, layout,
 };
 use crate::name::NodeName;
+use crate::plan::custom::{self, CustomSettings};
 use crate::plan::image_cache::ImageCachePlan;
 use crate::plan::{
     BackupPlan, EtcdClient, ExistingEtcd, ImageArchive, NetworkPlan, NodePlan, NodeRole, Plan,
@@ -44,6 +45,8 @@ pub struct ReferencedFiles {
     pub manifests: Vec<(String, String)>,
     /// kubeadm's patches.
     pub patches: Vec<(String, String)>,
+    /// The text of each file that `kubeadm.files` copies, by its `from`.
+    pub node_files: BTreeMap<camino::Utf8PathBuf, String>,
     /// Archives of images.
     pub images: Vec<ImageArchive>,
     /// The lock file's image digests, by fully qualified name.
@@ -125,7 +128,8 @@ pub fn plan(spec: &ClusterSpec, driver: Driver, beside: ReferencedFiles) -> Plan
         }),
         extra_sans: spec.network.extra_sans.clone(),
         extra_args: spec.kubeadm.extra_args.clone(),
-        patches: beside.patches,
+        patches: custom::with_kubelet_patch(&spec.kubeadm, beside.patches),
+        custom: CustomSettings::derive(&spec.kubeadm, &beside.node_files),
         images: beside.images,
         addons: Default::default(),
         image_cache: ImageCachePlan::derive(spec, beside.image_pins),
@@ -140,13 +144,19 @@ pub fn plan(spec: &ClusterSpec, driver: Driver, beside: ReferencedFiles) -> Plan
         budgets: spec.budgets,
     };
     for node in &mut plan.nodes {
-        let (labels, taints) = match node.role {
+        let (labels, by_node, taints) = match node.role {
             NodeRole::LoadBalancer | NodeRole::Etcd => continue,
-            NodeRole::ControlPlane => (&control_plane.labels, &control_plane.taints),
-            NodeRole::Worker => (&workers.labels, &workers.taints),
+            NodeRole::ControlPlane => (
+                &control_plane.labels,
+                &control_plane.node_labels,
+                &control_plane.taints,
+            ),
+            NodeRole::Worker => (&workers.labels, &workers.node_labels, &workers.taints),
         };
         let own = std::mem::replace(&mut node.labels, labels.clone());
         node.labels.extend(own);
+        node.labels
+            .extend(by_node.get(node.name.as_str()).cloned().unwrap_or_default());
         node.taints.clone_from(taints);
         node.mounts = mounts::of_node(&spec.mounts, node);
     }

@@ -373,6 +373,7 @@ fn plans_read_back_as_they_were_written() {
     let beside = || ReferencedFiles {
         manifests: text(),
         patches: text(),
+        node_files: Default::default(),
         images: vec![ImageArchive {
             file: "app.tar".into(),
             source: "/somewhere/app.tar".into(),

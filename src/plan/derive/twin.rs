@@ -99,15 +99,17 @@ fn on_machines(plan: &Plan, twin: &mut Plan) -> Result<(), NoTwin> {
             return Err(NoTwin::SameName(node.name.clone()));
         }
     }
-    // The twin does not have the files on the servers that flags refer to.
+    // Of the files that flags refer to, the twin has only those that `cluster.yaml` supplies.
     let args = &mut twin.extra_args;
     args.api_server.remove(RELOAD_FLAG);
-    for flags in [
-        &mut args.api_server,
-        &mut args.controller_manager,
-        &mut args.scheduler,
+    twin.custom.keep_for_twin();
+    for (component, flags) in [
+        ("apiServer", &mut args.api_server),
+        ("controllerManager", &mut args.controller_manager),
+        ("scheduler", &mut args.scheduler),
     ] {
-        flags.retain(|_, value| !value.starts_with('/'));
+        let is_mounted = |path: &str| twin.custom.host_path(component, path.into()).is_some();
+        flags.retain(|_, value| !value.starts_with('/') || is_mounted(value));
     }
     lower_resource_requests(twin);
     assign_pod_subnets(twin)?;

@@ -46,8 +46,18 @@ fn foreign_files<'a>(plan: &'a Plan, created: &[&NodePlan]) -> Vec<Setting<'a>> 
         let reads = FILE_FLAGS.iter().any(|end| flag.ends_with(end))
             && !is_written(flag)
             && flag != "log-file";
-        let lacks =
-            |node: &&NodePlan| setting.reaches(node) && node.files.iter().all(|it| it.path != path);
+        let mounted = plan.custom.host_path(setting.component, path);
+        let on_node = mounted.as_deref().unwrap_or(path);
+        let lacks = |node: &&NodePlan| {
+            // With an extra volume, the user vouches for a server's own files.
+            let is_supplied = node.files.iter().any(|it| it.path == on_node)
+                || node
+                    .mounts
+                    .iter()
+                    .any(|it| on_node.starts_with(&it.node_path))
+                || (mounted.is_some() && node.kind().is_host());
+            setting.reaches(node) && !is_supplied
+        };
         let provided: &[&str] = match setting.component {
             "kubelet" => &MADE_AT_BOOT,
             _ => &TRUST_STORES,

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
+use crate::config::FailureShare;
 use crate::name::{ClusterName, NodeName};
 use crate::verify::budget::Budget;
 use crate::verify::clock::Moment;
@@ -57,6 +58,9 @@ pub struct RunRecord {
     pub tester: Tester,
     /// The budgets in milliseconds.
     pub budgets_ms: BTreeMap<Budget, u64>,
+    /// The budget for failed DNS lookups.
+    #[serde(default, skip_serializing_if = "FailureShare::is_default")]
+    pub cluster_dns_failures: FailureShare,
     /// The versions and hashes of the cluster under test.
     pub subject: Subject,
 }

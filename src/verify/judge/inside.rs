@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use super::reason::{BadPodRequests, Reason, Void};
 use super::{LOAD_SHARE, is_unhealthy};
+use crate::config::FailureShare;
 use crate::name::NodeName;
 use crate::verify::clock::{Moment, millis};
 use crate::verify::evidence::{Evidence, RunRecord};
@@ -27,11 +28,12 @@ const TOLERATED_SHARE: f64 = 0.1;
 /// The share of requests in 30 s that may fail or be slow. DNS goes to a nearby pod, so almost none may. A dead Service
 /// backend keeps its share until it is removed: an API server until its lease expires (15 s), a pod until its node is
 /// NotReady. With two backends that is every other request.
-fn allowed(of: Dependency) -> f64 {
-    match of {
-        Dependency::ClusterDns => TOLERATED_SHARE,
-        Dependency::KubernetesService | Dependency::PodService => 0.6,
-    }
+fn allowed(of: Dependency, report: &InsideReport) -> f64 {
+    let default = match of {
+        Dependency::ClusterDns => FailureShare::default(),
+        Dependency::KubernetesService | Dependency::PodService => FailureShare::ORDINARY_SERVICE,
+    };
+    report.unanswered_limit.unwrap_or(default.share())
 }
 
 /// Returns each dependency's report for the worst affected node.
@@ -39,7 +41,7 @@ pub(super) fn reports(evidence: &Evidence) -> BTreeMap<Dependency, InsideReport>
     let lanes = lanes(evidence);
     let of = |of: Dependency| {
         let own = lanes.iter().filter(move |((_, asked), _)| *asked == of);
-        let reports = own.map(|((node, _), asked)| report(node, asked, &evidence.run));
+        let reports = own.map(|((node, _), asked)| report(of, node, asked, &evidence.run));
         Some((of, reports.reduce(InsideReport::worse)?))
     };
     Dependency::ALL.into_iter().filter_map(of).collect()
@@ -70,7 +72,7 @@ fn spared(evidence: &Evidence) -> BTreeSet<&NodeName> {
     nodes.filter(|node| !hit.contains(*node)).collect()
 }
 
-fn report(node: &NodeName, asked: &[&Question], run: &RunRecord) -> InsideReport {
+fn report(of: Dependency, node: &NodeName, asked: &[&Question], run: &RunRecord) -> InsideReport {
     let phases = run.phases;
     let from = phases.fault.unwrap_or(phases.end);
     let answered = asked
@@ -94,6 +96,9 @@ fn report(node: &NodeName, asked: &[&Question], run: &RunRecord) -> InsideReport
         silence_at_ms: silence.from.millis_from(from),
         unanswered_share: unanswered_share(asked, run),
         unanswered_on: Some(node.clone()),
+        unanswered_limit: Some(run.cluster_dns_failures)
+            .filter(|limit| of == Dependency::ClusterDns && !limit.is_default())
+            .map(FailureShare::share),
         recovered: phases.end.since(last) < RECOVERY_WINDOW,
     }
 }
@@ -137,7 +142,7 @@ fn unanswered(
     reports: &BTreeMap<Dependency, InsideReport>,
 ) -> impl Iterator<Item = (&Dependency, &InsideReport)> {
     let each = reports.iter();
-    each.filter(|(of, report)| report.unanswered_share > allowed(**of))
+    each.filter(|(of, report)| report.unanswered_share > allowed(**of, report))
 }
 
 /// The number of dependencies with too high a share of bad requests.
@@ -166,7 +171,7 @@ pub(super) fn too_many(
                 .unwrap_or(&report.node)
                 .clone(),
             share: report.unanswered_share,
-            limit: allowed(*of),
+            limit: allowed(*of, report),
             period,
         })
         .collect()

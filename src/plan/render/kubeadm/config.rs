@@ -7,11 +7,12 @@ use std::collections::BTreeMap;
 use base64::Engine as _;
 
 use super::document::*;
+use super::volumes::volumes;
 use super::{CertificateKey, InitSecrets, JoinSecrets, SECRETS_KEY};
 use crate::config::layout::ETCD_CLIENT_FILES;
 use crate::config::yaml;
-use crate::config::{Driver, Endpoint, RELOAD_FLAG, SECRETS_FLAG, Taint, Tuning};
-use crate::plan::{CONTROL_PLANE, NodePlan, NodeRole, PATCHES, Plan, Read};
+use crate::config::{Driver, Endpoint, KubeProxyMode, RELOAD_FLAG, SECRETS_FLAG, Taint, Tuning};
+use crate::plan::{CONTROL_PLANE, NodePlan, NodeRole, PATCHES, Plan};
 
 /// Renders the file for `kubeadm init` on `node`. Later phases such as `upload-certs` need it too, or they would look
 /// up the current version on the internet.
@@ -73,7 +74,7 @@ fn written(
         })?,
         yaml::to_string(&cluster)?,
         yaml::to_string(&kubelet(plan))?,
-        yaml::to_string(&PROXY)?,
+        yaml::to_string(&proxy(plan))?,
     ]))
 }
 
@@ -354,33 +355,19 @@ fn cluster(plan: &Plan) -> ClusterConfiguration {
             cert_sans: sans(plan),
             extra_args: api_server,
             extra_envs,
-            extra_volumes: volumes(plan, &extra.api_server),
+            extra_volumes: volumes(plan, "apiServer", &extra.api_server),
         },
         controller_manager: Component {
             extra_args: controller_manager,
-            extra_volumes: volumes(plan, &extra.controller_manager),
+            extra_volumes: volumes(plan, "controllerManager", &extra.controller_manager),
         },
         scheduler: Component {
             extra_args: args(&extra.scheduler).collect(),
-            extra_volumes: volumes(plan, &extra.scheduler),
+            extra_volumes: volumes(plan, "scheduler", &extra.scheduler),
         },
         etcd: etcd(plan),
+        proxy: (!plan.custom.has_kube_proxy()).then_some(Proxy { disabled: true }),
     }
-}
-
-/// Returns mounts for the files that a component's flags name. A node that joins an adopted cluster gets that cluster's
-/// volumes; these are for static pods that are written without an API, as after a restore.
-fn volumes(plan: &Plan, flags: &BTreeMap<String, String>) -> Vec<Volume> {
-    let read = Read::by(flags).into_iter();
-    let read = read.filter(|_| plan.may_be_somebodys()).enumerate();
-    let volumes = read.map(|(number, Read { path, is_directory })| Volume {
-        name: format!("read-by-flag-{number}"),
-        host_path: path.to_string(),
-        mount_path: path.into(),
-        read_only: true,
-        path_type: if is_directory { "Directory" } else { "File" },
-    });
-    volumes.collect()
 }
 
 /// Returns the etcd settings of control-plane nodes, or `None` for kubeadm's defaults.
@@ -437,19 +424,25 @@ fn kubelet(plan: &Plan) -> KubeletConfiguration {
     }
 }
 
-const PROXY: KubeProxyConfiguration = KubeProxyConfiguration {
-    meta: Meta {
-        api_version: "kubeproxy.config.k8s.io/v1alpha1",
-        kind: "KubeProxyConfiguration",
-    },
-    // Its image has nft; iptables would need modules that a container's kernel may lack.
-    mode: "nftables",
-    // The size of the connection table is the host's, and read-only in a node.
-    conntrack: Conntrack {
-        max_per_core: 0,
-        min: 0,
-    },
-};
+fn proxy(plan: &Plan) -> KubeProxyConfiguration {
+    let mode = plan
+        .custom
+        .kube_proxy
+        .filter(|it| *it != KubeProxyMode::None);
+    KubeProxyConfiguration {
+        meta: Meta {
+            api_version: "kubeproxy.config.k8s.io/v1alpha1",
+            kind: "KubeProxyConfiguration",
+        },
+        // nftables by default: iptables would need modules that a container's kernel may lack.
+        mode: mode.unwrap_or_default(),
+        // The size of the connection table is the host's, and read-only in a node.
+        conntrack: Conntrack {
+            max_per_core: 0,
+            min: 0,
+        },
+    }
+}
 
 #[cfg(test)]
 mod tests {

@@ -6,7 +6,7 @@ use std::net::Ipv4Addr;
 use ipnet::Ipv4Net;
 use serde::Serialize;
 
-use crate::config::Taint;
+use crate::config::{HostPathType, KubeProxyMode, Taint};
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
@@ -196,6 +196,13 @@ pub(super) struct ClusterConfiguration {
     pub(super) scheduler: Component,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) etcd: Option<Etcd>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) proxy: Option<Proxy>,
+}
+
+#[derive(Serialize)]
+pub(super) struct Proxy {
+    pub(super) disabled: bool,
 }
 
 #[derive(Serialize)]
@@ -243,7 +250,7 @@ pub(super) struct Volume {
     pub(super) host_path: String,
     pub(super) mount_path: String,
     pub(super) read_only: bool,
-    pub(super) path_type: &'static str,
+    pub(super) path_type: HostPathType,
 }
 
 #[derive(Serialize)]
@@ -323,7 +330,7 @@ pub(super) struct CrashLoopBackOff {
 pub(super) struct KubeProxyConfiguration {
     #[serde(flatten)]
     pub(super) meta: Meta,
-    pub(super) mode: &'static str,
+    pub(super) mode: KubeProxyMode,
     pub(super) conntrack: Conntrack,
 }
 

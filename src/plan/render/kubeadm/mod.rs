@@ -4,6 +4,7 @@ mod config;
 mod document;
 mod encryption;
 mod secrets;
+mod volumes;
 
 pub use config::{
     ASIDE, DISCOVERY, aside, configuration, discovery, etcd_member, init, join, restored, sans,

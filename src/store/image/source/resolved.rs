@@ -26,6 +26,11 @@ pub(crate) struct Resolved {
 }
 
 impl Resolved {
+    /// Whether regent compiles Kubernetes itself.
+    pub(crate) fn is_build(&self) -> bool {
+        self.release.is_none()
+    }
+
     /// Returns the derivations of the node image.
     pub(crate) fn parts(&self, lock: &Lock) -> Result<Parts, ImageError> {
         let Request {

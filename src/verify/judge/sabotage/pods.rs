@@ -66,6 +66,20 @@ fn what_pods_depend_on_is_part_of_the_claim() {
             "cluster DNS: 33 % of the requests",
         ),
         (
+            "more DNS requests fail than the file's own budget allows",
+            |evidence| {
+                evidence.run.cluster_dns_failures = "30%".parse().unwrap();
+                let (of, when) = (Dependency::ClusterDns, (0, 20_000));
+                inside(evidence, Some("w2"), of, when, |number, asked| {
+                    if number % 2 == 0 {
+                        unanswered(asked);
+                    }
+                });
+            },
+            Ruling::Fail,
+            "the limit is 30 %",
+        ),
+        (
             "hardly a DNS question is answered, late in a longer hold",
             |evidence| {
                 evidence.run.phases.fault = Some(Moment(FAULT.0 - 6 * S));

@@ -42,6 +42,7 @@ fn the_figures_of_the_good_run() {
             silence_at_ms: 102.0,
             unanswered_share: 50.0 / 300.0,
             unanswered_on: Some("m1".parse().unwrap()),
+            unanswered_limit: None,
             recovered: true,
         }
     );
