@@ -46,3 +46,10 @@ pub(crate) const ETCD_CLIENT_FILES: [&str; 3] = [
     "/etc/kubernetes/pki/apiserver-etcd-client.crt",
     "/etc/kubernetes/pki/apiserver-etcd-client.key",
 ];
+
+/// The directory of the tools that regent brings to a host node, such as etcdctl and haproxy.
+pub(crate) const TOOLS_DIR: &str = "/opt/regent/bin";
+
+/// `PATH` for regent's units on a server: systemd's default, and then [`TOOLS_DIR`].
+pub(crate) const SERVICE_PATH: &str =
+    "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin:/opt/regent/bin";

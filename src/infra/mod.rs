@@ -5,6 +5,7 @@ pub(crate) mod host;
 pub mod host_checks;
 pub mod lab;
 pub mod node;
+pub(crate) mod os;
 pub mod provider;
 pub mod server_checks;
 pub mod site;
