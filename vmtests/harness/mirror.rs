@@ -1,93 +1,60 @@
-//! A copy of upstream's download sites and registry on loopback, for `source: upstream`.
+//! A copy of upstream's download sites and registry, for `source: upstream` and for the rack's existing clusters.
 //!
 //! | upstream's | stand-in |
 //! |---|---|
 //! | Kubernetes' binaries, also in its images | conda-forge's builds of the same release |
-//! | etcd | the newest module of its minor version in `images/go`, linked to report the wanted release |
+//! | etcd | Debian's if it has the release; else the newest module of its minor version in `images/go`, linked to report it |
 //! | CoreDNS, pause, containerd, runc, the CNI plugins | the store's, whatever version is wanted |
 //! | crictl | a script that fails |
-//! | registry.k8s.io | Debian's `docker-registry` with tokens and redirects, and Docker manifest lists |
+//! | registry.k8s.io | Debian's `docker-registry` with Docker manifest lists; on loopback also with tokens and redirects |
 //!
-//! `mirror/fill.sh` writes the files, which are kept between runs.
+//! `mirror/fill.sh` writes the files. They and the registry's data are kept between runs.
 
 use std::fs::{self, File};
-use std::io::{self, BufRead as _, BufReader, Seek as _, SeekFrom, Write as _};
-use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
+use std::net::{Ipv4Addr, TcpListener};
 use std::process::Command;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::thread;
-use std::time::Duration;
 
 use camino::{Utf8Path, Utf8PathBuf};
 use regent::config::{Driver, KubernetesVersion};
-use regent::store::Sha256;
 use regent::store::image::{self, Lock, NodeImage};
+use regent::store::{Mirrors, Sha256};
 
 use crate::harness::lab::Result;
 use crate::harness::process::says;
 use crate::harness::registry::{Options, Registry};
-
-/// Holds conda-forge's releases, which `./setup` installs, and the mirror's files.
-const CACHE: &str = "/var/cache/regent-tests";
+use crate::harness::third_party::{self, CACHE};
+use crate::harness::web::Web;
 
 const CHECKOUT: &str = env!("CARGO_MANIFEST_DIR");
+const FILL: &str = concat!(
+    env!("CARGO_MANIFEST_DIR"),
+    "/vmtests/harness/mirror/fill.sh"
+);
 
 const USER: &str = "mirror";
 const PASSWORD: &str = "not-a-secret";
 
-/// A running mirror. Dropping it stops it.
+/// A mirror on loopback. Dropping it stops it.
 pub struct Mirror {
-    address: SocketAddr,
+    web: Web,
     registry: Registry,
-    dropped: Arc<AtomicBool>,
 }
 
 impl Mirror {
     /// Serves these releases of Kubernetes. `image` is a source build, whose binaries stand in for upstream's.
     pub fn start(image: &NodeImage, versions: &[&str]) -> Result<Self> {
-        let registry = Registry::start(Options {
+        let files = MirrorFiles::open(image)?;
+        let registry = files.registry(Options {
             login: Some((USER, PASSWORD)),
             redirect: true,
             ..Options::default()
         })?;
-        let directory = Utf8Path::new(CACHE).join("mirror");
-        for reference in fill(&directory, image, versions)? {
-            let layout = directory.join("images").join(reference.replace(':', "/"));
-            let mut skopeo = Command::new("skopeo");
-            skopeo
-                .args([
-                    "--insecure-policy",
-                    "copy",
-                    "--quiet",
-                    "--all",
-                    "--format=v2s2",
-                ])
-                .arg("--dest-tls-verify=false")
-                .arg(format!("--dest-creds={USER}:{PASSWORD}"))
-                .arg(format!("oci:{layout}"))
-                .arg(format!("docker://{}/{reference}", registry.host()))
-                .env("NO_PROXY", "*");
-            says(skopeo)?;
+        for version in versions {
+            files.add_release(&registry, version)?;
         }
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
-        let mirror = Self {
-            address: listener.local_addr()?,
-            registry,
-            dropped: Arc::default(),
-        };
-        let dropped = Arc::clone(&mirror.dropped);
-        thread::spawn(move || {
-            let open = listener
-                .incoming()
-                .take_while(|_| !dropped.load(Ordering::Relaxed));
-            for stream in open.flatten() {
-                let root = directory.join("www");
-                // A client may close its connection at any time.
-                thread::spawn(move || answer(&root, &stream).is_ok());
-            }
-        });
-        Ok(mirror)
+        let web = Web::start(listener, files.downloads())?;
+        Ok(Self { web, registry })
     }
 
     /// The line of `cluster.yaml` with the registry's login.
@@ -100,66 +67,111 @@ impl Mirror {
 
     /// The variables that make regent use this mirror and nothing else.
     pub fn environment(&self) -> Vec<(&'static str, String)> {
-        let (address, registry) = (self.address, self.registry.host());
-        vec![
-            ("REGENT_SOURCE", "upstream".to_owned()),
-            (
-                "REGENT_KUBERNETES_MIRROR",
-                format!("http://{address}/dl.k8s.io"),
-            ),
-            (
-                "REGENT_GITHUB_MIRROR",
-                format!("http://{address}/github.com"),
-            ),
-            ("REGENT_REGISTRY_MIRROR", format!("http://{registry}")),
-        ]
+        environment(&self.web.address().to_string(), &self.registry.host())
     }
 }
 
-impl Drop for Mirror {
-    fn drop(&mut self) {
-        self.dropped.store(true, Ordering::Relaxed);
-        // Wakes the listener.
-        let _ = TcpStream::connect(self.address);
-    }
+/// The variables that make regent download only from these two hosts.
+pub fn environment(web: &str, registry: &str) -> Vec<(&'static str, String)> {
+    vec![
+        ("REGENT_SOURCE", "upstream".to_owned()),
+        (
+            "REGENT_KUBERNETES_MIRROR",
+            format!("http://{web}/dl.k8s.io"),
+        ),
+        ("REGENT_GITHUB_MIRROR", format!("http://{web}/github.com")),
+        ("REGENT_REGISTRY_MIRROR", format!("http://{registry}")),
+    ]
 }
 
-/// Writes the files of these releases that are missing, and returns their images as `REPOSITORY:TAG`.
-fn fill(directory: &Utf8Path, image: &NodeImage, versions: &[&str]) -> Result<Vec<String>> {
-    let script = format!("{CHECKOUT}/vmtests/harness/mirror/fill.sh");
-    let inputs = inputs(image)?;
-    let stamp = Sha256::of(format!("{inputs:?}{}", fs::read_to_string(&script)?).as_bytes());
-    let turn = File::create(directory.with_extension("lock"))?;
-    turn.lock()?;
-    let marker = directory.join(stamp.to_string());
-    if !marker.exists() {
-        // The etcd binaries are the slowest to make, and depend on no input but Go.
-        for stale in directory.read_dir_utf8().into_iter().flatten().flatten() {
-            match stale.path().is_dir() {
-                true if stale.file_name() == "etcd" => {}
-                true => fs::remove_dir_all(stale.path())?,
-                false => fs::remove_file(stale.path())?,
+/// The mirror's directory, locked against other writers.
+pub struct MirrorFiles {
+    directory: Utf8PathBuf,
+    inputs: Vec<(&'static str, String)>,
+    _lock: File,
+}
+
+impl MirrorFiles {
+    /// Locks the directory, and empties it if it was made from other inputs.
+    pub fn open(image: &NodeImage) -> Result<Self> {
+        let directory = Utf8Path::new(CACHE).join("mirror");
+        let inputs = inputs(image)?;
+        let stamp = Sha256::of(format!("{inputs:?}{}", fs::read_to_string(FILL)?).as_bytes());
+        fs::create_dir_all(&directory)?;
+        let lock = File::create(directory.with_extension("lock"))?;
+        lock.lock()?;
+        let marker = directory.join(stamp.to_string());
+        if !marker.exists() {
+            // The etcd binaries are the slowest to make, and depend on no input but Go.
+            for stale in directory.read_dir_utf8()?.flatten() {
+                match stale.path().is_dir() {
+                    true if stale.file_name() == "etcd" => {}
+                    true => fs::remove_dir_all(stale.path())?,
+                    false => fs::remove_file(stale.path())?,
+                }
+            }
+            for name in ["pushed", "registry"] {
+                fs::create_dir(directory.join(name))?;
+            }
+            File::create(marker)?;
+        }
+        Ok(Self {
+            directory,
+            inputs,
+            _lock: lock,
+        })
+    }
+
+    /// The directory with `dl.k8s.io` and `github.com`.
+    pub fn downloads(&self) -> Utf8PathBuf {
+        self.directory.join("www")
+    }
+
+    /// Starts a registry that has every image that was ever added.
+    pub fn registry(&self, options: Options) -> Result<Registry> {
+        let data = Some(self.directory.join("registry").into());
+        Registry::start(Options { data, ..options })
+    }
+
+    /// Adds the downloads and images of a Kubernetes release. Returns the path of its etcd binary.
+    pub fn add_release(&self, registry: &Registry, version: &str) -> Result<Utf8PathBuf> {
+        let mirrors = Mirrors::of_this_machine()?;
+        let mut fill = Command::new(FILL);
+        fill.args([self.directory.as_str(), version])
+            .envs(self.inputs.iter().cloned())
+            .env("DEBIAN", mirrors.bases().next().ok_or("no Debian mirror")?)
+            .env("MODULES", format!("{CHECKOUT}/images/go"))
+            .env("KUBERNETES", third_party::kubernetes(version)?);
+        let mut etcd = self.directory.join("debian/etcd/etcd");
+        for reference in says(fill)?.lines() {
+            let layout = self.directory.join("images");
+            let layout = layout.join(reference.replace(':', "/"));
+            // With another `imageRepository`, kubeadm asks for `coredns` instead of `coredns/coredns`.
+            for name in [reference, reference.trim_start_matches("coredns/")] {
+                self.once(name, || registry.push_layout(layout.as_std_path(), name))?;
+            }
+            if let Some(tag) = reference.strip_prefix("etcd:") {
+                let built = format!("etcd/{}/etcd", tag.trim_end_matches("-0"));
+                let built = Some(self.directory.join(built));
+                etcd = built.filter(|built| built.exists()).unwrap_or(etcd);
             }
         }
-        fs::create_dir_all(directory)?;
-        File::create(marker)?;
+        Ok(etcd)
     }
-    let mut references = Vec::new();
-    for version in versions {
-        let binaries = Utf8PathBuf::from(format!("{CACHE}/kubernetes-{version}/bin"));
-        if !binaries.exists() {
-            return Err(format!("{binaries} is missing; run `sudo ./setup`").into());
+
+    /// Adds an image archive of the store as `REPOSITORY:TAG`.
+    pub fn add_archive(&self, registry: &Registry, archive: &Utf8Path, name: &str) -> Result {
+        let key = archive.file_name().ok_or("an archive without a name")?;
+        self.once(key, || registry.push_archive(archive.as_std_path(), name))
+    }
+
+    fn once(&self, key: &str, push: impl FnOnce() -> Result<String>) -> Result {
+        let marker = self.directory.join("pushed").join(key.replace('/', "_"));
+        if !marker.exists() {
+            fs::write(marker, push()?)?;
         }
-        let mut fill = Command::new(&script);
-        fill.args([directory.as_str(), version])
-            .envs(inputs.iter().cloned())
-            .env("MODULES", format!("{CHECKOUT}/images/go"))
-            .env("KUBERNETES", binaries);
-        references.extend(says(fill)?.lines().map(str::to_owned));
+        Ok(())
     }
-    references.sort();
-    references.dedup();
-    Ok(references)
 }
 
 /// The script's variables that name store paths and versions.
@@ -188,7 +200,6 @@ fn inputs(image: &NodeImage) -> Result<Vec<(&'static str, String)>> {
     };
     Ok(vec![
         ("NODE_ROOT", image.root.to_string()),
-        ("BASE", path("nft-base-")?),
         ("COREDNS", path("coredns-")?),
         ("PAUSE", path("pause-")?),
         ("GO", path("go-1.")? + "/bin/go"),
@@ -196,48 +207,4 @@ fn inputs(image: &NodeImage) -> Result<Vec<(&'static str, String)>> {
         ("RUNC", release("runc-")?),
         ("CNI", release("bridge-")?),
     ])
-}
-
-/// Answers one request for a file below `root`. Like GitHub, it redirects requests for release assets.
-fn answer(root: &Utf8Path, mut stream: &TcpStream) -> Result {
-    stream.set_read_timeout(Some(Duration::from_secs(30)))?;
-    let lines = BufReader::new(stream).lines().map_while(io::Result::ok);
-    let head: Vec<_> = lines.take_while(|line| !line.is_empty()).collect();
-    let target = head.first().and_then(|line| line.split(' ').nth(1));
-    let target = target.ok_or("no request")?;
-    let mut begin = move |status: &str, length: u64| {
-        write!(
-            stream,
-            "HTTP/1.1 {status}\r\nContent-Length: {length}\r\nConnection: close\r\n\r\n"
-        )
-    };
-    if target.starts_with("/github.com/") {
-        return Ok(begin(
-            &format!("302 Found\r\nLocation: /assets{target}"),
-            0,
-        )?);
-    }
-    let path = root.join(target.trim_start_matches("/assets").trim_start_matches('/'));
-    if target.contains("..") || !path.is_file() {
-        return Ok(begin("404 Not Found", 0)?);
-    }
-    let mut file = File::open(path)?;
-    let size = file.metadata()?.len();
-    let from = head.iter().find_map(|line| {
-        let line = line.to_ascii_lowercase();
-        line.strip_prefix("range: bytes=")?
-            .strip_suffix('-')?
-            .parse::<u64>()
-            .ok()
-    });
-    match from.filter(|from| *from < size) {
-        Some(from) => {
-            file.seek(SeekFrom::Start(from))?;
-            let range = format!("Content-Range: bytes {from}-{}/{size}", size - 1);
-            begin(&format!("206 Partial Content\r\n{range}"), size - from)?;
-        }
-        None => begin("200 OK", size)?,
-    }
-    io::copy(&mut file, &mut stream)?;
-    Ok(())
 }

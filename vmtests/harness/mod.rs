@@ -25,3 +25,4 @@ pub mod spinners;
 pub mod tally;
 pub mod third_party;
 pub mod verdicts;
+pub mod web;

@@ -46,6 +46,8 @@ pub struct Options {
     pub port: u16,
     /// Host names for the certificate, besides the address.
     pub names: Vec<String>,
+    /// An existing directory in which the images outlive the registry.
+    pub data: Option<PathBuf>,
 }
 
 impl Default for Options {
@@ -58,11 +60,12 @@ impl Default for Options {
             address: Ipv4Addr::LOCALHOST,
             port: 0,
             names: Vec::new(),
+            data: None,
         }
     }
 }
 
-/// A running registry. Dropping it stops it and removes its data.
+/// A running registry. Dropping it stops it and removes its data, unless that is in `Options::data`.
 pub struct Registry {
     options: Options,
     address: SocketAddr,
@@ -86,6 +89,9 @@ impl Registry {
             child: None,
             dropped: Arc::default(),
         };
+        if let Some(data) = &registry.options.data {
+            std::os::unix::fs::symlink(data, registry.file("data"))?;
+        }
         let server = registry.configure(side.local_addr()?)?;
         side.set_nonblocking(true)?;
         let dropped = Arc::clone(&registry.dropped);
@@ -146,13 +152,27 @@ impl Registry {
         let mut entries = tar.entries_with_seek()?.flatten();
         let is_oci = entries.any(|entry| entry.path_bytes().ends_with(b"oci-layout"));
         let format = if is_oci { "oci" } else { "docker" };
+        self.push(
+            &format!("{format}-archive:{}", archive.display()),
+            &[],
+            name,
+        )
+    }
+
+    /// Uploads the image of an OCI layout for all its architectures, under a Docker manifest list.
+    pub fn push_layout(&self, layout: &Path, name: &str) -> Result<String> {
+        let source = format!("oci:{}", layout.display());
+        self.push(&source, &["--all", "--format=v2s2"], name)
+    }
+
+    fn push(&self, source: &str, flags: &[&str], name: &str) -> Result<String> {
         let digest = self.file("digest");
         let mut skopeo = Command::new("skopeo");
         skopeo.args(["--insecure-policy", "--command-timeout=5m", "copy"]);
         skopeo.args(["--quiet", "--dest-tls-verify=false", "--digestfile"]);
         skopeo.arg(&digest);
         skopeo.arg("--dest-authfile").arg(self.file("auth.json"));
-        skopeo.arg(format!("{format}-archive:{}", archive.display()));
+        skopeo.args(flags).arg(source);
         skopeo.arg(format!("docker://{}/{name}", self.address));
         skopeo.env("NO_PROXY", "*").env("no_proxy", "*");
         let output = inside(&self.options, || skopeo.output())?;
@@ -263,8 +283,16 @@ fn inside<T: Send>(
     options: &Options,
     work: impl FnOnce() -> io::Result<T> + Send,
 ) -> io::Result<T> {
+    in_network(options.namespace.as_deref(), work)
+}
+
+/// Runs `work` in a network namespace, or in the caller's.
+pub fn in_network<T: Send>(
+    namespace: Option<&Path>,
+    work: impl FnOnce() -> io::Result<T> + Send,
+) -> io::Result<T> {
     let enter = || {
-        if let Some(namespace) = &options.namespace {
+        if let Some(namespace) = namespace {
             let network = Some(LinkNameSpaceType::Network);
             move_into_link_name_space(File::open(namespace)?.as_fd(), network)?;
         }

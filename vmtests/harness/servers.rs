@@ -1,23 +1,33 @@
 //! A user's servers, simulated in a [rack](crate::harness::rack), and helpers to run regent against them.
 
+mod shape;
+mod shop;
+mod upstream;
 mod with_a_cluster;
 
 use std::fs;
+use std::net::{Ipv4Addr, TcpListener};
 use std::os::unix::fs::symlink;
 use std::process::Command;
-use std::sync::OnceLock;
 
 use camino::{Utf8Path, Utf8PathBuf};
 
+use self::upstream::Release;
 use crate::harness::lab::{Result, State};
 use crate::harness::other_host::write_client;
 use crate::harness::place;
 use crate::harness::process::says;
 use crate::harness::program::{at, deploy, evidence_stays};
 use crate::harness::rack::systems::{DEBIAN, System};
-use crate::harness::rack::{self, NETWORK, Rack, Server};
-use crate::harness::registry::Registry;
+use crate::harness::rack::{self, Kind, NETWORK, Rack, Server};
+use crate::harness::registry::{Registry, in_network};
+use crate::harness::web::Web;
 use crate::scenarios::expect;
+
+pub use self::upstream::{BUSYBOX, REGISTRIES, VERSION};
+
+/// The directory, below the owner's, that has a file for each stage that has passed.
+const PASSED: &str = "passed";
 
 /// Makes a server look used: it has had a login, and it holds lab directories as if regent also ran there.
 const IS_USED: &str = "touch /run/motd.dynamic; mkdir -p /var/lib/regent/labs /run/regent/labs";
@@ -29,21 +39,6 @@ mv /root/.ssh /home/admin
 touch /home/admin/.sudo_as_admin_successful
 chown -R admin: /home/admin
 echo 'admin ALL=(ALL) NOPASSWD: ALL' >/etc/sudoers.d/admin
-";
-
-/// Prints the state that regent must leave unchanged on a server: files, addresses, routes, firewall rules, network
-/// sysctls, units, and processes other than a login's. It drops the `tentative` flag, which a new address has for a
-/// second or two.
-const SHAPE: &str = "
-find / -xdev \\( -path /tmp -o -path /var/log -o -path /var/tmp \\) -prune -o -printf '%p %m %s\\n' | grep -v '^/root/\\|^/ ' | sort
-find /var/lib -xdev -printf '%p %m %s\\n' | grep -v ' /var/lib/systemd' | sort
-ip -o address | sed 's/ tentative\\| *valid_lft.*//g'
-ip route
-nft --stateless list ruleset
-grep -rs '' /proc/sys/net | grep -v -e conntrack_count -e /neigh/ | sort
-systemctl list-units --all --no-legend --plain --type service,socket,timer | awk '{print $1, $3}' | grep -v '^user\\|^systemd-'
-find /sys/fs/cgroup -type d -name '*regent*'
-ps -e -o comm= >/tmp/processes; grep -vE '^(sshd|systemd|\\(|dbus)|<defunct>' /tmp/processes | sort -u
 ";
 
 /// Simulates one of the owner's containers on the bridge that pods also use.
@@ -61,19 +56,24 @@ ip link delete owners
 
 /// A set of simulated servers, and the working directory of their owner.
 pub struct Servers {
-    /// The owner's registry, once a server is prepared for kubeadm.
-    registry: OnceLock<Registry>,
+    /// The registry on the switch, if the scenario needs one.
+    registry: Option<Registry>,
+    /// The releases that the switch mirrors. Without any, regent uses the store's source build.
+    releases: Vec<Release>,
+    /// The switch's HTTP server.
+    web: Web,
     rack: Rack,
     all: Vec<Server>,
     /// Each server as `cluster.yaml` names it.
     named: Vec<String>,
+    /// More top-level keys for the file that `regent` writes.
+    keys: String,
     /// The rack network in which regent runs.
     place: &'static str,
     /// This machine's state before the servers started.
     state: State,
     /// The owner's working directory, with the SSH configuration and `cluster.yaml`.
-    directory: tempfile::TempDir,
-    shape: Vec<String>,
+    directory: Utf8PathBuf,
 }
 
 impl Servers {
@@ -85,30 +85,83 @@ impl Servers {
     /// Starts one server per system. Servers after the third become workers.
     pub fn of(systems: &[&System]) -> Result<Self> {
         let (state, rack) = (State::new()?, Rack::new()?);
-        let mut all = Vec::new();
-        for (number, system) in (1..).zip(systems) {
-            let server = rack.boot(&format!("server{number}"), 20 + number, system)?;
-            rack.on(&server, IS_USED)?;
-            all.push(server);
+        let directory = rack.directory().join("owner");
+        if !directory.exists() {
+            fs::create_dir_all(directory.join(PASSED))?;
+            evidence_stays(&directory)?;
+            for file in ["key", "known_hosts"] {
+                symlink(rack.directory().join(file), directory.join(file))?;
+            }
+            write_client(&directory)?;
         }
+        let listen = || TcpListener::bind((Ipv4Addr::UNSPECIFIED, 80));
+        let listener = in_network(Some(rack.network()?.as_path()), listen)?;
         let mut servers = Self {
-            registry: OnceLock::new(),
+            registry: None,
+            releases: Vec::new(),
+            web: Web::start(listener, rack.directory().join("www"))?,
             rack,
-            named: all.iter().map(Server::address).collect(),
-            all,
+            all: Vec::new(),
+            named: Vec::new(),
+            keys: String::new(),
             place: "switch",
             state,
-            directory: tempfile::tempdir()?,
-            shape: Vec::new(),
+            directory,
         };
-        servers.remember()?;
-        let directory = servers.directory()?;
-        evidence_stays(directory)?;
-        for file in ["key", "known_hosts"] {
-            symlink(servers.rack.directory().join(file), directory.join(file))?;
+        for system in systems {
+            servers.add(system)?;
         }
-        write_client(directory)?;
         Ok(servers)
+    }
+
+    /// Starts one more server, and returns its index.
+    pub fn add(&mut self, system: &System) -> Result<usize> {
+        self.add_as(Kind::Near, system)
+    }
+
+    /// Like `add`, in a second subnet that the switch routes to.
+    pub fn add_far(&mut self, system: &System) -> Result<usize> {
+        self.add_as(Kind::Far, system)
+    }
+
+    /// Like `add`, for any kind of server.
+    pub fn add_as(&mut self, kind: Kind, system: &System) -> Result<usize> {
+        let index = self.all.len();
+        let server = Server {
+            name: format!("server{}", index + 1),
+            number: 21 + u8::try_from(index)?,
+            kind,
+        };
+        // Listing a machine's files would take minutes under emulation.
+        if self.rack.start(&server, system)? && !matches!(kind, Kind::Emulated) {
+            self.rack.on(&server, IS_USED)?;
+            self.remember_one(&server)?;
+        }
+        self.named.push(server.address());
+        self.all.push(server);
+        Ok(index)
+    }
+
+    /// Makes `regent` write a file with `install: host`.
+    pub fn with_host_nodes(mut self) -> Self {
+        self.keys.push_str("install: host\n");
+        self
+    }
+
+    /// Sets or changes a name in the DNS of the servers' network. Answers are not cacheable.
+    pub fn resolves(&self, name: &str, address: &str) -> Result {
+        self.rack.resolve(name, address)
+    }
+
+    /// Runs one stage of a scenario, and returns its summary. On a rack from `REGENT_RACK`, a stage that has passed is
+    /// skipped.
+    pub fn stage(&self, name: &str, work: impl FnOnce() -> Result<String>) -> Result<String> {
+        let passed = self.directory.join(PASSED).join(name);
+        if !passed.exists() {
+            let seen = work().map_err(|error| format!("stage {name}: {error}"))?;
+            fs::write(&passed, seen)?;
+        }
+        Ok(fs::read_to_string(passed)?)
     }
 
     /// Makes the second server accept a user with `sudo` instead of root.
@@ -150,34 +203,6 @@ impl Servers {
         Ok(self)
     }
 
-    /// Records the servers' current state as the reference for `are_as_before`.
-    pub fn remember(&mut self) -> Result {
-        self.shape = self.shapes()?;
-        Ok(())
-    }
-
-    /// Returns the current state of each server.
-    fn shapes(&self) -> Result<Vec<String>> {
-        let all = self.all.iter();
-        all.map(|server| self.rack.on(server, SHAPE)).collect()
-    }
-
-    /// Fails if a server differs from its recorded state.
-    pub fn are_as_before(&self) -> Result {
-        for ((node, before), now) in self.all.iter().zip(&self.shape).zip(self.shapes()?) {
-            let of = |text: &str, other: &str| -> Vec<String> {
-                let other: std::collections::BTreeSet<_> = other.lines().collect();
-                let lines = text.lines().filter(|line| !other.contains(line));
-                lines.take(20).map(str::to_owned).collect()
-            };
-            let (gone, new) = (of(before, &now), of(&now, before));
-            if !gone.is_empty() || !new.is_empty() {
-                return Err(format!("{}: gone {gone:#?}, new {new:#?}", node.name).into());
-            }
-        }
-        Ok(())
-    }
-
     /// Writes a `cluster.yaml` with this name for all servers, and builds the command `regent ARGS…`.
     pub fn regent(&self, cluster: &str, args: &[&str]) -> Result<Command> {
         fs::write(self.cluster_file()?, self.file(cluster))?;
@@ -207,8 +232,7 @@ impl Servers {
         self.rack.on(&self.all[server], script)
     }
 
-    /// Shares a directory in the first server's `/var/lib` with all the others, so that they use the same files on this
-    /// machine.
+    /// Copies a directory in the first server's `/var/lib` to all the others.
     pub fn share(&self, directory: &str) -> Result {
         let shares = |other| {
             self.rack
@@ -279,6 +303,11 @@ impl Servers {
         Ok(command)
     }
 
+    /// Runs regent with the words of `line`, requires success, and returns its standard output.
+    pub fn run(&self, line: &str) -> Result<String> {
+        says(self.command(&Vec::from_iter(line.split_whitespace()))?)
+    }
+
     /// Builds a command that runs a binary as the owner would: in the servers' network, or outside it if there is a
     /// jump host.
     pub fn program(&self, program: &str) -> Result<Command> {
@@ -289,7 +318,8 @@ impl Servers {
             .current_dir(directory)
             .env("PATH", format!("{directory}:{path}"))
             .env("REGENT_STATE", directory.join("state"))
-            .env("REGENT_STORE", store);
+            .env("REGENT_STORE", store)
+            .envs(self.mirror_variables());
         Ok(command)
     }
 
@@ -313,20 +343,21 @@ impl Servers {
         };
         format!(
             "apiVersion: regent/v1\nname: {cluster}\nnetwork: {{cidr: {NETWORK}}}\ncontrolPlane: {{machines: [{}]}}\nworkers: {{{workers}}}\n\
-             loadBalancer: {{on: controlPlane, address: {}}}\n",
+             loadBalancer: {{on: controlPlane, address: {}}}\n{}",
             control_plane.join(", "),
-            self.addresses().1
+            self.addresses().1,
+            self.keys
         )
     }
 
     /// Returns the owner's working directory.
     pub fn directory(&self) -> Result<&Utf8Path> {
-        Ok(self.directory.path().try_into()?)
+        Ok(&self.directory)
     }
 
     /// Deletes the servers and checks that nothing is left.
     pub fn end(self) -> Result {
-        drop(self.registry);
+        drop((self.registry, self.web));
         self.rack.end()?;
         self.state.nothing_is_left()
     }

@@ -1,7 +1,6 @@
 apiVersion: kubeadm.k8s.io/v1beta4
 kind: InitConfiguration
 nodeRegistration:
-  imagePullPolicy: IfNotPresent
   ignorePreflightErrors: [NumCPU, Mem, SystemVerification, Swap]
 ---
 apiVersion: kubeadm.k8s.io/v1beta4
@@ -18,10 +17,6 @@ networking:
 ---
 apiVersion: kubelet.config.k8s.io/v1beta1
 kind: KubeletConfiguration
-# The servers share the machine's disk, which may be fuller than kubelet has it by default.
-evictionHard: {memory.available: 100Mi}
-imageGCHighThresholdPercent: 100
-failCgroupV1: false
 failSwapOn: false
 ---
 apiVersion: kubeproxy.config.k8s.io/v1alpha1

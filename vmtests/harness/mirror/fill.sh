@@ -4,7 +4,7 @@
 # Usage: fill.sh MIRROR VERSION, with these variables:
 #   KUBERNETES                 the directory of conda-forge's binaries of that release
 #   NODE_ROOT                  a node's root file system from the store, for containerd, runc and the CNI plugins
-#   BASE                       a tree with libc and nft: some of conda-forge's binaries need the dynamic loader
+#   DEBIAN                     the URL of a Debian mirror, for the images' lowest layer and for etcd
 #   COREDNS, PAUSE             the store's binaries, which stand in for every version
 #   GO, MODULES                the store's go command and images/go, for etcd
 #   CONTAINERD, RUNC, CNI      the versions under which the node's binaries are published
@@ -50,10 +50,25 @@ begin() {
 	mkdir "$work/tree" "$work/assets"
 }
 
-# etcd_binaries RELEASE: prints a directory with etcd, etcdctl and etcdutl that report this release. They are compiled
-# from the newest module of the same minor version, so each further release costs only a link.
+# debian: unpacks Debian's etcd into $mirror/debian/etcd, and the images' lowest layer into $mirror/debian/base. That has
+# the dynamic loader for conda-forge's binaries, and the tools for kube-proxy's iptables and nftables modes.
+debian() {
+	local base=$work/assets/base name
+	begin "$mirror/debian" || return 0
+	mmdebstrap --quiet --mode=root --variant=extract --format=directory \
+		--include=base-files,libc6,conntrack,iptables,nftables,etcd-client,etcd-server trixie "$base" "$DEBIAN" >&2
+	mkdir "$work/assets/etcd"
+	mv "$base"/usr/bin/etcd{,ctl,utl} "$work/assets/etcd"
+	rm -rf "${base:?}"/{dev/*,usr/bin/etcd*,usr/lib/*/gconv,usr/share/{doc,locale,man},var/cache,var/lib}
+	for name in ip{,6}tables{,-restore,-save}; do ln -s xtables-nft-multi "$base/usr/sbin/$name"; done
+	publish "$mirror/debian"
+}
+
+# etcd_binaries RELEASE: prints a directory with etcd, etcdctl and etcdutl that report this release. Unless Debian has it,
+# they are compiled from the newest module of the same minor version, so each further release costs only a link.
 etcd_binaries() {
 	local out=$mirror/etcd/$1 module name
+	[[ $("$mirror/debian/etcd/etcd" --version) != "etcd Version: $1"$'\n'* ]] || out=$mirror/debian/etcd
 	module=$(printf '%s\n' "$MODULES/etcd-${1%.*}".* | sort --version-sort | tail -n 1)
 	if [ ! -e "$out" ]; then
 		for name in server:etcd etcdctl:etcdctl etcdutl:etcdutl; do
@@ -125,11 +140,12 @@ image() {
 			setcap cap_net_bind_service=+ep "$work/tree/coredns"
 			;;
 		etcd)
+			base=("$mirror/debian/base")
 			binaries=$(etcd_binaries "${tag%-*}")
 			install -D -t "$work/tree/usr/local/bin" "$binaries"/*
 			;;
 		*)
-			base=("$BASE")
+			base=("$mirror/debian/base")
 			install -D "$KUBERNETES/$name" "$work/tree$entrypoint"
 			;;
 	esac
@@ -141,6 +157,8 @@ image() {
 	echo '{"imageLayoutVersion": "1.0.0"}' >"$work/assets/oci-layout"
 	publish "$mirror/images/$name/$tag"
 }
+
+debian
 
 at=$mirror/www/dl.k8s.io/release/v$version/bin/linux/amd64
 if begin "$at"; then

@@ -1,26 +1,25 @@
 //! The operating systems of the rack's servers: Debian variants installed by `mmdebstrap`.
 
 use std::fs;
-use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
+use std::os::unix::fs::DirBuilderExt as _;
 use std::process::Command;
-use std::sync::{Mutex, PoisonError};
 
 use camino::{Utf8Path, Utf8PathBuf};
-use regent::store::Mirrors;
+use regent::store::{Mirrors, Sha256};
 
 use super::FILES;
 use crate::harness::lab::Result;
 use crate::harness::process::says;
+use crate::harness::third_party::CACHE;
 
 /// The definition of a server's root filesystem.
-#[derive(Hash)]
 pub struct System {
     /// The Debian release.
-    suite: &'static str,
+    pub suite: &'static str,
     /// Additional packages.
-    more: &'static str,
+    pub more: &'static str,
     /// A script that runs in the root directory after the installation.
-    script: &'static str,
+    pub script: &'static str,
 }
 
 /// Debian 13.
@@ -66,15 +65,19 @@ echo DNS=198.18.0.1 >>etc/systemd/resolved.conf
 };
 
 impl System {
-    /// Returns the root filesystem. It is installed once and cached in cargo's target directory.
+    /// Returns the root filesystem. It is installed once, and kept between runs.
     pub(super) fn installed(&self) -> Result<Utf8PathBuf> {
+        let (suite, install) = (self.suite, include_str!("../../rack/install"));
+        let made_of = [suite, self.more, self.script, install].join("\n");
+        let kept = Utf8Path::new(CACHE).join("systems");
+        // The trees have setuid binaries that get no security updates.
+        let mut private = fs::DirBuilder::new();
+        fs::create_dir_all(CACHE)?;
+        private.mode(0o700).recursive(true).create(&kept)?;
+        let root = kept.join(format!("{suite}-{}", Sha256::of(made_of.as_bytes())));
         // Two lanes may need the same tree.
-        static INSTALLING: Mutex<()> = Mutex::new(());
-        let _installing = INSTALLING.lock().unwrap_or_else(PoisonError::into_inner);
-        let made_of = (self, include_str!("../../rack/install"));
-        let hash = BuildHasherDefault::<DefaultHasher>::default().hash_one(made_of);
-        let kept = Utf8Path::new(env!("CARGO_TARGET_TMPDIR"));
-        let root = kept.join(format!("{}-{hash:x}", self.suite));
+        let lock = fs::File::create(root.with_extension("lock"))?;
+        lock.lock()?;
         if !root.exists() {
             let part = tempfile::tempdir_in(kept)?;
             let tree = Utf8PathBuf::try_from(part.path().join("tree"))?;

@@ -17,7 +17,6 @@ use crate::scenarios::backup::age_key;
 use crate::scenarios::expect;
 use crate::scenarios::lifecycle::Cost;
 use crate::scenarios::migration::{none_failed, up_amid_clients};
-use crate::scenarios::versions::newest;
 
 /// Adds a flag to the scheduler's static pod by hand.
 const BY_HAND: &str = "
@@ -30,8 +29,8 @@ kubectl --namespace kube-system wait --for condition=Ready --timeout 90s pod/kub
 /// Adopts a cluster and adds two control-plane nodes under load. The original server is then permanently lost and
 /// replaced, and the cluster is upgraded under load. The data from every step survives, and the pods run.
 pub fn adopted_cluster_outlives_its_first_node(image: &NodeImage) -> Seen {
-    let [old, new] = newest()?;
-    let servers = Servers::with_an_older_cluster(image, old)?;
+    let [old, new] = Servers::upgrade_path()?;
+    let servers = Servers::with_an_older_cluster(image)?;
     let regent = |args: &[&str]| says(servers.command(args)?);
     let (addresses, _) = servers.addresses();
     servers.on(0, BY_HAND)?;
@@ -85,8 +84,8 @@ fn may_do_without(servers: &Servers) -> Result {
 /// Replaces the lost first server with the fourth. Returns how long `up` took.
 fn first_is_replaced(servers: &Servers) -> Result<Duration> {
     let (addresses, _) = servers.addresses();
-    let [first, _, third, fourth, _] = &*addresses else {
-        return Err(format!("five servers, not {addresses:?}").into());
+    let [first, _, third, fourth] = &*addresses else {
+        return Err(format!("four servers, not {addresses:?}").into());
     };
     servers.edit(&format!("  adopted:\n    server1: \"{first}\"\n"), "")?;
     servers.edit(&format!("{third}]"), &format!("{third}, {fourth}]"))?;
@@ -100,8 +99,8 @@ fn first_is_replaced(servers: &Servers) -> Result<Duration> {
 /// Backs up an adopted cluster and rehearses its upgrade on a twin. The real cluster and its `cluster.yaml` keep their
 /// version.
 pub fn adopted_upgrade_is_rehearsed(image: &NodeImage) -> Seen {
-    let [old, new] = newest()?;
-    let servers = Servers::with_an_older_cluster(image, old)?;
+    let [old, new] = Servers::upgrade_path()?;
+    let servers = Servers::with_an_older_cluster(image)?;
     let regent = |args: &[&str]| says(servers.command(args)?);
     let (addresses, _) = servers.addresses();
     regent(&["adopt", "--ssh", &addresses[0]])?;

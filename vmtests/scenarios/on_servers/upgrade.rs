@@ -13,7 +13,6 @@ use crate::harness::process::{finish, killed, refuses, said, says};
 use crate::harness::program::{APP, FAILED, ROLLOUT, note};
 use crate::harness::servers::Servers;
 use crate::scenarios::expect;
-use crate::scenarios::versions::newest;
 
 /// Makes a Debian package own the Kubernetes binaries, and gives kubelet a node-specific setting.
 const HIS_OWN: &str = "
@@ -26,10 +25,10 @@ dpkg --install /root/kubernetes.deb >/dev/null
 echo 'maxPods: 77' >>/var/lib/kubelet/config.yaml
 ";
 
-/// Adds an API server flag that kubeadm's ConfigMap lacks, and an etcd 3.6 flag that 3.7 has removed.
+/// Adds an API server flag that kubeadm's ConfigMap lacks, and an etcd 3.5 flag that 3.6 has removed.
 const BY_HAND: &str = "
 sed -i '/- kube-apiserver$/a\\    - --service-node-port-range=20000-20099' kube-apiserver.yaml
-sed -i '/^    - etcd$/a\\    - --experimental-compaction-batch-limit=1000' etcd.yaml
+sed -i '/^    - etcd$/a\\    - --enable-v2=false' etcd.yaml
 ";
 
 /// Runs `EDIT` on the static pod manifests and restarts all the pods at once. kubelet would take a minute for each.
@@ -63,8 +62,8 @@ const IN_PLACE: [&str; 2] = ["\nworkers:", "\nupgrade: {strategy: in-place}\nwor
 /// refused, and the attempt is rolled back. The owner's settings are kept. Reinstalling the owner's package does not
 /// bring back the old kubelet until the node has left the cluster.
 pub fn adopted_nodes_are_upgraded(image: &NodeImage) -> Seen {
-    let [old, new] = newest()?;
-    let servers = Servers::with_an_older_cluster_of_two(image, old)?;
+    let [old, new] = Servers::upgrade_path()?;
+    let servers = Servers::with_an_older_cluster_of_two(image)?;
     let regent = |args: &[&str]| says(servers.command(args)?);
     let (addresses, _) = servers.addresses();
     let edit = |script| servers.on(0, &EDITED.replace("EDIT", script));
@@ -80,7 +79,7 @@ pub fn adopted_nodes_are_upgraded(image: &NodeImage) -> Seen {
     expect(anew.contains("{strategy: in-place}"), anew)?;
     servers.edit(IN_PLACE[0], IN_PLACE[1])?;
     is_refused_and_taken_back(&servers, old)?;
-    edit("sed -i /compaction-batch-limit/d etcd.yaml")?;
+    edit("sed -i /enable-v2/d etcd.yaml")?;
 
     let begun = Instant::now();
     for point in ["upgrade server1/during:2000", "upgrade server1/after"] {
@@ -132,7 +131,7 @@ fn is_refused_and_taken_back(servers: &Servers, old: KubernetesVersion) -> Resul
         servers.on(0, &format!("sed -i '$d' {file}"))?;
     }
     let refused = refuses(servers.command(&["up"])?, FAILED)?;
-    let words = "etcd.yaml: flag provided but not defined: -experimental-compaction-batch-limit";
+    let words = "etcd.yaml: flag provided but not defined: -enable-v2";
     expect(refused.contains(words), refused)?;
     says(servers.command(&["rollback"])?)?;
     is_of(servers, old)?;
@@ -156,8 +155,8 @@ fn has_what_was_set(servers: &Servers) -> Result {
 /// Upgrades a cluster with one adopted control-plane node and two that regent created, under load. All API servers need
 /// a volume that `cluster.yaml` cannot express.
 pub fn adopted_node_is_upgraded_next_to_new_ones(image: &NodeImage) -> Seen {
-    let [old, new] = newest()?;
-    let servers = Servers::with_an_older_cluster(image, old)?;
+    let [old, new] = Servers::upgrade_path()?;
+    let servers = Servers::with_an_older_cluster(image)?;
     let (addresses, _) = servers.addresses();
     is_adopted(&servers, &addresses[0])?;
     has_two_more(&servers)?;

@@ -1,0 +1,96 @@
+//! The registry and the download mirror on the rack's switch, where they outlive every server.
+
+use std::net::Ipv4Addr;
+use std::os::unix::fs::symlink;
+
+use camino::Utf8PathBuf;
+use regent::config::{ClusterSpec, Driver, PodNetwork};
+use regent::event::Events;
+use regent::plan::derive::{self, ReferencedFiles};
+use regent::store::image::{self, NodeImage};
+
+use super::Servers;
+use crate::harness::lab::Result;
+use crate::harness::mirror::{self, MirrorFiles};
+use crate::harness::place;
+use crate::harness::registry::Options;
+
+/// The release of Kubernetes for scenarios that upgrade nothing. It is the only one that CI installs.
+pub const VERSION: &str = "1.34.3";
+
+/// An image in the rack's registry, with `sh`, `wget`, `nslookup` and `httpd`.
+pub const BUSYBOX: &str = "registry.rack.example/busybox:rack";
+
+/// The line of `cluster.yaml` that lets the nodes of a new cluster pull from the rack's registry.
+pub const REGISTRIES: &str =
+    "registries: {registry.rack.example: {mirrors: ['http://198.18.0.1:5000']}}\n";
+
+/// The address of the switch that regent also reaches from behind a jump host.
+const OUTER: &str = "203.0.113.1";
+
+/// The repositories that hold the store's builds of add-on images, under the tag `rack`.
+const ADDONS: [&str; 3] = ["busybox", "flannel", "flannel-cni-plugin"];
+
+/// A mirrored release of Kubernetes.
+pub(super) struct Release {
+    pub(super) version: String,
+    /// The binary of its etcd.
+    pub(super) etcd: Utf8PathBuf,
+}
+
+impl Servers {
+    /// Starts the registry, with BusyBox and Flannel.
+    pub fn with_a_registry(self, image: &NodeImage) -> Result<Self> {
+        self.with_a_mirror(image, &[])
+    }
+
+    /// Like `with_a_registry`, and mirrors these releases of Kubernetes. regent then takes everything from the mirror,
+    /// and a new cluster has the first release.
+    pub fn with_a_mirror(mut self, image: &NodeImage, versions: &[&str]) -> Result<Self> {
+        let mut spec = ClusterSpec::new("rack".parse()?);
+        (spec.network.cni, spec.addons.storage) = (PodNetwork::Flannel, true);
+        let plan = derive::plan(&spec, Driver::Lxc, ReferencedFiles::default());
+        let addons = image::realise_addons(&place::directories().1, &plan, &Events::none())?;
+
+        let files = MirrorFiles::open(image)?;
+        let registry = files.registry(Options {
+            namespace: Some(self.rack.network()?),
+            address: Ipv4Addr::UNSPECIFIED,
+            port: 5000,
+            ..Options::default()
+        })?;
+        for (reference, archive) in addons {
+            let name = reference.split(['/', ':']).nth(1).ok_or("no image name")?;
+            if ADDONS.contains(&name) {
+                files.add_archive(&registry, &archive, &format!("{name}:rack"))?;
+            }
+        }
+        for version in versions {
+            let etcd = files.add_release(&registry, version)?;
+            let version = (*version).to_owned();
+            self.releases.push(Release { version, etcd });
+        }
+        for site in ["dl.k8s.io", "github.com"] {
+            let link = self.rack.directory().join("www").join(site);
+            if !link.is_symlink() {
+                symlink(files.downloads().join(site), link)?;
+            }
+        }
+        if let Some(version) = versions.first() {
+            self.keys.push_str(&format!("kubernetes: {version}\n"));
+        }
+        self.registry = Some(registry);
+        Ok(self)
+    }
+
+    /// The variables that lead regent to the mirror, if there is one.
+    pub(super) fn mirror_variables(&self) -> Vec<(&'static str, String)> {
+        if self.releases.is_empty() {
+            return Vec::new();
+        }
+        let mut variables = mirror::environment(OUTER, &format!("{OUTER}:5000"));
+        // This machine's proxy, if it has one, cannot be reached from the rack.
+        variables.extend(["NO_PROXY", "no_proxy"].map(|name| (name, "*".to_owned())));
+        variables
+    }
+}
