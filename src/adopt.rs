@@ -4,6 +4,7 @@ mod comment;
 mod describe;
 mod endpoint;
 mod external_etcd;
+pub(crate) mod import;
 mod inventory;
 mod members;
 mod patches;

@@ -21,6 +21,8 @@ const ANSIBLE_TIMEOUT: Duration = Duration::from_secs(120);
 pub struct Inventory {
     /// The variables of each host.
     hosts: BTreeMap<String, Value>,
+    /// The hosts of each group, those of its child groups included, in the inventory's order.
+    groups: BTreeMap<String, Vec<String>>,
     /// The user's settings for all hosts, which take precedence.
     given: SshSpec,
 }
@@ -55,18 +57,29 @@ impl Inventory {
     /// # Errors
     /// When the inventory does not exist or has no host, or Ansible is needed and missing.
     pub async fn read(path: Option<&Utf8Path>, given: SshSpec) -> Result<Self, InventoryError> {
-        let hosts = match path {
-            None => BTreeMap::new(),
+        let inventory = match path {
+            None => Self::default(),
             // With a comma it is a list of hosts to Ansible.
             Some(path) if !path.exists() && !path.as_str().contains(',') => {
                 return Err(InventoryError::Missing(path.to_owned()));
             }
-            Some(path) => match hosts(&tokio::fs::read(path).await.unwrap_or_default()) {
-                Some(hosts) => hosts,
+            Some(path) => match parse(&tokio::fs::read(path).await.unwrap_or_default()) {
+                Some(inventory) => inventory,
                 None => listed(path).await?,
             },
         };
-        Ok(Self { hosts, given })
+        Ok(Self { given, ..inventory })
+    }
+
+    /// Each group's name and hosts.
+    pub(super) fn groups(&self) -> impl Iterator<Item = (&str, &[String])> {
+        let groups = self.groups.iter();
+        groups.map(|(name, hosts)| (name.as_str(), hosts.as_slice()))
+    }
+
+    /// A host's variables.
+    pub(super) fn variables(&self, host: &str) -> &Value {
+        self.hosts.get(host).unwrap_or(&Value::Null)
     }
 
     /// The server of a Node. A Node that is not in the inventory is reached at its address with the `otherwise`
@@ -109,7 +122,11 @@ impl Inventory {
         Ok(way)
     }
 
-    fn destination_of(&self, host: &str, variables: &Value) -> Result<Destination, InventoryError> {
+    pub(super) fn destination_of(
+        &self,
+        host: &str,
+        variables: &Value,
+    ) -> Result<Destination, InventoryError> {
         let (way, host) = (self.login(host, variables), host.to_owned());
         way.map_err(|why| InventoryError::Host { host, why })
     }
@@ -166,7 +183,7 @@ impl Inventory {
     }
 }
 
-async fn listed(path: &Utf8Path) -> Result<BTreeMap<String, Value>, InventoryError> {
+async fn listed(path: &Utf8Path) -> Result<Inventory, InventoryError> {
     let mut command = Command::new("ansible-inventory");
     command.arg("--list").arg(format!("--inventory={path}"));
     let output = command.stdin(Stdio::null()).kill_on_drop(true).output();
@@ -175,7 +192,7 @@ async fn listed(path: &Utf8Path) -> Result<BTreeMap<String, Value>, InventoryErr
     let output = output.map_err(|error| InventoryError::Ansible(path.to_owned(), error))?;
     // Ansible exits with 0 even if it parsed nothing. Only its first line is shown: the rest may quote a password from
     // the file.
-    hosts(&output.stdout).ok_or_else(|| {
+    parse(&output.stdout).ok_or_else(|| {
         let said = String::from_utf8_lossy(&output.stderr);
         let first = said
             .lines()
@@ -186,13 +203,36 @@ async fn listed(path: &Utf8Path) -> Result<BTreeMap<String, Value>, InventoryErr
 }
 
 /// Parses the output of `ansible-inventory --list`. A host without variables appears only in its groups.
-fn hosts(list: &[u8]) -> Option<BTreeMap<String, Value>> {
+pub(super) fn parse(list: &[u8]) -> Option<Inventory> {
     let list: BTreeMap<String, Value> = serde_json::from_slice(list).ok()?;
     let variables = &list.get("_meta")?["hostvars"];
     let grouped = list.values().filter_map(|group| group["hosts"].as_array());
     let names = grouped.flatten().filter_map(text);
     let hosts = names.map(|name| (name.clone(), variables[name].clone()));
-    Some(hosts.collect::<BTreeMap<_, _>>()).filter(|hosts| !hosts.is_empty())
+    let groups = list.keys().filter(|name| *name != "_meta");
+    let inventory = Inventory {
+        hosts: hosts.collect(),
+        groups: groups.map(|it| (it.clone(), members(&list, it))).collect(),
+        given: SshSpec::default(),
+    };
+    (!inventory.hosts.is_empty()).then_some(inventory)
+}
+
+/// The hosts of a group and of its descendants.
+fn members(list: &BTreeMap<String, Value>, group: &str) -> Vec<String> {
+    let (mut hosts, mut groups, mut next) = (Vec::new(), vec![group.to_owned()], 0);
+    while let Some(name) = groups.get(next) {
+        let group = list.get(name).unwrap_or(&Value::Null);
+        let names = |key: &str| group[key].as_array().into_iter().flatten().filter_map(text);
+        hosts.extend(names("hosts"));
+        for child in names("children") {
+            if !groups.contains(&child) {
+                groups.push(child);
+            }
+        }
+        next += 1;
+    }
+    hosts
 }
 
 fn text(value: &Value) -> Option<String> {
@@ -248,8 +288,8 @@ mod tests {
             "all": { "children": ["nodes"] },
             "nodes": { "hosts": [host, "db", "twin.a", "twin.b"] },
         });
-        let hosts = hosts(list.to_string().as_bytes()).unwrap();
-        let inventory = Inventory { hosts, given };
+        let parsed = parse(list.to_string().as_bytes()).unwrap();
+        let inventory = Inventory { given, ..parsed };
         let machine = inventory.machine(name, Ipv4Addr::new(10, 0, 0, 1), &SshSpec::default());
         machine
             .map(|one| json!(one))

@@ -15,6 +15,7 @@ use super::kubeconfig::AdminKubeconfigError;
 use super::restore::VersionMismatch;
 use super::rollback::RollbackError;
 use super::up::{LostServerError, UpError};
+use crate::adopt::import::ImportError;
 use crate::adopt::{AdoptError, InventoryError};
 use crate::clients::kubernetes::KubernetesError;
 use crate::file::ReadError;
@@ -128,6 +129,8 @@ pub(crate) enum CommandError {
     #[error(transparent)]
     Image(Box<ImageError>),
     #[error(transparent)]
+    Import(Box<ImportError>),
+    #[error(transparent)]
     Inventory(Box<InventoryError>),
     #[error(transparent)]
     Io(#[from] io::Error),
@@ -180,6 +183,7 @@ from_boxed!(
     ClusterFile(ClusterFileError),
     Describe(DescribeError),
     Image(ImageError),
+    Import(ImportError),
     Inventory(InventoryError),
     Kubernetes(KubernetesError),
     Lab(LabError),

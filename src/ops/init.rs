@@ -1,5 +1,7 @@
 //! `regent init`: writes a `cluster.yaml`, for a lab or for existing servers.
 
+mod from;
+
 use std::fs::OpenOptions;
 use std::io::{ErrorKind, Write};
 use std::net::Ipv4Addr;
@@ -7,8 +9,10 @@ use std::net::Ipv4Addr;
 use camino::Utf8PathBuf;
 
 use super::{CommandError, Session, newest_patch, servers};
+use crate::adopt::import::Omission;
 use crate::config::{self, Destination, Diagnostics, KubernetesVersion, Machine, TEMPLATE};
 use crate::infra::server_checks;
+pub(crate) use from::Inputs;
 
 pub(crate) const NOTHING_WRITTEN: &str = "no file was written";
 
@@ -33,18 +37,21 @@ pub(crate) enum InitError {
     Invalid(Box<Diagnostics>),
 }
 
-/// Writes the session's file: the commented template, or a description of `servers`. Overwrites only with `force`.
+/// Writes the session's file: the commented template, a description of `servers`, or the conversion of `inputs`.
+/// Overwrites only with `force`. Returns the inputs' settings that the file lacks.
 pub(crate) fn run(
     session: &Session,
     servers: Option<Servers>,
+    inputs: Inputs,
     force: bool,
-) -> Result<(), CommandError> {
+) -> Result<Vec<Omission>, CommandError> {
     let path = &session.file;
     let exists = || InitError::Exists(path.clone()).into();
-    let text = match servers {
+    let (text, omissions) = match servers {
         _ if !force && path.exists() => return Err(exists()),
-        Some(servers) => describe(session, servers)?,
-        None => template(newest_patch::for_init()),
+        servers if !inputs.files.is_empty() => from::convert(session, inputs, servers)?,
+        Some(servers) => (describe(session, servers)?, Vec::new()),
+        None => (template(newest_patch::for_init()), Vec::new()),
     };
     let mut options = OpenOptions::new();
     options.write(true);
@@ -59,7 +66,8 @@ pub(crate) fn run(
     written.map_err(|error| match error.kind() {
         ErrorKind::AlreadyExists => exists(),
         _ => CommandError::cannot_write(path)(error),
-    })
+    })?;
+    Ok(omissions)
 }
 
 /// Returns the commented template, with `version` in place of the default one.
@@ -68,11 +76,13 @@ fn template(version: KubernetesVersion) -> String {
     TEMPLATE.replace(&line(KubernetesVersion::default()), &line(version))
 }
 
-/// Inspects the servers, and returns a valid file for them.
-fn describe(session: &Session, servers: Servers) -> Result<String, CommandError> {
-    let control_plane = servers.control_plane.len();
-    let hosts = [servers.control_plane, servers.workers].concat();
-    let inspection = server_checks::look(&hosts, servers.interface.as_deref(), None);
+/// Logs in to all servers, and returns them in the same order.
+fn inspect(
+    session: &Session,
+    hosts: &[Destination],
+    interface: Option<&str>,
+) -> Result<Vec<server_checks::Machine>, CommandError> {
+    let inspection = server_checks::look(hosts, interface, None);
     let seen = session.wait(NOTHING_WRITTEN, inspection)??;
     if !seen.closed.is_empty() {
         let failures = seen
@@ -82,7 +92,15 @@ fn describe(session: &Session, servers: Servers) -> Result<String, CommandError>
         return Err(InitError::Login(failures.collect()).into());
     }
     servers::note_interfaces(session, &seen);
-    let text = server_checks::describe(&seen.machines, control_plane, servers.endpoint)?;
+    Ok(seen.machines)
+}
+
+/// Inspects the servers, and returns a valid file for them.
+fn describe(session: &Session, servers: Servers) -> Result<String, CommandError> {
+    let control_plane = servers.control_plane.len();
+    let hosts = [servers.control_plane, servers.workers].concat();
+    let machines = inspect(session, &hosts, servers.interface.as_deref())?;
+    let text = server_checks::describe(&machines, control_plane, servers.endpoint)?;
     let loaded = config::load(&text, session.file.as_str(), &Machine::default());
     let loaded = loaded.map_err(|errors| InitError::Invalid(Box::new(errors)))?;
     session.frontend.file_warnings(&loaded.warnings);

@@ -4,6 +4,7 @@ use std::io::ErrorKind;
 
 use super::backup_version::{RestoreSteps, unbuildable_hint};
 use super::{Failure, Kind};
+use crate::adopt::import::ImportError;
 use crate::infra::server_checks::LOG_IN;
 use crate::name::NodeName;
 use crate::ops::CommandError;
@@ -64,6 +65,7 @@ impl From<CommandError> for Failure {
             CommandError::ClusterFile(error) => (*error).into(),
             CommandError::Describe(error) => (*error).into(),
             CommandError::Image(error) => (*error).into(),
+            CommandError::Import(error) => (*error).into(),
             CommandError::Inventory(error) => (*error).into(),
             CommandError::Io(error) => error.into(),
             CommandError::Kubernetes(error) => (*error).into(),
@@ -150,6 +152,27 @@ impl From<InitError> for Failure {
             InitError::Login(_) => Self::machine(error).hint(LOG_IN),
             InitError::Invalid(diagnostics) => Self::wrong_file(*diagnostics).hint(NOTHING_WRITTEN),
         }
+    }
+}
+
+impl From<ImportError> for Failure {
+    fn from(error: ImportError) -> Self {
+        let hint = match error {
+            ImportError::Invalid(diagnostics) => {
+                return Self::wrong_file(*diagnostics).hint(NOTHING_WRITTEN);
+            }
+            ImportError::NoControlPlane(_) => {
+                "call the groups `control_plane` and `workers`, or use Kubespray's `kube_control_plane` and `kube_node`"
+            }
+            ImportError::NoEndpoint => {
+                "add `--endpoint` with a free address in the servers' network"
+            }
+            ImportError::Unknown { .. } | ImportError::Empty(_) => {
+                "`--from` reads a kubeadm configuration, a kind configuration or an Ansible inventory"
+            }
+            _ => NOTHING_WRITTEN,
+        };
+        Self::usage(error).hint(hint)
     }
 }
 

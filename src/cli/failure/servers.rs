@@ -41,7 +41,7 @@ impl From<InventoryError> for Failure {
         match error {
             InventoryError::Ansible(..) | InventoryError::Empty(..) => Self::usage(error)
                 .hint("on a host where Ansible works, run `ansible-inventory -i … --list >hosts.json`; regent reads that file without Ansible"),
-            InventoryError::Missing(_) => Self::usage(error).hint("`--inventory` takes the same paths as Ansible's `-i`"),
+            InventoryError::Missing(_) => Self::usage(error).hint("an inventory's path is the same as for Ansible's `-i`"),
             InventoryError::Host { .. } => Self::usage(error)
                 .hint("`--key` and `--jump` override the inventory; without an inventory, root's ~/.ssh/config applies"),
         }

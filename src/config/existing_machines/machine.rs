@@ -106,7 +106,7 @@ impl MachineAddress {
     }
 
     /// Returns the entry for this server, without the settings that the `ssh` section provides.
-    fn without_shared(&self, shared: &SshSpec) -> MachineSpec {
+    pub(crate) fn without_shared(&self, shared: &SshSpec) -> MachineSpec {
         let SshSpec {
             user,
             port,
