@@ -35,6 +35,8 @@ pub use access::Access;
 pub(crate) use admission::{DryRun, Rejection};
 pub(crate) use backends::Backends;
 pub use configuration::KubeadmSettings;
+pub(crate) use configuration::owners::{flag_list, split_flags};
+pub(crate) use endpoint::is_loopback;
 use endpoint::lead;
 pub use endpoint::{Founded, Named, addressed, server};
 pub use error::KubernetesError;

@@ -106,13 +106,13 @@ pub(super) fn check(spec: &ClusterSpec, at: &Positions) -> Vec<Mark> {
     }
     let refusals = [
         (
-            spec.control_plane.endpoint == Endpoint::None,
+            spec.control_plane.endpoint == Endpoint::None && spec.control_plane.adopted.is_empty(),
             "controlPlane.endpoint",
             "external etcd requires a load balancer in front of the control plane",
             "remove `endpoint: none`",
         ),
         (
-            spec.backup.recipient.is_some(),
+            spec.backup.recipient.is_some() && !spec.on_machines(),
             "backup.recipient",
             "regent can back up only stacked etcd, but this etcd is external",
             "use `etcdctl snapshot save` and copy /etc/kubernetes/pki from a control-plane node, or remove `etcd.external`",

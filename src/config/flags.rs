@@ -102,6 +102,12 @@ pub(crate) fn is_settled(component: &str, flag: &str) -> bool {
     component.is_some_and(|component| component.reserved.contains(&flag))
 }
 
+/// Whether `cluster.yaml` accepts this flag of the component with this key.
+pub(crate) fn can_set_flag(component: &str, flag: &str, value: &str) -> bool {
+    let mut components = COMPONENTS.iter();
+    components.any(|known| known.name == component && known.check(flag, value).is_ok())
+}
+
 const COMPONENTS: [Component; 5] = [
     Component {
         name: "apiServer",

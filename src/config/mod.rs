@@ -60,8 +60,8 @@ pub use choice::{
 pub use diagnostic::{Diagnostic, Diagnostics, Severity, ValueError};
 pub use existing_machines::{EndpointName, MachineAddress, MachineSpec};
 pub use external_etcd::EtcdEndpoint;
-pub(crate) use flags::is_settled;
 pub use flags::{ExtraArgs, RELOAD_FLAG, SECRETS_FLAG};
+pub(crate) use flags::{can_set_flag, is_settled};
 pub use kubeadm_choices::{HostPathType, KubeProxyMode, NodeGroup};
 pub(crate) use labels::{kubelet_may_set, parse_label};
 pub use lists::Taint;

@@ -14,7 +14,7 @@ const COUNT: &str = "controlPlane.count";
 /// Checks every rule that involves several values. Skips values that were already reported as invalid.
 pub(super) fn check(spec: &ClusterSpec, at: &Positions, machine: &Machine) -> Vec<Mark> {
     let mut marks = Vec::new();
-    marks.extend(version::check(spec.kubernetes, at));
+    marks.extend(version::check(spec, at));
     marks.extend(quorum(spec, at));
     marks.extend(joining(spec, at));
     marks.extend(endpoint(spec, at));

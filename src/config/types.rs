@@ -37,7 +37,7 @@ use super::section::{Key, Section, section};
 use super::source::DownloadsSpec;
 use super::ssh::SshSpec;
 use super::units::{Limit, Memory};
-use super::version::KubernetesVersion;
+use super::version::{KubernetesVersion, version};
 use super::volumes::ExtraVolumes;
 use crate::name::{ClusterName, NodeName};
 
@@ -56,8 +56,9 @@ section! {
         /// The name of the cluster and its lab: at most 20 lower-case letters, digits and `-`.
         name "name": ClusterName = name, cluster_name().required("name the cluster, such as `name: demo`");
         /// The Kubernetes version of every node: any patch release of 1.31 or later. A minor version stands for the
-        /// patch release that `regent.lock` pins, or else a built-in one.
-        kubernetes "kubernetes": KubernetesVersion = KubernetesVersion::default(), word();
+        /// patch release that `regent.lock` pins, or else a built-in one. An adopted cluster may be older; regent then
+        /// only observes it and backs it up.
+        kubernetes "kubernetes": KubernetesVersion = KubernetesVersion::default(), version();
         /// Where Kubernetes' binaries and images come from. `upstream` downloads the official releases, and `build`
         /// compiles them. `auto` takes what the running cluster, the lock file or the store has; else upstream; else, if
         /// upstream cannot be reached, a build. `REGENT_SOURCE` overrides it. A running cluster changes its source at
@@ -70,11 +71,10 @@ section! {
         /// The timeout for draining one node: a Go duration of at most 24h. By default each pod gets its termination
         /// grace period plus three minutes. Changing it recreates no node.
         drain_timeout "drainTimeout": Option<Limit> = None, timeout(), omit "Option::is_none";
-        /// With `refused`, the file may list only `adopted` nodes. `regent adopt` sets this, and explains it in a
-        /// comment, if new nodes would lack something that the existing nodes have.
+        /// With `refused`, the file may list only `adopted` nodes.
         joining "joining": Consent = Consent::default(), word(), omit "Consent::is_allowed";
-        /// With `refused`, the cluster is read-only: every command that would change it fails at once. `regent adopt`
-        /// sets this, and explains it in a comment, if the cluster has a setup that regent does not support.
+        /// With `refused`, the cluster is read-only: every command that would change it fails at once. `status`,
+        /// `doctor`, `probe` and `backup` still work.
         changes "changes": Consent = Consent::default(), word(), omit "Consent::is_allowed";
         /// How regent installs nodes on servers. With `host`, containerd and kubelet are services of the server, and the
         /// Node has the server's host name. With `container`, each node is a system container. A machine can override

@@ -9,9 +9,10 @@ use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::{Value, json};
 
+use super::ClusterSpec;
 use super::diagnostic::{Mark, ValueError};
 use super::reader::Positions;
-use super::rule::Spelling;
+use super::rule::{Rule, Spelling};
 
 /// The oldest minor version whose kubeadm reads regent's configuration, `kubeadm.k8s.io/v1beta4`.
 const OLDEST_MINOR: u16 = 31;
@@ -139,8 +140,29 @@ impl FromStr for KubernetesVersion {
     }
 }
 
-/// Warns of a minor version that is newer than any that this regent was tested with.
-pub(super) fn check(version: KubernetesVersion, at: &Positions) -> Option<Mark> {
+/// The key `kubernetes`. It also takes an older release, which [`check`] allows only in an adopted cluster.
+pub(super) fn version() -> Rule<KubernetesVersion> {
+    let mut schema = KubernetesVersion::schema();
+    schema["pattern"] = json!(
+        "^v?1\\.((3[1-9]|[4-9][0-9])(\\.(0|[1-9][0-9]*))?|([12][0-9]|30)\\.(0|[1-9][0-9]*))$"
+    );
+    Rule::scalar(schema, |scalar| {
+        let text = scalar.text;
+        let is_plain = |it: &KubernetesVersion| it.to_string() == text || it.tag() == text;
+        let older = KubernetesVersion::any(text).filter(is_plain);
+        let older = older.filter(|it| it.is_too_old() && it.minor >= 10);
+        older.map_or_else(|| text.parse(), Ok)
+    })
+}
+
+/// Refuses an older version unless the cluster is adopted, and warns of a minor version that is newer than any that
+/// this regent was tested with.
+pub(super) fn check(spec: &ClusterSpec, at: &Positions) -> Option<Mark> {
+    let version = spec.kubernetes;
+    if version.is_too_old() && spec.control_plane.adopted.is_empty() {
+        let error = version.to_string().parse::<KubernetesVersion>().err()?;
+        return Some(error.about("kubernetes").at(at.of("kubernetes")?));
+    }
     let span = at
         .of("kubernetes")
         .filter(|_| version.minor > KubernetesVersion::newest_minor())?;
@@ -215,6 +237,16 @@ impl KubernetesVersion {
             }),
             _ => None,
         }
+    }
+
+    /// Like [`any`](Self::any), and ignores a suffix such as `-rc.1` or a vendor's `+build`.
+    pub(crate) fn release(text: &str) -> Option<Self> {
+        Self::any(text.split(['-', '+', '_']).next()?)
+    }
+
+    /// Whether this version is older than every supported one.
+    pub(crate) fn is_too_old(self) -> bool {
+        self.major == 1 && self.minor < OLDEST_MINOR
     }
 
     /// Returns the version as kubeadm, kubelets and image tags write it: `v1.35.4`.

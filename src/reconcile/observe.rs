@@ -9,6 +9,7 @@ pub(super) mod health;
 mod identity;
 pub(super) mod look;
 mod members;
+mod owners_addons;
 pub(super) mod state;
 
 use std::collections::BTreeMap;
@@ -161,6 +162,7 @@ pub async fn observe(
         kubeconfig: api::kubeconfig(site),
         trusted: kubernetes::trusted(&site.kubeconfig()),
         saved: endpoint::saved(site),
+        keeps_versions: site.lab.record().keeps_versions(&site.plan),
         domains,
         ..ObservedState::default()
     };

@@ -47,6 +47,13 @@ impl Kubernetes {
         Ok(Rollout::of_daemons(daemons))
     }
 
+    /// Whether `kube-system` has this Service.
+    pub(crate) async fn has_service(&self, name: &str) -> Result<bool, KubernetesError> {
+        let api: Api<Service> = Api::namespaced(self.0.clone(), "kube-system");
+        let found = api.get_opt(name).await;
+        Ok(found.map_err(failed("return a Service"))?.is_some())
+    }
+
     /// Patches a Service in `kube-system`.
     pub async fn patch_service(&self, name: &str, patch: Value) -> Result<(), KubernetesError> {
         let api: Api<Service> = Api::namespaced(self.0.clone(), "kube-system");

@@ -1,5 +1,7 @@
 //! kubeadm's `ClusterConfiguration`, which joining nodes read from the ConfigMap kubeadm-config.
 
+pub(super) mod owners;
+
 use std::collections::BTreeMap;
 
 use camino::{Utf8Path, Utf8PathBuf};
@@ -73,6 +75,9 @@ impl KubeadmSettings {
     fn said(configuration: &Value, places: &[&'static str]) -> Self {
         let said = places.iter().map(|place| {
             let mut value = configuration.pointer(place).cloned();
+            if place.ends_with("/extraArgs") {
+                value = value.map(|flags| owners::flag_list(&flags).into());
+            }
             if let Some(Value::Array(all)) = &mut value {
                 if is_volumes(place) {
                     all.retain(is_planned_volume);
@@ -91,7 +96,7 @@ impl KubeadmSettings {
 
     /// The Kubernetes version that joining nodes must have.
     pub fn version(&self) -> Option<KubernetesVersion> {
-        KubernetesVersion::any(self.0.get(VERSION)?.as_ref()?.as_str()?)
+        KubernetesVersion::release(self.0.get(VERSION)?.as_ref()?.as_str()?)
     }
 
     /// Writes the settings into a `ClusterConfiguration`, and keeps its other keys.
@@ -238,6 +243,8 @@ impl Kubernetes {
         let Some(mut configuration) = text.as_deref().and_then(parsed).or_else(planned) else {
             return Ok(());
         };
+        let stored = KubeadmSettings::read(&configuration);
+        let told = told.clone().with_owners(&stored, plan);
         told.put_into(&mut configuration);
         let Ok(text) = yaml::to_string(&configuration) else {
             return Ok(());

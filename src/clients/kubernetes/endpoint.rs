@@ -1,7 +1,7 @@
 //! The objects that `kubeadm init` creates, and the control plane endpoint in them.
 
 use std::collections::BTreeMap;
-use std::net::SocketAddrV4;
+use std::net::{Ipv4Addr, SocketAddrV4};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -14,7 +14,7 @@ use serde_json::json;
 use super::addons::patched;
 use super::kubeconfig::{parse, plain};
 use super::{KubeadmSettings, Kubernetes, KubernetesError, configuration, failed};
-use crate::config::yaml;
+use crate::config::{Endpoint, yaml};
 use crate::plan::Plan;
 
 /// The state of the objects that `kubeadm init` creates.
@@ -71,16 +71,32 @@ impl Named {
     }
 
     /// True if the values match a plan. A plan without an endpoint also accepts its only API server as
-    /// `controlPlaneEndpoint`.
+    /// `controlPlaneEndpoint`. kube-proxy may be absent, and an owner's [local proxies](is_loopback) stay in use.
     pub fn fits(&self, plan: &Plan) -> bool {
-        let mut named = self.clone();
-        let own = plan.called_endpoint();
-        let needless = plan.control_plane_endpoint().is_none();
-        named.configuration = named
-            .configuration
-            .filter(|named| !needless || *named != own);
-        named == Self::of(plan)
+        let planned = Self::of(plan);
+        let is_local = |named: &Option<String>| {
+            plan.may_be_somebodys() && named.as_deref().is_some_and(is_loopback)
+        };
+        let is_as_found = |named| plan.endpoint == Endpoint::None && is_local(named);
+        let is_needless =
+            planned.configuration.is_none() && self.configuration == Some(plan.called_endpoint());
+        let configuration = self.configuration == planned.configuration
+            || is_needless
+            || is_as_found(&self.configuration);
+        let discovery = self.discovery == planned.discovery || is_as_found(&self.discovery);
+        let proxy = self.proxy == planned.proxy || self.proxy.is_none() || is_local(&self.proxy);
+        configuration && discovery && proxy
     }
+}
+
+/// Whether a server, as a URL or `HOST[:PORT]`, is on the client's own node: its API server, or a proxy in front of all
+/// API servers, as Kubespray runs on workers.
+pub(crate) fn is_loopback(server: &str) -> bool {
+    let place = server.trim_start_matches("https://");
+    let host = place.split([':', '/']).next().unwrap_or_default();
+    host == "localhost"
+        || place.starts_with("[::1]")
+        || host.parse().is_ok_and(|it: Ipv4Addr| it.is_loopback())
 }
 
 /// The server URL in the kubeconfigs of a plan's nodes.
@@ -88,15 +104,17 @@ pub fn server(plan: &Plan) -> String {
     format!("https://{}", plan.called_endpoint())
 }
 
-/// Adapts a node's kubeconfig for use on other machines. An endpoint name is replaced by its address, because the name
-/// may resolve only on the nodes. Settings that run a program, read a file or skip TLS verification are removed.
+/// Adapts a node's kubeconfig for use on other machines. An endpoint name or a loopback address is replaced by the
+/// endpoint's address, because it may work only on the nodes. Settings that run a program, read a file or skip TLS verification are removed.
 ///
 /// # Errors
 /// When the text is not a kubeconfig.
 pub fn addressed(kubeconfig: &str, plan: &Plan) -> Result<String, String> {
     let mut file = parse(kubeconfig).map_err(|error| error.to_string())?;
-    if let Some(host) = plan.called_host() {
-        lead(&mut file, plan.endpoint(), Some(host));
+    let clusters = file.clusters.iter().filter_map(|it| it.cluster.as_ref());
+    let mut servers = clusters.filter_map(|it| it.server.as_deref());
+    if plan.called_host().is_some() || servers.any(is_loopback) {
+        lead(&mut file, plan.endpoint(), plan.called_host());
     }
     let file = plain(&file).map_err(|error| error.to_string())?;
     yaml::to_string(&file).map_err(|error| error.to_string())
@@ -187,7 +205,11 @@ impl Kubernetes {
         // kube-proxy reads its kubeconfig only at startup.
         let annotation = json!({ "metadata": { "annotations": { "regent/endpoint": server } } });
         let template = json!({ "spec": { "template": annotation } });
-        self.patch_daemons(PROXY, template).await?;
+        let daemons: Api<DaemonSet> = Api::namespaced(self.client(), "kube-system");
+        let proxy = daemons.get_opt(PROXY).await;
+        if proxy.map_err(failed("return a DaemonSet"))?.is_some() {
+            self.patch_daemons(PROXY, template).await?;
+        }
         self.point("kube-public", DISCOVERY, "kubeconfig", server)
             .await
     }
@@ -260,7 +282,6 @@ fn named_in(kubeconfig: &str) -> Option<String> {
 mod tests {
     use super::*;
     use crate::clients::kubernetes::authority::Authority;
-    use crate::config::Endpoint;
 
     #[test]
     fn an_only_api_server_may_be_named_as_the_endpoint() {

@@ -2,6 +2,7 @@
 //! and libvirt daemon.
 
 pub(crate) mod access;
+mod adopted;
 mod daemons;
 mod down;
 pub(crate) mod egress;

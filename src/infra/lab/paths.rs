@@ -138,6 +138,11 @@ impl LabPaths {
         self.root.join("images")
     }
 
+    /// The operations that an adopted cluster ruled out when it was last inspected (JSON).
+    pub(crate) fn limits(&self) -> Utf8PathBuf {
+        self.root.join("limits.json")
+    }
+
     /// Every event of every command on this lab, one JSON object a line.
     pub fn events(&self) -> Utf8PathBuf {
         self.root.join("events.jsonl")
@@ -160,6 +165,7 @@ impl LabPaths {
             self.access(),
             self.services(),
             self.events(),
+            self.limits(),
         ];
         let name = entry.file_name().unwrap_or_default();
         own.iter().any(|own| own == entry)

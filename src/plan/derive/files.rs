@@ -43,7 +43,10 @@ pub(super) fn node_files(plan: &Plan, node: &NodePlan) -> Vec<PlannedFile> {
         };
         files.push(file(path, conflist));
     }
-    if let (Some(backup), NodeRole::ControlPlane) = (&plan.backup, node.role) {
+    // The timer's script reads only a stacked etcd.
+    if let (Some(backup), NodeRole::ControlPlane, false) =
+        (&plan.backup, node.role, node.external_etcd)
+    {
         let [script, service, timer] = render::backup::FILES;
         let own = plan.control_plane().filter(|node| !node.adopted);
         let own: Vec<_> = own.map(|node| node.address).collect();

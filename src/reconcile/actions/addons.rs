@@ -74,7 +74,8 @@ async fn prefer_own_node(
     let oldest = running.fold(plan.kubernetes, Ord::min);
     let is_own_lab = !Capabilities::of(plan).existing_servers && !plan.network.stands_in;
     let spec = routing(oldest, is_own_lab.then_some(is_on_every_node));
-    if !spec.is_empty() {
+    // An adopted cluster's DNS Service may have another name, and is then left alone.
+    if !spec.is_empty() && (!plan.may_be_somebodys() || kubernetes.has_service(SERVICE).await?) {
         kubernetes
             .patch_service(SERVICE, json!({ "spec": spec }))
             .await?;

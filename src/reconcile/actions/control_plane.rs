@@ -24,7 +24,7 @@ use crate::reconcile::actions::{
     control_plane_files, encryption, etcd_data, etcd_join_order, external_etcd, renew, shell,
 };
 use crate::reconcile::lookup::{api_server, holds, kept, planned, read_pki_files, session};
-use crate::reconcile::observe::state::kubeadm::whole;
+use crate::reconcile::observe::state::kubeadm::{ETCD_CLIENT, whole};
 use crate::reconcile::operations::adopted;
 use crate::reconcile::{ReconcileError, wait};
 
@@ -185,7 +185,12 @@ pub(in crate::reconcile) async fn is_initialized(
 
 /// The script that fails unless a control-plane node has every file that kubeadm creates there.
 pub(in crate::reconcile) fn require_kubeadm_files(node: &NodePlan) -> String {
-    script_file!("../scripts/require-kubeadm-files.sh").with(whole(node))
+    let mut files = whole(node);
+    if node.external_etcd && node.adopted {
+        // Its owner may keep these elsewhere.
+        files.retain(|file| !ETCD_CLIENT.contains(file));
+    }
+    script_file!("../scripts/require-kubeadm-files.sh").with(files)
 }
 
 /// Refuses to initialize a cluster or an external etcd if another node of the same role has one. A node may resume its

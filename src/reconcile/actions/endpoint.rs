@@ -46,7 +46,7 @@ pub(in crate::reconcile) async fn save(site: &Site, node: &NodeName) -> Result<(
         written.map_err(|source| ReconcileError::File { path, source })
     };
     let plan = planned(site, node)?;
-    if plan.role == NodeRole::ControlPlane {
+    if plan.has_member() {
         let (etcdctl, directory) = match plan.kind().has_regent_image() {
             true => ("", "/var/lib/regent"),
             false => (

@@ -88,7 +88,7 @@ async fn ask(site: &Site, kubernetes: &Kubernetes) -> Result<ApiObservation, Kub
     let (founded, of_nodes, of_pods, manifests) =
         futures::join!(kubernetes.founded(), of_nodes, of_pods, applied);
     let (founded, (ready, nodes, leases)) = (founded?, of_nodes?);
-    Ok(ApiObservation {
+    let mut seen = ApiObservation {
         ready,
         nodes,
         unfounded: founded.missing,
@@ -98,7 +98,9 @@ async fn ask(site: &Site, kubernetes: &Kubernetes) -> Result<ApiObservation, Kub
         leases,
         manifests: manifests?,
         ..of_pods?
-    })
+    };
+    super::owners_addons::allow_absent(site, kubernetes, &mut seen).await?;
+    Ok(seen)
 }
 
 /// The state of the lab's kubeconfig.

@@ -241,6 +241,9 @@ pub(in crate::reconcile) fn reports_unhealthy_member(line: &str) -> bool {
 
 fn members(plan: &Plan, observed: &ObservedState) -> Option<String> {
     let etcd = &observed.etcd;
+    if observed.etcd_answers_only_api_servers(plan) {
+        return None;
+    }
     if etcd.members.is_none() {
         return Some("no member answers".to_owned());
     }
@@ -376,7 +379,7 @@ fn dns(plan: &Plan, observed: &ObservedState) -> Option<String> {
         Err(missing) => return missing,
     };
     let Some(rollout) = api.dns else {
-        return Some("no deployment kube-system/coredns".to_owned());
+        return (!api.without_coredns).then(|| "no deployment kube-system/coredns".to_owned());
     };
     let living = || api.dns_pods.iter().filter(|pod| lives(observed, pod));
     let lives = i32::try_from(living().count()).unwrap_or(i32::MAX);
@@ -416,6 +419,9 @@ fn proxies(plan: &Plan, observed: &ObservedState) -> Option<String> {
         Ok(api) => api,
         Err(missing) => return missing,
     };
+    if api.without_proxy {
+        return None;
+    }
     let hosts = plan.nodes.iter().filter(|node| node.joins());
     let without = hosts.filter(|node| {
         let mut pods = api.proxy_pods.iter();

@@ -11,6 +11,7 @@ use jiff::Timestamp;
 use super::ObserveTimeouts;
 use super::certificates::{Certificate, Certificates, certificates};
 use crate::certificate;
+use crate::clients::kubernetes::is_loopback;
 use crate::event::chain;
 use crate::infra::node::{Node, NodeError, script_file};
 use crate::node_time;
@@ -21,7 +22,7 @@ use crate::reconcile::actions::etcd_data::EXISTING;
 use crate::reconcile::actions::kubeadm::CUT_SHORT;
 use crate::reconcile::actions::load_balancer::RUNS_AS_IT_IS;
 use crate::reconcile::observe::health::servers;
-use crate::reconcile::observe::state::kubeadm::KUBELET;
+use crate::reconcile::observe::state::kubeadm::{ETCD_CLIENT, KUBELET};
 use crate::reconcile::observe::state::{Backups, Kubeadm, NodeObservation};
 
 /// The certificates to read, relative to `/etc/kubernetes/pki`. The CAs come first.
@@ -40,6 +41,9 @@ const CERTIFICATES: [&str; 10] = [
 
 /// The certificates that belong to an existing etcd. regent does not renew them, so it does not read their expiry.
 const OF_EXISTING_ETCD: [&str; 2] = ["etcd/ca.crt", "apiserver-etcd-client.crt"];
+
+/// Shell text that defines `api_flag NAME`, which prints a flag of the node's API server.
+pub(in crate::reconcile) const API_FLAG: &str = include_str!("../scripts/api-server-flags.sh");
 
 /// Joins the scripts that apply to a node.
 fn script(node: &NodePlan, plan: &Plan, timeouts: ObserveTimeouts) -> String {
@@ -74,11 +78,19 @@ fn script(node: &NodePlan, plan: &Plan, timeouts: ObserveTimeouts) -> String {
             " | sed -n '1s/ .*//p')\"\n",
         ]);
     }
+    if node.kind() == NodeKind::Adopted {
+        script += &script_file!("../scripts/observe-other-runtime.sh").plain();
+    }
     if node.role != NodeRole::LoadBalancer {
         script += CUT_SHORT;
         let mut certificates = CERTIFICATES.to_vec();
         if node.role == NodeRole::ControlPlane && plan.existing_etcd.is_some() {
             script += &script_file!("../scripts/observe-etcd-client.sh").plain();
+            if node.kind() == NodeKind::Adopted {
+                script += API_FLAG;
+                script +=
+                    &script_file!("../scripts/observe-etcd-client-files.sh").with(ETCD_CLIENT);
+            }
             certificates.retain(|file| !OF_EXISTING_ETCD.contains(file));
         }
         script += &script_file!("../scripts/observe-kubernetes.sh").with(certificates);
@@ -153,6 +165,7 @@ fn read(text: &str, node: &NodePlan, clock: Timestamp) -> NodeObservation {
         let server = named.trim_start().strip_prefix("server: ")?;
         // A control-plane node's kubelet uses its own API server. On a worker, any other kubeconfig is a user's copy.
         let counts = (node.role == NodeRole::ControlPlane) != (file == "kubelet.conf");
+        let counts = counts && !(node.kind().is_host() && is_loopback(server.trim()));
         counts.then(|| (file.to_owned(), server.trim().to_owned()))
     };
     // `FILE:--initial-cluster-state=existing`.
@@ -190,7 +203,7 @@ fn read(text: &str, node: &NodePlan, clock: Timestamp) -> NodeObservation {
             emptied: value("emptied").is_some() || config_removed,
         },
         // kubelet can do nothing without its runtime.
-        kubelet: kubelet && runtime,
+        kubelet: kubelet && (runtime || value("runtime").is_some()),
         containers: all("task").collect(),
         archives: all("archive").collect(),
         images: all("image").collect(),

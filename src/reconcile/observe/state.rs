@@ -13,7 +13,7 @@ use jiff::{SignedDuration, Timestamp};
 use crate::clients::kubernetes::{KubeadmSettings, Lease, Named, NodeStatus, PodStatus, Rollout};
 use crate::infra::provider::DomainState;
 use crate::name::NodeName;
-use crate::plan::{ImageArchive, NodePlan, PlannedFile};
+use crate::plan::{ImageArchive, NodePlan, Plan, PlannedFile};
 use crate::reconcile::{Action, Check, CheckKind, fingerprint};
 use crate::sha256::Sha256;
 
@@ -40,6 +40,8 @@ pub struct ObservedState {
     pub checks: Vec<Check>,
     /// Nodes whose kubeadm files are saved in the lab.
     pub saved: BTreeSet<NodeName>,
+    /// Whether older kubelets and add-ons are left as they are, because their versions are the cluster owner's choice.
+    pub keeps_versions: bool,
     /// The progress of the current `up`.
     pub run: ReconcileProgress,
 }
@@ -269,6 +271,10 @@ pub struct ApiObservation {
     pub controller_pods: Vec<PodStatus>,
     /// The pods of kube-proxy, one on every node.
     pub proxy_pods: Vec<PodStatus>,
+    /// Whether the cluster runs without kube-proxy on purpose.
+    pub without_proxy: bool,
+    /// Whether the cluster runs without CoreDNS on purpose.
+    pub without_coredns: bool,
     /// The fingerprint of the planned manifests, if they were applied and all their objects still exist.
     pub manifests: Option<String>,
     /// The add-ons of `cluster.yaml` that regent has installed, by name.
@@ -332,6 +338,13 @@ impl ObservedState {
         let named = |check: &&Check| CheckKind::CONTROL_PLANE.iter().any(|kind| check.is(*kind));
         let mut needed = self.checks.iter().filter(named).peekable();
         self.healthy() || (needed.peek().is_some() && needed.all(Check::ok))
+    }
+
+    /// Whether an adopted cluster's external etcd works although regent cannot query it, for example behind a firewall or
+    /// with certificates for host names only. An API server is ready only while it can read from etcd.
+    pub(in crate::reconcile) fn etcd_answers_only_api_servers(&self, plan: &Plan) -> bool {
+        let is_owners = plan.existing_etcd.is_some() && plan.adopted().next().is_some();
+        is_owners && self.etcd.members.is_none() && self.api.seen().is_some_and(|api| api.ready)
     }
 
     /// The state of a node's domain.

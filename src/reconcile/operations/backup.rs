@@ -207,7 +207,7 @@ fn backup_nodes<'a>(
 
 /// Makes a backup on another node before `node` and its backups are deleted. A failure is only a warning.
 pub(in crate::reconcile) async fn back_up_before_removal(site: &Site, node: &NodeName) {
-    if site.plan.backup.is_none() {
+    if site.plan.backup.is_none() || site.plan.existing_etcd.is_some() {
         return;
     }
     let said = match make(site, Some(node)).await {

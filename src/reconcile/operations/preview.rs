@@ -102,7 +102,8 @@ impl Preview {
         let mut after = observed.clone();
         let mut rounds = planner::foresee(&step, recorded, &mut after);
         let known = after.api.seen().map_or(&[][..], |api| &api.nodes);
-        let outdated = upgrade::outdated(wanted, known);
+        let mut outdated = upgrade::outdated(wanted, known);
+        outdated.retain(|_| !observed.keeps_versions);
         // Nodes with changed settings or an old version are removed and join again.
         let to_recreate =
             |node: &&NodePlan| others.contains(&node.name) || outdated.contains(&node.name);

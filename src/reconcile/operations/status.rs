@@ -254,7 +254,8 @@ fn etcd_role(node: &NodePlan, observed: &ObservedState) -> Option<&'static str> 
 
 fn existing(plan: &Plan, observed: &ObservedState) -> BTreeMap<String, &'static str> {
     let members = plan.members().into_iter();
-    let members = members.filter(|_| plan.existing_etcd.is_some());
+    let is_known = plan.existing_etcd.is_some() && !observed.etcd_answers_only_api_servers(plan);
+    let members = members.filter(|_| is_known);
     let role = |(name, at)| {
         let role = member_role(observed.etcd.statuses.get(&name));
         (format!("https://{at}"), role)

@@ -8,7 +8,7 @@ use crate::reconcile::observe::state::Stage;
 /// Waits for an existing etcd's quorum. regent never changes that etcd, and does nothing without it.
 pub(super) fn await_existing(facts: &Facts<'_>, next: &mut Next) {
     let etcd = &facts.observed.etcd;
-    if etcd.quorum {
+    if etcd.quorum || facts.observed.etcd_answers_only_api_servers(facts.wanted) {
         return;
     }
     if !facts.observed.run.waited {

@@ -1,7 +1,6 @@
 //! Rules about the Kubernetes version: kubeadm's stored configuration, in-place upgrades, and the add-ons.
 
 use super::{Action, Facts, Next, RefusalKind};
-use crate::clients::kubernetes::KubeadmSettings;
 use crate::config::KubernetesVersion;
 use crate::plan::{NodePlan, NodeRole, Plan};
 use crate::reconcile::actions::addons;
@@ -28,11 +27,11 @@ pub(super) fn refuse_older_nodes(facts: &Facts<'_>, next: &mut Next) {
         let outside = !is_known(node) && !facts.at(node, Stage::Whole);
         node.joins() && node.kind().has_regent_image() && outside
     };
-    let planned = KubeadmSettings::of(&Plan {
+    let upgraded = Plan {
         kubernetes: version,
         ..wanted.clone()
-    });
-    let is_configured = planned.is_ok_and(|planned| api.told == Some(planned));
+    };
+    let is_configured = api.told.as_ref().is_some_and(|it| it.fits(&upgraded));
     if is_configured && !wanted.nodes.iter().any(comes) {
         return;
     }
@@ -52,9 +51,7 @@ pub(super) fn update_configuration(facts: &Facts<'_>, next: &mut Next) {
         return;
     }
     let stored = facts.observed.api.seen().and_then(|api| api.told.as_ref());
-    if stored.is_some_and(|stored| {
-        KubeadmSettings::of(facts.wanted).is_ok_and(|wanted| *stored != wanted)
-    }) {
+    if stored.is_some_and(|stored| !stored.fits(facts.wanted)) {
         next.actions.push(Action::Configuration);
     }
 }
@@ -64,6 +61,9 @@ pub(super) fn outdated(facts: &Facts<'_>) -> Vec<Action> {
     let (Some(api), None) = (facts.observed.api.seen(), newer_version(facts)) else {
         return Vec::new();
     };
+    if facts.observed.keeps_versions {
+        return Vec::new();
+    }
     let outdated = facts.nodes().filter(|node| {
         let known = api.node(&node.name);
         let now = known.and_then(|known| KubernetesVersion::any(&known.kubelet));
@@ -92,7 +92,8 @@ pub(super) fn addons_are_outdated(facts: &Facts<'_>) -> bool {
     let version = facts.wanted.kubernetes.tag();
     let mut recorded = facts.recorded.into_iter().flat_map(|plan| &plan.nodes);
     let stays = |node: &NodePlan| facts.wanted.node(&node.name).is_some();
-    recorded.all(stays)
+    !facts.observed.keeps_versions
+        && recorded.all(stays)
         && api.nodes.iter().all(|node| node.kubelet == version)
         && !addons::outdated(facts.wanted, &api.addons).is_empty()
 }

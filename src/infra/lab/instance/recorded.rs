@@ -196,7 +196,10 @@ impl Lab {
 
     /// Changes the record in memory and on disk. It starts from the file, because a [lent](Self::lend) lab has two
     /// writers: one may record faults, the other plans.
-    pub(super) fn change(&self, change: impl FnOnce(&mut Record)) -> Result<(), LabError> {
+    pub(in crate::infra::lab) fn change(
+        &self,
+        change: impl FnOnce(&mut Record),
+    ) -> Result<(), LabError> {
         let paths = &self.place.paths;
         if self.lock.is_none() {
             let root = paths.root().to_owned();

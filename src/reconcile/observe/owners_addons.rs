@@ -1,0 +1,100 @@
+//! kube-proxy and CoreDNS are optional in an adopted cluster: its owner may have replaced them.
+
+use crate::clients::kubernetes::{Kubernetes, KubernetesError};
+use crate::infra::site::Site;
+use crate::reconcile::observe::state::ApiObservation;
+
+/// Takes the objects that the cluster is not meant to have off the list of missing ones.
+pub(super) async fn allow_absent(
+    site: &Site,
+    kubernetes: &Kubernetes,
+    seen: &mut ApiObservation,
+) -> Result<(), KubernetesError> {
+    let (plan, is_adopted) = (&site.plan, site.plan.adopted().next().is_some());
+    if seen.unfounded.is_empty() {
+        return Ok(());
+    }
+    let is_adopted = is_adopted || site.lab.record().is_adopted();
+    if !plan.custom.has_kube_proxy() || (is_adopted && plan.custom.kube_proxy.is_none()) {
+        seen.allow_no_proxy();
+    }
+    if !is_adopted || seen.unfounded.is_empty() {
+        return Ok(());
+    }
+    if !plan.kubernetes.is_supported() {
+        // Its name had the minor version in it until 1.24.
+        seen.allow("/kubelet-config");
+    }
+    if kubernetes.cluster_configuration().await?["dns"]["disabled"] == true {
+        seen.allow_no_coredns();
+    } else if kubernetes.has_service("coredns").await? {
+        // Kubespray's name for the DNS Service.
+        seen.allow("/kube-dns");
+    }
+    Ok(())
+}
+
+impl ApiObservation {
+    fn allow(&mut self, name: &str) {
+        self.unfounded.retain(|object| !object.ends_with(name));
+    }
+
+    fn allow_no_proxy(&mut self) {
+        let is_absent = |object: &String| object == "DaemonSet kube-system/kube-proxy";
+        self.without_proxy = self.unfounded.iter().any(is_absent);
+        if self.without_proxy {
+            self.allow("/kube-proxy");
+        }
+    }
+
+    fn allow_no_coredns(&mut self) {
+        self.without_coredns = self.dns.is_none();
+        self.allow("/coredns");
+        self.allow("/kube-dns");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::plan::derive::tests::planned;
+    use crate::reconcile::observe::health::checks;
+    use crate::reconcile::planner::after_up;
+    use crate::reconcile::{Api, next};
+
+    #[test]
+    fn a_cluster_without_kube_proxy_or_coredns_is_not_asked_for_them() {
+        let plan = planned(|_| {});
+        let mut observed = after_up(&plan);
+        let Api::Answers(api) = &mut observed.api else {
+            panic!("{:?}", observed.api)
+        };
+        let missing = [
+            "Deployment kube-system/coredns",
+            "Service kube-system/kube-dns",
+            "DaemonSet kube-system/kube-proxy",
+            "ConfigMap kube-system/kube-proxy",
+        ];
+        (api.unfounded, api.endpoint.proxy) = (missing.map(str::to_owned).into(), None);
+        api.allow_no_proxy();
+        api.allow_no_coredns();
+        assert_eq!(next(&plan, Some(&plan), &observed), Default::default());
+        let checks = checks(&plan, &observed);
+        let mut addons = checks
+            .iter()
+            .filter(|check| ["DNS", "kube-proxy"].contains(&check.name));
+        assert!(addons.all(|check| check.ok()), "{checks:?}");
+    }
+
+    /// Its pods could not start.
+    #[test]
+    fn kube_proxy_without_its_config_map_is_still_reported() {
+        let missing = vec!["ConfigMap kube-system/kube-proxy".to_owned()];
+        let mut api = ApiObservation {
+            unfounded: missing.clone(),
+            ..ApiObservation::default()
+        };
+        api.allow_no_proxy();
+        assert_eq!((api.unfounded, api.without_proxy), (missing, false));
+    }
+}
