@@ -145,6 +145,12 @@ encryption:
   # kubeProxy: nftables
   # A directory of kubeadm patches such as kube-apiserver+json.yaml, relative to this file.
   # patches: patches
+  # The API port and the nodes' directories. They cannot be changed later.
+  # bindPort: 6443
+  # certificatesDir: /etc/kubernetes/pki
+  # etcdDataDir: /var/lib/etcd
+  # On servers: where the control plane's images come from.
+  # imageRepository: registry.k8s.io
 
 # Image archives to load on every node (docker save, or an OCI layout as a tar file), relative to this file.
 # images: [app.tar]

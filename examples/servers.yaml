@@ -19,6 +19,6 @@ loadBalancer:
   on: controlPlane
   address: 192.0.2.10
 
-# The servers' network. They must reach each other without a router.
+# The servers' subnet. The virtual IP and the default pod network do not cross a router.
 network:
   cidr: 192.0.2.0/24

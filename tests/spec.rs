@@ -218,6 +218,7 @@ fn every_key_sets_only_its_own_value() {
         "loadBalancer.address",
         "loadBalancer.external",
         "loadBalancer.name",
+        "kubeadm.imageRepository",
     ];
     keys.retain(|key| !key.starts_with("ssh."));
     keys.retain(|key| !of_machines.iter().any(|end| key.ends_with(end)));

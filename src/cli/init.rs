@@ -48,6 +48,9 @@ pub struct Init {
     /// A free address in the servers' network, for the control plane endpoint
     #[arg(long, value_name = "ADDRESS", requires = "servers")]
     endpoint: Option<Ipv4Addr>,
+    /// The endpoint is an existing load balancer, so the servers may be in several subnets
+    #[arg(long, requires = "ssh")]
+    external_endpoint: bool,
     /// The network interface for the cluster; the default is the one that reaches the other servers
     #[arg(long, value_name = "NAME", requires = "servers")]
     interface: Option<String>,
@@ -62,6 +65,7 @@ impl Init {
             control_plane: self.login.apply_to(&self.ssh),
             workers: self.login.apply_to(&self.workers),
             endpoint,
+            external_endpoint: self.external_endpoint,
             interface: self.interface.clone(),
         });
         let inputs = init::Inputs {

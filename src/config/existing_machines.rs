@@ -105,6 +105,31 @@ impl ClusterSpec {
         }
     }
 
+    /// Returns the addresses of all servers.
+    pub(super) fn server_addresses(&self) -> impl Iterator<Item = Ipv4Addr> {
+        let machines = self.roles().into_iter().flat_map(|(_, all, _)| all);
+        machines.map(|machine| machine.address)
+    }
+
+    /// Returns why a server must be in `network.cidr`, if it must.
+    fn needs_segment(&self, machine: &MachineSpec) -> Option<&'static str> {
+        let balancers = match self.load_balancer.on {
+            BalancerNodes::Own => &self.load_balancer.machines,
+            BalancerNodes::ControlPlane => &self.control_plane.machines,
+        };
+        if balancers.iter().any(|it| it.address == machine.address) {
+            Some(
+                "regent's virtual IP moves between its load balancers by ARP, so they must be in one subnet; `loadBalancer.external` works across subnets",
+            )
+        } else if self.network.cni.is_bridge() {
+            Some(
+                "`cni: bridge` routes pods within one subnet; `cni: flannel` or the cluster's own CNI plugin works across subnets",
+            )
+        } else {
+            None
+        }
+    }
+
     /// Returns the section name, machines and node count of each role that can run on servers.
     fn roles(&self) -> [(&'static str, Vec<&MachineSpec>, u8); 3] {
         let (balancer, control_plane, workers) =
@@ -133,7 +158,7 @@ impl ClusterSpec {
     }
 }
 
-/// Checks that either all nodes or none are on servers, with one node per server and all servers in one network.
+/// Checks that either all nodes or none are on servers, with one node per server.
 pub(super) fn check(spec: &ClusterSpec, at: &Positions) -> Vec<Mark> {
     let roles = spec.roles();
     if roles
@@ -215,7 +240,7 @@ fn external_conflicts(spec: &ClusterSpec, at: &Positions) -> Vec<Mark> {
         .collect()
 }
 
-/// Refuses keys that do not apply to servers, and requires `network.cidr`.
+/// Refuses keys that do not apply to servers, and requires `network.cidr` where something needs one subnet.
 fn inapplicable_keys(spec: &ClusterSpec, at: &Positions) -> Vec<Mark> {
     let sizes = ["controlPlane", "workers", "loadBalancer"].into_iter();
     let sizes = sizes.flat_map(|role| ["memory", "cpus"].map(|key| format!("{role}.{key}")));
@@ -231,13 +256,16 @@ fn inapplicable_keys(spec: &ClusterSpec, at: &Positions) -> Vec<Mark> {
             .hint("remove it to run stacked etcd on the control-plane nodes")
             .at(span)
     });
-    let network = at.of(CIDR).is_none().then(|| {
+    let mut machines = spec.roles().into_iter().flat_map(|(_, all, _)| all);
+    let needs_network =
+        spec.addons.load_balancer || machines.any(|it| spec.needs_segment(it).is_some());
+    let network = (needs_network && at.of(CIDR).is_none()).then(|| {
         let span = spec.roles().iter().find_map(|(role, machines, _)| {
             let span = named(at, role)?;
             (!machines.is_empty()).then_some(span)
         });
         let error = ValueError::new(format!("`{CIDR}` is missing: set it to the servers' network"));
-        Some(error.hint("such as `network: {cidr: 192.0.2.0/24}`; the servers must reach each other without a router").at(span?))
+        Some(error.hint("such as `network: {cidr: 192.0.2.0/24}`; regent's virtual IP, `cni: bridge` and `addons.loadBalancer` need one subnet").at(span?))
     });
     let labels = at.of("loadBalancer.machines.labels").map(|span| {
         let error =
@@ -304,7 +332,7 @@ fn reserved_name(spec: &ClusterSpec, at: &Positions) -> Option<Mark> {
     })
 }
 
-/// Checks that all addresses are distinct and in the network, including the endpoint's.
+/// Checks that all addresses are distinct, including the endpoint's, and in the network if they must be.
 fn check_addresses(spec: &ClusterSpec, at: &Positions) -> Vec<Mark> {
     let mut marks = Vec::from_iter(reserved_name(spec, at));
     let mut taken = BTreeSet::new();
@@ -314,7 +342,8 @@ fn check_addresses(spec: &ClusterSpec, at: &Positions) -> Vec<Mark> {
         let Some(span) = named(at, role) else {
             continue;
         };
-        for MachineSpec { address, .. } in machines {
+        for machine in machines {
+            let address = &machine.address;
             if !taken.insert(*address) {
                 let error = ValueError::new(format!("{address} is listed twice"));
                 marks.push(
@@ -322,13 +351,12 @@ fn check_addresses(spec: &ClusterSpec, at: &Positions) -> Vec<Mark> {
                         .hint("each server can run only one node")
                         .at(span.clone()),
                 );
-            } else if known && !cidr.contains(address) {
+            } else if let Some(why) = spec.needs_segment(machine)
+                && known
+                && !cidr.contains(address)
+            {
                 let error = ValueError::new(format!("{address} is not in {CIDR} {cidr}"));
-                marks.push(
-                    error
-                        .hint("all servers must be in one network")
-                        .at(span.clone()),
-                );
+                marks.push(error.hint(why).at(span.clone()));
             }
         }
     }

@@ -28,8 +28,14 @@ pub const FIRST_CONTROL_PLANE_SUBNET: u32 = 0;
 /// The first worker's /24 in the pod range, counted from 0.
 pub const FIRST_WORKER_SUBNET: u32 = 16;
 
-/// The port of every API server, and the default port of the control plane endpoint.
+/// kubeadm's default port of the API servers and of the control plane endpoint.
 pub const API_PORT: u16 = 6443;
+
+/// kubeadm's default directory of certificates and keys.
+pub(crate) const CERTIFICATES_DIR: &str = "/etc/kubernetes/pki";
+
+/// kubeadm's default directory of etcd's data.
+pub(crate) const ETCD_DATA_DIR: &str = "/var/lib/etcd";
 
 /// kubeadm's default DNS domain.
 pub const DNS_DOMAIN: &str = "cluster.local";
@@ -40,7 +46,7 @@ pub(crate) const ETCD_PORT: u16 = 2379;
 /// etcd's port for its peers.
 pub(crate) const ETCD_PEER_PORT: u16 = 2380;
 
-/// The CA certificate, client certificate and key with which an API server connects to etcd.
+/// The default paths of the CA certificate, client certificate and key with which an API server connects to etcd.
 pub(crate) const ETCD_CLIENT_FILES: [&str; 3] = [
     "/etc/kubernetes/pki/etcd/ca.crt",
     "/etc/kubernetes/pki/apiserver-etcd-client.crt",

@@ -10,12 +10,14 @@ mod budgets;
 mod capacity;
 mod choice;
 mod diagnostic;
+mod dual_stack;
 mod existing_machines;
 mod external_etcd;
 mod flags;
 mod image_cache;
 mod install;
 mod kubeadm_choices;
+mod kubeadm_layout;
 mod kubelet;
 mod labels;
 pub mod layout;
@@ -58,6 +60,8 @@ pub use choice::{
     DriverDecision, Endpoint, PodNetwork, SecretsCipher, Source, Tuning, UpgradeStrategy,
 };
 pub use diagnostic::{Diagnostic, Diagnostics, Severity, ValueError};
+pub use dual_stack::Ipv6Range;
+pub(crate) use dual_stack::both_families;
 pub use existing_machines::{EndpointName, MachineAddress, MachineSpec};
 pub use external_etcd::EtcdEndpoint;
 pub use flags::{ExtraArgs, RELOAD_FLAG, SECRETS_FLAG};

@@ -47,14 +47,19 @@ pub(super) fn check(spec: &ClusterSpec, at: &Positions) -> Vec<Mark> {
         (SERVICES, network.service_subnet),
     ];
     let mut marks = Vec::new();
-    for (i, (path, range)) in ranges
-        .iter()
-        .enumerate()
-        .filter(|(_, (path, _))| !at.is_wrong(path))
-    {
+    // Servers need no `cidr`, and a lab's default says nothing about them.
+    let is_unset = |path: &str| path == CIDR && spec.on_machines() && at.of(CIDR).is_none();
+    let counts = |path: &str| !at.is_wrong(path) && !is_unset(path);
+    for (i, (path, range)) in ranges.iter().enumerate().filter(|(_, it)| counts(it.0)) {
         marks.extend(reserved(at, path, range));
-        for (other_path, other) in ranges[..i].iter().filter(|(path, _)| !at.is_wrong(path)) {
-            marks.extend(overlapping(at, (path, range), (other_path, other)));
+        for (other_path, other) in ranges[..i].iter().filter(|it| counts(it.0)) {
+            if *other_path != CIDR || !spec.on_machines() {
+                marks.extend(overlapping(at, (path, range), (other_path, other)));
+            }
+        }
+        if *path != CIDR && spec.on_machines() {
+            let cidr = counts(CIDR).then_some(network.cidr);
+            marks.extend(over_servers(spec, at, (path, range), cidr));
         }
     }
     let all_valid = |paths: &[&str]| !paths.iter().any(|path| at.is_wrong(path));
@@ -63,13 +68,20 @@ pub(super) fn check(spec: &ClusterSpec, at: &Positions) -> Vec<Mark> {
     if all_valid(&[CIDR, WORKERS]) && all_valid(&machines) && !spec.on_machines() {
         marks.extend(node_room(spec, at));
     }
-    if all_valid(&[PODS, WORKERS, "controlPlane.count"]) {
+    // An adopted cluster runs with the sizes that it has.
+    let own_cni = spec.on_machines() && spec.network.cni.is_users();
+    let is_sized = !own_cni || spec.control_plane.adopted.is_empty();
+    if is_sized && all_valid(&[PODS, WORKERS, "controlPlane.count"]) {
         marks.extend(pod_room(spec, at));
     }
-    if all_valid(&[SERVICES]) {
+    if is_sized && all_valid(&[SERVICES]) {
         marks.extend(service_size(spec, at));
     }
-    marks
+    // regent does not route by these ranges there, and the cluster may have run with them for years.
+    match own_cni {
+        true => marks.into_iter().map(Mark::warning).collect(),
+        false => marks,
+    }
 }
 
 fn reserved(at: &Positions, path: &str, range: &Ipv4Net) -> Option<Mark> {
@@ -99,6 +111,34 @@ fn overlapping(at: &Positions, one: (&str, &Ipv4Net), other: (&str, &Ipv4Net)) -
         (Some(span), None) => Some(error.hint(default(other_path)).at(span)),
         (None, other) => Some(error.hint(default(path)).at(other?)),
     }
+}
+
+/// Reports a pod or Service range that overlaps the servers' network or contains a server. A cluster with its own CNI
+/// plugin may run that way, as with Calico's default range on a home network.
+fn over_servers(
+    spec: &ClusterSpec,
+    at: &Positions,
+    (path, range): (&str, &Ipv4Net),
+    cidr: Option<Ipv4Net>,
+) -> Option<Mark> {
+    let own_cni = spec.network.cni.is_users();
+    let problem = match cidr.filter(|cidr| overlap(cidr, range)) {
+        Some(cidr) if !own_cni => return overlapping(at, (path, range), (CIDR, &cidr)),
+        Some(cidr) => format!("{path} {range} overlaps {CIDR} {cidr}"),
+        None => {
+            let server = spec.server_addresses().find(|it| range.contains(it))?;
+            format!("{path} {range} contains the server {server}")
+        }
+    };
+    let places = [path, CIDR, "controlPlane"];
+    let span = places.iter().find_map(|key| at.of(key))?;
+    let hint = match own_cni {
+        true => {
+            "a pod or Service may get the address of a host there, and pods may not reach such hosts; regent adds and removes no routes by this range"
+        }
+        false => "choose another range",
+    };
+    Some(ValueError::new(problem).hint(hint).at(span))
 }
 
 fn overlap(a: &Ipv4Net, b: &Ipv4Net) -> bool {

@@ -18,6 +18,16 @@ pub(super) struct Entries<'t> {
     found: BTreeMap<&'static str, (&'t Node, &'t Node)>,
 }
 
+impl Entries<'_> {
+    /// Returns the text of a key whose value is a scalar.
+    pub(super) fn text(&self, key: &str) -> Option<&str> {
+        match &self.found.get(key)?.1.value {
+            Value::Scalar { text, .. } => Some(text),
+            _ => None,
+        }
+    }
+}
+
 /// The errors and positions collected so far.
 #[derive(Debug, Default)]
 pub(super) struct Reader {

@@ -334,11 +334,11 @@ pub(super) fn ipv4_range() -> Rule<Ipv4Net> {
     Rule::scalar(schema, |scalar| parse_range(scalar.text))
 }
 
-fn parse_range(text: &str) -> Result<Ipv4Net, ValueError> {
+pub(super) fn parse_range(text: &str) -> Result<Ipv4Net, ValueError> {
     let error = || ValueError::new(format!("`{text}` is not an IPv4 range"));
     let (address, prefix) = text.split_once('/').unwrap_or((text, ""));
     if address.parse::<std::net::Ipv6Addr>().is_ok() {
-        return Err(error().hint("IPv6 is not supported yet"));
+        return Err(error().hint("regent reaches nodes by IPv4 only"));
     }
     if address.parse::<std::net::Ipv4Addr>().is_err() {
         return Err(error().hint("write an address and a prefix length, such as `198.18.0.0/24`"));

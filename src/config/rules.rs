@@ -33,6 +33,8 @@ pub(super) fn check(spec: &ClusterSpec, at: &Positions, machine: &Machine) -> Ve
     marks.extend(super::kubeadm_choices::check(spec, at));
     marks.extend(super::image_cache::check(spec, at));
     marks.extend(ranges::check(spec, at));
+    marks.extend(super::dual_stack::check(spec, at));
+    marks.extend(super::kubeadm_layout::check(spec, at));
     marks.extend(super::access::check(spec, at));
     marks.extend(super::addons::check(spec, at));
     marks.extend(existing_machines::check(spec, at));

@@ -10,9 +10,13 @@ use super::rule::Description;
 ///
 /// A key is `field "key": Type = default, rule;`, where the key is the field's name in camel case. The doc comment is
 /// also the description in the JSON Schema and in `docs/cluster-yaml.md`. The [`Rule`](super::rule::Rule) reads the
-/// value. Two options may follow the rule:
+/// value. These options may follow the rule:
 /// - `omit "function"`: the serialized spec and the schema omit a value for which the function returns true;
+/// - `write "function"`: serializes the value in place of its own `Serialize`;
 /// - `from |spec| value`: computes the default from the keys that are declared earlier.
+///
+/// After the keys, `also { field: Type = "key", function; }` declares an optional field that the function takes from the
+/// text of a key with a field of its own.
 ///
 /// `Section::function(argument: Type)` before the keys names the constructor of the defaults. The defaults may use the
 /// argument.
@@ -25,9 +29,14 @@ macro_rules! section {
                 $(#[doc = $doc:literal])+
                 $field:ident $key:literal: $Type:ty = $default:expr, $rule:expr
                 $(, omit $empty:literal)?
+                $(, write $writer:literal)?
                 $(, from |$read:ident| $late:expr)?;
             )+
         }
+        $(also {$(
+            $(#[doc = $part_doc:literal])+
+            $part:ident: $Part:ty = $of:literal, $take:expr;
+        )+})?
     ) => {
         $(#[doc = $about])+
         #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize)]
@@ -37,14 +46,20 @@ macro_rules! section {
             $(
                 $(#[doc = $doc])+
                 $(#[serde(default, skip_serializing_if = $empty)])?
+                $(#[serde(serialize_with = $writer)])?
                 pub $field: $Type,
             )+
+            $($(
+                $(#[doc = $part_doc])+
+                #[serde(skip)]
+                pub $part: Option<$Part>,
+            )+)?
         }
 
         impl $Section {
             /// Returns the section's defaults.
             pub fn $new($($given: $Given)?) -> Self {
-                Self { $($field: $default),+ }
+                Self { $($field: $default,)+ $($($part: None,)+)? }
             }
         }
 
@@ -74,6 +89,7 @@ macro_rules! section {
                     )?
                     reader.read(section, $key, $rule, &mut self.$field);
                 )+
+                $($(self.$part = section.text($of).and_then($take);)+)?
             }
         }
     };

@@ -16,14 +16,17 @@ use super::choice::{
     ApiVersion, BalancerNodes, CertificateMode, Connect, Consent, DriverChoice, Endpoint,
     PodNetwork, SecretsCipher, Source, Tuning, UpgradeStrategy,
 };
+use super::dual_stack::{self, Ipv6Range, ipv6_half};
 use super::existing_machines::{
     EndpointName, MachineSpec, address, adopted, counted, endpoint_name, machines,
 };
 use super::external_etcd::{EtcdEndpoint, credential, endpoints, members};
 use super::flags::{ExtraArgs, extra_args};
 use super::kubeadm_choices::{KubeProxyMode, kube_proxy_mode};
+use super::kubeadm_layout::{self, bind_port, image_repository, node_directory};
 use super::kubelet::kubelet_config;
 use super::labels::{node_labels, object_labels};
+use super::layout::{API_PORT, CERTIFICATES_DIR, ETCD_DATA_DIR};
 use super::lists::{Taint, archives, domain, sans, taints};
 use super::mounts::{MountSpec, mounts};
 use super::node_files::{NodeFileSpec, node_files};
@@ -93,7 +96,7 @@ section! {
         /// The layer-4 load balancers in front of the API servers.
         load_balancer "loadBalancer": LoadBalancerSpec = LoadBalancerSpec::defaults(), nested();
         /// Address ranges, DNS and the CNI plugin.
-        network "network": NetworkSpec = NetworkSpec::defaults(), nested();
+        network "network": NetworkSpec = NetworkSpec::defaults(), nested(), write "dual_stack::write";
         /// The lab's entry in your kubeconfig.
         kubeconfig "kubeconfig": KubeconfigSpec = KubeconfigSpec::defaults(), nested(), omit "KubeconfigSpec::is_default";
         /// TCP ports of the host that lead into a private lab, at most 64. Each entry has a `hostPort`, and either a
@@ -263,12 +266,13 @@ section! {
         /// (`controlPlane`). `count`, `memory` and `cpus` apply only to `ownNodes`. Cannot be changed after the cluster
         /// is created.
         on "on": BalancerNodes = BalancerNodes::default(), word();
-        /// The address of an external layer-4 load balancer. It must forward port 6443, or the port in `name`, to port
-        /// 6443 of every control-plane node. Only for clusters on servers. It replaces all other keys of this section
-        /// except `name` and `tuning`.
+        /// The address of an external layer-4 load balancer. It must forward the API port, or the port in `name`, to
+        /// the API port of every control-plane node. Only for clusters on servers. It replaces all other keys of this
+        /// section except `name` and `tuning`.
         external "external": Option<Ipv4Addr> = None, address(), omit "Option::is_none";
-        /// kubeadm's `controlPlaneEndpoint`, as `HOST[:PORT]`, if it is not the address with port 6443. It names the
-        /// `external` load balancer or, with `endpoint: none`, the node. Every server must be able to resolve it.
+        /// kubeadm's `controlPlaneEndpoint`, as `HOST[:PORT]`, if it is not the address with the API port. The default
+        /// port is 6443. It names the `external` load balancer or, with `endpoint: none`, the node. Every server must be
+        /// able to resolve it.
         name "name": Option<EndpointName> = None, endpoint_name(), omit "Option::is_none";
         /// Existing servers, in the format of `controlPlane.machines`. The first becomes `lb1`.
         machines "machines": Vec<MachineSpec> = Vec::new(), machines(), omit "Vec::is_empty";
@@ -292,16 +296,19 @@ section! {
 }
 
 section! {
-    /// Address ranges, DNS and the CNI plugin. The three ranges must not overlap.
+    /// Address ranges, DNS and the CNI plugin. The three ranges must not overlap, except on servers with `cni: none`,
+    /// where that is only a warning.
     NetworkSpec::defaults() {
         /// The node network. In a lab, address 1 is the gateway and address 10 the control plane endpoint. External
-        /// etcd nodes start at 2, load balancers at 11, control-plane nodes at 21 and workers at 31.
+        /// etcd nodes start at 2, load balancers at 11, control-plane nodes at 21 and workers at 31. Of servers, only
+        /// those that hold regent's virtual IP must be in it, and all with `cni: bridge`; other clusters need no `cidr`.
         // The range for benchmarks (RFC 2544), which no real network uses.
         cidr "cidr": Ipv4Net = range([198, 18, 0, 0], 24), ipv4_range();
-        /// The pod range. Each node gets a /24: control-plane nodes start at the first one, and workers at the 17th.
-        pod_subnet "podSubnet": Ipv4Net = range([10, 244, 0, 0], 16), ipv4_range();
-        /// The Service range, from /12 to /24.
-        service_subnet "serviceSubnet": Ipv4Net = range([10, 96, 0, 0], 12), ipv4_range();
+        /// The pod range. Each node gets a /24: control-plane nodes start at the first one, and workers at the 17th. On
+        /// servers with `cni: none` it may be dual-stack, as in kubeadm: `10.244.0.0/16,fd00:10:244::/56`.
+        pod_subnet "podSubnet": Ipv4Net = range([10, 244, 0, 0], 16), dual_stack::ranges();
+        /// The Service range, from /12 to /24. It may be dual-stack like `podSubnet`.
+        service_subnet "serviceSubnet": Ipv4Net = range([10, 96, 0, 0], 12), dual_stack::ranges();
         /// The cluster's DNS domain, `cluster.local` by default. Cannot be changed after the cluster is created.
         dns_domain "dnsDomain": Option<String> = None, domain(), omit "Option::is_none";
         /// The CNI plugin. `bridge` sets up a bridge on every node and routes between the nodes. `flannel` installs
@@ -313,6 +320,12 @@ section! {
         /// Whether the nodes and pods of a private lab can resolve outside names and open outside connections, through
         /// the host's resolver and proxy. They never reach the host's loopback. Needs `slirp4netns`.
         egress "egress": bool = false, switch(), omit "std::ops::Not::not";
+    }
+    also {
+        /// The IPv6 half of `podSubnet`.
+        pod_subnet_v6: Ipv6Range = "podSubnet", ipv6_half;
+        /// The IPv6 half of `serviceSubnet`.
+        service_subnet_v6: Ipv6Range = "serviceSubnet", ipv6_half;
     }
 }
 
@@ -368,6 +381,19 @@ section! {
 section! {
     /// Extra kubeadm settings.
     KubeadmSpec::defaults() {
+        /// The API port: that of every API server and of regent's load balancers, 6443 by default. Cannot be changed
+        /// after the cluster is created.
+        bind_port "bindPort": u16 = API_PORT, bind_port(), omit "kubeadm_layout::is_default_port";
+        /// The directory of certificates and keys on every node, `/etc/kubernetes/pki` by default. Resetting a node
+        /// empties it. Cannot be changed after the cluster is created.
+        certificates_dir "certificatesDir": Utf8PathBuf = CERTIFICATES_DIR.into(), node_directory("/etc/kubernetes/ssl"),
+            omit "kubeadm_layout::is_default_certificates_dir";
+        /// etcd's data directory, `/var/lib/etcd` by default. Cannot be changed after the cluster is created.
+        etcd_data_dir "etcdDataDir": Utf8PathBuf = ETCD_DATA_DIR.into(), node_directory("/data/etcd"),
+            omit "kubeadm_layout::is_default_etcd_data_dir";
+        /// The repository from which servers pull the control plane's images, `registry.k8s.io` by default. Cannot be
+        /// changed after the cluster is created.
+        image_repository "imageRepository": Option<String> = None, image_repository(), omit "Option::is_none";
         /// Extra flags for `apiServer`, `controllerManager`, `scheduler`, `etcd` and `kubelet`, without the leading
         /// `--`. Each is a map, or kubeadm's list of `name` and `value`. regent refuses flags that it depends on, and
         /// flags that the component does not know.

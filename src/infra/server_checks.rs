@@ -10,17 +10,18 @@ mod obstacles;
 mod reached;
 mod ssh_session;
 
+pub(crate) use describe::describe_with;
 pub use describe::{DescribeError, describe};
 pub use fix::fix;
 pub use interface::Interface;
-pub(crate) use look::LOG_IN;
+pub(crate) use look::{LOG_IN, look_at_nodes_with};
 pub use look::{LookError, Seen, is_taken, look, look_at_nodes};
 pub use machine::{Machine, Peer};
 pub use obstacles::obstacles;
 pub use reached::{answers, lets_in};
 pub(crate) use ssh_session::run;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::infra::host_checks::{Finding, State, doubtful, finding, fine, missing};
@@ -38,9 +39,6 @@ const MAX_SKEW: Duration = Duration::from_secs(1);
 
 /// The file system type of cgroup v2, as `stat` prints it.
 const CGROUP: &str = "cgroup2fs";
-
-/// etcd's data directory under kubeadm.
-const ETCD: &str = "/var/lib/etcd/member";
 
 /// The minimum space for images, logs and etcd's data, in MiB.
 const MIN_FREE_MIB: u64 = 10 << 10;
@@ -65,6 +63,7 @@ pub fn examine(seen: &Seen) -> Vec<Finding> {
         }
     }
     findings.extend(duplicate_identities(machines));
+    findings.extend(subnets(machines));
     findings
 }
 
@@ -225,12 +224,12 @@ fn disk_space(machine: &Machine) -> Option<State> {
 fn leftovers(machine: &Machine) -> Vec<State> {
     let mut problems = Vec::new();
     if let Some(path) = machine.kubernetes.first() {
-        let remedy = match path.as_str() {
+        let remedy = match path.ends_with("/member") {
             // `kubeadm reset` does not find this directory without the rest of its node.
-            ETCD => {
-                "if you no longer need this data, which includes every Secret of that cluster: `rm -r /var/lib/etcd/member`"
-            }
-            _ => "if you no longer need that node: `kubeadm reset`",
+            true => format!(
+                "if you no longer need this data, which includes every Secret of that cluster: `rm -r {path}`"
+            ),
+            false => "if you no longer need that node: `kubeadm reset`".to_owned(),
         };
         problems.push(missing(
             format!("the server is or was a Kubernetes node: {path} exists"),
@@ -311,6 +310,21 @@ fn network(machine: &Machine, machines: &[Machine]) -> Vec<State> {
         ));
     }
     problems
+}
+
+/// Says what servers in several subnets need.
+fn subnets(machines: &[Machine]) -> Option<Finding> {
+    let interfaces = machines.iter().filter_map(|it| it.interface.as_ref());
+    let subnets: BTreeSet<_> = interfaces
+        .map(|it| it.address.trunc().to_string())
+        .collect();
+    let names = Vec::from_iter(subnets);
+    let state = doubtful(
+        format!("the servers are in several subnets: {}", names.join(", ")),
+        "use a CNI plugin that crosses routers, such as Flannel, and an external load balancer unless the control \
+         plane is in one subnet",
+    );
+    (names.len() > 1).then(|| finding("all", state))
 }
 
 /// Finds identities that two servers share. kubeadm, the kubelet and the network need them to be unique.

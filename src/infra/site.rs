@@ -122,7 +122,7 @@ impl Site {
                     Node::through(way, name, *address, &secrets.client, host)?
                 }
             };
-            nodes.insert(name.clone(), node);
+            nodes.insert(name.clone(), node.with_layout(&plan.layout));
         }
         Ok(Self {
             plan,

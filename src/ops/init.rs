@@ -22,6 +22,8 @@ pub(crate) struct Servers {
     pub(crate) control_plane: Vec<Destination>,
     pub(crate) workers: Vec<Destination>,
     pub(crate) endpoint: Ipv4Addr,
+    /// Whether the endpoint is an existing load balancer.
+    pub(crate) external_endpoint: bool,
     /// The network interface to use. The default is the one that reaches the other servers.
     pub(crate) interface: Option<String>,
 }
@@ -100,7 +102,8 @@ fn describe(session: &Session, servers: Servers) -> Result<String, CommandError>
     let control_plane = servers.control_plane.len();
     let hosts = [servers.control_plane, servers.workers].concat();
     let machines = inspect(session, &hosts, servers.interface.as_deref())?;
-    let text = server_checks::describe(&machines, control_plane, servers.endpoint)?;
+    let (endpoint, external) = (servers.endpoint, servers.external_endpoint);
+    let text = server_checks::describe_with(&machines, control_plane, endpoint, external)?;
     let loaded = config::load(&text, session.file.as_str(), &Machine::default());
     let loaded = loaded.map_err(|errors| InitError::Invalid(Box::new(errors)))?;
     session.frontend.file_warnings(&loaded.warnings);

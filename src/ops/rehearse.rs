@@ -74,6 +74,9 @@ pub(crate) fn run<T: Send>(
         super::check(&paths, &session.store, &wanted)?;
     }
     let plan = derive::twin(&with_available_archives(current, &wanted))?;
+    for note in derive::twin_notes(current, &plan) {
+        session.events.note(note);
+    }
     let fault = match &request.subject {
         Subject::Fault(scenario) => Some(target::for_twin(scenario.clone(), &plan)?),
         _ => None,

@@ -10,7 +10,7 @@ use crate::event::chain;
 use crate::infra::host_checks::{Finding, State};
 use crate::infra::lab::{Lab, LabPaths, Record};
 use crate::infra::server_checks::{self, LookError, Seen};
-use crate::plan::{NodeKind, NodePlan, Plan};
+use crate::plan::{Layout, NodeKind, NodePlan, Plan};
 
 /// Checks the servers that are to get a new node, and reports all problems at once.
 pub(super) fn check_new(
@@ -31,7 +31,12 @@ pub(super) fn check_new(
     let first_balancer =
         plan.load_balancers().next().is_some() && !plan.load_balancers().any(is_recorded);
     let address = plan.network.endpoint;
-    let inspection = inspect(&new, &members, first_balancer.then_some(address));
+    let inspection = inspect(
+        &plan.layout,
+        &new,
+        &members,
+        first_balancer.then_some(address),
+    );
     let (seen, address_in_use) = session.wait(NOTHING_CHANGED, inspection)??;
     note_interfaces(session, &seen);
     let (mut problems, mut remedies) = (Vec::new(), Vec::new());
@@ -63,16 +68,26 @@ pub(super) fn check_new(
 
 /// Inspects servers, and tests whether `address` is in use. Both run at once: a free address takes a timeout to detect.
 async fn inspect(
+    layout: &Layout,
     nodes: &[&NodePlan],
     members: &[&NodePlan],
     address: Option<Ipv4Addr>,
 ) -> Result<(Seen, bool), LookError> {
-    let first = nodes.iter().find_map(|node| node.machine.as_ref());
+    // Only a load balancer is sure to be in the address's subnet.
+    let mut balancers = nodes.iter().filter(|node| node.balances());
+    let first = balancers.find_map(|node| node.machine.as_ref());
     let (Some(address), Some(first)) = (address, first) else {
-        return Ok((server_checks::look_at_nodes(nodes, members).await?, false));
+        return Ok((
+            server_checks::look_at_nodes_with(layout, nodes, members).await?,
+            false,
+        ));
     };
     let asked = server_checks::is_taken(&first.login, address);
-    let (seen, taken) = join(server_checks::look_at_nodes(nodes, members), asked).await;
+    let (seen, taken) = join(
+        server_checks::look_at_nodes_with(layout, nodes, members),
+        asked,
+    )
+    .await;
     let seen = seen?;
     let taken = match (taken, seen.machines.first()) {
         (Ok(taken), _) => taken,

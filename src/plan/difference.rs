@@ -9,7 +9,9 @@ use std::fmt;
 
 use super::{BackupPlan, ImageArchive, NetworkPlan, NodeRole, Plan};
 use crate::config::Registries;
-use crate::config::{BalancerNodes, Budgets, Endpoint, EndpointName, ExtraArgs, SECRETS_FLAG};
+use crate::config::{
+    BalancerNodes, Budgets, Connect, Endpoint, EndpointName, ExtraArgs, SECRETS_FLAG,
+};
 
 /// The key of a [`Change`] of the control plane endpoint.
 pub const ENDPOINT: &str = "controlPlane.endpoint";
@@ -73,6 +75,7 @@ pub fn difference(now: &Plan, wanted: &Plan) -> Vec<Change> {
         // Compared below: the endpoints and the client certificate.
         existing_etcd: _,
         extra_sans,
+        layout,
         extra_args,
         patches,
         custom,
@@ -124,7 +127,12 @@ pub fn difference(now: &Plan, wanted: &Plan) -> Vec<Change> {
         found.role(NodeRole::LoadBalancer, nodes, &wanted.nodes);
     }
     found.compare("loadBalancer.tuning", tuning, &wanted.tuning, never);
-    found.network(network, &wanted.network, same);
+    found.network(
+        network,
+        &wanted.network,
+        same,
+        *connect == Connect::Machines,
+    );
     let sans = (
         or_none(extra_sans.clone()),
         or_none(wanted.extra_sans.clone()),
@@ -146,6 +154,11 @@ pub fn difference(now: &Plan, wanted: &Plan) -> Vec<Change> {
         false => never,
     };
     found.compare(ENCRYPTION, &cipher, &wanted.secrets(), there);
+    for ((key, now), (_, wanted)) in layout.keys().iter().zip(&wanted.layout.keys()) {
+        found.compare(*key, now, wanted, never);
+    }
+    let (old, new) = (layout.repository(), wanted.layout.repository());
+    found.compare("kubeadm.imageRepository", &old, &new, never);
     let there = reach_of_flags(extra_args, &wanted.extra_args);
     found.compare("kubeadm.extraArgs", extra_args, &wanted.extra_args, there);
     found.patches(patches, &wanted.patches);
@@ -199,7 +212,13 @@ impl Changes {
         });
     }
 
-    fn network(&mut self, now: &NetworkPlan, wanted: &NetworkPlan, same_endpoint: bool) {
+    fn network(
+        &mut self,
+        now: &NetworkPlan,
+        wanted: &NetworkPlan,
+        same_endpoint: bool,
+        on_servers: bool,
+    ) {
         let NetworkPlan {
             name,
             bridge,
@@ -210,28 +229,29 @@ impl Changes {
             endpoint,
             endpoint_called,
             stands_in: _,
-            pod_subnet,
-            service_subnet,
+            pod_subnet: _,
+            pod_subnet_v6: _,
+            service_subnet: _,
+            service_subnet_v6: _,
             dns_domain: _,
             egress,
             cni,
         } = now;
         let never = Reach::Never;
-        self.compare("network.cidr", cidr, &wanted.cidr, never);
-        self.compare("network.podSubnet", pod_subnet, &wanted.pod_subnet, never);
-        self.compare(
-            "network.serviceSubnet",
-            service_subnet,
-            &wanted.service_subnet,
-            never,
-        );
+        // Servers have their own addresses, so the range only says which of them share a subnet.
+        let reach = if on_servers { Reach::Up } else { never };
+        self.compare("network.cidr", cidr, &wanted.cidr, reach);
+        let (old, new) = (now.pod_ranges(), wanted.pod_ranges());
+        self.compare("network.podSubnet", &old, &new, never);
+        let (old, new) = (now.service_ranges(), wanted.service_ranges());
+        self.compare("network.serviceSubnet", &old, &new, never);
         self.compare("network.dnsDomain", &now.domain(), &wanted.domain(), never);
         self.compare("network.cni", cni, &wanted.cni, never);
         self.compare("network.egress", egress, &wanted.egress, Reach::Up);
         if cidr == &wanted.cidr {
             self.compare("the network's gateway", gateway, &wanted.gateway, never);
         }
-        if cidr == &wanted.cidr && same_endpoint {
+        if (on_servers || cidr == &wanted.cidr) && same_endpoint {
             self.compare("the endpoint's address", endpoint, &wanted.endpoint, never);
             let called = |name: &Option<EndpointName>| match name {
                 Some(name) => name.to_string(),

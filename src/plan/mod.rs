@@ -9,6 +9,7 @@ mod difference;
 mod identifiers;
 pub(crate) mod image_cache;
 mod kind;
+pub(crate) mod layout;
 mod mounts;
 mod ports;
 mod read_by_flags;
@@ -25,6 +26,7 @@ pub use difference::{Change, ENCRYPTION, ENDPOINT, KUBERNETES, Reach, difference
 pub use identifiers::{MacAddress, Uuid};
 pub use image_cache::ImageCachePlan;
 pub(crate) use kind::NodeKind;
+pub use layout::Layout;
 pub use mounts::Mount;
 pub use read_by_flags::{Read, is_kubeadms, is_plain, is_written};
 pub(crate) use summary::steps;

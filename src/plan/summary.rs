@@ -61,15 +61,18 @@ fn write(plan: &Plan, foreseen: &[String], text: &mut String) -> std::fmt::Resul
         (
             "network",
             match plan.connect {
-                Connect::Machines => format!("{}, the servers' network", network.cidr),
+                Connect::Machines => match plan.node_network() {
+                    Some(cidr) => format!("{cidr}, the servers' network"),
+                    None => "the servers' own".to_owned(),
+                },
                 _ => format!(
                     "{} on {}, gateway {}",
                     network.cidr, network.bridge, network.gateway
                 ),
             },
         ),
-        ("pods", network.pod_subnet.to_string()),
-        ("services", network.service_subnet.to_string()),
+        ("pods", network.pod_ranges()),
+        ("services", network.service_ranges()),
         ("tuning", tuning.to_owned()),
         ("certificates", certificates.to_owned()),
     ] {
@@ -130,7 +133,7 @@ fn write(plan: &Plan, foreseen: &[String], text: &mut String) -> std::fmt::Resul
 fn options(plan: &Plan) -> Vec<(&'static str, String)> {
     let (addons, source) = (&plan.addons, plan.sources.source);
     let row = |is_on: bool, what, is: &str| is_on.then(|| (what, is.to_owned()));
-    let pool = addons.load_balancer.as_ref();
+    let (pool, layout) = (addons.load_balancer.as_ref(), &plan.layout);
     let schedulable = plan.control_plane().any(|node| node.schedulable);
     let switches = [
         row(source != Source::Auto, "source", &source.to_string()),
@@ -142,6 +145,19 @@ fn options(plan: &Plan) -> Vec<(&'static str, String)> {
             "nodes and pods reach the outside",
         ),
         row(plan.image_cache.is_some(), "image cache", "on"),
+        layout
+            .other_api_port()
+            .map(|it| ("API port", it.to_string())),
+        layout
+            .other_certificates_dir()
+            .map(|it| ("PKI", it.to_owned())),
+        layout
+            .other_etcd_data_dir()
+            .map(|it| ("etcd data", it.to_owned())),
+        layout
+            .image_repository
+            .clone()
+            .map(|it| ("images from", it)),
         row(addons.storage, "add-on", "default StorageClass"),
         pool.map(|pool| ("add-on", format!("LoadBalancer addresses {pool}"))),
         row(addons.metrics_server, "add-on", "metrics-server"),

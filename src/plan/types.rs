@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::addons::AddonsPlan;
 use super::identifiers::{MacAddress, Uuid};
 use super::mounts::Mount;
-use crate::config::layout::{API_PORT, DNS_DOMAIN, ETCD_PORT};
+use crate::config::layout::{DNS_DOMAIN, ETCD_PORT};
 use crate::config::{BinaryCache, Install, Registries};
 use crate::config::{
     Budgets, CertificateMode, Connect, Driver, Endpoint, EndpointName, EtcdEndpoint, ExtraArgs,
@@ -79,6 +79,9 @@ pub struct Plan {
     /// Extra host names and addresses for the API server certificates.
     #[serde(default)]
     pub extra_sans: Vec<String>,
+    /// The API port, the directories and the image repository.
+    #[serde(default, skip_serializing_if = "super::Layout::is_default")]
+    pub layout: super::Layout,
     /// Extra flags of kubeadm's components.
     #[serde(default)]
     pub extra_args: ExtraArgs,
@@ -261,7 +264,7 @@ impl Plan {
         let name = self.network.endpoint_called.as_ref();
         SocketAddrV4::new(
             self.network.endpoint,
-            name.map_or(API_PORT, |name| name.port),
+            name.map_or(self.layout.api_port, |name| name.port),
         )
     }
 
@@ -273,7 +276,7 @@ impl Plan {
         }
     }
 
-    /// Returns the endpoint's host in kubeconfigs and certificates, unless the endpoint is `ADDRESS:6443`.
+    /// Returns the endpoint's host in kubeconfigs and certificates, unless it is the address with the API port.
     pub fn called_host(&self) -> Option<&str> {
         let name = self.network.endpoint_called.as_ref()?;
         Some(&name.host)
@@ -318,13 +321,13 @@ pub struct NetworkPlan {
     pub uuid: Uuid,
     /// The bridge's MAC address.
     pub mac: MacAddress,
-    /// The nodes' range.
+    /// The nodes' range. Servers may be outside it.
     pub cidr: Ipv4Net,
     /// The first address of the range: the lab's side of the bridge, and every node's default route. Unused on servers.
     pub gateway: Ipv4Addr,
     /// The address of the control plane endpoint: a virtual IP, or an API server's own address.
     pub endpoint: Ipv4Addr,
-    /// The endpoint's name, if it is not `ADDRESS:6443`.
+    /// The endpoint's name, if it is not the address with the API port.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub endpoint_called: Option<EndpointName>,
     /// True in a twin whose bridge network replaces the cluster's own CNI plugin.
@@ -332,11 +335,17 @@ pub struct NetworkPlan {
     pub stands_in: bool,
     /// The pod range.
     pub pod_subnet: Ipv4Net,
+    /// The IPv6 pod range of a dual-stack cluster.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pod_subnet_v6: Option<crate::config::Ipv6Range>,
     /// The CNI plugin.
     #[serde(default, skip_serializing_if = "PodNetwork::is_bridge")]
     pub cni: PodNetwork,
     /// The Service range.
     pub service_subnet: Ipv4Net,
+    /// The IPv6 Service range of a dual-stack cluster.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub service_subnet_v6: Option<crate::config::Ipv6Range>,
     /// The DNS domain, if `cluster.yaml` sets one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub dns_domain: Option<String>,

@@ -1,12 +1,9 @@
 //! Looks up a node's plan, SSH session and API server by name, with small helpers that many actions share.
 
-use std::net::SocketAddrV4;
-
 use camino::Utf8PathBuf;
 use futures::future::try_join_all;
 
 use crate::clients::kubernetes::Kubernetes;
-use crate::config::layout::API_PORT;
 use crate::infra::node::{Node, NodeFile, script_file};
 use crate::infra::site::Site;
 use crate::name::NodeName;
@@ -79,7 +76,7 @@ fn split_by_sizes(output: &[u8], files: usize) -> Option<Vec<Vec<u8>>> {
 
 /// Returns a client of a node's own API server, bypassing the load balancer.
 pub(super) async fn api_server(site: &Site, node: &NodePlan) -> Result<Kubernetes, ReconcileError> {
-    let server = SocketAddrV4::new(node.address, API_PORT);
+    let server = site.plan.api_server(node);
     Ok(Kubernetes::connect_to(&site.kubeconfig(), server).await?)
 }
 

@@ -100,6 +100,12 @@ pub(super) fn decide(wanted: &Plan, recorded: Option<&Plan>, observed: &Observed
     } else {
         decision.apply_all(&facts);
     }
+    for Refusal { seen, mend, .. } in &mut decision.next.refusals {
+        (*seen, *mend) = (
+            wanted.layout.in_message(seen),
+            wanted.layout.in_message(mend),
+        );
+    }
     decision
 }
 

@@ -44,7 +44,7 @@ pub(super) struct View {
 impl Etcd {
     /// Fetches the API server's etcd client certificate from a control-plane node, and keeps it only in memory.
     pub(super) async fn connect(plan: &Plan, node: &Node) -> Result<Self, EtcdError> {
-        let [authority, certificate, key] = Identity::FILES;
+        let [authority, certificate, key] = &plan.layout.etcd_client_files();
         let identity = Identity {
             authority: node.read(authority).await?,
             certificate: node.read(certificate).await?,

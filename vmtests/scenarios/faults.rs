@@ -154,6 +154,7 @@ pub fn as_a_server(running: &mut Running, node: &NodePlan) -> Result {
     const FIRES: &str =
         "systemctl is-active regent-revert.timer && systemctl start --wait regent-revert.service";
     running.reach = Reach::Server {
+        api: 6443,
         address: node.address,
         endpoint: 6443,
         adopted: true,

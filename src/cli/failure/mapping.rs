@@ -350,7 +350,7 @@ impl From<ReconcileError> for Failure {
                 .hint("nothing was removed; fix that, or start the control-plane nodes that are off (see `regent status`), then run `regent up` again"),
             ReconcileError::Unbalanced { endpoint, ref servers } => {
                 let hint = format!(
-                    "configure it to forward TCP port {} to port 6443 of {servers}, with health checks; then run `regent up` to resume",
+                    "configure it to forward TCP port {} to {servers}, with health checks; then run `regent up` to resume",
                     endpoint.port()
                 );
                 Self::operation(error).hint(hint)

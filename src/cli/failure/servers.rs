@@ -52,7 +52,7 @@ impl From<DescribeError> for Failure {
     fn from(error: DescribeError) -> Self {
         match error {
             DescribeError::Apart(_) => Self::machine(error)
-                .hint("all nodes must be in one subnet, with no router between them"),
+                .hint("regent's virtual IP cannot cross a router; put a load balancer in front of them, and pass `--endpoint ADDRESS --external-endpoint`"),
             DescribeError::Yaml(_) => Self::operation(error),
         }
     }

@@ -48,7 +48,7 @@ pub struct Identity {
 }
 
 impl Identity {
-    /// The paths of the CA, certificate and key on control-plane and external etcd nodes.
+    /// The default paths of the CA, certificate and key on control-plane and external etcd nodes.
     pub const FILES: [&str; 3] = crate::config::layout::ETCD_CLIENT_FILES;
 }
 

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use super::{Kubernetes, KubernetesError};
 use crate::config::KubernetesVersion;
-use crate::config::layout::API_PORT;
+use crate::config::layout::{API_PORT, CERTIFICATES_DIR};
 use crate::config::yaml;
 use crate::plan::custom::VOLUME_PREFIX;
 use crate::plan::render::kubeadm::configuration;
@@ -156,6 +156,8 @@ fn is_planned_volume(volume: &Value) -> bool {
 
 /// The host paths that static pods read and kubeadm does not create, such as an audit policy or keys.
 fn read_by_servers(configuration: &Value) -> Vec<String> {
+    let certificates = configuration["certificatesDir"].as_str();
+    let certificates = Utf8Path::new(certificates.unwrap_or(CERTIFICATES_DIR));
     let mut read = Vec::new();
     for component in ["apiServer", "controllerManager", "scheduler"] {
         let all = |key| {
@@ -166,7 +168,7 @@ fn read_by_servers(configuration: &Value) -> Vec<String> {
         };
         let paths = all("extraVolumes")
             .filter(|it| !is_planned_volume(it))
-            .flat_map(|volume| read_in(volume, all("extraArgs")));
+            .flat_map(|volume| read_in(volume, all("extraArgs"), certificates));
         read.extend(paths.map(Utf8PathBuf::into_string));
     }
     read
@@ -174,7 +176,11 @@ fn read_by_servers(configuration: &Value) -> Vec<String> {
 
 /// The paths that are read from a volume. This is the whole volume, because one file may refer to others. If it also
 /// holds logs or node-specific files, only the files that flags name count.
-fn read_in<'a>(volume: &Value, flags: impl Iterator<Item = &'a Value>) -> Vec<Utf8PathBuf> {
+fn read_in<'a>(
+    volume: &Value,
+    flags: impl Iterator<Item = &'a Value>,
+    certificates: &Utf8Path,
+) -> Vec<Utf8PathBuf> {
     let Some(whole) = volume["hostPath"].as_str().map(Utf8Path::new) else {
         return Vec::new();
     };
@@ -184,14 +190,16 @@ fn read_in<'a>(volume: &Value, flags: impl Iterator<Item = &'a Value>) -> Vec<Ut
         Some((flag["name"].as_str()?, whole.join(below)))
     });
     let (written, read): (Vec<_>, Vec<_>) = named.partition(|(flag, _)| is_written(flag));
-    let is_the_node_s = ["/etc/kubernetes/manifests", "/etc/kubernetes/pki"]
+    let is_the_node_s = ["/etc/kubernetes/manifests", certificates.as_str()]
         .iter()
         .any(|own| Utf8Path::new(own).starts_with(whole));
     if !is_the_node_s && written.is_empty() && (volume["readOnly"] == true || !read.is_empty()) {
         return vec![whole.to_owned()];
     }
     let files = read.into_iter().map(|(_, file)| file);
-    files.filter(|file| !is_kubeadms(file)).collect()
+    files
+        .filter(|file| !is_kubeadms(file) && !file.starts_with(certificates))
+        .collect()
 }
 
 /// Parses a `ClusterConfiguration`, or returns none if the text is not a YAML mapping.
@@ -201,13 +209,14 @@ pub(super) fn parsed(text: &str) -> Option<Value> {
     first.is_object().then_some(first)
 }
 
-/// Returns `controlPlaneEndpoint` of a `ClusterConfiguration`, with the port that kubeadm takes where an address has
-/// none.
-pub(super) fn endpoint(configuration: &Value) -> Option<String> {
+/// Returns `controlPlaneEndpoint` of a `ClusterConfiguration`, with a port. kubeadm completes an address that has none
+/// with the API port, which only the `server` URL that it wrote to `cluster-info` shows.
+pub(super) fn endpoint(configuration: &Value, server: Option<&str>) -> Option<String> {
+    let port = server.and_then(|server| server.rsplit_once(':')?.1.parse().ok());
     let endpoint = configuration["controlPlaneEndpoint"].as_str()?;
     let whole = match endpoint.contains(':') {
         true => endpoint.to_owned(),
-        false => format!("{endpoint}:{API_PORT}"),
+        false => format!("{endpoint}:{}", port.unwrap_or(API_PORT)),
     };
     (!endpoint.is_empty()).then_some(whole)
 }

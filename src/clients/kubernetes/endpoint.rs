@@ -183,11 +183,14 @@ impl Kubernetes {
             .flatten()
             .filter_map(|template| template.spec);
         let containers = pods.flat_map(|pod| pod.containers);
+        let discovery = info.and_then(|map| named_in(value(&map, "kubeconfig")?));
+        let endpoint = |kubeadms| configuration::endpoint(kubeadms, discovery.as_deref());
+        let configuration = kubeadms.as_ref().and_then(endpoint);
         Ok(Founded {
             missing: missing.map(|(what, _)| what.to_owned()).collect(),
             endpoint: Named {
-                configuration: kubeadms.as_ref().and_then(configuration::endpoint),
-                discovery: info.and_then(|map| named_in(value(&map, "kubeconfig")?)),
+                configuration,
+                discovery,
                 proxy: proxy_config.and_then(|map| named_in(value(&map, "kubeconfig.conf")?)),
             },
             told: kubeadms.as_ref().map(KubeadmSettings::read),
@@ -399,13 +402,19 @@ users: [{name: one, user: {client-certificate-data: Y3J0, client-key-data: a2V5,
 
     #[test]
     fn an_endpoint_is_read_as_kubeadm_writes_it() {
-        let read = |text| configuration::endpoint(&configuration::parsed(text)?);
+        let read = |text| configuration::endpoint(&configuration::parsed(text)?, None);
         let with = "clusterName: demo\ncontrolPlaneEndpoint: 198.18.0.11:6443\ndns: {}\n";
         assert_eq!(read(with).as_deref(), Some("198.18.0.11:6443"));
         let quoted = "controlPlaneEndpoint: \"api.example.com:6443\"\n";
         assert_eq!(read(quoted).as_deref(), Some("api.example.com:6443"));
         let plain = "controlPlaneEndpoint: api.example.com\n";
         assert_eq!(read(plain).as_deref(), Some("api.example.com:6443"));
+        let (plain, server) = (
+            configuration::parsed(plain).unwrap(),
+            "https://api.example.com:8443",
+        );
+        let completed = configuration::endpoint(&plain, Some(server));
+        assert_eq!(completed.as_deref(), Some("api.example.com:8443"));
         for without in [
             "clusterName: demo\n",
             "controlPlaneEndpoint: \"\"\n",

@@ -125,6 +125,7 @@ mod tests {
         let server = |adopted| Reach::Server {
             address: m1.address,
             endpoint: 6443,
+            api: 6443,
             adopted,
         };
         let lab = Reach::of(&plan, m1);

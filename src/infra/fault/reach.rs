@@ -21,6 +21,8 @@ pub enum Reach {
         address: Ipv4Addr,
         /// The port of the control plane endpoint.
         endpoint: u16,
+        /// The port of the API servers.
+        api: u16,
         /// Whether the node is the server itself. Otherwise it is a container without its own disk and clock.
         adopted: bool,
     },
@@ -34,6 +36,7 @@ impl Reach {
                 Self::Server {
                     address: node.address,
                     endpoint: plan.endpoint().port(),
+                    api: plan.layout.api_port,
                     adopted: kind.is_host(),
                 }
             }

@@ -7,14 +7,13 @@ use std::collections::BTreeSet;
 use super::definition::{Measurement, Revert};
 use super::{Fault, Impairment, Reach, ServerImpact};
 use crate::clients::etcd;
-use crate::config::layout::API_PORT;
 use crate::infra::provider::Strength;
 
 /// Where a node keeps what it needs to revert its faults. Like the faults, it does not survive a reboot.
 pub(super) const STATE_DIR: &str = "/run/regent-fault";
 
-/// The ports of etcd, the API server and the kubelet.
-const PORTS: [u16; 4] = [etcd::PORT, etcd::PEER_PORT, API_PORT, 10250];
+/// The ports of etcd and the kubelet.
+const PORTS: [u16; 3] = [etcd::PORT, etcd::PEER_PORT, 10250];
 
 /// Succeeds if the system is known not to be a container, and so has its own disk and clock.
 pub(super) const IS_NO_CONTAINER: &str =
@@ -99,7 +98,7 @@ pub(super) fn packet_strength(reach: Reach) -> Strength {
 pub(super) fn exempt_inbound(reach: Reach) -> String {
     match reach {
         Reach::Lab { spared, .. } => format!("ip saddr {spared} tcp dport 22 accept"),
-        Reach::Server { endpoint, .. } => exempt_other_services(endpoint),
+        Reach::Server { endpoint, api, .. } => exempt_other_services([endpoint, api]),
     }
 }
 
@@ -107,12 +106,12 @@ pub(super) fn exempt_inbound(reach: Reach) -> String {
 pub(super) fn exempt_outbound(reach: Reach) -> String {
     match reach {
         Reach::Lab { spared, .. } => format!("ip daddr {spared} tcp sport 22 accept"),
-        Reach::Server { endpoint, .. } => exempt_other_services(endpoint),
+        Reach::Server { endpoint, api, .. } => exempt_other_services([endpoint, api]),
     }
 }
 
-fn exempt_other_services(endpoint: u16) -> String {
-    let ports: BTreeSet<_> = PORTS.into_iter().chain([endpoint]).collect();
+fn exempt_other_services(api_ports: [u16; 2]) -> String {
+    let ports: BTreeSet<_> = PORTS.into_iter().chain(api_ports).collect();
     let ports: Vec<_> = ports.iter().map(u16::to_string).collect();
     exempt_all_but(&ports.join(", "))
 }
@@ -171,6 +170,7 @@ mod tests {
     const SERVER: Reach = Reach::Server {
         address: Ipv4Addr::new(192, 0, 2, 11),
         endpoint: 8443,
+        api: 6443,
         adopted: true,
     };
 

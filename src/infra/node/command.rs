@@ -199,7 +199,8 @@ impl Command {
                 let (mut read, write) = channel.split();
                 // The node enforces the deadline too, in case regent or the connection dies.
                 let line = format!(
-                    "exec {CLEAN_ENV} timeout -k 5 {} {}",
+                    "exec {CLEAN_ENV} {} timeout -k 5 {} {}",
+                    self.node.layout().environment(),
                     node_timeout_seconds(self.deadline),
                     self.line
                 );

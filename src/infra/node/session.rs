@@ -14,6 +14,7 @@ use super::link::{Connector, Link, LinkError, connect};
 use super::{Command, KeyPair, NodeError, Transport};
 use crate::name::NodeName;
 use crate::node_time;
+use crate::plan::Layout;
 
 /// For TCP's handshake: one repeated SYN (after 1 s) and its answer fit, on any network that nodes share.
 const CONNECT: Duration = Duration::from_secs(3);
@@ -30,7 +31,7 @@ const CHANNELS: usize = 8;
 
 /// A node that answers on SSH. Cheap to clone; clones share the connection.
 #[derive(Clone)]
-pub struct Node(Arc<Shared>);
+pub struct Node(Arc<Shared>, Arc<Layout>);
 
 struct Shared {
     name: NodeName,
@@ -82,7 +83,7 @@ impl Node {
         client: &KeyPair,
         host: &KeyPair,
     ) -> Result<Self, NodeError> {
-        Ok(Self(Arc::new(Shared {
+        let shared = Shared {
             name: name.clone(),
             address,
             connector,
@@ -90,7 +91,24 @@ impl Node {
             host: host.public_key()?,
             link: Mutex::new(None),
             channels: Semaphore::new(CHANNELS),
-        })))
+        };
+        Ok(Self(Arc::new(shared), Arc::default()))
+    }
+
+    /// Returns this session for a cluster with another layout than kubeadm's default.
+    pub(crate) fn with_layout(self, layout: &Layout) -> Self {
+        Self(self.0, Arc::new(layout.clone()))
+    }
+
+    /// The node's port and directories. Every command gets them as `REGENT_API_PORT`, `REGENT_PKI` and
+    /// `REGENT_ETCD_DATA`; a systemd unit must export [them](Layout::environment) itself.
+    pub(crate) fn layout(&self) -> &Layout {
+        &self.1
+    }
+
+    /// Reads the cluster's CA certificate.
+    pub(crate) async fn read_ca(&self) -> Result<Vec<u8>, NodeError> {
+        self.read(&self.layout().ca()).await
     }
 
     /// The node's name.

@@ -21,7 +21,9 @@ pub async fn connect(
     match plan.connect {
         Connect::Machines => Ok(Arc::new(Machines::new(
             lab.place(),
-            (!plan.network.cni.is_bridge()).then_some(plan.network.pod_subnet),
+            plan.removable_pod_range()
+                .filter(|_| !plan.network.cni.is_bridge()),
+            plan.layout.certificates_dir.clone(),
             events,
         ))),
         _ => libvirt::connect(lab, plan, events).await,

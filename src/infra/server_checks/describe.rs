@@ -13,8 +13,8 @@ use crate::config::{MachineAddress, SshSpec};
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum DescribeError {
-    /// The servers are in different networks. Lists each server's address.
-    #[error("the servers share no network: {}", .0.join("; "))]
+    /// The servers that must share a subnet do not. Lists each server's address.
+    #[error("the control-plane servers share no subnet: {}", .0.join("; "))]
     Apart(Vec<String>),
     /// The YAML could not be written.
     #[error(transparent)]
@@ -25,15 +25,30 @@ pub enum DescribeError {
 /// balancers, at the free address `endpoint`.
 ///
 /// # Errors
-/// When the servers share no network.
+/// When the control-plane servers share no subnet.
 pub fn describe(
     machines: &[Machine],
     control_plane: usize,
     endpoint: Ipv4Addr,
 ) -> Result<String, DescribeError> {
+    describe_with(machines, control_plane, endpoint, false)
+}
+
+/// Like [`describe`]. An `external` endpoint is an existing load balancer, and the servers may then be anywhere.
+pub(crate) fn describe_with(
+    machines: &[Machine],
+    control_plane: usize,
+    endpoint: Ipv4Addr,
+    external: bool,
+) -> Result<String, DescribeError> {
     let network = |machine: &Machine| Some(machine.interface.as_ref()?.address.trunc());
     let cidr: Option<Ipv4Net> = machines.first().and_then(network);
-    if cidr.is_none() || machines.iter().any(|machine| network(machine) != cidr) {
+    let is_apart = |machine: &Machine| network(machine) != cidr;
+    let mut balancers = machines
+        .iter()
+        .take(if external { 0 } else { control_plane });
+    if cidr.is_none() || machines.iter().any(|it| network(it).is_none()) || balancers.any(is_apart)
+    {
         let has = |machine: &Machine| format!("{} has {}", machine.host, machine.place());
         return Err(DescribeError::Apart(machines.iter().map(has).collect()));
     }
@@ -53,7 +68,15 @@ pub fn describe(
         }
         some => json!({ "machines": some }),
     };
-    let load_balancer = json!({ "on": "controlPlane", "address": endpoint });
+    let load_balancer = match external {
+        true => json!({ "external": endpoint }),
+        false => json!({ "on": "controlPlane", "address": endpoint }),
+    };
+    // Flannel's tunnels cross a router, and the default pod network's routes do not.
+    let network = match machines.iter().any(is_apart) {
+        true => json!({ "cidr": cidr, "cni": "flannel" }),
+        false => json!({ "cidr": cidr }),
+    };
     let sections = yaml::sections(&[
         ("apiVersion", Some(json!("regent/v1"))),
         ("name", Some(json!("servers"))),
@@ -61,7 +84,7 @@ pub fn describe(
         ("controlPlane", Some(control_plane)),
         ("workers", Some(workers)),
         ("loadBalancer", Some(load_balancer)),
-        ("network", Some(json!({ "cidr": cidr }))),
+        ("network", Some(network)),
     ])?;
     Ok(format!(
         "# A cluster on existing servers. docs/cluster-yaml.md describes every key.\n{sections}"

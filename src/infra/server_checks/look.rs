@@ -13,9 +13,10 @@ use super::reached::{are_reached, is_reached};
 use super::ssh_session::{SshSession, run};
 use super::{Machine, Peer};
 use crate::config::Destination;
+use crate::config::layout::API_PORT;
 use crate::infra::lab::{self, Login, RemoteError};
 use crate::infra::node::{ScriptFile, script_file};
-use crate::plan::{NodePlan, NodeRole};
+use crate::plan::{Layout, NodePlan, NodeRole};
 
 /// Prints a server's facts, one `key=value` per line.
 const LOOK: &str = include_str!("look.sh");
@@ -23,8 +24,8 @@ const LOOK: &str = include_str!("look.sh");
 /// Prints the peers that a server cannot reach.
 const REACH: ScriptFile = script_file!("reach.sh");
 
-/// The ports to test: the API, etcd's client and peer ports, and the kubelet.
-const PORTS: [&str; 4] = ["6443", "2379", "2380", "10250"];
+/// The ports to test besides the API's: etcd's client and peer ports, and the kubelet.
+const PORTS: [&str; 3] = ["2379", "2380", "10250"];
 
 /// Prints something if an address is in use.
 const TAKEN: &str = include_str!("taken.sh");
@@ -111,7 +112,7 @@ pub async fn look(
     let mut told = told.map(|own| format!("own={}", own.address.addr()));
     let looks = hosts.into_iter().zip(sessions);
     let looks = looks.map(|(host, session)| (host, session, told.next().unwrap_or_default()));
-    check_all(looks.collect(), &[], closed, ApiRoute::Never).await
+    check_all(looks.collect(), &[], closed, ApiRoute::Never, API_PORT).await
 }
 
 /// Parses a server's interfaces, keeping only the `named` one if given.
@@ -161,10 +162,23 @@ enum ApiRoute {
 /// # Errors
 /// As for [`look`], or when the jump host does not forward connections.
 pub async fn look_at_nodes(nodes: &[&NodePlan], members: &[&NodePlan]) -> Result<Seen, LookError> {
+    look_at_nodes_with(&Layout::default(), nodes, members).await
+}
+
+/// Like [`look_at_nodes`], for a cluster with this API port and etcd directory.
+pub(crate) async fn look_at_nodes_with(
+    layout: &Layout,
+    nodes: &[&NodePlan],
+    members: &[&NodePlan],
+) -> Result<Seen, LookError> {
+    let places = format!(
+        "api_port={} etcd_data={}",
+        layout.api_port, layout.etcd_data_dir
+    );
     let jump = lab::jump_host(nodes.iter().filter_map(|node| node.machine.as_ref()));
     let machines = nodes.iter().filter_map(|node| {
         let (machine, etcd) = (node.machine.as_ref()?, node.role == NodeRole::ControlPlane);
-        let told = format!("own={} etcd={etcd} pulls=false", machine.address);
+        let told = format!("own={} etcd={etcd} pulls=false {places}", machine.address);
         let session = SshSession::begin(&machine.login, None);
         Some(session.map(|session| (&machine.login, session, told)))
     });
@@ -178,6 +192,7 @@ pub async fn look_at_nodes(nodes: &[&NodePlan], members: &[&NodePlan]) -> Result
         &members,
         Vec::new(),
         asked,
+        layout.api_port,
     )
     .await
 }
@@ -198,6 +213,7 @@ async fn check_all(
     members: &[String],
     mut closed: Vec<(String, String)>,
     asked: ApiRoute,
+    api_port: u16,
 ) -> Result<Seen, LookError> {
     let looks = looks.into_iter().map(async |(host, mut session, told)| {
         let begun = Timestamp::now();
@@ -216,7 +232,10 @@ async fn check_all(
             .map(String::as_str);
         let peers = peers.filter(|peer| !peer.is_empty() && *peer != machine.address);
         let peers: Vec<_> = peers.collect();
-        let (mtu, ports) = (machine.mtu.to_string(), PORTS.join(" "));
+        let (mtu, ports) = (
+            machine.mtu.to_string(),
+            format!("{api_port} {}", PORTS.join(" ")),
+        );
         let script = REACH.with([&*mtu, &*ports].iter().chain(&peers));
         match peers.is_empty() {
             true => Ok(String::new()),
@@ -226,8 +245,10 @@ async fn check_all(
     let reached = async {
         match asked {
             ApiRoute::Never => Ok(vec![true; machines.len()]),
-            ApiRoute::Direct => Ok(join_all(machines.iter().map(is_reached)).await),
-            ApiRoute::Through(jump) => are_reached(jump, &machines).await,
+            ApiRoute::Direct => {
+                Ok(join_all(machines.iter().map(|it| is_reached(it, api_port))).await)
+            }
+            ApiRoute::Through(jump) => are_reached(jump, &machines, api_port).await,
         }
     };
     let (lost, reached) = join(lost, reached).await;
@@ -317,7 +338,7 @@ fn out_of_reach(
     let is_dead = |peer: &mut Peer| {
         members.contains(&peer.address)
             && unpinged.contains(&peer.address)
-            && peer.ports.len() == PORTS.len()
+            && peer.ports.len() > PORTS.len()
     };
     let dead: Vec<_> = lost
         .extract_if(.., is_dead)

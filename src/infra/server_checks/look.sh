@@ -52,14 +52,14 @@ resolvers=${resolvers:-$(sed -n 's/^nameserver *//p' /etc/resolv.conf)}
 echo "$resolvers" | grep -qv -e '^127\.' -e '^::1$' || echo "resolver="$resolvers
 # A node of regent's comes with its images.
 [ "${pulls:-true}" = false ] || (timeout 3 getent ahostsv4 registry.k8s.io >/dev/null || echo names=missing) &
-for path in /etc/kubernetes/kubelet.conf /etc/kubernetes/manifests/kube-apiserver.yaml /var/lib/etcd/member; do
+for path in /etc/kubernetes/kubelet.conf /etc/kubernetes/manifests/kube-apiserver.yaml ${etcd_data:-/var/lib/etcd}/member; do
     [ ! -e $path ] || echo "kubernetes=$path"
 done
 listening() { ss --no-header --listening --tcp --numeric; }
 listens() { case $sockets in *":$1 "*) ;; *) false ;; esac; }
 sockets=$(listening)
 set --
-for port in 6443 2379 2380 10250 10257 10259; do
+for port in ${api_port:-6443} 2379 2380 10250 10257 10259; do
     if listens $port; then echo "port=$port"; else set -- "$@" "--listen=$address:$port"; fi
 done
 # Others are to try these: whoever is refused where somebody listens is refused by a firewall. Who comes is told something: through a jump

@@ -36,7 +36,7 @@ pub fn obstacles(seen: &Seen, plan: &Plan) -> Vec<Finding> {
         problems.extend(leftovers(&relevant));
         problems.extend(clock(machine));
         problems.extend(network(&relevant, &seen.machines));
-        problems.extend(for_nodes(&relevant));
+        problems.extend(for_nodes(&relevant, plan.layout.api_port));
         problems.extend(for_pods(machine, plan.network.cni.is_bridge()));
         let named = problems
             .into_iter()
@@ -55,14 +55,18 @@ fn missed(machine: &Machine, node: &NodePlan, plan: &Plan) -> Vec<Peer> {
         let Some(other) = nodes.find(|other| other.address.to_string() == peer.address) else {
             continue;
         };
-        let asked: Vec<_> = node.asks(other).map(|port| port.to_string()).collect();
+        let asked: Vec<_> = plan
+            .ports_between(node, other)
+            .iter()
+            .map(u16::to_string)
+            .collect();
         peer.ports.retain(|port| asked.contains(port));
     }
     lost
 }
 
 /// The checks that only regent's nodes need.
-fn for_nodes(machine: &Machine) -> Vec<State> {
+fn for_nodes(machine: &Machine, api_port: u16) -> Vec<State> {
     let mut problems = Vec::new();
     if !machine.own {
         problems.push(missing(
@@ -77,7 +81,7 @@ fn for_nodes(machine: &Machine) -> Vec<State> {
     if !machine.reached {
         problems.push(missing(
             format!(
-                "regent cannot reach {} on ports 2379 and 6443, which etcd and the API use",
+                "regent cannot reach {} on ports 2379 and {api_port}, which etcd and the API use",
                 machine.address
             ),
             "open these ports to this host, or to the jump host if `ssh` uses one; the jump host's SSH server must \

@@ -11,19 +11,17 @@ use tokio::time::timeout;
 use super::ssh_session::run;
 use super::{LookError, Machine};
 use crate::config::MachineAddress;
+use crate::config::layout::ETCD_PORT;
 use crate::infra::lab::{self, Login};
 
 /// Long enough for one lost packet to be resent.
 const ANSWER: Duration = Duration::from_secs(3);
 
-/// The ports of etcd and the API.
-const ASKED: [u16; 2] = [2379, 6443];
-
 /// Whether this host reaches the ports of etcd and the API. A refusal counts as reached, unless a process listens
 /// there.
-pub(super) async fn is_reached(machine: &Machine) -> bool {
+pub(super) async fn is_reached(machine: &Machine, api_port: u16) -> bool {
     let address = &machine.address;
-    let ports = ASKED.map(async |port| match listens(address, port).await {
+    let ports = [ETCD_PORT, api_port].map(async |port| match listens(address, port).await {
         Some(false) => !machine.open.contains(&format!("{address} {port}")),
         heard => heard.is_some(),
     });
@@ -31,12 +29,16 @@ pub(super) async fn is_reached(machine: &Machine) -> bool {
 }
 
 /// The same test through a jump host, where only the check's own listeners can answer.
-pub(super) async fn are_reached(jump: Login, machines: &[Machine]) -> Result<Vec<bool>, LookError> {
+pub(super) async fn are_reached(
+    jump: Login,
+    machines: &[Machine],
+    api_port: u16,
+) -> Result<Vec<bool>, LookError> {
     let asked = |machine: &Machine| -> Vec<SocketAddrV4> {
         // `192.0.2.11 6443`
         let open = machine.open.iter().map(|open| open.replace(' ', ":"));
         let open = open.filter_map(|open| open.parse().ok());
-        open.filter(|to: &SocketAddrV4| ASKED.contains(&to.port()))
+        open.filter(|to: &SocketAddrV4| [ETCD_PORT, api_port].contains(&to.port()))
             .collect()
     };
     let all: Vec<_> = machines.iter().flat_map(asked).collect();

@@ -266,8 +266,20 @@ fn machines_get_a_file_that_leads_to_them_as_they_were_reached() {
     });
 
     machines[3].interface = Interface::read("eth0 10.0.1.4/24");
-    let apart = describe(&machines, 3, endpoint).unwrap_err().to_string();
+    let apart = describe(&machines, 4, endpoint).unwrap_err().to_string();
     assert!(apart.ends_with("has 10.0.1.4/24 on eth0"), "{apart}");
+    // Only the load balancers must share a subnet.
+    for text in [
+        describe(&machines, 3, endpoint),
+        describe_with(&machines, 4, endpoint, true),
+    ] {
+        let loaded = crate::config::load(&text.unwrap(), "", &Default::default());
+        assert_eq!(
+            loaded.unwrap().spec.network.cni,
+            crate::config::PodNetwork::Flannel
+        );
+    }
+    assert!(subnets(&machines).is_some() && subnets(&machines[..3]).is_none());
 }
 
 /// Three tainted nodes and no workers could not run any pod.

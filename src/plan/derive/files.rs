@@ -52,7 +52,10 @@ pub(super) fn node_files(plan: &Plan, node: &NodePlan) -> Vec<PlannedFile> {
         let own: Vec<_> = own.map(|node| node.address).collect();
         files.push(PlannedFile {
             mode: 0o755,
-            ..file(script, render::backup::script(&plan.cluster, &own, backup))
+            ..file(
+                script,
+                render::backup::script_for(&plan.layout, &plan.cluster, &own, backup),
+            )
         });
         files.push(file(service, render::backup::service()));
         files.push(file(timer, render::backup::timer(backup)));

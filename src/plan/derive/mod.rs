@@ -5,9 +5,11 @@ mod files;
 mod identity;
 mod plan;
 mod twin;
+mod twin_addresses;
 
 #[cfg(test)]
 pub(crate) mod tests;
 
 pub use plan::{ReferencedFiles, plan};
 pub use twin::{NoTwin, twin, twin_name};
+pub(crate) use twin_addresses::twin_notes;

@@ -70,6 +70,25 @@ fn compare(name: &str, text: &str) {
     });
 }
 
+/// No file may name kubeadm's default port or directories.
+#[test]
+fn another_layout() {
+    let text = "apiVersion: regent/v1
+name: demo
+controlPlane: {machines: [192.0.2.11, 192.0.2.12, 192.0.2.13]}
+workers: {machines: [198.51.100.21]}
+loadBalancer: {on: controlPlane, address: 192.0.2.10}
+network: {cidr: 192.0.2.0/24, cni: none, podSubnet: 'fd00:10:244::/56,10.244.0.0/16', serviceSubnet: '10.96.0.0/12,fd00:10:96::/112'}
+kubeadm: {bindPort: 8443, certificatesDir: /srv/pki, etcdDataDir: /data/etcd, imageRepository: registry.example.org/k8s}
+encryption: {secrets: secretbox}
+backup: {recipient: age1ql3z7hjy54pw3hyww5ayyfg7zqgvc7w3j2elw8zmrj2kg5sfn9aqmcac8p}";
+    let text = everything(&plan(&load(text, "", &Machine::default()).unwrap().spec));
+    for default in ["6443", "/etc/kubernetes/pki", "/var/lib/etcd"] {
+        assert!(!text.contains(default), "{default} in {text}");
+    }
+    compare("another-layout", &text);
+}
+
 #[test]
 fn the_smallest_cluster() {
     review("small-1+1", &plan(&spec(1, 1)));

@@ -7,7 +7,8 @@ use ipnet::Ipv4Net;
 
 use super::ReferencedFiles;
 use super::identity::{self, MacAddresses};
-use super::plan::{complete, host, plan, pods};
+use super::plan::{complete, host, plan};
+use super::twin_addresses::{assign_pod_subnets, in_one_network};
 use crate::config::{ClusterSpec, Connect, Driver, PodNetwork, RELOAD_FLAG, SecretsCipher};
 use crate::name::{NameError, NodeName};
 use crate::plan::{NodePlan, NodeRole, Plan};
@@ -25,9 +26,12 @@ pub enum NoTwin {
     /// Two nodes would have the same name.
     #[error("{0} would have the same name as another node")]
     SameName(NodeName),
-    /// A lab has no route to other networks.
+    /// No longer returned: the twin gives such a load balancer another address.
     #[error("its load balancer, {0}, is outside the node network")]
     Elsewhere(Ipv4Addr),
+    /// An address outside the twin's network needs a free one in it.
+    #[error("{1} has no free address to stand in for {0}")]
+    NoAddress(Ipv4Addr, Ipv4Net),
     /// In a lab every node has a /24 of the pod range.
     #[error("{0} would not get its own pod subnet in {1}")]
     Pods(NodeName, Ipv4Net),
@@ -37,7 +41,7 @@ pub enum NoTwin {
 /// address and everything else that clients and Kubernetes see. Two plans of one cluster give two plans of one twin.
 ///
 /// Nodes on servers become containers. regent supplies its own pod network, load balancer and Secrets key in place of
-/// the cluster's.
+/// the cluster's. The twin has one IPv4 network, and servers outside it get other addresses.
 ///
 /// # Errors
 /// When the cluster cannot have a twin.
@@ -45,6 +49,10 @@ pub fn twin(plan: &Plan) -> Result<Plan, NoTwin> {
     if plan.existing_etcd.is_some() {
         return Err(NoTwin::ExistingEtcd);
     }
+    let plan = &match plan.connect {
+        Connect::Machines => in_one_network(plan)?,
+        _ => plan.clone(),
+    };
     let mut twin = plan.clone();
     twin.cluster = plan.cluster.twin();
     // The host's ports and the context belong to the original.
@@ -82,10 +90,10 @@ pub fn twin_name(name: &str) -> Result<NodeName, NameError> {
 /// Replaces the external parts of a cluster on servers with parts that regent creates.
 fn on_machines(plan: &Plan, twin: &mut Plan) -> Result<(), NoTwin> {
     let endpoint = plan.network.endpoint;
-    if !plan.network.cidr.contains(&endpoint) {
-        return Err(NoTwin::Elsewhere(endpoint));
-    }
-    twin.network.stands_in = !plan.network.cni.is_bridge();
+    // kubeadm's objects in a backup name the repository, so they are replaced as for another CNI plugin.
+    let repository = twin.layout.image_repository.take();
+    twin.network.stands_in = !plan.network.cni.is_bridge() || repository.is_some();
+    (twin.network.pod_subnet_v6, twin.network.service_subnet_v6) = (None, None);
     (twin.network.cni, twin.network.endpoint_called) = (PodNetwork::Bridge, None);
     let mut names = BTreeSet::new();
     for node in &mut twin.nodes {
@@ -148,21 +156,6 @@ fn lower_resource_requests(twin: &mut Plan) {
         }
     }
     twin.patches.sort();
-}
-
-/// Assigns pod subnets. Adopted nodes have no number, so their subnet follows from their address.
-fn assign_pod_subnets(twin: &mut Plan) -> Result<(), NoTwin> {
-    let range = twin.network.pod_subnet;
-    let mut given = Vec::new();
-    for node in twin.nodes.iter_mut().filter(|node| node.joins()) {
-        let own = pods(range, node.address.octets()[3].into());
-        if !range.contains(&own) || given.contains(&own) {
-            return Err(NoTwin::Pods(node.name.clone(), range));
-        }
-        given.push(own);
-        node.pod_subnet = Some(own);
-    }
-    Ok(())
 }
 
 /// Whether an address is a node's, the endpoint's, or set aside for Services.
@@ -331,12 +324,9 @@ mod tests {
         assert_eq!(twin(&shared), Err(NoTwin::ExistingEtcd));
         let wide = planned(|spec| {
             adopted(spec);
-            spec.network.pod_subnet = "10.244.0.0/22".parse().unwrap();
+            spec.network.pod_subnet = "10.244.0.0/24".parse().unwrap();
         });
         let said = twin(&wide).unwrap_err().to_string();
-        assert!(
-            said.starts_with("server1 would not get its own pod subnet"),
-            "{said}"
-        );
+        assert!(said.contains(" would not get its own pod subnet"), "{said}");
     }
 }

@@ -2,8 +2,9 @@
 
 use std::net::Ipv4Addr;
 
+use crate::config::layout::CERTIFICATES_DIR;
 use crate::name::ClusterName;
-use crate::plan::BackupPlan;
+use crate::plan::{BackupPlan, Layout};
 
 /// The paths of the script, its unit and its timer on a control-plane node.
 pub const FILES: [&str; 3] = [
@@ -29,15 +30,39 @@ etcd() {
 /// It omits logs, because tar fails on a growing file. It also omits `kubernetes/tmp`, where each `kubeadm upgrade`
 /// leaves a copy of etcd's data ("Upgrading kubeadm clusters", "Recovering from a failure state").
 pub fn pack() -> String {
+    pack_for(&Layout::default())
+}
+
+/// Like [`pack`]. The archive has the certificate directory as `kubernetes/pki`, wherever the node has it.
+pub(crate) fn pack_for(layout: &Layout) -> String {
+    let (certificates, renamed) = match layout.other_certificates_dir() {
+        None => Default::default(),
+        Some(path) => (
+            format!("{path} "),
+            format!(
+                "--absolute-names --transform 's,^kubernetes/pki/,kubernetes/pki.unused/,;s,^{path},kubernetes/pki,' "
+            ),
+        ),
+    };
     format!(
-        "(cd /etc && find -L kubernetes $(ls -d {REGISTRIES} 2>/dev/null) -path kubernetes/tmp -prune -o ! -type l ! -name '*.log' -print0) |
-    tar -C /etc -cf - --dereference --hard-dereference --no-recursion --null -T -"
+        "(cd /etc && find -L kubernetes {certificates}$(ls -d {REGISTRIES} 2>/dev/null) -path kubernetes/tmp -prune -o ! -type l ! -name '*.log' -print0) |
+    tar -C /etc -cf - {renamed}--dereference --hard-dereference --no-recursion --null -T -"
     )
 }
 
 /// A shell line that identifies the cluster by its CA certificate, ignoring text around it. The ID is part of each
 /// backup's name, so that a recreated cluster does not prune the backups of its predecessor.
 pub const ID: &str = "id=$(sed -n '/BEGIN CERT/,/END CERT/p' /etc/kubernetes/pki/ca.crt 2>/dev/null | sha256sum | cut -c -8)\n";
+
+/// [`ETCD`] for a layout.
+pub(crate) fn etcd_for(layout: &Layout) -> String {
+    ETCD.replace(CERTIFICATES_DIR, layout.certificates_dir.as_str())
+}
+
+/// [`ID`] for a layout.
+pub(crate) fn id_for(layout: &Layout) -> String {
+    ID.replace(CERTIFICATES_DIR, layout.certificates_dir.as_str())
+}
 
 /// The etcd key with the Unix time of the last backup. Before the first backup, it holds the time at which waiting
 /// began.
@@ -76,6 +101,26 @@ pub(crate) const REQUIRED_KEYS: [&str; 7] = [
 /// Shell functions that inspect [`FILES_OF_KUBEADM`].
 const INSPECT: &str = include_str!("backup/inspect.sh");
 
+/// [`INSPECT`] for a layout: a key for Secrets in the certificate directory is found under its name in the archive.
+fn inspect_for(layout: &Layout) -> String {
+    const BELOW_ETC: &str = "s#^/etc/##";
+    match layout.other_certificates_dir() {
+        None => INSPECT.to_owned(),
+        Some(path) => INSPECT.replace(
+            BELOW_ETC,
+            &format!("s#^{path}/#kubernetes/pki/#; {BELOW_ETC}"),
+        ),
+    }
+}
+
+/// The field `layout` of [`ABOUT`] with a leading comma, or nothing for kubeadm's defaults.
+fn about_layout(layout: &Layout) -> String {
+    match layout.is_default() {
+        true => String::new(),
+        false => format!(",\"layout\":{}", serde_json::json!(layout)),
+    }
+}
+
 /// Deletes this cluster's oldest backups. It always keeps `$name`, even if the clock was ahead when the others were made.
 const PRUNE: &str = r#"ls -1 "$to" | grep "^$cluster-$id-[0-9TZ]*\.age$" | grep -v -x "$name" | sort -r | tail -n +$keep | while read -r old; do rm -f "$to/$old"; done"#;
 
@@ -86,9 +131,15 @@ pub(crate) fn rejected(cluster: &ClusterName) -> String {
 }
 
 /// A script that deletes old backups after regent has accepted the backup `name`.
-pub(crate) fn prune(cluster: &ClusterName, plan: &BackupPlan, name: &str) -> String {
+pub(crate) fn prune(
+    layout: &Layout,
+    cluster: &ClusterName,
+    plan: &BackupPlan,
+    name: &str,
+) -> String {
     let BackupPlan { to, keep, .. } = plan;
-    format!("cluster={cluster} to={to} keep={keep} name={name}\n{ID}{PRUNE}\n")
+    let id = id_for(layout);
+    format!("cluster={cluster} to={to} keep={keep} name={name}\n{id}{PRUNE}\n")
 }
 
 /// Renders the backup script.
@@ -106,6 +157,16 @@ pub(crate) fn prune(cluster: &ClusterName, plan: &BackupPlan, name: &str) -> Str
 /// the script prints the unencrypted archive before its last line, so that regent can run the restore's checks, and it
 /// deletes no older backup.
 pub fn script(cluster: &ClusterName, nodes: &[Ipv4Addr], plan: &BackupPlan) -> String {
+    script_for(&Layout::default(), cluster, nodes, plan)
+}
+
+/// Like [`script`], for a cluster with this layout.
+pub(crate) fn script_for(
+    layout: &Layout,
+    cluster: &ClusterName,
+    nodes: &[Ipv4Addr],
+    plan: &BackupPlan,
+) -> String {
     let nodes: Vec<_> = nodes.iter().map(ToString::to_string).collect();
     let nodes = nodes.join(" ");
     let BackupPlan {
@@ -115,7 +176,9 @@ pub fn script(cluster: &ClusterName, nodes: &[Ipv4Addr], plan: &BackupPlan) -> S
         every,
     } = plan;
     let patience = 2 * every.duration().as_secs();
-    let pack = pack();
+    let (pack, etcd, id) = (pack_for(layout), etcd_for(layout), id_for(layout));
+    let (inspect, about_layout) = (inspect_for(layout), about_layout(layout));
+    let (data, ca) = (&layout.etcd_data_dir, layout.ca());
     let keys = REQUIRED_KEYS
         .map(|key| format!("kubernetes/{key}"))
         .join(" ");
@@ -129,8 +192,8 @@ cluster={cluster}
 recipient={recipient}
 to={to}
 keep={keep}
-{ETCD}number() {{ sed -n "s/.*\"$1\":\([0-9]*\).*/\1/p"; }}
-{INSPECT}
+{etcd}number() {{ sed -n "s/.*\"$1\":\([0-9]*\).*/\1/p"; }}
+{inspect}
 # A node has this before it is in a cluster, and etcd takes its time after a power cut. The next try is a whole period later.
 turns=20
 [ "${{1:-}}" = now ] || until [ -e $pki/healthcheck-client.crt ] && etcd get regent --keys-only --command-timeout 5s >/dev/null 2>&1; do
@@ -138,7 +201,7 @@ turns=20
     [ $turns -gt 0 ] || break
     sleep 15
 done
-{ID}[ "${{1:-}}" = now ] || for member in {nodes}; do
+{id}[ "${{1:-}}" = now ] || for member in {nodes}; do
     [ -z "$(ip -o address show to "$member/32")" ] || break
     last=$(etcd get {MADE} --print-value-only --command-timeout 3s 2>/dev/null) || continue
     now=$(date +%s)
@@ -162,7 +225,7 @@ etcd get regent --keys-only --command-timeout 30s >/dev/null || {{
     exit 1
 }}
 # For a moment there is twice as much as etcd has beside it: a full disk would end it.
-needed=$(($(du -sk /var/lib/etcd/member/snap | cut -f 1) * 2 + 262144))
+needed=$(($(du -sk {data}/member/snap | cut -f 1) * 2 + 262144))
 free=$(df -k --output=avail /var/lib/regent | tail -n 1)
 if [ $needed -gt $free ]; then
     echo "there is no room for a backup: it takes $((needed / 1024)) MiB for a moment, and $((free / 1024)) MiB are free" >&2
@@ -180,13 +243,13 @@ rm -f log
 etcdutl snapshot status {SNAPSHOT} -w json >status.json
 revision=$(number revision <status.json)
 at=$(date -u +%Y%m%dT%H%M%SZ)
-ca=$(sha256sum /etc/kubernetes/pki/ca.crt | cut -d ' ' -f 1)
+ca=$(sha256sum {ca} | cut -d ' ' -f 1)
 version=$(cluster_version {FILES_OF_KUBEADM})
 missing=$(missing_keys {FILES_OF_KUBEADM} {keys})
 [ -n "$version" ] || missing="$missing (the version of Kubernetes)"
 [ -n "$revision" ] || missing="$missing (etcd's revision)"
 cat >{ABOUT} <<ABOUT
-{{"version":1,"cluster":"$cluster","node":"$(node_name)","at":"$at","kubernetes":"$version","revision":$revision,"ca":"$ca"}}
+{{"version":1,"cluster":"$cluster","node":"$(node_name)","at":"$at","kubernetes":"$version","revision":$revision,"ca":"$ca"{about_layout}}}
 ABOUT
 rm -f status.json
 sha256sum * >{SUMS}

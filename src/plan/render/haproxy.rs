@@ -44,7 +44,7 @@ fn global() -> String {
 fn bind(plan: &Plan) -> String {
     match plan.control_plane_balances() {
         true => format!("bind {} transparent", plan.endpoint()),
-        false => "bind :6443 transparent".to_owned(),
+        false => format!("bind :{} transparent", plan.layout.api_port),
     }
 }
 
@@ -166,7 +166,11 @@ fn servers(plan: &Plan, options: impl Fn(&str) -> String) -> String {
     plan.control_plane()
         .map(|node| {
             let options = options(node.name.as_str());
-            format!("    server {} {}:6443{options}\n", node.name, node.address)
+            format!(
+                "    server {} {}{options}\n",
+                node.name,
+                plan.api_server(node)
+            )
         })
         .collect()
 }

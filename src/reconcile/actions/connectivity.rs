@@ -37,7 +37,7 @@ pub(in crate::reconcile) fn links(plan: &Plan) -> Vec<Link> {
     let mut links = Vec::new();
     for from in &plan.nodes {
         for to in plan.nodes.iter().filter(|to| to.name != from.name) {
-            links.extend(from.asks(to).map(|port| Link {
+            links.extend(plan.ports_between(from, to).into_iter().map(|port| Link {
                 from: from.name.clone(),
                 to: to.name.clone(),
                 port,

@@ -28,9 +28,6 @@ use crate::reconcile::observe::state::kubeadm::{ETCD_CLIENT, whole};
 use crate::reconcile::operations::adopted;
 use crate::reconcile::{ReconcileError, wait};
 
-/// The cluster's CA certificate, which also identifies the cluster.
-pub(in crate::reconcile) const CA: &str = "/etc/kubernetes/pki/ca.crt";
-
 /// The admin kubeconfig.
 pub(in crate::reconcile) const ADMIN: &str = "/etc/kubernetes/admin.conf";
 
@@ -107,7 +104,7 @@ async fn member_with_ca(
             true => kubeadm::HAS_DATA,
             false => "",
         };
-        let print_ca = script_file!("../scripts/print-ca-if-idle.sh").with([CA]);
+        let print_ca = script_file!("../scripts/print-ca-if-idle.sh").with([site.plan.layout.ca()]);
         let script = format!("{}{data}\n{print_ca}", require_kubeadm_files(node));
         let asked = session(site, &node.name)?
             .script(script)
@@ -139,14 +136,15 @@ pub(in crate::reconcile) async fn read_ca(site: &Site) -> Result<Vec<u8>, Reconc
     let trusted = kubernetes::trusted(&site.kubeconfig());
     let mut other = None;
     for node in site.plan.control_plane() {
-        match session(site, &node.name)?.read(CA).await {
+        match session(site, &node.name)?.read_ca().await {
             Ok(ca) if is_foreign(trusted.as_deref(), &ca) => drop(other.get_or_insert(ca)),
             Ok(ca) => return Ok(ca),
             Err(_) => {}
         }
     }
     other.ok_or_else(|| {
-        ReconcileError::Mismatch(format!("no control-plane node has the CA certificate {CA}"))
+        let ca = site.plan.layout.ca();
+        ReconcileError::Mismatch(format!("no control-plane node has the CA certificate {ca}"))
     })
 }
 
@@ -332,7 +330,8 @@ pub(in crate::reconcile) async fn join(
         Some(_) => etcd_join_order::arguments_before_etcd(),
         None => format!("join --config {CONFIG}"),
     };
-    let attach = renew::cross::keep(site, plan, &secrets.ca, renew::CERTIFICATE).await?;
+    let certificate = site.plan.layout.pki(renew::CERTIFICATE);
+    let attach = renew::cross::keep(site, plan, &secrets.ca, &certificate).await?;
     let then = shell::all_of(attach.into_iter().chain(join_etcd));
     let run = Invocation {
         what: "kubeadm join",
@@ -364,7 +363,7 @@ async fn copy_certificates(site: &Site, node: &NodeName) -> Result<(), Reconcile
     let stacked = planned(site, node)?.has_member();
     let shared = SHARED_PKI_FILES.iter();
     let shared = shared.filter(|name| stacked || !name.starts_with("etcd/"));
-    let paths = shared.map(|name| Utf8PathBuf::from("/etc/kubernetes/pki").join(name));
+    let paths = shared.map(|name| site.plan.layout.certificates_dir.join(name));
     let files = read_pki_files(source, paths.collect()).await?;
     Ok(session(site, node)?.push(&files).await?)
 }

@@ -7,7 +7,7 @@ use crate::config::ExtraArgs;
 use crate::infra::node::script_file;
 use crate::infra::site::Site;
 use crate::name::NodeName;
-use crate::plan::is_kubeadms;
+use crate::plan::Layout;
 use crate::reconcile::ReconcileError;
 use crate::reconcile::actions::control_plane;
 use crate::reconcile::actions::load_balancer::API_RETRY_TIMEOUT;
@@ -27,7 +27,7 @@ pub(in crate::reconcile) async fn copy_control_plane_files(
     }
     let kubernetes = Kubernetes::connect(&site.kubeconfig()).await?;
     let mut paths = patiently(API_RETRY_TIMEOUT, || kubernetes.read_by_servers()).await?;
-    paths.extend(custom_pki_files(&site.plan.extra_args));
+    paths.extend(custom_pki_files(&site.plan.layout, &site.plan.extra_args));
     if paths.is_empty() {
         return Ok(());
     }
@@ -35,7 +35,7 @@ pub(in crate::reconcile) async fn copy_control_plane_files(
     // A link's target may be in a volume that no flag names.
     let linked = script_file!("../scripts/list-link-targets.sh").with(&paths);
     let linked = session(site, &member)?.script(linked).run().await?;
-    paths.extend(extra_link_targets(&linked, &paths));
+    paths.extend(extra_link_targets(&site.plan.layout, &linked, &paths));
     let relative = paths.iter().map(|path| path.trim_start_matches('/'));
     let pack = script_file!("../scripts/pack-host-paths.sh").with(relative);
     let packed = session(site, &member)?.script(pack).run_bytes().await?;
@@ -58,26 +58,28 @@ pub(in crate::reconcile) async fn copy_control_plane_files(
 
 /// The custom files in kubeadm's PKI directory that flags name. The control plane sees that directory without an extra
 /// volume. kubeadm's own files stay on their nodes.
-pub(in crate::reconcile) fn custom_pki_files(flags: &ExtraArgs) -> impl Iterator<Item = String> {
+pub(in crate::reconcile) fn custom_pki_files(layout: &Layout, flags: &ExtraArgs) -> Vec<String> {
     let flags = flags
         .api_server
         .values()
         .chain(flags.controller_manager.values());
-    flags.filter(|value| is_custom_pki_file(value)).cloned()
+    flags
+        .filter(|value| is_custom_pki_file(layout, value))
+        .cloned()
+        .collect()
 }
 
-fn is_custom_pki_file(path: &str) -> bool {
-    let file = path.strip_prefix("/etc/kubernetes/");
-    let file = file.filter(|file| file.starts_with("pki/"));
-    file.is_some_and(|file| !KEYS.contains(&file) && !DERIVED.contains(&file))
+fn is_custom_pki_file(layout: &Layout, path: &str) -> bool {
+    let file = layout.pki_name(path.as_ref()).filter(|file| file != "pki/");
+    file.is_some_and(|file| !KEYS.contains(&&*file) && !DERIVED.contains(&&*file))
 }
 
 /// The link targets that are neither `copied` anyway nor specific to each node.
-fn extra_link_targets(linked: &str, copied: &[String]) -> Vec<String> {
+fn extra_link_targets(layout: &Layout, linked: &str, copied: &[String]) -> Vec<String> {
     let files = linked.lines().map(Utf8Path::new);
     files
         .filter(|file| !copied.iter().any(|path| file.starts_with(path)))
-        .filter(|file| !is_kubeadms(file) || is_custom_pki_file(file.as_str()))
+        .filter(|file| !layout.is_kubeadms(file) || is_custom_pki_file(layout, file.as_str()))
         .map(ToString::to_string)
         .collect()
 }
@@ -131,14 +133,14 @@ mod tests {
             .into(),
             ..ExtraArgs::default()
         };
-        let copied: Vec<_> = custom_pki_files(&flags).collect();
+        let copied = custom_pki_files(&Layout::default(), &flags);
         assert_eq!(copied, ["/etc/kubernetes/pki/oidc-ca.crt"]);
     }
 
     #[test]
     fn a_link_target_is_copied_unless_each_node_has_its_own() {
         let linked = "/srv/enc/v2.yaml\n/srv/enc.old/key\n/etc/kubernetes/pki/enc.yaml\n/etc/kubernetes/pki/apiserver.key\n/etc/kubernetes/kubelet.conf";
-        let targets = extra_link_targets(linked, &["/srv/enc".to_owned()]);
+        let targets = extra_link_targets(&Layout::default(), linked, &["/srv/enc".to_owned()]);
         assert_eq!(
             targets,
             ["/srv/enc.old/key", "/etc/kubernetes/pki/enc.yaml"]

@@ -2,7 +2,7 @@
 
 use crate::infra::site::Site;
 use crate::plan::NodePlan;
-use crate::plan::render::kubeadm::{SECRETS_KEY, SecretsKey, encryption};
+use crate::plan::render::kubeadm::{SecretsKey, encryption};
 use crate::reconcile::ReconcileError;
 use crate::reconcile::actions::control_plane::{key_or_certificate, member, with_randomness};
 use crate::reconcile::lookup::{holds, session};
@@ -12,7 +12,8 @@ pub(in crate::reconcile) async fn create_key(
     site: &Site,
     node: &NodePlan,
 ) -> Result<(), ReconcileError> {
-    if node.secrets.is_none() || holds(site, &node.name, format!("test -s {SECRETS_KEY}")).await? {
+    let path = site.plan.layout.secrets_key();
+    if node.secrets.is_none() || holds(site, &node.name, format!("test -s {path}")).await? {
         return Ok(());
     }
     keep(site, node, &[draw(1)?]).await
@@ -36,7 +37,9 @@ pub(in crate::reconcile) async fn copy(site: &Site, node: &NodePlan) -> Result<(
     others.sort_by_key(|other| other.name != member);
     match others.first() {
         Some(other) => {
-            let key = session(site, &other.name)?.read(SECRETS_KEY).await?;
+            let key = session(site, &other.name)?
+                .read(&site.plan.layout.secrets_key())
+                .await?;
             push(site, node, key).await
         }
         None => keep(site, node, &[SecretsKey::plain(), draw(1)?]).await,
@@ -59,6 +62,6 @@ pub(in crate::reconcile) async fn push(
     node: &NodePlan,
     content: Vec<u8>,
 ) -> Result<(), ReconcileError> {
-    let file = key_or_certificate(SECRETS_KEY.into(), content);
+    let file = key_or_certificate(site.plan.layout.secrets_key().into(), content);
     Ok(session(site, &node.name)?.push(&[file]).await?)
 }

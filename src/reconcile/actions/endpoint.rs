@@ -2,19 +2,17 @@
 
 use std::collections::BTreeSet;
 use std::io;
-use std::net::SocketAddrV4;
 use std::time::Duration;
 
 use camino::Utf8DirEntry;
 
 use crate::clients::kubernetes::{KubeadmSettings, Kubernetes, patiently, server};
-use crate::config::layout::API_PORT;
 use crate::file;
 use crate::infra::node::{script_file, sending};
 use crate::infra::site::Site;
 use crate::name::NodeName;
 use crate::plan::NodeRole;
-use crate::plan::render::backup::{ETCD, pack};
+use crate::plan::render::backup::{etcd_for, pack_for};
 use crate::plan::render::kubeadm::ASIDE;
 use crate::reconcile::actions::load_balancer::API_RETRY_TIMEOUT;
 use crate::reconcile::actions::{endpoint_reachability, renew, shell};
@@ -28,7 +26,7 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 /// The space that etcd may need during a snapshot: two WAL segments (`SegmentSizeBytes` in its `server/storage/wal`).
 const WAL_RESERVE_MIB: u64 = 128;
 
-/// The script that prints a snapshot of a database of `size` bytes. It needs [`ETCD`], and stores the file in `directory`
+/// The script that prints a snapshot of a database of `size` bytes. It needs [`etcd_for`], and stores the file in `directory`
 /// meanwhile.
 fn snapshot(directory: &str, size: u64) -> String {
     let needed = (size >> 20) + WAL_RESERVE_MIB;
@@ -45,26 +43,29 @@ pub(in crate::reconcile) async fn save(site: &Site, node: &NodeName) -> Result<(
             .and_then(|()| file::write_whole(&path, &content, 0o600));
         written.map_err(|source| ReconcileError::File { path, source })
     };
-    let plan = planned(site, node)?;
+    let (plan, layout) = (planned(site, node)?, &site.plan.layout);
     if plan.has_member() {
         let (etcdctl, directory) = match plan.kind().has_regent_image() {
             true => ("", "/var/lib/regent"),
             false => (
                 script_file!("../scripts/etcdctl-in-container.sh").text,
-                "/var/lib/etcd",
+                layout.etcd_data_dir.as_str(),
             ),
         };
         let etcd = observe_etcd(site, &[]).await;
         let size = etcd.statuses.get(node).map_or(0, |status| status.size);
         let snapshot = snapshot(directory, size);
         let snapshot = session(site, node)?
-            .script(shell::with_prelude(&[etcdctl, ETCD], &snapshot))
+            .script(shell::with_prelude(
+                &[etcdctl, &etcd_for(layout)],
+                &snapshot,
+            ))
             .deadline(sending(size))
             .at_most(usize::MAX);
         keep(format!("{node}.db"), snapshot.run_bytes().await?)?;
     }
     // The tar file is written last, so its presence means that the node is completely saved.
-    let files = session(site, node)?.script(pack());
+    let files = session(site, node)?.script(pack_for(layout));
     keep(format!("{node}.tar"), files.run_bytes().await?)
 }
 
@@ -107,7 +108,9 @@ async fn check_external_balancer(site: &Site) -> Result<(), ReconcileError> {
         ready.then_some(()).ok_or_else(String::new)
     });
     ready.await.map_err(|_| {
-        let servers = plan.control_plane().map(|node| node.address.to_string());
+        let servers = plan
+            .control_plane()
+            .map(|node| plan.api_server(node).to_string());
         ReconcileError::Unbalanced {
             endpoint: plan.endpoint(),
             servers: servers.collect::<Vec<_>>().join(", "),
@@ -132,7 +135,7 @@ pub(in crate::reconcile) async fn repoint(
     endpoint_reachability::check_reaches_endpoint(site, plan).await?;
     let own_server = match plan.role {
         NodeRole::Worker => String::new(),
-        _ => format!("https://{}", SocketAddrV4::new(plan.address, API_PORT)),
+        _ => format!("https://{}", site.plan.api_server(plan)),
     };
     let host = site.plan.called_host().unwrap_or_default();
     let repoint = script_file!("../scripts/repoint-kubeconfigs.sh").with([

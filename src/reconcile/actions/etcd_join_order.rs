@@ -13,7 +13,6 @@ use std::net::Ipv4Addr;
 use crate::clients::etcd;
 use crate::clients::kubernetes::{Kubernetes, NodeStatus};
 use crate::config::KubernetesVersion;
-use crate::config::layout::API_PORT;
 use crate::infra::node::script_file;
 use crate::infra::provider::Capabilities;
 use crate::infra::site::Site;
@@ -74,7 +73,7 @@ pub(in crate::reconcile) fn add_and_promote_learner(
         &etcd::peer_url(node.address),
         &etcd::client_address(node.address).to_string(),
         &etcd::client_address(member).to_string(),
-        &format!("{}:{API_PORT}", node.address),
+        &plan.api_server(node).to_string(),
         &endpoint,
         &ADD_LEARNER_TIMEOUT.as_secs().to_string(),
         &timeouts.etcd_request.as_secs().to_string(),

@@ -190,11 +190,12 @@ pub(in crate::reconcile) async fn start_member(
 /// Copies etcd's CA from another member, through regent's memory only.
 async fn copy_ca(site: &Site, node: &NodeName) -> Result<(), ReconcileError> {
     let mut last = ReconcileError::Mismatch("no other node has etcd's CA".to_owned());
+    let paths = ["etcd/ca.crt", "etcd/ca.key"].map(|file| site.plan.layout.pki(file));
     for other in site.plan.etcd_nodes().filter(|other| other.name != *node) {
         let source = session(site, &other.name)?;
-        match futures::try_join!(source.read(CA_FILES[0]), source.read(CA_FILES[1])) {
+        match futures::try_join!(source.read(&paths[0]), source.read(&paths[1])) {
             Ok((certificate, key)) => {
-                return push_private(site, node, CA_FILES, [certificate, key]).await;
+                return push_private(site, node, &paths, [certificate, key]).await;
             }
             Err(error) => last = error.into(),
         }
@@ -202,24 +203,19 @@ async fn copy_ca(site: &Site, node: &NodeName) -> Result<(), ReconcileError> {
     Err(last)
 }
 
-const CA_FILES: [&str; 2] = [
-    "/etc/kubernetes/pki/etcd/ca.crt",
-    "/etc/kubernetes/pki/etcd/ca.key",
-];
-
 /// Writes files that only root can read.
 async fn push_private<const N: usize>(
     site: &Site,
     node: &NodeName,
-    paths: [&str; N],
+    paths: &[String; N],
     contents: [Vec<u8>; N],
 ) -> Result<(), ReconcileError> {
-    let file = |(path, content): (&str, Vec<u8>)| NodeFile {
+    let file = |(path, content): (&String, Vec<u8>)| NodeFile {
         path: Utf8PathBuf::from(path),
         mode: 0o600,
         content,
     };
-    let files: Vec<_> = paths.into_iter().zip(contents).map(file).collect();
+    let files: Vec<_> = paths.iter().zip(contents).map(file).collect();
     Ok(session(site, node)?.push(&files).await?)
 }
 
@@ -238,7 +234,13 @@ pub(in crate::reconcile) async fn copy_client_credentials(
         key,
     } = credentials(site, timeout).await?;
     let contents = [authority, certificate, key];
-    push_private(site, &node.name, Identity::FILES, contents).await
+    push_private(
+        site,
+        &node.name,
+        &site.plan.layout.etcd_client_files(),
+        contents,
+    )
+    .await
 }
 
 /// Refuses to initialize a cluster in a pre-existing etcd that already has data under the cluster's prefix.

@@ -4,7 +4,6 @@
 use std::net::Ipv4Addr;
 use std::time::Duration;
 
-use crate::config::layout::API_PORT;
 use crate::infra::node::{KUBE_ENV, Output, quoted, script_file};
 use crate::infra::provider::Capabilities;
 use crate::infra::site::Site;
@@ -71,7 +70,8 @@ pub(in crate::reconcile) async fn run_after(
         true => "sync",
         false => "nosync",
     };
-    let own_api = run.api.map(|address| format!("{address}:{API_PORT}"));
+    let port = site.plan.layout.api_port;
+    let own_api = run.api.map(|address| format!("{address}:{port}"));
     let kubeadm = format!("kubeadm {}", run.arguments);
     let steps = shell::all_of([&*kubeadm].into_iter().chain(run.then));
     let body = script_file!("../scripts/run-kubeadm-steps.sh").with([
@@ -107,7 +107,10 @@ async fn in_unit(
     (first, unit): (&str, &str),
 ) -> Result<(), ReconcileError> {
     let clear_log = script_file!("../scripts/clear-kubeadm-log.sh").plain();
-    let unit = format!("export {KUBE_ENV}\n{unit}");
+    let unit = format!(
+        "export {KUBE_ENV} {}\n{unit}",
+        site.plan.layout.environment()
+    );
     let run = script_file!("../scripts/run-in-kubeadm-unit.sh").with([unit]);
     // The first line is all that logs and errors show of the script.
     let script = format!(": {}\n{clear_log}{first}{run}", quoted(what.split(' ')));
@@ -183,7 +186,7 @@ pub(in crate::reconcile) const CUT_SHORT: &str = concat!(
 
 /// Shell text that succeeds if the node has an etcd write-ahead log.
 pub(in crate::reconcile) const HAS_DATA: &str =
-    r#"set -- /var/lib/etcd/member/wal/*.wal; [ -e "$1" ]"#;
+    r#"set -- "$REGENT_ETCD_DATA"/member/wal/*.wal; [ -e "$1" ]"#;
 
 /// Whether the node has an etcd write-ahead log.
 pub(in crate::reconcile) async fn has_data(

@@ -214,8 +214,8 @@ pub(in crate::reconcile) async fn remove(
     site.lab.fault_reverted(node, None)?;
     if let Some(plan) = was.filter(|plan| !plan.kind().is_recreatable() && plan.has_member()) {
         site.events.note(format!(
-            "{node}: etcd's data, including every Secret, stays on {}; to delete it, run `rm -r /var/lib/etcd/member` there",
-            plan.address
+            "{node}: etcd's data, including every Secret, stays on {}; to delete it, run `rm -r {}/member` there",
+            plan.address, site.plan.layout.etcd_data_dir
         ));
     }
     Ok(())

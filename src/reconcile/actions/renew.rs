@@ -11,10 +11,10 @@ use crate::infra::site::Site;
 use crate::name::NodeName;
 use crate::plan::render;
 use crate::plan::render::kubeadm::ASIDE;
-use crate::plan::{NodeKind, NodePlan, NodeRole};
+use crate::plan::{Layout, NodeKind, NodePlan, NodeRole};
 use crate::reconcile::ReconcileError;
 use crate::reconcile::actions::control_plane::{
-    ADMIN, CA, fetch_kubeconfig, init_config, is_foreign, random_secrets, restored_config,
+    ADMIN, fetch_kubeconfig, init_config, is_foreign, random_secrets, restored_config,
 };
 use crate::reconcile::actions::external_etcd::Origin;
 use crate::reconcile::actions::kubeadm::{self, CONFIG, CUT_SHORT, Invocation};
@@ -22,8 +22,8 @@ use crate::reconcile::actions::{etcd_data, external_etcd, membership, shell};
 use crate::reconcile::lookup::{holds, planned, session};
 use crate::reconcile::observe::state::kubeadm::{DERIVED, KUBELET, STATIC_PODS, made_on};
 
-/// The API server's serving certificate.
-pub(in crate::reconcile) const CERTIFICATE: &str = "/etc/kubernetes/pki/apiserver.crt";
+/// The API server's serving certificate, in the certificate directory.
+pub(in crate::reconcile) const CERTIFICATE: &str = "apiserver.crt";
 
 /// Where [`install_script`] writes `certificates.sh` on a node.
 const SCRIPT: &str = "/run/regent/certificates.sh";
@@ -37,9 +37,10 @@ const DERIVE_PUBLIC_KEYS: ScriptFile =
 
 /// The script that removes the damaged files at which kubeadm would stop. It prints `expired` for each expired
 /// certificate, then the remaining static pod manifests and kubelet's configuration file.
-fn remove_damaged_files(node: &NodePlan) -> String {
-    let mut certificates = made_on(node, &DERIVED);
-    certificates.retain(|file| file.ends_with(".crt"));
+fn remove_damaged_files(layout: &Layout, node: &NodePlan) -> String {
+    let mut names = made_on(node, &DERIVED);
+    names.retain(|file| file.ends_with(".crt"));
+    let certificates = Vec::from_iter(names.iter().map(|name| layout.kubeadm_file(name)));
     let remove = script_file!("../scripts/remove-damaged-kubeadm-files.sh").with(&certificates);
     let mut script = shell::with_prelude(&[CUT_SHORT, "cd /etc/kubernetes"], &remove);
     script += &DERIVE_PUBLIC_KEYS.plain();
@@ -47,7 +48,7 @@ fn remove_damaged_files(node: &NodePlan) -> String {
     if node.kind() != NodeKind::Adopted {
         script += &etcd_data::remove_bootstrapping_pod();
     }
-    let listed = [KUBELET].into_iter().chain(certificates);
+    let listed = [KUBELET.to_owned()].into_iter().chain(certificates);
     script + &script_file!("../scripts/list-remaining-kubeadm-files.sh").with(listed)
 }
 
@@ -72,7 +73,7 @@ pub(in crate::reconcile) async fn restore(
     node: &NodeName,
 ) -> Result<(), ReconcileError> {
     let plan = planned(site, node)?;
-    let clear = remove_damaged_files(plan);
+    let clear = remove_damaged_files(&site.plan.layout, plan);
     let left = session(site, node)?.script(clear).run().await?;
     if left.lines().any(|line| line == "expired") {
         // kubeadm's phases fail on an expired certificate.
@@ -95,8 +96,8 @@ pub(in crate::reconcile) async fn restore(
             preflight,upload-config,upload-certs,mark-control-plane,bootstrap-token,kubelet-finalize,addon,\
             show-join-command,wait-control-plane{written}"
     );
-    let ca = session(site, node)?.read(CA).await?;
-    let attach = cross::keep(site, plan, &ca, CERTIFICATE).await?;
+    let ca = session(site, node)?.read_ca().await?;
+    let attach = cross::keep(site, plan, &ca, &site.plan.layout.pki(CERTIFICATE)).await?;
     let settings = Settings::read_or_default(site).await;
     kubeadm::run(
         site,
@@ -132,7 +133,7 @@ pub(in crate::reconcile) async fn renew(
 
 /// Updates regent's copy of the admin kubeconfig, unless the node belongs to another cluster by now.
 async fn refresh_kubeconfig(site: &Site, node: &NodeName) -> Result<(), ReconcileError> {
-    let ca = session(site, node)?.read(CA).await?;
+    let ca = session(site, node)?.read_ca().await?;
     match is_foreign(kubernetes::trusted(&site.kubeconfig()).as_deref(), &ca) {
         true => Ok(()),
         false => fetch_kubeconfig(site, node).await,
@@ -156,7 +157,7 @@ pub(in crate::reconcile) async fn for_upgrade(
     node: &NodeName,
 ) -> Result<(), ReconcileError> {
     run_renewal(site, node, "all", &Settings::read(api).await?, false).await?;
-    if !holds(site, node, "test -s /etc/kubernetes/pki/ca.key").await? {
+    if !holds(site, node, "test -s $REGENT_PKI/ca.key").await? {
         site.events.warn(format!(
             "{node}: the cluster's CA is external, so the certificates that it signed were not renewed"
         ));
@@ -189,7 +190,7 @@ async fn run_renewal(
 ) -> Result<(), ReconcileError> {
     let (plan, session) = (planned(site, node)?, session(site, node)?);
     if plan.role == NodeRole::ControlPlane {
-        cross::provide(site, plan, &session.read(CA).await?).await?;
+        cross::provide(site, plan, &session.read_ca().await?).await?;
     }
     let config = settings.apply(init_config(site, node, &random_secrets()?)?)?;
     let files = install_script() + &kubeadm::write(CONFIG, &config);
@@ -208,11 +209,13 @@ pub(in crate::reconcile) async fn certify(
 ) -> Result<(), ReconcileError> {
     let (mut plan, own) = (site.plan.clone(), planned(site, node)?);
     if own.kind() == NodeKind::Adopted {
-        let old = session(site, node)?.read(CERTIFICATE).await?;
+        let old = session(site, node)?
+            .read(&plan.layout.pki(CERTIFICATE))
+            .await?;
         plan.extra_sans.extend(certificate::names(&old));
     }
     let config = render::kubeadm::aside(&plan, own, &random_secrets()?)?;
-    let ca = session(site, node)?.read(CA).await?;
+    let ca = session(site, node)?.read_ca().await?;
     let attach = cross::keep(site, own, &ca, &format!("{ASIDE}/apiserver.crt")).await?;
     let install = script_file!("../scripts/install-apiserver-certificate.sh").with([ASIDE]);
     let then = shell::all_of(attach.into_iter().chain([install]));
@@ -245,7 +248,7 @@ mod tests {
         let mut shell = Command::new("sh");
         let made = shell
             .args(["-euc", DERIVE_PUBLIC_KEYS.text])
-            .current_dir(scratch.path());
+            .env("REGENT_PKI", &pki);
         assert!(made.status().unwrap().success());
         let public = fs::read_to_string(pki.join("sa.pub")).unwrap();
         assert_eq!(public, key.public_key_pem().replace("\r\n", "\n"));

@@ -110,7 +110,7 @@ impl Bench {
 
         let truth = Arc::new(Truth::new(&plan, root));
         let api = serve(
-            (plan.network.endpoint, 6443),
+            (plan.network.endpoint, plan.layout.api_port),
             Component::Balanced,
             acceptor.clone(),
             truth.clone(),
@@ -118,7 +118,13 @@ impl Bench {
         let members = plan.etcd_nodes();
         let members = members.map(|node| (node.address, 2379, Component::Etcd(node.name.clone())));
         let servers = plan.control_plane();
-        let servers = servers.map(|node| (node.address, 6443, Component::Api(node.name.clone())));
+        let servers = servers.map(|node| {
+            (
+                node.address,
+                plan.layout.api_port,
+                Component::Api(node.name.clone()),
+            )
+        });
         let servers = members.chain(servers).map(|(address, port, component)| {
             serve((address, port), component, acceptor.clone(), truth.clone())
         });
@@ -146,7 +152,8 @@ impl Bench {
         let node = |name: &NodeName| {
             let planned = self.truth.plan.node(name).unwrap();
             let at = std::net::SocketAddrV4::new(planned.address, SSH);
-            Node::at(name, at, &secrets.client, &secrets.hosts[name]).unwrap()
+            let node = Node::at(name, at, &secrets.client, &secrets.hosts[name]);
+            node.unwrap().with_layout(&self.truth.plan.layout)
         };
         let names = self.truth.plan.nodes.iter().map(|node| &node.name);
         Site {

@@ -98,7 +98,7 @@ pub(super) fn power(
             TcpListener::from_std(listener).unwrap(),
             &secrets.hosts[node],
             &secrets.client.public,
-            shell(anchor, &disk, planned),
+            shell(anchor, &disk, planned, truth.plan.layout.environment()),
             commands.clone(),
         );
         servers.lock().unwrap().insert(node.clone(), sshd);
@@ -107,7 +107,7 @@ pub(super) fn power(
 }
 
 /// Runs commands in the anchor's namespaces, with a node's disk as their root.
-fn shell(anchor: u32, disk: &Utf8Path, node: &NodePlan) -> Shell {
+fn shell(anchor: u32, disk: &Utf8Path, node: &NodePlan, layout: String) -> Shell {
     // The disk as seen in the anchor's namespace, with all mounts.
     let root = format!("--root=/proc/{anchor}/root{disk}");
     // Without an absolute path, the standard library would fork this whole process to search the new `PATH`.
@@ -119,12 +119,13 @@ fn shell(anchor: u32, disk: &Utf8Path, node: &NodePlan) -> Shell {
         .env_clear()
         .env("PATH", "/opt:/usr/sbin:/usr/bin")
         .envs(KUBE_ENV.split(' ').filter_map(|pair| pair.split_once('=')))
+        .envs(layout.split(' ').filter_map(|pair| pair.split_once('=')))
         .env("NODE", node.name.as_str())
         .env("ADDRESS", node.address.to_string());
     let login = Arc::new(Login::new(login, disk.join("tmp")));
     Arc::new(move |line: &str| {
         // Drops the `timeout` wrapper: the test ends a command that takes too long.
-        let bounded = line.strip_prefix(&format!("exec {CLEAN_ENV} timeout -k 5 "));
+        let bounded = line.strip_prefix(&format!("exec {CLEAN_ENV} {layout} timeout -k 5 "));
         let bounded = bounded.and_then(|line| line.split_once(' '));
         let line = bounded.map_or(line, |(_, line)| line).to_owned();
         let login = Arc::clone(&login);

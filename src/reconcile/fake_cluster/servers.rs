@@ -120,7 +120,9 @@ fn rotated(component: &Component, truth: &Truth) -> Option<TlsAcceptor> {
         Component::Api(node) => (node, "apiserver"),
         Component::Etcd(node) => (node, "etcd/server"),
     };
-    let pki = truth.disk(node).join("etc/kubernetes/pki");
+    let pki = truth
+        .disk(node)
+        .join(&truth.plan.layout.certificates_dir.as_str()[1..]);
     let read = |kind| fs::read(pki.join(format!("{file}.{kind}"))).ok();
     let shown = read("crt").filter(|pem| CertificateDer::pem_slice_iter(pem).count() > 1)?;
     Some(acceptor(&shown, &read("key")?))

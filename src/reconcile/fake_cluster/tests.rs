@@ -5,6 +5,7 @@ mod certificates;
 mod damage;
 mod etcd_path;
 mod faults;
+mod layout;
 mod nodes;
 mod peers;
 mod preflight;

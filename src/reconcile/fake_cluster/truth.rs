@@ -207,7 +207,11 @@ impl Truth {
     /// Like [`Self::member_on`], among these members.
     fn member_of(&self, members: &[Member], node: &NodeName) -> Option<Member> {
         let disk = self.disk(node);
-        let id = fs::read_to_string(disk.join("var/lib/etcd/member/wal/0.wal")).ok()?;
+        let id = fs::read_to_string(format!(
+            "{disk}{}/member/wal/0.wal",
+            self.plan.layout.etcd_data_dir
+        ))
+        .ok()?;
         let planned = disk.join("etc/kubernetes/manifests/etcd.yaml").exists();
         if !planned
             || !self.runs(node, "kubelet")
@@ -311,7 +315,7 @@ impl Truth {
     pub(super) fn seal(&self) {
         let keys = self
             .disk(&"m1".parse().unwrap())
-            .join("etc/kubernetes/pki/secrets.key");
+            .join(&self.plan.layout.secrets_key()[1..]);
         let keys = fs::read_to_string(keys).unwrap();
         let keys = encryption_keys(&keys).unwrap();
         fs::write(

@@ -20,9 +20,6 @@ use crate::node_time;
 use crate::plan::{NodePlan, NodeRole};
 use crate::reconcile::ReconcileError;
 
-/// The cluster's CA certificate, which every joined node has.
-const AUTHORITY: &str = "/etc/kubernetes/pki/ca.crt";
-
 /// The credentials found on one node.
 struct NodeCredentials {
     identity: Identity,
@@ -175,26 +172,26 @@ fn chosen<'a>(
 
 /// Reads a node's credentials, if they are complete.
 async fn fetch(session: &Node, node: &NodePlan) -> Result<Option<NodeCredentials>, NodeError> {
+    let (files, ca) = (session.layout().etcd_client_files(), session.layout().ca());
+    let files = files.each_ref().map(String::as_str);
     let own = match node.role {
-        NodeRole::Etcd => Identity::FILES[0],
-        _ => AUTHORITY,
+        NodeRole::Etcd => files[0],
+        _ => ca.as_str(),
     };
     // One process reads all files, because each costs the node milliseconds. `tail` prints each file's name, and
     // continues after a missing file.
     let read = ["tail", "--verbose", "--lines=+1", own].into_iter();
-    let read = session
-        .command(read.chain(Identity::FILES))
-        .output()
-        .await?;
+    let read = session.command(read.chain(files)).output().await?;
     Ok(parse_credentials(
         &String::from_utf8_lossy(&read.stdout),
         own,
+        files,
     ))
 }
 
-/// Parses files that each follow a line `==> PATH <==`. `own` is the path of the node's CA. An expired certificate is
-/// skipped: etcd would reject it, and another node may have a valid one.
-fn parse_credentials(text: &str, own: &str) -> Option<NodeCredentials> {
+/// Parses files that each follow a line `==> PATH <==`. `own` is the path of the node's CA, and `files` those of the
+/// identity. An expired certificate is skipped: etcd would reject it, and another node may have a valid one.
+fn parse_credentials(text: &str, own: &str, files: [&str; 3]) -> Option<NodeCredentials> {
     let file = |path: &str| {
         let name = format!("==> {path} <==");
         let lines = text.lines().skip_while(|line| *line != name).skip(1);
@@ -202,7 +199,7 @@ fn parse_credentials(text: &str, own: &str) -> Option<NodeCredentials> {
         let content = lines.join("\n");
         (!content.trim().is_empty()).then(|| content.into_bytes())
     };
-    let [authority, certificate, key] = Identity::FILES;
+    let [authority, certificate, key] = files;
     let identity = Identity {
         authority: file(authority)?,
         certificate: file(certificate)?,
@@ -226,6 +223,8 @@ mod tests {
 
     use super::*;
     use crate::clients::kubernetes::authority::Authority;
+
+    const AUTHORITY: &str = "/etc/kubernetes/pki/ca.crt";
 
     /// Nodes by position, each with its own key and its cluster's CA.
     fn found(nodes: &[(usize, &str)]) -> BTreeMap<usize, NodeCredentials> {
@@ -254,12 +253,14 @@ mod tests {
             let first = format!("==> {authority} <==\na\nb.c\n\n==> {certificate} <==\nd\n");
             format!("{first}\n==> {key} <==\n{last}")
         };
-        let identity = parse_credentials(&text("e\n"), AUTHORITY).unwrap().identity;
+        let identity = parse_credentials(&text("e\n"), AUTHORITY, Identity::FILES)
+            .unwrap()
+            .identity;
         let files = [identity.authority, identity.certificate, identity.key];
         assert_eq!(files, [&b"a\nb.c\n"[..], b"d\n", b"e"]);
-        assert!(parse_credentials(&text(""), AUTHORITY).is_none());
+        assert!(parse_credentials(&text(""), AUTHORITY, Identity::FILES).is_none());
         let without_key = text("e\n").replace(key, "/other");
-        assert!(parse_credentials(&without_key, AUTHORITY).is_none());
+        assert!(parse_credentials(&without_key, AUTHORITY, Identity::FILES).is_none());
     }
 
     /// Otherwise an expired certificate on the first node makes a healthy etcd look unreachable.
@@ -276,7 +277,7 @@ mod tests {
             ];
             let text = files.map(|(path, pem)| format!("==> {path} <==\n{pem}\n"));
             assert_eq!(
-                parse_credentials(&text.concat(), AUTHORITY).is_some(),
+                parse_credentials(&text.concat(), AUTHORITY, Identity::FILES).is_some(),
                 found
             );
         }

@@ -15,7 +15,7 @@ use crate::clients::kubernetes::is_loopback;
 use crate::event::chain;
 use crate::infra::node::{Node, NodeError, script_file};
 use crate::node_time;
-use crate::plan::render::backup::ID;
+use crate::plan::render::backup::id_for;
 use crate::plan::render::haproxy::{ADMIN_SOCKET, CLUSTER_CA};
 use crate::plan::{NodeKind, NodePlan, NodeRole, Plan, PlannedFile};
 use crate::reconcile::actions::etcd_data::EXISTING;
@@ -25,7 +25,7 @@ use crate::reconcile::observe::health::servers;
 use crate::reconcile::observe::state::kubeadm::{ETCD_CLIENT, KUBELET};
 use crate::reconcile::observe::state::{Backups, Kubeadm, NodeObservation};
 
-/// The certificates to read, relative to `/etc/kubernetes/pki`. The CAs come first.
+/// The certificates to read, relative to the certificate directory. The CAs come first.
 const CERTIFICATES: [&str; 10] = [
     "ca.crt",
     "front-proxy-ca.crt",
@@ -58,7 +58,7 @@ fn script(node: &NodePlan, plan: &Plan, timeouts: ObserveTimeouts) -> String {
         script += &script_file!("../scripts/observe-images.sh").with([wait]);
     }
     if let (Some(backup), NodeRole::ControlPlane) = (&plan.backup, node.role) {
-        script += ID;
+        script += &id_for(&plan.layout);
         let arguments = [backup.to.to_string(), plan.cluster.to_string()];
         script += &script_file!("../scripts/observe-backups.sh").with(arguments);
     }

@@ -8,7 +8,7 @@ use crate::infra::node::{NodeFile, script_file};
 use crate::infra::site::Site;
 use crate::name::NodeName;
 use crate::plan::{ImageArchive, NodeKind, NodePlan, Plan};
-use crate::reconcile::actions::control_plane::{CA, is_foreign};
+use crate::reconcile::actions::control_plane::is_foreign;
 use crate::reconcile::actions::endpoint_reachability::TRIES;
 use crate::reconcile::actions::load_balancer::API_RETRY_TIMEOUT;
 use crate::reconcile::actions::{control_plane, in_place, node_settings};
@@ -195,7 +195,8 @@ pub(in crate::reconcile) async fn is_elsewhere(
     if node.kind() != NodeKind::Adopted {
         return Ok(false);
     }
-    let read = session(site, &node.name)?.script(format!("[ ! -e {CA} ] || cat {CA}"));
+    let path = site.plan.layout.ca();
+    let read = session(site, &node.name)?.script(format!("[ ! -e {path} ] || cat {path}"));
     let ca = read.run_bytes().await?;
     Ok(!ca.is_empty() && is_foreign(trusted(&site.kubeconfig()).as_deref(), &ca))
 }

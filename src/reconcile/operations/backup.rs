@@ -14,7 +14,7 @@ use crate::event::chain;
 use crate::infra::node::Command;
 use crate::infra::site::Site;
 use crate::name::{ClusterName, NodeName};
-use crate::plan::render::backup::{prune, rejected, script};
+use crate::plan::render::backup::{prune, rejected, script_for};
 use crate::plan::{BackupPlan, NodePlan, Plan};
 use crate::reconcile::actions::control_plane;
 use crate::reconcile::lookup::{planned, session};
@@ -108,7 +108,10 @@ async fn make_on(site: &Site, node: &NodeName, record: &[u8]) -> Result<Backup, 
     let session = session(site, node)?;
     match check(site, name, archive) {
         Ok(kubernetes) => {
-            session.script(prune(cluster, plan, name)).run().await?;
+            session
+                .script(prune(&site.plan.layout, cluster, plan, name))
+                .run()
+                .await?;
             backup.kubernetes = kubernetes;
             Ok(backup)
         }
@@ -136,7 +139,8 @@ async fn command(
     if !planned(site, node)?.kind().has_regent_image() {
         adopted::lend(site, node, &["age", "etcdctl", "etcdutl"]).await?;
     }
-    let script = adopted::lent("backup", script(&site.plan.cluster, &[], plan).into());
+    let script = script_for(&site.plan.layout, &site.plan.cluster, &[], plan);
+    let script = adopted::lent("backup", script.into());
     let session = session(site, node)?;
     session.push(&[script]).await?;
     let run = format!("trap 'rm -rf {LENT}' EXIT; PATH={LENT}:$PATH {LENT}/backup now check");

@@ -11,7 +11,7 @@ use super::tools::failing;
 use super::{Concern, Finding};
 use crate::clients::kubernetes::Kubernetes;
 use crate::infra::site::{Site, SkippableCheck};
-use crate::plan::{NodePlan, NodeRole, Plan, is_kubeadms, is_written};
+use crate::plan::{Layout, NodePlan, NodeRole, Plan, is_kubeadms, is_written};
 use crate::reconcile::actions::control_plane;
 use crate::reconcile::actions::control_plane_files::custom_pki_files;
 use crate::reconcile::observe::state::kubeadm::{DERIVED, KEYS};
@@ -65,17 +65,17 @@ fn foreign_files<'a>(plan: &'a Plan, created: &[&NodePlan]) -> Vec<Setting<'a>> 
         reads
             && path.is_absolute()
             && created.iter().any(lacks)
-            && !is_made_by_kubeadm(path)
+            && !is_made_by_kubeadm(&plan.layout, path)
             && !provided.iter().any(|it| path.starts_with(it))
             && !is_patched_in(plan, setting)
     });
     settings
 }
 
-fn is_made_by_kubeadm(path: &Utf8Path) -> bool {
-    match path.strip_prefix("/etc/kubernetes").map(Utf8Path::as_str) {
-        Ok(file) if file.starts_with("pki/") => KEYS.contains(&file) || DERIVED.contains(&file),
-        _ => is_kubeadms(path),
+fn is_made_by_kubeadm(layout: &Layout, path: &Utf8Path) -> bool {
+    match layout.pki_name(path).as_deref() {
+        Some(file) => KEYS.contains(&file) || DERIVED.contains(&file),
+        None => is_kubeadms(path),
     }
 }
 
@@ -147,7 +147,7 @@ async fn from_peer(
     else {
         return Vec::new();
     };
-    copied.extend(custom_pki_files(&wanted.extra_args));
+    copied.extend(custom_pki_files(&wanted.layout, &wanted.extra_args));
     let running = extra_args(now);
     let is_new = |it: &&Setting<'_>| {
         running
@@ -182,7 +182,7 @@ async fn from_peer(
 fn not_on_new_nodes(setting: &Setting<'_>) -> Finding {
     let fix = match setting.component {
         "apiServer" | "controllerManager" => {
-            "remove the flag, or put the file in /etc/kubernetes/pki on the running control-plane nodes and name it there: new nodes get a copy"
+            "remove the flag, or put the file in the certificate directory (by default /etc/kubernetes/pki) on the running control-plane nodes and name it there: new nodes get a copy"
         }
         _ => "remove the flag",
     };

@@ -41,7 +41,7 @@ mv /etc/kubernetes/manifests/kube-*.yaml /run/regent
 [ -z "$endpoint" ] || point_kubelet bootstrap-kubelet.conf "$endpoint"
 
 # shellcheck disable=SC2164 # Without this directory, etcdctl fails below.
-cd /etc/kubernetes/pki/etcd
+cd "$REGENT_PKI/etcd"
 export ETCDCTL_ENDPOINTS="https://$other_etcd" ETCDCTL_CACERT=ca.crt ETCDCTL_CERT=healthcheck-client.crt ETCDCTL_KEY=healthcheck-client.key
 # The three cases: the member is listed already, another learner exists, or it can be added.
 # shellcheck disable=SC2016 # The inner shell expands these.

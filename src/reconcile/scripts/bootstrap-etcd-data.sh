@@ -8,8 +8,8 @@ name=$1 peer=$2 token=$3
 cd /run/regent
 log=/var/log/regent/etcd.log turns=1200
 : >$log
-install -d -m 700 /var/lib/etcd
-etcd --name "$name" --data-dir /var/lib/etcd --initial-cluster-token="$token" --heartbeat-interval 10 --election-timeout 100 \
+install -d -m 700 "$REGENT_ETCD_DATA"
+etcd --name "$name" --data-dir "$REGENT_ETCD_DATA" --initial-cluster-token="$token" --heartbeat-interval 10 --election-timeout 100 \
 	--initial-cluster "$name=$peer" --initial-advertise-peer-urls "$peer" \
 	--listen-peer-urls unix://peers:0 --listen-client-urls unix://clients:0 --advertise-client-urls unix://clients:0 >$log 2>&1 &
 until grep -q "ready to serve client requests" $log; do

@@ -3,7 +3,7 @@
 set -eu
 rm -rf /var/lib/regent/etcd-before-upgrade
 mkdir -p /var/lib/regent
-needed=$(du -sk /var/lib/etcd/. | cut -f 1)
+needed=$(du -sk "$REGENT_ETCD_DATA/." | cut -f 1)
 free=$(df -k --output=avail /var/lib/regent | tail -n 1)
 # shellcheck disable=SC2086 # Word splitting strips the padding of df.
 if [ $((needed + 1048576)) -gt $free ]; then

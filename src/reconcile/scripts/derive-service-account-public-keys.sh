@@ -1,13 +1,14 @@
 #!/bin/sh
-# Recreates a missing sa.pub from sa.key, which kubeadm does not do. Runs in /etc/kubernetes. Takes no arguments.
+# Recreates a missing sa.pub from sa.key, which kubeadm does not do. Takes no arguments.
 # During a rotation sa.key holds several keys, and the API server needs the public half of each to verify tokens.
 set -eu
-if [ ! -s pki/sa.pub ] && [ -s pki/sa.key ]; then
+cd "$REGENT_PKI" 2>/dev/null || exit 0
+if [ ! -s sa.pub ] && [ -s sa.key ]; then
 	key=
 	while read -r line || [ -n "$line" ]; do
 		key="$key$line
 "
 		case $line in -----END*) printf %s "$key" | openssl pkey -pubout; key= ;; esac
-	done <pki/sa.key >pki/sa.new
-	mv -f pki/sa.new pki/sa.pub
+	done <sa.key >sa.new
+	mv -f sa.new sa.pub
 fi

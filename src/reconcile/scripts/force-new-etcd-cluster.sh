@@ -9,7 +9,7 @@ set -eu
 exchange() { mv --exchange --no-target-directory "$@" 2>/dev/null || perl -e "exit(0 != syscall 316, -100, shift, -100, shift, 2)" "$@"; }
 flag() { sed -n "s/^ *- --$1=//p" /etc/kubernetes/manifests/etcd.yaml | head -n 1; }
 
-cd /var/lib/etcd
+cd "$REGENT_ETCD_DATA"
 [ -s member/snap/db ]
 name=$(flag name) peer=$(flag initial-advertise-peer-urls)
 systemctl stop kubelet
@@ -28,7 +28,7 @@ etcdutl snapshot restore member/snap/db --skip-hash-check --data-dir restored --
 	--initial-cluster $name=$peer --initial-advertise-peer-urls $peer "$@"
 touch member/before-restore
 sync
-exchange restored/member member || { echo "the file system of /var/lib/etcd cannot swap directories atomically" >&2; exit 1; }
+exchange restored/member member || { echo "the file system of $REGENT_ETCD_DATA cannot swap directories atomically" >&2; exit 1; }
 keep restored/member
 rm -rf restored
 systemctl start kubelet

@@ -1,5 +1,5 @@
 #!/bin/sh
-# Generates the next CAs and their cross certificates in /etc/kubernetes/pki/next, unless they exist.
+# Generates the next CAs and their cross certificates in $REGENT_PKI/next, unless they exist.
 # Arguments: the CA that is installed last, the fingerprint of its current certificate, then every CA to generate.
 # CAs have kubeadm's file names, such as "etcd/ca".
 #
@@ -8,7 +8,7 @@
 last=$1 fingerprint=$2
 shift 2
 
-cd /etc/kubernetes/pki || exit
+cd "$REGENT_PKI" || exit
 [ ! -s "next/$last.crt" ] || exit 0
 rm -rf next.new && mkdir -p next.new/etcd
 cat >next.new/extensions <<END

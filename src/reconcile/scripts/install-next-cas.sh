@@ -1,7 +1,7 @@
 #!/bin/sh
-# Replaces a node's CAs with those in /etc/kubernetes/pki/next. No arguments.
+# Replaces a node's CAs with those in $REGENT_PKI/next. No arguments.
 # Each key is installed before its certificate, because a matching certificate marks the CA as done.
-cd /etc/kubernetes/pki || exit
+cd "$REGENT_PKI" || exit
 for ca in etcd/ca front-proxy-ca ca; do
 	if [ ! -s "next/$ca.crt" ] || cmp -s "next/$ca.crt" "$ca.crt"; then continue; fi
 	[ "$ca" != ca ] || [ ! -s next/ca.cross ] || cp next/ca.cross ca.cross

@@ -7,5 +7,5 @@ keep() {
 	mv "$1" "$kept"
 }
 # A restore that was interrupted after the exchange has left the old data here, with this marker.
-if [ -e /var/lib/etcd/restored/member/before-restore ]; then keep /var/lib/etcd/restored/member; fi
-rm -rf /var/lib/etcd/restored
+if [ -e "$REGENT_ETCD_DATA/restored/member/before-restore" ]; then keep "$REGENT_ETCD_DATA/restored/member"; fi
+rm -rf "${REGENT_ETCD_DATA:?}/restored"

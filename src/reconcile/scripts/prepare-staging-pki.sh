@@ -5,4 +5,4 @@ set -eu
 rm -rf "$1"
 # shellcheck disable=SC2174 # Only the directory itself must be private.
 mkdir -m 700 -p "$1"
-ln -s /etc/kubernetes/pki/ca.crt /etc/kubernetes/pki/ca.key "$1"
+ln -s "$REGENT_PKI/ca.crt" "$REGENT_PKI/ca.key" "$1"

@@ -17,7 +17,7 @@ request() { openssl x509 -x509toreq -copy_extensions copyall -in "$1" -signkey "
 # embedded key|certificate: prints the client's key or certificate from the kubeconfig $conf.
 embedded() { sed -n "s/^ *client-$1-data: //p" "$conf" | base64 -d; }
 
-cd /etc/kubernetes/pki || exit
+cd "$REGENT_PKI" || exit
 new=$next/new
 while read -r crt ca; do
 	if [ ! -s "$crt.crt" ] || [ ! -s "$next/$ca.key" ]; then continue; fi
@@ -32,7 +32,7 @@ etcd/server etcd/ca
 etcd/peer etcd/ca
 etcd/healthcheck-client etcd/ca
 END
-for conf in ../*.conf; do
+for conf in /etc/kubernetes/*.conf; do
 	# shellcheck disable=SC2015 # A kubeconfig is skipped if any of the three fails.
 	[ -s "$conf" ] && embedded key >"$new.key" && [ -s "$new.key" ] || continue
 	embedded certificate >"$new.crt"

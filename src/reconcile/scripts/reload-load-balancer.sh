@@ -26,7 +26,7 @@ mkdir -p /var/lib/regent
 ensure haproxy /etc/haproxy/haproxy.cfg "$ca_file"
 ensure keepalived /etc/keepalived/keepalived.conf "$interface_file"
 tries=0
-until socat -u OPEN:/dev/null "TCP:$endpoint:6443,connect-timeout=1" 2>/dev/null; do
+until socat -u OPEN:/dev/null "TCP:$endpoint:$REGENT_API_PORT,connect-timeout=1" 2>/dev/null; do
 	tries=$((tries + 1))
 	[ $tries -lt 30 ] || { echo "no load balancer has taken the address $endpoint" >&2; exit 1; }
 	sleep 0.1

@@ -11,19 +11,19 @@ mode=$1
 mkdir -p -m 700 /var/log/regent
 set +e
 if [ "$mode" = keep-ca ]; then
-	if ls /var/lib/etcd/member/wal/*.wal >/dev/null 2>&1; then echo 'cannot reset the node: it has etcd data' >&2; exit 1; fi
+	if ls "$REGENT_ETCD_DATA"/member/wal/*.wal >/dev/null 2>&1; then echo 'cannot reset the node: it has etcd data' >&2; exit 1; fi
 	rm -rf /run/regent/authority && mkdir -p /run/regent/authority
-	cd /etc/kubernetes/pki 2>/dev/null && [ -s ca.crt ] && [ -s ca.key ] && cp -p ca.crt ca.key /run/regent/authority
+	cd "$REGENT_PKI" 2>/dev/null && [ -s ca.crt ] && [ -s ca.key ] && cp -p ca.crt ca.key /run/regent/authority
 fi
 cd /
 # regent has removed the member already. kubeadm would not check the quorum, and would skip an unreachable member.
-kubeadm reset --force --skip-phases=remove-etcd-member >/var/log/regent/kubeadm-reset.log 2>&1
+kubeadm reset --force --cert-dir "$REGENT_PKI" --skip-phases=remove-etcd-member >/var/log/regent/kubeadm-reset.log 2>&1
 archive_data_without_wal
-rm -rf /etc/kubernetes/pki /etc/kubernetes/*.conf /etc/kubernetes/manifests/* /etc/cni/net.d/.kubernetes* /var/lib/etcd/member
+rm -rf "${REGENT_PKI:?}" /etc/kubernetes/*.conf /etc/kubernetes/manifests/* /etc/cni/net.d/.kubernetes* "${REGENT_ETCD_DATA:?}/member"
 clear_interrupted_restore
 if [ "$mode" = keep-ca ]; then
-	mkdir -p /etc/kubernetes/pki
-	find /run/regent/authority -type f -exec mv {} /etc/kubernetes/pki \;
+	mkdir -p "$REGENT_PKI"
+	find /run/regent/authority -type f -exec mv {} "$REGENT_PKI" \;
 fi
 systemctl stop kubelet
 exit 0

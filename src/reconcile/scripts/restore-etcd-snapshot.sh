@@ -5,8 +5,8 @@ set -eu
 snapshot=$1 name=$2 peer=$3
 shift 3
 
-mkdir -p /var/lib/etcd
-cd /var/lib/etcd
+mkdir -p "$REGENT_ETCD_DATA"
+cd "$REGENT_ETCD_DATA"
 etcdutl snapshot restore "$snapshot" --data-dir restored --name "$name" \
 	--initial-cluster "$name=$peer" --initial-advertise-peer-urls "$peer" "$@"
 sync

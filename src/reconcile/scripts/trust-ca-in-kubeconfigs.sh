@@ -4,6 +4,6 @@
 cd /etc/kubernetes || exit
 for conf in *.conf; do
 	[ -s "$conf" ] || continue
-	follow certificate-authority-data "$(sed -n 's/^ *certificate-authority-data: //p' "$conf")" "$(base64 -w0 pki/ca.crt)"
-	sed -i --follow-symlinks "s|^\( *certificate-authority-data: \).*|\1$(base64 -w0 pki/ca.crt)|" "$conf"
+	follow certificate-authority-data "$(sed -n 's/^ *certificate-authority-data: //p' "$conf")" "$(base64 -w0 "$REGENT_PKI/ca.crt")"
+	sed -i --follow-symlinks "s|^\( *certificate-authority-data: \).*|\1$(base64 -w0 "$REGENT_PKI/ca.crt")|" "$conf"
 done

@@ -172,10 +172,10 @@ impl Injector<'_> {
             return false;
         };
         let (port, path) = match planned.role {
-            NodeRole::ControlPlane => (6443, "/readyz"),
+            NodeRole::ControlPlane => (self.site.plan.layout.api_port, "/readyz"),
             NodeRole::Worker => (10250, "/healthz"),
             NodeRole::Etcd => (etcd::PORT, "/health"),
-            NodeRole::LoadBalancer => (6443, "/readyz"),
+            NodeRole::LoadBalancer => (self.site.plan.layout.api_port, "/readyz"),
         };
         let endpoint = self.endpoint.at(SocketAddr::from((planned.address, port)));
         match node_time::timeout(ANSWER_TIMEOUT, get(&endpoint, path)).await {

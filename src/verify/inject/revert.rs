@@ -6,7 +6,6 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
 use super::{ANSWER_TIMEOUT, InjectError, Injector, POLL_INTERVAL};
-use crate::config::layout::API_PORT;
 use crate::infra::fault::{self, FaultError};
 use crate::infra::provider::{DomainState, ProviderError};
 use crate::name::NodeName;
@@ -105,7 +104,8 @@ impl Injector<'_> {
 
     async fn answers(&self, address: Ipv4Addr) -> Result<(), &'static str> {
         let own = Api::new(
-            self.endpoint.at(SocketAddr::from((address, API_PORT))),
+            self.endpoint
+                .at(SocketAddr::from((address, self.site.plan.layout.api_port))),
             ANSWER_TIMEOUT,
         );
         if own.ready().await {

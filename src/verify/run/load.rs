@@ -9,7 +9,6 @@ use regent_load::{Order, Probes, ProbesError, Server};
 use super::pace::{self, ExtraWork};
 use super::{Run, StageError};
 use crate::config::Endpoint;
-use crate::config::layout::API_PORT;
 use crate::event::chain;
 use crate::infra::provider::ProviderError;
 use crate::name::NodeName;
@@ -214,7 +213,7 @@ fn servers(plan: &Plan) -> Vec<Server> {
     };
     let servers = plan.control_plane().filter(is_led_to).map(|node| Server {
         name: node.name.to_string(),
-        address: SocketAddr::new(node.address.into(), API_PORT),
+        address: SocketAddr::V4(plan.api_server(node)),
     });
     servers.collect()
 }

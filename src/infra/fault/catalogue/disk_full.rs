@@ -10,7 +10,7 @@ use crate::infra::provider::Strength;
 use crate::plan::NodePlan;
 
 /// Sets `data` to etcd's directory, or to the kubelet's on a node without etcd.
-const DATA: &str = "data=/var/lib/etcd; [ -d $data ] || data=/var/lib/kubelet\n";
+const DATA: &str = "data=$REGENT_ETCD_DATA; [ -d $data ] || data=/var/lib/kubelet\n";
 
 /// Takes every free block, including root's reserve. The file is unlinked, so its blocks are freed when the last process
 /// that has it open ends, at the latest at a reboot.
@@ -61,7 +61,7 @@ impl InNodeFault for DiskFull {
             "cat >{STATE_DIR}/fill <<'fill'\n\
              {DATA}{FILL}fill\n\
              systemctl stop regent-ballast.service 2>/dev/null || true\n\
-             systemd-run --quiet --collect --unit regent-ballast --service-type forking /bin/sh {STATE_DIR}/fill\n"
+             systemd-run --quiet --collect --unit regent-ballast --setenv REGENT_ETCD_DATA=$REGENT_ETCD_DATA --service-type forking /bin/sh {STATE_DIR}/fill\n"
         )
     }
 

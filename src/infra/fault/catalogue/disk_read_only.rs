@@ -44,7 +44,7 @@ impl InNodeFault for DiskReadOnly {
         format!(
             "mkdir -p {STATE_DIR}/nothing\n\
              grep -q '^{READ_ONLY} ' /proc/mounts ||\n\
-             mount -t overlay -o lowerdir=/var/lib/etcd:{STATE_DIR}/nothing {READ_ONLY} /var/lib/etcd\n\
+             mount -t overlay -o lowerdir=$REGENT_ETCD_DATA:{STATE_DIR}/nothing {READ_ONLY} $REGENT_ETCD_DATA\n\
              pkill --signal KILL --exact --ns $$ --nslist net etcd || true\n"
         )
     }
@@ -53,7 +53,7 @@ impl InNodeFault for DiskReadOnly {
         Revert {
             stage: Stage::Disk,
             commands: format!(
-                "! grep -q '^{READ_ONLY} ' /proc/mounts || umount --lazy /var/lib/etcd\n"
+                "! grep -q '^{READ_ONLY} ' /proc/mounts || umount --lazy {READ_ONLY}\n"
             ),
             ..Revert::default()
         }
@@ -62,7 +62,7 @@ impl InNodeFault for DiskReadOnly {
     fn measure(&self, _: Reach) -> String {
         // Counts the mount namespaces in which a write succeeds: the node's own, and that of etcd's pod.
         "for root in '' $(pgrep --exact --ns $$ --nslist net etcd | sed 's|.*|/proc/&/root|'); do\n\
-         file=$root/var/lib/etcd/.regent-probe\n\
+         file=$root$REGENT_ETCD_DATA/.regent-probe\n\
          ! touch $file 2>/dev/null || { rm -f $file; echo $root; }\n\
          done | wc -l"
             .to_owned()

@@ -21,7 +21,6 @@ use std::sync::Arc;
 use camino::Utf8Path;
 
 use crate::config::RemoteUri;
-use crate::config::layout::API_PORT;
 use crate::event::Events;
 use crate::plan::{NodeRole, Plan};
 pub use error::RemoteError;
@@ -33,13 +32,13 @@ pub(crate) use ssh::{Ssh, SshOptions};
 use tunnel::Tunnel;
 
 /// The forwarded ports, other than etcd's: SSH, the API servers and their load balancer, and the kubelets. A user's
-/// commands can reach only these too.
-const PORTS: [(u16, &[NodeRole]); 3] = {
+/// commands can reach only these too. `None` stands for the plan's API port.
+const PORTS: [(Option<u16>, &[NodeRole]); 3] = {
     use NodeRole::{ControlPlane, Etcd, LoadBalancer, Worker};
     [
-        (22, &[LoadBalancer, Etcd, ControlPlane, Worker]),
-        (API_PORT, &[LoadBalancer, ControlPlane]),
-        (10250, &[ControlPlane, Worker]),
+        (Some(22), &[LoadBalancer, Etcd, ControlPlane, Worker]),
+        (None, &[LoadBalancer, ControlPlane]),
+        (Some(10250), &[ControlPlane, Worker]),
     ]
 };
 
@@ -48,6 +47,7 @@ pub(super) fn reachable<'a>(plans: impl IntoIterator<Item = &'a Plan>) -> Vec<So
     let mut all = BTreeSet::new();
     for plan in plans {
         for (port, roles) in PORTS {
+            let port = port.unwrap_or(plan.layout.api_port);
             let nodes = plan.nodes.iter().filter(|node| roles.contains(&node.role));
             all.extend(nodes.map(|node| SocketAddrV4::new(node.address, port)));
         }

@@ -55,7 +55,7 @@ state() {
 # The same of a machine that somebody else has set up as the node: it is no lab's, and one while it has joined a cluster. A renewal that was killed
 # may have left it without the first of these files; a reset takes both.
 host() {
-	if [ -e $kubernetes/kubelet.conf ] || [ -e $kubernetes/pki/ca.crt ]; then
+	if [ -e $kubernetes/kubelet.conf ] || [ -e $kubernetes/pki/ca.crt ] || [ -e $kubernetes/manifests/kube-apiserver.yaml ]; then
 		echo "nobody running $(cat /proc/sys/kernel/random/boot_id)"
 	else
 		echo 'nobody undefined'
@@ -66,8 +66,9 @@ host() {
 boots() { cat $node/boot.json 2>/dev/null || true; }
 
 # Takes the machine out of the cluster that it was set up for. What was installed on it stays, and what an upgrade has replaced of that comes back.
+# $1: the certificate directory.
 release() {
-	kubeadm reset --force --skip-phases=remove-etcd-member >/dev/null
+	kubeadm reset --force --cert-dir "${1:-$kubernetes/pki}" --skip-phases=remove-etcd-member >/dev/null
 	rm -rf /var/lib/regent/etcd-before-upgrade /var/lib/regent/manifests-before-upgrade
 	forget
 	systemctl stop kubelet

@@ -49,6 +49,8 @@ pub(super) struct Inner {
     lab: LabId,
     /// The pod subnet if an external CNI plugin is used. Its routes can be recognized only by that range.
     pods: Option<Ipv4Net>,
+    /// The certificate directory, which `kubeadm reset` must be told.
+    certificates: camino::Utf8PathBuf,
     machines: BTreeMap<NodeName, Machine>,
     changes: broadcast::Sender<DomainChange>,
     /// Each thread that creates a node holds a clone, so the reference count tells how many do.
@@ -62,6 +64,7 @@ impl Machines {
     pub(in crate::infra::provider) fn new(
         place: &LabLocation,
         pods: Option<Ipv4Net>,
+        certificates: camino::Utf8PathBuf,
         events: &Events,
     ) -> Self {
         let machines = place.machines.iter();
@@ -70,6 +73,7 @@ impl Machines {
         Self(Arc::new(Inner {
             lab: place.id.clone(),
             pods,
+            certificates,
             machines: machines.collect(),
             changes: broadcast::Sender::new(CHANGES),
             making: Arc::default(),
@@ -256,9 +260,11 @@ impl Provider for Machines {
         self.with(node, move |inner, machine, node| {
             let state = inner.state(machine, node)?;
             if machine.is_adopted() {
-                return machine.send("removing the node from the cluster", &["release"], |_| {
-                    Ok(())
-                });
+                return machine.send(
+                    "removing the node from the cluster",
+                    &["release", inner.certificates.as_str()],
+                    |_| Ok(()),
+                );
             }
             // Even without a node, the server may have images or a set-aside disk.
             let function = ["remove", if comes_back { "images" } else { "" }];

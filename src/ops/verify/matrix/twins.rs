@@ -63,7 +63,11 @@ fn plan(session: &Session<'_>, machine: &Machine, overrides: &Overrides) -> Resu
             session
                 .choose_patch(&mut file)
                 .map_err(|error| chain(&error))?;
-            derive::twin(&file.plan).map_err(|error| chain(&error))
+            let twin = derive::twin(&file.plan).map_err(|error| chain(&error))?;
+            for note in derive::twin_notes(&file.plan, &twin) {
+                session.events.note(note);
+            }
+            Ok(twin)
         }
         Err(ClusterFileError::Wrong(diagnostics)) => {
             let errors = diagnostics.iter();

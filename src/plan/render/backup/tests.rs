@@ -65,6 +65,10 @@ fn run(root: &Utf8Path, free: &str) -> Output {
 }
 
 fn shell(root: &Utf8Path, keep: u8) -> Command {
+    shell_for(&Layout::default(), root, keep)
+}
+
+fn shell_for(layout: &Layout, root: &Utf8Path, keep: u8) -> Command {
     let recipient = "age1ql3z7hjy54pw3hyww5ayyfg7zqgvc7w3j2elw8zmrj2kg5sfn9aqmcac8p";
     let plan = BackupPlan {
         recipient: recipient.parse().unwrap(),
@@ -72,7 +76,12 @@ fn shell(root: &Utf8Path, keep: u8) -> Command {
         keep,
         to: root.join("backups"),
     };
-    let mut text = script(&"demo".parse().unwrap(), &[Ipv4Addr::LOCALHOST], &plan);
+    let mut text = script_for(
+        layout,
+        &"demo".parse().unwrap(),
+        &[Ipv4Addr::LOCALHOST],
+        &plan,
+    );
     for directory in ["/etc/kubernetes", "/etc ", "/var/lib/", "/run/regent"] {
         text = text.replace(directory, &format!("{root}{directory}"));
     }
@@ -82,6 +91,39 @@ fn shell(root: &Utf8Path, keep: u8) -> Command {
         .arg(format!("{PROGRAMS}{text}"))
         .env("FREE", "1048576");
     shell
+}
+
+#[test]
+fn another_certificate_directory_is_archived_under_the_default_name() {
+    let (_scratch, root) = disk();
+    let layout = Layout {
+        certificates_dir: root.join("keys"),
+        etcd_data_dir: root.join("data"),
+        ..Layout::default()
+    };
+    let (default, own) = (root.join("etc/kubernetes/pki"), &layout.certificates_dir);
+    fs::rename(&default, own).unwrap();
+    fs::rename(root.join("var/lib/etcd"), &layout.etcd_data_dir).unwrap();
+    fs::create_dir(&default).unwrap();
+    fs::write(default.join("ca.key"), "stale\n").unwrap();
+    fs::write(own.join("enc.yaml"), "key\n").unwrap();
+    write_api_server(
+        &root,
+        &format!("    - --encryption-provider-config={own}/enc.yaml"),
+    );
+
+    let made = shell_for(&layout, &root, 2).output().unwrap();
+    assert!(made.status.success(), "{made:?}");
+    let made: serde_json::Value = serde_json::from_slice(&made.stdout).unwrap();
+    let print = |script: &str| {
+        let arguments = ["-c", script, made["path"].as_str().unwrap()];
+        Command::new("sh").args(arguments).output().unwrap().stdout
+    };
+    let key = print("tar -xOf $0 kubernetes.tar | tar -xOf - kubernetes/pki/ca.key");
+    assert_eq!(key, b"key\n");
+    let about: serde_json::Value =
+        serde_json::from_slice(&print("tar -xOf $0 about.json")).unwrap();
+    assert_eq!(about["layout"], serde_json::json!(layout));
 }
 
 #[test]

@@ -8,8 +8,7 @@ use base64::Engine as _;
 
 use super::document::*;
 use super::volumes::volumes;
-use super::{CertificateKey, InitSecrets, JoinSecrets, SECRETS_KEY};
-use crate::config::layout::ETCD_CLIENT_FILES;
+use super::{CertificateKey, InitSecrets, JoinSecrets};
 use crate::config::yaml;
 use crate::config::{Driver, Endpoint, KubeProxyMode, RELOAD_FLAG, SECRETS_FLAG, Taint, Tuning};
 use crate::plan::{CONTROL_PLANE, NodePlan, NodeRole, PATCHES, Plan};
@@ -32,7 +31,7 @@ pub fn etcd_member(
     let existing = Arg::new("initial-cluster-state", "existing");
     let flags = args(&plan.extra_args.etcd).chain(others).chain([existing]);
     let cluster = ClusterConfiguration {
-        etcd: Some(Etcd::Local(Component::of(flags))),
+        etcd: Some(local_etcd(plan, flags)),
         ..cluster(plan)
     };
     written(plan, node, secrets, cluster)
@@ -65,9 +64,7 @@ fn written(
                 ttl: format!("{}m0s", plan.token_minutes()),
             }],
             node_registration: node_registration(plan, node),
-            local_api_endpoint: ApiEndpoint {
-                advertise_address: node.address,
-            },
+            local_api_endpoint: api_endpoint(plan, node),
             certificate_key: secrets.certificate_key.as_str(),
             patches: patches(plan, node),
             timeouts: timeouts(plan.driver),
@@ -84,7 +81,7 @@ pub const ASIDE: &str = "/var/lib/regent/pki";
 /// Writes the same file as [`init`] with kubeadm's certificates in [`ASIDE`].
 pub fn aside(plan: &Plan, node: &NodePlan, secrets: &InitSecrets) -> Result<String, yaml::Error> {
     let cluster = ClusterConfiguration {
-        certificates_dir: Some(ASIDE),
+        certificates_dir: Some(ASIDE.to_owned()),
         ..cluster(plan)
     };
     written(plan, node, secrets, cluster)
@@ -130,9 +127,12 @@ pub fn discovery(plan: &Plan, ca: &[u8]) -> Result<String, yaml::Error> {
 
 /// Writes the file for `kubeadm join` on `node`, as a control-plane node or a worker, as its role says.
 pub fn join(plan: &Plan, node: &NodePlan, secrets: &JoinSecrets) -> Result<String, yaml::Error> {
+    let layout = &plan.layout;
     yaml::to_string(&JoinConfiguration {
         meta: Meta::kubeadm("JoinConfiguration"),
         node_registration: node_registration(plan, node),
+        // The cluster's kubelet configuration names this file on workers too.
+        ca_cert_path: layout.other_certificates_dir().map(|_| layout.ca()),
         discovery: Discovery {
             file: FileDiscovery {
                 kube_config_path: DISCOVERY,
@@ -140,9 +140,7 @@ pub fn join(plan: &Plan, node: &NodePlan, secrets: &JoinSecrets) -> Result<Strin
             tls_bootstrap_token: secrets.token.as_str(),
         },
         control_plane: (node.role == NodeRole::ControlPlane).then(|| JoinControlPlane {
-            local_api_endpoint: ApiEndpoint {
-                advertise_address: node.address,
-            },
+            local_api_endpoint: api_endpoint(plan, node),
             certificate_key: secrets.certificate_key.as_ref().map(CertificateKey::as_str),
         }),
         patches: patches(plan, node),
@@ -155,7 +153,7 @@ pub fn join(plan: &Plan, node: &NodePlan, secrets: &JoinSecrets) -> Result<Strin
 pub fn upgrade_arguments(plan: &Plan, node: &NodePlan) -> String {
     // An adopted node's kubelet may have settings that the cluster's configuration lacks.
     let kept = if node.adopted { ",kubelet-config" } else { "" };
-    let ignored = ignored_preflight_errors(plan.driver, node).join(",");
+    let ignored = ignored_preflight_errors(plan, node).join(",");
     let patches = match patches(plan, node) {
         Some(Patches { directory }) => format!(" --patches={directory}"),
         None => String::new(),
@@ -196,13 +194,20 @@ fn timeouts(driver: Driver) -> Timeouts {
     }
 }
 
+fn api_endpoint(plan: &Plan, node: &NodePlan) -> ApiEndpoint {
+    ApiEndpoint {
+        advertise_address: node.address,
+        bind_port: plan.layout.other_api_port(),
+    }
+}
+
 fn node_registration(plan: &Plan, node: &NodePlan) -> NodeRegistration {
     NodeRegistration {
         name: node.name.to_string(),
         cri_socket: "unix:///run/containerd/containerd.sock",
         // The node already has every image. With `Never`, a missing one would show only later, as a failed pod.
         image_pull_policy: "IfNotPresent",
-        ignore_preflight_errors: ignored_preflight_errors(plan.driver, node),
+        ignore_preflight_errors: ignored_preflight_errors(plan, node),
         kubelet_extra_args: kubelet_args(plan, node),
         // An empty list turns kubeadm's default off.
         taints: (node.schedulable || !node.taints.is_empty()).then(|| taints(node)),
@@ -259,19 +264,20 @@ fn args(flags: &BTreeMap<String, String>) -> impl Iterator<Item = Arg> {
 }
 
 /// Returns the kubeadm preflight checks to ignore.
-fn ignored_preflight_errors(driver: Driver, node: &NodePlan) -> Vec<&'static str> {
+fn ignored_preflight_errors(plan: &Plan, node: &NodePlan) -> Vec<String> {
     // A spec may have nodes below kubeadm's minimum of 2 CPUs and 1700 MB.
     let mut ignored = vec!["NumCPU", "Mem"];
-    if driver == Driver::Lxc {
+    if plan.driver == Driver::Lxc {
         // A node shares the host's kernel: its configuration file is not in the node, its cgroups may be version 1,
         // its swap may be on.
         ignored.extend(["SystemVerification", "Swap"]);
     }
+    let port = format!("Port-{}", plan.layout.api_port);
     if node.balances() {
         // The check tries every address, and haproxy listens on the virtual IP.
-        ignored.push("Port-6443");
+        ignored.push(&port);
     }
-    ignored
+    ignored.into_iter().map(str::to_owned).collect()
 }
 
 /// Returns the extra names for API server certificates, for clients that connect through the endpoint, a load balancer
@@ -331,7 +337,7 @@ fn cluster(plan: &Plan) -> ClusterConfiguration {
         extra_envs.push(NODE_ADDRESS);
     }
     if !plan.secrets().is_none() {
-        api_server.push(Arg::new(SECRETS_FLAG, SECRETS_KEY));
+        api_server.push(Arg::new(SECRETS_FLAG, plan.layout.secrets_key()));
         // Allows key rotation without a restart.
         api_server.push(Arg::new(RELOAD_FLAG, true));
     }
@@ -343,10 +349,11 @@ fn cluster(plan: &Plan) -> ClusterConfiguration {
         cluster_name: plan.cluster.to_string(),
         kubernetes_version: plan.kubernetes.tag(),
         control_plane_endpoint: plan.control_plane_endpoint(),
-        certificates_dir: None,
+        certificates_dir: plan.layout.other_certificates_dir().map(str::to_owned),
+        image_repository: plan.layout.image_repository.clone(),
         networking: Networking {
-            pod_subnet: plan.network.pod_subnet,
-            service_subnet: plan.network.service_subnet,
+            pod_subnet: plan.network.pod_ranges(),
+            service_subnet: plan.network.service_ranges(),
             dns_domain: plan.network.dns_domain.clone(),
         },
         // An RSA key takes 9 to 16 s on an emulated processor, and kubeadm makes a dozen.
@@ -373,7 +380,7 @@ fn cluster(plan: &Plan) -> ClusterConfiguration {
 /// Returns the etcd settings of control-plane nodes, or `None` for kubeadm's defaults.
 fn etcd(plan: &Plan) -> Option<Etcd> {
     if plan.control_plane().any(|node| node.external_etcd) {
-        let [ca_file, cert_file, key_file] = ETCD_CLIENT_FILES;
+        let [ca_file, cert_file, key_file] = plan.layout.etcd_client_files();
         let members = plan.members().into_iter();
         return Some(Etcd::External(ExternalEtcd {
             endpoints: members.map(|(_, at)| format!("https://{at}")).collect(),
@@ -383,7 +390,15 @@ fn etcd(plan: &Plan) -> Option<Etcd> {
         }));
     }
     let flags = &plan.extra_args.etcd;
-    (!flags.is_empty()).then(|| Etcd::Local(Component::of(args(flags))))
+    let is_default = flags.is_empty() && plan.layout.other_etcd_data_dir().is_none();
+    (!is_default).then(|| local_etcd(plan, args(flags)))
+}
+
+fn local_etcd(plan: &Plan, flags: impl Iterator<Item = Arg>) -> Etcd {
+    Etcd::Local(LocalEtcd {
+        data_dir: plan.layout.other_etcd_data_dir().map(str::to_owned),
+        extra_args: flags.collect(),
+    })
 }
 
 fn kubelet(plan: &Plan) -> KubeletConfiguration {

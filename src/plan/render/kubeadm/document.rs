@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 
-use ipnet::Ipv4Net;
 use serde::Serialize;
 
 use crate::config::{HostPathType, KubeProxyMode, Taint};
@@ -64,6 +63,8 @@ pub(super) struct BootstrapToken<'a> {
 #[serde(rename_all = "camelCase")]
 pub(super) struct ApiEndpoint {
     pub(super) advertise_address: Ipv4Addr,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) bind_port: Option<u16>,
 }
 
 #[derive(Serialize)]
@@ -72,7 +73,7 @@ pub(super) struct NodeRegistration {
     pub(super) name: String,
     pub(super) cri_socket: &'static str,
     pub(super) image_pull_policy: &'static str,
-    pub(super) ignore_preflight_errors: Vec<&'static str>,
+    pub(super) ignore_preflight_errors: Vec<String>,
     pub(super) kubelet_extra_args: Vec<Arg>,
     /// If absent, kubeadm taints control-plane nodes only.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -101,6 +102,8 @@ pub(super) struct JoinConfiguration<'a> {
     #[serde(flatten)]
     pub(super) meta: Meta,
     pub(super) node_registration: NodeRegistration,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) ca_cert_path: Option<String>,
     pub(super) discovery: Discovery<'a>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) control_plane: Option<JoinControlPlane<'a>>,
@@ -187,7 +190,9 @@ pub(super) struct ClusterConfiguration {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) control_plane_endpoint: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) certificates_dir: Option<&'static str>,
+    pub(super) certificates_dir: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) image_repository: Option<String>,
     pub(super) networking: Networking,
     pub(super) encryption_algorithm: &'static str,
     pub(super) api_server: ApiServer,
@@ -208,24 +213,33 @@ pub(super) struct Proxy {
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) enum Etcd {
-    Local(Component),
+    Local(LocalEtcd),
     External(ExternalEtcd),
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct LocalEtcd {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) data_dir: Option<String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(super) extra_args: Vec<Arg>,
 }
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct ExternalEtcd {
     pub(super) endpoints: Vec<String>,
-    pub(super) ca_file: &'static str,
-    pub(super) cert_file: &'static str,
-    pub(super) key_file: &'static str,
+    pub(super) ca_file: String,
+    pub(super) cert_file: String,
+    pub(super) key_file: String,
 }
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Networking {
-    pub(super) pod_subnet: Ipv4Net,
-    pub(super) service_subnet: Ipv4Net,
+    pub(super) pod_subnet: String,
+    pub(super) service_subnet: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) dns_domain: Option<String>,
 }
@@ -281,14 +295,6 @@ pub(super) struct Component {
 }
 
 impl Component {
-    /// Creates a component that has only flags.
-    pub(super) fn of(flags: impl Iterator<Item = Arg>) -> Self {
-        Self {
-            extra_args: flags.collect(),
-            extra_volumes: Vec::new(),
-        }
-    }
-
     fn is_empty(&self) -> bool {
         self.extra_args.is_empty()
     }

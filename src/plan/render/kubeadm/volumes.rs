@@ -27,7 +27,7 @@ pub(super) fn volumes(
             .host_path(component, value.as_str().into())
             .is_none()
     });
-    let read = Read::by(&flags).into_iter();
+    let read = plan.layout.read_by(&flags).into_iter();
     let read = read.filter(|_| plan.may_be_somebodys()).enumerate();
     let read = read.map(|(number, Read { path, is_directory })| Volume {
         name: format!("read-by-flag-{number}"),

@@ -11,7 +11,7 @@ saved=/var/lib/regent/renewing
 
 # Appends the CA's cross certificates to a server certificate that has no chain.
 attach() {
-    cross=$kubernetes/pki/ca.cross
+    cross=$REGENT_PKI/ca.cross
     [ -s "$cross" ] && [ -s "$1" ] || return 0
     [ "$(grep -c 'BEGIN CERTIFICATE' "$1")" -eq 1 ] || return 0
     certificate=$(readlink -f "$1")
@@ -73,7 +73,7 @@ renew() {
         # kubeadm chooses the modes of its files, within the usual umask.
         (umask 022 && kubeadm certs renew "$name" --config "$1") || status=$?
     done
-    attach "$kubernetes/pki/apiserver.crt"
+    attach "$REGENT_PKI/apiserver.crt"
     follow
     return "$status"
 }

@@ -15,15 +15,11 @@ use crate::reconcile::ReconcileError;
 use crate::reconcile::actions::control_plane::{ASK, key_or_certificate};
 use crate::reconcile::lookup::session;
 
-/// The cross certificates of `ca.crt`, newest first.
-pub(in crate::reconcile) const CROSS: &str = "/etc/kubernetes/pki/ca.cross";
+/// The cross certificates of `ca.crt`, newest first, in the certificate directory.
+pub(in crate::reconcile) const CROSS: &str = "ca.cross";
 
 /// Rotations by earlier releases of regent left the cross certificate only behind the certificates that they signed.
-const SOURCES: [&str; 3] = [
-    CROSS,
-    "/etc/kubernetes/pki/apiserver.crt",
-    "/etc/kubernetes/pki/apiserver-kubelet-client.crt",
-];
+const SOURCES: [&str; 3] = [CROSS, "apiserver.crt", "apiserver-kubelet-client.crt"];
 
 /// Updates [`CROSS`] on a node for the CA certificate `ca`, from its own files or its peers'. Returns whether there is a cross certificate.
 pub(in crate::reconcile) async fn provide(
@@ -44,11 +40,12 @@ pub(in crate::reconcile) async fn provide(
         cross = chain(&Vec::from_iter(found.into_iter().flatten().flatten()));
     }
     let session = session(site, &node.name)?;
+    let path = site.plan.layout.pki(CROSS);
     if cross.is_empty() {
-        session.command(["rm", "-f", CROSS]).run().await?;
+        session.command(["rm", "-f", &path]).run().await?;
         return Ok(false);
     }
-    let file = key_or_certificate(CROSS.into(), cross.into_bytes());
+    let file = key_or_certificate(path.into(), cross.into_bytes());
     session.push(&[file]).await?;
     Ok(true)
 }
@@ -70,7 +67,8 @@ pub(in crate::reconcile) async fn keep(
 }
 
 async fn read(site: &Site, node: &NodePlan) -> Result<Vec<u8>, ReconcileError> {
-    let script = format!("cat {} 2>/dev/null || true", SOURCES.join(" "));
+    let sources = SOURCES.map(|file| site.plan.layout.pki(file));
+    let script = format!("cat {} 2>/dev/null || true", sources.join(" "));
     let command = session(site, &node.name)?.script(script).deadline(ASK);
     Ok(command.run_bytes().await?)
 }

@@ -9,7 +9,8 @@ use crate::plan::{NodePlan, NodeRole};
 pub struct Kubeadm {
     /// Whether kubeadm is running, started by this or an earlier regent process.
     pub busy: bool,
-    /// The intact files, by path relative to `/etc/kubernetes`. kubelet's files have absolute paths.
+    /// The intact files, by path relative to `/etc/kubernetes`. `pki/` stands for the certificate directory, wherever it
+    /// is. kubelet's files have absolute paths.
     pub files: BTreeSet<String>,
     /// Whether a file is empty or truncated, or kubelet runs without its configuration.
     pub emptied: bool,

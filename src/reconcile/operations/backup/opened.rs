@@ -22,12 +22,8 @@ use crate::name::ClusterName;
 use crate::plan::Plan;
 use crate::plan::render::backup::{ABOUT, FILES_OF_KUBEADM, SNAPSHOT, SUMS};
 use crate::reconcile::ReconcileError;
-use crate::reconcile::actions::control_plane::CA;
 use crate::sha256::{Sha256, hex};
 use crate::store::image::NodeImage;
-
-/// The path of the cluster CA's key.
-const CA_KEY: &str = "/etc/kubernetes/pki/ca.key";
 
 /// A decrypted and checked backup. It contains the cluster's keys, so it stays in memory.
 #[derive(Clone, PartialEq, Eq)]
@@ -133,7 +129,10 @@ impl OpenedBackup {
     /// `up` then does not bootstrap an empty cluster.
     pub(in crate::reconcile) fn claim(&self, site: &Site) -> Result<(), ReconcileError> {
         let path = site.kubeconfig();
-        let ca = self.keys.iter().find(|file| file.path == CA);
+        let ca = self
+            .keys
+            .iter()
+            .find(|file| file.path == site.plan.layout.ca());
         let Some(ca) = ca.filter(|_| !path.exists()) else {
             return Ok(());
         };
@@ -160,6 +159,7 @@ impl OpenedBackup {
                 kubernetes: plan.kubernetes.tag(),
                 revision: 7,
                 ca: "00".to_owned(),
+                layout: plan.layout.clone(),
             },
             snapshot: b"snapshot".to_vec(),
             keys: Files(files.collect()).keys(plan).unwrap(),
@@ -228,7 +228,7 @@ impl OpenedBackup {
             }
             error => damaged(format!("{ABOUT}: {error}")),
         })?;
-        if let Some(what) = other_cluster(&about, plan) {
+        if let Some(what) = other_cluster(&about, plan).or_else(|| other_layout(&about, plan)) {
             return Err(other(what));
         }
         let kubeadm = unpacked(file(FILES_OF_KUBEADM)?)
@@ -241,11 +241,16 @@ impl OpenedBackup {
         if let Some(what) = kubeadm.encryption_mismatch(plan) {
             return Err(other(what));
         }
+        if about.cluster != plan.cluster && kubeadm.has_ipv6_services() {
+            let what =
+                "a cluster whose Services have IPv6 addresses first, but a twin runs IPv4 only";
+            return Err(other(what.to_owned()));
+        }
         let keys = kubeadm.keys(plan).map_err(damaged)?;
         // Encrypting a backup needs only a public key, so the CA's private key is the proof of origin.
-        let content = |path: &str| keys.iter().find(|file| file.path == path);
+        let content = |name| keys.iter().find(|file| file.path == plan.layout.pki(name));
         let is_own = |trusted: &[u8]| {
-            let own = content(CA).zip(content(CA_KEY));
+            let own = content("ca.crt").zip(content("ca.key"));
             own.is_some_and(|(ca, key)| {
                 certificate::is_same(trusted, &ca.content)
                     && certificate::is_key_of(&key.content, &ca.content)
@@ -269,6 +274,13 @@ impl OpenedBackup {
 fn other_cluster(about: &About, plan: &Plan) -> Option<String> {
     let is_own = about.cluster == plan.cluster || about.cluster.twin() == plan.cluster;
     (!is_own).then(|| format!("the cluster {}, not {}", about.cluster, plan.cluster))
+}
+
+/// Names the first port or directory in which the backup's cluster differs. Nodes would join it with the backup's.
+fn other_layout(about: &About, plan: &Plan) -> Option<String> {
+    let mut pairs = about.layout.keys().into_iter().zip(plan.layout.keys());
+    let ((key, own), (_, planned)) = pairs.find(|(own, planned)| own != planned)?;
+    Some(format!("a cluster whose `{key}` is {own}, not {planned}"))
 }
 
 /// False if a snapshot ends with a SHA-256 that is not that of its database: `etcdutl snapshot restore` would refuse

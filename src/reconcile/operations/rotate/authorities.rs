@@ -13,7 +13,6 @@ use serde::Serialize;
 use super::trust::trust;
 use super::{check_nodes, pass_failpoint, refused};
 use crate::certificate;
-use crate::clients::etcd::Identity;
 use crate::infra::node::{NodeFile, ScriptFile, script_file};
 use crate::infra::site::Site;
 use crate::name::NodeName;
@@ -25,7 +24,9 @@ use crate::reconcile::actions::renew::cross;
 use crate::reconcile::lookup::{read_pki_files, session};
 
 /// The directory of the next CAs until every node trusts them. Each has a `.crt`, a `.key` and a `.cross` file.
-pub(super) const NEXT: &str = "/etc/kubernetes/pki/next";
+pub(super) fn next_directory(site: &Site) -> String {
+    site.plan.layout.pki("next")
+}
 
 /// The roles whose nodes have CA keys. An external etcd's key stays on its own nodes; API servers get only its
 /// certificate.
@@ -158,7 +159,7 @@ enum Stage {
 }
 
 async fn stage(site: &Site, node: &NodePlan) -> Result<Stage, ReconcileError> {
-    let script = STAGE.with([NEXT, marker_ca(node)]);
+    let script = STAGE.with([&next_directory(site), marker_ca(node)]);
     let said = session(site, &node.name)?.script(script).run().await?;
     Ok(match said.trim() {
         "trusted" => Stage::Trusted,
@@ -170,7 +171,7 @@ async fn stage(site: &Site, node: &NodePlan) -> Result<Stage, ReconcileError> {
 
 async fn generate(site: &Site, node: &NodePlan) -> Result<(), ReconcileError> {
     let (session, marker_ca) = (session(site, &node.name)?, marker_ca(node));
-    let ca = format!("/etc/kubernetes/pki/{marker_ca}.crt");
+    let ca = site.plan.layout.pki(&format!("{marker_ca}.crt"));
     let current = session.read(&ca).await?;
     // Clients may still trust only the CA from before the previous rotation.
     cross::provide(site, node, &current).await?;
@@ -185,7 +186,8 @@ async fn generate(site: &Site, node: &NodePlan) -> Result<(), ReconcileError> {
 
 /// Reissues all certificates with the next CAs, which the `signers` have.
 async fn reissue_certificates(site: &Site, signers: &[&NodePlan]) -> Result<(), ReconcileError> {
-    let reissue = locked(&REISSUE.with([NEXT]));
+    let next = next_directory(site);
+    let reissue = locked(&REISSUE.with([&next]));
     let mut files: Vec<NodeFile> = Vec::new();
     for signer in signers {
         // An external etcd's key stays where it is.
@@ -193,7 +195,7 @@ async fn reissue_certificates(site: &Site, signers: &[&NodePlan]) -> Result<(), 
         let from = session(site, &signer.name)?;
         let paths = authorities(signer).iter().flat_map(|ca| {
             let kinds = ["cross", "key", "crt"];
-            kinds.map(|kind| Utf8PathBuf::from(format!("{NEXT}/{ca}.{kind}")))
+            kinds.map(|kind| Utf8PathBuf::from(format!("{next}/{ca}.{kind}")))
         });
         files.extend(read_pki_files(from, paths.collect()).await?);
         for node in site.plan.nodes_with(signer.role) {
@@ -204,7 +206,8 @@ async fn reissue_certificates(site: &Site, signers: &[&NodePlan]) -> Result<(), 
         }
     }
     if let [etcd, _] = signers {
-        let [_, path, key] = Identity::FILES;
+        let files = site.plan.layout.etcd_client_files();
+        let [_, path, key] = files.each_ref().map(String::as_str);
         let client = ("etcd/ca", "/CN=kube-apiserver-etcd-client");
         for node in site.plan.control_plane() {
             let certificate = sign_client(site, etcd, client, (node, path, key)).await?;
@@ -225,7 +228,7 @@ async fn reissue_certificates(site: &Site, signers: &[&NodePlan]) -> Result<(), 
     }
     fetch_kubeconfig(site, &signer.name).await?;
     // The marker that `stage` reads.
-    let shown = format!("touch {NEXT}/shown");
+    let shown = format!("touch {next}/shown");
     session(site, &signer.name)?.script(shown).run().await?;
     Ok(())
 }
@@ -239,7 +242,7 @@ async fn sign_client(
 ) -> Result<String, ReconcileError> {
     let request = REQUEST.with([certificate, key]);
     let request = session(site, &node.name)?.script(request).run().await?;
-    let sign = SIGN_CLIENT.with([&format!("{NEXT}/{authority}"), client]);
+    let sign = SIGN_CLIENT.with([&format!("{}/{authority}", next_directory(site)), client]);
     let signer = session(site, &signer.name)?;
     let signing = signer.command(["sh", "-eu", "-c", &sign, "sign"]);
     Ok(signing.stdin(request).run().await?)

@@ -12,7 +12,7 @@ use crate::event::chain;
 use crate::infra::site::Site;
 use crate::name::NodeName;
 use crate::plan::NodePlan;
-use crate::plan::render::kubeadm::{SECRETS_KEY, SecretsKey, encryption_anew, encryption_keys};
+use crate::plan::render::kubeadm::{SecretsKey, encryption_anew, encryption_keys};
 use crate::reconcile::actions::control_plane::member;
 use crate::reconcile::actions::encryption::{draw, keep, push};
 use crate::reconcile::lookup::{api_server, session};
@@ -55,7 +55,11 @@ pub async fn rotate_secrets_key(site: &Site) -> Result<Rotated, ReconcileError> 
         try_join_all(nodes().map(|node| loaded(site, node))).await?;
         let numbers = |keys: &Vec<SecretsKey>| keys.iter().map(SecretsKey::number).collect();
         let orders: Vec<Vec<u32>> = files.iter().map(numbers).collect();
-        let next = next(&orders, "Secret encryption keys", SECRETS_KEY)?;
+        let next = next(
+            &orders,
+            "Secret encryption keys",
+            &site.plan.layout.secrets_key(),
+        )?;
         if begun && orders.iter().all(|order| order.len() == 1) {
             let key = next[0];
             return Ok(Rotated { key, rewritten });
@@ -122,12 +126,13 @@ async fn read(site: &Site, node: &NodePlan) -> Result<Vec<SecretsKey>, Reconcile
 
 /// The text of a node's encryption configuration, and its keys.
 async fn file(site: &Site, node: &NodeName) -> Result<(String, Vec<SecretsKey>), ReconcileError> {
-    let text = session(site, node)?.read(SECRETS_KEY).await?;
+    let path = site.plan.layout.secrets_key();
+    let text = session(site, node)?.read(&path).await?;
     let text = String::from_utf8_lossy(&text).into_owned();
     match encryption_keys(&text) {
         Ok(keys) => Ok((text, keys)),
         Err(error) => Err(ReconcileError::Mismatch(format!(
-            "{node}: {SECRETS_KEY}: {}",
+            "{node}: {path}: {}",
             chain(&error)
         ))),
     }
@@ -135,7 +140,7 @@ async fn file(site: &Site, node: &NodeName) -> Result<(String, Vec<SecretsKey>),
 
 /// Waits until a node's API server has loaded the keys on its disk.
 async fn loaded(site: &Site, node: &NodePlan) -> Result<(), ReconcileError> {
-    let written = written(site, node, SECRETS_KEY).await?;
+    let written = written(site, node, &site.plan.layout.secrets_key()).await?;
     let api = api_server(site, node).await?;
     let loaded = wait::until(RELOAD_TIMEOUT, PAUSE, async || {
         match api.has_secrets_keys_since().await {

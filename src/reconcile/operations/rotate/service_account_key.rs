@@ -19,9 +19,9 @@ use crate::reconcile::actions::control_plane::key_or_certificate;
 use crate::reconcile::lookup::{api_server, session};
 use crate::reconcile::{ReconcileError, wait};
 
-/// kubeadm's paths for the private and the public keys.
-const PRIVATE: &str = "/etc/kubernetes/pki/sa.key";
-const PUBLIC: &str = "/etc/kubernetes/pki/sa.pub";
+/// kubeadm's files for the private and the public keys, in the certificate directory.
+const PRIVATE: &str = "sa.key";
+const PUBLIC: &str = "sa.pub";
 
 /// Added to the longest token lifetime, for clocks that differ and clients that refresh late.
 const MARGIN: SignedDuration = SignedDuration::from_mins(10);
@@ -62,17 +62,17 @@ pub(crate) async fn rotate_service_account_key_with(
     token_lifetime: Option<SignedDuration>,
 ) -> Result<Signed, ReconcileError> {
     let nodes: Vec<_> = site.plan.control_plane().collect();
-    let mut begun = false;
+    let (path, mut begun) = (site.plan.layout.pki(PRIVATE), false);
     loop {
         let files = try_join_all(nodes.iter().map(|node| read(site, node))).await?;
         for (node, keys) in nodes.iter().zip(&files) {
             // A restart with only the original key is not part of a rotation.
-            begun |= restart_if_stale(site, node, PRIVATE, ALSO_RESTARTED).await?
+            begun |= restart_if_stale(site, node, &path, ALSO_RESTARTED).await?
                 && keys.iter().any(|key| key.number > 1);
         }
         let numbers = |keys: &Vec<SigningKey>| keys.iter().map(|key| key.number).collect();
         let orders: Vec<Vec<u32>> = files.iter().map(numbers).collect();
-        let next = next(&orders, "service account keys", PRIVATE)?;
+        let next = next(&orders, "service account keys", &path)?;
         if begun && orders.iter().all(|order| order.len() == 1) {
             let (key, old_until) = (orders[0][0], None);
             return Ok(Signed { key, old_until });
@@ -112,7 +112,9 @@ pub(crate) async fn rotate_service_account_key_with(
 async fn give(site: &Site, nodes: &[&NodePlan], keys: &[SigningKey]) -> Result<(), ReconcileError> {
     let (private, public) = signing::files(keys).map_err(ReconcileError::Mismatch)?;
     let files = [(PRIVATE, private), (PUBLIC, public)];
-    let files = files.map(|(path, text)| key_or_certificate(path.into(), text.into_bytes()));
+    let files = files.map(|(file, text)| {
+        key_or_certificate(site.plan.layout.pki(file).into(), text.into_bytes())
+    });
     for node in nodes {
         session(site, &node.name)?.push(&files).await?;
     }
@@ -121,7 +123,9 @@ async fn give(site: &Site, nodes: &[&NodePlan], keys: &[SigningKey]) -> Result<(
 
 /// The keys that a control-plane node has.
 async fn read(site: &Site, node: &NodePlan) -> Result<Vec<SigningKey>, ReconcileError> {
-    let text = session(site, &node.name)?.read(PRIVATE).await?;
+    let text = session(site, &node.name)?
+        .read(&site.plan.layout.pki(PRIVATE))
+        .await?;
     Ok(signing::keys(&String::from_utf8_lossy(&text)))
 }
 
@@ -165,14 +169,15 @@ async fn needed_until(
     nodes: &[&NodePlan],
     lifetime: SignedDuration,
 ) -> Result<Timestamp, ReconcileError> {
+    let private = site.plan.layout.pki(PRIVATE);
     let ages = try_join_all(nodes.iter().map(async |node| {
         let session = session(site, &node.name)?;
         let started = api_server(site, node).await?.started().await?;
         let (second, exact) = (format!("{started:.0}"), format!("{started:.6}"));
-        let record = RECORD_SIGNING.with([SIGNING, PRIVATE, &second, &exact]);
+        let record = RECORD_SIGNING.with([SIGNING, &private, &second, &exact]);
         session.script(record).run().await?;
         let signing = written(site, node, SIGNING).await?;
-        let since = signing.max(written(site, node, PRIVATE).await?);
+        let since = signing.max(written(site, node, &private).await?);
         let now = session.command(["date", "+%s"]).run().await?;
         Ok::<f64, ReconcileError>(now.trim().parse().unwrap_or(since) - since)
     }));

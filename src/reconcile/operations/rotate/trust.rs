@@ -1,16 +1,15 @@
 //! The second step of a CA rotation: the nodes switch to the new CAs one at a time.
 
-use super::authorities::{NEXT, RESTART_KUBELET, key_holders, locked, marker_ca};
+use super::authorities::{RESTART_KUBELET, key_holders, locked, marker_ca, next_directory};
 use super::pass_failpoint;
 use super::restart::{restart_if_stale, restart_member_if_stale};
-use crate::clients::etcd::Identity;
 use crate::clients::kubernetes::Kubernetes;
 use crate::infra::node::{ScriptFile, script_file};
 use crate::infra::site::Site;
 use crate::name::NodeName;
 use crate::plan::{NodePlan, NodeRole};
 use crate::reconcile::ReconcileError;
-use crate::reconcile::actions::control_plane::{CA, fetch_kubeconfig, key_or_certificate};
+use crate::reconcile::actions::control_plane::{fetch_kubeconfig, key_or_certificate};
 use crate::reconcile::actions::endpoint::FOLLOW;
 use crate::reconcile::actions::load_balancer;
 use crate::reconcile::lookup::{holds, session, silent};
@@ -31,7 +30,7 @@ pub(in crate::reconcile) async fn trust(site: &Site) -> Result<Vec<NodeName>, Re
     // etcd goes first, because API servers also read etcd's CA only at startup.
     for node in leader_last(site).await.into_iter().filter(answer) {
         if install_next_cas(site, node).await? {
-            restart_member_if_stale(site, node, Identity::FILES[0]).await?;
+            restart_member_if_stale(site, node, &site.plan.layout.pki("etcd/ca.crt")).await?;
             pass_failpoint("trust authorities", node);
         }
     }
@@ -40,7 +39,7 @@ pub(in crate::reconcile) async fn trust(site: &Site) -> Result<Vec<NodeName>, Re
         if install_next_cas(site, node).await? {
             first.get_or_insert(&node.name);
             // kubelet restarts afterwards: a kubelet that is starting is slow to notice dead containers.
-            restart_if_stale(site, node, CA, ALSO_RESTARTED).await?;
+            restart_if_stale(site, node, &site.plan.layout.ca(), ALSO_RESTARTED).await?;
             let session = session(site, &node.name)?;
             session.script(RESTART_KUBELET).run().await?;
             pass_failpoint("trust authorities", node);
@@ -52,7 +51,7 @@ pub(in crate::reconcile) async fn trust(site: &Site) -> Result<Vec<NodeName>, Re
     if without.is_empty() {
         // Control-plane nodes go last, because their directory is the sign to resume.
         for node in key_holders(site) {
-            let forget = ["rm", "-rf", NEXT];
+            let forget = ["rm", "-rf", &next_directory(site)];
             session(site, &node.name)?.command(forget).run().await?;
         }
     }
@@ -73,8 +72,8 @@ async fn leader_last(site: &Site) -> Vec<&NodePlan> {
 /// Installs a node's next CAs, and returns whether it has any. It has none if it has not joined yet, or if an
 /// interrupted regent had already begun to clean up.
 async fn install_next_cas(site: &Site, node: &NodePlan) -> Result<bool, ReconcileError> {
-    let ca = marker_ca(node);
-    let has = holds(site, &node.name, format!("test -s {NEXT}/{ca}.crt")).await?;
+    let (next, ca) = (next_directory(site), marker_ca(node));
+    let has = holds(site, &node.name, format!("test -s {next}/{ca}.crt")).await?;
     if has {
         let script = locked(&(INSTALL_NEXT.plain() + &TRUST_IN_KUBECONFIGS.plain()));
         session(site, &node.name)?.script(script).run().await?;
@@ -91,12 +90,12 @@ async fn distribute_ca(
     without: &[NodeName],
 ) -> Result<(), ReconcileError> {
     let answer = |node: &&NodePlan| !without.contains(&node.name);
-    let ca = session(site, first)?.read(CA).await?;
+    let ca = session(site, first)?.read_ca().await?;
     let workers = site.plan.nodes_with(NodeRole::Worker);
     for node in workers.filter(answer) {
         let session = session(site, &node.name)?;
         session
-            .push(&[key_or_certificate(CA.into(), ca.clone())])
+            .push(&[key_or_certificate(site.plan.layout.ca().into(), ca.clone())])
             .await?;
         let script = format!("{FOLLOW}{}{RESTART_KUBELET}", TRUST_IN_KUBECONFIGS.plain());
         session.script(script).run().await?;

@@ -4,6 +4,7 @@ use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::file::format::{Format, VersionField};
 use crate::name::{ClusterName, NodeName};
+use crate::plan::Layout;
 
 /// The format of `about.json`. Its version is that of the whole backup.
 pub(super) const FORMAT: Format = Format {
@@ -30,6 +31,9 @@ pub struct About {
     pub revision: u64,
     /// SHA-256 of the cluster's CA certificate.
     pub ca: String,
+    /// The cluster's port and directories, which its objects in the snapshot also name.
+    #[serde(default, skip_serializing_if = "Layout::is_default")]
+    pub layout: Layout,
 }
 
 /// Version 0.1.0 wrote the raw host name here. The name is only shown to the user, so it must never prevent a restore.

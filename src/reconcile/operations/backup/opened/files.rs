@@ -6,20 +6,29 @@ use crate::certificate;
 use crate::config::{KubernetesVersion, SECRETS_FLAG};
 use crate::infra::node::NodeFile;
 use crate::plan::render::backup::{FILES_OF_KUBEADM, REGISTRIES};
-use crate::plan::{Plan, Read, is_plain};
-use crate::reconcile::actions::control_plane::{CA, key_or_certificate};
+use crate::plan::{Layout, Plan, is_plain};
+use crate::reconcile::actions::control_plane::key_or_certificate;
 use crate::reconcile::actions::control_plane_files::custom_pki_files;
 use crate::reconcile::actions::renew::CERTIFICATE;
 use crate::reconcile::actions::renew::cross::CROSS;
 use crate::reconcile::observe::state::kubeadm::{KEYS, SECRETS_KEY, made_on};
 
-/// A backup's files from `/etc`, with paths relative to it.
+/// A backup's files from `/etc`, with paths relative to it. The certificate directory is always `kubernetes/pki`.
 pub(super) struct Files(pub(super) Vec<(String, Vec<u8>)>);
 
 /// The keys from which kubeadm derives the other files of a control-plane node.
 pub(super) fn required_keys(plan: &Plan) -> Vec<&'static str> {
     let node = plan.control_plane().next();
     node.map(|node| made_on(node, &KEYS)).unwrap_or_default()
+}
+
+/// Where a backup has the file that a node with this layout has at `path`.
+fn archived(layout: &Layout, path: &str) -> String {
+    let name = layout.pki_name(path.as_ref());
+    name.map_or_else(
+        || path.to_owned(),
+        |name| Layout::default().kubeadm_file(&name),
+    )
 }
 
 impl Files {
@@ -51,14 +60,33 @@ impl Files {
         })
     }
 
-    /// The path of the Secret encryption configuration, if Secrets are encrypted.
-    fn secrets_key(&self) -> Option<String> {
-        let regents = format!("/etc/kubernetes/{SECRETS_KEY}");
-        if self.get(&regents).is_some() {
-            return Some(regents);
+    /// A file of the certificate directory.
+    fn pki(&self, file: &str) -> Option<&Vec<u8>> {
+        self.get(&Layout::default().pki(file))
+    }
+
+    /// Whether IPv6 is the primary family of the cluster's Services.
+    pub(super) fn has_ipv6_services(&self) -> bool {
+        let ranges = self.api_server_flag("service-cluster-ip-range");
+        ranges.is_some_and(|it| {
+            it.split(',')
+                .next()
+                .is_some_and(|first| first.contains(':'))
+        })
+    }
+
+    /// The node's path of the Secret encryption configuration, if Secrets are encrypted.
+    fn secrets_key(&self, layout: &Layout) -> Option<String> {
+        let regents = layout.secrets_key();
+        match self.get(&archived(layout, &regents)) {
+            Some(_) => Some(regents),
+            None => self.api_server_flag(SECRETS_FLAG),
         }
+    }
+
+    fn api_server_flag(&self, name: &str) -> Option<String> {
         let server = self.get("/etc/kubernetes/manifests/kube-apiserver.yaml")?;
-        let flag = format!("--{SECRETS_FLAG}=");
+        let flag = format!("--{name}=");
         String::from_utf8_lossy(server).lines().find_map(|line| {
             let word = line.trim().strip_prefix("- ")?.trim_matches(['"', '\'']);
             Some(word.strip_prefix(&flag)?.to_owned())
@@ -67,12 +95,12 @@ impl Files {
 
     /// Explains why a cluster with this plan could not decrypt the backup's Secrets.
     pub(super) fn encryption_mismatch(&self, plan: &Plan) -> Option<String> {
-        let key = self.secrets_key()?;
-        let lacks = if self.get(&key).is_none() {
+        let key = self.secrets_key(&plan.layout)?;
+        let lacks = if self.get(&archived(&plan.layout, &key)).is_none() {
             format!("the backup lacks their key, {key}")
         } else if !plan.secrets().is_none() || plan.extra_args.own_key() == Some(&key) {
             return None;
-        } else if key.ends_with(SECRETS_KEY) {
+        } else if key == plan.layout.secrets_key() {
             "cluster.yaml has no `encryption` section".to_owned()
         } else {
             format!("cluster.yaml does not set `{SECRETS_FLAG}: {key}` for the API server")
@@ -84,16 +112,17 @@ impl Files {
 
     /// The files for the plan's first node. A twin gets the original cluster's Secret encryption key at regent's path.
     pub(super) fn keys(&self, plan: &Plan) -> Result<Vec<NodeFile>, String> {
+        let layout = &plan.layout;
         let key = |name: &str| {
-            let path = format!("/etc/kubernetes/{name}");
-            let was = self.secrets_key().filter(|_| name == SECRETS_KEY);
-            let content = self.get(was.as_ref().unwrap_or(&path));
+            let path = layout.kubeadm_file(name);
+            let was = self.secrets_key(layout).filter(|_| name == SECRETS_KEY);
+            let content = self.get(&archived(layout, was.as_ref().unwrap_or(&path)));
             let content = content.ok_or_else(|| format!("{FILES_OF_KUBEADM} has no {name}"))?;
             Ok(key_or_certificate(path.into(), content.clone()))
         };
         let keys = required_keys(plan).into_iter().map(key);
         let others = self
-            .cross_certificate()
+            .cross_certificate(layout)
             .into_iter()
             .chain(self.owners(plan));
         keys.chain(others.map(Ok)).collect()
@@ -101,29 +130,45 @@ impl Files {
 
     /// The cross certificate of a rotated CA. Older backups have it only behind the API server's certificate, from
     /// which the repair extracts it.
-    fn cross_certificate(&self) -> Option<NodeFile> {
-        self.get(CA).filter(|ca| certificate::is_rotated(ca))?;
-        let content = self.get(CROSS).or_else(|| self.get(CERTIFICATE))?;
-        Some(key_or_certificate(CROSS.into(), content.clone()))
+    fn cross_certificate(&self, layout: &Layout) -> Option<NodeFile> {
+        self.pki("ca.crt")
+            .filter(|ca| certificate::is_rotated(ca))?;
+        let content = self.pki(CROSS).or_else(|| self.pki(CERTIFICATE))?;
+        Some(key_or_certificate(
+            layout.pki(CROSS).into(),
+            content.clone(),
+        ))
     }
 
     /// The files that the plan's flags name and, on servers, containerd's registry configuration.
-    fn owners(&self, plan: &Plan) -> impl Iterator<Item = NodeFile> {
-        let args = &plan.extra_args;
+    fn owners(&self, plan: &Plan) -> Vec<NodeFile> {
+        let (args, layout) = (&plan.extra_args, &plan.layout);
         let read = [&args.api_server, &args.controller_manager, &args.scheduler];
-        let read = read.into_iter().flat_map(Read::by).map(|read| read.path);
-        let mut places: Vec<_> = read.chain(custom_pki_files(args).map(Into::into)).collect();
+        let read = read.into_iter().flat_map(|flags| layout.read_by(flags));
+        let mut places: Vec<_> = read.map(|read| read.path).collect();
         if plan.may_be_somebodys() {
             places.push(Utf8Path::new("/etc").join(REGISTRIES));
         }
-        self.all().filter_map(move |(path, content)| {
-            let is_needed = places.iter().any(|place| path.starts_with(place));
-            is_needed.then(|| NodeFile {
-                path,
-                mode: 0o600,
-                content: content.clone(),
-            })
-        })
+        let is_needed = |path: &Utf8Path| {
+            places.iter().any(|place| path.starts_with(place)) && !layout.is_kubeadms(path)
+        };
+        let custom = custom_pki_files(layout, args).into_iter();
+        let custom = custom.flat_map(|path| {
+            let place = archived(layout, &path);
+            let below = self.all().filter_map(move |(file, content)| {
+                let rest = file.strip_prefix(&place).ok()?;
+                let file: Utf8PathBuf = Utf8Path::new(&path).iter().chain(rest).collect();
+                Some((file, content))
+            });
+            below.collect::<Vec<_>>()
+        });
+        let files = self.all().filter(|(path, _)| is_needed(path)).chain(custom);
+        let files = files.map(|(path, content)| NodeFile {
+            path,
+            mode: 0o600,
+            content: content.clone(),
+        });
+        files.collect()
     }
 }
 
@@ -230,7 +275,7 @@ mod tests {
                 .0
                 .push((format!("kubernetes/pki/{name}"), content.into()));
             let mut keys = files.keys(&plan(&[])).unwrap().into_iter();
-            let cross = keys.find(|file| file.path == CROSS);
+            let cross = keys.find(|file| file.path.ends_with(CROSS));
             assert_eq!(cross.map(|file| file.content), expected.map(Vec::from));
         }
     }

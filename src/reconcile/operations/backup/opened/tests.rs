@@ -83,6 +83,26 @@ fn valid_backup_is_read() {
     assert_eq!(modes[1], ("/etc/kubernetes/pki/ca.key", 0o600));
 }
 
+/// The restored cluster's own configuration tells joining nodes its port and directories.
+#[test]
+fn a_backup_is_restored_with_its_own_layout_only() {
+    let plan = planned(|spec| {
+        crate::plan::layout::tests::unusual(spec);
+        spec.kubernetes = "1.35.4".parse().unwrap();
+    });
+    let layout = format!(r#"{{"layout":{},"#, json!(plan.layout));
+    let made = backup(&about("demo", "v1.35.4").replace('{', &layout), OWN, |_| {});
+    for plan in [&plan, &crate::plan::derive::twin(&plan).unwrap()] {
+        let opened = OpenedBackup::read("b.age".into(), &made, plan, None).unwrap();
+        assert_eq!(opened.keys[1].path, "/etc/cluster/keys/ca.key");
+    }
+    let refused = read(&made).err().unwrap();
+    assert!(
+        refused.ends_with("`kubeadm.bindPort` is 8443, not 6443"),
+        "{refused}"
+    );
+}
+
 /// A recreated cluster shares only its name with the earlier one.
 #[test]
 fn backup_with_another_ca_is_refused() {
