@@ -51,10 +51,10 @@ pub fn adopted_with_fish_noise_and_another_kubeconfig(image: &NodeImage) -> Seen
     servers.edit("loadBalancer:\n", &balancer)?;
     regent(&["up"])?;
     let nodes = regent(&["kubectl", "get", "nodes", "--output=name"])?;
-    expect(nodes == "node/m1\nnode/m2\nnode/server1\n", nodes)?;
-    for node in ["m1", "m2"] {
+    expect(nodes == "node/server1\nnode/server2\nnode/server3\n", nodes)?;
+    for node in ["server2", "server3"] {
         let name = regent(&["ssh", node, "hostname"])?;
-        expect(name.trim() == node, name)?;
+        expect(name.contains(node), name)?;
     }
     servers.end()?;
     Ok("adopted through fish; nodes joined through bash and tcsh".to_owned())

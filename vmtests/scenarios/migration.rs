@@ -154,6 +154,9 @@ pub fn up_amid_clients(
     regent: impl Fn(&[&str]) -> Result<Command>,
 ) -> Result<(Value, Duration)> {
     let (begun, done) = (directory.join("clients-ask"), directory.join("done"));
+    for earlier in [&begun, &done].into_iter().filter(|file| file.exists()) {
+        std::fs::remove_file(earlier)?;
+    }
     let until = format!(": >{begun}; until [ -e {done} ]; do sleep 0.1; done");
     let words = [
         "exec",

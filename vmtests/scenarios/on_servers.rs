@@ -4,6 +4,7 @@ mod adopted;
 mod aged;
 mod balancer;
 mod defects;
+mod existing;
 mod faults;
 mod hardened;
 mod killed_tester;
@@ -11,6 +12,7 @@ mod leaving;
 mod life;
 mod other_systems;
 mod speed;
+mod stock_vm;
 mod unlike;
 mod upgrade;
 
@@ -36,10 +38,10 @@ use crate::scenarios::versions::newest;
 
 pub use adopted::{
     adopted_cluster_becomes_highly_available, adopted_cluster_behind_a_jump_host,
-    adopted_cluster_gets_two_more_nodes, adopted_cluster_is_rehearsed_on,
-    adopted_data_is_rehearsed_on, adopted_endpoint_is_no_single_node, adopted_etcd_is_external,
-    adopted_first_node_is_replaced, adopted_load_balancer_stays,
-    adopted_loss_of_a_node_is_rehearsed,
+    adopted_cluster_gets_container_nodes, adopted_cluster_gets_two_more_nodes,
+    adopted_cluster_is_rehearsed_on, adopted_data_is_rehearsed_on,
+    adopted_endpoint_is_no_single_node, adopted_etcd_is_external, adopted_first_node_is_replaced,
+    adopted_load_balancer_stays, adopted_loss_of_a_node_is_rehearsed,
 };
 pub use aged::adopted_cluster_has_aged;
 pub use balancer::adopted_load_balancer_is_examined;
@@ -49,6 +51,7 @@ pub use defects::{
     adopted_member_has_no_node, adopted_node_has_no_admin_conf, adopted_two_nodes_get_a_third,
     doctor_names_and_repairs_bad_state,
 };
+pub use existing::an_existing_cluster_is_migrated_and_upgraded;
 pub use hardened::{
     adopted_cluster_is_only_described, adopted_cluster_is_restored_elsewhere,
     adopted_secrets_are_read_everywhere,
@@ -59,7 +62,8 @@ pub use leaving::{
 };
 pub use life::{adopted_cluster_outlives_its_first_node, adopted_upgrade_is_rehearsed};
 pub use other_systems::{servers_have_an_older_debian, servers_with_ubuntu_binaries};
-pub use speed::five_servers_become_a_cluster;
+pub use speed::{five_host_nodes_are_timed_beside_containers, five_servers_become_a_cluster};
+pub use stock_vm::a_host_node_on_a_stock_debian_vm;
 pub use unlike::{adopted_from_inventory, mixed_servers_become_a_cluster, six_servers_are_checked};
 pub use upgrade::{adopted_node_is_upgraded_next_to_new_ones, adopted_nodes_are_upgraded};
 

@@ -44,6 +44,20 @@ pub const WITH_SHELLS: System = System {
     script: "",
 };
 
+/// Debian 13 for a virtual machine, with the kernel and AppArmor of Debian's cloud images, and an NFS client.
+pub const WITH_A_KERNEL: System = System {
+    suite: "trixie",
+    more: "apparmor initramfs-tools libpam-systemd linux-image-cloud-amd64 nfs-common zstd",
+    script: "chroot . systemctl enable systemd-networkd",
+};
+
+/// Debian 13 with an NFS server that needs no kernel module.
+pub const NFS_SERVER: System = System {
+    suite: "trixie",
+    more: "nfs-ganesha nfs-ganesha-vfs",
+    script: "",
+};
+
 /// The Debian release before the one in the node image.
 pub const OLDER_DEBIAN: System = System {
     suite: "bookworm",

@@ -43,6 +43,20 @@ pub fn adopted_cluster_gets_two_more_nodes(image: &NodeImage) -> Seen {
     without_load(Servers::with_a_cluster(image)?)
 }
 
+/// A file from an earlier `adopt` has no key `install`, so its new nodes are containers.
+pub fn adopted_cluster_gets_container_nodes(image: &NodeImage) -> Seen {
+    let servers = Servers::with_a_cluster(image)?;
+    is_adopted(&servers, &servers.addresses().0[0])?;
+    servers.edit("install: host\n", "")?;
+    has_two_more(&servers)?;
+    let took = timed(&servers)?;
+    is_unchanged(&servers)?;
+    has_nodes(&servers, "node/m1\nnode/m2\nnode/server1\n")?;
+    reach_services(&servers, &["m1", "m2"])?;
+    servers.end()?;
+    Ok(format!("highly available in {took:.1?}"))
+}
+
 fn without_load(servers: Servers) -> Seen {
     let seen =
         becomes_highly_available(&servers, |servers| Ok(format!("{:.1?}", timed(servers)?)))?;
@@ -65,7 +79,7 @@ pub fn adopted_first_node_is_replaced(image: &NodeImage) -> Seen {
     let begun = Instant::now();
     regent(&["up"])?;
     let took = begun.elapsed();
-    has_nodes(&servers, "node/m1\nnode/m2\nnode/m3\n")?;
+    has_nodes(&servers, "node/server1\nnode/server2\nnode/server3\n")?;
     is_ended(&servers)?;
     servers.end()?;
     Ok(format!(
@@ -93,7 +107,7 @@ pub fn adopted_cluster_is_rehearsed_on(image: &NodeImage) -> Seen {
     passes(|| servers.command(&["rehearse", "--json", "--budget", "30s"]))?;
     let took = begun.elapsed();
     let status = regent(&["status"])?;
-    let stays = status.contains("server1") && !status.contains("m1 ");
+    let stays = status.contains("server1") && !status.contains("server2");
     expect(stays, format!("the cluster is what it was: {status}"))?;
     servers.end()?;
     Ok(format!("{took:.1?}"))
@@ -240,8 +254,8 @@ fn its_firewall_is_named(servers: &Servers) -> Result {
 const OWN_VARIABLES: &str = "printf '%s\\n' http_proxy=http://127.0.0.1:9 https_proxy=http://127.0.0.1:9 \
     ETCDCTL_ENDPOINTS=https://127.0.0.1:2379 >/etc/environment";
 
-/// Sets `TAR_OPTIONS` for every login on a new server. If regent inherited it, the node image would be unpacked without
-/// its binaries.
+/// Sets `TAR_OPTIONS` for every login on a new server. If regent inherited it, the node's files would be unpacked without
+/// the binaries.
 const OWN_TAR: &str = "echo TAR_OPTIONS=--exclude=bin >/etc/environment";
 
 fn becomes_highly_available(servers: &Servers, up: impl FnOnce(&Servers) -> Seen) -> Seen {
@@ -260,21 +274,25 @@ fn becomes_highly_available(servers: &Servers, up: impl FnOnce(&Servers) -> Seen
         file,
     )?;
     is_unchanged(servers)?;
-    servers.deploys(APP)?;
+    servers.deploys_the_shop()?;
     let before = regent(&PODS)?;
 
     has_two_more(servers)?;
     its_firewall_is_named(servers)?;
     let took = up(servers)?;
     is_unchanged(servers)?;
-    reach_services(servers, &["m1", "m2"])?;
+    reach_services(servers, &["server2", "server3"])?;
+    servers.shop_answers_at(2)?;
     let now = regent(&PODS)?;
     expect(
         now == before,
         format!("the same pods, not {now}, before {before}"),
     )?;
     let shared = refuses(servers.command(&["down"])?, FAILED)?;
-    expect(shared.contains("this would remove m1, m2 from"), shared)?;
+    expect(
+        shared.contains("this would remove server2, server3 from"),
+        shared,
+    )?;
 
     let stays = refuses(servers.command(&["replace", "server1"])?, FAILED)?;
     expect(stays.contains("this is an adopted node"), stays)?;
@@ -306,7 +324,7 @@ pub fn adopted_load_balancer_stays(image: &NodeImage) -> Seen {
     let begun = Instant::now();
     regent(&["up"])?;
     let took = begun.elapsed();
-    has_nodes(&servers, "node/m1\nnode/server1\n")?;
+    has_nodes(&servers, "node/server1\nnode/server3\n")?;
     regent(&["kubectl", "get", "configmap", "kept"])?;
     let status = regent(&["status"])?;
     expect(
@@ -345,7 +363,7 @@ pub fn adopted_etcd_is_external(image: &NodeImage) -> Seen {
     servers.edit(&format!("  adopted:\n    server1: \"{first}\"\n"), "")?;
     regent(&["up"])?;
     is_unchanged(&servers)?;
-    has_nodes(&servers, "node/m1\nnode/m2\n")?;
+    has_nodes(&servers, "node/server2\nnode/server3\n")?;
     regent(&["kubectl", "get", "configmap", "kept"])?;
     is_ended(&servers)?;
     // The server keeps its own route in the pod range, and none that the cluster's CNI plugin added.
@@ -392,7 +410,7 @@ fn another_cluster_begins(servers: &Servers, first: &str) -> Result {
     let regent = |args: &[&str]| says(servers.command(args)?);
     servers.edit(&format!("  adopted:\n    server1: \"{first}\"\n"), "")?;
     regent(&["up"])?;
-    has_nodes(servers, "node/m1\n")?;
+    has_nodes(servers, "node/server3\n")?;
     regent(&["kubectl", "get", "configmap", "kept"])?;
     is_ended(servers)?;
 
@@ -400,7 +418,7 @@ fn another_cluster_begins(servers: &Servers, first: &str) -> Result {
     servers.edit("audit-policy-file: /etc/kubernetes/audit.yaml", "v: \"1\"")?;
     servers.edit("cni: none", "cni: bridge")?;
     regent(&["up"])?;
-    has_nodes(servers, "node/m1\n")?;
+    has_nodes(servers, "node/server3\n")?;
     regent(&["down"]).map(drop)
 }
 

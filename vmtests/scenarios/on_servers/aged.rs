@@ -48,13 +48,13 @@ pub fn adopted_cluster_has_aged(image: &NodeImage) -> Seen {
     nobody_is_led_astray(&servers)?;
     regent(&["up"])?;
     let named = "openssl x509 -noout -text -in /etc/kubernetes/pki/apiserver.crt | grep -q DNS:vpn.rack.example";
-    regent(&["ssh", "m1", named])?;
+    regent(&["ssh", "server3", named])?;
 
     let worker = format!("  adopted:\n    server2: \"{}\"\n", addresses[1]);
     servers.edit(&worker, "  count: 0\n")?;
     regent(&["up"])?;
     the_first_is_needed(&servers)?;
-    has_nodes(&servers, "node/m1\nnode/server1\n")?;
+    has_nodes(&servers, "node/server1\nnode/server3\n")?;
     servers.end()?;
     Ok("five things named, four in nobody's way".to_owned())
 }
@@ -93,14 +93,14 @@ fn nobody_is_led_astray(servers: &Servers) -> Result {
 fn the_first_is_needed(servers: &Servers) -> Result {
     let first = &servers.addresses().0[0];
     let told = format!(
-        "{{nodeName: m1, containers: [{{env: [{{name: KUBERNETES_SERVICE_HOST, value: {first}}}], "
+        "{{nodeName: server3, containers: [{{env: [{{name: KUBERNETES_SERVICE_HOST, value: {first}}}], "
     );
     says(servers.command(&["kubectl", "delete", "deployment/app"])?)?;
     servers.deploys(&APP.replace("{containers: [{", &told))?;
     servers.edit(&format!("  adopted:\n    server1: \"{first}\"\n"), "")?;
     let refused = refuses(servers.command(&["up"])?, FAILED)?;
     expect(
-        refused.contains("pause on m1 uses only this node's API server"),
+        refused.contains("pause on server3 uses only this node's API server"),
         refused,
     )
 }

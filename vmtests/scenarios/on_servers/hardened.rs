@@ -54,7 +54,7 @@ fn read_it(servers: &Servers, nodes: &[usize]) -> Result {
             addresses[*number]
         );
         let reads = format!("{} && {PATCHED}", READS.replace("kubectl", &own));
-        says(servers.command(&["ssh", &format!("m{number}"), &reads])?).map(drop)
+        says(servers.command(&["ssh", &format!("server{}", number + 1), &reads])?).map(drop)
     })
 }
 
@@ -80,7 +80,7 @@ pub fn adopted_secrets_are_read_everywhere(image: &NodeImage) -> Seen {
     let begun = Instant::now();
     regent(&["up"])?;
     let took = begun.elapsed();
-    regent(&["ssh", "m2", LOSES_ITS_SERVER])?;
+    regent(&["ssh", "server3", LOSES_ITS_SERVER])?;
     regent(&["up"])?;
     read_it(&servers, &[1, 2])?;
     is_unchanged(&servers)?;
@@ -100,8 +100,7 @@ pub fn adopted_cluster_is_restored_elsewhere(image: &NodeImage) -> Seen {
     let servers = adopted(image)?;
     let regent = |args: &[&str]| says(servers.command(args)?);
     regent(&["down"])?;
-    // Reset the server instead of cutting its power, because it is also the registry.
-    servers.on(0, "kubeadm reset --force >/dev/null 2>&1")?;
+    servers.lose(0)?;
     let (addresses, _) = servers.addresses();
     has_two_more(&servers)?;
     servers.edit(
@@ -112,7 +111,7 @@ pub fn adopted_cluster_is_restored_elsewhere(image: &NodeImage) -> Seen {
     regent(&[&["up"], &BACKUP[..]].concat())?;
     let took = begun.elapsed();
     read_it(&servers, &[1, 2])?;
-    reach_services(&servers, &["m1", "m2"])?;
+    reach_services(&servers, &["server2", "server3"])?;
     regent(&["kubectl", "rollout", "restart", "deployment/app"])?;
     regent(&ROLLOUT)?;
     let taints = regent(&["kubectl", "get", "nodes", "--output=jsonpath={..taints}"])?;
@@ -121,7 +120,7 @@ pub fn adopted_cluster_is_restored_elsewhere(image: &NodeImage) -> Seen {
         format!("all take pods, as it did: {taints}"),
     )?;
     is_unchanged(&servers)?;
-    has_nodes(&servers, "node/m1\nnode/m2\n")?;
+    has_nodes(&servers, "node/server2\nnode/server3\n")?;
     regent(&["down"])?;
     servers.end()?;
     Ok(format!("in {took:.1?}"))

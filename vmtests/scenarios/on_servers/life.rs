@@ -56,7 +56,7 @@ pub fn adopted_cluster_outlives_its_first_node(image: &NodeImage) -> Seen {
     is_unchanged(&servers)?;
     regent(&["kubectl", "get", "configmap", "adopted", "moved", "cut"])?;
     regent(&ROLLOUT)?;
-    reach_services(&servers, &["m1", "m2", "m3"])?;
+    reach_services(&servers, &["server2", "server3", "server4"])?;
     let proxy = "kubectl exec --namespace=kube-system daemonset/kube-proxy -- kube-proxy --version";
     let proxy = regent(&proxy.split(' ').collect::<Vec<_>>())?;
     expect(proxy.contains(&new.tag()), proxy)?;
@@ -92,7 +92,7 @@ fn first_is_replaced(servers: &Servers) -> Result<Duration> {
     let begun = Instant::now();
     says(servers.command(&["up", "--lost", "server1"])?)?;
     let took = begun.elapsed();
-    has_nodes(servers, "node/m1\nnode/m2\nnode/m3\n")?;
+    has_nodes(servers, "node/server2\nnode/server3\nnode/server4\n")?;
     Ok(took)
 }
 

@@ -1,4 +1,4 @@
-//! Compares the time to create a cluster on servers with the time in a lab.
+//! Compares the times to create a cluster: on servers and in a lab, and of host nodes and container nodes.
 
 use std::time::{Duration, Instant};
 
@@ -34,8 +34,8 @@ const HAS: &str = "mkdir -m 700 /var/lib/regent-node; cp -al /var/lib/images /va
 /// time applies to the second `up`, because the first may have to pack the images.
 ///
 /// The servers and a lab are then timed in turns. The fastest runs are compared, because other load on the host only
-/// slows a run. In these runs the servers share one copy of the images, as a lab's nodes do: five copies in one
-/// machine's memory, unpacked on two cores, would say nothing about real servers.
+/// slows a run. In these runs the servers already have the images, as a lab's nodes do: five copies, unpacked on
+/// two cores, would say nothing about real servers.
 pub fn five_servers_become_a_cluster(_: &NodeImage) -> Seen {
     let servers = Servers::of(&[&DEBIAN; 5])?.with_an_admin()?;
     let on_all = |script| (0..5).try_for_each(|server| servers.on(server, script).map(drop));
@@ -68,6 +68,35 @@ pub fn five_servers_become_a_cluster(_: &NodeImage) -> Seen {
         format!("within {READY:?}, and as fast as a lab, not {seen}"),
     )?;
     Ok(seen)
+}
+
+/// Times `up` of five container nodes and of five host nodes, in turn on the same bare servers. Reports the ratio, whose
+/// goal is at most 1, and does not judge it. The first turn fills the store's caches and does not count.
+pub fn five_host_nodes_are_timed_beside_containers(_: &NodeImage) -> Seen {
+    let servers = Servers::of(&[&DEBIAN; 5])?;
+    let seconds = |turn: &str, install: &str| -> Result<f64> {
+        let timed = servers.stage(&format!("{turn}-{install}"), || {
+            let up = servers.regent("xi", &["up"])?;
+            servers.edit("\nname:", &format!("\ninstall: {install}\nname:"))?;
+            let begun = Instant::now();
+            says(up)?;
+            let took = begun.elapsed();
+            let nodes = servers.run("kubectl get nodes --no-headers")?;
+            expect(nodes.matches(" Ready ").count() == 5, nodes)?;
+            servers.run("down")?;
+            Ok(took.as_secs_f64().to_string())
+        })?;
+        Ok(timed.parse()?)
+    };
+    let first = [seconds("first", "container")?, seconds("first", "host")?];
+    let (containers, hosts) = (seconds("timed", "container")?, seconds("timed", "host")?);
+    servers.end()?;
+    Ok(format!(
+        "host nodes in {hosts:.1} s, container nodes in {containers:.1} s, ratio {:.2}; the first turn took {:.1} s and {:.1} s",
+        hosts / containers,
+        first[1],
+        first[0]
+    ))
 }
 
 /// Creates and deletes the lab. Returns how long `up` took.

@@ -134,7 +134,7 @@ pub fn mixed_servers_become_a_cluster(_: &NodeImage) -> Seen {
     let used = regent("kubectl get nodes -o=jsonpath={.items[*].status.addresses[0].address}")?;
     expect(used == addresses.join(" "), used)?;
     let labelled = regent("kubectl get nodes -l=disk=tape -o=name")?;
-    expect(labelled == "node/m3\n", labelled)?;
+    expect(labelled == "node/server3\n", labelled)?;
     the_way_changes(&servers, &first, &second)?;
     the_tester_is_killed(&servers)?;
     let directory = servers.directory()?;
@@ -163,7 +163,7 @@ fn the_way_changes(servers: &Servers, first: &str, second: &str) -> Result {
     let mut elsewhere = servers.command(&["ssh", "m3", "hostname"])?;
     elsewhere.current_dir("/");
     let who = says(elsewhere)?;
-    expect(who == "m3\n", who)
+    expect(who == "server3\n", who)
 }
 
 /// Kills a verification after it has cut m2's power. The server restores the node's power and network by itself.
@@ -224,7 +224,7 @@ pub fn adopted_from_inventory(image: &NodeImage) -> Seen {
         &format!("controlPlane:\n  machines: [{third}]\n"),
     )?;
     regent("up")?;
-    has_nodes(&servers, "node/m1\nnode/server1\nnode/server2\n")?;
+    has_nodes(&servers, "node/server1\nnode/server2\nnode/server3\n")?;
     servers.end()?;
     Ok(format!("adopted in {took:.1?}"))
 }

@@ -164,7 +164,7 @@ pub fn adopted_node_is_upgraded_next_to_new_ones(image: &NodeImage) -> Seen {
     says(servers.command(&["up"])?)?;
     let cost = is_upgraded(&servers, old, new)?;
     is_unchanged(&servers)?;
-    reach_services(&servers, &["server1", "m1", "m2"])?;
+    reach_services(&servers, &["server1", "server2", "server3"])?;
     servers.end()?;
     Ok(format!("{new} in {cost}"))
 }
