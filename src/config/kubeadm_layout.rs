@@ -117,6 +117,8 @@ pub(super) fn check(spec: &ClusterSpec, at: &Positions) -> Vec<Mark> {
     let mut others: Vec<(&str, &Utf8Path)> = Vec::new();
     let mounts = spec.mounts.iter();
     others.extend(mounts.map(|mount| ("a mount", mount.node_path.as_path())));
+    let files = spec.kubeadm.files.iter();
+    others.extend(files.map(|file| ("a file of `kubeadm.files`", file.path.as_path())));
     if spec.backup.recipient.is_some() {
         others.push(("`backup.to`", &spec.backup.to));
     }
@@ -138,7 +140,19 @@ pub(super) fn check(spec: &ClusterSpec, at: &Positions) -> Vec<Mark> {
         .hint("remove it; a mirror of registry.k8s.io goes under `registries`")
         .at(span)
     });
+    let volumes = spec.kubeadm.extra_volumes.components();
+    let mut volumes = volumes.into_iter().flat_map(|(_, volumes)| volumes);
+    let is_mounted = volumes.any(|volume| volume.mount_path == *certificates);
+    let mounted = at.of("kubeadm.extraVolumes").filter(|_| is_mounted);
+    let mounted = mounted.map(|span| {
+        ValueError::new(format!(
+            "kubeadm mounts the certificate directory {certificates} itself"
+        ))
+        .hint("remove that volume")
+        .at(span)
+    });
     let marks = [
+        mounted,
         overlap(CERTIFICATES, certificates, &of_certificates),
         overlap(ETCD_DATA, data, &of_data),
         repository,

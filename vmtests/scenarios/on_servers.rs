@@ -8,6 +8,7 @@ mod existing;
 mod faults;
 mod hardened;
 mod killed_tester;
+mod layout;
 mod leaving;
 mod life;
 mod other_systems;
@@ -57,6 +58,7 @@ pub use hardened::{
     adopted_secrets_are_read_everywhere,
 };
 pub use killed_tester::server_recovers_from_killed_verifier;
+pub use layout::adopted_layout_is_unusual;
 pub use leaving::{
     adopted_last_member_is_silent, adopted_quorum_is_lost, adopted_worker_goes_to_another_cluster,
 };

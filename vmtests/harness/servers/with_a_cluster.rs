@@ -174,7 +174,7 @@ impl Servers {
     }
 
     /// Starts an external load balancer with all servers as backends.
-    fn balance(&self) -> Result<Server> {
+    pub fn balance(&self) -> Result<Server> {
         let balancer = balancer();
         self.rack.start(&balancer, &WITH_CONTAINERD)?;
         self.download(&balancer, &[])?;
