@@ -145,6 +145,34 @@ impl Install {
     }
 }
 
+/// A server's CPU architecture, as Go and Debian name it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
+pub enum Architecture {
+    /// `amd64`: x86-64.
+    #[default]
+    Amd64,
+    /// `arm64`: AArch64.
+    Arm64,
+}
+
+words!(Architecture, "a supported architecture", "amd64" => Self::Amd64, "arm64" => Self::Arm64);
+
+impl Architecture {
+    /// Whether this is the default.
+    pub fn is_amd64(&self) -> bool {
+        *self == Self::Amd64
+    }
+
+    /// Parses the output of `uname -m`.
+    pub fn from_uname(machine: &str) -> Option<Self> {
+        match machine.trim() {
+            "x86_64" => Some(Self::Amd64),
+            "aarch64" | "arm64" => Some(Self::Arm64),
+            _ => None,
+        }
+    }
+}
+
 /// The nodes on which haproxy and keepalived run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
 pub enum BalancerNodes {

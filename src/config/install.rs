@@ -4,7 +4,7 @@ use serde_json::json;
 
 use super::diagnostic::ValueError;
 use super::rule::{Rule, Spelling as _};
-use super::{ClusterSpec, Install, MachineSpec};
+use super::{Architecture, ClusterSpec, Install, MachineSpec};
 use crate::name::{NameError, NodeName};
 
 impl ClusterSpec {
@@ -17,6 +17,13 @@ impl ClusterSpec {
 /// A machine's `install`.
 pub(super) fn of_machine() -> Rule<Option<Install>> {
     Rule::scalar(Install::schema(), |scalar| scalar.text.parse().map(Some))
+}
+
+/// A machine's `architecture`. It also accepts the names that `uname -m` prints.
+pub(super) fn architecture() -> Rule<Architecture> {
+    Rule::scalar(Architecture::schema(), |scalar| {
+        Architecture::from_uname(&scalar.text).map_or_else(|| scalar.text.parse(), Ok)
+    })
 }
 
 /// A machine's `name`. Like the kubelet, it accepts a host name with capital letters.

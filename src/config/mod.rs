@@ -52,6 +52,7 @@ pub use access::{KubeconfigSpec, PortMapping, PortTarget};
 pub use addons::{AddonsSpec, AddressRange};
 pub use backup::{Period, Recipient};
 pub use budgets::{Budgets, FailureShare};
+pub use choice::Architecture;
 pub use choice::ImageCacheMode;
 pub use choice::Install;
 pub use choice::RegistryTls;

@@ -7,6 +7,7 @@ use crate::config::KubernetesVersion;
 use crate::file;
 use crate::name::NodeName;
 use crate::reconcile::{self, Backup};
+use crate::store::image::HostPart;
 
 const INTERRUPTED: &str = "the unfinished backup is not usable; run `regent backup` again";
 
@@ -42,13 +43,16 @@ pub(crate) enum Unbuildable {
 
 /// Makes a backup and writes it to `out`, by default under its own name in the current directory.
 pub(crate) fn run(session: &Session, out: Option<Utf8PathBuf>) -> Result<Saved, CommandError> {
-    let ((node, backup, content), planned) =
-        session.on_site(INTERRUPTED, LockMode::Change, async |site| {
-            if site.plan.backup.is_none() {
-                return Err(CommandError::from(BackupFailure::NoRecipient));
-            }
-            Ok((reconcile::back_up(&site).await?, site.plan.kubernetes))
-        })?;
+    let mut opened = session.open(LockMode::Change)?;
+    if opened.plan.backup.is_none() {
+        return Err(BackupFailure::NoRecipient.into());
+    }
+    session.ensure_parts(&mut opened, &[HostPart::Backup])?;
+    let planned = opened.plan.kubernetes;
+    let (node, backup, content) = session.on_opened(opened, async |site| {
+        let made = session.or_interrupt(INTERRUPTED, reconcile::back_up(&site));
+        Ok::<_, CommandError>(made.await??)
+    })?;
     let file = out.unwrap_or_else(|| backup.path.file_name().unwrap_or("backup.age").into());
     file::write_whole(&file, &content, 0o600).map_err(CommandError::cannot_write(&file))?;
     let version = buildable(&backup.kubernetes).map_err(|reason| BackupFailure::NotRestorable {

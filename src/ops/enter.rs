@@ -9,7 +9,7 @@ use crate::event::Events;
 use crate::infra::lab::{Lab, LabPaths, LockFile, Record};
 use crate::plan::Plan;
 use crate::reconcile;
-use crate::store::image::{self, Components, ImageError, NodeImage, Request};
+use crate::store::image::{self, Components, ImageError, Needs, NodeImage, Request};
 
 /// The image that the lab's nodes already boot, if this regent and lock file would build a different one.
 ///
@@ -53,7 +53,8 @@ fn image_of_other_source(
     events: &Events,
 ) -> Result<Option<NodeImage>, OpsError> {
     let record = Record::read(paths)?.filter(|record| !record.is_upgraded_by(plan));
-    let Some(image) = record.and_then(|record| record.image) else {
+    let image = record.and_then(|record| record.image);
+    let Some(image) = image.filter(NodeImage::has_root) else {
         return Ok(None);
     };
     let Some(wanted) = Request::new(store, plan, Some(image.clone()), events)?.pending_source()
@@ -82,7 +83,7 @@ fn other_image(
     let Some(mut record) = record.filter(|record| !record.is_upgraded_by(plan)) else {
         return Ok(None);
     };
-    let Some(image) = record.image.take() else {
+    let Some(image) = record.image.take().filter(NodeImage::has_root) else {
         return Ok(None);
     };
     let request = Request::new(store, plan, Some(image.clone()), &Events::none())?;
@@ -101,6 +102,8 @@ fn other_image(
 /// When it is refused, or a file of the lab is damaged.
 pub fn check(paths: &LabPaths, store: &Utf8Path, plan: &Plan) -> Result<(), OpsError> {
     reconcile::check_reachable(paths, plan)?;
+    let source = image::chosen_source(&plan.sources).map_err(ImageError::from)?;
+    image::check_architectures(plan, source)?;
     let other = other_image(paths, store, plan)?;
     let Some((record, image, parts)) = other.filter(|(_, image, _)| !image.is_there()) else {
         return Ok(());
@@ -146,8 +149,8 @@ pub fn enter(
 ) -> Result<Lab, OpsError> {
     check_flags(image, plan, plan.kubernetes)?;
     // A kept image may have outlived the lock file that pinned its components.
-    if let Some(kubeadm) = image.binary("kubeadm") {
-        Components::learn_from_kubeadm(plan.kubernetes, kubeadm)?;
+    if let Some(kubeadm) = image.local_program("kubeadm") {
+        Components::learn_from_kubeadm(plan.kubernetes, &kubeadm)?;
     }
     // During an upgrade, nodes get the new flags while they still run the old version.
     let before = image_before_upgrade(paths, store, plan, image, events)?;
@@ -170,8 +173,8 @@ pub fn enter(
     Ok(lab)
 }
 
-/// If the plan is an upgrade: the current version and its image, which is realised first for an adopted cluster,
-/// from the source of `next`, the new version's image.
+/// If the plan is an upgrade: the current version and its image, with the parts that the upgrade needs. Without a
+/// recorded image, they come from the source of `next`, the new version's image.
 fn image_before_upgrade(
     paths: &LabPaths,
     store: &Utf8Path,
@@ -179,27 +182,45 @@ fn image_before_upgrade(
     next: &NodeImage,
     events: &Events,
 ) -> Result<Option<(KubernetesVersion, NodeImage)>, OpsError> {
-    let now = Record::read(paths)?.and_then(|record| Some((record.plan?.kubernetes, record.image)));
-    let Some((version, image)) = now.filter(|(version, _)| *version < plan.kubernetes) else {
+    let now = Record::read(paths)?.and_then(|record| Some((record.plan?, record.image)));
+    let Some((now, image)) = now.filter(|(now, _)| now.kubernetes < plan.kubernetes) else {
         return Ok(None);
     };
-    let built = || {
-        let request = Request::new(store, plan, Some(next.clone()), events)?;
-        request.for_version(version).resolve()?.realise()
-    };
-    Ok(Some((version, image.map_or_else(built, Ok)?)))
+    let request = Request::new(store, plan, Some(next.clone()), events)?;
+    let request = request.for_version(now.kubernetes);
+    let request = request.needing(Needs::before_upgrade(&now, plan));
+    Ok(Some((now.kubernetes, request.complete(image)?)))
 }
 
-/// Keeps an image in the store until the lab is removed, and records it if the lab has no image yet.
+/// Keeps an image in the store until the lab is removed, and records it if the lab has no image yet. A recorded image of
+/// the same version gains the parts that it lacks.
 ///
 /// Existing nodes keep their image until the planner recreates or upgrades them.
 ///
 /// # Errors
 /// When this process does not hold the lab, or the store cannot be written.
 pub fn retain(lab: &Lab, store: &Utf8Path, image: &NodeImage) -> Result<(), OpsError> {
-    if lab.record().image.is_none() {
-        let lock_file = LockFile::of_store(store).map_err(ImageError::from)?;
-        lab.boots(image, Some(&lock_file))?;
+    let Record {
+        plan,
+        image: recorded,
+        ..
+    } = lab.record();
+    let running = plan.map(|plan| plan.kubernetes);
+    match recorded.filter(|it| it.has_root() || it.version() == running) {
+        // The upgrade records the new version's image when it begins.
+        Some(recorded) if recorded.version() != image.version() => {}
+        Some(recorded) if recorded.has_root() => {
+            let completed = recorded.completed_by(image);
+            if completed != recorded && recorded.source() == image.source() {
+                lab.record_image(completed)?;
+            }
+        }
+        Some(recorded) if recorded == *image => {}
+        // No node depends on an image without a root.
+        Some(_) | None => {
+            let lock_file = LockFile::of_store(store).map_err(ImageError::from)?;
+            lab.boots(image, Some(&lock_file))?;
+        }
     }
     let record = lab.record();
     Ok(image::retain(
@@ -218,13 +239,14 @@ fn check_flags(image: &NodeImage, plan: &Plan, version: KubernetesVersion) -> Re
     }
 }
 
-/// The sorted names of the parts that differ, ignoring which store holds them.
+/// The sorted names of the parts that differ, ignoring host parts and which store holds them.
 fn differing(recorded: &[(String, Utf8PathBuf)], wanted: &[(String, Utf8PathBuf)]) -> Vec<String> {
     let has = |parts: &[(String, Utf8PathBuf)], (name, path): &(String, Utf8PathBuf)| {
         let mut parts = parts.iter();
         parts.any(|(known, at)| known == name && at.file_name() == path.file_name())
     };
     let all = recorded.iter().chain(wanted);
+    let all = all.filter(|(name, _)| !image::is_host_part(name));
     let only_in_one = all.filter(|part| !(has(recorded, part) && has(wanted, part)));
     let mut names: Vec<String> = only_in_one.map(|(name, _)| name.clone()).collect();
     names.sort();

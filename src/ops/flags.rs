@@ -14,12 +14,12 @@ use crate::store::image::NodeImage;
 pub(super) fn refused(image: &NodeImage, plan: &Plan) -> Vec<String> {
     let components = plan.extra_args.components().into_iter();
     let refused = components.filter_map(|(key, program, flags)| {
-        let path = image.binary(program).filter(|_| !flags.is_empty())?;
+        let path = image.local_program(program).filter(|_| !flags.is_empty())?;
         let end = match program {
             "kubelet" => IMPOSSIBLE_CONFIG,
             _ => "--version",
         };
-        Some(format!("{key}: {}", refusal(path, flags, end)?))
+        Some(format!("{key}: {}", refusal(&path, flags, end)?))
     });
     refused.collect()
 }

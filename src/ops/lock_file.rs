@@ -21,7 +21,9 @@ pub(crate) struct LockCheck {
 /// Checks that the lock file matches the build recipes, and that the mirrors have its packages.
 pub(crate) fn check(session: &Session) -> Result<LockCheck, CommandError> {
     let selected = Selector::new(&session.store).select()?;
-    let (lock, path) = (selected.lock, selected.path);
+    let (mut lock, path) = (selected.lock, selected.path);
+    let foreign = Pins::current()?.packages.into_values();
+    lock.packages.extend(foreign.flatten());
     let packages = lock.packages.len();
     let problems = session.blocking(NOTHING_CHANGED, move || lock.check())??;
     Ok(LockCheck {
@@ -47,8 +49,13 @@ pub(crate) fn update(session: &Session) -> Result<Updated, CommandError> {
     let (events, patches) = (session.events.clone(), newest_patch::Update::new(session)?);
     session.blocking("regent.lock was not changed", move || {
         let kubernetes = patches.look_up();
-        let wrote = image::resolve(&lock, &events)?.save()?;
-        Pins::update(|pins| pins.kubernetes.extend(kubernetes.clone()))?;
+        let lock = image::resolve(&lock, &events)?;
+        let foreign = image::refresh_foreign(&lock, &events)?;
+        let wrote = lock.save()?;
+        Pins::update(|pins| {
+            pins.kubernetes.extend(kubernetes.clone());
+            pins.packages = foreign;
+        })?;
         Ok(Updated { wrote, kubernetes })
     })?
 }

@@ -7,6 +7,7 @@ use camino::Utf8Path;
 
 use super::kubeconfig::warn_if_expired;
 use super::{CommandError, LockMode, Session, admin_kubeconfig, resolve_node};
+use crate::config::Architecture;
 use crate::file::write_whole;
 use crate::infra::lab::Lab;
 use crate::infra::site::SiteError;
@@ -46,7 +47,7 @@ pub(crate) fn exec(session: &Session, program: &str) -> Result<Program, CommandE
 pub(crate) fn kubectl(session: &Session) -> Result<Program, CommandError> {
     let opened = session.open(LockMode::Look)?;
     let image = opened.record.image.as_ref();
-    let kubectl = image.map(|image| image.root.join("usr/bin/kubectl"));
+    let kubectl = image.and_then(|image| image.program("kubectl", Architecture::Amd64).ok());
     let kubectl = kubectl
         .or_else(|| program::find("kubectl"))
         .ok_or(CommandError::NoKubectl)?;

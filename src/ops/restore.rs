@@ -94,7 +94,7 @@ pub(crate) struct Options {
 
 /// Restores etcd's quorum, and then reconciles the cluster.
 pub(crate) fn run(session: &Session, options: Options) -> Result<Restored, CommandError> {
-    let built = build_missing_image(session)?;
+    let built = build_missing_image(session, &options)?;
     session.on_site(INTERRUPTED, LockMode::Change, async |site| {
         if let Some(image) = &built {
             ops::retain(&site.lab, &session.store, image)?;
@@ -109,7 +109,7 @@ pub(crate) fn run(session: &Session, options: Options) -> Result<Restored, Comma
 
 /// The steps that [`run`] would take.
 pub(crate) fn preview(session: &Session, options: Options) -> Result<Preview, CommandError> {
-    let built = build_missing_image(session)?;
+    let built = build_missing_image(session, &options)?;
     session.on_site(NOTHING_CHANGED, LockMode::Look, async |site| {
         let image = built.map_or_else(|| boot_image(&site), Ok)?;
         let open = |backup: BackupSource| backup.open(&image, &site.plan, &site.kubeconfig());
@@ -119,11 +119,18 @@ pub(crate) fn preview(session: &Session, options: Options) -> Result<Preview, Co
     })
 }
 
-/// Builds an image for a cluster that was only adopted, and so has none.
-fn build_missing_image(session: &Session) -> Result<Option<NodeImage>, CommandError> {
-    let record = Record::read(&session.paths(&session.cluster_name(LockMode::Look)?))?;
-    let plan = record.and_then(|record| record.plan.filter(|_| record.image.is_none()));
-    plan.map(|plan| session.image(&plan)).transpose()
+/// Completes the image of a cluster with host nodes or adopted nodes, which has only what earlier commands needed.
+fn build_missing_image(
+    session: &Session,
+    options: &Options,
+) -> Result<Option<NodeImage>, CommandError> {
+    let paths = session.paths(&session.cluster_name(LockMode::Look)?);
+    let plan = Record::read(&paths)?.and_then(|record| {
+        let is_partial = |plan: &Plan| record.image.is_none() || plan.hosts().next().is_some();
+        record.plan.clone().filter(is_partial)
+    });
+    let complete = |plan| session.image_for_up(&paths, &plan, false, options.backup.is_some());
+    plan.map(complete).transpose()
 }
 
 #[cfg(test)]

@@ -11,7 +11,7 @@ use super::{CommandError, Session};
 use crate::config::{BinaryCache, Connect, Driver, DriverChoice, Machine};
 use crate::event::{Events, abridged};
 use crate::plan::Plan;
-use crate::store::image::{self, CarriedLock, ImageError, NodeImage, Pins};
+use crate::store::image::{self, CarriedLock, ImageError, Needs, NodeImage, Pins};
 use crate::store::image_cache::ImageCache;
 use crate::store::oci::{Client, Digest};
 use crate::store::{
@@ -177,7 +177,11 @@ pub(crate) fn import(
 pub(super) fn is_prebuilt(session: &Session, plan: Option<&Plan>) -> bool {
     let pins = Pins::current().unwrap_or_default().outputs;
     let version = plan.map(|plan| plan.kubernetes.to_string());
-    let name = format!("node-root-{}", version.unwrap_or_default());
+    let name = match plan.is_none_or(|plan| Needs::of(plan, None).root) {
+        true => "node-root",
+        false => "server-kubernetes-amd64",
+    };
+    let name = format!("{name}-{}", version.unwrap_or_default());
     let has_cache = plan.is_some_and(|plan| !plan.caches.is_empty());
     let mut roots = pins.keys().filter(|path| path.name().starts_with(&name));
     roots.any(|root| has_cache || session.store.join(root.as_str()).exists())
@@ -201,7 +205,7 @@ fn cache_of<'a>(
 fn realise(session: &Session, file: &ClusterFile) -> Result<Vec<Group>, CommandError> {
     let plan = &file.plan;
     let image = |driver| {
-        session.image(&Plan {
+        session.whole_image(&Plan {
             driver,
             ..plan.clone()
         })

@@ -240,11 +240,7 @@ pub(crate) fn apply(
 ) -> Result<reconcile::Outcome, CommandError> {
     // The lab may have been removed or changed since the file was read.
     ops::load::carry_over(paths, &mut plan);
-    let kept = match accepted.renewal {
-        true => None,
-        false => ops::kept_image(paths, &session.store, &plan, &session.events)?,
-    };
-    let image = kept.map_or_else(|| session.image(&plan), Ok)?;
+    let image = session.image_for_up(paths, &plan, accepted.renewal, backup.is_some())?;
     ops::addons::prepare(session, paths, &image, &mut plan)?;
     let backup = backup.map(|backup| backup.open(&image, &plan, &paths.kubeconfig()));
     let backup = backup.transpose()?;

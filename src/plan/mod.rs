@@ -3,6 +3,7 @@
 
 mod access;
 mod addons;
+mod architecture;
 pub(crate) mod custom;
 pub mod derive;
 mod difference;

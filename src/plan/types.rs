@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::addons::AddonsPlan;
 use super::identifiers::{MacAddress, Uuid};
 use super::mounts::Mount;
+use crate::config::Architecture;
 use crate::config::layout::{DNS_DOMAIN, ETCD_PORT};
 use crate::config::{BinaryCache, Install, Registries};
 use crate::config::{
@@ -429,6 +430,9 @@ pub struct NodePlan {
     /// How regent installs the node on its server. Lab nodes and adopted nodes have the default.
     #[serde(default, skip_serializing_if = "Install::is_container")]
     pub install: Install,
+    /// Its server's CPU architecture.
+    #[serde(default, skip_serializing_if = "Architecture::is_amd64")]
+    pub architecture: Architecture,
     /// Its /24 of the pod range. `None` if it runs no pods, or another CNI plugin assigns addresses.
     pub pod_subnet: Option<Ipv4Net>,
     /// Its memory.

@@ -27,6 +27,7 @@ mod layout;
 mod mirror;
 #[doc(hidden)]
 pub mod oci;
+mod owner;
 mod path;
 mod realise;
 mod registry;

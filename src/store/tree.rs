@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 use rustix::fs::{AtFlags, CWD, Timespec, Timestamps};
 use serde::{Deserialize, Serialize};
 
+use super::owner::owner;
 use super::{Encoding, Sha256};
 
 /// The modification time of everything in a store, in seconds since 1970, and `SOURCE_DATE_EPOCH` of
@@ -67,12 +68,13 @@ impl Tree {
     pub fn read(top: &Path) -> io::Result<Self> {
         let mut entries = Vec::new();
         walk(top, &mut |path, metadata| {
+            let (uid, gid) = owner(metadata);
             entries.push(Entry {
                 path: below(top, path),
                 kind: Kind::read(path, metadata)?,
                 mode: mode(metadata),
-                uid: metadata.uid(),
-                gid: metadata.gid(),
+                uid,
+                gid,
                 xattrs: extended_attributes(path)?,
             });
             Ok(())

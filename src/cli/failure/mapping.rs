@@ -198,7 +198,7 @@ impl From<ImageError> for Failure {
             ImageError::Store(error) => error.into(),
             ImageError::NoRelease { .. } => Self::usage(error)
                 .hint("check `kubernetes` in cluster.yaml against https://kubernetes.io/releases/, and that the mirror has that release"),
-            ImageError::Unpinned { .. } => Self::usage(error),
+            ImageError::Unpinned { .. } | ImageError::Architecture { .. } => Self::usage(error),
             ImageError::LockFile(error) => error.into(),
             ImageError::Pin(error) => (*error).into(),
             ImageError::Version { .. } | ImageError::Lock { .. } => Self::usage(error),

@@ -17,7 +17,7 @@ use crate::config::rule::{Rule, nested};
 use crate::config::section::{Key, Section, section};
 use crate::config::ssh::{self, Destination, Jump, SshSpec};
 use crate::config::yaml::{Node, Value};
-use crate::config::{Install, install};
+use crate::config::{Architecture, Install, install};
 use crate::name::{NameError, NodeName};
 
 section! {
@@ -32,6 +32,9 @@ section! {
         name "name": Option<NodeName> = None, install::node_name(), omit "Option::is_none";
         /// Overrides the top-level `install`. Setting `host` here converts one container node.
         install "install": Option<Install> = None, install::of_machine(), omit "Option::is_none";
+        /// The server's CPU architecture. `regent init --ssh` and `regent adopt` write it. arm64 is untried on real
+        /// servers, and needs `install: host`.
+        architecture "architecture": Architecture = Architecture::Amd64, install::architecture(), omit "Architecture::is_amd64";
         /// The SSH host name or address, if it differs from `address`. regent changes nothing on a host that does not
         /// have `address`.
         host "host": Option<String> = None, ssh::host(), omit "Option::is_none";

@@ -60,15 +60,6 @@ impl Session<'_> {
         Ok((opened, differs))
     }
 
-    /// Builds and records an image for a locked lab that has none, as after `adopt`. The load's clients come from it.
-    pub(crate) fn ensure_image(&self, opened: &mut Opened) -> Result<(), CommandError> {
-        if opened.record.image.is_none() {
-            ops::retain(&opened.lab, &self.store, &self.image(&opened.plan)?)?;
-            opened.record = opened.lab.record();
-        }
-        Ok(())
-    }
-
     /// Resolves `driver: auto`: the driver of the existing lab, or else the best one for this host.
     pub(crate) fn auto_driver(&self, cluster: &ClusterName) -> Result<DriverDecision, LabError> {
         Ok(match Lab::driver(&self.paths(cluster))? {

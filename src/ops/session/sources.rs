@@ -6,10 +6,10 @@ use camino::Utf8PathBuf;
 
 use super::Session;
 use crate::config::KubeProxyMode;
-use crate::infra::lab::Record;
-use crate::ops::CommandError;
+use crate::infra::lab::{LabPaths, Record};
+use crate::ops::{self, CommandError, Opened};
 use crate::plan::Plan;
-use crate::store::image::{NodeImage, Request, Resolved};
+use crate::store::image::{HostPart, Needs, NodeImage, Request, Resolved, is_host_part};
 
 pub(super) const BUILD_INTERRUPTED: &str =
     "finished builds and partial downloads are kept; run the same command to get the rest";
@@ -17,8 +17,86 @@ pub(super) const BUILD_INTERRUPTED: &str =
 impl Session<'_> {
     /// The node image for a plan. Downloads or builds the parts that the store lacks.
     pub(crate) fn image(&self, plan: &Plan) -> Result<NodeImage, CommandError> {
-        let resolved = self.resolve_source(plan)?;
-        Ok(self.blocking(BUILD_INTERRUPTED, move || resolved.realise())??)
+        let needs = Needs::of(plan, self.running_plan(plan).as_ref());
+        self.complete_image(plan, None, needs)
+    }
+
+    /// Like [`image`](Self::image), with the parts that only some commands need.
+    pub(crate) fn whole_image(&self, plan: &Plan) -> Result<NodeImage, CommandError> {
+        let needs = Needs::offline(plan, self.running_plan(plan).as_ref());
+        self.complete_image(plan, None, needs)
+    }
+
+    /// The image with which `up` reconciles. Unless it `renews`, nodes keep the parts that they have.
+    pub(crate) fn image_for_up(
+        &self,
+        paths: &LabPaths,
+        plan: &Plan,
+        renews: bool,
+        has_backup: bool,
+    ) -> Result<NodeImage, CommandError> {
+        let record = Record::read(paths)?;
+        let mut needs = Needs::of(plan, record.as_ref().and_then(Record::running));
+        if has_backup {
+            let parts = Needs::for_command(plan, None, &[HostPart::Backup]).parts;
+            needs.parts.extend(parts);
+        }
+        let record = record.filter(|record| !renews && !record.is_upgraded_by(plan));
+        let kept = match record.and_then(|record| record.image) {
+            Some(image) if image.has_root() => {
+                let kept = ops::kept_image(paths, &self.store, plan, &self.events)?;
+                // Realising the same root again would repair it, but lose the host parts of an unfinished upgrade.
+                let has_hosts = image.parts.iter().any(|(name, _)| is_host_part(name));
+                kept.or_else(|| (has_hosts && image.is_there()).then_some(image))
+            }
+            recorded => recorded,
+        };
+        self.complete_image(plan, kept, needs)
+    }
+
+    /// Adds host parts to the recorded image of an opened lab, for all its host nodes and adopted nodes. The lab
+    /// must be locked. Call it before the thread enters the lab's network.
+    pub(crate) fn ensure_parts(
+        &self,
+        opened: &mut Opened,
+        parts: &[HostPart],
+    ) -> Result<(), CommandError> {
+        if let Some(image) = self.image_with(opened, parts)? {
+            ops::retain(&opened.lab, &self.store, &image)?;
+            opened.record = opened.lab.record();
+        }
+        Ok(())
+    }
+
+    /// The recorded image with these host parts added, or `None` if it has them all.
+    pub(crate) fn image_with(
+        &self,
+        opened: &Opened,
+        parts: &[HostPart],
+    ) -> Result<Option<NodeImage>, CommandError> {
+        let recorded = opened.record.image.clone();
+        let needs = Needs::for_command(&opened.plan, recorded.as_ref(), parts);
+        match &recorded {
+            Some(image) if needs.clone().without(image).is_empty() => Ok(None),
+            _ => self.complete_image(&opened.plan, recorded, needs).map(Some),
+        }
+    }
+
+    /// Adds to `image` what it lacks of `needs`.
+    fn complete_image(
+        &self,
+        plan: &Plan,
+        image: Option<NodeImage>,
+        needs: Needs,
+    ) -> Result<NodeImage, CommandError> {
+        let request = Request::new(&self.store, plan, self.running_image(plan), &self.events)?;
+        let request = request.needing(needs);
+        Ok(self.blocking(BUILD_INTERRUPTED, move || request.complete(image))??)
+    }
+
+    /// The plan of the running cluster. The commands that need a record report a damaged one.
+    fn running_plan(&self, plan: &Plan) -> Option<Plan> {
+        Record::read(&self.paths(&plan.cluster)).ok()??.plan
     }
 
     /// The archive of each image of a plan's add-ons, from the source of the node `image`.

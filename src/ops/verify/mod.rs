@@ -17,6 +17,7 @@ use super::{LockMode, Opened, Session};
 use crate::clients::kubernetes::check_admin_kubeconfig;
 use crate::config::Limit;
 use crate::name::ClusterName;
+use crate::store::image::HostPart;
 use crate::verify::Verdict;
 
 type Result<T, E = VerificationError> = std::result::Result<T, E>;
@@ -74,7 +75,7 @@ fn prepare(
         return Err(VerificationError::FaultActive(Box::new(active.clone())));
     }
     check_admin_kubeconfig(&opened.lab.paths().kubeconfig())?;
-    session.ensure_image(opened)?;
+    session.ensure_parts(opened, &[HostPart::Probe])?;
     session.frontend.record_events(&opened.lab.paths().events());
     Ok(())
 }

@@ -320,6 +320,10 @@ fn node(
         machine: machine.as_ref().map(|machine| machine.reached(&spec.ssh)),
         adopted,
         install,
+        architecture: machine
+            .as_ref()
+            .map(|it| it.architecture)
+            .unwrap_or_default(),
         pod_subnet: own_pods
             .map(|first| pods(spec.network.pod_subnet, first + u32::from(number - 1))),
         memory,

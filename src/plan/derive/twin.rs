@@ -99,6 +99,7 @@ fn on_machines(plan: &Plan, twin: &mut Plan) -> Result<(), NoTwin> {
     for node in &mut twin.nodes {
         (node.machine, node.adopted) = (None, false);
         node.install = crate::config::Install::Container;
+        node.architecture = crate::config::Architecture::Amd64;
         if node.role == NodeRole::ControlPlane && plan.extra_args.own_key().is_some() {
             node.secrets = SecretsCipher::Aescbc;
         }

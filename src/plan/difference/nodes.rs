@@ -102,6 +102,7 @@ impl Changes {
                 // Follows from the node's name.
                 adopted: _,
                 install,
+                architecture,
                 pod_subnet,
                 // Compared per role.
                 memory: _,
@@ -126,6 +127,8 @@ impl Changes {
             self.compare(format!("{name}'s MAC address"), mac, &wanted.mac, never);
             self.compare(format!("{name}'s address"), address, &wanted.address, never);
             self.compare(format!("{name}'s install"), install, &wanted.install, never);
+            let key = format!("{name}'s architecture");
+            self.compare(key, architecture, &wanted.architecture, Reach::Up);
             let (old, new) = (pods(pod_subnet), pods(&wanted.pod_subnet));
             self.compare(format!("{name}'s pods"), &old, &new, never);
         }

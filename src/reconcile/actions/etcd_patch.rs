@@ -10,6 +10,7 @@ use tokio::sync::Mutex;
 
 use crate::clients::etcd::client_address;
 use crate::clients::kubernetes::{Kubernetes, patiently};
+use crate::config::Architecture;
 use crate::event::{Events, chain};
 use crate::infra::lab::Record;
 use crate::infra::node::NodeFile;
@@ -44,7 +45,9 @@ pub(crate) fn build_image(
     image: &NodeImage,
     events: &Events,
 ) -> Result<(), ImageError> {
-    let path = target(wanted).and_then(UpgradePath::to);
+    // An image without a root has the archive among its host parts.
+    let path = target(wanted).filter(|_| image.has_root());
+    let path = path.and_then(UpgradePath::to);
     let Some((minimum, via)) = path.and_then(|path| Some((path.minimum, path.via?))) else {
         return Ok(());
     };
@@ -82,7 +85,7 @@ pub(in crate::reconcile) async fn before_upgrade(
     let Some(pending) = pending_for_upgrade(now, &now.plan, wanted).await? else {
         return Ok(());
     };
-    patch(now, &pending, store(image)).await
+    patch(now, &pending, image).await
 }
 
 /// The refusals that [`before_upgrade`] would raise for the members that answer now. Changes nothing.
@@ -154,9 +157,9 @@ async fn patch_peers(site: &Site, node: &NodeName, may_defer: bool) -> Result<()
         return Ok(());
     };
     if may_defer && !etcd.silent().is_empty() {
-        return archive(pending.via, store(&image)).map(drop);
+        return archive(pending.via, &image, Architecture::Amd64).map(drop);
     }
-    patch(site, &pending, store(&image)).await
+    patch(site, &pending, &image).await
 }
 
 /// The etcd release of a plan's new nodes. None for an etcd that regent does not manage.
@@ -275,9 +278,16 @@ fn decide(
     }))
 }
 
-fn archive(via: EtcdVersion, store: &Utf8Path) -> Result<ImageArchive, ReconcileError> {
-    let path = PatchImage(via).archive(store)?;
-    if !path.exists() {
+fn archive(
+    via: EtcdVersion,
+    image: &NodeImage,
+    architecture: Architecture,
+) -> Result<ImageArchive, ReconcileError> {
+    let path = match image.archive_for(&PatchImage(via).reference(), architecture) {
+        None if architecture.is_amd64() => Some(PatchImage(via).archive(store(image))?),
+        found => found,
+    };
+    let Some(path) = path.filter(|path| path.exists()) else {
         return Err(ReconcileError::Refused(vec![Refusal {
             node: None,
             seen: format!(
@@ -285,14 +295,13 @@ fn archive(via: EtcdVersion, store: &Utf8Path) -> Result<ImageArchive, Reconcile
             ),
             mend: "run `regent up`, which builds it; then run this command again".to_owned(),
         }]));
-    }
+    };
     upgrade::archive(&path, &PatchImage(via).reference())
 }
 
 /// Restarts the pending members with the patch release, the leader last.
-async fn patch(site: &Site, pending: &Pending, store: &Utf8Path) -> Result<(), ReconcileError> {
+async fn patch(site: &Site, pending: &Pending, image: &NodeImage) -> Result<(), ReconcileError> {
     let mut with_image = site.clone();
-    with_image.plan.images = vec![archive(pending.via, store)?];
     site.events.note(pending.to_string());
     let nodes = site.plan.etcd_nodes();
     let mut nodes: Vec<_> = nodes
@@ -300,6 +309,7 @@ async fn patch(site: &Site, pending: &Pending, store: &Utf8Path) -> Result<(), R
         .collect();
     // A full disk must show before any member restarts.
     for node in &nodes {
+        with_image.plan.images = vec![archive(pending.via, image, node.architecture)?];
         images::load(&with_image, &node.name).await?;
     }
     let etcd = observe_etcd(site, &[]).await;

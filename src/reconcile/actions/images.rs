@@ -90,9 +90,10 @@ pub async fn give_image(
         return Ok(());
     }
     let image = site.lab.record().image;
-    let path = image.as_ref().and_then(|image| image.archive(reference));
+    let architecture = site.plan.architecture_of(name);
+    let path = image.and_then(|image| image.archive_for(reference, architecture));
     let none = || ReconcileError::Mismatch(format!("the store has no image {reference}"));
-    let archive = upgrade::archive(path.ok_or_else(none)?, reference)?;
+    let archive = upgrade::archive(&path.ok_or_else(none)?, reference)?;
     import(site, name, &archive).await
 }
 

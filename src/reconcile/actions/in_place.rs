@@ -26,7 +26,7 @@ use crate::reconcile::actions::control_plane::{random_secrets, restored_config};
 use crate::reconcile::actions::kubeadm::{self, CONFIG};
 use crate::reconcile::actions::{drain, images, renew};
 use crate::reconcile::error::refuse;
-use crate::reconcile::lookup::{holds, kept, planned, session};
+use crate::reconcile::lookup::{holds, kept, known, planned, session};
 use crate::reconcile::observe::observe_etcd;
 use crate::reconcile::operations::adopted::LENT;
 use crate::reconcile::operations::backup::BACK_UP_SOON;
@@ -132,7 +132,7 @@ pub(in crate::reconcile) async fn give(
     program: &str,
     path: &str,
 ) -> Result<(), ReconcileError> {
-    let source = image.root.join("usr/bin").join(program);
+    let source = image.program(program, known(site, name)?.architecture)?;
     let read = tokio::fs::read(&source).await;
     let content = read.map_err(|error| ReconcileError::File {
         path: source,
@@ -303,6 +303,9 @@ fn needed_images(
         references.retain(|reference| !STATIC.iter().any(|name| reference.contains(name)));
     }
     let found = references.iter();
-    let found = found.filter_map(|name| Some(upgrade::archive(image.archive(name)?, name)));
+    let found = found.filter_map(|name| {
+        let path = image.archive_for(name, node.architecture)?;
+        Some(upgrade::archive(&path, name))
+    });
     found.collect()
 }

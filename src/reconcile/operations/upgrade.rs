@@ -15,7 +15,7 @@ use camino::Utf8Path;
 use futures::future::try_join_all;
 
 use crate::clients::kubernetes::{Kubernetes, KubernetesError, NodeStatus, patiently};
-use crate::config::{KubernetesVersion, UpgradeStrategy};
+use crate::config::{Architecture, KubernetesVersion, UpgradeStrategy};
 use crate::event::chain;
 use crate::infra::lab::LockFile;
 use crate::infra::node::Command;
@@ -214,12 +214,13 @@ pub(in crate::reconcile) async fn images_of_addons(
     let brought = |addon: &&String| by_nftables || *addon != addons::PROXY;
     // Servers pull the images that are missing from the store.
     let pulls = Capabilities::of(&site.plan).outside_network;
+    let all_amd64 = site.plan.hosts().all(|node| node.architecture.is_amd64());
     let images = outdated.keys().filter(brought).filter_map(|addon| {
         let reference = founded.addons.get(addon)?;
         let earlier = earlier.iter().rev();
-        let mut archives = earlier.filter_map(|image| image.archive(reference));
-        let path = archives.find(|path| !pulls || path.exists())?;
-        Some(archive(path, reference))
+        let mut archives = earlier.filter_map(|it| it.archive_for(reference, Architecture::Amd64));
+        let path = archives.find(|path| !pulls || (path.exists() && all_amd64))?;
+        Some(archive(&path, reference))
     });
     images.collect()
 }

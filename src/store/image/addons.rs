@@ -17,6 +17,7 @@ use super::oci::OciImage;
 use super::parts::{archive_name, binaries, packages};
 use super::recipe::{self, KubernetesRecipe, ModuleRecipe};
 use super::selection::Selector;
+use crate::config::Architecture;
 use crate::event::Events;
 use crate::plan::Plan;
 use crate::store::{Build, BuildError, Builder, Derivation, Encoding, Store, at};
@@ -103,6 +104,7 @@ pub(crate) fn all_addon_images(lock: &Lock) -> Result<Vec<AddonImage>, ImageErro
             ca_bundle: None,
             user: None,
             binds_low_ports: false,
+            architecture: Architecture::Amd64,
         };
         Ok(AddonImage {
             archive: Derivation::build(&archive_name(&reference), image)?,

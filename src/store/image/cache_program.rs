@@ -6,6 +6,7 @@ use std::sync::Arc;
 use super::golang::{GoBinary, GoModules, GoToolchain};
 use super::lock::Lock;
 use super::node_image::ImageError;
+use crate::config::Architecture;
 use crate::store::Derivation;
 
 const MODULE: &str = "image-cache";
@@ -21,6 +22,7 @@ pub(crate) fn cache_program(lock: &Lock) -> Result<Arc<Derivation>, ImageError> 
         package: ".".to_owned(),
         tags: Vec::new(),
         variables: BTreeMap::new(),
+        architecture: Architecture::Amd64,
     };
     Ok(Derivation::build(&format!("{MODULE}-1"), binary)?)
 }

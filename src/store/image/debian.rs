@@ -74,7 +74,7 @@ for package in *.deb; do
 done >Packages
 "#;
 
-const DPKG: Tool = Tool::any("dpkg-deb", "apt-get install dpkg");
+pub(super) const DPKG: Tool = Tool::any("dpkg-deb", "apt-get install dpkg");
 
 /// Packages unpacked side by side, not configured: programs and libraries for a container image or for other builders.
 #[derive(Debug)]
@@ -127,7 +127,7 @@ pub(super) fn program<'a>(build: &'a Build<'_>, tree: &Derivation, path: &str) -
 }
 
 /// Removes the paths below `root` that match `patterns`. Any component may end with `*`.
-fn strip(root: &Utf8Path, patterns: &[String]) -> Result<(), FileError> {
+pub(super) fn strip(root: &Utf8Path, patterns: &[String]) -> Result<(), FileError> {
     patterns.iter().try_for_each(|one| strip_below(root, one))
 }
 

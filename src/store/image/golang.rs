@@ -11,6 +11,8 @@ use serde::Deserialize;
 use super::build_pins::module_files;
 use super::debian::entries;
 use super::lock::{LockError, LockedGo};
+use super::parts::encode_architecture;
+use crate::config::Architecture;
 use crate::program;
 use crate::store::{
     Build, BuildError, Builder, Derivation, Encoding, FileError, Lane, Sandboxed, Tool, at, remove,
@@ -194,6 +196,7 @@ pub(super) struct GoBinary {
     pub tags: Vec<String>,
     /// Go variables that the linker sets.
     pub variables: BTreeMap<String, String>,
+    pub architecture: Architecture,
 }
 
 impl GoBinary {
@@ -221,6 +224,7 @@ impl Builder for GoBinary {
         encoding.list(self.variables.iter(), |encoding, (name, value)| {
             encoding.text(name).text(value);
         });
+        encode_architecture(encoding, self.architecture);
     }
 
     fn inputs(&self) -> Vec<Arc<Derivation>> {
@@ -248,7 +252,7 @@ impl Builder for GoBinary {
             // Generate the same instructions on every host CPU.
             .env("CGO_ENABLED", "0")
             .env("GOOS", "linux")
-            .env("GOARCH", "amd64")
+            .env("GOARCH", self.architecture.to_string())
             .env("GOAMD64", "v1")
             .run()
     }

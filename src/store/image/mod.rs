@@ -36,6 +36,7 @@ mod preloaded;
 mod recipe;
 mod resolve;
 mod selection;
+mod server;
 mod source;
 #[cfg(test)]
 mod stub;
@@ -60,7 +61,9 @@ pub(crate) use parts::archive_name;
 pub use parts::{Parts, parts};
 pub(crate) use pins::Pins;
 pub(crate) use preloaded::realise_preloaded;
+pub(crate) use resolve::refresh_foreign;
 pub use resolve::{ResolveError, resolve};
 pub(crate) use selection::{LOCKED_VARIABLE, Selector, is_on};
+pub(crate) use server::{HostPart, Needs, check_architectures, is_host_part};
 pub(crate) use source::{Request, Resolved, pinned_paths, source_of};
 pub(crate) use {source::chosen_source, upstream::Upstream};

@@ -10,14 +10,15 @@ use super::lock::{Lock, LockError, Problem};
 use super::parts::{Parts, archive_name, parts};
 use super::recipe;
 use super::selection::Selector;
-use crate::config::{Driver, KubernetesVersion, Source};
+use crate::config::{Architecture, Driver, KubernetesVersion, Source};
 use crate::event::Events;
 use crate::store::{DownloadError, Store, StoreError, StorePathError};
 
 /// The built store paths that a node needs.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeImage {
-    /// The unpacked root file system: Debian, Kubernetes binaries, regent's own node files. Never written into.
+    /// The unpacked root file system: Debian, Kubernetes binaries, regent's own node files. Never written into. It is
+    /// empty, like `containerd`, if the cluster has only host nodes and adopted nodes.
     pub root: Utf8PathBuf,
     /// The pre-imported `/var/lib/containerd`: each node gets a [`link_tree`](super::link_tree) of it, with real
     /// copies of the [`DATABASES`](super::DATABASES).
@@ -106,6 +107,33 @@ pub enum ImageError {
         /// Its name.
         binary: String,
     },
+    /// The cluster's recorded image lacks a part, or the store has lost it.
+    #[error("the store does not have {what}; run `regent up` to get it")]
+    Absent {
+        /// The part or binary.
+        what: String,
+    },
+    /// Something is available only for amd64.
+    #[error("regent cannot provide {what} for {architecture}; {remedy}")]
+    Architecture {
+        /// The artifact.
+        what: &'static str,
+        /// The architecture of the node that needs it.
+        architecture: Architecture,
+        /// What to do instead.
+        remedy: &'static str,
+    },
+    /// Debian's packages for another architecture could not be looked up.
+    #[error(
+        "cannot pin Debian's packages for {architecture}; this needs apt, the package debian-archive-keyring and a mirror"
+    )]
+    Packages {
+        /// The architecture.
+        architecture: Architecture,
+        /// The cause.
+        #[source]
+        source: Box<super::ResolveError>,
+    },
     /// A name in a recipe or the lock file is not valid in a store path.
     #[error(transparent)]
     Path(#[from] StorePathError),
@@ -118,6 +146,15 @@ impl From<DownloadError> for ImageError {
 }
 
 impl ImageError {
+    /// runc contains C code, and the pinned C compiler builds only for amd64.
+    pub(super) fn no_runc(architecture: Architecture) -> Self {
+        Self::Architecture {
+            what: "a build of runc",
+            architecture,
+            remedy: "set `source: upstream`",
+        }
+    }
+
     /// Whether one of upstream's servers, or its mirror, could not be reached.
     pub(crate) fn is_unreachable(&self) -> bool {
         match self {

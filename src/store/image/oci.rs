@@ -9,6 +9,9 @@ use std::sync::Arc;
 use camino::{Utf8Path, Utf8PathBuf};
 use serde_json::json;
 
+use super::parts::encode_architecture;
+use crate::config::Architecture;
+use crate::store::owner::owner;
 use crate::store::{Build, BuildError, Builder, Derivation, Encoding, Sha256, Sha256Writer, at};
 
 /// An image of binaries, optionally on a base layer of programs and libraries.
@@ -28,6 +31,7 @@ pub(super) struct OciImage {
     pub user: Option<String>,
     /// Whether `files` get the capability `cap_net_bind_service`, which a user other than root needs for port 53.
     pub binds_low_ports: bool,
+    pub architecture: Architecture,
 }
 
 /// A tree with only the CA bundle of a Debian root file system.
@@ -71,6 +75,7 @@ impl Builder for OciImage {
         encoding.list(self.files.iter(), |encoding, (path, _)| {
             _ = encoding.text(path);
         });
+        encode_architecture(encoding, self.architecture);
     }
 
     fn inputs(&self) -> Vec<Arc<Derivation>> {
@@ -109,7 +114,7 @@ impl OciImage {
         let path = "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
         let digests: Vec<String> = layers.iter().map(Blob::digest).collect();
         let mut config = json!({
-            "architecture": "amd64",
+            "architecture": self.architecture,
             "config": { "Entrypoint": self.entrypoint, "Env": [path] },
             "os": "linux",
             "rootfs": { "diff_ids": digests, "type": "layers" },
@@ -256,8 +261,9 @@ fn append_tree<W: Write>(tar: &mut tar::Builder<W>, top: &Path) -> io::Result<()
             let metadata = fs::symlink_metadata(&source)?;
             let entry = |kind| {
                 let mut header = header(kind, metadata.mode() & 0o7777);
-                header.set_uid(metadata.uid().into());
-                header.set_gid(metadata.gid().into());
+                let (uid, gid) = owner(&metadata);
+                header.set_uid(uid.into());
+                header.set_gid(gid.into());
                 header
             };
             if metadata.is_dir() {
@@ -307,6 +313,7 @@ mod tests {
             ca_bundle: None,
             user: None,
             binds_low_ports: false,
+            architecture: Architecture::Amd64,
         };
         let layers = [
             Blob::layer(&directory.join("base"), |tar| append_tree(tar, &tree)).unwrap(),

@@ -12,10 +12,10 @@ use super::machine::MachineParts;
 use super::node_image::ImageError;
 use super::node_root::{CNI_PLUGINS, NodeRoot};
 use super::oci::{CaBundle, OciImage};
-use super::recipe::{self, DebianRecipe, ImageRecipe, KubernetesRecipe};
+use super::recipe::{self, DebianRecipe, ImageRecipe, KubernetesRecipe, ModuleRecipe};
 use super::upstream::Supplied;
-use crate::config::{Driver, KubernetesVersion, Versions};
-use crate::store::{Derivation, Download, StorePath};
+use crate::config::{Architecture, Driver, KubernetesVersion, Versions};
+use crate::store::{Derivation, Download, Encoding, StorePath};
 
 /// The derivations of a node image. They are known before anything is downloaded or built.
 #[derive(Debug, Clone)]
@@ -97,7 +97,7 @@ pub(super) fn parts_from(
         .iter()
         .map(|recipe| match supplied.images.get(&recipe.reference) {
             Some(archive) => Ok(Arc::clone(archive)),
-            None => image(recipe, &binary, &trees),
+            None => image(recipe, &binary, &trees.layers),
         })
         .collect::<Result<_, _>>()?;
     let on_node = kubernetes
@@ -152,46 +152,74 @@ pub(super) fn etcd_image(
     reference: String,
     supplied: &Supplied,
 ) -> Result<Arc<Derivation>, ImageError> {
+    let (kubernetes, recipe) = etcd_recipe(release, reference)?;
+    let mut binaries = binaries(lock, &kubernetes)?;
+    binaries.extend(supplied.binaries.clone());
+    let binary = |name: &str| binaries.get(name).cloned().ok_or_else(|| unbuilt(name));
+    let trees = Trees::derive(lock, &recipe::debian()?)?;
+    image(&recipe, &binary, &trees.layers)
+}
+
+/// Returns the default version's recipe with another etcd release, and that release's image under another name.
+pub(super) fn etcd_recipe(
+    release: &str,
+    reference: String,
+) -> Result<(KubernetesRecipe, ImageRecipe), ImageError> {
     let version = KubernetesVersion::default();
     let others = Versions::known().built.get(&version);
     let mut others = others.ok_or(ImageError::Version { version })?.clone();
     others.insert("etcd".to_owned(), release.to_owned());
     let kubernetes = recipe::with(version, &others)?;
-    let mut binaries = binaries(lock, &kubernetes)?;
-    binaries.extend(supplied.binaries.clone());
-    let unbuilt = |name: &str| ImageError::Unbuilt {
-        binary: name.to_owned(),
-    };
-    let binary = |name: &str| binaries.get(name).cloned().ok_or_else(|| unbuilt(name));
-    let mut images = kubernetes.images.into_iter();
+    let mut images = kubernetes.images.iter();
     let etcd = images.find(|image| image.reference.contains("/etcd:"));
     let recipe = ImageRecipe {
         reference,
-        ..etcd.ok_or_else(|| unbuilt("etcd"))?
+        ..etcd.cloned().ok_or_else(|| unbuilt("etcd"))?
     };
-    let trees = Trees::derive(lock, &recipe::debian()?)?;
-    image(&recipe, &binary, &trees)
+    Ok((kubernetes, recipe))
+}
+
+fn unbuilt(name: &str) -> ImageError {
+    ImageError::Unbuilt {
+        binary: name.to_owned(),
+    }
+}
+
+/// Adds an architecture to a builder's encoding. amd64 adds nothing, so that released store paths keep their names.
+pub(super) fn encode_architecture(encoding: &mut Encoding, architecture: Architecture) {
+    if !architecture.is_amd64() {
+        encoding.text(&architecture.to_string());
+    }
 }
 
 /// The packages for a purpose, as downloads.
 pub(super) fn packages(lock: &Lock, purpose: Purpose) -> Result<Vec<Arc<Derivation>>, ImageError> {
-    let fetch = |package: &LockedPackage| {
-        let name = package.file.rsplit('/').next().unwrap_or_default();
-        let download = Download {
-            file: package.file.clone(),
-            size: package.size,
-            sha256: package.sha256,
-        };
-        Ok(Derivation::fetch(name, download)?)
-    };
     lock.of(purpose).map(fetch).collect()
+}
+
+/// A package, as a download.
+pub(super) fn fetch(package: &LockedPackage) -> Result<Arc<Derivation>, ImageError> {
+    let name = package.file.rsplit('/').next().unwrap_or_default();
+    let download = Download {
+        file: package.file.clone(),
+        size: package.size,
+        sha256: package.sha256,
+    };
+    Ok(Derivation::fetch(name, download)?)
+}
+
+/// The layers that an image may have below its binaries.
+pub(super) struct Layers {
+    pub(super) architecture: Architecture,
+    /// The tree with `nft`. It may be left out for an image that does not use it.
+    pub(super) base: Option<Arc<Derivation>>,
+    pub(super) ca_bundle: Arc<Derivation>,
 }
 
 /// The trees that are built from Debian packages.
 struct Trees {
     root: Arc<Derivation>,
-    base: Arc<Derivation>,
-    ca_bundle: Arc<Derivation>,
+    layers: Layers,
 }
 
 impl Trees {
@@ -209,11 +237,15 @@ impl Trees {
             strip: recipe.strip.clone(),
         };
         let root = Derivation::build(&format!("debian-root-{}", lock.suite), root)?;
-        Ok(Self {
+        let layers = Layers {
+            architecture: Architecture::Amd64,
+            base: Some(Derivation::build(
+                &format!("nft-base-{}", lock.suite),
+                base,
+            )?),
             ca_bundle: Derivation::build("ca-bundle", CaBundle(Arc::clone(&root)))?,
-            root,
-            base: Derivation::build(&format!("nft-base-{}", lock.suite), base)?,
-        })
+        };
+        Ok(Self { root, layers })
     }
 }
 
@@ -221,12 +253,21 @@ pub(super) fn binaries(
     lock: &Lock,
     kubernetes: &KubernetesRecipe,
 ) -> Result<BTreeMap<String, Arc<Derivation>>, ImageError> {
+    binaries_for(lock, &kubernetes.modules, Architecture::Amd64)
+}
+
+/// Derives the binaries of Go modules, by name.
+pub(super) fn binaries_for(
+    lock: &Lock,
+    recipes: &BTreeMap<String, ModuleRecipe>,
+    architecture: Architecture,
+) -> Result<BTreeMap<String, Arc<Derivation>>, ImageError> {
     let toolchain = Derivation::build(
         &format!("go-{}", lock.go.version),
         GoToolchain(lock.go.clone()),
     )?;
     let mut binaries = BTreeMap::new();
-    for (directory, recipe) in &kubernetes.modules {
+    for (directory, recipe) in recipes {
         let modules = GoModules::new(&toolchain, directory)?;
         let modules = Derivation::build(&format!("go-modules-{directory}"), modules)?;
         for (name, package) in &recipe.binaries {
@@ -237,9 +278,11 @@ pub(super) fn binaries(
                 package: package.clone(),
                 tags: recipe.tags.iter().chain(more).cloned().collect(),
                 variables: recipe.variables.clone(),
+                architecture,
             };
             let output = format!("{name}-{}", recipe.version);
             let binary = match recipe.cgo {
+                true if !architecture.is_amd64() => return Err(ImageError::no_runc(architecture)),
                 true => {
                     let compiler = cgo::compiler(lock)?;
                     Derivation::build(&output, CgoBinary { binary, compiler })?
@@ -252,10 +295,10 @@ pub(super) fn binaries(
     Ok(binaries)
 }
 
-fn image(
+pub(super) fn image(
     recipe: &ImageRecipe,
     binary: &impl Fn(&str) -> Result<Arc<Derivation>, ImageError>,
-    trees: &Trees,
+    layers: &Layers,
 ) -> Result<Arc<Derivation>, ImageError> {
     let files = recipe.binaries.iter().map(|name| {
         let path = if recipe.directory.is_empty() {
@@ -273,14 +316,15 @@ fn image(
             .entrypoint
             .clone()
             .unwrap_or_else(|| first.into_iter().collect()),
-        base: recipe.base.then(|| Arc::clone(&trees.base)),
+        base: layers.base.clone().filter(|_| recipe.base),
         files,
         ca_bundle: recipe
             .settings
             .ca_bundle
-            .then(|| Arc::clone(&trees.ca_bundle)),
+            .then(|| Arc::clone(&layers.ca_bundle)),
         user: recipe.settings.user.clone(),
         binds_low_ports: recipe.settings.binds_low_ports,
+        architecture: layers.architecture,
     };
     Ok(Derivation::build(&archive_name(&recipe.reference), image)?)
 }

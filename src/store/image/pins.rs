@@ -11,9 +11,9 @@ use serde::{Deserialize, Serialize};
 
 use super::build_pins::PinnedModule;
 use super::components::Components;
-use super::lock::{LockError, NAME};
+use super::lock::{LockError, LockedPackage, NAME};
 use super::lock_document::LockDocument;
-use crate::config::KubernetesVersion;
+use crate::config::{Architecture, KubernetesVersion};
 use crate::file::Locked;
 use crate::store::at;
 
@@ -39,6 +39,9 @@ pub(crate) struct Pins {
     /// The hashes of upstream's files, and the digests of its images.
     #[serde(skip_serializing_if = "super::upstream::UpstreamPins::is_empty")]
     pub(crate) upstream: super::upstream::UpstreamPins,
+    /// The Debian packages of the tools for arm64 servers, by architecture.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) packages: BTreeMap<Architecture, Vec<LockedPackage>>,
 }
 
 impl Pins {

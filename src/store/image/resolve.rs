@@ -8,7 +8,10 @@ use camino::{Utf8Path, Utf8PathBuf};
 
 use super::lock::{Lock, LockedPackage, Problem, Purpose};
 use super::node_image::ImageError;
+use super::pins::Pins;
 use super::recipe::{self, DebianRecipe};
+use super::server::wanted_packages;
+use crate::config::Architecture;
 use crate::event::Events;
 use crate::store::{FetchError, FileError, Mirrors, at, is_offered};
 
@@ -51,16 +54,63 @@ const KEYRING: &str = "/usr/share/keyrings/debian-archive-keyring.gpg";
 /// When no mirror can be asked, or a package is not there.
 pub fn resolve(lock: &Lock, events: &Events) -> Result<Lock, ResolveError> {
     let recipe = recipe::debian().map_err(Box::new)?;
+    Ok(Lock {
+        packages: ask_mirrors(&recipe, events, |apt| resolve_with(apt, &recipe))?,
+        suite: recipe.suite,
+        ..lock.clone()
+    })
+}
+
+/// Looks up the current version of each package for another architecture.
+pub(super) fn resolve_foreign(
+    packages: &[&LockedPackage],
+    architecture: Architecture,
+    events: &Events,
+) -> Result<Vec<LockedPackage>, ResolveError> {
+    let recipe = DebianRecipe {
+        architecture: architecture.to_string(),
+        ..recipe::debian().map_err(Box::new)?
+    };
+    ask_mirrors(&recipe, events, |apt| {
+        let describe = |like: &&LockedPackage| apt.describe(&like.name, like.purposes.clone());
+        packages.iter().map(describe).collect()
+    })
+}
+
+/// Resolves again, to match `lock`, the packages of each other architecture that the lock file pins.
+pub(crate) fn refresh_foreign(
+    lock: &Lock,
+    events: &Events,
+) -> Result<BTreeMap<Architecture, Vec<LockedPackage>>, ResolveError> {
+    let pins = Pins::current().map_err(|error| Box::new(ImageError::from(error)))?;
+    let wanted = wanted_packages(lock).map_err(Box::new)?;
+    let refresh = |architecture| {
+        Ok((
+            architecture,
+            resolve_foreign(&wanted, architecture, events)?,
+        ))
+    };
+    pins.packages.into_keys().map(refresh).collect()
+}
+
+/// Runs `ask` with an apt for each mirror in turn, until it succeeds.
+fn ask_mirrors(
+    recipe: &DebianRecipe,
+    events: &Events,
+    ask: impl Fn(&Apt) -> Result<Vec<LockedPackage>, ResolveError>,
+) -> Result<Vec<LockedPackage>, ResolveError> {
+    let ask_at = |mirror: &str| {
+        let directory = tempfile::tempdir().map_err(at(std::env::temp_dir()))?;
+        let root = Utf8PathBuf::try_from(directory.path().to_path_buf())
+            .map_err(|error| at(directory.path())(error.into_io_error()))?;
+        let apt = Apt::new(&root, mirror, recipe)?;
+        apt.run("apt-get", &["update", "-qq", "--error-on=any"])?;
+        ask(&apt)
+    };
     let mut failure = ResolveError::Fetch(FetchError::NoMirror);
     for mirror in Mirrors::of_this_machine()?.bases() {
-        match resolve_at(mirror, &recipe) {
-            Ok(packages) => {
-                return Ok(Lock {
-                    suite: recipe.suite,
-                    packages,
-                    ..lock.clone()
-                });
-            }
+        match ask_at(mirror) {
+            Ok(packages) => return Ok(packages),
             Err(error) => {
                 events.warn(format!("{}: {error}", Mirrors::told(mirror)));
                 failure = error;
@@ -94,12 +144,7 @@ impl Lock {
     }
 }
 
-fn resolve_at(mirror: &str, recipe: &DebianRecipe) -> Result<Vec<LockedPackage>, ResolveError> {
-    let directory = tempfile::tempdir().map_err(at(std::env::temp_dir()))?;
-    let root = Utf8PathBuf::try_from(directory.path().to_path_buf())
-        .map_err(|error| at(directory.path())(error.into_io_error()))?;
-    let apt = Apt::new(&root, mirror, recipe)?;
-    apt.run("apt-get", &["update", "-qq", "--error-on=any"])?;
+fn resolve_with(apt: &Apt, recipe: &DebianRecipe) -> Result<Vec<LockedPackage>, ResolveError> {
     let essential = "?essential".to_owned();
     let mut boot = apt.closure(recipe.boot.iter())?;
     boot.insert(apt.dependency(&recipe.kernel)?);

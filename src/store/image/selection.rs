@@ -149,6 +149,10 @@ impl<'a> Selector<'a> {
         else {
             return Err(error);
         };
+        // The packages of another architecture are pinned in the user's lock file.
+        if selected.lock.packages.iter().all(|it| it.file != *file) {
+            return Err(error);
+        }
         events.warn(format!(
             "{file} is no longer on any Debian mirror, and {snapshot}; resolving the mirrors' current versions"
         ));

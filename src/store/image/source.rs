@@ -1,6 +1,7 @@
 //! Chooses the source of a cluster's binaries and images, and pins what comes from upstream.
 
 mod resolved;
+mod servers;
 
 use camino::{Utf8Path, Utf8PathBuf};
 
@@ -14,8 +15,9 @@ use super::node_image::{ImageError, NodeImage};
 use super::parts::parts;
 use super::pins::Pins;
 use super::selection::Selector;
+use super::server::Needs;
 use super::upstream::{PROVENANCE, Release, Upstream, UpstreamPins};
-use crate::config::{Driver, KubernetesVersion, Source, SourceSettings, Versions};
+use crate::config::{Architecture, Driver, KubernetesVersion, Source, SourceSettings, Versions};
 use crate::event::{Events, chain};
 use crate::plan::Plan;
 use crate::store::{DownloadError, Store, StorePath};
@@ -58,6 +60,7 @@ pub(crate) struct Request {
     version: KubernetesVersion,
     driver: Driver,
     wanted: Source,
+    needs: Needs,
     /// The image of the running cluster.
     running: Option<NodeImage>,
     /// Whether upstream must not be asked for new pins.
@@ -80,6 +83,7 @@ impl Request {
             version: plan.kubernetes,
             driver: plan.driver,
             wanted: chosen_source(&plan.sources)?,
+            needs: Needs::of(plan, None),
             running,
             locked: Selector::new(store).is_locked(),
             upstream: Upstream::new(&plan.sources, &plan.registries, events)?,
@@ -98,6 +102,9 @@ impl Request {
         let mut known = self.running_pins();
         let (source, why) = match (self.wanted, &self.running) {
             (Source::Auto, Some(image)) => (source_of(&image.parts), None),
+            (Source::Auto, None) if self.needs.requires_upstream() => {
+                (Source::Upstream, Some("only upstream has runc for arm64"))
+            }
             (Source::Auto, None) => self.at_hand(&mut known)?,
             (source, _) => (source, None),
         };
@@ -131,9 +138,13 @@ impl Request {
             (Some(why), None) => say(BUILT, why),
             (None, _) => {}
         }
-        if release.is_none() {
+        if release.is_none() && self.needs.requires_upstream() {
+            return Err(ImageError::no_runc(Architecture::Arm64));
+        }
+        if release.is_none() && self.needs.has_release() {
             build_pins::ensure(&self.store, version, &self.events)?;
         }
+        self.pin_foreign_packages(release.is_none())?;
         Ok(Resolved {
             request: self,
             release,
@@ -205,12 +216,18 @@ impl Request {
     fn pin_node(&self, from: &Upstream, known: &UpstreamPins) -> Result<Release, ImageError> {
         let (mut release, version) = (self.release(known)?, self.version);
         let from = Some(from).filter(|_| !self.locked);
-        let kubeadm = release.pin_kubeadm(from, version)?;
-        if let Err(ImageError::Version { .. }) = Components::of(version) {
-            let kubeadm = Store::open(&self.store)?.realise(&kubeadm, &self.events)?;
-            Components::learn_from_kubeadm(version, &kubeadm)?;
+        // A cluster that is too old for regent can still be backed up.
+        if version.is_supported() || self.needs.has_release() {
+            let kubeadm = release.pin_kubeadm(from, version)?;
+            if let Err(ImageError::Version { .. }) = Components::of(version) {
+                let kubeadm = Store::open(&self.store)?.realise(&kubeadm, &self.events)?;
+                Components::learn_from_kubeadm(version, &kubeadm)?;
+            }
         }
-        release.pin_node(from, version)?;
+        if self.needs.root {
+            release.pin_node(from, version)?;
+        }
+        release.pin_host_parts(from, version, &self.needs.parts)?;
         self.record(&release)?;
         Ok(release)
     }

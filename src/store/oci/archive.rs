@@ -25,20 +25,22 @@ impl Client {
         out: &Utf8Path,
         progress: Progress<'_>,
     ) -> Result<Image, OciError> {
-        self.pull_archive_through(from, names, out, None, progress)
+        let image = self.image(from)?;
+        self.write_archive(from, &image, names, out, None, progress)?;
+        Ok(image)
     }
 
-    /// Like [`pull_archive`](Self::pull_archive). The blobs are downloaded into the directory `blobs` and stay there, so
-    /// that another call resumes an interrupted one.
-    pub(crate) fn pull_archive_through(
+    /// Like [`pull_archive`](Self::pull_archive), for manifests that are known. The blobs are downloaded into the directory
+    /// `blobs` and stay there, so that another call resumes an interrupted one.
+    pub(crate) fn write_archive(
         &self,
         from: &Reference,
+        image: &Image,
         names: &[String],
         out: &Utf8Path,
         blobs: Option<&Utf8Path>,
         progress: Progress<'_>,
-    ) -> Result<Image, OciError> {
-        let image = self.image(from)?;
+    ) -> Result<(), OciError> {
         let parent = out.parent().filter(|parent| *parent != "");
         let parent = parent.unwrap_or(Utf8Path::new("."));
         let scratch = tempfile::tempdir_in(parent).map_err(at(parent))?;
@@ -46,7 +48,7 @@ impl Client {
         let (part, kept) = (directory.join("archive"), blobs.unwrap_or(directory));
         let file = File::create(&part).map_err(at(out))?;
         let mut tar = tar::Builder::new(BufWriter::new(file));
-        append_documents(&mut tar, &image, names).map_err(at(out))?;
+        append_documents(&mut tar, image, names).map_err(at(out))?;
         let blobs = image.manifest.blobs().map(|blob| (blob.digest, blob));
         for (digest, blob) in BTreeMap::from_iter(blobs) {
             let blob_file = kept.join(digest.0.to_string());
@@ -59,7 +61,7 @@ impl Client {
             .and_then(|mut file| file.flush())
             .and_then(|()| fs::rename(&part, out))
             .map_err(at(out))?;
-        Ok(image)
+        Ok(())
     }
 }
 

@@ -14,7 +14,7 @@ use tokio::runtime::{Builder, Runtime};
 use super::manifest::ACCEPTED;
 use super::settings::authorities;
 use super::{Digest, Endpoint, Image, Manifest, OciError, Reference, credentials, endpoints};
-use crate::config::{Registries, RegistryTls};
+use crate::config::{Architecture, Registries, RegistryTls};
 use crate::event::{chain, plain};
 
 /// The timeout for a request without a large body, and for a transfer that makes no progress.
@@ -125,15 +125,25 @@ impl Client {
     /// # Errors
     /// Also when an index has no such image.
     pub fn image(&self, reference: &Reference) -> Result<Image, OciError> {
+        self.image_for(reference, Architecture::Amd64)
+    }
+
+    /// Like [`image`](Self::image), for any architecture. An image without an index is taken to be for amd64.
+    pub(crate) fn image_for(
+        &self,
+        reference: &Reference,
+        architecture: Architecture,
+    ) -> Result<Image, OciError> {
         let root = self.manifest(reference)?;
-        if !root.is_index() {
+        if !root.is_index() && architecture.is_amd64() {
             return Ok(Image {
                 index: None,
                 manifest: root,
             });
         }
-        let missing = || OciError::invalid(reference, "has no image for linux/amd64");
-        let entry = root.linux_amd64().ok_or_else(missing)?;
+        let reason = format!("has no image for linux/{architecture}");
+        let missing = || OciError::invalid(reference, reason.as_str());
+        let entry = root.linux(architecture).ok_or_else(missing)?;
         let manifest = self.manifest(&reference.with_digest(entry.digest))?;
         if manifest.is_index() {
             return Err(missing());

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::{Digest, OciError};
+use crate::config::Architecture;
 
 /// The media type of an OCI image manifest.
 pub const MANIFEST: &str = "application/vnd.oci.image.manifest.v1+json";
@@ -146,9 +147,19 @@ impl Manifest {
 
     /// Returns the entry of an index that every amd64 node can run.
     pub fn linux_amd64(&self) -> Option<&Descriptor> {
+        self.linux(Architecture::Amd64)
+    }
+
+    /// Returns the entry of an index that every node of an architecture can run.
+    pub(crate) fn linux(&self, architecture: Architecture) -> Option<&Descriptor> {
+        let baseline = match architecture {
+            Architecture::Amd64 => "v1",
+            Architecture::Arm64 => "v8",
+        };
         let runs = |platform: &Platform| {
-            (&*platform.os, &*platform.architecture) == ("linux", "amd64")
-                && matches!(platform.variant.as_deref(), None | Some("" | "v1"))
+            let variant = platform.variant.as_deref().unwrap_or_default();
+            (platform.os == "linux" && platform.architecture == architecture.to_string())
+                && ["", baseline].contains(&variant)
         };
         let mut entries = self.manifests.iter();
         entries.find(|entry| entry.platform.as_ref().is_some_and(runs))

@@ -32,6 +32,11 @@ impl Lab {
         })
     }
 
+    /// Records that the node image has gained parts.
+    pub(crate) fn record_image(&self, image: NodeImage) -> Result<(), LabError> {
+        self.change(|record| record.image = Some(image))
+    }
+
     /// Records the cluster's new Kubernetes version and its image. Existing nodes keep their image until they are
     /// recreated.
     ///

@@ -14,6 +14,7 @@ use serde_json::json;
 use self::about::{About, FORMAT};
 use self::files::Files;
 use crate::certificate;
+use crate::config::Architecture;
 use crate::file;
 use crate::file::format::FormatError;
 use crate::infra::node::NodeFile;
@@ -312,7 +313,8 @@ fn decrypted(
         path: path.to_owned(),
         said,
     };
-    let mut child = Command::new(image.root.join("usr/bin/age"))
+    let age = image.program("age", Architecture::Amd64);
+    let mut child = Command::new(age.map_err(|error| sealed_by(error.to_string()))?)
         .args(["--decrypt", "--identity", identity.as_str()])
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())

@@ -11,9 +11,10 @@ use crate::event::Events;
 use crate::plan::Plan;
 use crate::store::image::addons::{AddonImage, addon_images, all_addon_images, realise_addons};
 use crate::store::image::parts::{Parts, etcd_image, parts, parts_from};
+use crate::store::image::server::ServerSources;
 use crate::store::image::upstream::{Release, Upstream};
 use crate::store::image::{
-    ImageError, Lock, NodeImage, PatchImage, Pins, Selector, node_image, recipe,
+    ImageError, Lock, NodeImage, PatchImage, Pins, Selector, build_pins, node_image, recipe,
 };
 use crate::store::{Derivation, Store, StorePath};
 
@@ -41,8 +42,20 @@ impl Resolved {
 
     /// Downloads and builds what the store lacks of the node image.
     pub(crate) fn realise(&self) -> Result<NodeImage, ImageError> {
-        let Request { store, events, .. } = &self.request;
-        node_image::realise_parts(store, events, |lock| self.parts(lock))
+        let Request {
+            store,
+            events,
+            needs,
+            ..
+        } = &self.request;
+        if !needs.root {
+            return self.realise_host_parts();
+        }
+        let image = node_image::realise_parts(store, events, |lock| self.parts(lock))?;
+        match needs.parts.is_empty() {
+            true => Ok(image),
+            false => Ok(image.completed_by(&self.realise_host_parts()?)),
+        }
     }
 
     /// Realises derivations in the request's store.
@@ -57,7 +70,13 @@ impl Resolved {
         lock: &Lock,
         plan: &Plan,
     ) -> Result<Vec<Arc<Derivation>>, ImageError> {
-        let mut all = self.parts(lock)?.named();
+        let (needs, mut all) = (&self.request.needs, Vec::new());
+        if needs.root {
+            all = self.parts(lock)?.named();
+        }
+        if !needs.parts.is_empty() {
+            all.extend(self.host_parts(lock)?.into_iter().map(|(_, part)| part));
+        }
         all.extend(
             self.addon_images(lock, plan)?
                 .into_iter()
@@ -178,9 +197,21 @@ pub(in crate::store::image) fn pinned_patch(
     }
 }
 
-/// Returns the store paths of every node image and other image from upstream that the lock file pins, with their inputs.
+/// Returns the store paths of every image from upstream and every host part that the lock file pins, with their inputs.
 pub(crate) fn pinned_paths(lock: &Lock) -> Result<Vec<StorePath>, ImageError> {
     let (release, mut tops) = (pinned_release()?, Vec::new());
+    let foreign = &Pins::current()?.packages;
+    let released = release.pins.versions().map(|it| (it, Some(&release)));
+    let built = build_pins::pinned_releases()?.into_iter();
+    for (version, release) in released.chain(built.map(|it| (it, None))) {
+        let sources = ServerSources {
+            lock,
+            foreign,
+            release,
+            version,
+        };
+        tops.extend(sources.all());
+    }
     for version in release.pins.versions() {
         match node_parts(lock, version, Driver::Qemu, Some(&release)) {
             Err(ImageError::Version { .. } | ImageError::Unpinned { .. }) => {}

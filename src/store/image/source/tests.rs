@@ -1,5 +1,7 @@
 //! Chooses sources and downloads from a copy of upstream's layout on loopback.
 
+mod servers;
+
 use std::collections::BTreeMap;
 use std::fs;
 use std::net::TcpListener;
@@ -58,7 +60,7 @@ fn image(repository: &str) -> [(&'static str, Vec<u8>); 4] {
     let describe = |(kind, bytes): &(&str, Vec<u8>)| json!(Descriptor::of(kind, bytes));
     let manifest = json!({"schemaVersion": 2, "mediaType": MANIFEST, "config": describe(&config), "layers": [describe(&layer)]});
     let manifest = (MANIFEST, manifest.to_string().into_bytes());
-    let mut entries = [describe(&(MANIFEST, b"arm".into())), describe(&manifest)];
+    let mut entries = [describe(&for_arm64(&manifest.1)), describe(&manifest)];
     for (entry, architecture) in entries.iter_mut().zip(["arm64", "amd64"]) {
         entry["platform"] = json!({"os": "linux", "architecture": architecture});
     }
@@ -66,11 +68,20 @@ fn image(repository: &str) -> [(&'static str, Vec<u8>); 4] {
     [(LIST, index.to_string().into()), manifest, config, layer]
 }
 
+/// Another manifest with the same layers.
+fn for_arm64(manifest: &[u8]) -> (&'static str, Vec<u8>) {
+    let mut manifest: serde_json::Value = serde_json::from_slice(manifest).unwrap();
+    manifest["annotations"] = json!({"built-for": "arm64"});
+    (MANIFEST, manifest.to_string().into_bytes())
+}
+
 /// Answers like dl.k8s.io, GitHub and registry.k8s.io, with the files of `content`.
 fn upstream_reply(path: &str, content: &dyn Fn(&str) -> Vec<u8>) -> Reply {
     let (directory, name) = path.rsplit_once('/').unwrap();
     if let Some(below) = directory.strip_prefix("/v2/") {
-        let mut parts = image(below.rsplit_once('/').unwrap().0).into_iter();
+        let parts = image(below.rsplit_once('/').unwrap().0);
+        let arm64 = for_arm64(&parts[1].1);
+        let mut parts = parts.into_iter().chain([arm64]);
         let is_asked = |bytes: &[u8]| !name.contains(':') || Digest::of(bytes).to_string() == name;
         let (kind, bytes) = parts.find(|(_, bytes)| is_asked(bytes)).unwrap();
         let reply = Reply::new(200, &bytes).with("Content-Type", kind);
@@ -78,11 +89,12 @@ fn upstream_reply(path: &str, content: &dyn Fn(&str) -> Vec<u8>) -> Reply {
     }
     let tag = directory.rsplit('/').next().unwrap();
     let listed = |file: &str| format!("{}  {file}\n", Sha256::of(&content(file))).into_bytes();
+    let both = |file: &str| [listed(file), listed(&file.replace("amd64", "arm64"))].concat();
     let body = match name.rsplit_once('.') {
-        Some(("runc", "sha256sum")) => listed("runc.amd64"),
+        Some(("runc", "sha256sum")) => both("runc.amd64"),
         Some((file, "sha256sum")) => listed(file),
         Some((file, "sha256")) => Sha256::of(&content(file)).to_string().into(),
-        _ if name == "SHA256SUMS" => listed(&format!("etcd-{tag}-linux-amd64.tar.gz")),
+        _ if name == "SHA256SUMS" => both(&format!("etcd-{tag}-linux-amd64.tar.gz")),
         _ => content(name),
     };
     Reply::new(200, body)
@@ -136,6 +148,10 @@ impl Project {
             version: KubernetesVersion::default(),
             driver: Driver::Lxc,
             wanted,
+            needs: Needs {
+                root: true,
+                ..Needs::default()
+            },
             running: None,
             locked: false,
             upstream: Upstream::with_variables(&settings, &registries, &events, mirror).unwrap(),

@@ -12,7 +12,9 @@ use flate2::bufread::MultiGzDecoder;
 
 use super::layout::Asset;
 use super::{SIZE_LIMIT, Upstream};
+use crate::config::Architecture;
 use crate::store::download::{finish, partial};
+use crate::store::image::parts::encode_architecture;
 use crate::store::oci::{Digest, Manifest, Reference};
 use crate::store::{
     Build, BuildError, Builder, Derivation, DownloadError, Encoding, Lane, Sha256, at, remove,
@@ -44,7 +46,7 @@ impl Builder for ReleasedFile {
     }
 }
 
-/// A released image, as an OCI archive with upstream's index, manifest and layers for linux/amd64.
+/// A released image, as an OCI archive with upstream's index, manifest and layers for one architecture.
 #[derive(Debug)]
 pub(super) struct ReleasedImage {
     pub(super) upstream: Arc<Upstream>,
@@ -53,12 +55,14 @@ pub(super) struct ReleasedImage {
     /// Its name in a node's containerd.
     pub(super) alias: String,
     pub(super) digest: Digest,
+    pub(super) architecture: Architecture,
 }
 
 impl Builder for ReleasedImage {
     fn encode(&self, encoding: &mut Encoding) {
         encoding.text("released-image/1").text(&self.alias);
         encoding.bytes(self.digest.0.as_bytes());
+        encode_architecture(encoding, self.architecture);
     }
 
     fn lane(&self) -> Lane {
@@ -68,7 +72,8 @@ impl Builder for ReleasedImage {
     fn build(&self, build: &Build<'_>) -> Result<(), BuildError> {
         let reference = self.name.parse::<Reference>()?.with_digest(self.digest);
         let client = self.upstream.registry(&reference);
-        let total = client.image(&reference)?.size();
+        let image = client.image_for(&reference, self.architecture)?;
+        let total = image.size();
         if total > SIZE_LIMIT {
             return Err(BuildError::Download(DownloadError::TooLarge {
                 url: self.name.clone(),
@@ -83,10 +88,18 @@ impl Builder for ReleasedImage {
                 self.upstream.report(&self.name, done, total);
             }
         };
-        let blobs = partial(&build.cache, &format!("{}-{}", self.digest.0, build.name()))?;
+        let key = format!("{}-{}", image.manifest.digest.0, build.name());
+        let blobs = partial(&build.cache, &key)?;
         fs::create_dir_all(&blobs).map_err(at(&blobs))?;
         let names = std::slice::from_ref(&self.alias);
-        client.pull_archive_through(&reference, names, &build.out, Some(&blobs), &progress)?;
+        client.write_archive(
+            &reference,
+            &image,
+            names,
+            &build.out,
+            Some(&blobs),
+            &progress,
+        )?;
         self.upstream.report(&self.name, total, total);
         remove(&blobs)?;
         let mode = PermissionsExt::from_mode(0o644);

@@ -1,6 +1,6 @@
 //! The URL layouts and checksum formats of upstream's releases. `docs/reference/sources.md` cites their sources.
 
-use crate::config::KubernetesVersion;
+use crate::config::{Architecture, KubernetesVersion};
 use crate::store::Sha256;
 
 /// A download site.
@@ -80,6 +80,18 @@ impl Asset {
             name: file.clone(),
             file,
             checksums,
+        }
+    }
+
+    /// The same file for another architecture. Every project names it like the one for amd64.
+    pub(super) fn on(self, architecture: Architecture) -> Self {
+        let rename = |text: String| text.replace("amd64", &architecture.to_string());
+        Self {
+            site: self.site,
+            directory: rename(self.directory),
+            file: rename(self.file),
+            checksums: rename(self.checksums),
+            name: rename(self.name),
         }
     }
 

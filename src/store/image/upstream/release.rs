@@ -1,5 +1,7 @@
 //! Pins upstream's files and images, and turns the pins into derivations.
 
+mod servers;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::thread;
@@ -10,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use super::Upstream;
 use super::builders::{ImageProgram, Program, Programs, Provenance, ReleasedFile, ReleasedImage};
 use super::layout::{self, Asset};
-use crate::config::KubernetesVersion;
+use crate::config::{Architecture, KubernetesVersion};
 use crate::store::image::node_image::ImageError;
 use crate::store::image::node_root::CNI_PLUGINS;
 use crate::store::image::parts::archive_name;
@@ -298,11 +300,21 @@ impl Release {
         name: &str,
         alias: &str,
     ) -> Result<Arc<Derivation>, ImageError> {
+        self.image_for(name, alias, Architecture::Amd64)
+    }
+
+    fn image_for(
+        &self,
+        name: &str,
+        alias: &str,
+        architecture: Architecture,
+    ) -> Result<Arc<Derivation>, ImageError> {
         let digest = self.pins.images.get(name);
         let image = ReleasedImage {
             upstream: Arc::clone(&self.upstream),
             name: name.to_owned(),
             alias: alias.to_owned(),
+            architecture,
             digest: *digest.ok_or_else(|| unpinned(name.to_owned()))?,
         };
         Ok(Derivation::build(&archive_name(alias), image)?)
