@@ -244,7 +244,14 @@ mod tests {
     fn master_and_worker_are_long_names() {
         let meant = |text: &str, nodes: &[&str]| {
             let arg: NodeArg = text.parse().unwrap();
-            ops::resolve_node(arg.0, |name| nodes.contains(&name.as_str())).to_string()
+            let plan = crate::plan::derive::tests::planned(|_| {});
+            let adopted = |name: &&str| crate::plan::NodePlan {
+                name: name.parse().unwrap(),
+                number: 0,
+                ..plan.nodes[0].clone()
+            };
+            let nodes: Vec<_> = nodes.iter().map(adopted).collect();
+            ops::resolve_node(arg.0, &nodes).to_string()
         };
         for (text, name) in [
             ("master2", "m2"),

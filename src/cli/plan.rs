@@ -38,6 +38,9 @@ impl Plan {
                 let DriverDecision { driver, reason } = &file.driver;
                 summary.push_str(&format!("\nthis host uses the {driver} driver: {reason}\n"));
             }
+            if !file.unnamed.is_empty() {
+                summary.push_str("\nhost nodes without `name` appear under their short names; `regent up` gives them their servers' host names\n");
+            }
             let balancers = file.plan.load_balancers().map(|node| &node.name);
             return context.done(
                 &summary,

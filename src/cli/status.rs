@@ -67,7 +67,10 @@ fn table(status: &reconcile::Status) -> String {
     ];
     rows.extend(status.nodes.iter().map(|node| {
         [
-            node.name.to_string(),
+            match &node.alias {
+                Some(alias) => format!("{} ({alias})", node.name),
+                None => node.name.to_string(),
+            },
             role(node.role).to_owned(),
             node.address.to_string(),
             node.domain.to_string(),

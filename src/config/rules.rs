@@ -38,6 +38,7 @@ pub(super) fn check(spec: &ClusterSpec, at: &Positions, machine: &Machine) -> Ve
     marks.extend(super::access::check(spec, at));
     marks.extend(super::addons::check(spec, at));
     marks.extend(existing_machines::check(spec, at));
+    marks.extend(super::install::check(spec, at));
     // This host's memory says nothing about a remote host or servers.
     if let Some(available) = machine.available_memory
         && spec.hypervisor.connect.remote().is_none()

@@ -158,7 +158,8 @@ section! {
 section! {
     /// Control-plane nodes.
     ControlPlaneSpec::defaults() {
-        /// Existing servers to install the nodes on, in order: the first becomes `m1`. Each is `[USER@]ADDRESS[:PORT]`
+        /// Existing servers to install the nodes on. In a new cluster the first becomes `m1`; after that each server
+        /// keeps its number, wherever it stands in the list. Each is `[USER@]ADDRESS[:PORT]`
         /// or a map with the keys of a machine. regent logs in by SSH, as root or as a user with passwordless `sudo`.
         /// If one role uses servers, all roles must.
         machines "machines": Vec<MachineSpec> = Vec::new(), machines(), omit "Vec::is_empty";

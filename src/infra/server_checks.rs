@@ -18,6 +18,7 @@ pub(crate) use look::{LOG_IN, look_at_nodes_with};
 pub use look::{LookError, Seen, is_taken, look, look_at_nodes};
 pub use machine::{Machine, Peer};
 pub use obstacles::obstacles;
+pub(crate) use reached::host_name;
 pub use reached::{answers, lets_in};
 pub(crate) use ssh_session::run;
 

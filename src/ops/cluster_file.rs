@@ -1,7 +1,9 @@
 //! Reads `cluster.yaml` and the files that it references, and derives the plan.
 
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{self, Read as _};
+use std::net::Ipv4Addr;
 
 use camino::{Utf8Path, Utf8PathBuf};
 
@@ -34,6 +36,10 @@ pub struct ClusterFile {
     pub warnings: Diagnostics,
     /// Whether the file leaves the Kubernetes patch release open. The plan then has the built-in one.
     pub patch_is_open: bool,
+    /// The servers whose host nodes have no name yet. The plan has their short names, such as `m1`.
+    pub unnamed: BTreeSet<Ipv4Addr>,
+    /// The servers whose container nodes the plan replaces by host nodes. Only a command that reads the lab knows them.
+    pub converted: Vec<Ipv4Addr>,
 }
 
 /// An error in reading or validating `cluster.yaml`.
@@ -161,6 +167,8 @@ impl ClusterFile {
         Ok(Self {
             patch_is_open: version
                 .is_none_or(|it| it.is_empty() || KubernetesVersion::is_minor_version(it)),
+            unnamed: loaded.spec.unnamed_hosts(),
+            converted: Vec::new(),
             changes: loaded.spec.changes,
             choice,
             plan,

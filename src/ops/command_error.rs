@@ -26,7 +26,7 @@ use crate::infra::server_checks::{DescribeError, LookError};
 use crate::infra::site::SiteError;
 use crate::name::NodeName;
 use crate::plan::Plan;
-use crate::plan::derive::NoTwin;
+use crate::plan::derive::{NoTwin, ServerConflict};
 use crate::plan::render::FilesError;
 use crate::reconcile::{BackupError, ReconcileError};
 use crate::store::StoreError;
@@ -98,6 +98,8 @@ pub(crate) enum CommandError {
     Up(#[from] UpError),
     #[error(transparent)]
     LostServer(#[from] LostServerError),
+    #[error(transparent)]
+    ServerConflict(#[from] ServerConflict),
     #[error(transparent)]
     Down(#[from] DownError),
     #[error(transparent)]

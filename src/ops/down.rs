@@ -1,8 +1,8 @@
 //! `regent down`: removes a lab, whatever state it is in.
 
 use super::session::other_labs;
-use super::{CommandError, Session, servers};
-use crate::infra::lab::Lab;
+use super::{CommandError, Session, resolve_node, servers};
+use crate::infra::lab::{Lab, Record};
 use crate::infra::provider::Capabilities;
 use crate::name::{ClusterName, NodeName};
 
@@ -65,6 +65,9 @@ pub(crate) fn run(session: &Session, options: Options) -> Result<ClusterName, Co
         }
         events.warn(error.summary());
     }
+    let record = Record::read(&paths).ok().flatten();
+    let resolve = |name| resolve_node(name, record.iter().flat_map(Record::nodes));
+    let lost: Vec<_> = lost.into_iter().map(resolve).collect();
     session.blocking("run `regent down` again to finish", move || {
         Lab::down_without(&paths, &lost, is_confirmed, &events)
     })??;

@@ -103,7 +103,8 @@ fn describe(session: &Session, servers: Servers) -> Result<String, CommandError>
     let hosts = [servers.control_plane, servers.workers].concat();
     let machines = inspect(session, &hosts, servers.interface.as_deref())?;
     let (endpoint, external) = (servers.endpoint, servers.external_endpoint);
-    let text = server_checks::describe_with(&machines, control_plane, endpoint, external)?;
+    let version = newest_patch::for_init();
+    let text = server_checks::describe_with(&machines, control_plane, endpoint, external, version)?;
     let loaded = config::load(&text, session.file.as_str(), &Machine::default());
     let loaded = loaded.map_err(|errors| InitError::Invalid(Box::new(errors)))?;
     session.frontend.file_warnings(&loaded.warnings);

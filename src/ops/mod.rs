@@ -53,10 +53,12 @@ pub(crate) use command_error::{CommandError, NOTHING_CHANGED};
 pub use enter::{check, enter, kept_image, retain};
 pub use error::OpsError;
 pub(crate) use kubeconfig::admin_kubeconfig;
-pub(crate) use nodes::{boot_image, journal, known_nodes, resolve_node, site_node};
+pub(crate) use nodes::{
+    boot_image, journal, known_nodes, resolve_node, resolve_on_site, site_node,
+};
 pub use open::{LockMode, Opened, open};
 pub(crate) use restore::BackupSource;
-pub(crate) use session::{FILE_VARIABLE, Frontend, STEPS_VARIABLE, Session, on_own_thread};
+pub(crate) use session::{FILE_VARIABLE, Frontend, Naming, STEPS_VARIABLE, Session, on_own_thread};
 pub use snapshot::{put_back, resume, save};
 pub use status::{Report, report};
 

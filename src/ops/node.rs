@@ -1,7 +1,7 @@
 //! The use case of `regent node`: inject a fault without load, start a node, or heal it.
 
 use super::verify::VerificationError;
-use super::{LockMode, Session, resolve_node, site_node};
+use super::{LockMode, Session, resolve_on_site, site_node};
 use crate::infra::fault::{self, Fault};
 use crate::infra::provider::Strength;
 use crate::infra::site::Site;
@@ -25,7 +25,7 @@ pub(crate) fn operate(
 ) -> Result<NodeName, VerificationError> {
     let left = "run `regent status` to see the node's state";
     session.on_site(left, LockMode::Change, async |site| {
-        let name = resolve_node(node, |name| site.node(name).is_some());
+        let name = resolve_on_site(&site, node);
         site_node(&site, &name)?;
         match operation {
             NodeOperation::Inject(fault) => {

@@ -6,23 +6,40 @@ use super::{CommandError, LockMode, NOTHING_CHANGED, Session};
 use crate::infra::node::Node;
 use crate::infra::site::Site;
 use crate::name::NodeName;
-use crate::plan::Plan;
+use crate::plan::{NodePlan, Plan};
 use crate::store::image::NodeImage;
 
-/// Translates `master1` to `m1` and `worker1` to `w1`, unless the cluster `has` a node of the longer name.
-pub(crate) fn resolve_node(name: NodeName, has: impl Fn(&NodeName) -> bool) -> NodeName {
+/// Returns the name of the node that a user means. `master1` and `worker1` stand for `m1` and `w1`, and those for the
+/// host nodes with these numbers. A node's own name comes first.
+pub(crate) fn resolve_node<'a>(
+    name: NodeName,
+    nodes: impl IntoIterator<Item = &'a NodePlan>,
+) -> NodeName {
+    let nodes: Vec<_> = nodes.into_iter().collect();
+    let find = |name: &NodeName| {
+        let own = nodes.iter().find(|node| node.name == *name);
+        let short = || nodes.iter().find(|it| it.alias().as_ref() == Some(name));
+        own.or_else(short).map(|node| node.name.clone())
+    };
     let shorten = |word: &str, letter: &str| {
         let number = name.as_str().strip_prefix(word)?;
         let short: NodeName = format!("{letter}{number}").parse().ok()?;
         short.is_regents().then_some(short)
     };
     let short = shorten("master", "m").or_else(|| shorten("worker", "w"));
-    short.filter(|_| !has(&name)).unwrap_or(name)
+    let found = find(&name).or_else(|| find(short.as_ref()?));
+    found.or(short).unwrap_or(name)
+}
+
+/// Resolves a name among the nodes of a site, including those that an unfinished `up` was adding.
+pub(crate) fn resolve_on_site(site: &Site, name: NodeName) -> NodeName {
+    let record = site.lab.record();
+    resolve_node(name, site.plan.nodes.iter().chain(record.nodes()))
 }
 
 /// Resolves a name, and fails unless the plan has that node.
 pub(super) fn known_node(plan: &Plan, name: NodeName) -> Result<NodeName, CommandError> {
-    let name = resolve_node(name, |name| plan.node(name).is_some());
+    let name = resolve_node(name, &plan.nodes);
     match plan.node(&name) {
         Some(_) => Ok(name),
         None => Err(CommandError::no_such_node(plan, &name)),
@@ -68,7 +85,7 @@ pub(crate) fn journal(
         command.push("--output=json".to_owned());
     }
     session.on_site(NOTHING_CHANGED, LockMode::Look, async |site| {
-        let name = resolve_node(node, |name| site.node(name).is_some());
+        let name = resolve_on_site(&site, node);
         let journal = site_node(&site, &name)?.command(&command).run().await;
         journal.map_err(|error| CommandError::Journal(Box::new(error)))
     })

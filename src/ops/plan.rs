@@ -44,10 +44,14 @@ fn remove_node_files(out: &Utf8Path) -> Result<(), CommandError> {
                 .split(['.', '-'])
                 .next()
                 .unwrap_or_default();
-            if !name.parse::<NodeName>().is_ok_and(|name| name.is_regents()) {
+            let path = entry.path();
+            let is_host =
+                ["kubeadm-init.yaml", "kubeadm-join.yaml"].map(|it| path.join(it).exists());
+            if is_host == [false; 2]
+                && !name.parse::<NodeName>().is_ok_and(|name| name.is_regents())
+            {
                 continue;
             }
-            let path = entry.path();
             let removed = match path.is_dir() && !path.is_symlink() {
                 true => remove_directory(path),
                 false => std::fs::remove_file(path),

@@ -60,7 +60,7 @@ pub(crate) fn kubectl(session: &Session) -> Result<Program, CommandError> {
 /// The host's `ssh`, set up to log in to a node as root.
 pub(crate) fn ssh(session: &Session, node: NodeName) -> Result<Program, CommandError> {
     let opened = session.open(LockMode::Look)?;
-    let name = resolve_node(node, |name| opened.node(name).is_some());
+    let name = resolve_node(node, opened.record.nodes());
     let node = opened
         .node(&name)
         .ok_or_else(|| CommandError::no_such_node(&opened.plan, &name))?;

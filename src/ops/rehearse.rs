@@ -54,7 +54,13 @@ pub(crate) fn run<T: Send>(
         Subject::Up | Subject::Fault(_) => ("regent up", None),
     };
     // The twin must fit into this machine next to whatever runs here.
-    let wanted = session.read_file_with(&Machine::observe(), version)?.plan;
+    let file = session.read_file_with(&Machine::observe(), version)?;
+    if !file.converted.is_empty() {
+        session.events.warn(
+            "a twin has no host nodes, so their conversion is left out; `regent rehearse 'regent replace m1'` takes the same steps",
+        );
+    }
+    let wanted = derive::with_containers(&file.plan, &file.converted);
     let paths = session.paths(&wanted.cluster);
     let record = Record::read(&paths)?;
     let Some(current) = record.as_ref().and_then(Record::running) else {

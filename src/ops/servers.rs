@@ -48,7 +48,41 @@ pub(super) fn check_new(
             "set `loadBalancer.address` to a free address; a load balancer will take it".to_owned(),
         );
     }
-    for Finding { subject, state } in server_checks::obstacles(&seen, plan) {
+    require_ready(
+        session,
+        server_checks::obstacles(&seen, plan),
+        (problems, remedies),
+    )
+}
+
+/// Checks the servers whose container nodes are to be replaced by these host nodes.
+pub(super) fn check_converted(
+    session: &Session,
+    plan: &Plan,
+    nodes: &[&NodePlan],
+) -> Result<(), CommandError> {
+    if nodes.is_empty() {
+        return Ok(());
+    }
+    let mut seen = session.wait(NOTHING_CHANGED, server_checks::look_at_nodes(nodes, &[]))??;
+    for machine in &mut seen.machines {
+        // These are the container node's, which leaves first.
+        (machine.ports, machine.containers) = Default::default();
+    }
+    require_ready(
+        session,
+        server_checks::obstacles(&seen, plan),
+        Default::default(),
+    )
+}
+
+/// Shows the warnings among the findings, and fails with the others and the given problems.
+fn require_ready(
+    session: &Session,
+    findings: Vec<Finding>,
+    (mut problems, mut remedies): (Vec<String>, Vec<String>),
+) -> Result<(), CommandError> {
+    for Finding { subject, state } in findings {
         match state {
             State::Missing { what, mend } => {
                 problems.push(format!("{subject}: {what}"));

@@ -4,6 +4,7 @@
 
 mod labs;
 mod runtime;
+mod servers;
 mod sources;
 
 use camino::{Utf8Path, Utf8PathBuf};
@@ -11,6 +12,7 @@ use tokio_util::sync::CancellationToken;
 
 pub(super) use labs::other_labs;
 pub(crate) use runtime::on_own_thread;
+pub(crate) use servers::Naming;
 
 use super::cluster_file::{self, ClusterFile, Head};
 use super::{CommandError, LockMode, load};
@@ -72,7 +74,17 @@ impl Session<'_> {
 
     /// Reads `cluster.yaml` and the files that it names. The cluster must fit into `machine`.
     pub(crate) fn read_file(&self, machine: &Machine) -> Result<ClusterFile, CommandError> {
-        self.read_file_with(machine, self.twin_kubernetes.filter(|_| self.twin))
+        self.read_file_naming(machine, Naming::default())
+    }
+
+    /// Like [`read_file`](Self::read_file), for a command that knows more about the servers.
+    pub(crate) fn read_file_naming(
+        &self,
+        machine: &Machine,
+        naming: Naming<'_>,
+    ) -> Result<ClusterFile, CommandError> {
+        let version = self.twin_kubernetes.filter(|_| self.twin);
+        self.select(self.read_overridden(machine, version)?, naming)
     }
 
     /// Like [`read_file`](Self::read_file), with `version` overriding the file's Kubernetes version.
@@ -81,10 +93,18 @@ impl Session<'_> {
         machine: &Machine,
         version: Option<KubernetesVersion>,
     ) -> Result<ClusterFile, CommandError> {
+        self.selected(self.read_overridden(machine, version)?)
+    }
+
+    fn read_overridden(
+        &self,
+        machine: &Machine,
+        version: Option<KubernetesVersion>,
+    ) -> Result<ClusterFile, CommandError> {
         let version = version.map(|version| (KUBERNETES.to_owned(), version.to_string()));
         let overrides = version.into_iter().collect();
         let auto = |cluster: &_| self.auto_driver(cluster);
-        self.selected(ClusterFile::overridden(
+        Ok(ClusterFile::overridden(
             &self.file, machine, auto, &overrides,
         )?)
     }
@@ -99,17 +119,28 @@ impl Session<'_> {
         )?)
     }
 
-    /// Chooses the file's patch release, puts its binary caches to use, adds the images from `regent load`, and
+    /// Chooses the file's patch release and its nodes' names, puts its binary caches to use, adds the images from `regent load`, and
     /// replaces its plan by its twin's if the command works on the twin.
-    pub(crate) fn selected(&self, mut file: ClusterFile) -> Result<ClusterFile, CommandError> {
+    pub(crate) fn selected(&self, file: ClusterFile) -> Result<ClusterFile, CommandError> {
+        self.select(file, Naming::default())
+    }
+
+    fn select(
+        &self,
+        mut file: ClusterFile,
+        naming: Naming<'_>,
+    ) -> Result<ClusterFile, CommandError> {
         self.choose_patch(&mut file)?;
+        self.name_servers(&mut file, naming)?;
         let Plan {
             caches, registries, ..
         } = &file.plan;
         Caches::set(&self.store, caches, registries, OnMiss::Build);
         load::carry_over(&self.paths(&file.plan.cluster), &mut file.plan);
         if self.twin {
-            file.plan = derive::twin(&file.plan)?;
+            // A twin's nodes are containers in any case, so it has nothing to convert.
+            let converted = std::mem::take(&mut file.converted);
+            file.plan = derive::twin(&derive::with_containers(&file.plan, &converted))?;
             load::carry_over(&self.paths(&file.plan.cluster), &mut file.plan);
         }
         Ok(file)

@@ -1,5 +1,6 @@
 //! `regent up`: checks the host, the servers and the change, builds the image, and reconciles the cluster.
 
+mod conversion;
 mod driver;
 mod host;
 mod lost_servers;
@@ -8,17 +9,18 @@ use std::sync::Arc;
 
 use camino::Utf8PathBuf;
 
+use conversion::Conversions;
 pub(crate) use host::HostSetup;
 pub(crate) use lost_servers::LostServerError;
 
 use super::{
-    BackupSource, CommandError, LockMode, NOTHING_CHANGED, OpsError, Session, known_nodes,
+    BackupSource, CommandError, LockMode, NOTHING_CHANGED, Naming, OpsError, Session, known_nodes,
     on_own_thread, servers,
 };
 use crate::config::{Connect, DriverChoice, KubernetesVersion, Machine};
 use crate::infra::lab::access::{self, AccessStatus};
 use crate::infra::lab::egress::HostProxy;
-use crate::infra::lab::{LabPaths, Record};
+use crate::infra::lab::{Lab, LabPaths, Record};
 use crate::infra::provider::Capabilities;
 use crate::infra::site::{Overrides, SkippableCheck};
 use crate::name::NodeName;
@@ -92,6 +94,8 @@ pub(crate) fn run(session: &Session, options: Options) -> Result<Outcome, Comman
     if !options.dry_run {
         servers::record_ssh_settings(session, &paths, &plan)?;
     }
+    let conversions = Conversions::new(&paths, plan, file.converted)?;
+    let plan = conversions.before();
     let mut lost = known_nodes(&plan, options.accept_data_loss)?;
     lost.extend(lost_servers::forget(
         session,
@@ -100,6 +104,7 @@ pub(crate) fn run(session: &Session, options: Options) -> Result<Outcome, Comman
         options.lost_servers,
     )?);
     servers::check_new(session, &paths, &plan)?;
+    conversions.check_servers(session)?;
     host::check(session, &plan, is_new)?;
     ops::check(&paths, &session.store, &plan)?;
     access::check(&paths, &plan, &session.events)?;
@@ -115,7 +120,19 @@ pub(crate) fn run(session: &Session, options: Options) -> Result<Outcome, Comman
             removed_apis: options.accept_removed_apis,
             ..ReconcileProgress::default()
         };
-        return preview(session, &paths, &plan, progress, options.overrides).map(Outcome::Preview);
+        let later = conversions.preview(session, &paths, &options.overrides)?;
+        let mut steps = preview(session, &paths, &plan, progress, options.overrides)?;
+        for Preview {
+            rounds,
+            mut refusals,
+            ..
+        } in later
+        {
+            steps.rounds.extend(rounds);
+            refusals.retain(|refusal| !steps.refusals.contains(refusal));
+            steps.refusals.extend(refusals);
+        }
+        return Ok(Outcome::Preview(steps));
     }
     let accepted = UpOptions {
         lost,
@@ -132,14 +149,11 @@ pub(crate) fn run(session: &Session, options: Options) -> Result<Outcome, Comman
     };
     let on_servers = Capabilities::of(&plan).existing_servers;
     let wanted = plan.clone();
-    let outcome = apply(
-        session,
-        &paths,
-        plan,
-        (&accepted, options.overrides),
-        backup,
-        left,
-    );
+    let consent = (&accepted, options.overrides);
+    let outcome = match conversions.is_empty() {
+        true => apply(session, &paths, plan, consent, backup, left),
+        false => conversions.run(session, &paths, consent, backup, left),
+    };
     let outcome = outcome.map_err(|error| match rollback_version(&paths) {
         Some(previous) => {
             let error = Box::new(error);
@@ -147,6 +161,7 @@ pub(crate) fn run(session: &Session, options: Options) -> Result<Outcome, Comman
         }
         None => error,
     })?;
+    Lab::converts(&paths, None)?;
     ops::store::finish_building(session);
     let (added, access) = access::finish(&paths, &wanted)?;
     Ok(Outcome::Applied {
@@ -158,7 +173,11 @@ pub(crate) fn run(session: &Session, options: Options) -> Result<Outcome, Comman
 
 /// Reads the file, and returns whether its lab is new. A new lab must also fit into this host's memory.
 fn read_file(session: &Session, options: &Options) -> Result<(ClusterFile, bool), CommandError> {
-    let file = session.read_file(&Machine::default())?;
+    let naming = Naming {
+        ask: true,
+        lost: &options.lost_servers,
+    };
+    let file = session.read_file_naming(&Machine::default(), naming)?;
     session.require_consent(file.changes)?;
     if let Some(backup) = &options.backup {
         backup.check()?;
@@ -169,6 +188,9 @@ fn read_file(session: &Session, options: &Options) -> Result<(ClusterFile, bool)
     }
     if !session.file.is_file() {
         return Err(UpError::NotAFile(session.file.clone()).into());
+    }
+    if file.plan.connect == Connect::Machines {
+        return Ok((file, true));
     }
     let driver_is_open = file.choice == DriverChoice::Auto && file.plan.connect == Connect::Private;
     if driver_is_open && !options.dry_run {

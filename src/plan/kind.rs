@@ -75,10 +75,10 @@ impl NodePlan {
         NodeKind::of(self.machine.is_some(), self.adopted, self.install)
     }
 
-    /// Returns the short name of a host node, such as `m1`, if its own name differs. Commands accept both.
+    /// Returns the short name of a host node or its twin, such as `m1`, if its own name differs. Commands accept both.
     pub(crate) fn alias(&self) -> Option<NodeName> {
         let short = self.role.node_name(self.number);
-        (self.kind() == NodeKind::Host && short != self.name).then_some(short)
+        (self.number > 0 && short != self.name).then_some(short)
     }
 }
 
@@ -99,6 +99,20 @@ impl NodeRole {
             .parse()
             .expect("a letter and digits");
         name
+    }
+
+    /// Returns the role and number for which [`node_name`](Self::node_name) gives this name.
+    pub(crate) fn of_short_name(name: &NodeName) -> Option<(Self, u8)> {
+        let digits = name.as_str().trim_start_matches(char::is_alphabetic);
+        let number = digits.parse().ok()?;
+        let roles = [
+            Self::LoadBalancer,
+            Self::Etcd,
+            Self::ControlPlane,
+            Self::Worker,
+        ];
+        let role = roles.into_iter().find(|it| it.node_name(number) == *name)?;
+        Some((role, number))
     }
 }
 

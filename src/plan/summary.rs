@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::fmt::Write;
 
 use super::difference::etcd_topology;
-use super::{NodeRole, Plan};
+use super::{NodeKind, NodePlan, NodeRole, Plan};
 use crate::config::{CertificateMode, Connect, Driver, Endpoint, PodNetwork, Source, Tuning};
 
 /// Formats the plan's settings, its nodes and the expected steps.
@@ -17,7 +17,12 @@ pub fn summary(plan: &Plan, steps: &[String]) -> String {
 
 fn write(plan: &Plan, foreseen: &[String], text: &mut String) -> std::fmt::Result {
     let network = &plan.network;
+    let has = |kind| plan.nodes.iter().any(|node| node.kind() == kind);
     let driver = match plan.driver {
+        _ if has(NodeKind::Host) && has(NodeKind::ServerContainer) => {
+            "host nodes and system containers"
+        }
+        _ if has(NodeKind::Host) => "host nodes",
         Driver::Qemu => "virtual machines (qemu)",
         Driver::Lxc => "system containers (lxc)",
     };
@@ -87,7 +92,11 @@ fn write(plan: &Plan, foreseen: &[String], text: &mut String) -> std::fmt::Resul
     if plan.control_plane().any(|node| node.external_etcd) {
         writeln!(text, "{:<13} {}", "etcd", etcd_topology(plan))?;
     }
-    let names = plan.nodes.iter().map(|node| node.name.as_str().len());
+    let called = |node: &NodePlan| match node.alias() {
+        Some(alias) => format!("{} ({alias})", node.name),
+        None => node.name.to_string(),
+    };
+    let names = plan.nodes.iter().map(|node| called(node).len());
     let wide = names.fold(5, usize::max);
     writeln!(
         text,
@@ -108,7 +117,7 @@ fn write(plan: &Plan, foreseen: &[String], text: &mut String) -> std::fmt::Resul
         write!(
             text,
             "{:<wide$} {role:<14} {address:<15} {pods:<18}",
-            node.name
+            called(node)
         )?;
         match &node.machine {
             Some(machine) => writeln!(text, " ssh {machine}")?,

@@ -53,6 +53,10 @@ impl From<CommandError> for Failure {
             CommandError::BackupVersion(error) => (*error).into(),
             CommandError::Up(error) => error.into(),
             CommandError::LostServer(error) => error.into(),
+            CommandError::ServerConflict(error) => {
+                let hint = error.hint();
+                Self::usage(error).hint(hint)
+            }
             CommandError::Down(error) => error.into(),
             CommandError::Power(error) => error.into(),
             CommandError::Init(error) => error.into(),
@@ -123,11 +127,19 @@ impl From<UpError> for Failure {
 impl From<LostServerError> for Failure {
     fn from(error: LostServerError) -> Self {
         let hint = match &error {
-            LostServerError::NoCluster | LostServerError::UnknownNode(_) => return Self::usage(error),
-            LostServerError::NotOnServers => "to recreate a lab's node, run `regent up --accept-data-loss NODE`".to_owned(),
-            LostServerError::StillListed { node, .. } => format!("name another server for `{node}`, or remove its entry"),
-            LostServerError::Answers(_) => "omit `--lost` to remove its node normally, or switch the server off permanently".to_owned(),
-            LostServerError::ServerTaken(_) => "nodes are named by their position in the list; put a new server at the position of the lost one".to_owned(),
+            LostServerError::NoCluster | LostServerError::UnknownNode(_) => {
+                return Self::usage(error);
+            }
+            LostServerError::NotOnServers => {
+                "to recreate a lab's node, run `regent up --accept-data-loss NODE`".to_owned()
+            }
+            LostServerError::StillListed { node, .. } => {
+                format!("name another server for `{node}`, or remove its entry")
+            }
+            LostServerError::Answers(_) => {
+                "omit `--lost` to remove its node normally, or switch the server off permanently"
+                    .to_owned()
+            }
         };
         Self::usage(error).hint(hint)
     }

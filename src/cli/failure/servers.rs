@@ -53,6 +53,8 @@ impl From<DescribeError> for Failure {
         match error {
             DescribeError::Apart(_) => Self::machine(error)
                 .hint("regent's virtual IP cannot cross a router; put a load balancer in front of them, and pass `--endpoint ADDRESS --external-endpoint`"),
+            DescribeError::Name(_) => Self::machine(error)
+                .hint("run `hostnamectl set-hostname NAME` on the server; each Node gets its server's host name"),
             DescribeError::Yaml(_) => Self::operation(error),
         }
     }

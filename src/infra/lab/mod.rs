@@ -19,6 +19,7 @@ mod record;
 mod remote;
 pub mod residue;
 mod secrets;
+mod servers;
 pub(crate) mod services;
 mod snapshot;
 
@@ -37,4 +38,5 @@ pub use remote::RemoteError;
 pub(crate) use remote::test_server;
 pub(crate) use remote::{Login, RemoteHost, Session, Shell, Ssh, SshOptions, heard, jump_host};
 pub use secrets::{NodeKeys, Secrets};
+pub(crate) use servers::Conversion;
 pub use snapshot::Snapshot;

@@ -62,6 +62,9 @@ pub struct Record {
         skip_serializing_if = "BTreeMap::is_empty"
     )]
     pub to_bear: BTreeMap<NodeName, LabelsAndTaints>,
+    /// The unfinished conversion of a container node.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) converting: Option<super::Conversion>,
 }
 
 /// How a lab's nodes are reached.
@@ -203,6 +206,7 @@ impl Record {
             operation: None,
             faults: Vec::new(),
             to_bear: BTreeMap::new(),
+            converting: None,
         })
     }
 

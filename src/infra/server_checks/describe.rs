@@ -7,7 +7,8 @@ use serde_json::json;
 
 use super::Machine;
 use crate::config::yaml;
-use crate::config::{MachineAddress, SshSpec};
+use crate::config::{Install, KubernetesVersion, MachineAddress, MachineSpec, SshSpec};
+use crate::name::NodeName;
 
 /// Why no `cluster.yaml` can be written for these servers.
 #[derive(Debug, thiserror::Error)]
@@ -16,6 +17,9 @@ pub enum DescribeError {
     /// The servers that must share a subnet do not. Lists each server's address.
     #[error("the control-plane servers share no subnet: {}", .0.join("; "))]
     Apart(Vec<String>),
+    /// A server's host name is invalid as a Node's name, or another server has it too.
+    #[error("{0}")]
+    Name(String),
     /// The YAML could not be written.
     #[error(transparent)]
     Yaml(#[from] yaml::Error),
@@ -25,13 +29,36 @@ pub enum DescribeError {
 /// balancers, at the free address `endpoint`.
 ///
 /// # Errors
-/// When the control-plane servers share no subnet.
+/// When the control-plane servers share no subnet, or the host names cannot name Nodes.
 pub fn describe(
     machines: &[Machine],
     control_plane: usize,
     endpoint: Ipv4Addr,
 ) -> Result<String, DescribeError> {
-    describe_with(machines, control_plane, endpoint, false)
+    describe_with(
+        machines,
+        control_plane,
+        endpoint,
+        false,
+        KubernetesVersion::default(),
+    )
+}
+
+/// Returns the Node name of each server.
+fn node_names(machines: &[Machine]) -> Result<Vec<NodeName>, DescribeError> {
+    let mut names = Vec::new();
+    for Machine { host, name, .. } in machines {
+        let name = NodeName::of_host(name).map_err(|why| {
+            DescribeError::Name(format!("the host name of {host} cannot name a Node: {why}"))
+        })?;
+        if let Some((other, _)) = machines.iter().zip(&names).find(|it| *it.1 == name) {
+            let other = &other.host;
+            let problem = format!("{other} and {host} have the same host name, {name}");
+            return Err(DescribeError::Name(problem));
+        }
+        names.push(name);
+    }
+    Ok(names)
 }
 
 /// Like [`describe`]. An `external` endpoint is an existing load balancer, and the servers may then be anywhere.
@@ -40,6 +67,7 @@ pub(crate) fn describe_with(
     control_plane: usize,
     endpoint: Ipv4Addr,
     external: bool,
+    kubernetes: KubernetesVersion,
 ) -> Result<String, DescribeError> {
     let network = |machine: &Machine| Some(machine.interface.as_ref()?.address.trunc());
     let cidr: Option<Ipv4Net> = machines.first().and_then(network);
@@ -53,11 +81,17 @@ pub(crate) fn describe_with(
         return Err(DescribeError::Apart(machines.iter().map(has).collect()));
     }
     let ssh = SshSpec::shared_by(machines.iter().map(|machine| &machine.host.ssh));
-    let mut written = machines.iter().filter_map(|machine| {
-        let address = machine.interface.as_ref()?.address.addr();
-        let login = machine.host.clone();
-        Some(MachineAddress { address, login }.written(&ssh))
-    });
+    let mut written = machines
+        .iter()
+        .zip(node_names(machines)?)
+        .filter_map(|(machine, name)| {
+            let address = machine.interface.as_ref()?.address.addr();
+            let login = machine.host.clone();
+            Some(json!(MachineSpec {
+                name: Some(name),
+                ..MachineAddress { address, login }.without_shared(&ssh)
+            }))
+        });
     let control_plane: Vec<_> = written.by_ref().take(control_plane).collect();
     let mut control_plane = json!({ "machines": control_plane });
     let workers = match written.collect::<Vec<_>>() {
@@ -80,6 +114,8 @@ pub(crate) fn describe_with(
     let sections = yaml::sections(&[
         ("apiVersion", Some(json!("regent/v1"))),
         ("name", Some(json!("servers"))),
+        ("kubernetes", Some(json!(kubernetes))),
+        ("install", Some(json!(Install::Host))),
         ("ssh", (!ssh.is_empty()).then(|| json!(ssh))),
         ("controlPlane", Some(control_plane)),
         ("workers", Some(workers)),

@@ -67,6 +67,12 @@ pub async fn lets_in(machine: &MachineAddress) -> Result<(), LookError> {
     run(&machine.login, None, &script).await.map(drop)
 }
 
+/// Returns the host name that a kubelet on this server would see.
+pub(crate) async fn host_name(machine: &MachineAddress) -> Result<String, LookError> {
+    let script = Login::from(machine).only_there("uname -n");
+    run(&machine.login, None, &script).await
+}
+
 /// Whether a server is alive, even if the login fails: `ssh` works, or an SSH or Kubernetes port answers. Through a
 /// jump host a port must send data, which etcd does only for its own clients. If the test itself fails, the server
 /// counts as alive.

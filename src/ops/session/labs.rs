@@ -48,11 +48,16 @@ impl Session<'_> {
         })?;
         let auto = |_: &ClusterName| Ok(existing_driver(opened.plan.driver));
         let differs = match ClusterFile::read_alone(&self.file, &Machine::default(), auto) {
-            Ok(file) => {
-                let wanted = self.selected(file)?.plan;
-                opened.plan.take_command_options(&wanted);
-                opened.differs(&wanted)
-            }
+            Ok(file) => match self.selected(file) {
+                Ok(ClusterFile { plan: wanted, .. }) => {
+                    opened.plan.take_command_options(&wanted);
+                    opened.differs(&wanted)
+                }
+                Err(CommandError::ServerConflict(conflict)) => Some(format!(
+                    "cluster.yaml does not fit the running cluster: {conflict}"
+                )),
+                Err(error) => return Err(error),
+            },
             Err(error) => Some(format!(
                 "{error}; using only its `name`, and the running cluster's recorded settings"
             )),

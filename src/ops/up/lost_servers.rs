@@ -7,7 +7,7 @@ use crate::infra::lab::{Lab, LabPaths};
 use crate::infra::provider::Capabilities;
 use crate::infra::server_checks;
 use crate::name::NodeName;
-use crate::ops::{CommandError, NOTHING_CHANGED, Session};
+use crate::ops::{CommandError, NOTHING_CHANGED, Session, resolve_node};
 use crate::plan::{NodePlan, Plan};
 
 /// Why `--lost` is refused.
@@ -23,26 +23,26 @@ pub(crate) enum LostServerError {
     StillListed { node: NodeName, server: String },
     #[error("{0} is not lost: it answers")]
     Answers(String),
-    #[error("cluster.yaml now places `{0}` on another node's server")]
-    ServerTaken(NodeName),
 }
 
-/// Forgets the servers of the `lost` nodes, and returns those nodes that had an etcd member.
+/// Forgets the servers of the `lost` nodes, and returns those nodes that had an etcd member, with the new nodes
+/// that take their numbers.
 pub(super) fn forget(
     session: &Session,
     paths: &LabPaths,
     wanted: &Plan,
     lost: Vec<NodeName>,
 ) -> Result<BTreeSet<NodeName>, CommandError> {
-    let lost: BTreeSet<_> = lost.into_iter().collect();
     if lost.is_empty() {
-        return Ok(lost);
+        return Ok(BTreeSet::new());
     }
     if !Capabilities::of(wanted).existing_servers {
         return Err(LostServerError::NotOnServers.into());
     }
     let lab = Lab::hold(paths)?.ok_or(LostServerError::NoCluster)?;
     let record = lab.record();
+    let resolve = |name| resolve_node(name, record.nodes().chain(&wanted.nodes));
+    let lost: BTreeSet<_> = lost.into_iter().map(resolve).collect();
     let running = record.running();
     let recorded = |name: &NodeName| running.and_then(|plan| plan.node(name));
     let mut servers = Vec::new();
@@ -74,7 +74,6 @@ pub(super) fn forget(
         wanted.is_some_and(|wanted| known.any(|known| address(known) != address(wanted)))
     };
     if !servers.is_empty() || lost.iter().any(has_moved) {
-        check_list_positions(&lost, running, wanted)?;
         lab.machines_are_gone(&lost, wanted)?;
     }
     if !servers.is_empty() {
@@ -87,7 +86,17 @@ pub(super) fn forget(
         let node = recorded(name).or(wanted.node(name));
         node.is_some_and(NodePlan::has_member)
     };
-    Ok(lost.iter().filter(had_member).cloned().collect())
+    let members: Vec<_> = lost.iter().filter(had_member).collect();
+    let takes_over = |node: &&NodePlan| {
+        let mut old = members.iter().filter_map(|name| recorded(name));
+        node.number > 0 && old.any(|old| (old.role, old.number) == (node.role, node.number))
+    };
+    let successors = wanted
+        .nodes
+        .iter()
+        .filter(takes_over)
+        .map(|node| &node.name);
+    Ok(members.iter().copied().chain(successors).cloned().collect())
 }
 
 /// Fails if the file still lists the server, or the server answers.
@@ -105,26 +114,5 @@ fn require_lost(
     match session.wait(NOTHING_CHANGED, server_checks::answers(server))? {
         true => Err(LostServerError::Answers(server.to_string()).into()),
         false => Ok(()),
-    }
-}
-
-/// Nodes are named by their position in the list, so deleting a middle entry would pass its name to the next server.
-fn check_list_positions(
-    lost: &BTreeSet<NodeName>,
-    running: Option<&Plan>,
-    wanted: &Plan,
-) -> Result<(), LostServerError> {
-    let others = running.into_iter().flat_map(|plan| &plan.nodes);
-    let others: Vec<_> = others.filter(|node| !lost.contains(&node.name)).collect();
-    let is_taken = |name: &&NodeName| {
-        let server = wanted.node(name).and_then(|node| node.machine.as_ref());
-        server.is_some_and(|server| {
-            let mut others = others.iter();
-            others.any(|node| node.kind().is_on_server() && node.address == server.address)
-        })
-    };
-    match lost.iter().find(is_taken) {
-        None => Ok(()),
-        Some(node) => Err(LostServerError::ServerTaken(node.clone())),
     }
 }

@@ -24,7 +24,7 @@ fn named_node(scenario: &mut Scenario) -> Option<&mut NodeName> {
 /// Replaces a target such as `master1` by the node's real name.
 pub(super) fn resolve_name(scenario: &mut Scenario, plan: &Plan) {
     if let Some(name) = named_node(scenario) {
-        *name = ops::resolve_node(name.clone(), |name| plan.node(name).is_some());
+        *name = ops::resolve_node(name.clone(), &plan.nodes);
     }
 }
 
@@ -114,10 +114,7 @@ pub(super) fn check_replaced_node(plan: &Plan, command: &str) -> Result<()> {
     let words: Vec<_> = command.split_whitespace().collect();
     match words.as_slice() {
         ["regent", "replace", name] => name.parse().map_or(Ok(()), |name| {
-            check_node(
-                plan,
-                &ops::resolve_node(name, |name| plan.node(name).is_some()),
-            )
+            check_node(plan, &ops::resolve_node(name, &plan.nodes))
         }),
         _ => Ok(()),
     }

@@ -4,6 +4,7 @@
 mod files;
 mod identity;
 mod plan;
+mod servers;
 mod twin;
 mod twin_addresses;
 
@@ -11,5 +12,8 @@ mod twin_addresses;
 pub(crate) mod tests;
 
 pub use plan::{ReferencedFiles, plan};
+pub(crate) use servers::{
+    KnownServer, ServerConflict, ServerState, Servers, assign, with_containers, without_server,
+};
 pub use twin::{NoTwin, twin, twin_name};
 pub(crate) use twin_addresses::twin_notes;

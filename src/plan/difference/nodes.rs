@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use super::{Changes, Reach, or_none};
 use crate::name::NodeName;
-use crate::plan::{NodePlan, NodeRole, PATCHES, PlannedFile};
+use crate::plan::{NodeKind, NodePlan, NodeRole, PATCHES, PlannedFile};
 
 impl Changes {
     /// Compares the number and the settings of a role's nodes.
@@ -23,9 +23,6 @@ impl Changes {
         };
         self.compare(format!("{key}.count"), &counts.0, &counts.1, reach);
         if old.len() == new.len() && old != new {
-            // A new node can replace an adopted one. The names of regent's own nodes never change.
-            let named = now.iter().chain(wanted).any(|node| node.number == 0);
-            let reach = if named { reach } else { Reach::Never };
             self.add(key, &list(&old), &list(&new), reach);
         }
         let pairs: Vec<_> = both(now, wanted)
@@ -36,6 +33,24 @@ impl Changes {
             let machine = node.machine.as_ref();
             machine.map_or("none".to_owned(), |machine| machine.address.to_string())
         });
+        for (now, wanted) in &pairs {
+            let reach = match (now.kind(), wanted.kind()) {
+                (NodeKind::ServerContainer, NodeKind::Host) => Reach::Up,
+                (NodeKind::Host, NodeKind::ServerContainer | NodeKind::Adopted)
+                | (NodeKind::Adopted, NodeKind::Host) => Reach::Never,
+                _ => continue,
+            };
+            let word = |node: &NodePlan| match node.adopted {
+                true => "adopted".to_owned(),
+                false => node.install.to_string(),
+            };
+            self.add(
+                format!("{}'s install", now.name),
+                &word(now),
+                &word(wanted),
+                reach,
+            );
+        }
         // A resize recreates the node. Recreating the only load balancer would make the API unreachable.
         let size = match role {
             NodeRole::LoadBalancer if pairs.len() < 2 => Reach::Never,
@@ -101,8 +116,9 @@ impl Changes {
                 machine: _,
                 // Follows from the node's name.
                 adopted: _,
-                install,
                 architecture,
+                // Compared per role.
+                install: _,
                 pod_subnet,
                 // Compared per role.
                 memory: _,
@@ -126,7 +142,6 @@ impl Changes {
             self.compare(format!("{name}'s UUID"), uuid, &wanted.uuid, never);
             self.compare(format!("{name}'s MAC address"), mac, &wanted.mac, never);
             self.compare(format!("{name}'s address"), address, &wanted.address, never);
-            self.compare(format!("{name}'s install"), install, &wanted.install, never);
             let key = format!("{name}'s architecture");
             self.compare(key, architecture, &wanted.architecture, Reach::Up);
             let (old, new) = (pods(pod_subnet), pods(&wanted.pod_subnet));

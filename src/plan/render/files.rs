@@ -106,6 +106,7 @@ fn domain(plan: &Plan, node: &NodePlan) -> Result<String, XmlError> {
 
 fn kubeadm(plan: &Plan, node: &NodePlan) -> Result<Vec<(&'static str, String)>, yaml::Error> {
     let secrets = InitSecrets::placeholder();
+    let first = plan.control_plane().find(|node| !node.adopted);
     Ok(match (node.role, node.number) {
         (NodeRole::LoadBalancer, _) => Vec::new(),
         (NodeRole::Etcd, number) => {
@@ -113,7 +114,7 @@ fn kubeadm(plan: &Plan, node: &NodePlan) -> Result<Vec<(&'static str, String)>, 
             let config = kubeadm::etcd_member(plan, node, &secrets, joined)?;
             vec![("kubeadm-etcd.yaml", config)]
         }
-        (NodeRole::ControlPlane, 1) => {
+        (NodeRole::ControlPlane, _) if first == Some(node) => {
             vec![("kubeadm-init.yaml", kubeadm::init(plan, node, &secrets)?)]
         }
         (role, _) => {

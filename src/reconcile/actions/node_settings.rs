@@ -77,6 +77,9 @@ pub(in crate::reconcile) async fn inherit(
     if pending(site, node).is_some() {
         return Ok(());
     }
+    if let Some(settings) = of_container(site, planned(site, node)?) {
+        return record(site, node, settings);
+    }
     let kubernetes = Kubernetes::connect(&site.kubeconfig()).await?;
     let nodes = patiently(API_RETRY_TIMEOUT, || kubernetes.nodes()).await;
     let nodes = nodes.unwrap_or_else(|error| {
@@ -88,6 +91,15 @@ pub(in crate::reconcile) async fn inherit(
     });
     let inherited = peers(site, &nodes, planned(site, node)?).inherited();
     record(site, node, inherited)
+}
+
+/// Returns the settings of the container node that this host node replaces.
+fn of_container(site: &Site, node: &NodePlan) -> Option<LabelsAndTaints> {
+    let conversion = site.lab.record().converting;
+    let conversion = conversion.filter(|it| it.address == node.address)?;
+    let mut settings = pending(site, &conversion.from)?;
+    settings.labels.remove("kubernetes.io/hostname");
+    Some(settings)
 }
 
 /// Returns the other Nodes of a node's role. One that is being recreated counts with its recorded settings; one that is still joining does not count.
@@ -219,8 +231,11 @@ fn report(site: &Site, node: &NodePlan, settings: &LabelsAndTaints) {
 pub(in crate::reconcile) async fn finish(site: &Site) -> Result<Outcome, ReconcileError> {
     let kubernetes = Kubernetes::connect(&site.kubeconfig()).await?;
     let mut registered = Vec::new();
+    let converted = site.lab.record().converting.map(|it| it.from);
     for (name, settings) in site.lab.record().to_bear {
         match site.plan.node(&name) {
+            // Its host node has yet to join.
+            None if converted.as_ref() == Some(&name) => {}
             None => site.lab.given_back(&name)?,
             Some(node) if apply(site, &kubernetes, &name).await? => {
                 registered.push((node, settings.added));

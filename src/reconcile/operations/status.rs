@@ -93,6 +93,9 @@ pub struct Backups {
 pub struct NodeStatus {
     /// Its name.
     pub name: NodeName,
+    /// The short name of a host node, such as `m1`, which commands accept too.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub alias: Option<NodeName>,
     /// Its role.
     pub role: NodeRole,
     /// Its address.
@@ -145,6 +148,7 @@ fn of(plan: &Plan, observed: &ObservedState) -> Status {
         let ready = api.and_then(|api| Some(api.node(&node.name)?.ready));
         NodeStatus {
             name: node.name.clone(),
+            alias: node.alias(),
             role: node.role,
             address: node.address,
             domain,

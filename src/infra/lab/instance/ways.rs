@@ -62,6 +62,25 @@ impl Lab {
         }
         Ok(())
     }
+
+    /// Records the conversion that `up` begins, or that none is left.
+    pub(crate) fn converts(
+        paths: &LabPaths,
+        conversion: Option<crate::infra::lab::Conversion>,
+    ) -> Result<(), LabError> {
+        if Record::read(paths)?.is_none_or(|record| record.converting == conversion) {
+            return Ok(());
+        }
+        let _held = (lock_or_borrow(paths)?, lock_record(paths)?);
+        if let Some(mut record) = Record::read(paths)? {
+            let ended = std::mem::replace(&mut record.converting, conversion);
+            if let Some(ended) = ended.filter(|it| record.node(&it.from).is_none()) {
+                record.to_bear.remove(&ended.from);
+            }
+            record.write(paths)?;
+        }
+        Ok(())
+    }
 }
 
 #[cfg(test)]

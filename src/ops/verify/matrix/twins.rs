@@ -63,6 +63,9 @@ fn plan(session: &Session<'_>, machine: &Machine, overrides: &Overrides) -> Resu
             session
                 .choose_patch(&mut file)
                 .map_err(|error| chain(&error))?;
+            session
+                .name_servers(&mut file, Default::default())
+                .map_err(|error| chain(&error))?;
             let twin = derive::twin(&file.plan).map_err(|error| chain(&error))?;
             for note in derive::twin_notes(&file.plan, &twin) {
                 session.events.note(note);

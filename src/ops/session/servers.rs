@@ -1,0 +1,82 @@
+//! Completes a plan for servers with the names and numbers that the lab's record and the servers know.
+
+use std::collections::BTreeMap;
+use std::net::Ipv4Addr;
+
+use futures::future::join_all;
+
+use super::Session;
+use crate::config::Connect;
+use crate::infra::lab::Record;
+use crate::infra::server_checks;
+use crate::name::NodeName;
+use crate::ops::cluster_file::ClusterFile;
+use crate::ops::{CommandError, NOTHING_CHANGED, resolve_node};
+use crate::plan::Plan;
+use crate::plan::derive::{self, ServerConflict, Servers};
+
+/// How a command finds the names of nodes on servers.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Naming<'a> {
+    /// Whether to ask new servers for their host names. Otherwise their nodes have short names such as `m1`.
+    pub(crate) ask: bool,
+    /// The nodes whose servers are permanently lost, as the user named them.
+    pub(crate) lost: &'a [NodeName],
+}
+
+impl Session<'_> {
+    /// Names and numbers the file's nodes, if they are on servers.
+    pub(crate) fn name_servers(
+        &self,
+        file: &mut ClusterFile,
+        naming: Naming<'_>,
+    ) -> Result<(), CommandError> {
+        if file.plan.connect != Connect::Machines {
+            return Ok(());
+        }
+        // The commands that need the record report a damaged one.
+        let record = Record::read(&self.paths(&file.plan.cluster)).ok().flatten();
+        let resolve =
+            |name: &NodeName| resolve_node(name.clone(), record.iter().flat_map(Record::nodes));
+        let mut servers = Servers {
+            known: record.iter().flat_map(Record::servers).collect(),
+            lost: naming.lost.iter().map(resolve).collect(),
+            unnamed: file.unnamed.clone(),
+            host_names: BTreeMap::new(),
+        };
+        // A twin's commands never contact the real servers.
+        if naming.ask && !self.twin {
+            servers.host_names = self.host_names(&file.plan, &servers)?;
+        }
+        file.converted = derive::assign(&mut file.plan, &servers)?;
+        let nodes = file.plan.nodes.iter();
+        let unasked = nodes.filter(|node| {
+            servers.needs_host_name(node) && !servers.host_names.contains_key(&node.address)
+        });
+        file.unnamed = unasked.map(|node| node.address).collect();
+        Ok(())
+    }
+
+    /// Asks the servers whose nodes have no name yet.
+    fn host_names(
+        &self,
+        plan: &Plan,
+        servers: &Servers,
+    ) -> Result<BTreeMap<Ipv4Addr, NodeName>, CommandError> {
+        let nodes = plan.nodes.iter();
+        let unnamed = nodes.filter(|node| servers.needs_host_name(node));
+        let machines: Vec<_> = unnamed.filter_map(|node| node.machine.as_ref()).collect();
+        let asked = machines.iter().map(|it| server_checks::host_name(it));
+        let answers = self.wait(NOTHING_CHANGED, join_all(asked))?;
+        let mut names = BTreeMap::new();
+        for (machine, answer) in machines.into_iter().zip(answers) {
+            let address = machine.address;
+            let name = NodeName::of_host(&answer?).map_err(|error| {
+                let why = error.to_string().escape_debug().to_string();
+                ServerConflict::InvalidName { address, why }
+            })?;
+            names.insert(address, name);
+        }
+        Ok(names)
+    }
+}

@@ -1,0 +1,158 @@
+//! Replaces container nodes by host nodes on the same servers, one at a time.
+//!
+//! Each replacement applies two ordinary plans: one without the node, and one with the host node. The planner's rules
+//! for leaving and joining nodes therefore protect etcd and user data, and `up` can resume or roll back either step.
+
+use std::net::Ipv4Addr;
+
+use super::{INTERRUPTED, apply, preflight_before_build, preview};
+use crate::infra::lab::{Conversion, Lab, LabPaths, Record};
+use crate::infra::site::Overrides;
+use crate::ops::{BackupSource, CommandError, Session, on_own_thread, servers};
+use crate::plan::derive::{ServerConflict, with_containers, without_server};
+use crate::plan::{NodePlan, NodeRole, Plan};
+use crate::reconcile::{Action, Outcome, Preview, ReconcileProgress, UpOptions};
+
+/// The conversions that `cluster.yaml` asks for.
+#[derive(Debug)]
+pub(super) struct Conversions {
+    /// The file's plan, in which all are done.
+    wanted: Plan,
+    /// The servers to convert, in order.
+    addresses: Vec<Ipv4Addr>,
+    /// Whether an earlier `up` has begun to remove the first one's container node.
+    is_resumed: bool,
+}
+
+impl Conversions {
+    /// Orders the conversions, and refuses those that cannot work.
+    pub(super) fn new(
+        paths: &LabPaths,
+        wanted: Plan,
+        mut addresses: Vec<Ipv4Addr>,
+    ) -> Result<Self, CommandError> {
+        let record = match addresses.is_empty() {
+            true => None,
+            false => Record::read(paths)?,
+        };
+        let begun = record.as_ref().and_then(|it| it.converting.as_ref());
+        let begun = begun.map(|it| it.address);
+        addresses.sort_by_key(|address| Some(*address) != begun);
+        let conversions = Self {
+            is_resumed: begun.is_some() && addresses.first() == begun.as_ref(),
+            wanted,
+            addresses,
+        };
+        for node in conversions.nodes() {
+            let name = node.role.node_name(node.number);
+            if record.as_ref().is_none_or(|it| it.plan.is_none()) {
+                return Err(ServerConflict::NotCreated(name).into());
+            }
+            let is_alone = conversions.wanted.control_plane().count() == 1;
+            if node.role == NodeRole::ControlPlane && is_alone {
+                return Err(ServerConflict::OnlyControlPlane(name).into());
+            }
+        }
+        Ok(conversions)
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.addresses.is_empty()
+    }
+
+    /// Returns the plan with the file's other changes, and no conversion.
+    pub(super) fn before(&self) -> Plan {
+        with_containers(&self.wanted, &self.addresses)
+    }
+
+    /// Returns the new host nodes, in order.
+    fn nodes(&self) -> impl Iterator<Item = &NodePlan> {
+        let on = |address: &Ipv4Addr| self.wanted.nodes.iter().find(|it| it.address == *address);
+        self.addresses.iter().filter_map(on)
+    }
+
+    /// Checks that each server can become a host node.
+    pub(super) fn check_servers(&self, session: &Session) -> Result<(), CommandError> {
+        let nodes: Vec<_> = self.nodes().collect();
+        servers::check_converted(session, &self.wanted, &nodes)
+    }
+
+    /// Runs the preflight of every removal before the first change. Also fills the store, so that no server waits for
+    /// a download without its node.
+    fn prepare(
+        &self,
+        session: &Session,
+        paths: &LabPaths,
+        (accepted, overrides): (&UpOptions, &Overrides),
+    ) -> Result<(), CommandError> {
+        for &address in &self.addresses {
+            let without = without_server(&self.before(), address);
+            preflight_before_build(session, paths, &without, accepted, overrides)?;
+        }
+        session.image(&self.wanted).map(drop)
+    }
+
+    /// Returns the steps and refusals of each conversion, as if it were the first.
+    pub(super) fn preview(
+        &self,
+        session: &Session,
+        paths: &LabPaths,
+        overrides: &Overrides,
+    ) -> Result<Vec<Preview>, CommandError> {
+        let of = |node: &NodePlan| {
+            let without = without_server(&self.before(), node.address);
+            let progress = ReconcileProgress::default();
+            let mut steps =
+                on_own_thread(|| preview(session, paths, &without, progress, overrides.clone()))?;
+            let (old, new) = (node.role.node_name(node.number), || node.name.clone());
+            for round in &mut steps.rounds {
+                round.retain(|action| action.node() == Some(&old));
+            }
+            steps.rounds.retain(|round| !round.is_empty());
+            let mut joins = vec![Action::Start(new()), Action::Configure(new())];
+            joins.extend(node.balances().then(|| Action::Balance(new())));
+            joins.push(match node.role {
+                NodeRole::ControlPlane => Action::JoinControlPlane(new()),
+                _ => Action::JoinWorker(new()),
+            });
+            joins.push(Action::Settle);
+            steps.rounds.extend(joins.into_iter().map(|it| vec![it]));
+            Ok::<_, CommandError>(steps)
+        };
+        self.nodes().map(of).collect()
+    }
+
+    /// Applies the file's other changes as [`apply`] does, and then converts the nodes.
+    pub(super) fn run(
+        &self,
+        session: &Session,
+        paths: &LabPaths,
+        (accepted, overrides): (&UpOptions, Overrides),
+        backup: Option<&BackupSource>,
+        left: &str,
+    ) -> Result<Outcome, CommandError> {
+        self.prepare(session, paths, (accepted, &overrides))?;
+        // This would bring back a container node that has begun to leave.
+        if !self.is_resumed || backup.is_some() || accepted.renewal || !accepted.lost.is_empty() {
+            let consent = (accepted, overrides.clone());
+            on_own_thread(|| apply(session, paths, self.before(), consent, backup, left))?;
+        }
+        let bring = |plan: Plan| {
+            let options = (&UpOptions::default(), overrides.clone());
+            on_own_thread(|| apply(session, paths, plan, options, None, INTERRUPTED))
+        };
+        for (done, node) in (1..).zip(self.nodes()) {
+            let (from, address) = (node.role.node_name(node.number), node.address);
+            session.events.note(format!(
+                "replacing the container node {from} by the host node {}",
+                node.name
+            ));
+            Lab::converts(paths, Some(Conversion { from, address }))?;
+            let left = self.addresses.get(done..).unwrap_or_default();
+            let after = with_containers(&self.wanted, left);
+            bring(without_server(&after, address))?;
+            bring(after)?;
+        }
+        Ok(Outcome::Changed)
+    }
+}
