@@ -6,6 +6,7 @@ mod nodes;
 
 use std::collections::BTreeSet;
 use std::fmt;
+use std::net::Ipv4Addr;
 
 use super::{BackupPlan, ImageArchive, NetworkPlan, NodeRole, Plan};
 use crate::config::Registries;
@@ -132,6 +133,7 @@ pub fn difference(now: &Plan, wanted: &Plan) -> Vec<Change> {
         &wanted.network,
         same,
         *connect == Connect::Machines,
+        now.external_balancer(),
     );
     let sans = (
         or_none(extra_sans.clone()),
@@ -218,6 +220,7 @@ impl Changes {
         wanted: &NetworkPlan,
         same_endpoint: bool,
         on_servers: bool,
+        is_external: bool,
     ) {
         let NetworkPlan {
             name,
@@ -252,7 +255,13 @@ impl Changes {
             self.compare("the network's gateway", gateway, &wanted.gateway, never);
         }
         if (on_servers || cidr == &wanted.cidr) && same_endpoint {
-            self.compare("the endpoint's address", endpoint, &wanted.endpoint, never);
+            // Nodes follow an external load balancer's DNS name. Only regent needs its address.
+            let name = endpoint_called.as_ref().filter(|_| is_external);
+            let (key, reach) = match name.is_some_and(|it| it.host.parse::<Ipv4Addr>().is_err()) {
+                true => ("loadBalancer.external", Reach::Up),
+                false => ("the endpoint's address", never),
+            };
+            self.compare(key, endpoint, &wanted.endpoint, reach);
             let called = |name: &Option<EndpointName>| match name {
                 Some(name) => name.to_string(),
                 None => "its address".to_owned(),

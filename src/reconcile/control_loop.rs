@@ -10,7 +10,7 @@ use crate::infra::site::Site;
 use crate::name::NodeName;
 use crate::plan::{Change, ENCRYPTION, ENDPOINT, KUBERNETES, Plan, Reach, difference};
 use crate::reconcile::actions::dispatch::Reconciler;
-use crate::reconcile::actions::{endpoint, node_settings, outside_dns};
+use crate::reconcile::actions::{endpoint, node_settings, outside_dns, server_defaults};
 use crate::reconcile::error::refuse;
 use crate::reconcile::observe::state::{ObservedState, ReconcileProgress};
 use crate::reconcile::operations::{adopted, upgrade};
@@ -135,6 +135,10 @@ pub(super) async fn bring(run: &Reconciler<'_>) -> Result<Outcome, ReconcileErro
         _ => Outcome::Changed,
     };
     let outcome = match Box::pin(outside_dns::ensure(site, recorded.as_ref())).await? {
+        Outcome::Unchanged => outcome,
+        changed => changed,
+    };
+    let outcome = match Box::pin(server_defaults::ensure(run)).await? {
         Outcome::Unchanged => outcome,
         changed => changed,
     };

@@ -8,7 +8,8 @@
 //! 3. At most one member is removed per round, because the quorum is computed from one observation.
 //! 4. No new cluster is created while a node may hold the data or the keys of an existing one.
 //! 5. A member that may still have data is given up only if the user names it, and its node is stopped first.
-//! 6. An adopted node is never reset, and its static pods are never regenerated.
+//! 6. An adopted node is never reset, and its static pods are never regenerated. No host node that has joined
+//!    another cluster is changed.
 //! 7. A node is treated as another cluster's only if the CAs show beyond doubt which cluster is the lab's.
 //! 8. Clients switch to a new endpoint only after every API server's certificate is valid for it.
 //! 9. A node that runs pods is drained before it is removed, and the last copy of the cluster's data is never removed.
@@ -122,7 +123,10 @@ fn start_nodes(facts: &Facts<'_>, next: &mut Next) {
 
 /// Writes the planned files and loads the planned images.
 fn configure_nodes(facts: &Facts<'_>, next: &mut Next) {
-    for node in facts.nodes().filter(|node| node.kind().has_regent_image()) {
+    for node in facts
+        .nodes()
+        .filter(|node| node.kind().is_installed_by_regent())
+    {
         let guest = facts.guest(node);
         let is_of = |node: &NodePlan| guest.is_some_and(|guest| guest.has_files_of(node));
         // While a node leaves, the others keep their old files so that they can still reach it. Only load balancers are
@@ -225,7 +229,9 @@ fn prepare_join(facts: &Facts<'_>, next: &mut Next) {
     if joining {
         // If a node could not leave, the others still have their old files, which do not list the joining node.
         let old = facts.nodes().filter(|node| {
-            let guest = facts.guest(node).filter(|_| node.kind().has_regent_image());
+            let guest = facts
+                .guest(node)
+                .filter(|_| node.kind().is_installed_by_regent());
             guest.is_some_and(|guest| !guest.has_files_of(node))
         });
         next.actions

@@ -293,7 +293,7 @@ pub(crate) fn check_new_cluster(plan: &Plan) -> Vec<Refusal> {
     let created: Vec<_> = plan
         .nodes
         .iter()
-        .filter(|node| node.kind().has_regent_image())
+        .filter(|node| node.kind().is_installed_by_regent())
         .collect();
     let mut findings = node_addresses::check(plan, &created);
     findings.extend(flag_files::check_new_cluster(plan));

@@ -271,7 +271,7 @@ fn machines_get_a_file_that_leads_to_them_as_they_were_reached() {
     // Only the load balancers must share a subnet.
     for text in [
         describe(&machines, 3, endpoint),
-        describe_with(&machines, 4, endpoint, true),
+        describe_with(&machines, 4, endpoint, true, Default::default()),
     ] {
         let loaded = crate::config::load(&text.unwrap(), "", &Default::default());
         assert_eq!(
@@ -280,6 +280,27 @@ fn machines_get_a_file_that_leads_to_them_as_they_were_reached() {
         );
     }
     assert!(subnets(&machines).is_some() && subnets(&machines[..3]).is_none());
+}
+
+#[test]
+fn host_names_must_be_able_to_name_nodes() {
+    let described = |second: &str| {
+        let mut machines = [machine(1), machine(2)];
+        (machines[0].name, machines[1].name) = ("debian".to_owned(), second.to_owned());
+        describe(&machines, 1, "10.0.0.10".parse().unwrap()).map_err(|error| error.to_string())
+    };
+    assert!(
+        described("Web.Example.org")
+            .unwrap()
+            .contains("name: web.example.org")
+    );
+    let same = "root@10.0.0.1 and root@10.0.0.2 have the same host name, debian";
+    assert_eq!(described("Debian").unwrap_err(), same);
+    assert!(
+        described("web_1")
+            .unwrap_err()
+            .contains("root@10.0.0.2 cannot name a Node")
+    );
 }
 
 /// Three tainted nodes and no workers could not run any pod.

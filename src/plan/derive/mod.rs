@@ -12,6 +12,8 @@ mod twin_addresses;
 pub(crate) mod tests;
 
 pub use plan::{ReferencedFiles, plan};
+#[cfg(test)]
+pub(crate) use servers::tests as server_tests;
 pub(crate) use servers::{
     KnownServer, ServerConflict, ServerState, Servers, assign, with_containers, without_server,
 };

@@ -330,4 +330,4 @@ pub(crate) fn without_server(plan: &Plan, address: Ipv4Addr) -> Plan {
 }
 
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;

@@ -56,7 +56,7 @@ fn files_of(plan: &Plan) -> Vec<(camino::Utf8PathBuf, String)> {
     files(plan, &steps(plan)).unwrap()
 }
 
-fn review(name: &str, plan: &Plan) {
+pub(super) fn review(name: &str, plan: &Plan) {
     compare(name, &everything(plan));
 }
 

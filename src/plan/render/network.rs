@@ -3,6 +3,7 @@
 use std::net::Ipv4Addr;
 
 use crate::config::Endpoint;
+use crate::config::layout::SERVICE_PATH;
 use crate::plan::{NodePlan, Plan};
 
 /// Renders `/etc/hosts`, which is the same on every node, so that nodes need no DNS server.
@@ -88,9 +89,14 @@ pub fn routes(plan: &Plan, node: &NodePlan) -> String {
         ))
     });
     let mut routes: String = routes.collect();
-    let mut load = String::new();
+    let (mut order, mut load) = ("", String::new());
+    if node.kind().is_host() {
+        order = "Wants=network-online.target\nAfter=network-online.target\n";
+        load = format!("Environment=PATH={SERVICE_PATH}\n");
+    }
     if node.pod_subnet.is_some() {
-        load = format!("ExecStartPre=nft -f {MASQUERADE}\n");
+        // systemd itself would not search the unit's PATH.
+        load += &format!("ExecStartPre=/bin/sh -c 'nft -f {MASQUERADE}'\n");
         // Reloading a firewall can flush every table.
         routes += &format!(
             " nft list table ip {MASQUERADE_TABLE} >/dev/null 2>&1 || nft -f {MASQUERADE};"
@@ -99,7 +105,7 @@ pub fn routes(plan: &Plan, node: &NodePlan) -> String {
     format!(
         "[Unit]
 Description=Routes to the pods of other nodes
-
+{order}
 [Service]
 ExecStartPre=-ip route flush proto {ROUTE_PROTOCOL}
 {load}ExecStart=/bin/sh -c 'while :; do{routes} sleep 30; done'

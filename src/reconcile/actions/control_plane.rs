@@ -335,7 +335,7 @@ pub(in crate::reconcile) async fn join(
     let then = shell::all_of(attach.into_iter().chain(join_etcd));
     let run = Invocation {
         what: "kubeadm join",
-        arguments: &arguments,
+        arguments: &(arguments + &super::host_kubeadm::preflight_flags(plan)),
         then: Some(&then),
         config,
         api: (plan.role == NodeRole::ControlPlane && !use_endpoint).then_some(plan.address),

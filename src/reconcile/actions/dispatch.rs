@@ -130,12 +130,12 @@ impl<'a> Reconciler<'a> {
         }
     }
 
-    /// Refuses to remove a node that is other nodes' only way to the API, or whose disk holds user data. An adopted
+    /// Refuses to remove a node that is other nodes' only way to the API, or whose disk holds user data. A host
     /// node keeps its disk.
     async fn check_removable(&self, node: &NodeName) -> Result<(), ReconcileError> {
         endpoint_reachability::check_not_needed(self.site, node).await?;
-        let keeps_disk =
-            lookup::known(self.site, node).is_ok_and(|plan| !plan.kind().is_recreatable());
+        let keeps_disk = self.site.lab.place().kind(node).is_host()
+            || lookup::known(self.site, node).is_ok_and(|plan| plan.kind().is_host());
         match keeps_disk {
             true => Ok(()),
             false => preflight::guard_disk(self.site, &self.kubernetes().await?, node).await,
@@ -266,7 +266,7 @@ impl<'a> Reconciler<'a> {
                 node_settings::remember(site, &kubernetes, node).await?;
                 membership::delete_node(site, &kubernetes, node).await
             }
-            Action::Remove(node) => self.remove(node).await,
+            Action::Remove(node) | Action::Release(node) => self.remove(node).await,
             Action::Drain(node) => {
                 let kubernetes = self.kubernetes().await?;
                 // This includes an adopted node: it keeps its disk, but pods that need its data could not run anywhere.

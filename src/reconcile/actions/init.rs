@@ -12,7 +12,7 @@ use crate::reconcile::actions::control_plane::{
     refuse_second_cluster, require_kubeadm_files, restored_config,
 };
 use crate::reconcile::actions::kubeadm::{self, CONFIG, Invocation};
-use crate::reconcile::actions::{encryption, etcd_data, external_etcd, shell};
+use crate::reconcile::actions::{encryption, etcd_data, external_etcd, host_kubeadm, shell};
 use crate::reconcile::lookup::{holds, planned};
 
 /// The phases that start the node's pods, and those that need the API.
@@ -69,9 +69,12 @@ pub(in crate::reconcile) async fn init(
         (true, false) => vec!["preflight"],
         (true, true) => [&NODE_PHASES[..], &completed_phases(site).await].concat(),
     };
+    if then.is_none() && !has_all_files {
+        then = host_kubeadm::store_kubelet_config(plan, node);
+    }
     let run = Invocation {
         what: "kubeadm init",
-        arguments: &arguments_skipping(plan, &skipped),
+        arguments: &(arguments_skipping(plan, &skipped) + &host_kubeadm::preflight_flags(node)),
         then: then.as_deref(),
         config: match initialized {
             true => restored_config(site, name, &secrets)?,

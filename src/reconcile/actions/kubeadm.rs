@@ -175,6 +175,10 @@ pub(in crate::reconcile) async fn reset(
         ],
         &script_file!("../scripts/reset-kubeadm-node.sh").with([mode]),
     );
+    let script = match site.lab.place().kind(node).is_host() {
+        true => super::host_kubeadm::keeping_owners_files(&site.plan, &script),
+        false => script,
+    };
     run_long(site, node, &script).await
 }
 

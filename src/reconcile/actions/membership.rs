@@ -13,7 +13,7 @@ use crate::infra::provider::Capabilities;
 use crate::infra::site::Site;
 use crate::name::NodeName;
 use crate::node_time;
-use crate::plan::{CONTROL_PLANE, NodePlan, NodeRole};
+use crate::plan::{CONTROL_PLANE, NodeKind, NodePlan, NodeRole};
 use crate::reconcile::actions::kubeadm::{self, Spare};
 use crate::reconcile::actions::load_balancer::API_RETRY_TIMEOUT;
 use crate::reconcile::actions::{control_plane, etcd_data, load_balancer};
@@ -38,7 +38,8 @@ pub(in crate::reconcile) async fn remove_etcd_member(
     let leaving = leaving(site);
     let mut going = leaving.iter().chain(&site.plan.nodes);
     let going = going.find(|node| etcd::peer_url(node.address) == *peer);
-    if going.is_none() && !node.is_regents() && site.plan.adopted().next().is_some() {
+    let is_own = node.is_regents() || site.lab.place().kind(node) == NodeKind::Host;
+    if going.is_none() && !is_own && site.plan.hosts().next().is_some() {
         crate::reconcile::operations::adopted::check_gone(site, node, peer).await?;
     }
     let began = Instant::now();
@@ -184,8 +185,10 @@ pub(in crate::reconcile) async fn remove(
         site.lab.fault_reverted(node, None)?;
         return Ok(());
     }
-    // An adopted node leaves the cluster, but keeps its disk.
-    let own = was.as_ref().filter(|plan| plan.kind().is_recreatable());
+    // An adopted node leaves the cluster, but keeps etcd's data.
+    let own = was
+        .as_ref()
+        .filter(|plan| plan.kind().is_installed_by_regent());
     if let Some(plan) = own.filter(|plan| plan.has_member()) {
         let timeouts = ObserveTimeouts::to_act(site.plan.driver);
         let look = etcd_data::check_superseded(site, node, &seen);
@@ -212,7 +215,9 @@ pub(in crate::reconcile) async fn remove(
     let comes_back = next.is_some_and(is_there);
     site.provider.remove_node(node, comes_back).await?;
     site.lab.fault_reverted(node, None)?;
-    if let Some(plan) = was.filter(|plan| !plan.kind().is_recreatable() && plan.has_member()) {
+    if let Some(plan) =
+        was.filter(|plan| !plan.kind().is_installed_by_regent() && plan.has_member())
+    {
         site.events.note(format!(
             "{node}: etcd's data, including every Secret, stays on {}; to delete it, run `rm -r {}/member` there",
             plan.address, site.plan.layout.etcd_data_dir

@@ -81,7 +81,7 @@ pub(in crate::reconcile) async fn start(
 }
 
 /// The script that makes a node's written files take effect, and then records their fingerprint.
-fn apply_files(node: &NodePlan) -> String {
+fn apply_files(node: &NodePlan, pin_images: &str) -> String {
     let network = match node.kind().is_on_server() {
         true => "pod-routes",
         false => "networkd",
@@ -90,6 +90,7 @@ fn apply_files(node: &NodePlan) -> String {
     if !node.kind().is_on_server() && !node.files.iter().any(|file| file.path == HOSTS_FILE) {
         script += &script_file!("../scripts/remove-marked-file.sh").with([HOSTS_FILE, HOSTS_MARK]);
     }
+    script += pin_images;
     if node.role == NodeRole::ControlPlane {
         script += &apply_backup_timer(node);
     }
@@ -130,7 +131,8 @@ pub(in crate::reconcile) async fn configure(
         })
         .collect();
     session.push(&files).await?;
-    session.script(apply_files(node)).run().await?;
+    let pin = super::server_defaults::pin_images(&site.plan, node);
+    session.script(apply_files(node, &pin)).run().await?;
     Ok(())
 }
 

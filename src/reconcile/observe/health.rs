@@ -103,7 +103,7 @@ fn changed(plan: &Plan, observed: &ObservedState) -> Vec<NodeName> {
     let is_changed = |node: &&NodePlan| {
         let guest = observed
             .guest(&node.name)
-            .filter(|_| node.kind().has_regent_image());
+            .filter(|_| node.kind().is_installed_by_regent());
         guest.is_some_and(|guest| !guest.has_files_of(node))
     };
     names(plan.nodes.iter().filter(is_changed))
@@ -404,7 +404,7 @@ fn dns(plan: &Plan, observed: &ObservedState) -> Option<String> {
         // owner's choice.
         let has_own = plan
             .control_plane()
-            .any(|node| node.kind().has_regent_image());
+            .any(|node| node.kind().is_installed_by_regent());
         let may_part =
             has_own && !rollout.pinned && lives > 1 && addons::replicas(plan) > closed + 1;
         let on: BTreeSet<_> = living().filter_map(|pod| pod.node.as_ref()).collect();

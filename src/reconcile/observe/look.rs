@@ -22,7 +22,7 @@ use crate::reconcile::actions::etcd_data::EXISTING;
 use crate::reconcile::actions::kubeadm::CUT_SHORT;
 use crate::reconcile::actions::load_balancer::RUNS_AS_IT_IS;
 use crate::reconcile::observe::health::servers;
-use crate::reconcile::observe::state::kubeadm::{ETCD_CLIENT, KUBELET};
+use crate::reconcile::observe::state::kubeadm::{ETCD_CLIENT, KUBELET, all_files};
 use crate::reconcile::observe::state::{Backups, Kubeadm, NodeObservation};
 
 /// The certificates to read, relative to the certificate directory. The CAs come first.
@@ -68,10 +68,7 @@ fn script(node: &NodePlan, plan: &Plan, timeouts: ObserveTimeouts) -> String {
         let arguments = [endpoint.as_str(), CLUSTER_CA, ADMIN_SOCKET];
         script += &script_file!("../scripts/observe-load-balancer.sh").with(arguments);
     }
-    if let Some(host) = plan
-        .called_host()
-        .filter(|_| node.kind() == NodeKind::Adopted)
-    {
+    if let Some(host) = plan.called_host().filter(|_| node.kind().is_host()) {
         script.extend([
             "echo \"place=$(timeout 2 getent ahostsv4 ",
             host,
@@ -174,7 +171,11 @@ fn read(text: &str, node: &NodePlan, clock: Timestamp) -> NodeObservation {
         .any(|line| line.starts_with(POD) && line.ends_with(EXISTING));
     // If there is no backup, the name is the unexpanded pattern.
     let backup = value("backup");
-    let files: BTreeSet<_> = all("file").collect();
+    let mut files: BTreeSet<_> = all("file").collect();
+    if node.kind().is_host() {
+        // The server's own static pods and certificates say nothing about how far it has joined.
+        files.retain(|file| all_files().any(|known| known == file));
+    }
     // In regent's image kubelet starts only with its configuration. So that file, and maybe all others, was removed
     // since.
     let config_removed =
@@ -197,7 +198,7 @@ fn read(text: &str, node: &NodePlan, clock: Timestamp) -> NodeObservation {
         kubeadm: Kubeadm {
             busy,
             data: value("data").is_some(),
-            // An adopted node's static pod stays as kubeadm wrote it.
+            // A host node's static pod stays as kubeadm wrote it, because plain `kubeadm upgrade` rewrites it so.
             founds: files.contains(POD) && !existing && node.kind().has_regent_image(),
             files,
             emptied: value("emptied").is_some() || config_removed,

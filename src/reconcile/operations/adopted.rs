@@ -7,7 +7,7 @@ use crate::config::UpgradeStrategy;
 use crate::infra::node::{NodeFile, script_file};
 use crate::infra::site::Site;
 use crate::name::NodeName;
-use crate::plan::{ImageArchive, NodeKind, NodePlan, Plan};
+use crate::plan::{ImageArchive, NodePlan, Plan};
 use crate::reconcile::actions::control_plane::is_foreign;
 use crate::reconcile::actions::endpoint_reachability::TRIES;
 use crate::reconcile::actions::load_balancer::API_RETRY_TIMEOUT;
@@ -187,12 +187,12 @@ pub(in crate::reconcile) async fn check_gone(
     }
 }
 
-/// True if an adopted node now has another cluster's CA. regent must not touch such a node.
+/// True if a host node now has another cluster's CA. regent must not touch such a node.
 pub(in crate::reconcile) async fn is_elsewhere(
     site: &Site,
     node: &NodePlan,
 ) -> Result<bool, ReconcileError> {
-    if node.kind() != NodeKind::Adopted {
+    if !node.kind().is_host() {
         return Ok(false);
     }
     let path = site.plan.layout.ca();

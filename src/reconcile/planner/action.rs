@@ -43,6 +43,8 @@ pub enum Action {
     DeleteNode(NodeName),
     /// Deletes the node and its disk.
     Remove(NodeName),
+    /// Resets a host node, and uninstalls what regent installed there. The server keeps its data.
+    Release(NodeName),
     /// Cordons a leaving node and evicts its pods.
     Drain(NodeName),
     /// Returns a cordoned node to service.
@@ -131,7 +133,7 @@ impl Action {
         Self::Forget { .. } => "forget member",
         Self::Reset(_) => "reset",
         Self::DeleteNode(_) => "delete node",
-        Self::Remove(_) => "remove",
+        Self::Remove(_) | Self::Release(_) => "remove",
         Self::Drain(_) => "drain",
         Self::Stay(_) => "stay",
         Self::Connectivity => "connectivity",
@@ -176,6 +178,7 @@ impl Action {
             | Self::Reset(node)
             | Self::DeleteNode(node)
             | Self::Remove(node)
+            | Self::Release(node)
             | Self::Drain(node)
             | Self::Stay(node)
             | Self::Authority(node)
@@ -214,6 +217,7 @@ impl Action {
             Self::Forget { .. } => Some("the node's etcd membership"),
             Self::DeleteNode(_) => Some("the Node and its pods"),
             Self::Remove(_) => Some("the node and its disk"),
+            Self::Release(_) => Some("Kubernetes on the server; its volumes stay"),
             Self::SetAside(_) => Some("the node's cluster membership; its disk is kept"),
             Self::Revive(_) => Some("any writes that only the lost members had"),
             _ => None,
@@ -259,6 +263,7 @@ impl Action {
             Self::Reset(node) => format!("{node}: kubeadm reset"),
             Self::DeleteNode(node) => format!("{node}: delete the Node"),
             Self::Remove(node) => format!("{node}: remove with its disk"),
+            Self::Release(node) => format!("{node}: kubeadm reset, remove what regent installed"),
             Self::Drain(node) => format!("{node}: cordon and drain"),
             Self::Stay(node) => format!("{node}: uncordon"),
             Self::Connectivity => "check that every node can reach every other".to_owned(),

@@ -41,9 +41,9 @@ pub(in crate::reconcile) fn before_up(wanted: &Plan) -> ObservedState {
 }
 
 impl Next {
-    /// Resets a node so that it can join again, or refuses if regent cannot recreate it.
+    /// Resets a node so that it can join again, or refuses if regent cannot join it.
     pub(super) fn reset(&mut self, node: &NodePlan, reason: ResetReason) {
-        match node.kind().is_recreatable() {
+        match node.kind().is_installed_by_regent() {
             true => self.actions.push(Action::Reset(node.name.clone())),
             false => self.refuse(RefusalKind::AdoptedNodeNeedsReset {
                 node: &node.name,
@@ -53,12 +53,15 @@ impl Next {
     }
 }
 
-/// Refuses to continue if an adopted node now belongs to another cluster. Later rules would take over its kubelet,
+/// Refuses to continue if a host node or an adopted one now belongs to another cluster. Later rules would take over its kubelet,
 /// kubeconfigs or certificates.
 pub(super) fn refuse_foreign_nodes(facts: &Facts<'_>, next: &mut Next) {
-    let adopted = facts.wanted.adopted();
-    for NodePlan { name, .. } in adopted.filter(|node| facts.is_foreign(node)) {
-        next.refuse(RefusalKind::AdoptedNodeInOtherCluster { name });
+    for node in facts.wanted.hosts().filter(|node| facts.is_foreign(node)) {
+        let name = &node.name;
+        next.refuse(match node.kind().is_installed_by_regent() {
+            true => RefusalKind::HostNodeInOtherCluster { name },
+            false => RefusalKind::AdoptedNodeInOtherCluster { name },
+        });
     }
 }
 
@@ -71,7 +74,7 @@ pub(super) fn refuse_missing_static_pods(node: &NodePlan, found: &Kubeadm) -> Op
         node: &node.name,
         files: &missing,
     };
-    (!node.kind().is_recreatable() && !missing.is_empty()).then(|| refusal.into())
+    (!node.kind().is_installed_by_regent() && !missing.is_empty()).then(|| refusal.into())
 }
 
 /// Recreates the missing objects of `kubeadm init` from a fully joined node, unless the cluster is adopted.
@@ -95,8 +98,13 @@ pub(super) fn was_joined_by_owner(facts: &Facts<'_>, name: &NodeName, member: &M
             || address.is_some_and(|at| member.peer.contains(&format!("//{at}:")))
     };
     let is_deleted = api.is_some_and(|api| !api.nodes.iter().any(is_there));
-    let is_named_so = !member.name.is_empty() && !name.is_regents();
-    facts.wanted.adopted().next().is_some() && is_named_so && !is_deleted
+    // An unfinished `up` installed the node, or its name has passed from a lost server to a new one.
+    let planned = facts.wanted.node(name);
+    let is_own = name.is_regents()
+        || planned.map_or(facts.observed.domains.contains_key(name), |node| {
+            node.kind().is_installed_by_regent()
+        });
+    facts.wanted.hosts().next().is_some() && !member.name.is_empty() && !is_own && !is_deleted
 }
 
 #[cfg(test)]

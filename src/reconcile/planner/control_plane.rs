@@ -136,7 +136,7 @@ fn repair_nodes<'a>(facts: &Facts<'a>, next: &mut Next) -> Option<(&'a NodePlan,
         match (stage, member) {
             (Stage::Busy, _) => {}
             (Stage::Whole | Stage::Partial, member)
-                if !node.kind().is_recreatable() && member.is_none_or(useless) =>
+                if !node.kind().is_installed_by_regent() && member.is_none_or(useless) =>
             {
                 next.reset(node, ResetReason::NotEtcdMember(node.address));
             }
@@ -145,7 +145,9 @@ fn repair_nodes<'a>(facts: &Facts<'a>, next: &mut Next) -> Option<(&'a NodePlan,
             }
             (Stage::Whole, Some(_)) => {}
             // The data disk may be unmounted, or the data kept elsewhere. No other node would join in its place.
-            (Stage::Partial, Some(_)) if !node.kind().is_recreatable() && !guest.kubeadm.data => {
+            (Stage::Partial, Some(_))
+                if !node.kind().is_installed_by_regent() && !guest.kubeadm.data =>
+            {
                 next.reset(node, ResetReason::EtcdDataMissing);
             }
             (Stage::Partial, Some(member)) => {
@@ -225,7 +227,7 @@ fn prepare_for_join(facts: &Facts<'_>, next: &mut Next) {
 fn can_rejoin(facts: &Facts<'_>, node: &NodePlan) -> bool {
     match node.role {
         // regent cannot join an adopted node.
-        _ if !node.kind().is_recreatable() => false,
+        _ if !node.kind().is_installed_by_regent() => false,
         NodeRole::Etcd => facts
             .with(NodeRole::Etcd)
             .any(|other| facts.at(other, Stage::Whole)),

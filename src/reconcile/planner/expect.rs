@@ -139,7 +139,11 @@ impl ObservedState {
                 .api_mut()
                 .nodes
                 .retain(|known| known.name != node.as_str()),
-            Action::Remove(node) | Action::SetAside(node) => {
+            // A host node stays installed.
+            Action::SetAside(node) if wanted.hosts().any(|host| host.name == *node) => {
+                self.expect(wanted, &Action::Reset(node.clone()));
+            }
+            Action::Remove(node) | Action::Release(node) | Action::SetAside(node) => {
                 self.domains.remove(node);
                 self.nodes.remove(node);
             }

@@ -26,6 +26,11 @@ pub(super) fn remove_recorded(facts: &Facts<'_>, next: &mut Next) {
     if let Some(ca) = facts.authority() {
         balance(facts, ca, next);
     }
+    // The others keep their old files for now, so a new peer would hear no VRRP message and take the address too.
+    if let Some(now) = facts.recorded.filter(|now| now.control_plane_balances()) {
+        let is_known = |action: &Action| action.node().is_none_or(|it| now.node(it).is_some());
+        next.actions.retain(is_known);
+    }
     if !next.actions.is_empty() {
         return;
     }
@@ -52,7 +57,10 @@ pub(super) fn remove_recorded(facts: &Facts<'_>, next: &mut Next) {
     } else if serves {
         next.actions.push(Action::Drain(name));
     } else if is_there {
-        next.actions.push(Action::Remove(name));
+        next.actions.push(match node.kind().is_host() {
+            true => Action::Release(name),
+            false => Action::Remove(name),
+        });
     } else {
         next.actions.push(Action::DeleteNode(name));
     }

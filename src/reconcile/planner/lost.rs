@@ -48,7 +48,8 @@ pub(super) fn alternatives(facts: &Facts<'_>) -> String {
 
 /// True for a running adopted node: regent must not stop its etcd.
 fn is_running_adopted_node(facts: &Facts<'_>, node: &NodePlan) -> bool {
-    !node.kind().is_recreatable() && facts.observed.domain(&node.name) == DomainState::Running
+    !node.kind().is_installed_by_regent()
+        && facts.observed.domain(&node.name) == DomainState::Running
 }
 
 /// The command that declares these nodes permanently lost. regent cannot set aside an unreachable server or an adopted

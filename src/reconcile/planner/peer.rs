@@ -3,7 +3,6 @@
 
 use super::{Facts, Next, RefusalKind};
 use crate::clients::etcd;
-use crate::plan::NodeKind;
 
 /// Refuses for the whole cluster. Later rules would think that the node has no member, and that the member belongs to
 /// another node.
@@ -13,8 +12,7 @@ pub(super) fn refuse_peer_url_mismatch(facts: &Facts<'_>, next: &mut Next) {
         let (name, place) = (&node.name, etcd::peer_url(node.address));
         let id = seen.statuses.get(name).map(|status| status.id);
         let own = seen.voters().find(|member| Some(member.id) == id);
-        let Some(own) = own.filter(|own| node.kind() == NodeKind::Adopted && own.peer != place)
-        else {
+        let Some(own) = own.filter(|own| node.kind().is_host() && own.peer != place) else {
             continue;
         };
         next.refuse(RefusalKind::PeerUrlMismatch {

@@ -94,6 +94,9 @@ pub(super) enum RefusalKind<'a> {
     AdoptedNodeInOtherCluster {
         name: &'a NodeName,
     },
+    HostNodeInOtherCluster {
+        name: &'a NodeName,
+    },
     StaticPodsMissing {
         node: &'a NodeName,
         files: Names<'a>,

@@ -5,6 +5,7 @@
 
 mod damage;
 mod effects;
+mod hosts;
 mod invariants;
 mod kubeadm;
 mod lost;

@@ -30,7 +30,7 @@ pub(super) const NAMED: usize = 5;
 
 pub(super) async fn check(site: &Site, inventory: &Inventory, scope: &Scope<'_>) -> Vec<Finding> {
     let nodes = scope.leaving.iter();
-    // The volumes of an adopted node that is not Ready are stranded already.
+    // The volumes of a host node that is not Ready are stranded already.
     let nodes =
         nodes.filter(|(node, disk)| **disk == Disk::Deleted || scope.drained.contains(*node));
     let found = nodes.map(|(node, disk)| on_node(site, inventory, node, *disk));
@@ -44,7 +44,7 @@ pub(super) async fn check(site: &Site, inventory: &Inventory, scope: &Scope<'_>)
     findings
 }
 
-/// Refuses to give up a node while it holds user data. An adopted node keeps its disk, but its volumes would be stranded.
+/// Refuses to give up a node while it holds user data. A host node keeps its disk, but its volumes would be stranded.
 ///
 /// # Errors
 /// Also when the API does not answer, since then nothing is known.
@@ -56,6 +56,7 @@ pub(in crate::reconcile) async fn guard_disk(
     let disk = match site.lab.record().node(node) {
         Some(node) if !node.joins() => return Ok(()),
         Some(node) if !node.kind().is_recreatable() => Disk::Kept,
+        None if site.lab.place().kind(node).is_host() => Disk::Kept,
         _ => Disk::Deleted,
     };
     let inventory = patiently(API_RETRY_TIMEOUT, || kubernetes.inventory()).await?;

@@ -55,7 +55,8 @@ fn foreign_files<'a>(plan: &'a Plan, created: &[&NodePlan]) -> Vec<Setting<'a>> 
                     .mounts
                     .iter()
                     .any(|it| on_node.starts_with(&it.node_path))
-                || (mounted.is_some() && node.kind().is_host());
+                || (node.kind().is_host()
+                    && (mounted.is_some() || is_read_from_server(plan, setting)));
             setting.reaches(node) && !is_supplied
         };
         let provided: &[&str] = match setting.component {
@@ -70,6 +71,17 @@ fn foreign_files<'a>(plan: &'a Plan, created: &[&NodePlan]) -> Vec<Setting<'a>> 
             && !is_patched_in(plan, setting)
     });
     settings
+}
+
+/// Whether a host node's component reads the server's own file at this path, without an extra volume.
+fn is_read_from_server(plan: &Plan, setting: &Setting<'_>) -> bool {
+    let mounted = [
+        "/etc/pki",
+        "/usr/local/share/ca-certificates",
+        plan.layout.certificates_dir.as_str(),
+    ];
+    let path = Utf8Path::new(setting.value);
+    setting.component == "kubelet" || mounted.iter().any(|it| path.starts_with(it))
 }
 
 fn is_made_by_kubeadm(layout: &Layout, path: &Utf8Path) -> bool {

@@ -72,7 +72,7 @@ pub(super) struct Scope<'a> {
 pub(super) enum Disk {
     /// It is deleted. The node may be running or not.
     Deleted,
-    /// It stays: the node is adopted.
+    /// It stays: the node is a host node or an adopted one.
     Kept,
 }
 
@@ -115,7 +115,8 @@ impl<'a> Scope<'a> {
         let is_new = |node: &&NodePlan| {
             let is_recorded = recorded.is_some_and(|plan| plan.node(&node.name).is_some());
             let is_known = nodes.iter().any(|known| known.name == node.name.as_str());
-            node.kind().is_recreatable() && !(exists(&node.name) && (is_recorded || is_known))
+            node.kind().is_installed_by_regent()
+                && !(exists(&node.name) && (is_recorded || is_known))
         };
         let added = wanted.nodes.iter().filter(is_new);
         let added: BTreeSet<_> = added.map(|node| node.name.clone()).collect();

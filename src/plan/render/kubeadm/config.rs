@@ -10,8 +10,10 @@ use super::document::*;
 use super::volumes::volumes;
 use super::{CertificateKey, InitSecrets, JoinSecrets};
 use crate::config::yaml;
-use crate::config::{Driver, Endpoint, KubeProxyMode, RELOAD_FLAG, SECRETS_FLAG, Taint, Tuning};
-use crate::plan::{CONTROL_PLANE, NodePlan, NodeRole, PATCHES, Plan};
+use crate::config::{
+    Connect, Driver, Endpoint, KubeProxyMode, RELOAD_FLAG, SECRETS_FLAG, Taint, Tuning,
+};
+use crate::plan::{CONTROL_PLANE, NodeKind, NodePlan, NodeRole, PATCHES, Plan};
 
 /// Renders the file for `kubeadm init` on `node`. Later phases such as `upload-certs` need it too, or they would look
 /// up the current version on the internet.
@@ -67,7 +69,7 @@ fn written(
             local_api_endpoint: api_endpoint(plan, node),
             certificate_key: secrets.certificate_key.as_str(),
             patches: patches(plan, node),
-            timeouts: timeouts(plan.driver),
+            timeouts: timeouts(plan.driver, node),
         })?,
         yaml::to_string(&cluster)?,
         yaml::to_string(&kubelet(plan))?,
@@ -144,7 +146,7 @@ pub fn join(plan: &Plan, node: &NodePlan, secrets: &JoinSecrets) -> Result<Strin
             certificate_key: secrets.certificate_key.as_ref().map(CertificateKey::as_str),
         }),
         patches: patches(plan, node),
-        timeouts: timeouts(plan.driver),
+        timeouts: timeouts(plan.driver, node),
     })
 }
 
@@ -175,8 +177,16 @@ fn patches(plan: &Plan, node: &NodePlan) -> Option<Patches> {
 /// Returns kubeadm's timeouts, which default to 4 and 5 minutes. For containers they are several times what a healthy
 /// node needs on two busy cores, so that kubeadm gives up first and reports why. An emulated virtual machine needs
 /// minutes. kubeadm's first API call comes before it waits for the API server's health.
-fn timeouts(driver: Driver) -> Timeouts {
+fn timeouts(driver: Driver, node: &NodePlan) -> Timeouts {
     match driver {
+        // kubeadm's defaults, except that the first API call gets as long as the API server.
+        _ if node.kind() == NodeKind::Host => Timeouts {
+            control_plane_component_health_check: "4m0s",
+            kubelet_health_check: "4m0s",
+            tls_bootstrap: "5m0s",
+            discovery: "5m0s",
+            kubernetes_api_call: "4m0s",
+        },
         Driver::Lxc => Timeouts {
             control_plane_component_health_check: "2m0s",
             kubelet_health_check: "1m0s",
@@ -202,12 +212,17 @@ fn api_endpoint(plan: &Plan, node: &NodePlan) -> ApiEndpoint {
 }
 
 fn node_registration(plan: &Plan, node: &NodePlan) -> NodeRegistration {
+    let mut ignored = ignored_preflight_errors(plan, node);
+    if node.kind() == NodeKind::Host {
+        // The first is ignored only on a server that cannot pass it. The second is a warning worth logging.
+        ignored.retain(|check| check != "SystemVerification" && check != "Swap");
+    }
     NodeRegistration {
         name: node.name.to_string(),
         cri_socket: "unix:///run/containerd/containerd.sock",
         // The node already has every image. With `Never`, a missing one would show only later, as a failed pod.
         image_pull_policy: "IfNotPresent",
-        ignore_preflight_errors: ignored_preflight_errors(plan, node),
+        ignore_preflight_errors: ignored,
         kubelet_extra_args: kubelet_args(plan, node),
         // An empty list turns kubeadm's default off.
         taints: (node.schedulable || !node.taints.is_empty()).then(|| taints(node)),
@@ -237,8 +252,10 @@ fn kubelet_args(plan: &Plan, node: &NodePlan) -> Vec<Arg> {
     if plan.may_be_somebodys() {
         // An adopted cluster's kubelet configuration is written for its own servers, which have no swap. Until 1.36
         // kubeadm also put systemd-resolved's resolv.conf path there, as on Ubuntu, and no pod starts without that
-        // file.
-        flags.push(Arg::new("resolv-conf", "/etc/resolv.conf"));
+        // file. On a host node, /etc/resolv.conf may name a resolver that pods cannot reach.
+        if node.kind() != NodeKind::Host {
+            flags.push(Arg::new("resolv-conf", "/etc/resolv.conf"));
+        }
         flags.extend(["fail-swap-on", "fail-cgroupv1"].map(|flag| Arg::new(flag, false)));
     }
     flags.extend(args(&plan.extra_args.kubelet));
@@ -403,6 +420,7 @@ fn local_etcd(plan: &Plan, flags: impl Iterator<Item = Arg>) -> Etcd {
 
 fn kubelet(plan: &Plan) -> KubeletConfiguration {
     let lxc = plan.driver == Driver::Lxc;
+    let in_lab = plan.connect != Connect::Machines;
     let fast = plan.tuning == Tuning::Fast;
     // The feature gate exists from 1.32, and a kubelet exits on an unknown one.
     let short_back_off = fast && plan.kubernetes.minor >= 32;
@@ -415,10 +433,10 @@ fn kubelet(plan: &Plan) -> KubeletConfiguration {
         // The host decides on cgroups and swap.
         fail_cgroup_v1: lxc.then_some(false),
         fail_swap_on: lxc.then_some(false),
-        // A deleted image cannot be pulled again, because there is no registry.
-        image_gc_high_threshold_percent: 100,
-        // Evict only on memory: the disk is the host's, and its usage says nothing about the node.
-        eviction_hard: lxc.then(|| BTreeMap::from([("memory.available", "100Mi")])),
+        // In a lab, a deleted image cannot be pulled again. On servers, regent's own images are pinned instead.
+        image_gc_high_threshold_percent: in_lab.then_some(100),
+        // A lab's containers evict only on memory: the disk is the host's, and its usage says nothing about the node.
+        eviction_hard: (lxc && in_lab).then(|| BTreeMap::from([("memory.available", "100Mi")])),
         // The time for which a node takes no pods after memory pressure. The default is five minutes.
         eviction_pressure_transition_period: fast.then_some("30s"),
         // Renewed after a quarter of it; the stock 40 s would leave one missed renewal within the fast grace period.
@@ -444,14 +462,18 @@ fn proxy(plan: &Plan) -> KubeProxyConfiguration {
         .custom
         .kube_proxy
         .filter(|it| *it != KubeProxyMode::None);
+    let mode = mode.unwrap_or_default();
+    // In this mode alone, kube-proxy's default is the node's primary address.
+    let is_limited = mode == KubeProxyMode::Nftables && plan.hosts().next().is_some();
     KubeProxyConfiguration {
         meta: Meta {
             api_version: "kubeproxy.config.k8s.io/v1alpha1",
             kind: "KubeProxyConfiguration",
         },
         // nftables by default: iptables would need modules that a container's kernel may lack.
-        mode: mode.unwrap_or_default(),
-        // The size of the connection table is the host's, and read-only in a node.
+        mode,
+        node_port_addresses: is_limited.then_some(["0.0.0.0/0"]),
+        // The size of the connection table stays the kernel's: it is read-only in a container, and a server may be one.
         conntrack: Conntrack {
             max_per_core: 0,
             min: 0,

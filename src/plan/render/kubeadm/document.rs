@@ -310,8 +310,11 @@ pub(super) struct KubeletConfiguration {
     pub(super) fail_cgroup_v1: Option<bool>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) fail_swap_on: Option<bool>,
-    #[serde(rename = "imageGCHighThresholdPercent")]
-    pub(super) image_gc_high_threshold_percent: u8,
+    #[serde(
+        rename = "imageGCHighThresholdPercent",
+        skip_serializing_if = "Option::is_none"
+    )]
+    pub(super) image_gc_high_threshold_percent: Option<u8>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) eviction_hard: Option<BTreeMap<&'static str, &'static str>>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -337,6 +340,8 @@ pub(super) struct KubeProxyConfiguration {
     #[serde(flatten)]
     pub(super) meta: Meta,
     pub(super) mode: KubeProxyMode,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) node_port_addresses: Option<[&'static str; 1]>,
     pub(super) conntrack: Conntrack,
 }
 

@@ -109,6 +109,13 @@ pub(in crate::reconcile) const ETCD_CLIENT: [&str; 3] = [
     "pki/apiserver-etcd-client.key",
 ];
 
+/// Every file that kubeadm or regent creates in kubeadm's directories, on any node.
+pub(in crate::reconcile) fn all_files() -> impl Iterator<Item = &'static str> {
+    let others = ["super-admin.conf", "bootstrap-kubelet.conf"];
+    let control_plane = CONTROL_PLANE.into_iter().flatten().copied();
+    control_plane.chain(WORKER).chain(others)
+}
+
 /// Selects the files that belong on a node: etcd's on nodes with a member, the rest on control-plane nodes.
 pub(in crate::reconcile) fn made_on<'f>(node: &NodePlan, files: &[&'f str]) -> Vec<&'f str> {
     let here = |file: &&str| match *file {

@@ -7,10 +7,12 @@ impl RefusalKind<'_> {
     pub(super) fn problem(self) -> String {
         match self {
             Self::AdoptedNodeNeedsReset { reason, .. } => reason.to_string(),
-            Self::AdoptedNodeInOtherCluster { name } => format!(
-                "{name} now belongs to another cluster, according to its \
+            Self::AdoptedNodeInOtherCluster { name } | Self::HostNodeInOtherCluster { name } => {
+                format!(
+                    "{name} now belongs to another cluster, according to its \
                  /etc/kubernetes/pki/ca.crt"
-            ),
+                )
+            }
             Self::StaticPodsMissing { files, .. } => format!(
                 "it lacks {} in /etc/kubernetes, and regent does not know an adopted node's \
                  original settings",
@@ -144,6 +146,11 @@ impl RefusalKind<'_> {
             Self::AdoptedNodeInOtherCluster { name } => format!(
                 "remove `{name}` from `adopted`, which makes this cluster forget the node and \
                  changes nothing on it; or join it to this cluster again"
+            ),
+            Self::HostNodeInOtherCluster { name } => format!(
+                "remove its server from cluster.yaml, which makes this cluster forget the node \
+                 and changes nothing on it; or run `kubeadm reset` on {name}, and `regent up` \
+                 joins it again"
             ),
             Self::StaticPodsMissing { node, .. } => format!(
                 "restore the manifests, or regenerate them with `kubeadm init phase` on the \

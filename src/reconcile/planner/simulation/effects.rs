@@ -157,7 +157,7 @@ impl Model {
             Action::Stay(node) if lives => {
                 state.drained.remove(node.as_str());
             }
-            Action::Remove(node) | Action::SetAside(node) => {
+            Action::Remove(node) | Action::Release(node) | Action::SetAside(node) => {
                 state.machines.remove(node);
             }
             Action::Balance(node) => {

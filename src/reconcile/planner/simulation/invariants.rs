@@ -15,6 +15,12 @@ impl Model {
                 data.cluster == state.cluster && listed && !data.rebootstrapped
             })
         };
+        if let Action::Reset(node) | Action::Restore(node) | Action::Remove(node) = action
+            && self.plan.hosts().any(|host| host.name == *node)
+        {
+            let is_foreign = state.machines.get(node).is_some_and(|it| it.foreign);
+            assert!(!is_foreign, "{action} of another cluster's server\n{trace}");
+        }
         match action {
             Action::Revive(node) => {
                 assert!(
@@ -48,7 +54,7 @@ impl Model {
                     "{action} of a node that cannot join again\n{trace}"
                 );
             }
-            Action::Reset(node) | Action::Remove(node) => {
+            Action::Reset(node) | Action::Remove(node) | Action::Release(node) => {
                 assert!(!counted(node), "{action} removes data that counts\n{trace}");
                 let last = data(node).is_some() && !self.quorum(state);
                 assert!(
@@ -117,6 +123,7 @@ impl Model {
                 | Action::Repoint(_)
                 | Action::Endpoint
                 | Action::Remove(_)
+                | Action::Release(_)
         );
         let machines = after.machines.iter();
         for (name, machine) in machines.filter(|(name, _)| moves && self.plan.node(name).is_some())
