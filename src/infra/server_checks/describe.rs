@@ -7,7 +7,9 @@ use serde_json::json;
 
 use super::Machine;
 use crate::config::yaml;
-use crate::config::{Install, KubernetesVersion, MachineAddress, MachineSpec, SshSpec};
+use crate::config::{
+    Architecture, Install, KubernetesVersion, MachineAddress, MachineSpec, SshSpec,
+};
 use crate::name::NodeName;
 
 /// Why no `cluster.yaml` can be written for these servers.
@@ -89,6 +91,7 @@ pub(crate) fn describe_with(
             let login = machine.host.clone();
             Some(json!(MachineSpec {
                 name: Some(name),
+                architecture: Architecture::from_uname(&machine.architecture).unwrap_or_default(),
                 ..MachineAddress { address, login }.without_shared(&ssh)
             }))
         });

@@ -89,7 +89,9 @@ impl Conversions {
             let without = without_server(&self.before(), address);
             preflight_before_build(session, paths, &without, accepted, overrides)?;
         }
-        session.image(&self.wanted).map(drop)
+        session
+            .image_for_up(paths, &self.wanted, accepted.renewal, false)
+            .map(drop)
     }
 
     /// Returns the steps and refusals of each conversion, as if it were the first.
