@@ -25,9 +25,6 @@ const HAS_THE_LAYOUT: &str = "test -s /srv/pki/ca.key && test -s /data/etcd/memb
 
 /// Creates the cluster on the first server, behind the external load balancer.
 fn create(servers: &Servers, balancer: &str) -> Result<String> {
-    servers.on_the_balancer(
-        "sed -i s/:6443/:7443/ /etc/haproxy/haproxy.cfg; systemctl restart haproxy",
-    )?;
     for server in [0, 1] {
         let address = format!("fd00:18:{server}::2/64");
         servers.on(
@@ -109,6 +106,9 @@ pub fn adopted_layout_is_unusual(image: &NodeImage) -> Seen {
     let mut servers = Servers::for_kubeadm(image, &[VERSION], 1, 1)?;
     servers.add_far(&DEBIAN)?;
     let balancer = servers.balance()?.address();
+    servers.on_the_balancer(
+        "sed -i s/:6443/:7443/ /etc/haproxy/haproxy.cfg; systemctl restart haproxy",
+    )?;
     servers.stage("init", || create(&servers, &balancer))?;
     let back_up = || {
         servers.run("kubectl create configmap before")?;
