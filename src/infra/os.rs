@@ -30,6 +30,8 @@ pub(crate) struct Family {
     systems: &'static [(&'static str, &'static [&'static str])],
     /// The package manager's command.
     manager: &'static str,
+    /// The package with `ip` and `ss`.
+    iproute: &'static str,
     /// Whether regent's tests run on a system of this family.
     pub(crate) is_tested: bool,
 }
@@ -37,6 +39,7 @@ pub(crate) struct Family {
 pub(crate) const DEBIAN: Family = Family {
     systems: &[("debian", &["12", "13"]), ("ubuntu", &["24.04", "26.04"])],
     manager: "apt-get",
+    iproute: "iproute2",
     is_tested: true,
 };
 
@@ -50,6 +53,7 @@ pub(crate) const RHEL: Family = Family {
         ("almalinux", RHEL_VERSIONS),
     ],
     manager: "dnf",
+    iproute: "iproute",
     is_tested: false,
 };
 
@@ -72,6 +76,19 @@ impl Family {
     pub(crate) fn systems(&self) -> impl Iterator<Item = String> {
         let systems = self.systems.iter();
         systems.flat_map(|(id, versions)| versions.iter().map(move |one| format!("{id} {one}")))
+    }
+
+    /// Returns the package of a program that a host node needs.
+    pub(crate) fn package_of<'a>(&self, program: &'a str) -> &'a str {
+        match program {
+            "ip" | "ss" => self.iproute,
+            "awk" => "gawk",
+            "cmp" => "diffutils",
+            "find" | "xargs" => "findutils",
+            "flock" | "losetup" | "mount" => "util-linux",
+            "sha256sum" => "coreutils",
+            same => same,
+        }
     }
 
     /// Returns the command with which an administrator installs packages.

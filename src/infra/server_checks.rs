@@ -3,16 +3,19 @@
 
 mod describe;
 mod fix;
+mod host;
 mod interface;
 mod look;
 mod machine;
 mod obstacles;
+mod platform;
 mod reached;
 mod ssh_session;
 
 pub(crate) use describe::describe_with;
 pub use describe::{DescribeError, describe};
 pub use fix::fix;
+pub(crate) use host::{host_obstacles, minimum_containerd};
 pub use interface::Interface;
 pub(crate) use look::{LOG_IN, look_at_nodes_with};
 pub use look::{LookError, Seen, is_taken, look, look_at_nodes};
@@ -49,7 +52,8 @@ pub fn examine(seen: &Seen) -> Vec<Finding> {
     let machines = &seen.machines;
     let mut findings = closed(seen);
     for machine in machines {
-        let mut problems = system(machine);
+        let mut problems = platform::for_host(machine, None);
+        problems.extend(system(machine));
         problems.extend(containers(machine));
         problems.extend(hardware(machine));
         problems.extend(disk_space(machine));
@@ -99,23 +103,7 @@ fn uptime(machine: &Machine) -> String {
 }
 
 fn system(machine: &Machine) -> Vec<State> {
-    const KNOWN: [&str; 4] = ["debian 12", "debian 13", "ubuntu 24.04", "ubuntu 26.04"];
     let mut problems = Vec::new();
-    if !KNOWN.contains(&&*machine.system) {
-        problems.push(missing(
-            format!("regent does not support {}", machine.system),
-            format!("use one of {}", KNOWN.join(", ")),
-        ));
-    }
-    if machine.architecture != "x86_64" {
-        problems.push(missing(
-            format!(
-                "regent's nodes do not support the architecture {}",
-                machine.architecture
-            ),
-            "use an x86-64 server",
-        ));
-    }
     if machine.cgroup != CGROUP {
         problems.push(doubtful(
             "the server uses cgroup v1, on which kubelet 1.35 and later do not start",

@@ -10,7 +10,7 @@ use crate::event::chain;
 use crate::infra::host_checks::{Finding, State};
 use crate::infra::lab::{Lab, LabPaths, Record};
 use crate::infra::server_checks::{self, LookError, Seen};
-use crate::plan::{Layout, NodeKind, NodePlan, Plan};
+use crate::plan::{Layout, NodePlan, Plan};
 
 /// Checks the servers that are to get a new node, and reports all problems at once.
 pub(super) fn check_new(
@@ -23,7 +23,9 @@ pub(super) fn check_new(
         let record = record.as_ref();
         record.is_some_and(|record| record.node(&node.name).is_some())
     };
-    let is_new = |node: &&NodePlan| node.kind() == NodeKind::ServerContainer && !is_recorded(node);
+    let is_new = |node: &&NodePlan| {
+        node.kind().is_on_server() && node.kind().is_installed_by_regent() && !is_recorded(node)
+    };
     let (new, members): (Vec<_>, Vec<_>) = plan.nodes.iter().partition(is_new);
     if new.is_empty() {
         return Ok(());
@@ -37,7 +39,9 @@ pub(super) fn check_new(
         &members,
         first_balancer.then_some(address),
     );
-    let (seen, address_in_use) = session.wait(NOTHING_CHANGED, inspection)??;
+    let inspection = join(inspection, server_checks::host_obstacles(plan, &new));
+    let (inspected, of_hosts) = session.wait(NOTHING_CHANGED, inspection)?;
+    let (seen, address_in_use) = inspected?;
     note_interfaces(session, &seen);
     let (mut problems, mut remedies) = (Vec::new(), Vec::new());
     if address_in_use {
@@ -50,7 +54,7 @@ pub(super) fn check_new(
     }
     require_ready(
         session,
-        server_checks::obstacles(&seen, plan),
+        [server_checks::obstacles(&seen, plan), of_hosts].concat(),
         (problems, remedies),
     )
 }
@@ -64,14 +68,17 @@ pub(super) fn check_converted(
     if nodes.is_empty() {
         return Ok(());
     }
-    let mut seen = session.wait(NOTHING_CHANGED, server_checks::look_at_nodes(nodes, &[]))??;
+    let look = server_checks::look_at_nodes_with(&plan.layout, nodes, &[]);
+    let inspection = join(look, server_checks::host_obstacles(plan, nodes));
+    let (seen, of_hosts) = session.wait(NOTHING_CHANGED, inspection)?;
+    let mut seen = seen?;
     for machine in &mut seen.machines {
         // These are the container node's, which leaves first.
         (machine.ports, machine.containers) = Default::default();
     }
     require_ready(
         session,
-        server_checks::obstacles(&seen, plan),
+        [server_checks::obstacles(&seen, plan), of_hosts].concat(),
         Default::default(),
     )
 }

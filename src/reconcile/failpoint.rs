@@ -6,7 +6,7 @@
 //! * `list:FILE` never kills it, and adds every point that it reaches to the file.
 //!
 //! A CA rotation is not an action of `up`, but has a point after each of its steps, such as `show authorities
-//! m1/after`.
+//! m1/after`. So has the installation of a host node, such as `install containerd server1/after`.
 
 use std::fmt;
 use std::fs::{self, File};

@@ -64,7 +64,7 @@ pub use registry::Registration;
 pub(crate) use registry::write_atomically;
 pub use sandbox::Sandboxed;
 pub use schedule::Lane;
-pub(crate) use sent::{archive, packed};
+pub(crate) use sent::{archive, gzipped, packed};
 #[cfg(test)]
 pub(crate) use snapshot::SnapshotArchive;
 pub(crate) use substitute::{Caches, OnMiss};

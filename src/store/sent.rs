@@ -23,13 +23,33 @@ pub(crate) fn archive(path: &Utf8Path) -> Command {
 /// # Errors
 /// When the disk is full, or `zstd` is not installed.
 pub(crate) fn packed(path: &Utf8Path) -> io::Result<Utf8PathBuf> {
+    cached(path, "deb", pack)
+}
+
+/// Like [`packed`], as a tar file for a server that has only gzip.
+///
+/// # Errors
+/// When the disk is full.
+pub(crate) fn gzipped(path: &Utf8Path) -> io::Result<Utf8PathBuf> {
+    cached(path, "tgz", |path, file| {
+        compress(path, "gzip -1", file)?;
+        file.sync_all()
+    })
+}
+
+/// Returns the file with this extension for a path, which `pack` writes unless the cache has it.
+fn cached(
+    path: &Utf8Path,
+    extension: &str,
+    pack: fn(&Utf8Path, &mut File) -> io::Result<()>,
+) -> io::Result<Utf8PathBuf> {
     let (Some(store), Some(name)) = (path.parent(), path.file_name()) else {
         return Err(io::ErrorKind::InvalidInput.into());
     };
     let directory = store.join(".cache/sent");
     fs::create_dir_all(&directory)?;
     let [whole, part, lock] =
-        ["deb", "part", "lock"].map(|kind| directory.join(format!("{name}.{kind}")));
+        [extension, "part", "lock"].map(|kind| directory.join(format!("{name}.{kind}")));
     // Transfers to several servers start at the same time.
     let lock = File::create(lock)?;
     lock.lock()?;
@@ -44,17 +64,23 @@ pub(crate) fn packed(path: &Utf8Path) -> io::Result<Utf8PathBuf> {
     Ok(whole)
 }
 
-fn pack(path: &Utf8Path, file: &mut File) -> io::Result<()> {
-    file.write_all(head(0).as_bytes())?;
+/// Appends a path to a file, as a tar archive that `program` compresses.
+fn compress(path: &Utf8Path, program: &str, file: &File) -> io::Result<()> {
     let ended = archive(path)
-        .args(["-I", "zstd -q -T0"])
+        .args(["-I", program])
         .stdin(Stdio::null())
         .stdout(file.try_clone()?)
         .stderr(Stdio::null())
         .status()?;
-    if !ended.success() {
-        return Err(io::Error::other(format!("tar: {ended}")));
+    match ended.success() {
+        true => Ok(()),
+        false => Err(io::Error::other(format!("tar: {ended}"))),
     }
+}
+
+fn pack(path: &Utf8Path, file: &mut File) -> io::Result<()> {
+    file.write_all(head(0).as_bytes())?;
+    compress(path, "zstd -q -T0", file)?;
     let length = file.metadata()?.len() - head(0).len() as u64;
     file.rewind()?;
     file.write_all(head(length).as_bytes())?;

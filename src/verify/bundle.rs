@@ -10,6 +10,7 @@ use super::evidence::{EvidenceError, pretty, write_file};
 use crate::clients::etcd::ask_on_node;
 use crate::infra::node::{Node, script_file};
 use crate::infra::site::Site;
+use crate::plan::render::balancer::Balancer;
 use crate::plan::{NodePlan, NodeRole};
 
 /// The timeout of one command. Nodes are queried in parallel, and a dead node costs this once.
@@ -59,7 +60,7 @@ fn commands(node: &NodePlan) -> Vec<(&'static str, String)> {
     if node.balances() {
         commands.push((
             "haproxy.txt",
-            script_file!("scripts/haproxy_state.sh").plain(),
+            script_file!("scripts/haproxy_state.sh").with([Balancer::of(node).socket]),
         ));
     }
     if node.role != NodeRole::LoadBalancer {

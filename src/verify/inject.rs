@@ -22,6 +22,7 @@ use crate::infra::provider::{self, DomainChange, DomainState, ProviderError, Str
 use crate::infra::site::Site;
 use crate::name::NodeName;
 use crate::node_time;
+use crate::plan::render::balancer::Balancer;
 use crate::plan::{NodePlan, NodeRole};
 use crate::reconcile;
 use regent_load::Endpoint;
@@ -296,14 +297,15 @@ impl Injector<'_> {
             let Some(node) = self.site.node(&planned.name) else {
                 continue;
             };
-            let old = invocation(node).await?;
-            node.command(["systemctl", "restart", "haproxy"])
+            let unit = Balancer::of(planned).haproxy;
+            let old = invocation(node, unit).await?;
+            node.command(["systemctl", "restart", unit])
                 .deadline(RESTART_TIMEOUT)
                 .run()
                 .await?;
             proofs.push(Proof {
                 what: format!("haproxy on {} was restarted", planned.name),
-                holds: invocation(node).await? != old,
+                holds: invocation(node, unit).await? != old,
             });
         }
         Ok(Applied { before, proofs })
@@ -318,13 +320,13 @@ pub(super) async fn each<T>(
 }
 
 /// systemd's invocation ID of haproxy, which changes with every start.
-async fn invocation(node: &Node) -> Result<String, NodeError> {
+async fn invocation(node: &Node, unit: &str) -> Result<String, NodeError> {
     let argv = [
         "systemctl",
         "show",
         "--property=InvocationID",
         "--value",
-        "haproxy",
+        unit,
     ];
     node.command(argv).run().await
 }

@@ -6,6 +6,7 @@ use super::api::Api;
 use super::etcd::Etcd;
 use super::evidence::Subject;
 use crate::infra::site::Site;
+use crate::plan::render::balancer::Balancer;
 use crate::sha256::Sha256;
 
 /// The key in `versions` for the accelerator of virtual machines.
@@ -63,7 +64,11 @@ pub(super) async fn subject(site: &Site, api: &Api, etcd: &Etcd) -> Subject {
         let Some(node) = site.node(&planned.name) else {
             continue;
         };
-        if let Ok(text) = node.command(["haproxy", "-v"]).run().await {
+        if let Ok(text) = node
+            .command([Balancer::of(planned).program, "-v"])
+            .run()
+            .await
+        {
             let line = text.lines().next().unwrap_or_default().to_owned();
             versions.insert(format!("{}:haproxy", planned.name), line);
         }

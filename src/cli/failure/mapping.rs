@@ -74,8 +74,8 @@ impl From<ProviderError> for Failure {
             ProviderError::Silent { .. } => Self::operation(error)
                 .hint("`regent up` restarts a lab's private libvirt if it hangs; the nodes keep running"),
             ProviderError::Taken { .. } => Self::operation(error).hint(
-                "if that node and its set-aside disks are no longer needed, run as root on the server `sh /var/lib/regent-node/node/node.sh sweep`, or \
-                 `rm -r /var/lib/regent-node` if that script is missing",
+                "if that node and its data are no longer needed, run as root on the server `sh /var/lib/regent-node/host.sh uninstall` for a host node, \
+                 `sh /var/lib/regent-node/node/node.sh sweep` for a container, or `rm -r /var/lib/regent-node` if both scripts are missing",
             ),
             ProviderError::State { .. } => {
                 Self::operation(error).hint("`regent status` shows every node's state")

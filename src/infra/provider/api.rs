@@ -10,7 +10,7 @@ use futures::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 use tokio::sync::broadcast;
 
-use super::{Fault, ProviderError, Strength};
+use super::{Fault, Installation, ProviderError, Strength};
 use crate::infra::node::KeyPair;
 use crate::name::NodeName;
 use crate::plan::render::libvirt::Accelerator;
@@ -28,6 +28,20 @@ pub trait Provider: fmt::Debug + Send + Sync {
     /// Creates and starts the node, and reverts its faults as [`Self::heal`] does. Returns true if it had to be started
     /// or resumed. Idempotent.
     fn ensure_node<'a>(&'a self, node: &'a NodePlan, media: &'a NodeMedia) -> Answer<'a, bool>;
+
+    /// Capability: host nodes. Makes the node's server a host node, before [`Self::ensure_node`]. Returns false if it was
+    /// one. Idempotent, also after an interruption.
+    fn install<'a>(&'a self, node: &'a NodePlan, installation: Installation) -> Answer<'a, bool> {
+        let _ = (node, installation);
+        async { Ok(false) }.boxed()
+    }
+
+    /// Capability: host nodes. Records files that are about to be written on a node, so that [`Self::remove_node`]
+    /// reverts them. Other nodes need no record.
+    fn record_files<'a>(&'a self, node: &'a NodeName, paths: Vec<Utf8PathBuf>) -> Answer<'a, ()> {
+        let _ = (node, paths);
+        async { Ok(()) }.boxed()
+    }
 
     /// Capability: host directories. Gives the nodes that exist exactly their planned mounts. A node that starts gets
     /// them without this call. Returns true if anything changed. Idempotent.

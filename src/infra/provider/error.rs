@@ -197,6 +197,14 @@ pub enum ProviderError {
         /// `container root` or `machine image`.
         wanted: &'static str,
     },
+    /// The store lacks something that a host node needs.
+    #[error("cannot install {node}")]
+    Part {
+        /// The node.
+        node: NodeName,
+        /// The cause.
+        source: Box<crate::store::image::ImageError>,
+    },
     /// The images could not be copied into the node.
     #[error("{node}: copying the container images")]
     Copy {

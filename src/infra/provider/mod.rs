@@ -18,6 +18,7 @@ pub use fault::{Fault, SLOW_DISK, Strength};
 pub(crate) use fault::{LIMIT, limit};
 pub use libvirt::examine_host;
 pub(crate) use libvirt::{answers, strength_in_a_container};
-pub(crate) use machines::{way_in, way_to_host};
+pub use machines::Installation;
+pub(crate) use machines::{HostSettings, UNINSTALL, inspection, way_in, way_to_host};
 pub use open::connect;
 pub(crate) use open::sweep;

@@ -266,7 +266,7 @@ async fn check_all(
 }
 
 /// Returns the value of every `key=` line.
-fn values(said: &str, key: &str) -> Vec<String> {
+pub(super) fn values(said: &str, key: &str) -> Vec<String> {
     let values = said
         .lines()
         .filter_map(|line| line.strip_prefix(key)?.strip_prefix('='));

@@ -1,11 +1,12 @@
 //! Checks servers for regent's own nodes, which need less than kubeadm in some respects and more in others.
 
 use super::{
-    CGROUP, Machine, Peer, Seen, clock, closed, disk_space, hardware, leftovers, network, system,
+    CGROUP, Machine, Peer, Seen, clock, closed, disk_space, hardware, leftovers, network, platform,
+    system,
 };
 use crate::config::MachineAddress;
 use crate::infra::host_checks::{Finding, State, finding, missing};
-use crate::plan::{NodePlan, NodeRole, Plan};
+use crate::plan::{NodeKind, NodePlan, NodeRole, Plan};
 
 /// In MiB. regent's images take 1.6 GB, and briefly exist twice.
 const IMAGES_MIB: u64 = 4 << 10;
@@ -28,7 +29,11 @@ pub fn obstacles(seen: &Seen, plan: &Plan) -> Vec<Finding> {
             reached: machine.reached || role == Some(NodeRole::Worker),
             ..machine.clone()
         };
-        let mut problems = system(&relevant);
+        let mut problems = match node.filter(|node| node.kind() == NodeKind::Host) {
+            Some(host) => platform::for_host(machine, Some(host.architecture)),
+            None => platform::for_container(machine),
+        };
+        problems.extend(system(&relevant));
         if role == Some(NodeRole::ControlPlane) {
             problems.extend(hardware(machine));
         }

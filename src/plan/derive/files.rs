@@ -24,10 +24,7 @@ pub(super) fn node_files(plan: &Plan, node: &NodePlan) -> Vec<PlannedFile> {
         files.push(file(render::node_clock::PATH, service));
     }
     if node.balances() {
-        let config = render::haproxy::config(plan);
-        files.push(file("/etc/haproxy/haproxy.cfg", config));
-        let config = render::keepalived::config(plan, node);
-        files.push(file("/etc/keepalived/keepalived.conf", config));
+        files.extend(render::balancer::files(plan, node));
     }
     if node.balances() && node.joins() {
         let [path, text] = render::network::ENDPOINT_SYSCTL;

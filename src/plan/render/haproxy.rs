@@ -1,5 +1,6 @@
 //! The load balancer's configuration.
 
+use super::balancer::Balancer;
 use crate::config::Tuning;
 use crate::plan::Plan;
 
@@ -17,20 +18,26 @@ pub const ADMIN_SOCKET: &str = "/run/haproxy/admin.sock";
 /// while etcd is down. `/healthz`, which kubeadm's guide uses, keeps passing while an API server shuts down. An
 /// unreachable node answers neither, so this choice does not affect a comparison of the tunings under a power cut.
 pub fn config(plan: &Plan) -> String {
+    config_for(plan, &Balancer::IN_IMAGE)
+}
+
+/// Like [`config`], with this balancer's paths.
+pub(super) fn config_for(plan: &Plan, balancer: &Balancer) -> String {
     match plan.tuning {
-        Tuning::Fast => fast(plan),
-        Tuning::KubeadmDocs => kubeadm_docs(plan),
+        Tuning::Fast => fast(plan, balancer),
+        Tuning::KubeadmDocs => kubeadm_docs(plan, balancer),
     }
 }
 
 /// The part that both tunings share. haproxy logs to its standard output, which is the journal.
-fn global() -> String {
+fn global(balancer: &Balancer) -> String {
+    let (socket, [user, group]) = (balancer.socket, balancer.account);
     format!(
         "global
     log stdout format raw daemon
-    stats socket {ADMIN_SOCKET} mode 600 level admin
-    user haproxy
-    group haproxy
+    stats socket {socket} mode 600 level admin
+    {user}
+    {group}
     maxconn 4096
 "
     )
@@ -79,8 +86,8 @@ const CHECK: &str = "    option httpchk
 /// haproxy reloads when a control-plane node is added or removed. The old process keeps its connections for at most an
 /// hour, because kubelets hold theirs for months and each process costs memory. Closing a connection fails its request
 /// in flight.
-fn fast(plan: &Plan) -> String {
-    let (global, bind) = (global(), bind(plan));
+fn fast(plan: &Plan, balancer: &Balancer) -> String {
+    let (global, bind, ca) = (global(balancer), bind(plan), balancer.ca);
     let checked = servers(plan, |name| {
         format!(" check-sni {name} verifyhost {name} tcp-ut 1s")
     });
@@ -120,7 +127,7 @@ frontend kubernetes
 
 backend control-plane
     balance roundrobin
-{CHECK}    default-server check check-ssl check-alpn http/1.1 verify required ca-file {CLUSTER_CA} inter 500ms fastinter 200ms downinter 500ms fall 3 rise 2
+{CHECK}    default-server check check-ssl check-alpn http/1.1 verify required ca-file {ca} inter 500ms fastinter 200ms downinter 500ms fall 3 rise 2
 {checked}
 # When no node is ready: an API server without quorum still answers cached reads, and errors come at once.
 backend unchecked
@@ -132,8 +139,8 @@ backend unchecked
 /// The sample of kubeadm's high availability guide (`ha-considerations.md` in kubernetes/kubeadm): its timers and
 /// retries, haproxy's own defaults where it has none (a check every 2 s, down after 3), and nothing that ends open
 /// connections. Its HTTP timeouts are left out, they mean nothing in TCP mode.
-fn kubeadm_docs(plan: &Plan) -> String {
-    let (global, bind) = (global(), bind(plan));
+fn kubeadm_docs(plan: &Plan, balancer: &Balancer) -> String {
+    let (global, bind, ca) = (global(balancer), bind(plan), balancer.ca);
     let checked = servers(plan, |name| format!(" check-sni {name} verifyhost {name}"));
     format!(
         "{global}
@@ -157,7 +164,7 @@ frontend kubernetes
 
 backend control-plane
     balance roundrobin
-{CHECK}    default-server check check-ssl check-alpn http/1.1 verify required ca-file {CLUSTER_CA}
+{CHECK}    default-server check check-ssl check-alpn http/1.1 verify required ca-file {ca}
 {checked}"
     )
 }

@@ -2,6 +2,7 @@
 
 use std::net::Ipv4Addr;
 
+use super::balancer::Balancer;
 use crate::plan::{NodePlan, NodeRole, Plan};
 
 /// An included file with the line `interface NAME`. Only the node knows that name.
@@ -33,9 +34,11 @@ pub fn config(plan: &Plan, node: &NodePlan) -> String {
         true => ("state MASTER", 255),
         false => ("state BACKUP\n    nopreempt", 200 - node.number * apart),
     };
+    let balancer = Balancer::of(node);
+    let interface = balancer.interface;
     let (checks, tracked) = match alone {
-        true => ("", ""),
-        false => (CHECKS, TRACKED),
+        true => (String::new(), ""),
+        false => (checks(balancer), TRACKED),
     };
     format!(
         "global_defs {{
@@ -46,7 +49,7 @@ pub fn config(plan: &Plan, node: &NodePlan) -> String {
 }}
 {checks}
 vrrp_instance endpoint {{
-    include {INTERFACE}
+    include {interface}
     {state}
     priority {priority}
     virtual_router_id 1
@@ -90,19 +93,23 @@ fn neighbour(node: &NodePlan) -> Ipv4Addr {
     })
 }
 
-const CHECKS: &str = "
-track_file haproxy-ended {
-    file /run/haproxy.ended
+fn checks(Balancer { ended, answers, .. }: &Balancer) -> String {
+    format!(
+        "
+track_file haproxy-ended {{
+    file {ended}
     weight 0
     init_file 1
-}
+}}
 
-vrrp_script haproxy-answers {
-    script /usr/lib/regent/haproxy-answers
+vrrp_script haproxy-answers {{
+    script {answers}
     interval 1
     fall 3
+}}
+"
+    )
 }
-";
 
 const TRACKED: &str = "    track_file {
         haproxy-ended

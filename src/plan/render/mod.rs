@@ -2,6 +2,7 @@
 
 pub(crate) mod addons;
 pub mod backup;
+pub(crate) mod balancer;
 pub mod cni;
 mod files;
 pub mod haproxy;

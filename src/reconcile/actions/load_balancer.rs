@@ -10,8 +10,7 @@ use futures::future::join_all;
 use crate::infra::node::{NodeFile, script_file};
 use crate::infra::site::Site;
 use crate::name::NodeName;
-use crate::plan::render::haproxy::{ADMIN_SOCKET, CLUSTER_CA};
-use crate::plan::render::keepalived::INTERFACE;
+use crate::plan::render::balancer::Balancer;
 use crate::plan::{NodePlan, Plan};
 use crate::reconcile::ReconcileError;
 use crate::reconcile::actions::{control_plane, shell};
@@ -26,8 +25,17 @@ pub(in crate::reconcile) const RUNS_AS_IT_IS: &str =
 /// The script that validates haproxy's configuration, and starts or reloads the services whose files have changed.
 fn reload(plan: &Plan, node: &NodePlan) -> String {
     let (own, endpoint) = (node.address.to_string(), plan.network.endpoint.to_string());
-    let reload = script_file!("../scripts/reload-load-balancer.sh")
-        .with([&own, &endpoint, CLUSTER_CA, INTERFACE]);
+    let balancer = Balancer::of(node);
+    let reload = script_file!("../scripts/reload-load-balancer.sh").with([
+        own.as_str(),
+        &endpoint,
+        balancer.ca,
+        balancer.interface,
+        balancer.haproxy,
+        balancer.haproxy_config,
+        balancer.keepalived,
+        balancer.keepalived_config,
+    ]);
     shell::with_prelude(&[RUNS_AS_IT_IS], &reload)
 }
 
@@ -39,7 +47,8 @@ pub(in crate::reconcile) const API_RETRY_TIMEOUT: Duration = Duration::from_secs
 
 /// Returns haproxy's server statistics on `node`, as CSV.
 async fn statistics(site: &Site, node: &NodeName) -> Result<String, ReconcileError> {
-    let show = format!("echo show stat -1 4 -1 | socat -t5 - UNIX-CONNECT:{ADMIN_SOCKET}");
+    let socket = Balancer::of(&known(site, node)?).socket;
+    let show = format!("echo show stat -1 4 -1 | socat -t5 - UNIX-CONNECT:{socket}");
     let asked = session(site, node)?.script(show);
     Ok(asked.deadline(HAPROXY_TIMEOUT).run().await?)
 }
@@ -93,15 +102,15 @@ pub(in crate::reconcile) async fn balance(
     name: &NodeName,
 ) -> Result<(), ReconcileError> {
     let ca = control_plane::read_ca(site).await?;
-    let session = session(site, name)?;
+    let (node, session) = (known(site, name)?, session(site, name)?);
     session
         .push(&[NodeFile {
-            path: Utf8PathBuf::from(CLUSTER_CA),
+            path: Utf8PathBuf::from(Balancer::of(&node).ca),
             mode: 0o644,
             content: ca,
         }])
         .await?;
-    let script = reload(&site.plan, &known(site, name)?);
+    let script = reload(&site.plan, &node);
     session.script(script).run().await?;
     Ok(())
 }
@@ -114,14 +123,13 @@ const DRAIN_SECONDS: u8 = 10;
 /// its health checks.
 pub(in crate::reconcile) async fn leave_out(site: &Site, server: &NodeName) {
     let seconds = DRAIN_SECONDS.to_string();
-    let script = script_file!("../scripts/drain-haproxy-server.sh").with([
-        server.as_str(),
-        ADMIN_SOCKET,
-        &seconds,
-    ]);
-    let nodes = site.plan.load_balancers();
-    let nodes = nodes.filter_map(|node| site.node(&node.name));
-    join_all(nodes.map(|node| node.script(&script).deadline(HAPROXY_TIMEOUT).run())).await;
+    let drains = site.plan.load_balancers().filter_map(|node| {
+        let arguments = [server.as_str(), Balancer::of(node).socket, &seconds];
+        let script = script_file!("../scripts/drain-haproxy-server.sh").with(arguments);
+        let drain = site.node(&node.name)?.script(script);
+        Some(drain.deadline(HAPROXY_TIMEOUT).run())
+    });
+    join_all(drains).await;
 }
 
 /// Stops the load balancer on a leaving node, so that another one takes the endpoint's address. An unreachable node has
@@ -130,8 +138,10 @@ pub(in crate::reconcile) async fn hand_over(
     site: &Site,
     name: &NodeName,
 ) -> Result<(), ReconcileError> {
-    if known(site, name).as_ref().is_ok_and(NodePlan::balances) {
-        let stop = script_file!("../scripts/stop-load-balancer.sh").plain();
+    if let Some(node) = known(site, name).ok().filter(NodePlan::balances) {
+        let balancer = Balancer::of(&node);
+        let units = [balancer.keepalived, balancer.haproxy];
+        let stop = script_file!("../scripts/stop-load-balancer.sh").with(units);
         let asked = session(site, name)?.script(stop).deadline(HAPROXY_TIMEOUT);
         let _ = asked.run().await;
     }

@@ -14,6 +14,7 @@ pub(super) mod etcd_join_order;
 pub(super) mod etcd_patch;
 pub(super) mod external_etcd;
 pub(super) mod force_new_cluster;
+pub(super) mod host;
 mod host_kubeadm;
 pub(super) mod images;
 pub(super) mod in_place;

@@ -11,7 +11,8 @@ use crate::plan::image_cache::{HOSTS_FILE, HOSTS_MARK};
 use crate::plan::render;
 use crate::plan::render::backup::TIMER;
 use crate::plan::render::libvirt::Accelerator;
-use crate::plan::{NodePlan, NodeRole};
+use crate::plan::{NodeKind, NodePlan, NodeRole};
+use crate::reconcile::actions::host;
 use crate::reconcile::lookup::{known, planned, session, unknown_node};
 use crate::reconcile::{Outcome, ReconcileError, fingerprint};
 use crate::store::image::NodeImage;
@@ -49,7 +50,9 @@ pub(in crate::reconcile) async fn start(
         authorized: secrets.client.public.clone(),
     };
     let was_off = site.provider.boot_identity(name).await?.is_none();
-    let started = site.provider.ensure_node(node, &media).await?;
+    let installed =
+        was_off && node.kind() == NodeKind::Host && host::install(site, image, node).await?;
+    let started = site.provider.ensure_node(node, &media).await? || installed;
     let healed = fault::reverted(site, name, was_off)?;
     let accelerator = site.provider.accelerator(name).await.ok().flatten();
     let timeout = ssh_timeout(started, Capabilities::of(&site.plan), accelerator);
@@ -82,11 +85,15 @@ pub(in crate::reconcile) async fn start(
 
 /// The script that makes a node's written files take effect, and then records their fingerprint.
 fn apply_files(node: &NodePlan, pin_images: &str) -> String {
-    let network = match node.kind().is_on_server() {
-        true => "pod-routes",
-        false => "networkd",
+    let in_image = script_file!("../scripts/apply-node-files.sh");
+    let mut script = match node.kind() {
+        NodeKind::Lab => in_image.with(["networkd"]),
+        NodeKind::ServerContainer => in_image.with(["pod-routes"]),
+        NodeKind::Host | NodeKind::Adopted => {
+            let paths = node.files.iter().map(|file| &file.path);
+            script_file!("../scripts/apply-host-files.sh").with(paths)
+        }
     };
-    let mut script = script_file!("../scripts/apply-node-files.sh").with([network]);
     if !node.kind().is_on_server() && !node.files.iter().any(|file| file.path == HOSTS_FILE) {
         script += &script_file!("../scripts/remove-marked-file.sh").with([HOSTS_FILE, HOSTS_MARK]);
     }
@@ -130,7 +137,7 @@ pub(in crate::reconcile) async fn configure(
             content: file.content.clone().into_bytes(),
         })
         .collect();
-    session.push(&files).await?;
+    host::push(site, name, &files).await?;
     let pin = super::server_defaults::pin_images(&site.plan, node);
     session.script(apply_files(node, &pin)).run().await?;
     Ok(())

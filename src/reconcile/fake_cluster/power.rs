@@ -172,7 +172,6 @@ fn boot(disk: &Utf8Path, node: &NodeName) -> bool {
     fs::create_dir_all(&units).unwrap();
     fs::write(units.join("containerd"), "").unwrap();
     let kubelet = disk.join("etc/kubernetes/kubelet.conf").exists();
-    let balancer = disk.join("var/lib/regent/haproxy.sums").exists();
     let member = disk.join("etc/kubernetes/manifests/etcd.yaml").exists();
     if kubelet || member {
         fs::write(units.join("kubelet"), "").unwrap();
@@ -183,12 +182,17 @@ fn boot(disk: &Utf8Path, node: &NodeName) -> bool {
             fs::create_dir_all(tasks.join(format!("{pod}-{node}"))).unwrap();
         }
     }
-    if balancer {
-        for unit in ["haproxy", "keepalived"] {
+    for unit in [
+        "haproxy",
+        "keepalived",
+        "regent-haproxy",
+        "regent-keepalived",
+    ] {
+        if disk.join(format!("var/lib/regent/{unit}.sums")).exists() {
             fs::write(units.join(unit), "").unwrap();
         }
     }
-    kubelet || balancer || member
+    kubelet || member || units.join("haproxy").exists()
 }
 
 /// Creates a node's directory. Returns the script that mounts the shared directories in it.

@@ -13,6 +13,7 @@ use crate::clients::etcd::peer_url;
 use crate::infra::provider::Boot;
 use crate::infra::provider::memory::Boots;
 use crate::name::NodeName;
+use crate::plan::render::balancer::Balancer;
 use crate::plan::render::kubeadm::encryption_keys;
 use crate::plan::{NodePlan, Plan};
 
@@ -135,7 +136,7 @@ impl Truth {
 
     pub(super) fn ask_balanced(&self) -> bool {
         let mut balancers = self.plan.load_balancers();
-        let balances = balancers.any(|node| self.runs(&node.name, "haproxy"));
+        let balances = balancers.any(|node| self.runs(&node.name, Balancer::of(node).haproxy));
         let mut servers = self.plan.control_plane();
         balances && servers.any(|node| self.serves(&node.name)) && self.ask("api", API)
     }

@@ -16,7 +16,7 @@ use crate::event::chain;
 use crate::infra::node::{Node, NodeError, script_file};
 use crate::node_time;
 use crate::plan::render::backup::id_for;
-use crate::plan::render::haproxy::{ADMIN_SOCKET, CLUSTER_CA};
+use crate::plan::render::balancer::Balancer;
 use crate::plan::{NodeKind, NodePlan, NodeRole, Plan, PlannedFile};
 use crate::reconcile::actions::etcd_data::EXISTING;
 use crate::reconcile::actions::kubeadm::CUT_SHORT;
@@ -65,7 +65,14 @@ fn script(node: &NodePlan, plan: &Plan, timeouts: ObserveTimeouts) -> String {
     if node.balances() {
         script += RUNS_AS_IT_IS;
         let endpoint = plan.network.endpoint.to_string();
-        let arguments = [endpoint.as_str(), CLUSTER_CA, ADMIN_SOCKET];
+        let Balancer {
+            ca,
+            socket,
+            haproxy,
+            keepalived,
+            ..
+        } = *Balancer::of(node);
+        let arguments = [endpoint.as_str(), ca, socket, haproxy, keepalived];
         script += &script_file!("../scripts/observe-load-balancer.sh").with(arguments);
     }
     if let Some(host) = plan.called_host().filter(|_| node.kind().is_host()) {

@@ -8,6 +8,6 @@ server=$1 socket=$2 seconds=$3
 
 set_state() { echo "set server control-plane/$server state $1; set server unchecked/$server state $1"; }
 
-systemd-run --quiet --collect --unit="regent-ready-$server" \
+systemd-run --quiet --collect --setenv=PATH="$PATH" --unit="regent-ready-$server" \
 	sh -c "sleep $seconds; echo '$(set_state ready)' | socat -t5 - UNIX-CONNECT:$socket"
 set_state drain | socat -t5 - "UNIX-CONNECT:$socket"

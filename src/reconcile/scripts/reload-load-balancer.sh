@@ -1,10 +1,11 @@
 #!/bin/sh
 # Starts or reloads haproxy and keepalived if their files have changed, and waits until the endpoint accepts connections.
 # A reload keeps existing connections.
-# Usage: reload-load-balancer.sh OWN-ADDRESS ENDPOINT-ADDRESS CA-FILE INTERFACE-FILE
+# Usage: reload-load-balancer.sh OWN-ADDRESS ENDPOINT-ADDRESS CA-FILE INTERFACE-FILE HAPROXY-UNIT HAPROXY-CONFIG
+#   KEEPALIVED-UNIT KEEPALIVED-CONFIG
 # Needs services-are-current.sh.
 set -eu
-own=$1 endpoint=$2 ca_file=$3 interface_file=$4
+own=$1 endpoint=$2 ca_file=$3 interface_file=$4 haproxy=$5 haproxy_config=$6 keepalived=$7 keepalived_config=$8
 
 # Usage: ensure SERVICE FILE...
 ensure() {
@@ -16,15 +17,16 @@ ensure() {
 	sha256sum "$@" >"/var/lib/regent/$service.sums"
 }
 
-haproxy -c -q -f /etc/haproxy/haproxy.cfg
+# A host node's server may have another haproxy.
+PATH=/opt/regent/bin:$PATH haproxy -c -q -f "$haproxy_config"
 # A killed "regent up" may have left test listeners on the port.
 systemctl stop 'regent-listen-*.service' 2>/dev/null || true
 # shellcheck disable=SC2046 # The second word is the interface.
 set -- $(ip -o -4 address show to "$own")
 echo "interface ${2-}" >"$interface_file"
 mkdir -p /var/lib/regent
-ensure haproxy /etc/haproxy/haproxy.cfg "$ca_file"
-ensure keepalived /etc/keepalived/keepalived.conf "$interface_file"
+ensure "$haproxy" "$haproxy_config" "$ca_file"
+ensure "$keepalived" "$keepalived_config" "$interface_file"
 tries=0
 until socat -u OPEN:/dev/null "TCP:$endpoint:$REGENT_API_PORT,connect-timeout=1" 2>/dev/null; do
 	tries=$((tries + 1))

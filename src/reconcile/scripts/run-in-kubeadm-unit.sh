@@ -10,7 +10,9 @@ file=$(mktemp /run/regent/unit.XXXXXX)
 printf 'rm -f %s\n%s\n' "$file" "$1" >"$file"
 
 systemctl reset-failed regent-kubeadm 2>/dev/null || true
-systemd-run --quiet --wait --collect --unit=regent-kubeadm -p Environment=HOME=/root sh "$file" || {
+# The unit needs regent's tools on a host node, and must not send the cluster's traffic to the server's proxy.
+systemd-run --quiet --wait --collect --unit=regent-kubeadm --setenv=PATH="$PATH" \
+	-p 'UnsetEnvironment=http_proxy https_proxy no_proxy HTTP_PROXY HTTPS_PROXY NO_PROXY' -p Environment=HOME=/root sh "$file" || {
 	status=$?
 	# The unit may never have started.
 	rm -f "$file"

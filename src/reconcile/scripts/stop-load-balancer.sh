@@ -1,6 +1,7 @@
 #!/bin/sh
-# Stops a load balancer. Takes no arguments.
+# Stops a load balancer.
+# Usage: stop-load-balancer.sh KEEPALIVED-UNIT HAPROXY-UNIT
 # The endpoint's address moves first. haproxy then closes its connections, and clients reconnect to the other one.
 set -eu
-systemctl stop keepalived
-systemctl stop haproxy
+systemctl stop "$1"
+systemctl stop "$2"

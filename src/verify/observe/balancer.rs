@@ -66,6 +66,8 @@ impl Journal {
             "journalctl",
             "--unit=haproxy",
             "--unit=keepalived",
+            "--unit=regent-haproxy",
+            "--unit=regent-keepalived",
             "--output=json",
             "--output-fields=MESSAGE",
             "--quiet",

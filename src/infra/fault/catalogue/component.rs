@@ -7,6 +7,7 @@ use crate::infra::fault::script::STATE_DIR;
 use crate::infra::fault::{Component, Parameter, Reach};
 use crate::infra::provider::Strength;
 use crate::plan::NodePlan;
+use crate::plan::render::balancer::Balancer;
 
 pub(super) struct ComponentKill(pub(super) Component);
 
@@ -30,8 +31,8 @@ impl InNodeFault for ComponentKill {
         strength(self.0, node)
     }
 
-    fn inject(&self, _: Reach) -> String {
-        signal(self.0, "KILL", "killed")
+    fn inject(&self, reach: Reach) -> String {
+        signal(self.0, reach, "KILL", "killed")
     }
 
     fn revert(&self) -> Revert {
@@ -73,8 +74,8 @@ impl InNodeFault for ComponentPause {
         strength(self.0, node)
     }
 
-    fn inject(&self, _: Reach) -> String {
-        signal(self.0, "STOP", "paused")
+    fn inject(&self, reach: Reach) -> String {
+        signal(self.0, reach, "STOP", "paused")
     }
 
     fn revert(&self) -> Revert {
@@ -131,9 +132,9 @@ impl InNodeFault for ComponentStop {
         }
     }
 
-    fn inject(&self, _: Reach) -> String {
-        let component = self.0;
-        format!("echo {component} >>{STATE_DIR}/stopped\nsystemctl stop {component}\n")
+    fn inject(&self, reach: Reach) -> String {
+        let unit = unit(self.0, reach);
+        format!("echo {unit} >>{STATE_DIR}/stopped\nsystemctl stop {unit}\n")
     }
 
     fn revert(&self) -> Revert {
@@ -146,8 +147,9 @@ impl InNodeFault for ComponentStop {
         }
     }
 
-    fn measure(&self, _: Reach) -> String {
-        format!("systemctl is-active -q {} && echo 1 || echo 0", self.0)
+    fn measure(&self, reach: Reach) -> String {
+        let unit = unit(self.0, reach);
+        format!("systemctl is-active -q {unit} && echo 1 || echo 0")
     }
 
     fn proof(&self, measured: &Measurement<'_>) -> (String, bool) {
@@ -166,11 +168,26 @@ fn strength(component: Component, node: &NodePlan) -> Strength {
     }
 }
 
+/// Returns the unit of a component that is a service.
+fn unit(component: Component, reach: Reach) -> &'static str {
+    match (component, reach) {
+        (Component::Haproxy, Reach::Server { adopted: true, .. }) => Balancer::ON_HOST.haproxy,
+        _ => component.name(),
+    }
+}
+
 /// Signals a component and saves its PIDs in the file `note`. Processes of the same name in other network namespaces
 /// belong to pods or other containers, and are left alone.
-fn signal(component: Component, signal: &str, note: &str) -> String {
+fn signal(component: Component, reach: Reach, signal: &str, note: &str) -> String {
+    // A host node's server may run a haproxy of its own.
+    let own = match unit(component, reach) {
+        unit if unit == component.name() => String::new(),
+        unit => format!(
+            " | while read -r one; do ! grep -qs /{unit}.service /proc/$one/cgroup || echo $one; done | grep ."
+        ),
+    };
     format!(
-        "found=$(pgrep --exact --ns $$ --nslist net {component}) || {{ echo 'no {component} runs there' >&2; exit 1; }}\n\
+        "found=$(pgrep --exact --ns $$ --nslist net {component}{own}) || {{ echo 'no {component} runs there' >&2; exit 1; }}\n\
          echo $found >>{STATE_DIR}/{note}\n\
          kill -{signal} $found\n"
     )

@@ -50,7 +50,7 @@ impl Inner {
             action: fault.verb(),
             why,
         };
-        if let Strength::Missing(why) = strength(fault, machine.is_adopted()) {
+        if let Strength::Missing(why) = strength(fault, machine.kind.is_host()) {
             return Err(missing(why));
         }
         let state = self.state(machine, node)?;
@@ -63,7 +63,7 @@ impl Inner {
                 action: fault.verb(),
             });
         }
-        if machine.is_adopted() {
+        if machine.kind.is_host() {
             if machine.call(OPERATION, "has_reset")?.trim() != "yes" {
                 return Err(missing(
                     "the server is a container, or its kernel has no SysRq",

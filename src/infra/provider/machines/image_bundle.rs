@@ -75,7 +75,7 @@ impl ImageBundle<'_> {
     }
 
     fn upload_from(&self, from: u64, bytes: u64, sha256: &Sha256) -> Result<()> {
-        let (name, megabytes) = (self.name, (bytes - from) / 1_000_000);
+        let (name, megabytes) = (self.title(), (bytes - from) / 1_000_000);
         self.note(&match from {
             0 => format!("sending {name}"),
             _ => format!("sending the last {megabytes} MB of {name}"),
@@ -102,6 +102,13 @@ impl ImageBundle<'_> {
     /// Removes the compressed file after a failure. It may be damaged, and the next attempt recreates it.
     fn discard_on_error(&self, taken: Result<()>) -> Result<()> {
         taken.inspect_err(|_| drop(fs::remove_file(self.path)))
+    }
+
+    /// The image's name in the store, without the suffixes of a part that stays packed.
+    fn title(&self) -> &str {
+        let packed = self.name.strip_suffix(".packed");
+        let stem = packed.and_then(|name| name.rsplit_once('.'));
+        stem.map_or(self.name, |(stem, _)| stem)
     }
 
     fn note(&self, text: &str) {
@@ -137,7 +144,7 @@ impl ImageReceiver for ImageBundle<'_> {
 
     /// Falls back to an upload if a firewall blocks the fetch or the hash differs.
     fn fetch(&self, offer: &Offer) -> Result<()> {
-        self.note(&format!("fetching {} from {}", self.name, offer.by));
+        self.note(&format!("fetching {} from {}", self.title(), offer.by));
         let (bytes, sha256) = (offer.bytes.to_string(), offer.sha256.to_string());
         let function = [
             "fetch",

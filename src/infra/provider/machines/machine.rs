@@ -1,4 +1,5 @@
-//! One server, which regent controls only through the functions of `node.sh`. Everything here blocks.
+//! One server, which regent controls only through the functions of `node.sh` and of the host nodes' script.
+//! Everything here blocks.
 
 use std::fs::Permissions;
 use std::io::{self, BufRead as _, BufReader, Read};
@@ -14,14 +15,15 @@ use super::{DomainState, ProviderError};
 use crate::config::MachineAddress;
 use crate::infra::lab::{self, Login, RemoteError, Session, Ssh, SshOptions};
 use crate::infra::node::{KeyPair, Transport, quoted};
+use crate::infra::os;
 use crate::name::LabId;
 use crate::plan::NodeKind;
 use crate::sha256::Sha256;
 
 type Result<T> = std::result::Result<T, ProviderError>;
 
-/// The script that does all work on a server.
-pub(super) const SCRIPT: &str = include_str!("node.sh");
+/// The script that receives images on a server, and runs a container node there.
+pub(super) const SCRIPT: &str = concat!(os::script!(), include_str!("node.sh"));
 
 /// How long a failed login is remembered before the next attempt.
 const RETRY_DELAY: Duration = Duration::from_secs(10);
@@ -32,6 +34,8 @@ pub(in crate::infra::provider) struct Machine {
     login: Login,
     /// The kind of the server's node.
     pub(super) kind: NodeKind,
+    /// The name under which that node claims the server.
+    pub(super) owner: String,
     /// Whether the adopted server has turned out to belong to another cluster.
     pub(super) disowned: AtomicBool,
     shell: Mutex<Shell>,
@@ -70,22 +74,37 @@ pub(super) struct NodeStatus {
 }
 
 impl Machine {
-    pub(in crate::infra::provider) fn new(address: &MachineAddress, kind: NodeKind) -> Self {
+    pub(in crate::infra::provider) fn new(
+        address: &MachineAddress,
+        kind: NodeKind,
+        owner: String,
+    ) -> Self {
         Self {
             login: Login::from(address),
             kind,
+            owner,
             disowned: AtomicBool::new(false),
             shell: Mutex::new(Shell::None),
         }
     }
 
-    /// Whether the server itself is the node, and not a container that regent runs on it.
+    /// Whether the server's owner has made it a node, and not regent.
     pub(super) fn is_adopted(&self) -> bool {
         self.kind == NodeKind::Adopted
     }
 
     /// Calls a function of the script, and returns its output.
     pub(super) fn call(&self, doing: &'static str, function: &str) -> Result<String> {
+        self.call_in(SCRIPT, doing, function)
+    }
+
+    /// Like [`call`](Self::call), for any script whose first argument names a function.
+    pub(super) fn call_in(
+        &self,
+        script: &str,
+        doing: &'static str,
+        function: &str,
+    ) -> Result<String> {
         let mut shell = self.shell.lock().unwrap_or_else(PoisonError::into_inner);
         if let Shell::Unreached(since, said) = &*shell
             && since.elapsed() < RETRY_DELAY
@@ -111,7 +130,7 @@ impl Machine {
             }
         }
         match &*shell {
-            Shell::Open { ssh, .. } => Ok(ssh.run(doing, &format!("set -- {function}\n{SCRIPT}"))?),
+            Shell::Open { ssh, .. } => Ok(ssh.run(doing, &format!("set -- {function}\n{script}"))?),
             Shell::None | Shell::Unreached(..) => Err(ProviderError::Dropped),
         }
     }
@@ -145,6 +164,16 @@ impl Machine {
         input: impl FnOnce(ChildStdin) -> io::Result<()>,
     ) -> Result<()> {
         let script = format!("exec >/dev/null\nset -- {}\n{SCRIPT}", quoted(function));
+        self.run(doing, &script, input).map(drop)
+    }
+
+    /// Runs a script with `input` writing its standard input, and returns its output. There is no timeout.
+    pub(super) fn run(
+        &self,
+        doing: &'static str,
+        script: &str,
+        input: impl FnOnce(ChildStdin) -> io::Result<()>,
+    ) -> Result<String> {
         let failed = |said: String| {
             let host = self.login.host().to_owned();
             ProviderError::from(RemoteError::Refused { host, doing, said })
@@ -153,9 +182,9 @@ impl Machine {
             Shell::Open { shared_login, .. } => (**shared_login).clone(),
             Shell::None | Shell::Unreached(..) => self.login.clone(),
         };
-        let (output, written) = lab::Shell::upload(&login, doing, &script, input)?;
+        let (output, written) = lab::Shell::upload(&login, doing, script, input)?;
         match (output.status, written) {
-            (0, Ok(())) => Ok(()),
+            (0, Ok(())) => Ok(String::from_utf8_lossy(&output.stdout).into_owned()),
             (0, Err(error)) => Err(failed(error.to_string())),
             _ => Err(failed(
                 first_error_lines(&output.stderr[..]).trim().to_owned(),
@@ -165,11 +194,12 @@ impl Machine {
 
     /// Reads the node's status.
     pub(super) fn status(&self) -> Result<NodeStatus> {
-        let function = match self.kind {
-            NodeKind::Host | NodeKind::Adopted => "host",
-            NodeKind::Lab | NodeKind::ServerContainer => "state",
+        let (script, function) = match self.kind {
+            NodeKind::Host => (super::host::SCRIPT, format!("state {}", self.owner)),
+            NodeKind::Adopted => (SCRIPT, "host".to_owned()),
+            NodeKind::Lab | NodeKind::ServerContainer => (SCRIPT, "state".to_owned()),
         };
-        let said = self.call("checking the node's state", function)?;
+        let said = self.call_in(script, "checking the node's state", &function)?;
         let mut words = said.split_whitespace();
         let owner = words.next().unwrap_or_default().to_owned();
         let state = match words.next() {

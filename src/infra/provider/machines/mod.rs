@@ -2,6 +2,7 @@
 //! user's own `ssh`.
 
 mod fault;
+mod host;
 mod image_bundle;
 mod machine;
 mod nodes;
@@ -13,6 +14,8 @@ use super::{
     identity,
 };
 
+pub use host::Installation;
+pub(crate) use host::{HostSettings, UNINSTALL, inspection};
 use machine::Machine;
 pub(crate) use machine::{way_in, way_to_host};
 pub(super) use nodes::{Machines, sweep};

@@ -74,7 +74,7 @@ release() {
 	systemctl stop kubelet
 	for program in kubeadm kubectl kubelet; do
 		path=$(command -v $program) && [ -e "$path.before-regent" ] || continue
-		! command -v dpkg-divert >/dev/null || dpkg-divert --quiet --local --no-rename --divert "$path.before-regent" --remove "$path"
+		os undivert "$path"
 		mv -f "$path.before-regent" "$path"
 	done
 }
@@ -338,7 +338,7 @@ receive() {
 	trap 'rm -rf "$part"' EXIT
 	mkdir -p "$part"
 	if [ "$2" = packed ]; then
-		{ dpkg-deb --fsys-tarfile - && mkdir "$part/.sound"; } | unpack
+		{ os unpack && mkdir "$part/.sound"; } | unpack
 		rmdir "$part/.sound"
 	else
 		unpack
@@ -381,11 +381,21 @@ keep() {
 	mv "$begun" $home/packed
 }
 
-# Unpacks what is kept, as the image of this name.
-open() { receive "$1" packed <$home/packed; }
+# Unpacks what is kept, as the image of this name. A host node's parts, NAME.packed, stay packed until they are installed.
+open() {
+	case $1 in
+	*.packed) { [ -d $home/images ] || mkdir $home/images; } && ln -f $home/packed "$home/images/$1" ;;
+	*) receive "$1" packed <$home/packed ;;
+	esac
+}
 
 # The same where nobody else needs it: what is open can be read to its end.
-use_up() { { rm $home/packed && receive "$1" packed; } <$home/packed; }
+use_up() {
+	case $1 in
+	*.packed) open "$1" && rm $home/packed ;;
+	*) { rm $home/packed && receive "$1" packed; } <$home/packed ;;
+	esac
+}
 
 # Whether somebody hands out an image at this address.
 is_offered() { timeout 3 bash -c ": </dev/tcp/$1/$offered" 2>/dev/null; }
@@ -413,9 +423,9 @@ withdraw() {
 
 # `yes` where an image is there, and else how it may come: not every dpkg reads what zstd has packed.
 has() {
-	if [ -d "$home/images/$1" ]; then
+	if [ -e "$home/images/$1" ]; then
 		echo yes
-	elif ldd "$(command -v dpkg-deb)" 2>/dev/null | grep -q libzstd; then
+	elif os reads_packed; then
 		echo packed
 	fi
 }

@@ -14,6 +14,7 @@ use serde_json::json;
 use tokio::sync::broadcast;
 
 use super::fault::strength;
+use super::host::{Installation, SetAside};
 use super::image_bundle::{ImageBundle, send_plain};
 use super::machine::{NO_OWNER, SCRIPT, owner};
 use super::offer::Offers;
@@ -24,7 +25,7 @@ use super::{
 };
 use crate::event::Events;
 use crate::infra::lab::LabLocation;
-use crate::name::{LabId, NodeName};
+use crate::name::NodeName;
 use crate::plan::{NodeKind, NodePlan};
 use crate::store;
 use crate::store::image::DATABASES;
@@ -46,7 +47,8 @@ pub(in crate::infra::provider) struct Machines(Arc<Inner>);
 
 #[derive(Debug)]
 pub(super) struct Inner {
-    lab: LabId,
+    /// The lab's admin kubeconfig, whose CA identifies the cluster.
+    kubeconfig: Utf8PathBuf,
     /// The pod subnet if an external CNI plugin is used. Its routes can be recognized only by that range.
     pods: Option<Ipv4Net>,
     /// The certificate directory, which `kubeadm reset` must be told.
@@ -56,7 +58,7 @@ pub(super) struct Inner {
     /// Each thread that creates a node holds a clone, so the reference count tells how many do.
     making: Arc<()>,
     offers: Offers,
-    events: Events,
+    pub(super) events: Events,
 }
 
 impl Machines {
@@ -67,14 +69,11 @@ impl Machines {
         certificates: camino::Utf8PathBuf,
         events: &Events,
     ) -> Self {
-        let machines = place.machines.iter();
-        let machines =
-            machines.map(|(node, address)| (node.clone(), Machine::new(address, place.kind(node))));
         Self(Arc::new(Inner {
-            lab: place.id.clone(),
+            kubeconfig: place.paths.kubeconfig(),
             pods,
             certificates,
-            machines: machines.collect(),
+            machines: servers(place),
             changes: broadcast::Sender::new(CHANGES),
             making: Arc::default(),
             offers: Offers::default(),
@@ -115,7 +114,7 @@ impl Inner {
             return Ok(DomainState::Undefined);
         }
         let seen = machine.status()?;
-        match seen.owner == NO_OWNER || seen.owner == owner(&self.lab, node) {
+        match seen.owner == NO_OWNER || seen.owner == machine.owner {
             true => Ok(seen.state),
             false => Err(ProviderError::Taken { node: node.clone() }),
         }
@@ -125,7 +124,8 @@ impl Inner {
         let name = &node.name;
         let state = self.state(machine, name)?;
         match state {
-            DomainState::Running if machine.is_adopted() => return Ok(false),
+            DomainState::Running if machine.kind.is_host() => return Ok(false),
+            _ if machine.kind == NodeKind::Host => return Err(not_installed(name)),
             _ if machine.is_adopted() => {
                 return Err(ProviderError::Missing {
                     node: name.clone(),
@@ -153,12 +153,11 @@ impl Inner {
                 wanted: "container root",
             });
         };
-        let _making = Arc::clone(&self.making);
-        let owner = owner(&self.lab, &node.name);
+        let _making = self.making();
         // A load balancer needs only the root image.
         let images = [Some(root), containerd.as_ref()].into_iter().flatten();
         let images: Vec<_> = images.filter_map(|image| image.file_name()).collect();
-        let claim = format!("claim {owner} {}", images.join(" "));
+        let claim = format!("claim {} {}", machine.owner, images.join(" "));
         machine.call("claiming the server", &claim)?;
         let send = |image: &Utf8PathBuf| self.send(machine, node, image);
         let lower = send(root)?;
@@ -202,12 +201,21 @@ impl Inner {
             file,
             events: &self.events,
         };
+        self.deliver(&bundle).map(|()| there)
+    }
+
+    /// Counts the calling thread among those that create a node, until the result is dropped.
+    pub(super) fn making(&self) -> Arc<()> {
+        Arc::clone(&self.making)
+    }
+
+    /// Gets a compressed image onto its server, from another server if that has it too.
+    pub(super) fn deliver(&self, bundle: &ImageBundle<'_>) -> Result<()> {
         // A count of two is the provider and this thread, so no other server needs the image.
         match Arc::strong_count(&self.making) {
-            ..=2 => bundle.send()?,
-            _ => self.offers.take(name, &bundle)?,
+            ..=2 => bundle.send(),
+            _ => self.offers.take(bundle.name, bundle),
         }
-        Ok(there)
     }
 
     fn heal(&self, machine: &Machine, node: &NodeName) -> Result<()> {
@@ -219,8 +227,11 @@ impl Inner {
                 action: "start",
             });
         }
-        if machine.is_adopted() {
-            return Ok(());
+        if machine.kind.is_host() {
+            return match state {
+                DomainState::Running => Ok(()),
+                _ => Err(not_installed(node)),
+            };
         }
         machine.call("starting the node", "start")?;
         if state != DomainState::Running {
@@ -230,13 +241,30 @@ impl Inner {
     }
 }
 
-/// Refuses an action on an adopted node, which regent could not undo.
-fn refuse_adopted(machine: &Machine, node: &NodeName, action: &'static str) -> Result<()> {
+/// Returns the servers of a lab's nodes.
+fn servers(place: &LabLocation) -> BTreeMap<NodeName, Machine> {
+    let servers = place.machines.iter().map(|(node, address)| {
+        let machine = Machine::new(address, place.kind(node), owner(&place.id, node));
+        (node.clone(), machine)
+    });
+    servers.collect()
+}
+
+fn not_installed(node: &NodeName) -> ProviderError {
+    ProviderError::Missing {
+        node: node.clone(),
+        action: "start",
+        why: "its installation is not complete; run `regent up`",
+    }
+}
+
+/// Refuses an action that only a container supports.
+fn refuse_host(machine: &Machine, node: &NodeName, action: &'static str) -> Result<()> {
     match machine.kind {
         NodeKind::Host | NodeKind::Adopted => Err(ProviderError::Missing {
             node: node.clone(),
             action,
-            why: "it is an adopted node, and regent does this only to nodes that it created",
+            why: "the node is the server itself, and regent does this only to its containers",
         }),
         NodeKind::Lab | NodeKind::ServerContainer => Ok(()),
     }
@@ -256,6 +284,22 @@ impl Provider for Machines {
         .boxed()
     }
 
+    fn install<'a>(&'a self, node: &'a NodePlan, installation: Installation) -> Answer<'a, bool> {
+        let plan = node.clone();
+        self.with(&node.name, move |inner, machine, _| {
+            inner.install(machine, &plan, &installation)
+        })
+        .boxed()
+    }
+
+    fn record_files<'a>(&'a self, node: &'a NodeName, paths: Vec<Utf8PathBuf>) -> Answer<'a, ()> {
+        self.with(node, move |_, machine, _| match machine.kind {
+            NodeKind::Host => machine.record_files(&paths),
+            NodeKind::Lab | NodeKind::ServerContainer | NodeKind::Adopted => Ok(()),
+        })
+        .boxed()
+    }
+
     fn remove_node<'a>(&'a self, node: &'a NodeName, comes_back: bool) -> Answer<'a, ()> {
         self.with(node, move |inner, machine, node| {
             let state = inner.state(machine, node)?;
@@ -266,9 +310,13 @@ impl Provider for Machines {
                     |_| Ok(()),
                 );
             }
-            // Even without a node, the server may have images or a set-aside disk.
-            let function = ["remove", if comes_back { "images" } else { "" }];
-            machine.send("removing the node", &function, |_| Ok(()))?;
+            if machine.kind == NodeKind::Host {
+                machine.uninstall(node, &inner.kubeconfig, SetAside::Keep, &inner.events)?;
+            } else {
+                // Even without a node, the server may have images or a set-aside disk.
+                let function = ["remove", if comes_back { "images" } else { "" }];
+                machine.send("removing the node", &function, |_| Ok(()))?;
+            }
             if state != DomainState::Undefined {
                 inner.tell(node, "undefined", DomainState::Undefined);
             }
@@ -285,7 +333,7 @@ impl Provider for Machines {
 
     fn set_aside<'a>(&'a self, node: &'a NodeName) -> Answer<'a, Option<Utf8PathBuf>> {
         self.with(node, |inner, machine, node| {
-            refuse_adopted(machine, node, "set aside")?;
+            refuse_host(machine, node, "set aside")?;
             if inner.state(machine, node)? == DomainState::Undefined {
                 return Ok(None);
             }
@@ -344,7 +392,7 @@ impl Provider for Machines {
     fn console<'a>(&'a self, node: &'a NodeName) -> BoxFuture<'a, Option<String>> {
         async {
             let said = self.with(node, |_, machine, node| {
-                refuse_adopted(machine, node, "read the console of")?;
+                refuse_host(machine, node, "read the console of")?;
                 machine.call("reading the node's console", "console")
             });
             said.await.ok().filter(|said| !said.is_empty())
@@ -359,7 +407,7 @@ impl Provider for Machines {
 
     fn strength(&self, node: &NodeName, fault: Fault) -> Strength {
         let machine = self.0.machines.get(node);
-        strength(fault, machine.is_some_and(Machine::is_adopted))
+        strength(fault, machine.is_some_and(|it| it.kind.is_host()))
     }
 
     fn inject<'a>(&'a self, node: &'a NodeName, fault: Fault) -> Answer<'a, Instant> {
@@ -379,15 +427,17 @@ pub(in crate::infra::provider) fn sweep(place: &LabLocation, events: &Events) ->
         if machine.is_adopted() {
             return machine.call("removing regent's files", "forget").map(drop);
         }
-        let seen = machine.status()?;
-        match seen.owner == owner(&place.id, node) {
+        if machine.kind == NodeKind::Host {
+            return machine.uninstall(node, &place.paths.kubeconfig(), SetAside::Remove, events);
+        }
+        match machine.status()?.owner == machine.owner {
             true => machine.send("removing the node", &["sweep"], |_| Ok(())),
             false => Ok(()),
         }
     };
     let left = std::thread::scope(|scope| {
         let removals = place.machines.iter().map(|(node, address)| {
-            let machine = Machine::new(address, place.kind(node));
+            let machine = Machine::new(address, place.kind(node), owner(&place.id, node));
             let removal = scope.spawn(move || remove(node, &machine));
             (node, address, removal)
         });

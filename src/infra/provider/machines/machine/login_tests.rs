@@ -64,7 +64,11 @@ impl Setup {
     fn machine(&self) -> Machine {
         Machine {
             login: self.login(),
-            ..Machine::new(&"127.0.0.1".parse().unwrap(), NodeKind::Adopted)
+            ..Machine::new(
+                &"127.0.0.1".parse().unwrap(),
+                NodeKind::Adopted,
+                String::new(),
+            )
         }
     }
 

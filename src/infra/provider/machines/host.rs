@@ -1,0 +1,281 @@
+//! Host nodes: containerd and the kubelet as ordinary services of a server. The scripts in `host/` do the work, and keep a
+//! record of it on the server. Everything here blocks.
+
+mod installation;
+#[cfg(test)]
+mod tests;
+
+use std::fs::File;
+use std::io;
+use std::process::ChildStdin;
+
+use camino::{Utf8Path, Utf8PathBuf};
+
+pub use self::installation::Installation;
+pub(crate) use self::installation::{HostSettings, inspection};
+use super::image_bundle::ImageBundle;
+use super::nodes::Inner;
+use super::pack::pack;
+use super::{DomainState, Machine, ProviderError};
+use crate::certificate;
+use crate::clients::kubernetes;
+use crate::config::layout::TOOLS_DIR;
+use crate::event::Events;
+use crate::infra::node::quoted;
+use crate::infra::os;
+use crate::name::NodeName;
+use crate::plan::NodePlan;
+use crate::store::{self, image::HostPart};
+
+type Result<T> = std::result::Result<T, ProviderError>;
+
+/// The script that does all work on a host node's server. Its first argument names a function.
+pub(super) const SCRIPT: &str = concat!(
+    include_str!("host/state.sh"),
+    os::script!(),
+    include_str!("host/record.sh"),
+    include_str!("host/proxy.sh"),
+    include_str!("host/containerd.sh"),
+    include_str!("host/network.sh"),
+    include_str!("host/install.sh"),
+    include_str!("host/uninstall.sh"),
+    include_str!("host/inspect.sh"),
+    "\n\"$@\"\n",
+);
+
+/// The command with which an administrator removes a host node without regent.
+pub(crate) const UNINSTALL: &str = "sh /var/lib/regent-node/host.sh uninstall";
+
+/// The files that the script installs, by the names under which it expects them.
+const FILES: [(&str, &str); 7] = [
+    (
+        "10-kubeadm.conf",
+        include_str!("host/files/10-kubeadm.conf"),
+    ),
+    ("config.toml", include_str!("host/files/config.toml")),
+    (
+        "containerd.service",
+        include_str!("host/files/containerd.service"),
+    ),
+    ("crictl.yaml", include_str!("host/files/crictl.yaml")),
+    (
+        "kubelet.service",
+        include_str!("host/files/kubelet.service"),
+    ),
+    ("modules.conf", include_str!("host/files/modules.conf")),
+    ("sysctl.conf", include_str!("host/files/sysctl.conf")),
+];
+
+/// The parent of [`TOOLS_DIR`].
+const TOOLS_ROOT: &str = "/opt/regent";
+
+/// A compressed part of the store.
+struct Packed {
+    part: HostPart,
+    /// Its name on the server. The suffix tells `node.sh` not to unpack it.
+    name: String,
+    path: Utf8PathBuf,
+}
+
+impl Packed {
+    /// Compresses a part with zstd if both ends have it, and otherwise with gzip.
+    fn of(part: HostPart, directory: &Utf8Path, reads_zstd: bool) -> Result<Self> {
+        let zstd = reads_zstd.then(|| store::packed(directory).ok()).flatten();
+        let path = zstd.map_or_else(|| store::gzipped(directory), Ok);
+        let path = path.map_err(ProviderError::io(&"the store", "compressing", directory))?;
+        let name = format!("{}.packed", path.file_name().unwrap_or_default());
+        Ok(Self { part, name, path })
+    }
+}
+
+/// One step of the script: its name, what it does, and its arguments.
+type Step<'a> = (&'static str, &'static str, Vec<&'a str>);
+
+/// Returns the steps that install the parts, in order.
+fn steps(parts: &[Packed]) -> Vec<Step<'_>> {
+    let named = |wanted: &[HostPart]| -> Vec<&str> {
+        let parts = parts.iter().filter(|packed| wanted.contains(&packed.part));
+        parts.map(|packed| packed.name.as_str()).collect()
+    };
+    let into = |directory, wanted: &[HostPart]| -> Vec<&str> {
+        let names = named(wanted).into_iter();
+        names.flat_map(|name| [directory, name]).collect()
+    };
+    let mut tools = into(TOOLS_ROOT, &[HostPart::Tools, HostPart::Balancer]);
+    tools.extend(into(TOOLS_DIR, &[HostPart::Etcd, HostPart::Backup]));
+    let images = named(&[HostPart::NodeImages, HostPart::ControlPlaneImages]);
+    vec![
+        ("tools", "installing regent's tools", tools),
+        ("kernel", "configuring the kernel", Vec::new()),
+        (
+            "plugins",
+            "installing the CNI plugins",
+            named(&[HostPart::CniPlugins]),
+        ),
+        (
+            "kubernetes",
+            "installing Kubernetes",
+            named(&[HostPart::Kubernetes]),
+        ),
+        (
+            "containerd",
+            "setting up containerd",
+            named(&[HostPart::Containerd]),
+        ),
+        ("images", "importing images", images),
+        ("finish", "finishing the installation", Vec::new()),
+    ]
+}
+
+impl Machine {
+    /// Calls a function of the script that may take long, and returns its output.
+    fn run_host(
+        &self,
+        doing: &'static str,
+        function: &[&str],
+        input: impl FnOnce(ChildStdin) -> io::Result<()>,
+    ) -> Result<String> {
+        let script = format!("set -- {}\n{SCRIPT}", quoted(function));
+        self.run(doing, &script, input)
+    }
+
+    /// Records files before they are written.
+    pub(super) fn record_files(&self, paths: &[Utf8PathBuf]) -> Result<()> {
+        let claim = format!("claim {}", quoted(paths));
+        self.call_in(SCRIPT, "recording files", &claim).map(drop)
+    }
+
+    /// Removes the lab's host node, unless the server has joined another cluster than that of `kubeconfig` since.
+    pub(super) fn uninstall(
+        &self,
+        node: &NodeName,
+        kubeconfig: &Utf8Path,
+        set_aside: SetAside,
+        events: &Events,
+    ) -> Result<()> {
+        if self.status()?.owner != self.owner {
+            return Ok(());
+        }
+        let ca = self.call_in(SCRIPT, "reading the node's CA", "print_cluster_ca")?;
+        let clusters = certificate::fingerprint(ca.as_bytes()).zip(kubernetes::trusted(kubeconfig));
+        if clusters.is_some_and(|(joined, own)| joined != own) {
+            events.warn(format!(
+                "{node} has joined another cluster, so regent leaves its server alone; to remove the node anyway, run `{UNINSTALL}` there"
+            ));
+            return Ok(());
+        }
+        let mode = match set_aside {
+            SetAside::Keep => "keep-set-aside",
+            SetAside::Remove => "",
+        };
+        let remarks = self.run_host("removing the node", &["uninstall", mode], |_| Ok(()))?;
+        for remark in remarks.lines() {
+            events.warn(format!("{node}: {remark}"));
+        }
+        Ok(())
+    }
+}
+
+/// What a removal does with the copies of etcd's data that regent has set aside on the server.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum SetAside {
+    Keep,
+    Remove,
+}
+
+impl Inner {
+    /// Installs a host node, or completes its installation. Returns false if it was complete.
+    pub(super) fn install(
+        &self,
+        machine: &Machine,
+        node: &NodePlan,
+        installation: &Installation,
+    ) -> Result<bool> {
+        if self.state(machine, &node.name)? == DomainState::Running {
+            return Ok(false);
+        }
+        let _making = self.making();
+        let done = |step| (installation.after_step)(&node.name, step);
+        let run = |(step, doing, arguments): Step<'_>| -> Result<()> {
+            let function: Vec<_> = ["step", step].into_iter().chain(arguments).collect();
+            machine.run_host(doing, &function, |_| Ok(()))?;
+            done(step);
+            Ok(())
+        };
+
+        let HostSettings {
+            files, packages, ..
+        } = &installation.settings;
+        let mut input = Vec::from(FILES.map(|(name, text)| (name, text.to_owned())));
+        input.push(("host.sh", SCRIPT.to_owned()));
+        input.push(("settings", installation.variables.clone()));
+        let begin = ["begin", machine.owner.as_str()];
+        machine.run_host("claiming the server", &begin, |stdin| {
+            pack(stdin, &input, files)
+        })?;
+        done("begin");
+        if !(files.is_empty() && packages.is_empty()) {
+            let packages = packages.iter().map(String::as_str).collect();
+            run(("packages", "installing packages", packages))?;
+        }
+
+        let parts = needed_parts(machine, node, installation)?;
+        let names: Vec<_> = parts.iter().map(|packed| packed.name.as_str()).collect();
+        let claim = format!("claim {} {}", machine.owner, quoted(names));
+        machine.call("claiming the server", &claim)?;
+        for packed in &parts {
+            self.send_packed(machine, node, packed)?;
+        }
+        done("receive");
+        steps(&parts).into_iter().try_for_each(run)?;
+        self.tell(&node.name, "started", DomainState::Running);
+        Ok(true)
+    }
+
+    /// Sends a part unless the server has it. The server checks its hash.
+    fn send_packed(&self, machine: &Machine, node: &NodePlan, packed: &Packed) -> Result<()> {
+        let Packed { name, path, .. } = packed;
+        let has = machine.call("looking for an image", &format!("has {name}"))?;
+        if has.trim() == "yes" {
+            return Ok(());
+        }
+        let file = File::open(path).map_err(ProviderError::io(&node.name, "reading", path))?;
+        self.deliver(&ImageBundle {
+            machine,
+            node,
+            name,
+            path,
+            file,
+            events: &self.events,
+        })
+    }
+}
+
+/// Compresses the parts that the server needs. Those that most servers need come first, so that all want them at the
+/// same time, and each crosses the link to the servers once.
+fn needed_parts(
+    machine: &Machine,
+    node: &NodePlan,
+    installation: &Installation,
+) -> Result<Vec<Packed>> {
+    let said = machine.call_in(SCRIPT, "checking the server", "print_needs")?;
+    let says = |word: &str| said.lines().any(|line| line == word);
+    let mut parts = installation.parts.clone();
+    parts.retain(|part| *part != HostPart::Containerd || says("containerd"));
+    parts.sort_by_key(|part| match part {
+        HostPart::Kubernetes | HostPart::CniPlugins | HostPart::Tools | HostPart::NodeImages => 0,
+        HostPart::Containerd => 2,
+        _ => 1,
+    });
+    let packed = parts.into_iter().map(|part| {
+        let directory = installation
+            .image
+            .require_host_part(part, node.architecture);
+        let directory = directory.map_err(|source| ProviderError::Part {
+            node: node.name.clone(),
+            source: Box::new(source),
+        })?;
+        Packed::of(part, directory, says("zstd"))
+    });
+    packed.collect()
+}

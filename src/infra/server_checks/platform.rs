@@ -1,0 +1,63 @@
+//! Checks a server's distribution and processor.
+
+use super::Machine;
+use crate::config::Architecture;
+use crate::infra::host_checks::{State, doubtful, missing};
+use crate::infra::os::{DEBIAN, FAMILIES, Family};
+
+/// The checks for a host node. `planned` is the architecture that `cluster.yaml` gives it, if there is a file.
+pub(super) fn for_host(machine: &Machine, planned: Option<Architecture>) -> Vec<State> {
+    let (system, processor) = (&machine.system, &machine.architecture);
+    let untried = |what: String| {
+        doubtful(
+            format!("regent's support for {what} follows its documentation, and is untried"),
+            "try it on a server that you can reinstall",
+        )
+    };
+    let of_system = match Family::of(system) {
+        None => Some(unsupported(system, &FAMILIES)),
+        Some(family) => (!family.is_tested).then(|| untried(system.clone())),
+    };
+    let of_processor = match (Architecture::from_uname(processor), planned) {
+        (None, _) => Some(missing(
+            format!("regent's nodes do not support the architecture {processor}"),
+            "use an x86-64 or arm64 server",
+        )),
+        (Some(has), Some(planned)) if has != planned => Some(missing(
+            format!("the server has the architecture {processor}, and cluster.yaml says {planned}"),
+            format!("set `architecture: {has}` in its entry"),
+        )),
+        (Some(Architecture::Amd64), _) => None,
+        (Some(_), _) => Some(untried(format!("the architecture {processor}"))),
+    };
+    of_system.into_iter().chain(of_processor).collect()
+}
+
+/// The checks for a container node, which boots an x86-64 image with the server's tools.
+pub(super) fn for_container(machine: &Machine) -> Vec<State> {
+    let (system, processor) = (&machine.system, &machine.architecture);
+    let mut problems = Vec::new();
+    match Family::of(system) {
+        Some(family) if *family == DEBIAN => {}
+        Some(_) => problems.push(missing(
+            format!("regent does not support container nodes on {system}"),
+            "set `install: host`",
+        )),
+        None => problems.push(unsupported(system, &[&DEBIAN])),
+    }
+    if Architecture::from_uname(processor) != Some(Architecture::Amd64) {
+        problems.push(missing(
+            format!("container nodes do not support the architecture {processor}"),
+            "use an x86-64 server; an arm64 server needs `install: host`",
+        ));
+    }
+    problems
+}
+
+fn unsupported(system: &str, families: &[&Family]) -> State {
+    let known: Vec<_> = families.iter().flat_map(|it| it.systems()).collect();
+    missing(
+        format!("regent does not support {system}"),
+        format!("use one of {}", known.join(", ")),
+    )
+}

@@ -1,0 +1,42 @@
+//! Installs host nodes, and records every file that regent writes on one, so that removing the node reverts it.
+
+use crate::infra::node::NodeFile;
+use crate::infra::provider::{HostSettings, Installation};
+use crate::infra::site::Site;
+use crate::name::NodeName;
+use crate::plan::NodePlan;
+use crate::reconcile::ReconcileError;
+use crate::reconcile::failpoint::{self, Moment};
+use crate::reconcile::lookup::session;
+use crate::store::image::NodeImage;
+
+/// Installs the node on its server, or completes an interrupted installation. Returns false if it was complete.
+pub(super) async fn install(
+    site: &Site,
+    image: &NodeImage,
+    node: &NodePlan,
+) -> Result<bool, ReconcileError> {
+    let settings = settings(site, node).await?;
+    let installation = Installation::new((&site.plan, node), image, settings, pass_failpoint);
+    Ok(site.provider.install(node, installation).await?)
+}
+
+/// Returns what a new node gets in addition to its plan.
+async fn settings(_: &Site, _: &NodePlan) -> Result<HostSettings, ReconcileError> {
+    Ok(HostSettings::default())
+}
+
+fn pass_failpoint(node: &NodeName, step: &str) {
+    failpoint::pass(&format!("install {step} {node}"), Moment::After);
+}
+
+/// Writes files on a node of any kind. On a host node that regent installed, it records them first.
+pub(in crate::reconcile) async fn push(
+    site: &Site,
+    name: &NodeName,
+    files: &[NodeFile],
+) -> Result<(), ReconcileError> {
+    let paths = files.iter().map(|file| file.path.clone()).collect();
+    site.provider.record_files(name, paths).await?;
+    Ok(session(site, name)?.push(files).await?)
+}
