@@ -109,12 +109,16 @@ impl CustomSettings {
             .map(|(_, file)| file)
     }
 
+    /// Returns the extra files that a node gets.
+    pub(crate) fn files_of(&self, node: &NodePlan) -> impl Iterator<Item = &PlannedFile> {
+        let joins = node.joins();
+        self.files_for(node.role == NodeRole::Worker)
+            .filter(move |_| joins)
+    }
+
     /// Adds the node's extra files to its generated ones. An extra file replaces a generated one at the same path.
     pub(super) fn add_files(&self, node: &NodePlan, files: &mut Vec<PlannedFile>) {
-        if !node.joins() {
-            return;
-        }
-        for file in self.files_for(node.role == NodeRole::Worker) {
+        for file in self.files_of(node) {
             files.retain(|generated| generated.path != file.path);
             files.push(file.clone());
         }

@@ -1,7 +1,7 @@
 //! The kinds of node, and what regent may do to each.
 
 use super::{NodePlan, NodeRole, Plan};
-use crate::config::Install;
+use crate::config::{Install, UpgradeStrategy};
 use crate::name::NodeName;
 
 /// What a node is. Callers ask for a capability, such as [`is_recreatable`](Self::is_recreatable), where one fits.
@@ -75,6 +75,11 @@ impl NodePlan {
         NodeKind::of(self.machine.is_some(), self.adopted, self.install)
     }
 
+    /// Whether the node gets a new version or new settings while it stays, and not by being recreated.
+    pub(crate) fn changes_in_place(&self) -> bool {
+        self.in_place || self.kind().is_host()
+    }
+
     /// Returns the short name of a host node or its twin, such as `m1`, if its own name differs. Commands accept both.
     pub(crate) fn alias(&self) -> Option<NodeName> {
         let short = self.role.node_name(self.number);
@@ -117,6 +122,12 @@ impl NodeRole {
 }
 
 impl Plan {
+    /// Whether nodes are upgraded in place. One strategy holds for all, because the control plane must come first.
+    pub(crate) fn upgrades_in_place(&self) -> bool {
+        self.upgrade == UpgradeStrategy::InPlace
+            || self.nodes.iter().any(NodePlan::changes_in_place)
+    }
+
     /// Returns the nodes that are servers themselves: those that regent installed, and adopted ones.
     pub(crate) fn hosts(&self) -> impl Iterator<Item = &NodePlan> {
         self.nodes.iter().filter(|node| node.kind().is_host())

@@ -30,6 +30,7 @@ pub(crate) use kind::NodeKind;
 pub use layout::Layout;
 pub use mounts::Mount;
 pub use read_by_flags::{Read, is_kubeadms, is_plain, is_written};
+pub(crate) use settings::ComponentSettings;
 pub(crate) use summary::steps;
 pub use summary::summary;
 pub use types::{

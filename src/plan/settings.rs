@@ -1,16 +1,52 @@
-//! The fingerprint of a node's kubeadm settings, which take effect when the node is created.
+//! A node's kubeadm settings, and their fingerprint.
 
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use super::{NodePlan, NodeRole, Plan};
+use super::{CustomSettings, NodePlan, NodeRole, Plan};
+use crate::config::{ExtraArgs, SecretsCipher};
 use crate::sha256::Sha256;
 
 /// Enough digits to distinguish the settings of one cluster.
 const DIGITS: usize = 16;
 
+/// The part of a plan from which a node's static pods and kubelet settings follow, and that can change.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub(crate) struct ComponentSettings {
+    pub(crate) extra_args: ExtraArgs,
+    pub(crate) patches: Vec<(String, String)>,
+    pub(crate) custom: CustomSettings,
+    pub(crate) secrets: SecretsCipher,
+}
+
 impl Plan {
-    /// Returns the fingerprint of the flags, volumes and patches (`kubeadm:`) of a node's components. A node is recreated if it
-    /// changes.
+    /// Returns the settings that this plan gives a node.
+    pub(crate) fn component_settings(&self, node: &NodePlan) -> ComponentSettings {
+        ComponentSettings {
+            extra_args: self.extra_args.clone(),
+            patches: self.patches.clone(),
+            custom: self.custom.clone(),
+            secrets: node.secrets,
+        }
+    }
+
+    /// Returns this plan with other settings, to render kubeadm's configuration from it.
+    pub(crate) fn with_component_settings(&self, settings: &ComponentSettings) -> Self {
+        let mut plan = Self {
+            extra_args: settings.extra_args.clone(),
+            patches: settings.patches.clone(),
+            custom: settings.custom.clone(),
+            ..self.clone()
+        };
+        for node in &mut plan.nodes {
+            node.secrets = settings.secrets;
+        }
+        plan
+    }
+
+    /// Returns the fingerprint of the flags, volumes and patches (`kubeadm:`) of a node's components. A node is
+    /// recreated or reconfigured if it changes.
     pub fn settings(&self, node: &NodePlan) -> String {
         let flags = &self.extra_args;
         // Each component with the prefix of its patch names.
@@ -34,6 +70,10 @@ impl Plan {
         let volumes = &self.custom.volumes;
         let has_volumes = node.role == NodeRole::ControlPlane && !volumes.is_empty();
         let told = told.chain(has_volumes.then(|| json!(volumes)));
+        // A node that changes in place gets new files in its turn, and keeps the old ones if it does not come up.
+        let files: Vec<_> = self.custom.files_of(node).collect();
+        let has_files = node.changes_in_place() && !files.is_empty();
+        let told = told.chain(has_files.then(|| json!(files)));
         let told = Value::from_iter(told).to_string();
         let mut digits = Sha256::of(told.as_bytes()).to_string();
         digits.truncate(DIGITS);

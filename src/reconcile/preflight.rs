@@ -177,7 +177,7 @@ pub(super) async fn check(
     }
     report
         .findings
-        .extend(node_addresses::check(scope.wanted, &scope.created()));
+        .extend(node_addresses::check(scope.wanted, &scope.configured()));
     report.findings.extend(files.into_iter().chain(tools));
     report.skip(site);
     Ok(report)

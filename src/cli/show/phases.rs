@@ -58,7 +58,13 @@ const PHASES: [(&str, &[&str]); 13] = [
     ("updating certificates", &["renew certificates", "trust"]),
     (
         "applying settings",
-        &["configuration", "add-ons", "labels", "manifests"],
+        &[
+            "configuration",
+            "reconfigure",
+            "add-ons",
+            "labels",
+            "manifests",
+        ],
     ),
     ("installing add-ons", &["install add-ons"]),
     ("waiting until the cluster is healthy", &["settle"]),

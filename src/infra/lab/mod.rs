@@ -21,6 +21,7 @@ pub mod residue;
 mod secrets;
 mod servers;
 pub(crate) mod services;
+mod settings;
 mod snapshot;
 
 #[cfg(test)]

@@ -15,7 +15,7 @@ use crate::file;
 use crate::file::format::{Format, VersionField, unchanged};
 use crate::infra::host::process::ProcessId;
 use crate::name::{ClusterName, LabId, NodeName};
-use crate::plan::{NodePlan, Plan};
+use crate::plan::{ComponentSettings, NodePlan, Plan};
 use crate::store::image::{Lock, LockError, NodeImage};
 
 /// The format of `lab.json`. It embeds the [`Plan`], so renaming or removing a field there needs a migration here.
@@ -65,6 +65,9 @@ pub struct Record {
     /// The unfinished conversion of a container node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) converting: Option<super::Conversion>,
+    /// The nodes whose settings are changing in place, each with every setting that it may have now, oldest first.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) reconfiguring: BTreeMap<NodeName, Vec<ComponentSettings>>,
 }
 
 /// How a lab's nodes are reached.
@@ -207,6 +210,7 @@ impl Record {
             faults: Vec::new(),
             to_bear: BTreeMap::new(),
             converting: None,
+            reconfiguring: BTreeMap::new(),
         })
     }
 

@@ -319,6 +319,7 @@ fn node(
         address,
         machine: machine.as_ref().map(|machine| machine.reached(&spec.ssh)),
         adopted,
+        in_place: false,
         install,
         architecture: machine
             .as_ref()

@@ -116,6 +116,7 @@ impl Changes {
                 machine: _,
                 // Follows from the node's name.
                 adopted: _,
+                in_place: _,
                 architecture,
                 // Compared per role.
                 install: _,

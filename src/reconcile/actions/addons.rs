@@ -165,13 +165,15 @@ pub(in crate::reconcile) fn outdated(
     addons: &BTreeMap<String, String>,
 ) -> BTreeMap<String, String> {
     let outdated = addons.iter().filter_map(|(addon, image)| {
-        let planned = planned_image(plan.kubernetes, image).filter(|planned| planned != image)?;
-        Some((addon.clone(), planned))
+        let planned = planned_image(plan, plan.kubernetes, image)?;
+        // On host nodes, a later release is the owner's choice.
+        let is_ahead = plan.hosts().next().is_some() && release(image) > release(&planned);
+        (planned != *image && !is_ahead).then(|| (addon.clone(), planned))
     });
     outdated.collect()
 }
 
-/// Returns the add-ons' custom images, such as those from a mirror.
+/// Returns the add-ons' custom images, such as those from another registry than the cluster's repository.
 pub(in crate::reconcile) fn foreign<'a>(
     plan: &Plan,
     addons: &'a BTreeMap<String, String>,
@@ -181,15 +183,25 @@ pub(in crate::reconcile) fn foreign<'a>(
     let is_foreign = |image: &&String| {
         versions
             .iter()
-            .all(|it| planned_image(*it, image).is_none())
+            .all(|it| planned_image(plan, *it, image).is_none())
     };
     addons.values().filter(is_foreign).collect()
 }
 
-/// A version's image that differs from this one at most in its tag.
-fn planned_image(version: KubernetesVersion, image: &str) -> Option<String> {
+/// The release in an image's tag, such as `v1.12.4`.
+fn release(image: &str) -> Option<KubernetesVersion> {
+    KubernetesVersion::any(image.rsplit_once(':')?.1)
+}
+
+/// A version's image that differs from this one at most in its tag: upstream's, or that in the cluster's repository.
+fn planned_image(plan: &Plan, version: KubernetesVersion, image: &str) -> Option<String> {
     let without_tag = |image: &str| image.rsplit_once(':').map(|(name, _)| name.to_owned());
-    let mut references = image::references(version).ok()?.into_iter();
+    let references = image::references(version).ok()?;
+    let mirrored = references.iter().filter_map(|reference| {
+        let name = reference.rsplit('/').next()?;
+        Some(format!("{}/{name}", plan.layout.image_repository.as_ref()?))
+    });
+    let mut references = mirrored.chain(references.iter().cloned());
     references.find(|planned| without_tag(planned) == without_tag(image))
 }
 

@@ -17,7 +17,7 @@ use crate::reconcile::actions::load_balancer::API_RETRY_TIMEOUT;
 use crate::reconcile::actions::{
     addons, connectivity, control_plane, drain, endpoint, endpoint_reachability, external_etcd,
     force_new_cluster, images, in_place, init, kubeadm, labels, load_balancer, manifests,
-    membership, node_settings, recover, renew, setup,
+    membership, node_settings, reconfigure, recover, renew, setup,
 };
 use crate::reconcile::control_loop::{Outcome, ReconcileTarget};
 use crate::reconcile::failpoint::{self, Moment};
@@ -299,7 +299,11 @@ impl<'a> Reconciler<'a> {
             }
             Action::Upgrade(node) => {
                 let kubernetes = self.kubernetes().await?;
-                in_place::upgrade(site, &kubernetes, self.image, node, &self.files).await
+                let upgrade = in_place::upgrade(site, &kubernetes, self.image, node, &self.files);
+                Box::pin(upgrade).await
+            }
+            Action::Reconfigure(node) => {
+                Box::pin(reconfigure::reconfigure(site, self.image, node)).await
             }
             Action::Addons => addons::upgrade(&site.plan, &self.kubernetes().await?).await,
             Action::Kubeconfig(node) => control_plane::fetch_kubeconfig(site, node).await,

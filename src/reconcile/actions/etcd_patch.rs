@@ -215,8 +215,8 @@ async fn pending_for_upgrade(
         upgrade::is_in_place(wanted, now.kubernetes),
         EtcdVersion::of(now.kubernetes),
     );
-    // An in-place upgrade of an adopted cluster keeps an etcd image that its owner has pinned.
-    let keeps_pins = in_place && wanted.may_be_somebodys();
+    // Such an upgrade keeps an etcd image that the cluster's owner has pinned.
+    let keeps_pins = in_place && upgrade::keeps_edits(wanted);
     let is_pinned = |name: &NodeName, release: EtcdVersion| {
         let role = now.node(name).map(|node| node.role);
         keeps_pins
@@ -225,13 +225,13 @@ async fn pending_for_upgrade(
             && PatchImage::all().all(|image| image.0 != release)
     };
     let decided = decide(&members, target, is_pinned);
-    if !in_place && decided != Ok(None) && joins_with_pinned_etcd(site).await? {
+    if (!in_place || keeps_pins) && decided != Ok(None) && joins_with_pinned_etcd(site).await? {
         return Ok(None);
     }
     decided.map_err(ReconcileError::Refused)
 }
 
-/// Whether kubeadm's configuration pins the etcd image of joining nodes, so that recreating them does not upgrade etcd.
+/// Whether kubeadm's configuration pins etcd's image, so that neither a new node nor a merged manifest upgrades etcd.
 async fn joins_with_pinned_etcd(site: &Site) -> Result<bool, ReconcileError> {
     let api = Kubernetes::connect(&site.kubeconfig()).await?;
     let configuration = patiently(API_RETRY_TIMEOUT, || api.cluster_configuration()).await?;

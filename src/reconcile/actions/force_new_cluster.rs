@@ -1,6 +1,7 @@
 //! Rebuilds etcd from one surviving member's data after its quorum is permanently lost.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use futures::future::join_all;
 use jiff::Timestamp;
@@ -10,6 +11,7 @@ use crate::clients::etcd;
 use crate::infra::node::script_file;
 use crate::infra::site::Site;
 use crate::name::NodeName;
+use crate::plan::NodeKind;
 use crate::reconcile::actions::dispatch::Reconciler;
 use crate::reconcile::actions::{etcd_data, kubeadm, shell, twin};
 use crate::reconcile::control_loop::{Outcome, finish, reconcile_until_api_answers, recorded};
@@ -239,7 +241,9 @@ pub(in crate::reconcile) async fn set_aside(
     {
         return Err(kept(node, why));
     }
-    if let Some(disk) = site.provider.set_aside(node).await? {
+    if planned(site, node)?.kind() == NodeKind::Host {
+        set_member_aside(site, node).await?;
+    } else if let Some(disk) = site.provider.set_aside(node).await? {
         site.events.note(format!(
             "{node}: a new node replaces it; its old disk is kept in {disk}"
         ));
@@ -247,6 +251,24 @@ pub(in crate::reconcile) async fn set_aside(
     site.lab.fault_reverted(node, None)?;
     Ok(())
 }
+
+/// Stops the control plane of a host node, moves its etcd data aside and resets it, so that it can join again. Nothing
+/// else on the server changes.
+async fn set_member_aside(site: &Site, node: &NodeName) -> Result<(), ReconcileError> {
+    let script = script_file!("../scripts/set-etcd-member-aside.sh").plain();
+    let script = shell::with_prelude(&[KEEP], &script);
+    let kept = session(site, node)?.script(script).deadline(MOVE_TIMEOUT);
+    let kept = kept.run().await?;
+    kubeadm::reset(site, node, kubeadm::Spare::Nothing).await?;
+    site.events.note(format!(
+        "{node}: the node joins again; its etcd data and /etc/kubernetes are kept in {}",
+        kept.trim()
+    ));
+    Ok(())
+}
+
+/// Enough to move several gigabytes to another disk.
+const MOVE_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Turns the node's etcd data into a one-member cluster. Refuses if etcd has a quorum again, or another member has
 /// newer data.

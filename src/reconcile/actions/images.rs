@@ -129,7 +129,7 @@ fn unreadable(archive: &ImageArchive, source: io::Error) -> ReconcileError {
     }
 }
 
-async fn import(
+pub(super) async fn import(
     site: &Site,
     name: &NodeName,
     archive: &ImageArchive,

@@ -4,10 +4,14 @@
 //! s whether the old pod has stopped. That took 150 s on a single node, with etcd down for 62 s, and 275 s under load.
 //! Restarting everything at once takes only as long as an API server needs to start.
 
-mod merge;
-mod programs;
-mod static_pods;
+mod cluster_images;
+pub(super) mod merge;
+pub(super) mod programs;
+mod runtime;
+pub(super) mod static_pods;
 
+pub(in crate::reconcile) use cluster_images::{fetch_images, prefers_registry};
+pub(in crate::reconcile) use runtime::runtime_refusals;
 pub(in crate::reconcile) use static_pods::static_pod_image;
 
 use std::time::Duration;
@@ -57,11 +61,15 @@ pub(in crate::reconcile) async fn upgrade(
     }
     match node.kind().has_regent_image() {
         true => install_new_version(site, image, node, files).await?,
-        false => programs::prepare(site, image, node).await?,
+        false => {
+            cluster_images::provide(site, kubernetes, image, node).await?;
+            programs::prepare(site, image, node).await?;
+        }
     }
+    let new_runtime = runtime::prepare(site, image, node).await?;
     let merged = match node.role {
-        NodeRole::ControlPlane if site.plan.may_be_somebodys() => {
-            Some(static_pods::prepare(site, image, node).await?)
+        NodeRole::ControlPlane if upgrade::keeps_edits(&site.plan) => {
+            Some(static_pods::prepare(site, kubernetes, image, node).await?)
         }
         _ => None,
     };
@@ -72,6 +80,11 @@ pub(in crate::reconcile) async fn upgrade(
     let among_others = node.role == NodeRole::ControlPlane && !alone;
     if among_others {
         check_quorum_without(site, node).await?;
+    }
+    if node.has_member() && site.plan.etcd_nodes().count() == 2 {
+        site.events.warn(format!(
+            "etcd has two members: the API is unavailable while {name} restarts"
+        ));
     }
     // An API server whose address is the control plane endpoint must serve until the restart.
     let drained = match among_others && node.address != site.plan.network.endpoint {
@@ -86,8 +99,10 @@ pub(in crate::reconcile) async fn upgrade(
             .warn(format!("{name} is still cordoned: {}", chain(&error)));
     }
     drained?;
-    restart_with_new_version(site, node, copies_data, merged).await?;
-    wait_for_new_kubelet(&site.plan, kubernetes, name).await
+    restart_with_new_version(site, node, copies_data, merged, new_runtime).await?;
+    wait_for_new_kubelet(&site.plan, kubernetes, name).await?;
+    cluster_images::release_earlier(site, node).await;
+    Ok(())
 }
 
 /// Whether a static pod already has the new version, as after a power cut during the upgrade. etcd's data may then be
@@ -201,12 +216,13 @@ async fn check_space_for_copy(site: &Site, name: &NodeName) -> Result<(), Reconc
 /// API server that is older than itself.
 ///
 /// `copies_data` keeps a copy of the only etcd member's data. `merged` is the script that installs prepared static pods;
-/// without it, kubeadm writes them.
+/// without it, kubeadm writes them. `new_runtime` is the script that replaces containerd.
 async fn restart_with_new_version(
     site: &Site,
     node: &NodePlan,
     copies_data: bool,
     merged: Option<String>,
+    new_runtime: Option<String>,
 ) -> Result<(), ReconcileError> {
     let (prepare, replace_binaries) = match node.kind().has_regent_image() {
         true => (
@@ -216,7 +232,7 @@ async fn restart_with_new_version(
             ),
             format!("mv -f {NEW_KUBELET} /usr/bin/kubelet"),
         ),
-        false => (programs::STAGE.with([LENT]), programs::ACTIVATE.plain()),
+        false => (programs::stage(node), programs::ACTIVATE.plain()),
     };
     let mut steps = Vec::from_iter(copies_data.then(|| CHECK_SPACE.plain()));
     steps.extend([prepare, "systemctl stop kubelet".to_owned()]);
@@ -228,6 +244,7 @@ async fn restart_with_new_version(
             None => regenerate_static_pods(site, node).await?,
         });
     }
+    steps.extend(new_runtime);
     steps.extend([
         replace_binaries,
         "systemctl start kubelet".to_owned(),

@@ -4,6 +4,9 @@
 use std::net::Ipv4Addr;
 use std::time::Duration;
 
+use serde_json::Value;
+
+use crate::config::yaml;
 use crate::infra::node::{KUBE_ENV, Output, quoted, script_file};
 use crate::infra::provider::Capabilities;
 use crate::infra::site::Site;
@@ -45,6 +48,27 @@ pub(in crate::reconcile) const CONFIG: &str = "/run/regent/kubeadm.yaml";
 pub(in crate::reconcile) fn write(path: &str, text: &str) -> String {
     let text = quoted([text]);
     format!("(umask 077; [ -d /run/regent ] || mkdir /run/regent; printf %s {text} >{path})\n")
+}
+
+/// Edits each document of a kubeadm configuration file. One that becomes null is left out.
+pub(in crate::reconcile) fn edit_config(
+    file: &str,
+    edit: impl Fn(&mut Value),
+) -> Result<String, ReconcileError> {
+    let documents = yaml::documents(file).map_err(|error| {
+        let line = error.line;
+        ReconcileError::Mismatch(format!(
+            "kubeadm's configuration is not YAML at line {line}"
+        ))
+    })?;
+    let mut written = Vec::new();
+    for mut value in documents.into_iter().map(|document| document.value) {
+        edit(&mut value);
+        if !value.is_null() {
+            written.push(yaml::to_string(&value)?);
+        }
+    }
+    Ok(yaml::join(written))
 }
 
 /// Runs kubeadm on the node and waits for it.

@@ -27,6 +27,7 @@ pub(super) mod manifests;
 pub(super) mod membership;
 pub(super) mod node_settings;
 pub(super) mod outside_dns;
+pub(super) mod reconfigure;
 pub(super) mod recover;
 pub(super) mod renew;
 pub(super) mod server_defaults;

@@ -11,7 +11,7 @@ use crate::infra::site::Site;
 use crate::name::NodeName;
 use crate::plan::render;
 use crate::plan::render::kubeadm::ASIDE;
-use crate::plan::{Layout, NodeKind, NodePlan, NodeRole};
+use crate::plan::{Layout, NodePlan, NodeRole};
 use crate::reconcile::ReconcileError;
 use crate::reconcile::actions::control_plane::{
     ADMIN, fetch_kubeconfig, init_config, is_foreign, random_secrets, restored_config,
@@ -44,8 +44,8 @@ fn remove_damaged_files(layout: &Layout, node: &NodePlan) -> String {
     let remove = script_file!("../scripts/remove-damaged-kubeadm-files.sh").with(&certificates);
     let mut script = shell::with_prelude(&[CUT_SHORT, "cd /etc/kubernetes"], &remove);
     script += &DERIVE_PUBLIC_KEYS.plain();
-    // An adopted node keeps the etcd manifest that kubeadm wrote.
-    if node.kind() != NodeKind::Adopted {
+    // A host node keeps the etcd manifest that kubeadm wrote, which may be a later kubeadm than the plan's.
+    if node.kind().has_regent_image() {
         script += &etcd_data::remove_bootstrapping_pod();
     }
     let listed = [KUBELET.to_owned()].into_iter().chain(certificates);
@@ -84,7 +84,7 @@ pub(in crate::reconcile) async fn restore(
         return external_etcd::start_member(site, node, Origin::Kept { pod }).await;
     }
     external_etcd::copy_client_credentials(site, plan).await?;
-    let own = plan.kind() == NodeKind::Adopted && left.lines().any(|file| file == KUBELET);
+    let own = plan.kind().is_host() && left.lines().any(|file| file == KUBELET);
     let left = left.lines().filter(|file| STATIC_PODS.contains(file));
     let mut written: String = left.map(|file| format!(",{}", phase(file))).collect();
     if own {
@@ -202,13 +202,13 @@ async fn run_renewal(
 }
 
 /// Issues an API server certificate with every planned name in [`ASIDE`], which must have the CA, and moves it over the
-/// old one. An adopted node keeps its old names too: clients may use names that `cluster.yaml` does not list.
+/// old one. A host node keeps its old names too: clients may use names that `cluster.yaml` does not list.
 pub(in crate::reconcile) async fn certify(
     site: &Site,
     node: &NodeName,
 ) -> Result<(), ReconcileError> {
     let (mut plan, own) = (site.plan.clone(), planned(site, node)?);
-    if own.kind() == NodeKind::Adopted {
+    if own.kind().is_host() {
         let old = session(site, node)?
             .read(&plan.layout.pki(CERTIFICATE))
             .await?;

@@ -11,7 +11,7 @@ use crate::infra::provider::Capabilities;
 use crate::infra::site::Site;
 use crate::name::NodeName;
 use crate::node_time;
-use crate::plan::{NodeKind, Plan};
+use crate::plan::Plan;
 use crate::reconcile::{Outcome, ReconcileError};
 
 const PAUSE: Duration = Duration::from_millis(500);
@@ -85,7 +85,7 @@ impl Review {
                 .plan
                 .nodes
                 .iter()
-                .filter(|node| node.kind() != NodeKind::Adopted);
+                .filter(|node| node.kind().is_installed_by_regent());
             let Some(node) = own.find(|node| request.node() == Some(node.name.as_str())) else {
                 continue;
             };

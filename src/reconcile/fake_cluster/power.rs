@@ -29,9 +29,10 @@ use crate::program;
 pub(super) const SSH: u16 = 2222;
 
 /// The stand-ins for a node's binaries, and the files that its shells load.
-const PROGRAMS: [(&str, &str); 15] = [
+const PROGRAMS: [(&str, &str); 16] = [
     ("curl", include_str!("programs/curl")),
     ("df", include_str!("programs/df")),
+    ("dry-run", include_str!("programs/dry-run")),
     ("etcd", include_str!("programs/etcd")),
     ("etcdctl", include_str!("programs/etcdctl")),
     ("etcdutl", include_str!("programs/etcdutl")),

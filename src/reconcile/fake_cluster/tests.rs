@@ -10,6 +10,7 @@ mod nodes;
 mod peers;
 mod preflight;
 mod quorum;
+mod reconfiguration;
 mod replacement;
 mod role_labels;
 mod secrets;

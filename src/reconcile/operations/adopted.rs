@@ -3,7 +3,6 @@
 use std::net::SocketAddrV4;
 
 use crate::clients::kubernetes::{Kubernetes, NodeStatus, certificate_ended, patiently, trusted};
-use crate::config::UpgradeStrategy;
 use crate::infra::node::{NodeFile, script_file};
 use crate::infra::site::Site;
 use crate::name::NodeName;
@@ -46,7 +45,7 @@ pub(in crate::reconcile) fn lent(name: &str, content: Vec<u8>) -> NodeFile {
     }
 }
 
-/// Makes `etcdutl` available to a script. An adopted node borrows it until the script exits.
+/// Makes `etcdutl` available to a script. A host node borrows it until the script exits.
 pub(in crate::reconcile) async fn with_etcdutl(
     site: &Site,
     node: &NodeName,
@@ -59,31 +58,6 @@ pub(in crate::reconcile) async fn with_etcdutl(
     Ok(format!(
         "trap \"rm -rf {LENT}\" EXIT\nPATH={LENT}:$PATH\n(\n{script})\n"
     ))
-}
-
-/// Refuses a plan that would recreate an adopted node, or put another node on its server.
-pub(in crate::reconcile) fn refusal(now: &Plan, wanted: &Plan) -> Option<Refusal> {
-    let changes = |node: &&NodePlan| {
-        let before = now.node(&node.name);
-        before.is_some_and(|before| now.settings_on(before) != node.settings)
-    };
-    let changed = wanted.adopted().find(changes).map(not_recreatable);
-    let replaced = now.kubernetes < wanted.kubernetes && wanted.upgrade != UpgradeStrategy::InPlace;
-    let replaced = wanted
-        .adopted()
-        .next()
-        .filter(|_| replaced)
-        .map(not_recreatable);
-    let replaced = replaced.map(|Refusal { node, seen, mend }| Refusal {
-        node,
-        seen,
-        mend: format!(
-            "set `upgrade: {{strategy: in-place}}` in cluster.yaml to upgrade the nodes in place; or {mend}"
-        ),
-    });
-    changed
-        .or(replaced)
-        .or_else(|| address_conflict(now, wanted))
 }
 
 /// The refusal to recreate an adopted node.
@@ -101,7 +75,8 @@ pub(in crate::reconcile) fn not_recreatable(node: &NodePlan) -> Refusal {
     }
 }
 
-fn address_conflict(now: &Plan, wanted: &Plan) -> Option<Refusal> {
+/// Refuses a plan that would put another node on an adopted node's server.
+pub(in crate::reconcile) fn refusal(now: &Plan, wanted: &Plan) -> Option<Refusal> {
     let taken = |node: &NodePlan| {
         let mut adopted = now.adopted();
         let other = adopted.find(|old| old.address == node.address && old.name != node.name);
@@ -246,7 +221,8 @@ pub(in crate::reconcile) async fn spare_proxy(
     site: &Site,
     node: &NodeName,
 ) -> Result<(), ReconcileError> {
-    if !site.plan.may_be_somebodys() {
+    // A host node of an adopted cluster has none of regent's builds.
+    if !site.plan.may_be_somebodys() || !known(site, node)?.kind().has_regent_image() {
         return Ok(());
     }
     let proxy = format!("registry.k8s.io/kube-proxy:{}", site.plan.kubernetes.tag());
@@ -272,6 +248,7 @@ mod tests {
     use super::*;
     use crate::config::{ClusterSpec, Endpoint, Versions};
     use crate::plan::derive::tests::planned;
+    use crate::reconcile::operations::recreation;
 
     fn plan(change: impl FnOnce(&mut ClusterSpec)) -> Plan {
         planned(|spec| {
@@ -290,11 +267,13 @@ mod tests {
         assert_eq!(said(&now), None);
         let oldest = *Versions::known().built.keys().next().unwrap();
         let older = plan(|spec| spec.kubernetes = oldest);
-        let replaced = refusal(&older, &now).unwrap().to_string();
-        let told = ["server1", "{strategy: in-place}"];
-        assert!(told.iter().all(|one| replaced.contains(one)), "{replaced}");
-        let in_place = plan(|spec| spec.upgrade.strategy = UpgradeStrategy::InPlace);
-        assert_eq!(refusal(&older, &in_place), None);
+        // An upgrade and new flags are applied in place.
+        assert_eq!(refusal(&older, &now), None);
+        let flags = plan(|spec| {
+            spec.kubeadm.extra_args.scheduler = [("v".to_owned(), "4".to_owned())].into();
+        });
+        assert_eq!(said(&flags), None);
+        assert!(flags.upgrades_in_place() && recreation::others(Some(&now), &flags).is_empty());
         let own = |address: &str| {
             plan(|spec| {
                 spec.control_plane.adopted.clear();

@@ -17,7 +17,7 @@ use crate::name::{ClusterName, NodeName};
 use crate::plan::render::backup::{prune, rejected, script_for};
 use crate::plan::{BackupPlan, NodePlan, Plan};
 use crate::reconcile::actions::control_plane;
-use crate::reconcile::lookup::{planned, session};
+use crate::reconcile::lookup::{known, planned, session};
 use crate::reconcile::operations::adopted::{self, LENT};
 use crate::reconcile::{ReconcileError, Refusal};
 use crate::sha256::Sha256;
@@ -127,7 +127,7 @@ async fn make_on(site: &Site, node: &NodeName, record: &[u8]) -> Result<Backup, 
     }
 }
 
-/// Copies the script to a node, and returns the command that runs and then removes it. An adopted node also gets the
+/// Copies the script to a node, and returns the command that runs and then removes it. A host node also gets the
 /// script's binaries.
 ///
 /// The timer's copy is not used: an older regent may have installed it.
@@ -197,7 +197,7 @@ fn backup_nodes<'a>(
     let mut backup_nodes: Vec<_> = others
         .filter(|node| node.kind().has_regent_image() || node.has_member())
         .collect();
-    backup_nodes.sort_by_key(|node| !node.kind().has_regent_image());
+    backup_nodes.sort_by_key(|node| !node.kind().is_installed_by_regent());
     match backup_nodes.is_empty() {
         false => Ok(backup_nodes),
         true => Err(ReconcileError::Refused(vec![Refusal {
@@ -211,7 +211,9 @@ fn backup_nodes<'a>(
 
 /// Makes a backup on another node before `node` and its backups are deleted. A failure is only a warning.
 pub(in crate::reconcile) async fn back_up_before_removal(site: &Site, node: &NodeName) {
-    if site.plan.backup.is_none() || site.plan.existing_etcd.is_some() {
+    // A host node's backups stay on its server.
+    let keeps_them = known(site, node).is_ok_and(|it| it.kind().is_host());
+    if site.plan.backup.is_none() || site.plan.existing_etcd.is_some() || keeps_them {
         return;
     }
     let said = match make(site, Some(node)).await {

@@ -5,6 +5,7 @@ pub(super) mod after_failure;
 pub(super) mod backup;
 pub(super) mod defrag;
 pub(super) mod preview;
+pub(super) mod reconfiguration;
 pub(super) mod recreation;
 pub(super) mod replace;
 pub(super) mod rolling;

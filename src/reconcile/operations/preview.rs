@@ -11,7 +11,7 @@ use crate::plan::{NodePlan, Plan, difference};
 use crate::reconcile::actions::dispatch;
 use crate::reconcile::control_loop::{check_reachable, recorded};
 use crate::reconcile::observe::state::{ObservedState, ReconcileProgress};
-use crate::reconcile::operations::{recreation, upgrade};
+use crate::reconcile::operations::{reconfiguration, recreation, upgrade};
 use crate::reconcile::planner::{self, Refusal, next};
 use crate::reconcile::preflight::{self, Operation};
 use crate::reconcile::{Action, ReconcileError};
@@ -105,8 +105,10 @@ impl Preview {
         let mut outdated = upgrade::outdated(wanted, known);
         outdated.retain(|_| !observed.keeps_versions);
         // Nodes with changed settings or an old version are removed and join again.
-        let to_recreate =
-            |node: &&NodePlan| others.contains(&node.name) || outdated.contains(&node.name);
+        let to_recreate = |node: &&NodePlan| {
+            let differs = others.contains(&node.name) || outdated.contains(&node.name);
+            differs && !node.changes_in_place()
+        };
         for node in wanted.nodes.iter().filter(to_recreate) {
             let before = step.clone();
             step.nodes.retain(|kept| kept.name != node.name);
@@ -143,6 +145,8 @@ pub async fn preview(
     if let Some(now) = &recorded {
         let obstacles = upgrade::obstacles_now(site, now, wanted, observed.run.removed_apis).await;
         preview.refusals.extend(obstacles);
+        reconfiguration::foresee(&site.lab.record(), wanted, &mut preview.rounds);
+        upgrade::warn_if_cluster_is_newer(site, wanted).await;
         let changes = difference(now, wanted).into_iter().map(|it| it.to_string());
         let is_setting = |it: &String| APPLIED_WITHOUT_ACTION.iter().any(|key| it.starts_with(key));
         preview.settings = changes.filter(is_setting).collect();

@@ -1,24 +1,25 @@
 //! The settings that are fixed when a node is created: memory, CPUs, kubeadm flags and patches, and Secret encryption.
-//! Changing one recreates the node.
+//! Changing one recreates the node, unless it [changes in place](super::reconfiguration).
 
 use crate::config::{Memory, SecretsCipher};
 use crate::name::NodeName;
 use crate::plan::{NodePlan, NodeRole, Plan};
 use crate::reconcile::Refusal;
+use crate::reconcile::operations::reconfiguration;
 
 /// The settings with which a plan creates a node.
 fn creation_settings(plan: &Plan, node: &NodePlan) -> (Memory, u8, String, SecretsCipher) {
     (node.memory, node.cpus, plan.settings_on(node), node.secrets)
 }
 
-/// The existing nodes whose creation settings differ in the wanted plan, in its order. A single load balancer is left
+/// The existing nodes to recreate for other settings, in the wanted plan's order. A single load balancer is left
 /// out, because the API would be unreachable while it is recreated.
 pub(in crate::reconcile) fn others(recorded: Option<&Plan>, wanted: &Plan) -> Vec<NodeName> {
     let only = wanted.nodes_with(NodeRole::LoadBalancer).count() == 1;
     let others = wanted.nodes.iter().filter(|node| {
         let now = recorded.and_then(|plan| Some(creation_settings(plan, plan.node(&node.name)?)));
         let differs = now.is_some_and(|now| now != creation_settings(wanted, node));
-        differs && !(only && node.role == NodeRole::LoadBalancer)
+        differs && !node.changes_in_place() && !(only && node.role == NodeRole::LoadBalancer)
     });
     others.map(|node| node.name.clone()).collect()
 }
@@ -29,6 +30,9 @@ pub(in crate::reconcile) fn with_current_settings(now: &Plan, wanted: &Plan) -> 
     for node in &mut plan.nodes {
         match now.node(&node.name) {
             Some(before) => {
+                if reconfiguration::differs(now, wanted, node) {
+                    keep_extra_files(wanted, before, node);
+                }
                 (node.memory, node.cpus, node.settings, node.secrets) =
                     creation_settings(now, before);
             }
@@ -38,6 +42,22 @@ pub(in crate::reconcile) fn with_current_settings(now: &Plan, wanted: &Plan) -> 
         }
     }
     plan
+}
+
+/// Keeps the wanted `kubeadm.files` from a node until its turn: a component that restarts meanwhile would read them.
+fn keep_extra_files(wanted: &Plan, before: &NodePlan, node: &mut NodePlan) {
+    let extra: Vec<_> = wanted
+        .custom
+        .files_of(node)
+        .map(|it| it.path.clone())
+        .collect();
+    node.files.retain(|file| !extra.contains(&file.path));
+    let current = before
+        .files
+        .iter()
+        .filter(|file| extra.contains(&file.path));
+    node.files.extend(current.cloned());
+    node.files.sort_by(|a, b| a.path.cmp(&b.path));
 }
 
 /// Gives these nodes their wanted settings in an intermediate plan.

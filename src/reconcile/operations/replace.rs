@@ -1,6 +1,5 @@
 //! Replaces a node with a new one of the same name.
 
-use crate::config::UpgradeStrategy;
 use crate::infra::provider::Capabilities;
 use crate::infra::site::Site;
 use crate::name::NodeName;
@@ -26,6 +25,8 @@ impl ReconcileTarget for DuringRemoval<'_> {
         for check in &mut observed.checks {
             check.missing = None;
         }
+        // No node may be upgraded in place meanwhile: etcd would be without two members.
+        observed.keeps_versions = true;
         Ok(observed)
     }
 
@@ -34,7 +35,8 @@ impl ReconcileTarget for DuringRemoval<'_> {
     }
 }
 
-/// Removes a node and its disk, then creates it again. If this is interrupted, `up` creates the missing node. Runs on
+/// Removes a node and its disk, then creates it again. A host node is uninstalled and installed again, and its server
+/// keeps its other data. If this is interrupted, `up` creates the missing node. Runs on
 /// the lab's runtime.
 ///
 /// # Errors
@@ -111,9 +113,7 @@ pub(in crate::reconcile) async fn recreate(
     let joins = check_replaceable(site, image, nodes)?;
     preflight::require_rejoin(site, nodes).await?;
     Box::pin(etcd_patch::before_replacement(site, nodes)).await?;
-    let mut without = site.without(nodes);
-    // No node may be upgraded in place meanwhile: etcd would be without two members.
-    without.plan.upgrade = UpgradeStrategy::Replace;
+    let without = site.without(nodes);
     let recorded = recorded(site)?;
     let run = DuringRemoval(Reconciler::new(&without, image));
     let left = drive(&without.plan, recorded.as_ref(), &run).await;
@@ -153,14 +153,15 @@ async fn refuse_unrecorded_nodes(site: &Site) -> Result<(), ReconcileError> {
     }]))
 }
 
-/// Refuses if the image for new nodes is missing from the store. Servers keep their own copy, which is the right one
-/// unless their nodes were created from `earlier` images.
+/// Refuses if the image for new nodes is missing from the store. The servers of container nodes keep their own copy,
+/// which is the right one unless those nodes were created from `earlier` images.
 pub(in crate::reconcile) fn need(
     image: &NodeImage,
     plan: &Plan,
     earlier: &[NodeImage],
 ) -> Result<(), ReconcileError> {
-    let kept = Capabilities::of(plan).keeps_images && earlier.is_empty();
+    let installs = plan.hosts().any(|it| it.kind().is_installed_by_regent());
+    let kept = Capabilities::of(plan).keeps_images && earlier.is_empty() && !installs;
     if kept || image.is_there() {
         return Ok(());
     }
@@ -176,7 +177,7 @@ pub(in crate::reconcile) fn need(
 
 /// Refuses to recreate an adopted node, or the only node of a role other than worker.
 pub(in crate::reconcile) fn refusal(plan: &Plan, node: &NodePlan) -> Option<Refusal> {
-    if !node.kind().is_recreatable() {
+    if !node.kind().is_installed_by_regent() {
         return Some(adopted::not_recreatable(node));
     }
     if plan.nodes_with(node.role).count() > 1 {

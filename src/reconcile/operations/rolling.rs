@@ -1,5 +1,5 @@
-//! `up` as a whole: reconciles the cluster, then recreates, one at a time, the nodes whose size, flags, Kubernetes
-//! version or image has changed.
+//! `up` as a whole: reconciles the cluster, then reconfigures or recreates, one at a time, the nodes whose size, flags,
+//! Kubernetes version or image has changed.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -8,16 +8,16 @@ use crate::clients::kubernetes::Kubernetes;
 use crate::infra::provider::{Boot, Capabilities};
 use crate::infra::site::Site;
 use crate::name::NodeName;
-use crate::plan::{NodePlan, NodeRole, Plan};
+use crate::plan::{NodeKind, NodePlan, NodeRole, Plan};
 use crate::reconcile::actions::dispatch::Reconciler;
-use crate::reconcile::actions::etcd_patch;
 use crate::reconcile::actions::load_balancer::API_RETRY_TIMEOUT;
+use crate::reconcile::actions::{etcd_patch, in_place};
 use crate::reconcile::control_loop::{
     Outcome, ReconcileTarget, bring, check_reachable, reconcile_until_api_answers, recorded,
 };
 use crate::reconcile::operations::after_failure::clean_up_on_error;
 use crate::reconcile::operations::replace::{self, recreate};
-use crate::reconcile::operations::{recreation, rotate, upgrade};
+use crate::reconcile::operations::{reconfiguration, recreation, rotate, upgrade};
 use crate::reconcile::preflight::{self, Operation};
 use crate::reconcile::{Action, ReconcileError, Refusal, lab_services};
 use crate::store::image::NodeImage;
@@ -52,6 +52,7 @@ pub async fn up(
     // This comes before any repair: an API server that is recreated forgets which removed APIs clients asked for.
     let obstacles = obstacles(site, &site.plan, options).await;
     Box::pin(preflight::require(site, &operation, obstacles)).await?;
+    upgrade::warn_if_cluster_is_newer(site, &site.plan).await;
     let result = Box::pin(carry_out(site, image, options, &operation)).await;
     clean_up_on_error(site, result).await
 }
@@ -91,7 +92,19 @@ async fn obstacles(site: &Site, wanted: &Plan, options: &UpOptions) -> Vec<Refus
         &recreation::others(Some(&now), wanted),
         wanted,
     ));
+    obstacles.extend(nothing_to_renew(wanted).filter(|_| options.renewal));
     obstacles
+}
+
+/// Refuses `--renew` if regent has installed nodes, but none boots its image.
+fn nothing_to_renew(plan: &Plan) -> Option<Refusal> {
+    let mut kinds = plan.nodes.iter().map(NodePlan::kind);
+    let has_images = kinds.clone().any(NodeKind::has_regent_image);
+    (!has_images && kinds.any(NodeKind::is_installed_by_regent)).then(|| Refusal {
+        node: None,
+        seen: "`--renew` recreates nodes from a new image, but host nodes boot their servers' own system".to_owned(),
+        mend: "update the servers with their package manager; to install a node again, run `regent replace NODE`".to_owned(),
+    })
 }
 
 /// [`up`] after its preflight.
@@ -117,9 +130,10 @@ async fn carry_out(
                 let seen = upgrade::obstacles(&as_it_is, &site.plan, options.removed_apis).await?;
                 // The repairs may have brought back an API that the first preflight could not ask.
                 Box::pin(preflight::require(site, operation, seen)).await?;
+                Box::pin(in_place::fetch_images(site, image)).await?;
                 Box::pin(etcd_patch::before_upgrade(&as_it_is, &site.plan, image)).await?;
                 site.lab.begins_from(&as_it_is.plan)?;
-            } else if site.plan.adopted().next().is_some() {
+            } else if site.plan.hosts().next().is_some() {
                 // Done first: later, the newer version would look like an upgrade by the cluster's owner, which is
                 // kept.
                 let run = Reconciler::new(site, image);
@@ -184,6 +198,7 @@ async fn roll_out(
     lost: &BTreeSet<NodeName>,
 ) -> Result<Outcome, ReconcileError> {
     let before = recorded(site)?;
+    reconfiguration::begin(site)?;
     let mut step = site.clone();
     if let Some(now) = &before {
         step.plan = recreation::with_current_settings(now, &site.plan);
@@ -205,14 +220,30 @@ async fn roll_out(
     if let Some(now) = &before {
         outside.extend(joining_with_old_flags(site, now).await);
     }
+    let pending = reconfiguration::pending(&site.lab.record(), &site.plan);
+    let stays = |name: &NodeName| site.plan.node(name).is_some_and(NodePlan::changes_in_place);
+    // A node that its old settings keep from starting would also keep the cluster from becoming healthy.
+    let (stuck, pending): (Vec<_>, Vec<_>) = pending
+        .into_iter()
+        .partition(|it| outside.contains(&it.name));
+    outside.retain(|name| !stays(name));
+    for node in &stuck {
+        recreation::apply_wanted_settings(&mut step.plan, &[*node]);
+        Box::pin(reconfiguration::reconfigure(&step, image, &node.name)).await?;
+    }
     for name in &outside {
         recreate(&step, image, std::slice::from_ref(name)).await?;
     }
     let outcome = bring(&Reconciler::without(&step, image, lost)).await?;
+    for node in &pending {
+        recreation::apply_wanted_settings(&mut step.plan, &[*node]);
+        Box::pin(reconfiguration::reconfigure(&step, image, &node.name)).await?;
+    }
     // The record now includes the nodes that were just added.
     let others = recreation::others(recorded(site)?.as_ref(), &site.plan);
     let left = upgrade::left(site, API_RETRY_TIMEOUT).await?;
-    let outdated = left.outdated;
+    let mut outdated = left.outdated;
+    outdated.retain(|name| !stays(name));
     let to_recreate =
         |node: &&NodePlan| others.contains(&node.name) || outdated.contains(&node.name);
     let mut to_recreate: Vec<_> = site.plan.nodes.iter().filter(to_recreate).collect();
@@ -227,7 +258,7 @@ async fn roll_out(
     }
     let sealed = rotate::seal(site).await?;
     let to_recreate = [others, outdated, outside].concat();
-    match to_recreate.is_empty() && !sealed && !repaired {
+    match to_recreate.is_empty() && stuck.is_empty() && pending.is_empty() && !sealed && !repaired {
         true => Ok(outcome),
         false => Ok(Outcome::Changed),
     }
@@ -253,7 +284,7 @@ async fn repair_api(
 /// may keep a component from starting.
 async fn joining_with_old_flags(site: &Site, now: &Plan) -> Vec<NodeName> {
     let others = site.plan.nodes.iter().filter(|node| {
-        let stays = node.joins() && now.node(&node.name).is_some();
+        let stays = node.joins() && !node.changes_in_place() && now.node(&node.name).is_some();
         stays && now.settings(node) != site.plan.settings(node)
     });
     let mut others: Vec<_> = others.map(|node| node.name.clone()).collect();

@@ -85,17 +85,17 @@ pub fn check_whole(site: &Site) -> Result<(), ReconcileError> {
 }
 
 /// Refuses a CA rotation that would lock out a node. On servers, users add and move nodes by hand: a Node may be
-/// missing from `cluster.yaml`, or an adopted node may now belong to another cluster.
+/// missing from `cluster.yaml`, or a host node may now belong to another cluster.
 async fn check_nodes(site: &Site) -> Result<(), ReconcileError> {
     if !Capabilities::of(&site.plan).existing_servers {
         return Ok(());
     }
-    for node in site.plan.adopted() {
+    for node in site.plan.hosts() {
         if adopted::is_elsewhere(site, node).await? {
             let seen = format!("{} now belongs to another cluster", node.name);
             return Err(refused(
                 &seen,
-                "remove it from `adopted` and run `regent up` first",
+                "remove it from cluster.yaml and run `regent up` first",
             ));
         }
     }

@@ -14,23 +14,29 @@ use std::time::Duration;
 use camino::Utf8Path;
 use futures::future::try_join_all;
 
-use crate::clients::kubernetes::{Kubernetes, KubernetesError, NodeStatus, patiently};
-use crate::config::{Architecture, KubernetesVersion, UpgradeStrategy};
+use crate::clients::kubernetes::{
+    KubeadmSettings, Kubernetes, KubernetesError, NodeStatus, patiently,
+};
+use crate::config::{Architecture, KubernetesVersion};
 use crate::event::chain;
 use crate::infra::lab::LockFile;
 use crate::infra::node::Command;
 use crate::infra::provider::{Boot, Capabilities};
 use crate::infra::site::Site;
 use crate::name::NodeName;
+use crate::node_time;
 use crate::plan::{ImageArchive, NodePlan, Plan};
 use crate::reconcile::actions::control_plane::ASK;
-use crate::reconcile::actions::{addons, setup};
+use crate::reconcile::actions::{addons, in_place, setup};
 use crate::reconcile::lookup::session;
 use crate::reconcile::{ReconcileError, Refusal, wait};
 use crate::store::Sha256;
 use crate::store::image::NodeImage;
 
 const PAUSE: Duration = Duration::from_millis(500);
+
+/// A working API server answers in milliseconds.
+const QUICK_REQUEST: Duration = Duration::from_secs(2);
 
 /// Records that the cluster now has the version of the site's plan.
 pub(in crate::reconcile) fn begin(site: &Site, image: &NodeImage) -> Result<(), ReconcileError> {
@@ -41,7 +47,49 @@ pub(in crate::reconcile) fn begin(site: &Site, image: &NodeImage) -> Result<(), 
 
 /// True if nodes of version `now` are upgraded in place. kubeadm cannot downgrade, so a downgrade recreates nodes.
 pub(in crate::reconcile) fn is_in_place(wanted: &Plan, now: KubernetesVersion) -> bool {
-    wanted.upgrade == UpgradeStrategy::InPlace && now < wanted.kubernetes
+    wanted.upgrades_in_place() && now < wanted.kubernetes
+}
+
+/// True if an in-place upgrade merges the static pods with their owner's edits, instead of writing them from the plan.
+pub(in crate::reconcile) fn keeps_edits(plan: &Plan) -> bool {
+    plan.may_be_somebodys() || plan.hosts().next().is_some()
+}
+
+/// Tells the user what to write if the cluster was upgraded without regent, beyond the `wanted` version.
+pub(in crate::reconcile) async fn warn_if_cluster_is_newer(site: &Site, wanted: &Plan) {
+    let record = site.lab.record();
+    // During a rollback the cluster is newer too.
+    if wanted.hosts().next().is_none() || record.plan.is_none() || record.is_upgraded_by(wanted) {
+        return;
+    }
+    let read = async {
+        let kubernetes = Kubernetes::connect(&site.kubeconfig()).await?;
+        kubernetes.cluster_configuration().await
+    };
+    let Ok(Ok(configuration)) = node_time::timeout(QUICK_REQUEST, read).await else {
+        return;
+    };
+    let running = KubeadmSettings::read(&configuration).version();
+    if let Some(running) = running.filter(|it| *it > wanted.kubernetes) {
+        site.events.warn(format!(
+            "the cluster was upgraded to Kubernetes {running} without regent, and cluster.yaml still says {}; {}",
+            wanted.kubernetes,
+            how_to_follow(wanted.kubernetes, running)
+        ));
+    }
+}
+
+/// What brings `cluster.yaml` from the `planned` version to the `running` one.
+pub(in crate::reconcile) fn how_to_follow(
+    planned: KubernetesVersion,
+    running: KubernetesVersion,
+) -> String {
+    match planned.leads_to(running) {
+        true => format!("set `kubernetes: {running}` in cluster.yaml and run `regent up`"),
+        false => format!(
+            "run `regent adopt --ssh NODE` in the directory of cluster.yaml, which sets `kubernetes: {running}`"
+        ),
+    }
 }
 
 /// Refuses a version change that would recreate the only control-plane node, or take down one of two etcd members.
@@ -51,7 +99,7 @@ pub(in crate::reconcile) fn refusal(now: &Plan, wanted: &Plan) -> Option<Refusal
     }
     let stays = is_in_place(wanted, now.kubernetes);
     let (seen, mend) = match (stays, wanted.control_plane().count()) {
-        // Adopted nodes are checked for a downgrade separately, in `obstacles`.
+        // Host nodes are checked for a downgrade separately, in `obstacles`.
         (false, 1)
             if wanted
                 .control_plane()
@@ -62,10 +110,17 @@ pub(in crate::reconcile) fn refusal(now: &Plan, wanted: &Plan) -> Option<Refusal
                 "for an upgrade, set `upgrade: {strategy: in-place}` to keep the node",
             )
         }
-        (true, 2) if wanted.control_plane().all(NodePlan::has_member) => (
-            "nodes are upgraded in place, but etcd has two members and loses its quorum while either is upgraded",
-            "remove `upgrade: {strategy: in-place}`, because recreating the nodes causes no outage",
-        ),
+        // Host nodes have no other way, so they are upgraded with an outage, like a single node.
+        (true, 2)
+            if wanted
+                .control_plane()
+                .all(|it| it.has_member() && !it.changes_in_place()) =>
+        {
+            (
+                "nodes are upgraded in place, but etcd has two members and loses its quorum while either is upgraded",
+                "remove `upgrade: {strategy: in-place}`, because recreating the nodes causes no outage",
+            )
+        }
         _ => return None,
     };
     Some(Refusal {
@@ -81,7 +136,7 @@ pub(in crate::reconcile) fn refusal(now: &Plan, wanted: &Plan) -> Option<Refusal
     })
 }
 
-/// The planned nodes whose Node has another version, in the plan's order: control-plane nodes first. An adopted node
+/// The planned nodes whose Node has another version, in the plan's order: control-plane nodes first. A host node
 /// with a later version is left out.
 pub(in crate::reconcile) fn outdated(wanted: &Plan, nodes: &[NodeStatus]) -> Vec<NodeName> {
     let version = wanted.kubernetes.tag();
@@ -195,7 +250,13 @@ pub(in crate::reconcile) async fn images_of_addons(
     timeout: Duration,
 ) -> Result<Vec<ImageArchive>, ReconcileError> {
     let earlier = site.lab.record().earlier;
-    if earlier.is_empty() {
+    // The host nodes of such a cluster pull them, and must not get regent's builds under the same names.
+    let pulls_them = in_place::prefers_registry(site)
+        && site
+            .plan
+            .hosts()
+            .any(|it| it.kind().is_installed_by_regent());
+    if earlier.is_empty() || pulls_them {
         return Ok(Vec::new());
     }
     let ask = async || {
@@ -247,7 +308,7 @@ pub(in crate::reconcile) fn archive(
 #[cfg(test)]
 pub(in crate::reconcile) mod tests {
     use super::*;
-    use crate::config::Versions;
+    use crate::config::{UpgradeStrategy, Versions};
     use crate::plan::derive::tests::planned;
 
     /// The plan of a cluster with this Kubernetes version.
@@ -341,6 +402,10 @@ pub(in crate::reconcile) mod tests {
         assert_eq!(refused(plan(2, new), in_place(2, old)), None);
         assert_eq!(refused(plan(2, new), in_place(2, new)), None);
         assert_eq!(refused(plan(2, old), in_place(3, new)), None);
+        let mut hosts = plan(2, new);
+        hosts.nodes.iter_mut().for_each(|node| node.adopted = true);
+        assert!(is_in_place(&hosts, old));
+        assert_eq!(refused(plan(2, old), hosts), None);
         let mut apart = in_place(2, new);
         for node in &mut apart.nodes {
             node.external_etcd = true;

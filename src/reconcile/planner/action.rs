@@ -98,6 +98,8 @@ pub enum Action {
     Manifests,
     /// Installs, updates and removes the add-ons of `cluster.yaml`.
     InstallAddons,
+    /// Applies changed flags, patches, volumes, files and kubelet settings to the running node.
+    Reconfigure(NodeName),
 }
 
 /// Defines the actions' names and a list of them. Tests use the list to find an action that has no test, or no entry in
@@ -160,6 +162,7 @@ impl Action {
         Self::Settle => "settle",
         Self::Manifests => "manifests",
         Self::InstallAddons => "install add-ons",
+        Self::Reconfigure(_) => "reconfigure",
     }
 
     /// The action's node, or `None` for a cluster-wide action.
@@ -188,6 +191,7 @@ impl Action {
             | Self::Certify(node)
             | Self::Repoint(node)
             | Self::Upgrade(node)
+            | Self::Reconfigure(node)
             | Self::Kubeconfig(node)
             | Self::FoundEtcd(node)
             | Self::JoinEtcd(node)
@@ -289,6 +293,11 @@ impl Action {
             }
             Self::Upgrade(node) => {
                 format!("{node}: cordon, kubeadm upgrade, replace the kubelet")
+            }
+            Self::Reconfigure(node) => {
+                format!(
+                    "{node}: apply the new settings, restart kubelet and the changed static pods"
+                )
             }
             Self::Addons => "roll out CoreDNS and kube-proxy, one pod at a time".to_owned(),
             Self::Kubeconfig(node) => format!("{node}: fetch the kubeconfig"),

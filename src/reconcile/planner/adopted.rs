@@ -291,10 +291,12 @@ mod tests {
         delete_node(&mut observed, "w1");
         let message = refused(&plan, &observed);
         assert!(message.contains(&format!("Kubernetes {new}")), "{message}");
-        assert!(message.contains("remove m1 from `adopted`"), "{message}");
-        plan.nodes.retain(|node| node.adopted || !node.has_member());
+        let way_out = format!("set `kubernetes: {new}` in cluster.yaml");
+        assert!(message.contains(&way_out), "{message}");
+        // `up` cannot skip a minor version.
+        plan.kubernetes = "1.31.4".parse().unwrap();
         let message = refused(&plan, &observed);
-        assert!(message.contains("`regent adopt`"), "{message}");
+        assert!(message.contains("`regent adopt --ssh NODE`"), "{message}");
     }
 
     #[test]

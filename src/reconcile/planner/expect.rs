@@ -149,7 +149,7 @@ impl ObservedState {
             }
             Action::Drain(node) => self.leaves(node, Some(Leaving::Drained)),
             Action::Stay(node) => self.leaves(node, None),
-            Action::Connectivity => {}
+            Action::Connectivity | Action::Reconfigure(_) => {}
             Action::Trust => self.trust_next(),
             Action::Authority(node) => self.guest_mut(node).ca = Some(CA.to_owned()),
             Action::Balance(node) => {

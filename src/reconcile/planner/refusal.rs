@@ -113,11 +113,9 @@ pub(super) enum RefusalKind<'a> {
         member: &'a etcd::Member,
         expected: &'a str,
     },
-    /// `adopted` is set if regent's own control-plane nodes could take the cluster over from those nodes.
     ClusterIsNewer {
         running: KubernetesVersion,
         planned: KubernetesVersion,
-        adopted: Option<Names<'a>>,
     },
 
     // The last copy of data or keys.

@@ -7,9 +7,9 @@ use crate::reconcile::actions::addons;
 use crate::reconcile::observe::state::Stage;
 use crate::reconcile::operations::upgrade;
 
-/// The adopted cluster's version, if its owner has upgraded it beyond `cluster.yaml`. regent never rolls that back.
+/// The cluster's version, if its owner has upgraded its host nodes beyond `cluster.yaml`. regent never rolls that back.
 fn newer_version(facts: &Facts<'_>) -> Option<KubernetesVersion> {
-    facts.wanted.adopted().next()?;
+    facts.wanted.hosts().next()?;
     let stored = facts.observed.api.seen()?.told.as_ref()?;
     let version = stored.version();
     version.filter(|version| *version > facts.wanted.kubernetes)
@@ -25,7 +25,7 @@ pub(super) fn refuse_older_nodes(facts: &Facts<'_>, next: &mut Next) {
     let is_known = |node: &NodePlan| api.node(&node.name).is_some();
     let comes = |node: &NodePlan| {
         let outside = !is_known(node) && !facts.at(node, Stage::Whole);
-        node.joins() && node.kind().has_regent_image() && outside
+        node.joins() && node.kind().is_installed_by_regent() && outside
     };
     let upgraded = Plan {
         kubernetes: version,
@@ -35,13 +35,9 @@ pub(super) fn refuse_older_nodes(facts: &Facts<'_>, next: &mut Next) {
     if is_configured && !wanted.nodes.iter().any(comes) {
         return;
     }
-    let mut control_plane = wanted.control_plane();
-    let can_take_over = control_plane.any(|node| node.kind().has_regent_image() && is_known(node));
-    let adopted: Vec<_> = wanted.adopted().map(|node| node.name.as_str()).collect();
     next.refuse(RefusalKind::ClusterIsNewer {
         running: version,
         planned: wanted.kubernetes,
-        adopted: can_take_over.then_some(adopted.as_slice()),
     });
 }
 

@@ -30,9 +30,9 @@ pub(super) const NAMED: usize = 5;
 
 pub(super) async fn check(site: &Site, inventory: &Inventory, scope: &Scope<'_>) -> Vec<Finding> {
     let nodes = scope.leaving.iter();
-    // The volumes of a host node that is not Ready are stranded already.
-    let nodes =
-        nodes.filter(|(node, disk)| **disk == Disk::Deleted || scope.drained.contains(*node));
+    // The volumes of a host node that is not Ready are stranded already. One that is replaced comes back to them.
+    let is_stranded = |node| scope.drained.contains(node) && scope.wanted.node(node).is_none();
+    let nodes = nodes.filter(|(node, disk)| **disk == Disk::Deleted || is_stranded(*node));
     let found = nodes.map(|(node, disk)| on_node(site, inventory, node, *disk));
     let mut findings: Vec<_> = join_all(found).await.into_iter().flatten().collect();
     if scope.changes_version() {
@@ -53,8 +53,11 @@ pub(in crate::reconcile) async fn guard_disk(
     kubernetes: &Kubernetes,
     node: &NodeName,
 ) -> Result<(), ReconcileError> {
-    let disk = match site.lab.record().node(node) {
-        Some(node) if !node.joins() => return Ok(()),
+    let record = site.lab.record();
+    let next = record.target().or(record.plan.as_ref());
+    let comes_back = next.is_some_and(|plan| plan.node(node).is_some());
+    let disk = match record.node(node) {
+        Some(node) if !node.joins() || (node.kind().is_host() && comes_back) => return Ok(()),
         Some(node) if !node.kind().is_recreatable() => Disk::Kept,
         None if site.lab.place().kind(node).is_host() => Disk::Kept,
         _ => Disk::Deleted,

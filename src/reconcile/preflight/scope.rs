@@ -9,7 +9,7 @@ use crate::infra::provider::DomainState;
 use crate::infra::site::Site;
 use crate::name::NodeName;
 use crate::plan::{NodePlan, Plan};
-use crate::reconcile::operations::{recreation, upgrade};
+use crate::reconcile::operations::{reconfiguration, recreation, upgrade};
 
 pub(super) type Domains = BTreeMap<NodeName, DomainState>;
 
@@ -58,6 +58,8 @@ pub(super) struct Scope<'a> {
     pub(super) leaving: BTreeMap<NodeName, Disk>,
     /// Nodes that are upgraded in place.
     pub(super) upgraded: BTreeSet<NodeName>,
+    /// Nodes whose settings change in place.
+    pub(super) reconfigured: BTreeSet<NodeName>,
     /// Leaving and upgraded nodes that are Ready, and so have their pods evicted.
     pub(super) drained: BTreeSet<NodeName>,
     /// Nodes that are created, new or after leaving.
@@ -92,6 +94,8 @@ impl<'a> Scope<'a> {
             for (name, version) in outdated(wanted, recorded, nodes) {
                 match upgrade::is_in_place(wanted, version) {
                     true => upgraded.insert(name),
+                    // A downgrade of such a node is refused as an obstacle.
+                    false if wanted.node(&name).is_some_and(NodePlan::changes_in_place) => false,
                     false => recreated.insert(name),
                 };
             }
@@ -126,6 +130,9 @@ impl<'a> Scope<'a> {
             drained: drained.cloned().collect(),
             leaving,
             upgraded,
+            reconfigured: (reconfiguration::pending(record, wanted).iter())
+                .map(|node| node.name.clone())
+                .collect(),
             in_flux: !added.is_empty() || nodes.iter().any(|node| node.leaving.is_some()),
             joining: &added | &recreated,
             lost: &operation.lost,
@@ -134,7 +141,10 @@ impl<'a> Scope<'a> {
 
     /// Whether there is nothing to check.
     pub(super) fn is_empty(&self) -> bool {
-        !self.is_disruptive() && self.joining.is_empty() && !self.changes_configuration()
+        !self.is_disruptive()
+            && self.joining.is_empty()
+            && self.reconfigured.is_empty()
+            && !self.changes_configuration()
     }
 
     /// Whether pods are evicted or disks deleted.
@@ -163,6 +173,14 @@ impl<'a> Scope<'a> {
     pub(super) fn created(&self) -> Vec<&'a NodePlan> {
         let nodes = self.wanted.nodes.iter();
         nodes.filter(|it| self.joining.contains(&it.name)).collect()
+    }
+
+    /// The plans of the nodes that get the wanted settings: by joining, or in place.
+    pub(super) fn configured(&self) -> Vec<&'a NodePlan> {
+        let gets_them = |it: &&NodePlan| {
+            self.joining.contains(&it.name) || self.reconfigured.contains(&it.name)
+        };
+        self.wanted.nodes.iter().filter(gets_them).collect()
     }
 
     /// Recorded nodes that are powered off and that the operation would start.

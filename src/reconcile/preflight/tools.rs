@@ -1,4 +1,4 @@
-//! Checks that adopted nodes have the programs that regent's scripts call. Nodes made from regent's image always do.
+//! Checks that host nodes have the programs that regent's scripts call. Nodes made from regent's image always do.
 
 use futures::future::join_all;
 
@@ -35,12 +35,15 @@ const TO_UPGRADE: &[Tool] = &[
 const TO_UPGRADE_CONTROL_PLANE: &[Tool] =
     &[("unshare", "util-linux"), ("mount", "mount or util-linux")];
 
+/// Changing a node's settings in place.
+const TO_RECONFIGURE: &[Tool] = &[SYSTEMD_RUN, ("find", "findutils")];
+
 /// Creating a bootstrap token for other nodes and handing them files.
 const TO_ADMIT: &[Tool] = &[KUBEADM, SYSTEMD_RUN, TAR];
 
 pub(super) async fn check(site: &Site, scope: &Scope<'_>) -> Vec<Finding> {
-    let adopted = scope.recorded.into_iter().flat_map(|plan| plan.adopted());
-    let findings = adopted.map(async |node| {
+    let hosts = scope.recorded.into_iter().flat_map(|plan| plan.hosts());
+    let findings = hosts.map(async |node| {
         let tools = needed(node, scope);
         let missing = failing(
             site,
@@ -68,6 +71,7 @@ pub(super) async fn check(site: &Site, scope: &Scope<'_>) -> Vec<Finding> {
 fn needed(node: &NodePlan, scope: &Scope<'_>) -> Vec<Tool> {
     let control_plane = node.role == NodeRole::ControlPlane;
     let upgraded = scope.upgraded.contains(&node.name);
+    let reconfigured = scope.reconfigured.contains(&node.name);
     let leaves = scope.leaving.contains_key(&node.name);
     let joins = scope.created().iter().any(|node| node.joins());
     let groups = [
@@ -75,10 +79,12 @@ fn needed(node: &NodePlan, scope: &Scope<'_>) -> Vec<Tool> {
             control_plane && (upgraded || scope.drained.contains(&node.name)),
             TO_STOP,
         ),
+        (reconfigured, TO_STOP),
+        (reconfigured, TO_RECONFIGURE),
         (upgraded, TO_UPGRADE),
         (control_plane && upgraded, TO_UPGRADE_CONTROL_PLANE),
         (control_plane && joins && !leaves, TO_ADMIT),
-        (leaves, &[KUBEADM]),
+        (leaves && !node.kind().is_installed_by_regent(), &[KUBEADM]),
     ];
     let groups = groups.into_iter().filter(|(applies, _)| *applies);
     let mut tools: Vec<_> = groups.flat_map(|(_, tools)| tools).copied().collect();

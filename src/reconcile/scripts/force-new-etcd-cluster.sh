@@ -4,9 +4,17 @@
 # Needs keep-data-before-restore.sh.
 set -eu
 
-# Swaps two directories atomically, so that etcd always has one. GNU mv can do that since 9.5. Otherwise Perl, which
-# every Debian and Ubuntu has, calls renameat2(2) on x86-64 with AT_FDCWD and RENAME_EXCHANGE.
-exchange() { mv --exchange --no-target-directory "$@" 2>/dev/null || perl -e "exit(0 != syscall 316, -100, shift, -100, shift, 2)" "$@"; }
+# Swaps two directories atomically, so that etcd always has one. GNU mv can do that since 9.5. Otherwise renameat2(2) is
+# called with AT_FDCWD and RENAME_EXCHANGE: by Perl, which every Debian and Ubuntu has, or by Python, which dnf needs.
+exchange() {
+	! mv --exchange --no-target-directory "$@" 2>/dev/null || return 0
+	case $(uname -m) in aarch64) call=276 ;; *) call=316 ;; esac
+	if command -v perl >/dev/null; then
+		perl -e "exit(0 != syscall $call, -100, shift, -100, shift, 2)" "$@"
+	else
+		python3 -c 'import ctypes, sys; a, b = map(str.encode, sys.argv[1:]); sys.exit(ctypes.CDLL(None).renameat2(-100, a, -100, b, 2) != 0)' "$@"
+	fi
+}
 flag() { sed -n "s/^ *- --$1=//p" /etc/kubernetes/manifests/etcd.yaml | head -n 1; }
 
 cd "$REGENT_ETCD_DATA"

@@ -86,6 +86,8 @@ impl Lab {
         self.change(|record| {
             record.plan = Some(plan.clone());
             record.operation = None;
+            let reconfiguring = &mut record.reconfiguring;
+            reconfiguring.retain(|node, _| plan.node(node).is_some());
             // Faults on removed nodes can no longer be reverted.
             let faults = &mut record.faults;
             faults.retain(|fault| plan.node(&fault.node).is_some());

@@ -153,8 +153,12 @@ pub fn join(plan: &Plan, node: &NodePlan, secrets: &JoinSecrets) -> Result<Strin
 /// Returns the arguments of `kubeadm upgrade node` that upgrade the kubelet's configuration and kubeconfig, and run the
 /// preflight checks. CoreDNS and kube-proxy are upgraded last, after all nodes.
 pub fn upgrade_arguments(plan: &Plan, node: &NodePlan) -> String {
-    // An adopted node's kubelet may have settings that the cluster's configuration lacks.
-    let kept = if node.adopted { ",kubelet-config" } else { "" };
+    // A host node's kubelet may have settings that the cluster's configuration lacks. regent checks such a node itself,
+    // and kubeadm's preflight would pull images that the cluster may not use.
+    let kept = match node.kind().is_host() {
+        true => ",preflight,kubelet-config",
+        false => "",
+    };
     let ignored = ignored_preflight_errors(plan, node).join(",");
     let patches = match patches(plan, node) {
         Some(Patches { directory }) => format!(" --patches={directory}"),

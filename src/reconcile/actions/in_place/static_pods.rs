@@ -1,10 +1,11 @@
-//! Upgrades the static pods of an adopted cluster, which may have edits that `cluster.yaml` does not describe. Each pod
+//! Upgrades the static pods of host nodes and adopted clusters, which may have edits that `cluster.yaml` does not describe. Each pod
 //! is [merged](super::merge), and its flags are tried with the new binary.
 
 use serde_json::Value;
 
 use super::merge::{self, Versions};
-use super::{etcd_topology, give, refuse_if_rejected};
+use super::{cluster_images, etcd_topology, give, refuse_if_rejected};
+use crate::clients::kubernetes::{Kubernetes, patiently};
 use crate::config::yaml;
 use crate::infra::node::{NodeFile, script_file};
 use crate::infra::site::Site;
@@ -12,6 +13,7 @@ use crate::plan::NodePlan;
 use crate::reconcile::ReconcileError;
 use crate::reconcile::actions::control_plane::{random_secrets, restored_config};
 use crate::reconcile::actions::kubeadm;
+use crate::reconcile::actions::load_balancer::API_RETRY_TIMEOUT;
 use crate::reconcile::lookup::session;
 use crate::reconcile::observe::state::kubeadm::{STATIC_PODS, made_on};
 use crate::reconcile::operations::adopted::LENT;
@@ -23,10 +25,18 @@ const ORIGINALS: &str = "/var/lib/regent/manifests-before-upgrade";
 /// Prepares a node's new manifests without changing anything that runs. Returns the script that installs them.
 pub(super) async fn prepare(
     site: &Site,
+    kubernetes: &Kubernetes,
     image: &NodeImage,
     node: &NodePlan,
 ) -> Result<String, ReconcileError> {
-    render_defaults(site, image, node).await?;
+    let stored = patiently(API_RETRY_TIMEOUT, || kubernetes.cluster_configuration()).await?;
+    render_defaults(site, image, node, &stored).await?;
+    if let (Some(tag), true) = (cluster_images::pinned_etcd(&stored), node.has_member()) {
+        site.events.warn(format!(
+            "{}: etcd stays at {tag}, because the ConfigMap kubeadm-config pins that tag",
+            node.name
+        ));
+    }
     let (mut files, mut changed) = (Vec::new(), Vec::new());
     // etcd comes last, because the other manifests show that an upgrade has started.
     for file in made_on(node, &STATIC_PODS).into_iter().rev() {
@@ -47,7 +57,9 @@ pub(super) async fn prepare(
         if merged == *own {
             continue;
         }
-        check_flags(site, node, file, &merged).await?;
+        let why = rejected_flag(site, node, &merged).await?;
+        let what = format!("/etc/kubernetes/{file}");
+        refuse_if_rejected(site, node, &what, why.as_deref())?;
         let name = file.trim_start_matches("manifests/");
         files.extend([
             private(format!("{ORIGINALS}/{name}"), text),
@@ -69,11 +81,12 @@ fn private(path: String, text: String) -> NodeFile {
 }
 
 /// Lets the old and the new kubeadm render their static pods. Both get the same configuration, so its gaps do not
-/// matter.
+/// matter. The images are those of the cluster's `stored` configuration.
 async fn render_defaults(
     site: &Site,
     image: &NodeImage,
     node: &NodePlan,
+    stored: &Value,
 ) -> Result<(), ReconcileError> {
     let (name, earlier) = (&node.name, site.lab.record().earlier);
     let before = earlier.last().unwrap_or(image);
@@ -82,6 +95,11 @@ async fn render_defaults(
         give(site, image, name, "kubeadm", &path).await?;
     }
     let config = restored_config(site, name, &random_secrets()?)?;
+    let config = kubeadm::edit_config(&config, |document| {
+        if document["kind"] == "ClusterConfiguration" {
+            cluster_images::copy_settings(stored, document, node);
+        }
+    })?;
     let config = private(format!("{LENT}/kubeadm.yaml"), config);
     session(site, name)?.push(&[config]).await?;
     let script = script_file!("../../scripts/render-default-static-pods.sh")
@@ -100,7 +118,11 @@ pub(in crate::reconcile) async fn static_pod_image(
 }
 
 /// Reads a static pod's manifest, as text and parsed.
-async fn read(site: &Site, node: &NodePlan, path: &str) -> Result<(String, Value), ReconcileError> {
+pub(in crate::reconcile::actions) async fn read(
+    site: &Site,
+    node: &NodePlan,
+    path: &str,
+) -> Result<(String, Value), ReconcileError> {
     let text = session(site, &node.name)?.read(path).await?;
     let text = String::from_utf8_lossy(&text).into_owned();
     let no_pod = |why: &str| ReconcileError::Mismatch(format!("{}: {path}: {why}", node.name));
@@ -116,20 +138,21 @@ async fn read(site: &Site, node: &NodePlan, path: &str) -> Result<(String, Value
 }
 
 /// The messages with which Kubernetes' components and etcd reject a flag.
-const REJECTION_MESSAGES: [&str; 3] = [
+const REJECTION_MESSAGES: [&str; 5] = [
     "unknown flag",
+    "invalid argument \"",
+    "invalid value \"",
     "flag provided but not defined",
     "unrecognized feature gate",
 ];
 
-/// Refuses a pod whose binary rejects its flags. The binary runs in a container without access to the node. If it
+/// Returns why a pod's binary rejects its flags. The binary runs in a container without access to the node. If it
 /// cannot run that way, the flags are accepted.
-async fn check_flags(
+pub(in crate::reconcile::actions) async fn rejected_flag(
     site: &Site,
     node: &NodePlan,
-    file: &str,
     pod: &Value,
-) -> Result<(), ReconcileError> {
+) -> Result<Option<String>, ReconcileError> {
     let id = format!("regent-{}", jiff::Timestamp::now().as_microsecond());
     let run = ["ctr", "--namespace", "k8s.io", "run", "--rm"].into_iter();
     let run = run.chain([merge::image(pod), &id]);
@@ -142,5 +165,5 @@ async fn check_flags(
             .find_map(|words| line.find(words))?;
         Some(line[at..].trim_end_matches('"'))
     });
-    refuse_if_rejected(site, node, &format!("/etc/kubernetes/{file}"), why)
+    Ok(why.map(str::to_owned))
 }

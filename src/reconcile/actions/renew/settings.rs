@@ -5,10 +5,10 @@ use std::time::Duration;
 use serde_json::{Map, Value};
 
 use crate::clients::kubernetes::{Kubernetes, patiently};
-use crate::config::yaml;
 use crate::infra::site::Site;
 use crate::node_time;
 use crate::reconcile::ReconcileError;
+use crate::reconcile::actions::kubeadm;
 use crate::reconcile::actions::load_balancer::API_RETRY_TIMEOUT;
 
 const KEYS: [&str; 2] = ["certificateValidityPeriod", "encryptionAlgorithm"];
@@ -57,22 +57,13 @@ impl Settings {
         if self.0.is_empty() {
             return Ok(file);
         }
-        let documents = yaml::documents(&file).map_err(|error| {
-            let line = error.line;
-            ReconcileError::Mismatch(format!(
-                "kubeadm's configuration is not YAML at line {line}"
-            ))
-        })?;
-        let mut written = Vec::new();
-        for mut value in documents.into_iter().map(|document| document.value) {
-            if value["kind"] == "ClusterConfiguration"
-                && let Some(fields) = value.as_object_mut()
+        kubeadm::edit_config(&file, |document| {
+            if document["kind"] == "ClusterConfiguration"
+                && let Some(fields) = document.as_object_mut()
             {
                 fields.extend(self.0.clone());
             }
-            written.push(yaml::to_string(&value)?);
-        }
-        Ok(yaml::join(written))
+        })
     }
 }
 
@@ -81,6 +72,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+    use crate::config::yaml;
     use crate::plan::derive::tests::planned;
     use crate::reconcile::actions::control_plane::random_secrets;
 

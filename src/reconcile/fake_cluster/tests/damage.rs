@@ -14,7 +14,7 @@ use crate::reconcile::{Action, Outcome, ReconcileError};
 
 /// Actions that no repair with an unchanged plan needs. Other tests in this folder run them. The simulation and the
 /// scenarios cover those for an external etcd and for add-ons with images.
-const ELSEWHERE: [&str; 14] = [
+const ELSEWHERE: [&str; 15] = [
     "add-ons",
     "configuration",
     "drain",
@@ -22,6 +22,7 @@ const ELSEWHERE: [&str; 14] = [
     "install add-ons",
     "join etcd",
     "labels",
+    "reconfigure",
     "recover etcd",
     "revive etcd",
     "save",

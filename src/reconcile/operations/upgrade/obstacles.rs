@@ -10,9 +10,9 @@ use crate::config::KubernetesVersion;
 use crate::event::abridged;
 use crate::infra::node::{ScriptFile, script_file};
 use crate::infra::site::Site;
-use crate::plan::{NodeKind, NodePlan, Plan};
+use crate::plan::{NodePlan, Plan};
 use crate::reconcile::actions::control_plane::ASK;
-use crate::reconcile::actions::{addons, etcd_patch};
+use crate::reconcile::actions::{addons, etcd_patch, in_place};
 use crate::reconcile::lookup::{api_server, session};
 use crate::reconcile::observe::observe_etcd;
 use crate::reconcile::{ReconcileError, Refusal, wait};
@@ -51,7 +51,8 @@ pub(in crate::reconcile) async fn obstacles_now(
     }
     let back = wanted.kubernetes < now.kubernetes;
     let later = wanted
-        .adopted()
+        .hosts()
+        .filter(|node| now.node(&node.name).is_some())
         .map(|node| downgrade_refusal(site, node, wanted, back));
     let later: Vec<_> = join_all(later).await.into_iter().flatten().collect();
     if !later.is_empty() {
@@ -70,7 +71,9 @@ pub(in crate::reconcile) async fn obstacles_now(
     let servers: Vec<_> = join_all(servers).await.into_iter().flatten().collect();
     let seen = api_obstacles(&servers, wanted, removed_apis).await;
     let etcd = etcd_patch::refusals(site, now, wanted).await;
-    let all = [seen, static_pod_copies(site, wanted).await, Ok(etcd)];
+    let runtimes = in_place::runtime_refusals(site, now, wanted).await;
+    let copies = static_pod_copies(site, wanted).await;
+    let all = [seen, copies, Ok(etcd), Ok(runtimes)];
     all.into_iter()
         .flat_map(Result::unwrap_or_default)
         .collect()
@@ -78,13 +81,10 @@ pub(in crate::reconcile) async fn obstacles_now(
 
 const COPIES: ScriptFile = script_file!("../../scripts/list-static-pod-copies.sh");
 
-/// Refuses copies of static pods on adopted control-plane nodes, which could keep an old version or old flags running.
+/// Refuses copies of static pods on control-plane host nodes, which could keep an old version or old flags running.
 async fn static_pod_copies(site: &Site, wanted: &Plan) -> Result<Vec<Refusal>, ReconcileError> {
     let mut refusals = Vec::new();
-    for node in wanted
-        .control_plane()
-        .filter(|node| node.kind() == NodeKind::Adopted)
-    {
+    for node in wanted.control_plane().filter(|node| node.kind().is_host()) {
         let found = session(site, &node.name)?
             .script(COPIES.plain())
             .deadline(ASK);
@@ -99,7 +99,7 @@ async fn static_pod_copies(site: &Site, wanted: &Plan) -> Result<Vec<Refusal>, R
 
 const VERSIONS: ScriptFile = script_file!("../../scripts/print-node-kubernetes-versions.sh");
 
-/// Refuses to downgrade an adopted node, because a downgrade recreates nodes. In a rollback (`back`), a node whose
+/// Refuses to downgrade a host node, because a downgrade recreates nodes. In a rollback (`back`), a node whose
 /// version cannot be read is refused too.
 async fn downgrade_refusal(
     site: &Site,
@@ -130,10 +130,10 @@ async fn downgrade_refusal(
     Some(Refusal {
         node: Some(name.clone()),
         seen: format!(
-            "{has}; kubeadm cannot downgrade a node, and regent does not recreate adopted nodes"
+            "{has}; kubeadm cannot downgrade a node, and regent does not recreate a server"
         ),
         mend: format!(
-            "nothing was changed; {mend}; or remove `{name}` from `adopted` to remove it from the cluster"
+            "nothing was changed; {mend}; or remove `{name}` from cluster.yaml to take it out of the cluster"
         ),
     })
 }
@@ -158,7 +158,7 @@ async fn api_obstacles(
             refusals.push(in_use(&api, &written));
         }
     }
-    refusals.extend(too_old(&kubernetes.nodes().await?, wanted.kubernetes));
+    refusals.extend(too_old(&kubernetes.nodes().await?, wanted));
     Ok(refusals)
 }
 
@@ -166,9 +166,10 @@ async fn api_obstacles(
 /// (<https://kubernetes.io/releases/version-skew-policy/>).
 const MAX_KUBELET_SKEW: u16 = 3;
 
-/// Refuses kubelets that are too old for the wanted version. Such Nodes are not in `cluster.yaml`, whose nodes all have
-/// the cluster's version.
-fn too_old(nodes: &[NodeStatus], wanted: KubernetesVersion) -> Vec<Refusal> {
+/// Refuses kubelets that are too old for the plan's version.
+fn too_old(nodes: &[NodeStatus], plan: &Plan) -> Vec<Refusal> {
+    let wanted = plan.kubernetes;
+    let is_planned = |name: &str| plan.hosts().any(|node| node.name.as_str() == name);
     let oldest = wanted.minor.saturating_sub(MAX_KUBELET_SKEW);
     let refused = nodes.iter().filter(|node| {
         let kubelet = KubernetesVersion::any(&node.kubelet);
@@ -179,10 +180,15 @@ fn too_old(nodes: &[NodeStatus], wanted: KubernetesVersion) -> Vec<Refusal> {
         seen: format!(
             "the kubelet of {name} is {kubelet}, but Kubernetes {wanted} needs 1.{oldest} or later"
         ),
-        mend: format!(
-            "upgrade that node, which is not in cluster.yaml; or run `regent kubectl delete node {name}` if it is \
-             gone"
-        ),
+        mend: match is_planned(name) {
+            true => "first run `regent up` with the cluster's current version and `upgrade: {strategy: in-place}`, which \
+                     upgrades the kubelets that lag behind"
+                .to_owned(),
+            false => format!(
+                "upgrade that node, which is not in cluster.yaml; or run `regent kubectl delete node {name}` if it is \
+                 gone"
+            ),
+        },
     });
     refused.collect()
 }
@@ -289,9 +295,9 @@ mod tests {
             node("oldest", "v1.33.9"),
             node("new", ""),
         ];
-        let wanted = |text| KubernetesVersion::any(text).unwrap();
-        assert_eq!(too_old(&nodes, wanted("1.36.3")), []);
-        let told = too_old(&nodes, wanted("1.37.2"));
+        let wanted = crate::reconcile::operations::upgrade::tests::of;
+        assert_eq!(too_old(&nodes, &wanted("1.36.3")), []);
+        let told = too_old(&nodes, &wanted("1.37.2"));
         let told: Vec<_> = told.iter().map(ToString::to_string).collect();
         assert_eq!(
             told,

@@ -1,6 +1,7 @@
 //! The wording of the planner's refusals.
 
 use super::{QuorumLoss, RefusalKind};
+use crate::reconcile::operations::upgrade;
 
 impl RefusalKind<'_> {
     /// The problem that regent observed.
@@ -34,9 +35,7 @@ impl RefusalKind<'_> {
                  at {expected}",
                 member.peer
             ),
-            Self::ClusterIsNewer {
-                running, planned, ..
-            } => format!(
+            Self::ClusterIsNewer { running, planned } => format!(
                 "the cluster was upgraded to Kubernetes {running} without regent, so nodes \
                  cannot join it with {planned}, the version in cluster.yaml"
             ),
@@ -178,20 +177,10 @@ impl RefusalKind<'_> {
                     member.id
                 )
             }
-            Self::ClusterIsNewer {
-                adopted: Some(adopted),
-                ..
-            } => format!(
-                "remove {} from `adopted` and run `regent up`, which leaves only regent's own \
-                 nodes in the cluster; then set the new version in cluster.yaml",
-                adopted.join(", ")
+            Self::ClusterIsNewer { running, planned } => format!(
+                "before any other change, {}",
+                upgrade::how_to_follow(planned, running)
             ),
-            Self::ClusterIsNewer { adopted: None, .. } => {
-                "remove regent's own nodes from cluster.yaml and run `regent up`; then run \
-                 `regent down`, which forgets the cluster without changing it, and `regent \
-                 adopt` to describe it in a new file"
-                    .to_owned()
-            }
             Self::RemovesLastCopy { .. } => {
                 "add them back to cluster.yaml and run `regent up`; remove them once the other \
                  nodes have joined"

@@ -213,6 +213,7 @@ impl Model {
             | Action::Configuration
             | Action::Label(_)
             | Action::Upgrade(_)
+            | Action::Reconfigure(_)
             | Action::Addons
             | Action::Authority(_)
             | Action::Init(_)

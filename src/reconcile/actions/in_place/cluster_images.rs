@@ -1,0 +1,245 @@
+//! Gives a host node the images of the next Kubernetes version.
+//!
+//! A cluster that has registries of its own keeps using them. regent's builds have upstream's names but not their
+//! bytes, so such a cluster gets them only if it cannot pull.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use futures::future::try_join_all;
+use serde_json::Value;
+
+use super::{give, needed_images};
+use crate::clients::kubernetes::{Kubernetes, patiently};
+use crate::config::Source;
+use crate::infra::node::{quoted, script_file};
+use crate::infra::site::Site;
+use crate::plan::{ImageArchive, NodePlan, NodeRole};
+use crate::reconcile::actions::load_balancer::API_RETRY_TIMEOUT;
+use crate::reconcile::actions::{addons, images};
+use crate::reconcile::lookup::{holds, session};
+use crate::reconcile::operations::adopted::{self, LENT};
+use crate::reconcile::{ReconcileError, Refusal};
+use crate::store::image::{self, NodeImage};
+
+const UPSTREAM: &str = "registry.k8s.io";
+
+/// Enough for the largest image, about 30 MB, at 1 Mbit/s.
+const PULL_TIMEOUT: Duration = Duration::from_secs(300);
+
+const LIST: &str = "ctr --namespace k8s.io images list --quiet";
+
+/// Whether the cluster's host nodes pull Kubernetes' images, and do not get them from the store.
+pub(in crate::reconcile) fn prefers_registry(site: &Site) -> bool {
+    let plan = &site.plan;
+    plan.may_be_somebodys()
+        || plan.layout.image_repository.is_some()
+        || site.lab.record().is_adopted()
+}
+
+/// Gives every host node the images of the site's version, before the upgrade changes anything.
+pub(in crate::reconcile) async fn fetch_images(
+    site: &Site,
+    image: &NodeImage,
+) -> Result<(), ReconcileError> {
+    // The store's images cannot turn out to be missing.
+    if !prefers_registry(site) || site.plan.hosts().next().is_none() {
+        return Ok(());
+    }
+    let kubernetes = Kubernetes::connect(&site.kubeconfig()).await?;
+    let hosts = site.plan.hosts();
+    try_join_all(hosts.map(|node| provide(site, &kubernetes, image, node))).await?;
+    Ok(())
+}
+
+/// Gives a node those images of the site's version that it lacks.
+pub(super) async fn provide(
+    site: &Site,
+    kubernetes: &Kubernetes,
+    image: &NodeImage,
+    node: &NodePlan,
+) -> Result<(), ReconcileError> {
+    let stored = patiently(API_RETRY_TIMEOUT, || kubernetes.cluster_configuration()).await?;
+    let founded = patiently(API_RETRY_TIMEOUT, || kubernetes.founded()).await?;
+    let mut missing = static_pod_images(&image::references(site.plan.kubernetes)?, &stored, node);
+    missing.extend(addons::outdated(&site.plan, &founded.addons).into_values());
+    let present = session(site, &node.name)?.script(LIST).run().await?;
+    let is_present = |name: &str| present.lines().any(|line| line == name);
+    missing.retain(|name| !is_present(name));
+    if missing.is_empty() {
+        return Ok(());
+    }
+    let mut in_store = needed_images(&site.plan, image, node)?;
+    in_store.retain(|archive| !archive.names.iter().any(|name| is_present(name)));
+    if !adopted::supports_preloaded_proxy(site).await? {
+        in_store.retain(|archive| !has_name(archive, |name| name.contains("/kube-proxy:")));
+    }
+    let is_in_store = |name: &str| in_store.iter().any(|it| it.names.contains(name));
+    let mut failure = None;
+    let mut to_import = BTreeSet::new();
+    for name in &missing {
+        // After one failure, the other images of that registry would only take their time to fail too.
+        if is_in_store(name) && (failure.is_some() || !prefers_registry(site)) {
+            to_import.insert(name.as_str());
+        } else if let Some(why) = pull(site, image, node, name).await? {
+            if !is_in_store(name) {
+                return Err(cannot_pull(node, name, &why));
+            }
+            failure = Some(format!("{name}: {why}"));
+            to_import.insert(name.as_str());
+        }
+    }
+    if let Some(failure) = failure {
+        let whose = match image.source() {
+            Source::Upstream => "upstream's images",
+            _ => "regent's own builds, under upstream's names,",
+        };
+        site.events.warn(format!(
+            "{} cannot pull {failure}. It gets {whose} from the store instead",
+            node.name
+        ));
+    }
+    // A plain `kubeadm upgrade` or `kubeadm join` asks for its version's pause image.
+    let is_wanted = |name: &str| to_import.contains(name) || name.contains("/pause:");
+    for archive in in_store.iter().filter(|it| has_name(it, is_wanted)) {
+        if !to_import.is_empty() {
+            images::import(site, &node.name, archive).await?;
+        }
+    }
+    Ok(())
+}
+
+fn has_name(archive: &ImageArchive, test: impl Fn(&str) -> bool) -> bool {
+    archive.names.iter().any(|name| test(name))
+}
+
+/// Pulls an image on a node, and returns why that failed.
+async fn pull(
+    site: &Site,
+    image: &NodeImage,
+    node: &NodePlan,
+    name: &str,
+) -> Result<Option<String>, ReconcileError> {
+    let lent = format!("{LENT}/crictl");
+    let has_crictl = format!("command -v crictl || test -x {lent}");
+    if image
+        .program("crictl", node.architecture)
+        .is_ok_and(|it| it.exists())
+        && !holds(site, &node.name, has_crictl).await?
+    {
+        give(site, image, &node.name, "crictl", &lent).await?;
+    }
+    let seconds = PULL_TIMEOUT.as_secs().to_string();
+    let script = script_file!("../../scripts/pull-cluster-image.sh").with([&seconds, &lent, name]);
+    let mut why = None;
+    // A second attempt keeps a hiccup of the registry from counting as no registry.
+    for _ in 0..2 {
+        let asked = session(site, &node.name)?.script(&script);
+        let output = asked.deadline(PULL_TIMEOUT * 2).output().await?;
+        if output.status == 0 {
+            return Ok(None);
+        }
+        let said = String::from_utf8_lossy(&output.stdout);
+        let last = said.lines().next_back().unwrap_or("the pull timed out");
+        why = Some(last.chars().take(400).collect());
+    }
+    Ok(why)
+}
+
+fn cannot_pull(node: &NodePlan, name: &str, why: &str) -> ReconcileError {
+    ReconcileError::Refused(vec![Refusal {
+        node: Some(node.name.clone()),
+        seen: format!("cannot pull {name}, which the upgrade needs: {why}"),
+        mend: "the node still runs its old version; push that image to the registry or import it on the node, then run \
+               `regent up` to resume"
+            .to_owned(),
+    }])
+}
+
+/// Lets kubelet's garbage collection have the previous version's images. If this fails, they only take space.
+pub(super) async fn release_earlier(site: &Site, node: &NodePlan) {
+    let before = site.lab.record().before().map(|plan| plan.kubernetes);
+    let references = |version| image::references(version).unwrap_or_default();
+    let (Some(before), true) = (before, node.kind().is_host()) else {
+        return;
+    };
+    let (mut earlier, current) = (references(before), references(site.plan.kubernetes));
+    // containerd keeps the pause image that it was configured with.
+    earlier.retain(|name| !current.contains(name) && !name.contains("/pause:"));
+    let script = format!(
+        "for image in {}; do ctr --namespace k8s.io images label \"$image\" io.cri-containerd.pinned= || true; done",
+        quoted(earlier)
+    );
+    let _ = holds(site, &node.name, script).await;
+}
+
+/// The images of a node's static pods: the stock `references`, as kubeadm names them with its `stored` configuration
+/// (`GetControlPlaneImages` in its `images` package).
+fn static_pod_images(references: &[String], stored: &Value, node: &NodePlan) -> Vec<String> {
+    let of_node = references.iter().filter_map(|reference| {
+        let (name, tag) = reference.rsplit('/').next()?.split_once(':')?;
+        let own = match name {
+            "etcd" if node.has_member() => &stored["etcd"]["local"],
+            "kube-apiserver" | "kube-controller-manager" | "kube-scheduler" => &Value::Null,
+            _ => return None,
+        };
+        let repository = text(&own["imageRepository"]).or(text(&stored["imageRepository"]));
+        let tag = text(&own["imageTag"]).unwrap_or(tag);
+        Some(format!("{}/{name}:{tag}", repository.unwrap_or(UPSTREAM)))
+    });
+    let of_node = of_node.filter(|_| node.role == NodeRole::ControlPlane);
+    of_node.collect()
+}
+
+fn text(value: &Value) -> Option<&str> {
+    value.as_str().filter(|it| !it.is_empty())
+}
+
+/// The tag at which kubeadm's `stored` configuration keeps etcd.
+pub(super) fn pinned_etcd(stored: &Value) -> Option<&str> {
+    text(&stored["etcd"]["local"]["imageTag"])
+}
+
+/// Copies the settings that name the static pods' images from the `stored` configuration into a `rendered` one.
+pub(super) fn copy_settings(stored: &Value, rendered: &mut Value, node: &NodePlan) {
+    if let Some(repository) = text(&stored["imageRepository"]) {
+        rendered["imageRepository"] = repository.into();
+    }
+    for key in ["imageRepository", "imageTag"] {
+        if let Some(value) = text(&stored["etcd"]["local"][key]).filter(|_| node.has_member()) {
+            rendered["etcd"]["local"][key] = value.into();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::plan::derive::tests::planned;
+
+    #[test]
+    fn images_are_named_as_the_cluster_names_them() {
+        let plan = planned(|_| {});
+        let stock = ["pause:3.10", "etcd:3.7.0-0", "kube-scheduler:v1.37.2"];
+        let stock = stock.map(|name| format!("{UPSTREAM}/{name}"));
+        let of = |stored: Value, name: &str| {
+            let node = plan.node(&name.parse().unwrap()).unwrap();
+            static_pod_images(&stock, &stored, node)
+        };
+        assert_eq!(of(Value::Null, "m1"), stock[1..]);
+        assert_eq!(of(Value::Null, "w1"), [""; 0]);
+        let mirrored = json!({ "imageRepository": "mirror:5000/k8s" });
+        assert_eq!(
+            of(mirrored, "m1"),
+            [
+                "mirror:5000/k8s/etcd:3.7.0-0",
+                "mirror:5000/k8s/kube-scheduler:v1.37.2"
+            ]
+        );
+        let etcd = json!({ "imageRepository": "quay.io/coreos", "imageTag": "v3.6.5" });
+        let pinned = json!({ "etcd": { "local": etcd } });
+        assert_eq!(of(pinned, "m1")[0], "quay.io/coreos/etcd:v3.6.5");
+    }
+}

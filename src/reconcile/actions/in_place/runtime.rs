@@ -1,0 +1,146 @@
+//! Makes sure that a host node's containerd suits the next Kubernetes version. regent replaces only one that it installed.
+
+use futures::future::join_all;
+
+use super::give;
+use crate::config::KubernetesVersion;
+use crate::infra::node::script_file;
+use crate::infra::os;
+use crate::infra::site::Site;
+use crate::plan::{NodePlan, Plan};
+use crate::reconcile::actions::control_plane::ASK;
+use crate::reconcile::error::refuse;
+use crate::reconcile::operations::adopted::LENT;
+use crate::reconcile::{ReconcileError, Refusal};
+use crate::store::image::NodeImage;
+
+/// Prints containerd's version, and `regent` if the record of an installation lists it.
+const ASK_NODE: &str = "containerd --version\n\
+    ! sh /var/lib/regent-node/host.sh owns_containerd 2>/dev/null || echo regent";
+
+/// The files of a containerd that regent installed. The daemon comes last.
+const PROGRAMS: [&str; 4] = [
+    "/usr/local/sbin/runc",
+    "/usr/local/bin/containerd-shim-runc-v2",
+    "/usr/local/bin/ctr",
+    "/usr/local/bin/containerd",
+];
+
+/// What an upgrade must do about a node's containerd.
+#[derive(Debug, PartialEq, Eq)]
+enum Verdict {
+    Keep,
+    Replace,
+    /// The server's own containerd has this version, which is too old.
+    Refuse(String),
+}
+
+/// The oldest release series of containerd for a Kubernetes version ("Kubernetes Support" in containerd's RELEASES.md).
+/// kubelet falls back on its own setting for the cgroup driver until 1.37, so containerd 1.7 works up to there.
+fn oldest_containerd(kubernetes: KubernetesVersion) -> (u16, u16) {
+    match kubernetes.minor {
+        ..35 => (1, 6),
+        35..38 => (1, 7),
+        38.. => (2, 0),
+    }
+}
+
+/// Judges the output of [`ASK_NODE`]. A version that cannot be read is left alone.
+fn judge(said: &str, kubernetes: KubernetesVersion) -> Verdict {
+    let series = |word: &str| {
+        let mut numbers = word.trim_start_matches('v').split('.');
+        Some((numbers.next()?.parse().ok()?, numbers.next()?.parse().ok()?))
+    };
+    let mut words = said.split_whitespace();
+    match words.find_map(|word| Some((word, series(word)?))) {
+        Some((_, own)) if own >= oldest_containerd(kubernetes) => Verdict::Keep,
+        Some(_) if said.lines().any(|line| line == "regent") => Verdict::Replace,
+        Some((version, _)) => Verdict::Refuse(version.to_owned()),
+        None => Verdict::Keep,
+    }
+}
+
+async fn verdict(site: &Site, node: &NodePlan, kubernetes: KubernetesVersion) -> Verdict {
+    let Some(session) = site.node(&node.name).filter(|_| node.kind().is_host()) else {
+        return Verdict::Keep;
+    };
+    let said = session.script(ASK_NODE).deadline(ASK).run().await;
+    judge(&said.unwrap_or_default(), kubernetes)
+}
+
+fn too_old(node: &NodePlan, version: &str, kubernetes: KubernetesVersion) -> Refusal {
+    let (major, minor) = oldest_containerd(kubernetes);
+    Refusal {
+        node: Some(node.name.clone()),
+        seen: format!(
+            "the server's own containerd is {version}, and Kubernetes {kubernetes} needs {major}.{minor} or later"
+        ),
+        mend: "upgrade containerd there with the server's package manager, then run `regent up`"
+            .to_owned(),
+    }
+}
+
+/// Refuses an upgrade of the cluster from `now` to `wanted` for every server whose own containerd is too old.
+pub(in crate::reconcile) async fn runtime_refusals(
+    site: &Site,
+    now: &Plan,
+    wanted: &Plan,
+) -> Vec<Refusal> {
+    let staying = now.hosts().filter(|it| wanted.node(&it.name).is_some());
+    let refusals = staying.map(
+        async |node| match verdict(site, node, wanted.kubernetes).await {
+            Verdict::Refuse(version) => Some(too_old(node, &version, wanted.kubernetes)),
+            Verdict::Keep | Verdict::Replace => None,
+        },
+    );
+    join_all(refusals).await.into_iter().flatten().collect()
+}
+
+/// Copies the store's containerd to a node that needs it, and returns the script that puts it in place.
+pub(super) async fn prepare(
+    site: &Site,
+    image: &NodeImage,
+    node: &NodePlan,
+) -> Result<Option<String>, ReconcileError> {
+    let kubernetes = site.plan.kubernetes;
+    match verdict(site, node, kubernetes).await {
+        Verdict::Keep => Ok(None),
+        Verdict::Refuse(version) => {
+            refuse(vec![too_old(node, &version, kubernetes)]).map(|()| None)
+        }
+        Verdict::Replace => {
+            for name in PROGRAMS.iter().filter_map(|path| path.rsplit('/').next()) {
+                give(site, image, &node.name, name, &format!("{LENT}/{name}")).await?;
+            }
+            let replace = script_file!("../../scripts/replace-containerd.sh");
+            let arguments = [LENT].into_iter().chain(PROGRAMS);
+            Ok(Some(os::SCRIPT.to_owned() + &replace.with(arguments)))
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_regents_own_containerd_is_replaced() {
+        let judged = |said: &str, version: &str| judge(said, version.parse().unwrap());
+        let debian_12 =
+            "containerd github.com/containerd/containerd 1.6.20~ds1 1.6.20~ds1-1+deb12u1\n";
+        assert_eq!(judged(debian_12, "1.34.3"), Verdict::Keep);
+        assert_eq!(
+            judged(debian_12, "1.35.4"),
+            Verdict::Refuse("1.6.20~ds1".to_owned())
+        );
+        let installed = "containerd github.com/containerd/containerd v1.6.36 88c3d9bc\nregent\n";
+        assert_eq!(judged(installed, "1.35.4"), Verdict::Replace);
+        for suits in [
+            "containerd containerd.io 1.7.24 88bf19b2",
+            "containerd github.com/containerd/containerd/v2 v2.1.4\nregent",
+            "",
+        ] {
+            assert_eq!(judged(suits, "1.37.2"), Verdict::Keep, "{suits}");
+        }
+    }
+}

@@ -1,0 +1,208 @@
+//! Restarts a node's components with new files. The node puts its old files back unless regent confirms that everything
+//! came up, so it also recovers if regent dies or loses its connection.
+
+use std::collections::BTreeSet;
+use std::pin::pin;
+use std::time::{Duration, Instant};
+
+use futures::future::{Either, select};
+
+use super::render::STAGING;
+use super::{Changes, components, refused};
+use crate::clients::kubernetes::Kubernetes;
+use crate::event::chain;
+use crate::infra::node::script_file;
+use crate::infra::provider::Capabilities;
+use crate::infra::site::Site;
+use crate::node_time;
+use crate::plan::{NodeKind, NodePlan, NodeRole};
+use crate::reconcile::actions::control_plane::ASK;
+use crate::reconcile::actions::{kubeadm, load_balancer};
+use crate::reconcile::lookup::{api_server, session};
+use crate::reconcile::observe::observe_etcd;
+use crate::reconcile::operations::rotate;
+use crate::reconcile::{ReconcileError, Refusal, wait};
+
+/// Where a node keeps the files that the last change replaced.
+const SAVED: &str = "/var/lib/regent/settings-before";
+
+/// A component that rejects its settings exits sooner than this.
+const STABLE: Duration = Duration::from_secs(5);
+
+/// After this many exits a component counts as failed. The first is usually that of the process that was replaced.
+const MAX_EXITS: usize = 4;
+
+/// How much longer than regent the node waits for the verdict.
+const MARGIN: Duration = Duration::from_secs(60);
+
+const PAUSE: Duration = Duration::from_millis(500);
+
+/// Installs the staged files, and restarts kubelet and the changed static pods.
+pub(super) async fn with_new_files(
+    site: &Site,
+    node: &NodePlan,
+    changes: &Changes,
+) -> Result<(), ReconcileError> {
+    let (name, session) = (&node.name, session(site, &node.name)?);
+    let mut stopped = changes.pods.clone();
+    if stopped.contains(&"etcd") {
+        check_quorum_without(site, node).await?;
+        // Its clients move to another API server instead of waiting for this member.
+        stopped.push("kube-apiserver");
+    }
+    let paths = || changes.files.iter().map(|file| file.path.as_str());
+    if node.kind() == NodeKind::Host {
+        let planned = site.plan.custom.files_of(node).map(|it| it.path.as_str());
+        let claim = ["sh", "/var/lib/regent-node/host.sh", "claim"];
+        let claim = session.command(claim.into_iter().chain(planned));
+        claim.run().await?;
+    }
+    if stopped.contains(&"kube-apiserver") {
+        match site.plan.control_plane().count() {
+            1 => site.events.note(format!(
+                "the API is unavailable while its only server restarts on {name}"
+            )),
+            _ => load_balancer::leave_out(site, name).await,
+        }
+    }
+    let limit = Capabilities::of(&site.plan).timeouts.kubelet_upgrade;
+    let (seconds, stopped) = ((limit + MARGIN).as_secs().to_string(), stopped.join(" "));
+    let arguments = [STAGING, SAVED, seconds.as_str(), stopped.as_str()];
+    let script =
+        script_file!("../../scripts/apply-settings.sh").with(arguments.into_iter().chain(paths()));
+    let unit = pin!(kubeadm::outlive(site, name, "apply settings", &script));
+    let (verdict, unit) = match select(pin!(await_health(site, node, limit)), unit).await {
+        Either::Left(judged) => judged,
+        // The script ends before the verdict only by an error, after it has put the old files back.
+        Either::Right((ended, _)) => return ended,
+    };
+    let word = match verdict {
+        Ok(()) => "confirmed",
+        Err(_) => "rejected",
+    };
+    let tell = session.command(["touch", &format!("{STAGING}/{word}")]);
+    let (told, ended) = futures::join!(tell.run(), unit);
+    told?;
+    ended?;
+    let Err(late) = verdict else {
+        return await_serving(site, node).await;
+    };
+    let state = match await_health(site, node, limit).await {
+        Ok(()) => "the node is back at its previous settings".to_owned(),
+        Err(still) => format!("the node has its previous files again, but {}", still.last),
+    };
+    Err(ReconcileError::Refused(vec![Refusal {
+        node: Some(name.clone()),
+        seen: format!(
+            "it has not come up {} s after it got the new settings: {}",
+            late.after.as_secs(),
+            late.last
+        ),
+        mend: format!(
+            "{state}; correct cluster.yaml and run `regent up`, or undo the change with `regent rollback`"
+        ),
+    }]))
+}
+
+async fn check_quorum_without(site: &Site, node: &NodePlan) -> Result<(), ReconcileError> {
+    let etcd = observe_etcd(site, &[]).await;
+    let member = etcd.member(node);
+    member
+        .map_or(Ok(()), |it| etcd.can_miss(it))
+        .map_err(|why| {
+            let problem = format!("the new settings restart its etcd member, but {why}");
+            refused(node, problem, "bring the other members back")
+        })
+}
+
+/// Why a node is not healthy.
+struct Unhealthy {
+    why: String,
+    /// Names the component that has exited, and tells this run of it from the others.
+    exited: Option<String>,
+}
+
+impl From<String> for Unhealthy {
+    fn from(why: String) -> Self {
+        Self { why, exited: None }
+    }
+}
+
+/// Waits until the node is healthy. Gives up early on a component that keeps exiting.
+async fn await_health(site: &Site, node: &NodePlan, limit: Duration) -> Result<(), wait::Late> {
+    let (began, mut exits) = (Instant::now(), BTreeSet::new());
+    loop {
+        let Err(Unhealthy { why, exited }) = is_stable(site, node).await else {
+            return Ok(());
+        };
+        exits.extend(exited.clone());
+        let component = |exit: &str| exit.split(' ').next().map(str::to_owned);
+        let same = exits
+            .iter()
+            .filter(|it| component(it) == exited.as_deref().and_then(component));
+        if same.count() >= MAX_EXITS || node_time::since(began) > limit {
+            let after = began.elapsed();
+            return Err(wait::Late { after, last: why });
+        }
+        node_time::sleep(PAUSE).await;
+    }
+}
+
+/// Checks that the node is healthy twice in a row, with the same processes.
+async fn is_stable(site: &Site, node: &NodePlan) -> Result<(), Unhealthy> {
+    let first = processes_if_healthy(site, node).await?;
+    node_time::sleep(STABLE).await;
+    let second = processes_if_healthy(site, node).await?;
+    let restarted = first.lines().zip(second.lines()).find(|(a, b)| a != b);
+    match restarted.and_then(|(line, _)| line.split(' ').next()) {
+        Some(component) => Err(format!("{component} keeps restarting").into()),
+        None => Ok(()),
+    }
+}
+
+/// Returns a line with the name and process ID of each component.
+async fn processes_if_healthy(site: &Site, node: &NodePlan) -> Result<String, Unhealthy> {
+    let failed = |error: ReconcileError| chain(&error);
+    let arguments = [STAGING, "kubelet"].into_iter().chain(components(node));
+    let script = script_file!("../../scripts/print-component-processes.sh").with(arguments);
+    let asked = session(site, &node.name).map_err(failed)?.script(script);
+    let output = asked.deadline(ASK).output().await;
+    let output = output.map_err(|error| chain(&error))?;
+    let [stdout, stderr] = [&output.stdout, &output.stderr].map(|it| String::from_utf8_lossy(it));
+    let missing = (output.status != 0).then(|| Unhealthy {
+        why: stderr.trim().to_owned(),
+        exited: stdout.lines().next_back().map(str::to_owned),
+    });
+    // These two exit while their API server is not ready, whatever their own settings are.
+    let needs_api = stderr.starts_with("kube-controller") || stderr.starts_with("kube-scheduler");
+    if !needs_api && let Some(missing) = missing {
+        return Err(missing);
+    }
+    let kubernetes = match node.role {
+        NodeRole::ControlPlane => api_server(site, node).await,
+        _ => Kubernetes::connect(&site.kubeconfig())
+            .await
+            .map_err(Into::into),
+    };
+    let kubernetes = kubernetes.map_err(failed)?;
+    if !kubernetes.ready().await {
+        return Err("the API server is not ready".to_owned().into());
+    }
+    if let Some(missing) = missing {
+        return Err(missing);
+    }
+    let nodes = kubernetes.nodes().await.map_err(|error| chain(&error))?;
+    let mut nodes = nodes.iter();
+    match nodes.any(|known| known.name == node.name.as_str() && known.ready) {
+        true => Ok(stdout.into_owned()),
+        false => Err("its Node is not Ready".to_owned().into()),
+    }
+}
+
+/// Waits until the load balancers use the node's API server again.
+async fn await_serving(site: &Site, node: &NodePlan) -> Result<(), ReconcileError> {
+    match node.role {
+        NodeRole::ControlPlane => rotate::await_api_server(site, node, 0.0).await,
+        _ => Ok(()),
+    }
+}

@@ -1,0 +1,67 @@
+//! Changes the settings of nodes that are not recreated for it, one node at a time.
+//!
+//! The record's plan takes the new settings before any node does. Until a node is done, the record therefore lists every
+//! setting that it may have, so that an interrupted change can go on to any plan, also back to the first.
+
+use crate::infra::lab::Record;
+use crate::infra::site::Site;
+use crate::name::NodeName;
+use crate::plan::{NodePlan, Plan};
+use crate::reconcile::actions::dispatch::Reconciler;
+use crate::reconcile::control_loop::{ReconcileTarget, bring};
+use crate::reconcile::{Action, ReconcileError};
+use crate::store::image::NodeImage;
+
+/// Whether a node's settings in the `wanted` plan differ from those in the recorded one, and change in place.
+pub(in crate::reconcile) fn differs(now: &Plan, wanted: &Plan, node: &NodePlan) -> bool {
+    let recorded = now.node(&node.name).filter(|_| node.changes_in_place());
+    recorded.is_some_and(|it| {
+        it.secrets != node.secrets || now.settings_on(it) != wanted.settings_on(node)
+    })
+}
+
+/// The nodes whose settings have yet to change, in the plan's order.
+pub(in crate::reconcile) fn pending<'a>(record: &Record, wanted: &'a Plan) -> Vec<&'a NodePlan> {
+    let is_pending = |node: &&NodePlan| {
+        let now = record.plan.as_ref();
+        record.reconfiguring.contains_key(&node.name)
+            || now.is_some_and(|now| differs(now, wanted, node))
+    };
+    wanted.nodes.iter().filter(is_pending).collect()
+}
+
+/// Records the settings that the pending nodes have now. Must precede the first change of the recorded plan.
+pub(in crate::reconcile) fn begin(site: &Site) -> Result<(), ReconcileError> {
+    let record = site.lab.record();
+    for node in pending(&record, &site.plan) {
+        let now = record.plan.as_ref();
+        if let Some((now, recorded)) = now.and_then(|now| Some((now, now.node(&node.name)?)))
+            && !record.reconfiguring.contains_key(&node.name)
+        {
+            let settings = now.component_settings(recorded);
+            site.lab.may_have_settings(&node.name, &settings)?;
+        }
+    }
+    Ok(())
+}
+
+/// Gives a node the settings of the site's plan, and waits until the cluster is healthy.
+pub(in crate::reconcile) async fn reconfigure(
+    site: &Site,
+    image: &NodeImage,
+    node: &NodeName,
+) -> Result<(), ReconcileError> {
+    let run = Reconciler::new(site, image);
+    run.act(&Action::Reconfigure(node.clone())).await?;
+    bring(&run).await?;
+    Ok(site.lab.has_planned_settings(node)?)
+}
+
+/// Adds the pending nodes to a preview's rounds. Settings change before the version does.
+pub(in crate::reconcile) fn foresee(record: &Record, wanted: &Plan, rounds: &mut Vec<Vec<Action>>) {
+    let upgrades = |round: &Vec<Action>| matches!(round.first(), Some(Action::Upgrade(_)));
+    let at = rounds.iter().position(upgrades).unwrap_or(rounds.len());
+    let pending = pending(record, wanted).into_iter();
+    let added = pending.map(|node| vec![Action::Reconfigure(node.name.clone())]);
+    rounds.splice(at..at, added);
+}
