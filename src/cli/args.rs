@@ -2,6 +2,7 @@
 
 use std::io;
 use std::str::FromStr;
+use std::sync::LazyLock;
 
 use camino::{Utf8Path, Utf8PathBuf};
 use clap::builder::FalseyValueParser;
@@ -14,6 +15,7 @@ use super::{
 };
 use crate::config::{KubernetesVersion, ValueError};
 use crate::file;
+use crate::infra::host::user::User;
 use crate::infra::node::quoted;
 use crate::ops::FILE_VARIABLE;
 use crate::store::image::LOCKED_VARIABLE;
@@ -66,8 +68,10 @@ pub struct Cli {
 /// The default of `--file`.
 const FILE: &str = "cluster.yaml";
 
-/// The default of `--state`.
-const STATE: &str = "/var/lib/regent";
+/// The defaults of `--state` and `--store`, which depend on the user.
+static STATE: LazyLock<Utf8PathBuf> = LazyLock::new(|| User::current().state());
+static STORE: LazyLock<Utf8PathBuf> = LazyLock::new(|| User::current().store());
+
 const STATE_VARIABLE: &str = "REGENT_STATE";
 
 /// The variable that sets `--twin`.
@@ -109,24 +113,26 @@ pub struct Global {
     /// Show every step, remote command and planner decision; REGENT_LOG sets another log filter
     #[arg(short, long, global = true, help_heading = "Global options")]
     pub verbose: bool,
-    /// The directory for the state of labs and clusters
+    /// The directory for the state of labs and clusters; by default /var/lib/regent for root, else ~/.local/state/regent
     #[arg(
         long,
         global = true,
         value_name = "DIR",
         env = STATE_VARIABLE,
-        default_value = STATE,
+        default_value = STATE.as_str(),
+        hide_default_value = true,
         hide_env_values = true,
         help_heading = "Global options"
     )]
     pub state: Utf8PathBuf,
-    /// The directory for built and downloaded artifacts
+    /// The directory for artifacts; by default /var/lib/regent/store for root, else ~/.local/share/regent/store
     #[arg(
         long,
         global = true,
         value_name = "DIR",
         env = "REGENT_STORE",
-        default_value = "/var/lib/regent/store",
+        default_value = STORE.as_str(),
+        hide_default_value = true,
         hide_env_values = true,
         help_heading = "Global options"
     )]
@@ -150,7 +156,7 @@ impl Global {
         if self.file != FILE {
             flags.extend(["-f", self.file.as_str()]);
         }
-        let known = std::env::var(STATE_VARIABLE).unwrap_or_else(|_| STATE.to_owned());
+        let known = std::env::var(STATE_VARIABLE).unwrap_or_else(|_| STATE.to_string());
         if self.state != known {
             flags.extend(["--state", self.state.as_str()]);
         }

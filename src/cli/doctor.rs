@@ -26,7 +26,7 @@ Examples:
   regent doctor                    check this host
   regent doctor --json             print the findings as JSON
   regent doctor --cluster          check the cluster of kubectl's current context
-  sudo regent doctor --cluster     next to the cluster.yaml of a running or adopted cluster:
+  regent doctor --cluster          next to the cluster.yaml of a running or adopted cluster:
                                    check that cluster, and its nodes' disks
   regent doctor --ssh root@10.0.0.1 admin@10.0.0.2
                                    check two servers")]
@@ -85,7 +85,7 @@ fn check_host(context: &Context) -> Result<Outcome, Failure> {
     match count_missing(&findings) {
         0 => Ok(Outcome::Done),
         missing => Err(Failure::machine(format!(
-            "this host does not meet {missing} of the requirements for a lab"
+            "this host does not meet {missing} of the requirements"
         ))
         .hint("run the commands above; in regent's source directory, `sudo ./setup` installs everything")),
     }

@@ -6,6 +6,7 @@ mod download;
 mod lab;
 mod load;
 mod mapping;
+mod ownership;
 mod power;
 mod servers;
 

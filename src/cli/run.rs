@@ -2,7 +2,7 @@
 
 use std::ffi::OsString;
 
-use camino::{Utf8Path, Utf8PathBuf};
+use camino::Utf8PathBuf;
 use clap::Parser;
 
 use super::args::{Cli, Command, Global, TWIN};
@@ -10,6 +10,7 @@ use super::context::Context;
 use super::failure::{Failure, Outcome};
 use super::interrupt;
 use super::show::{OutputFormat, Show};
+use crate::infra::host::directories::canonical;
 use crate::program;
 use crate::store::image::LOCKED_VARIABLE;
 
@@ -77,19 +78,6 @@ fn context(global: Global, same_lab: &str) -> Result<Context, Failure> {
     Ok(context)
 }
 
-/// Resolves the symbolic links in the path of a directory that need not exist yet.
-///
-/// A lab's processes, mounts and registration are found by this path, so it must be unique.
-fn canonical(path: &Utf8Path) -> Utf8PathBuf {
-    let known = path.ancestors().find_map(|above| {
-        let rest = path.strip_prefix(above).ok()?;
-        // Collecting the components drops the slash that joining an empty path adds.
-        let joined = above.canonicalize_utf8().ok()?.join(rest);
-        Some(joined.components().collect())
-    });
-    known.unwrap_or_else(|| path.to_owned())
-}
-
 fn dispatch(command: Command, context: &Context) -> Result<Outcome, Failure> {
     match command {
         Command::Init(command) => command.run(context),
@@ -125,30 +113,5 @@ fn dispatch(command: Command, context: &Context) -> Result<Outcome, Failure> {
         Command::Schema(command) => command.run(context),
         Command::Completions(command) => command.run(context),
         Command::Man(command) => command.run(context),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn symbolic_links_resolve_to_one_path() {
-        let scratch = tempfile::tempdir().unwrap();
-        let root = Utf8Path::from_path(scratch.path()).unwrap();
-        let root = root.canonicalize_utf8().unwrap();
-        std::fs::create_dir(root.join("state")).unwrap();
-        std::os::unix::fs::symlink("state", root.join("link")).unwrap();
-        for (path, name) in [
-            ("link", "state"),
-            ("link/labs/demo", "state/labs/demo"),
-            ("state", "state"),
-            ("nowhere/labs", "nowhere/labs"),
-        ] {
-            assert_eq!(
-                canonical(&root.join(path)).as_str(),
-                root.join(name).as_str()
-            );
-        }
     }
 }

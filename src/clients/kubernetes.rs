@@ -14,6 +14,7 @@ mod error;
 mod eviction;
 mod expiry;
 mod foreign;
+mod forwarded;
 mod inventory;
 mod kubeconfig;
 mod labels;
@@ -47,6 +48,7 @@ pub use eviction::{Fate, HostedPod, Leaving};
 use expiry::Expiry;
 pub(crate) use expiry::check_admin_kubeconfig;
 pub use foreign::brings_network;
+pub(crate) use forwarded::forwarded_kubeconfig;
 pub(crate) use inventory::{BlockedDrain, Confidence, DataKind, Inventory, LocalData, Outlook};
 pub use kubeconfig::{authority, certificate_ended, examine, trusted, whole};
 pub use labels::LabelsAndTaints;
@@ -157,6 +159,7 @@ impl Kubernetes {
         admin: bool,
         answer: Duration,
     ) -> Result<Self, KubernetesError> {
+        forwarded::redirect(&mut config);
         let expiry = Expiry::of(&config.auth_info, admin);
         let explain_expiry = MapResultLayer::new(move |answer| expiry.explain(answer));
         config.connect_timeout = Some(node_time::on_host(ANSWER));

@@ -50,7 +50,6 @@ pub(crate) enum AdoptRefusal {
 }
 
 pub(crate) fn run(session: &Session, options: Options) -> Result<Outcome, CommandError> {
-    session.require_root()?;
     if session.twin {
         return Err(AdoptRefusal::Twin.into());
     }
@@ -71,6 +70,8 @@ pub(crate) fn run(session: &Session, options: Options) -> Result<Outcome, Comman
         .inspect_err(remove_created)?
         .plan;
     let paths = session.paths(&plan.cluster);
+    let is_own = session.require_own_lab(&plan.cluster);
+    is_own.inspect_err(remove_created)?;
     require_free_name(&paths, &plan).inspect_err(remove_created)?;
     events.note(format!("{file} describes the cluster"));
     if !description.patches.is_empty() {

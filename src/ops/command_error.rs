@@ -25,6 +25,7 @@ use crate::infra::provider::ProviderError;
 use crate::infra::server_checks::{DescribeError, LookError};
 use crate::infra::site::SiteError;
 use crate::name::NodeName;
+use crate::ops::ownership::OwnershipError;
 use crate::plan::Plan;
 use crate::plan::derive::{NoTwin, ServerConflict};
 use crate::plan::render::FilesError;
@@ -45,6 +46,8 @@ pub(crate) enum CommandError {
     Panicked,
     #[error("this command needs root")]
     NotRoot,
+    #[error(transparent)]
+    Ownership(#[from] Box<OwnershipError>),
     #[error(
         "{0} has `changes: refused`, so regent may not change this cluster; nothing was changed"
     )]

@@ -3,7 +3,7 @@
 use camino::Utf8Path;
 use jiff::Timestamp;
 
-use super::{CommandError, LockMode, NOTHING_CHANGED, Session, servers};
+use super::{CommandError, LockMode, NOTHING_CHANGED, Session, ownership, servers};
 use crate::clients::kubernetes::{Access, check_admin_kubeconfig};
 use crate::config::Destination;
 use crate::infra::host_checks::{self, Finding};
@@ -36,7 +36,10 @@ pub(crate) fn host(session: &Session) -> Result<HostReport, CommandError> {
             .events
             .warn(format!("cannot test hardware virtualisation: {why}"));
     }
+    let needs_no_root = |plan| ownership::require_root_for(plan).is_ok();
+    let is_user = session.require_root().is_err() && plan.as_ref().is_some_and(needs_no_root);
     let findings = match super::store_transfer::is_prebuilt(session, plan.as_ref()) {
+        _ if is_user => host_checks::examine_for_servers(&session.store),
         true => host_checks::examine_prebuilt(&session.state, &session.store),
         false => host_checks::examine(&session.state, &session.store),
     };

@@ -51,6 +51,7 @@ pub(crate) fn run(session: &Session, options: Options) -> Result<ClusterName, Co
     if let Some(confirmed) = confirmed.filter(|confirmed| *confirmed != name) {
         return Err(DownError::WrongConfirmation { name, confirmed }.into());
     }
+    session.require_own_lab(&name)?;
     let (paths, events) = (session.paths(&name), session.events.clone());
     if let Some(others) = other_labs(&paths) {
         events.warn(others);

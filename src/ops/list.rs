@@ -3,7 +3,7 @@
 use camino::Utf8PathBuf;
 use serde::Serialize;
 
-use super::{CommandError, Session};
+use super::{CommandError, Session, ownership};
 use crate::config::{Driver, KubernetesVersion};
 use crate::event::chain;
 use crate::infra::lab::{self, LabPaths, Presence, Record};
@@ -30,7 +30,9 @@ pub(crate) struct Entry {
 
 /// Lists the labs of the session's state directory, and the running labs of other state directories.
 pub(crate) fn run(session: &Session) -> Result<Vec<Entry>, CommandError> {
-    session.require_root()?;
+    if let Some(hidden) = ownership::root_has_labs() {
+        session.advise(hidden);
+    }
     Ok(lab::all(&session.state)?.iter().filter_map(entry).collect())
 }
 

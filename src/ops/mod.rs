@@ -28,6 +28,7 @@ pub(crate) mod newest_patch;
 pub(crate) mod node;
 mod nodes;
 mod open;
+pub(crate) mod ownership;
 pub(crate) mod patch_release;
 pub(crate) mod plan;
 pub(crate) mod power;

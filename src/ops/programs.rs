@@ -25,13 +25,13 @@ pub(crate) struct Program {
 }
 
 impl Program {
-    fn new(lab: Arc<Lab>, mut command: Command) -> Self {
-        command.env("KUBECONFIG", lab.paths().kubeconfig());
+    fn new(lab: Arc<Lab>, mut command: Command) -> Result<Self, CommandError> {
+        command.env("KUBECONFIG", lab.kubeconfig_for_commands()?);
         for variable in host_checks::PROXIES {
             // Proxies are for downloads; a lab is never reached through one.
             command.env_remove(variable);
         }
-        Self { command, lab }
+        Ok(Self { command, lab })
     }
 }
 
@@ -40,7 +40,7 @@ pub(crate) fn exec(session: &Session, program: &str) -> Result<Program, CommandE
     let lab = session.open(LockMode::Look)?.lab;
     warn_if_expired(session, lab.paths());
     let command = lab.command(program);
-    Ok(Program::new(lab, command))
+    Program::new(lab, command)
 }
 
 /// The kubectl of the nodes' image, or the host's if the cluster was only adopted.
@@ -54,7 +54,7 @@ pub(crate) fn kubectl(session: &Session) -> Result<Program, CommandError> {
     admin_kubeconfig(opened.lab.paths())?;
     warn_if_expired(session, opened.lab.paths());
     let command = opened.lab.command(kubectl.as_str());
-    Ok(Program::new(opened.lab, command))
+    Program::new(opened.lab, command)
 }
 
 /// The host's `ssh`, set up to log in to a node as root.
@@ -71,7 +71,7 @@ pub(crate) fn ssh(session: &Session, node: NodeName) -> Result<Program, CommandE
         false => opened.lab.command("ssh"),
     };
     command.args(options).arg(format!("root@{}", node.address));
-    Ok(Program::new(opened.lab, command))
+    Program::new(opened.lab, command)
 }
 
 /// Writes the client key and the pinned host key, and returns the options that make `ssh` use only those.

@@ -61,7 +61,8 @@ pub(crate) fn run<T: Send>(
         );
     }
     let wanted = derive::with_containers(&file.plan, &file.converted);
-    let paths = session.paths(&wanted.cluster);
+    let of_caller = session.lab_of_caller(&wanted.cluster);
+    let paths = of_caller.unwrap_or_else(|| session.paths(&wanted.cluster));
     let record = Record::read(&paths)?;
     let Some(current) = record.as_ref().and_then(Record::running) else {
         let not_running = OpsError::NotRunning(wanted.cluster);

@@ -160,7 +160,9 @@ impl Session<'_> {
         if mode == LockMode::Change {
             self.require_consent(head.changes)?;
         }
-        Ok(self.selected_name(head.name))
+        let name = self.selected_name(head.name);
+        self.require_own_lab(&name)?;
+        Ok(name)
     }
 
     /// The keys that can be read even from an invalid file.

@@ -46,11 +46,11 @@ impl Twin<'_> {
         work: impl FnOnce(&Session<'_>, Opened) -> Result<T> + Send,
     ) -> Result<T> {
         let paths = session.paths(&self.plan.cluster);
-        let cluster = session.cluster_name(LockMode::Look)?;
+        let cluster = session.selected_name(session.head()?.name);
         if paths.root().exists() {
             return Err(VerificationError::TwinExists(cluster));
         }
-        // A command that escapes from the twin finds the real cluster locked.
+        // A command that escapes from the twin finds the real cluster locked, or finds that it is not root's.
         let _lock = Lab::hold(&session.paths(&cluster))?;
         let in_twin = session.for_twin();
         let create_and_work = || {

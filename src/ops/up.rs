@@ -15,7 +15,7 @@ pub(crate) use lost_servers::LostServerError;
 
 use super::{
     BackupSource, CommandError, LockMode, NOTHING_CHANGED, Naming, OpsError, Session, known_nodes,
-    on_own_thread, servers,
+    on_own_thread, ownership, servers,
 };
 use crate::config::{Connect, DriverChoice, KubernetesVersion, Machine};
 use crate::infra::lab::access::{self, AccessStatus};
@@ -90,7 +90,8 @@ pub(crate) fn run(session: &Session, options: Options) -> Result<Outcome, Comman
     let (plan, driver) = (file.plan, file.driver);
     let paths = session.paths(&plan.cluster);
     session.frontend.file_warnings(&file.warnings);
-    session.require_root()?;
+    session.require_own_lab(&plan.cluster)?;
+    ownership::require_root_for(&plan)?;
     if !options.dry_run {
         servers::record_ssh_settings(session, &paths, &plan)?;
     }

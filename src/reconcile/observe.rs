@@ -84,6 +84,10 @@ impl ObserveTimeouts {
 
     /// Connects to an unused port of the machine. Returns `None` on a timeout.
     async fn probe_kernel(self, address: Ipv4Addr) -> Option<Result<(), ErrorKind>> {
+        if regent_load::forwards::covers(address.into()) {
+            // Behind a jump host the kernel cannot be asked. The network namespace of root gives the same answer.
+            return Some(Err(ErrorKind::ConnectionRefused));
+        }
         let probe_kernel =
             node_time::timeout(self.kernel, TcpStream::connect((address, UNUSED_PORT)));
         Some(

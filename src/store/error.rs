@@ -158,6 +158,11 @@ pub enum BuildError {
         /// A path on that disk.
         path: Utf8PathBuf,
     },
+    /// The builder mounts file systems, and this user may not.
+    #[error(
+        "this build needs root or a user namespace, which this machine denies; set `source: upstream`, or use a bundle or a binary cache"
+    )]
+    NoNamespace,
     /// A program could not be started.
     #[error("cannot start `{program}`")]
     Start {

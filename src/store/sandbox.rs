@@ -4,11 +4,13 @@ use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::ErrorKind;
 use std::process::{Child, Command, ExitStatus, Stdio};
+use std::sync::LazyLock;
 use std::thread;
 use std::time::{Duration, Instant};
 
 use camino::{Utf8Path, Utf8PathBuf};
 use rustix::fs::{FallocateFlags, fallocate};
+use rustix::process::geteuid;
 
 use super::error::{BuildError, FileError, at, tail};
 use super::tree::EPOCH;
@@ -45,7 +47,8 @@ const NETWORK_ENVIRONMENT: &[&str] = &[
 ///
 /// It runs in private mount, process and network namespaces, without network access unless [`network`](Self::network)
 /// is called. Its environment has only `PATH` and a fixed time, locale and umask. When it or regent exits, all its
-/// children are killed and its mounts disappear.
+/// children are killed and its mounts disappear. An ordinary user who may not create a user namespace gets only the
+/// environment.
 #[derive(Debug)]
 #[must_use = "a command does nothing until it is run"]
 pub struct Sandboxed<'a> {
@@ -158,19 +161,10 @@ impl<'a> Sandboxed<'a> {
 
     fn command(&self) -> Command {
         let mut command = Command::new("setpriv");
-        command.args([
-            "--pdeathsig",
-            "KILL",
-            "--",
-            "unshare",
-            "--mount",
-            "--pid",
-            "--fork",
-            "--kill-child=KILL",
-            "--mount-proc",
-        ]);
-        if !self.network {
-            command.arg("--net");
+        command.args(["--pdeathsig", "KILL"]);
+        if let Some(options) = unshare_options() {
+            command.args(["--", "unshare"]).args(options);
+            command.args((!self.network).then_some("--net"));
         }
         command
             .args([
@@ -212,6 +206,32 @@ impl<'a> Sandboxed<'a> {
             },
         }
     }
+}
+
+/// The options of `unshare` for this user, or `None` where ordinary users get no user namespace, as on Ubuntu 24.04.
+fn unshare_options() -> Option<&'static [&'static str]> {
+    const OPTIONS: &[&str] = &[
+        "--map-root-user",
+        "--mount",
+        "--pid",
+        "--fork",
+        "--kill-child=KILL",
+        "--mount-proc",
+    ];
+    static WORKS_FOR_USER: LazyLock<bool> = LazyLock::new(|| {
+        let mut trial = Command::new("unshare");
+        let trial = trial.args(OPTIONS).args(["--net", "true"]).output();
+        trial.is_ok_and(|trial| trial.status.success())
+    });
+    match geteuid().is_root() {
+        true => OPTIONS.get(1..),
+        false => WORKS_FOR_USER.then_some(OPTIONS),
+    }
+}
+
+/// Whether builders get namespaces of their own, in which they may mount.
+pub(super) fn has_namespaces() -> bool {
+    unshare_options().is_some()
 }
 
 /// The disk space that is reserved for a log: three times the longest one.

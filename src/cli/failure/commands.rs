@@ -23,7 +23,8 @@ impl From<CommandError> for Failure {
         match error {
             CommandError::Interrupted { left } => Self::interrupted(left),
             CommandError::Panicked | CommandError::NoImage => Self::operation(error),
-            CommandError::NotRoot => Self::machine(error).hint("run it with sudo"),
+            CommandError::NotRoot => Self::machine(error).hint("labs and twins need root; run it with sudo"),
+            CommandError::Ownership(error) => (*error).into(),
             CommandError::ChangesRefused(_) => Self::usage(error)
                 .hint("if `regent adopt` wrote the file, the comment at its top lists what regent does not support in this cluster")
                 .hint("`regent doctor --cluster` and `regent probe` need only a kubeconfig"),

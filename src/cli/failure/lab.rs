@@ -9,6 +9,10 @@ use crate::infra::lab::LabError;
 use crate::infra::provider::ProviderError;
 use crate::name::NodeName;
 
+/// The hint for a state directory that this user cannot use.
+const OTHER_OWNER: &str =
+    "only its owner can use a state directory; for root's, run the command with sudo";
+
 impl From<ReadError> for Failure {
     fn from(error: ReadError) -> Self {
         let path = error.path().to_owned();
@@ -18,7 +22,7 @@ impl From<ReadError> for Failure {
         };
         let hint = match (&error, path.file_name().unwrap_or_default()) {
             (ReadError::Io { source, .. }, _) if source.kind() == ErrorKind::PermissionDenied => {
-                return Self::machine(error).hint("labs need root; run it with sudo");
+                return Self::machine(error).hint(OTHER_OWNER);
             }
             (ReadError::Io { .. }, _) => return Self::operation(error),
             (ReadError::Later { .. }, _) => "use the regent version that wrote it, or a newer one".to_owned(),
@@ -95,7 +99,7 @@ impl From<LabError> for Failure {
                 Self::machine(error).hint(format!("install it: `apt-get install {package}`"))
             }
             LabError::Io { ref source, .. } if source.kind() == ErrorKind::PermissionDenied => {
-                Self::machine(error).hint("labs need root; run it with sudo")
+                Self::machine(error).hint(OTHER_OWNER)
             }
             LabError::Access(error) => {
                 let remedy = error.remedy();

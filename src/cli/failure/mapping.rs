@@ -225,7 +225,7 @@ impl From<StoreError> for Failure {
             StoreError::Bundle(crate::store::BundleError::Zstd(_)) => Self::machine(error).hint("apt-get install zstd"),
             StoreError::Bundle(crate::store::BundleError::NoCache) => Self::usage(error),
             StoreError::File(ref file) if needs_root(file) => {
-                Self::machine(error).hint("only the store's owner can use it; run the command with sudo")
+                Self::machine(error).hint("only the store's owner can use it; set REGENT_STORE to a directory of your own, or use sudo")
             }
             _ if full => Self::new(Kind::Operation, error)
                 .hint("free some disk space, or point REGENT_STORE at another disk; finished builds are kept"),

@@ -348,7 +348,7 @@ impl Client {
     }
 
     async fn connect(&self, member: SocketAddr) -> std::result::Result<Connection, Failure> {
-        let tcp = TcpStream::connect(member).await?;
+        let tcp = TcpStream::connect(regent_load::forwards::route(member)).await?;
         tcp.set_nodelay(true)?;
         sockopt::set_tcp_keepidle(&tcp, KEEPALIVE)?;
         sockopt::set_tcp_keepintvl(&tcp, KEEPALIVE)?;

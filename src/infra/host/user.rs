@@ -27,6 +27,15 @@ impl User {
         Self(sudo.unwrap_or(own.as_raw()))
     }
 
+    /// This process's user.
+    pub(crate) fn current() -> Self {
+        Self(geteuid().as_raw())
+    }
+
+    pub(crate) fn is_root(self) -> bool {
+        self.0 == 0
+    }
+
     fn is_current(self) -> bool {
         self.0 == geteuid().as_raw()
     }

@@ -111,6 +111,19 @@ pub(crate) fn examine_prebuilt(state: &Utf8Path, store: &Utf8Path) -> Vec<Findin
     findings
 }
 
+/// Checks what an ordinary user needs to manage host nodes and adopted nodes.
+pub(crate) fn examine_for_servers(store: &Utf8Path) -> Vec<Finding> {
+    let programs = [
+        ("ssh", "openssh-client", true),
+        ("setpriv", "util-linux", true),
+        ("dpkg-deb", "dpkg", true),
+    ];
+    let mut findings = Vec::from_iter(programs.iter().map(program_finding));
+    let space = (DISK_PREBUILT, "a store for servers");
+    findings.extend([go(), disk("disk of the store", store, space)]);
+    findings
+}
+
 /// `space` is the disk space that is needed, and what for.
 fn examine_with(state: &Utf8Path, store: &Utf8Path, space: (u64, &str)) -> Vec<Finding> {
     let mut findings = for_labs();
@@ -195,7 +208,10 @@ fn root() -> Finding {
     let state = if rustix::process::geteuid().is_root() {
         fine("running as root")
     } else {
-        missing("not running as root", "sudo regent …")
+        missing(
+            "not running as root; labs need it, but servers do not",
+            "sudo regent …",
+        )
     };
     finding("user", state)
 }

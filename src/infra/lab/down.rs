@@ -10,6 +10,7 @@ use super::{LabError, LabPaths, holder};
 use crate::event::{Events, chain};
 use crate::file;
 use crate::infra::host::process::ProcessId;
+use crate::infra::host::user::User;
 use crate::infra::host::{cgroup, mounts};
 use crate::infra::provider;
 use crate::name::{LabId, NodeName};
@@ -59,6 +60,10 @@ pub(super) fn end_processes(
 ) -> Result<(), LabError> {
     let failed = |doing| LabError::io(doing, paths.root());
     holder::end(paths, recorded)?;
+    if !User::current().is_root() {
+        // Only root's labs have cgroups.
+        return Ok(());
+    }
     let ours = host.is_ours(paths).unwrap_or_else(|error| {
         events.warn(format!(
             "{error}; cgroups that match only the cluster's name were not removed"

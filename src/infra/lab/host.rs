@@ -21,11 +21,20 @@ use crate::config::Connect;
 use crate::event::Events;
 use crate::file::{ReadError, read_json, write_json};
 use crate::infra::host::process::ProcessId;
+use crate::infra::host::user::User;
 use crate::name::{ClusterName, LabId};
 
 /// The setting that nodes exhaust: the default of 128 is used up by four nodes, and kube-proxy then dies
 /// with "too many open files". 8192 is enough for any lab that fits a machine.
 const INOTIFY: (&str, u64) = ("fs/inotify/max_user_instances", 8192);
+
+/// Root's registry.
+const REGISTRY: &str = "/run/regent";
+
+/// The file that exists while root has a lab of this name that has been entered since the last boot.
+pub(crate) fn root_registration(cluster: &ClusterName) -> Utf8PathBuf {
+    format!("{REGISTRY}/labs/{cluster}.json").into()
+}
 
 /// The registry's lock is held only for a few small file operations.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(10);
@@ -75,10 +84,13 @@ impl Registration {
 }
 
 impl Host {
-    /// The registry of this host.
-    pub(super) fn new() -> Self {
+    /// The registry of this host. An ordinary user has only clusters on servers, and a registry in their own `state`.
+    pub(super) fn of(state: &Utf8Path) -> Self {
         Self {
-            registry: "/run/regent".into(),
+            registry: match User::current().is_root() {
+                true => REGISTRY.into(),
+                false => state.join("registry"),
+            },
             sysctl: "/proc/sys".into(),
         }
     }

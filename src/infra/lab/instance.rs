@@ -21,8 +21,10 @@ use super::own::refuse_copy;
 use super::place::{LabLocation, log_in};
 use super::record::{Connection, Record};
 use super::{LabError, LabPaths, Secrets, down, remote, snapshot};
+use crate::clients::kubernetes::forwarded_kubeconfig;
 use crate::config::Driver;
 use crate::event::Events;
+use crate::file::write_whole;
 use crate::infra::host::network;
 use crate::name::{LabId, NodeName};
 use crate::node_time;
@@ -80,7 +82,11 @@ impl Lab {
         let Some(record) = Record::read(paths)? else {
             return Ok(None);
         };
-        refuse_copy(paths, &Host::new(), (&record.id, &record.connection))?;
+        refuse_copy(
+            paths,
+            &Host::of(&paths.state()),
+            (&record.id, &record.connection),
+        )?;
         // Lock first: the previous holder may have changed the record.
         let lock = lock_or_borrow(paths)?;
         Ok(Self::find(paths)?.map(|lab| Self {
@@ -134,7 +140,7 @@ impl Lab {
         is_meant: bool,
         events: &Events,
     ) -> Result<(), LabError> {
-        let (lock, host) = (lock(paths)?, Host::new());
+        let (lock, host) = (lock(paths)?, Host::of(&paths.state()));
         if !is_meant && down::ends_an_adopted_cluster(paths, &host) {
             return Err(LabError::Inherited(paths.cluster().clone()));
         }
@@ -225,7 +231,23 @@ impl Lab {
 
     /// Whether the nodes are reached through this process: on another host, or behind a jump host.
     pub fn is_remote(&self) -> bool {
-        self.place.route.network().is_some()
+        self.place.route.network().is_some() || self.place.route.forwarded().is_some()
+    }
+
+    /// The admin kubeconfig for a [command](Self::command). If the API has a local port, this is a copy for that port,
+    /// which is removed with this `Lab`.
+    pub(crate) fn kubeconfig_for_commands(&self) -> Result<Utf8PathBuf, LabError> {
+        let own = self.paths().kubeconfig();
+        let copy = self.place.route.forwarded().and_then(|directory| {
+            let text = forwarded_kubeconfig(&fs::read_to_string(&own).ok()?)?;
+            let path = Utf8PathBuf::try_from(directory.join("kubeconfig")).ok()?;
+            Some((path, text))
+        });
+        let Some((path, text)) = copy else {
+            return Ok(own);
+        };
+        write_whole(&path, text.as_bytes(), 0o600).map_err(LabError::io("writing", &path))?;
+        Ok(path)
     }
 
     /// Puts the calling thread into the lab's network namespace, and its nodes' time, for the rest of its life.

@@ -29,6 +29,7 @@ pub(crate) mod tests;
 
 pub use access::{AccessError, AccessStatus, ContextStatus, PortStatus};
 pub use error::LabError;
+pub(crate) use host::root_registration;
 pub(crate) use instance::stop::{Presence, all};
 pub use instance::{Lab, Lent};
 pub use paths::LabPaths;

@@ -182,7 +182,7 @@ impl Snapshot {
             .and_then(|()| copy(kept.root(), &partial))
             .and_then(|()| super::access::carry_over(lab, &partial))
             .and_then(|()| sync(&partial))
-            .and_then(|()| down::down(lab, &lock, &Host::new(), &[], events))
+            .and_then(|()| down::down(lab, &lock, &Host::of(&lab.state()), &[], events))
             .and_then(|()| {
                 fs::rename(&partial, lab.root()).map_err(LabError::io("creating", lab.root()))
             });
@@ -196,7 +196,7 @@ impl Snapshot {
 /// Refuses to take down a lab whose nodes run elsewhere, as when `cluster.yaml` has named servers since the snapshot.
 fn refuse_elsewhere(lab: &LabPaths) -> Result<(), LabError> {
     // `down` prints the warnings.
-    let known = down::known(lab, &Host::new(), &Events::none())?;
+    let known = down::known(lab, &Host::of(&lab.state()), &Events::none())?;
     match known.and_then(|(_, connection)| connection.uri) {
         Some(uri) => Err(LabError::SnapshotElsewhere(uri)),
         None => Ok(()),

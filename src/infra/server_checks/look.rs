@@ -34,9 +34,9 @@ const TAKEN: &str = include_str!("taken.sh");
 const CLOSE: &str = "systemctl stop regent-preflight.service";
 
 /// The hint for a server that regent cannot log in to.
-pub(crate) const LOG_IN: &str = "`ssh HOST true` must work without a prompt, as root or as a user with passwordless `sudo`. Under `sudo`, regent \
- uses root's SSH keys and configuration: try `sudo ssh HOST true`, name a key (`ssh.key` in cluster.yaml, or \
- `--key`), or keep your agent (`sudo --preserve-env=SSH_AUTH_SOCK`)";
+pub(crate) const LOG_IN: &str = "`ssh HOST true` must work without a prompt, as root or as a user with passwordless `sudo`. regent uses \
+ the SSH agent and configuration of the user who runs it, so run it without `sudo`, or name a key (`ssh.key` in \
+ cluster.yaml, or `--key`)";
 
 /// The facts about a set of servers.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

@@ -9,7 +9,7 @@ use crate::infra::host_checks::{self, Guests};
 use crate::infra::lab::{Lab, LabError, LabPaths};
 use crate::name::ClusterName;
 use crate::ops::cluster_file::ClusterFile;
-use crate::ops::{self, CommandError, LockMode, Opened};
+use crate::ops::{self, CommandError, LockMode, Opened, ownership};
 use crate::plan::Plan;
 use crate::plan::render::libvirt::Accelerator;
 use crate::store::image::{self, MachineImage, NodeImage};
@@ -148,6 +148,11 @@ fn existing_driver(driver: Driver) -> DriverDecision {
 
 /// If the lab at `paths` does not exist, a sentence that names the labs that do. The name may be misspelt or changed.
 pub(in crate::ops) fn other_labs(paths: &LabPaths) -> Option<String> {
+    let of_root = || ownership::root_has_labs().filter(|_| !paths.root().exists());
+    own_other_labs(paths).or_else(of_root)
+}
+
+fn own_other_labs(paths: &LabPaths) -> Option<String> {
     let all = paths.root().parent().filter(|_| !paths.root().exists())?;
     let labs = all.read_dir_utf8().ok()?.flatten();
     let labs = labs.filter(|lab| lab.path().is_dir());

@@ -7,7 +7,7 @@ use camino::Utf8PathBuf;
 use super::Session;
 use crate::config::KubeProxyMode;
 use crate::infra::lab::{LabPaths, Record};
-use crate::ops::{self, CommandError, Opened};
+use crate::ops::{self, CommandError, Opened, ownership};
 use crate::plan::Plan;
 use crate::store::image::{HostPart, Needs, NodeImage, Request, Resolved, is_host_part};
 
@@ -89,6 +89,9 @@ impl Session<'_> {
         image: Option<NodeImage>,
         needs: Needs,
     ) -> Result<NodeImage, CommandError> {
+        if needs.root && !image.as_ref().is_some_and(NodeImage::has_root) {
+            ownership::require_root_for(plan)?;
+        }
         let request = Request::new(&self.store, plan, self.running_image(plan), &self.events)?;
         let request = request.needing(needs);
         Ok(self.blocking(BUILD_INTERRUPTED, move || request.complete(image))??)

@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 
 use camino::{Utf8Path, Utf8PathBuf};
 use rustix::fs::{CWD, FileType, Mode, XattrFlags};
+use rustix::process::geteuid;
 
 use super::catalogue::{Catalogue, Packed};
 use super::zstd::Zstd;
@@ -158,6 +159,17 @@ impl Bundle {
             if !store.has(&packed.path) {
                 staged.push((packed, scratch.path().join(packed.path.as_str()), lock));
             }
+        }
+        let has_other_owner = |entry: &Entry| (entry.uid, entry.gid) != (0, 0);
+        let mut all = staged.iter().map(|(packed, ..)| packed);
+        if let Some(packed) = all.find(|it| it.entries.iter().any(has_other_owner))
+            && !geteuid().is_root()
+        {
+            let reason = format!(
+                "has {}, whose files belong to several users; only root can unpack it",
+                packed.path.name()
+            );
+            return Err(BundleError::invalid(&self.origin, reason).into());
         }
         let sizes = staged.iter().map(|(packed, ..)| packed.allocated);
         let sizes = sizes.chain(catalogue.blobs.iter().map(|blob| blob.size));
@@ -339,7 +351,9 @@ fn create(path: &Path, entry: &Entry) -> io::Result<()> {
 
 /// The owner comes first, because changing it clears setuid bits and file capabilities.
 fn set_attributes(path: &Path, entry: &Entry) -> io::Result<()> {
-    lchown(path, Some(entry.uid), Some(entry.gid))?;
+    if geteuid().is_root() {
+        lchown(path, Some(entry.uid), Some(entry.gid))?;
+    }
     for (name, value) in &entry.xattrs {
         rustix::fs::lsetxattr(path, &name[..], value, XattrFlags::empty())?;
     }

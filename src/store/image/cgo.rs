@@ -9,6 +9,7 @@ use super::golang::GoBinary;
 use super::lock::{Lock, Purpose};
 use super::node_image::ImageError;
 use super::parts::packages;
+use crate::store::sandbox::has_namespaces;
 use crate::store::{Build, BuildError, Builder, Derivation, Encoding, Lane, at};
 
 const SCRIPT: &str = "cgo/build";
@@ -53,6 +54,9 @@ impl Builder for CgoBinary {
     }
 
     fn build(&self, build: &Build<'_>) -> Result<(), BuildError> {
+        if !has_namespaces() {
+            return Err(BuildError::NoNamespace);
+        }
         let script = build.scratch.join("build");
         fs::write(&script, embedded::file(SCRIPT).unwrap_or_default()).map_err(at(&script))?;
         let inputs = [&self.compiler, &self.binary.toolchain, &self.binary.modules];

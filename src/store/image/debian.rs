@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use camino::{Utf8Path, Utf8PathBuf};
 
+use super::server::extract;
 use crate::store::{
     Build, BuildError, Builder, Derivation, Encoding, FileError, Sandboxed, Tool, at, remove,
 };
@@ -100,6 +101,13 @@ impl Builder for Unpacked {
 
     fn build(&self, build: &Build<'_>) -> Result<(), BuildError> {
         fs::create_dir(&build.out).map_err(at(&build.out))?;
+        if !rustix::process::geteuid().is_root() {
+            // dpkg would try to give files to other users.
+            for package in self.packages.iter().map(|package| build.input(package)) {
+                extract(&package, &build.out).map_err(at(&package))?;
+            }
+            return Ok(strip(&build.out, &self.strip)?);
+        }
         let unpack =
             "out=$1; shift; for package; do dpkg-deb --extract \"$package\" \"$out\"; done";
         let packages = self

@@ -11,7 +11,7 @@ mod portable;
 #[cfg(test)]
 mod tests;
 
-pub(super) use self::debian::wanted_packages;
+pub(super) use self::debian::{extract, wanted_packages};
 pub(super) use self::derive::{ServerSources, etcd_patch_of, version_for};
 pub(crate) use self::image::is_host_part;
 pub(crate) use self::needs::{Needs, check_architectures};

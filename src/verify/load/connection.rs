@@ -64,7 +64,7 @@ pub(crate) enum Failure {
 impl Connection {
     /// Opens a TCP connection and does a full TLS handshake.
     pub(crate) async fn open(endpoint: &Endpoint) -> Result<Self, Outcome> {
-        let tcp = TcpStream::connect(endpoint.address)
+        let tcp = TcpStream::connect(crate::forwards::route(endpoint.address))
             .await
             .map_err(|_| Outcome::Connect)?;
         tcp.set_nodelay(true).map_err(|_| Outcome::Connect)?;

@@ -9,6 +9,7 @@ pub mod clock;
 mod connection;
 mod cover;
 mod endpoint;
+pub mod forwards;
 pub mod history;
 mod kinds;
 pub mod node_time;

@@ -41,7 +41,7 @@ impl Lab {
         let secrets = Secrets::load(paths)?;
         check_complete(paths, known.as_ref(), secrets.as_ref())?;
         check_keys(paths, known.as_ref(), secrets.as_ref())?;
-        let host = Host::new();
+        let host = Host::of(&paths.state());
         if let Some(record) = &known {
             refuse_copy(paths, &host, (&record.id, &record.connection))?;
         }

@@ -23,7 +23,7 @@ impl Lab {
         events: &Events,
         shut_down: impl FnOnce(Arc<Self>) -> Result<bool, E>,
     ) -> Result<bool, E> {
-        let (lock, host) = (Arc::new(lock_or_borrow(paths)?), Host::new());
+        let (lock, host) = (Arc::new(lock_or_borrow(paths)?), Host::of(&paths.state()));
         let Some(mut record) = Record::read(paths)? else {
             return Ok(false);
         };
@@ -99,7 +99,7 @@ impl Presence {
             None => holder::living(connection.holder, paths.root()).is_some(),
             Some(_) if !connection.reachable.is_empty() && !is_marked => return Self::Remote,
             // `stop` and a reboot both remove the registration.
-            Some(_) => !matches!(Host::new().registered(paths), Ok(None)),
+            Some(_) => !matches!(Host::of(&paths.state()).registered(paths), Ok(None)),
         };
         match (is_up, is_marked) {
             (true, false) => Self::Running,
@@ -119,7 +119,7 @@ pub(crate) fn all(state: &camino::Utf8Path) -> Result<Vec<LabPaths>, LabError> {
     let here = entries.into_iter().flatten().flatten();
     let here =
         here.filter_map(|entry| Some(LabPaths::new(state, &entry.file_name().parse().ok()?)));
-    let elsewhere = Host::new().elsewhere(&directory).into_iter();
+    let elsewhere = Host::of(state).elsewhere(&directory).into_iter();
     let elsewhere = elsewhere
         .filter_map(|(cluster, root)| Some(LabPaths::new(root.parent()?.parent()?, &cluster)));
     let mut all: Vec<_> = here.chain(elsewhere).collect();

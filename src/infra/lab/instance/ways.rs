@@ -56,7 +56,11 @@ impl Lab {
     pub fn take_ways(paths: &LabPaths, plan: &Plan) -> Result<(), LabError> {
         let _held = (lock_or_borrow(paths)?, lock_record(paths)?);
         if let Some(mut record) = Record::read(paths)? {
-            refuse_copy(paths, &Host::new(), (&record.id, &record.connection))?;
+            refuse_copy(
+                paths,
+                &Host::of(&paths.state()),
+                (&record.id, &record.connection),
+            )?;
             record.take_ways(plan);
             record.write(paths)?;
         }

@@ -11,10 +11,12 @@ use std::time::Duration;
 
 use super::RemoteError;
 use super::login::Login;
+use super::loopback::LoopbackRelay;
 use super::relay::Relay;
 use super::shell::Session;
 use super::tunnel::Tunnel;
 use crate::config::MachineAddress;
+use crate::infra::host::user::User;
 
 /// Finds the jump host through which `ssh` reaches these servers, if any. They share a network, so a jump host for one
 /// reaches all.
@@ -37,28 +39,49 @@ pub(crate) fn jump_host<'a>(
 /// A connection to a jump host. It runs no commands, which the host may forbid.
 pub(crate) struct JumpHost {
     // Fields are dropped in this order.
-    relay: Relay,
-    _tunnel: Tunnel,
+    relay: Listeners,
+    tunnel: Tunnel,
+}
+
+/// Where the forwarded addresses can be connected to.
+enum Listeners {
+    /// Under their own addresses, in a network namespace. That needs root.
+    Namespace(Relay),
+    Loopback {
+        _relay: LoopbackRelay,
+    },
 }
 
 impl JumpHost {
-    /// Logs in, and makes the `reachable` addresses available in a new network namespace. The sockets go below
-    /// `directory`.
+    /// Logs in, and makes the `reachable` addresses available in a new network namespace, or without root on local
+    /// ports. The sockets go below `directory`.
     pub(crate) fn log_in(
         login: Login,
         reachable: &[SocketAddrV4],
         directory: &Path,
     ) -> Result<Self, RemoteError> {
         let tunnel = Tunnel::start(login, Session::None, reachable, None, directory)?;
-        Ok(Self {
-            relay: Relay::start(tunnel.nodes.clone())?,
-            _tunnel: tunnel,
-        })
+        let relay = match User::current().is_root() {
+            true => Listeners::Namespace(Relay::start(tunnel.nodes.clone())?),
+            false => Listeners::Loopback {
+                _relay: LoopbackRelay::start(&tunnel.nodes)
+                    .map_err(RemoteError::relay("listening on 127.0.0.1"))?,
+            },
+        };
+        Ok(Self { relay, tunnel })
     }
 
-    /// The network namespace from which the nodes are reachable.
-    pub(super) fn network(&self) -> &File {
-        self.relay.namespace()
+    /// The network namespace from which the nodes are reachable, unless they have local ports.
+    pub(super) fn network(&self) -> Option<&File> {
+        match &self.relay {
+            Listeners::Namespace(relay) => Some(relay.namespace()),
+            Listeners::Loopback { .. } => None,
+        }
+    }
+
+    /// The sockets' directory, which is removed with the connection.
+    pub(super) fn directory(&self) -> &Path {
+        self.tunnel.sockets.path()
     }
 }
 

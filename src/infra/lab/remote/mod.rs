@@ -4,6 +4,7 @@
 mod error;
 mod jump;
 mod login;
+mod loopback;
 mod relay;
 mod shell;
 mod ssh;
@@ -16,6 +17,7 @@ use std::fmt;
 use std::fs::File;
 use std::net::{SocketAddr, SocketAddrV4};
 use std::os::fd::AsRawFd as _;
+use std::path::Path;
 use std::sync::Arc;
 
 use camino::Utf8Path;
@@ -86,7 +88,15 @@ impl Route {
         match self {
             Self::Direct => None,
             Self::Host(host) => host.relay.as_ref().map(Relay::namespace),
-            Self::Jump(jump) => Some(jump.network()),
+            Self::Jump(jump) => jump.network(),
+        }
+    }
+
+    /// If the nodes are reached through local ports: a private directory that lasts as long as they do.
+    pub(super) fn forwarded(&self) -> Option<&Path> {
+        match self {
+            Self::Jump(jump) if jump.network().is_none() => Some(jump.directory()),
+            Self::Jump(_) | Self::Direct | Self::Host(_) => None,
         }
     }
 }

@@ -140,7 +140,7 @@ async fn listen(
 }
 
 /// Relays every incoming connection. A failure affects only that connection.
-async fn accept(listener: TcpListener, socket: Utf8PathBuf) {
+pub(super) async fn accept(listener: TcpListener, socket: Utf8PathBuf) {
     loop {
         match listener.accept().await {
             Ok((near, _)) => {

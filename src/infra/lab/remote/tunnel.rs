@@ -20,7 +20,7 @@ pub(super) struct Tunnel {
     pub(super) libvirt: Utf8PathBuf,
     /// The sockets' directory. It stays open because their paths go through its descriptor.
     _opened: File,
-    _sockets: tempfile::TempDir,
+    pub(super) sockets: tempfile::TempDir,
 }
 
 impl Tunnel {
@@ -62,7 +62,7 @@ impl Tunnel {
             nodes,
             libvirt: to_libvirt,
             _opened: opened,
-            _sockets: sockets,
+            sockets,
         })
     }
 }

@@ -60,7 +60,8 @@ impl Builder for Extracted {
     }
 }
 
-fn extract(package: &Utf8Path, into: &Utf8Path) -> io::Result<()> {
+/// Extracts one package into a directory.
+pub(in crate::store::image) fn extract(package: &Utf8Path, into: &Utf8Path) -> io::Result<()> {
     let mut dpkg = Command::new(DPKG.program);
     dpkg.arg("--fsys-tarfile").arg(package);
     let output = dpkg.stdin(Stdio::null()).output()?;
