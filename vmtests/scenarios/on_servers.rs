@@ -16,6 +16,7 @@ mod speed;
 mod stock_vm;
 mod unlike;
 mod upgrade;
+mod without_root;
 
 use std::time::{Duration, Instant};
 
@@ -68,6 +69,7 @@ pub use speed::{five_host_nodes_are_timed_beside_containers, five_servers_become
 pub use stock_vm::a_host_node_on_a_stock_debian_vm;
 pub use unlike::{adopted_from_inventory, mixed_servers_become_a_cluster, six_servers_are_checked};
 pub use upgrade::{adopted_node_is_upgraded_next_to_new_ones, adopted_nodes_are_upgraded};
+pub use without_root::an_ordinary_user_manages_a_server;
 
 /// The timeout for a node to settle. On an idle machine a node is fully joined within 20 s.
 const SETTLED: Duration = Duration::from_secs(90);

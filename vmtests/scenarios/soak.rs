@@ -163,6 +163,7 @@ pub const ALL: &[Scenario] = suite![
     Alone(on_servers::five_servers_become_a_cluster),
     Alone(on_servers::five_host_nodes_are_timed_beside_containers),
     Machines(on_servers::a_host_node_on_a_stock_debian_vm),
+    Alone(on_servers::an_ordinary_user_manages_a_server),
     Alone(on_servers::servers_have_an_older_debian),
     Alone(on_servers::servers_with_ubuntu_binaries),
     Alone(on_servers::servers_are_upgraded),
