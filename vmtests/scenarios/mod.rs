@@ -16,6 +16,7 @@ pub mod faults;
 pub mod first_half_hour;
 pub mod first_verdict;
 pub mod image_cache;
+pub mod import;
 pub mod keys;
 pub mod labs;
 pub mod leader_lost;

@@ -29,6 +29,7 @@ use crate::scenarios::etcd_space;
 use crate::scenarios::external_etcd;
 use crate::scenarios::failpoints;
 use crate::scenarios::first_verdict;
+use crate::scenarios::import;
 use crate::scenarios::image_cache;
 use crate::scenarios::keys;
 use crate::scenarios::labs;
@@ -89,6 +90,7 @@ pub const ALL: &[Scenario] = suite![
     Alone(load::images_are_loaded_from_every_source),
     Alone(load_balancers::load_balancers_are_lost),
     Alone(load_balancers::control_plane_nodes_balance),
+    Alone(import::a_kind_configuration_becomes_a_lab),
     Alone(first_verdict::first_verdict_from_a_bundle),
     Alone(first_verdict::first_verdict_from_a_cache),
     Alone(versions::every_version_of_kubernetes),
