@@ -8,7 +8,6 @@ use regent::store::image::NodeImage;
 use serde_json::json;
 
 use crate::harness::lab::Result;
-use crate::harness::process::says;
 use crate::harness::program::Program;
 use crate::scenarios::{expect, patiently};
 
@@ -16,10 +15,7 @@ use crate::scenarios::{expect, patiently};
 pub fn build_cache_program() -> Result {
     let file =
         "apiVersion: regent/v1\nname: cache\nhypervisor: {driver: lxc}\nimageCache: enabled\n";
-    let program = Program::with(file)?;
-    let mut build = program.command(&["store", "build"])?;
-    build.env("REGENT_KEEP_CACHES", "1");
-    says(build).map(drop)
+    Program::with(file)?.build()
 }
 
 /// Writes runnable images as `docker save` would. Each runs one static program with the argument `VERSION`.

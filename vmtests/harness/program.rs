@@ -182,6 +182,14 @@ impl Program {
         Ok(command)
     }
 
+    /// Puts everything that `cluster.yaml` needs into the store. A source build takes far longer than other commands.
+    pub fn build(&self) -> Result {
+        let mut build = self.command(&["store", "build"])?;
+        build.env("REGENT_KEEP_CACHES", "1");
+        let built = finish_within(build, Duration::from_secs(45 * 60))?;
+        expect(built.status.success(), said(&built))
+    }
+
     /// Runs `regent` to completion.
     pub fn regent(&self, args: &[&str]) -> Result<Output> {
         finish(self.command(args)?)

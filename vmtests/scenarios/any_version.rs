@@ -9,7 +9,6 @@ use crate::harness::program::Program;
 use crate::scenarios::expect;
 use crate::scenarios::lifecycle::Cost;
 use crate::scenarios::operations::{THREE, file};
-use crate::scenarios::versions::build;
 
 /// These scenarios judge that the cluster recovers and loses no write. Other scenarios judge the time that it takes.
 const BUDGETS: &str = "\
@@ -49,7 +48,7 @@ fn survives(image: &NodeImage, version: &str, etcd: &str) -> Seen {
     let mirror = Mirror::start(image, &[version])?;
     let program =
         Program::with(&cluster(version, &mirror.login()?))?.environment(mirror.environment());
-    build(&program)?;
+    program.build()?;
     program.says(&["up"])?;
     runs(&program, version, etcd)?;
     let cost = Cost::of(&program.passes(&["verify", "--json"])?)?;

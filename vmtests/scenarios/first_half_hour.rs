@@ -1,9 +1,8 @@
 //! A user's first half hour, typed by an ordinary user with `sudo`, with real Helm, kubectl, curl and a real registry.
 
 use std::process::Command;
-use std::time::Duration;
 
-use camino::{Utf8Path, Utf8PathBuf};
+use camino::Utf8PathBuf;
 use regent::event::Events;
 use regent::store::image::{self, NodeImage};
 
@@ -11,7 +10,7 @@ use crate::harness::cluster::Seen;
 use crate::harness::images::Images;
 use crate::harness::lab::Result;
 use crate::harness::outside::{Outside, Side};
-use crate::harness::process::{finish_within, said, says};
+use crate::harness::process::says;
 use crate::harness::program::Program;
 use crate::harness::registry::Registry;
 use crate::harness::{place, third_party};
@@ -25,9 +24,6 @@ const FILES: &str = concat!(
 const IMAGE: &str = "registry.example.test:5000/shop/web:1";
 const REGISTRIES: &str = "registries: {'registry.example.test:5000': {tls: none}}\n";
 const CURL: &str = "curl --silent --show-error --fail --max-time 10";
-
-/// The timeout for compiling the add-ons.
-const BUILD: Duration = Duration::from_secs(30 * 60);
 
 /// The user `ada` on a simulated host. Her home is the program's directory.
 struct User<'a> {
@@ -111,7 +107,8 @@ fn first_lab(user: &User<'_>) -> Seen {
     let ports = "ports: [{hostPort: 8080, service: default/shop}]\n";
     user.program
         .write(&format!("{written}{REGISTRIES}{ports}"))?;
-    build_on_the_real_host(&file)?;
+    // The simulated host cannot download the sources of the add-ons and the image cache.
+    Program::with(&std::fs::read_to_string(&file)?)?.build()?;
 
     user.types("sudo regent up")?;
     let context = user.types("kubectl config current-context")?;
@@ -164,13 +161,6 @@ fn first_lab(user: &User<'_>) -> Seen {
     Ok(format!(
         "the chart answered at {address} through a power cut, stop and start"
     ))
-}
-
-/// Builds the add-ons and the cache's registry. The simulated host cannot download their sources.
-fn build_on_the_real_host(file: &Utf8Path) -> Result {
-    let builder = Program::with(&std::fs::read_to_string(file)?)?;
-    let built = finish_within(builder.command(&["store", "build"])?, BUILD)?;
-    expect(built.status.success(), said(&built))
 }
 
 fn second_lab(user: &User<'_>) -> Seen {

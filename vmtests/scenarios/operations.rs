@@ -13,7 +13,7 @@ use crate::harness::reports;
 use crate::scenarios::backup::age_key;
 use crate::scenarios::expect;
 use crate::scenarios::leader_lost::leads;
-use crate::scenarios::versions::{build, in_place, newest};
+use crate::scenarios::versions::{in_place, newest};
 
 /// The report's file name.
 const TABLE: &str = "operations.md";
@@ -119,7 +119,7 @@ pub fn an_upgrade_by_new_nodes_is_killed_with_the_leader(_: &NodeImage) -> Seen 
 /// Creates a cluster from the configuration `before`, then runs the operation with `after`.
 fn with_the_leader(name: &str, [before, after]: [&str; 2], begin: &[&str]) -> Seen {
     let program = Program::with(before)?;
-    build(&program)?;
+    program.build()?;
     program.says(&["up"])?;
     program.write(after)?;
     let kills = through(&program, name, begin, true)?;

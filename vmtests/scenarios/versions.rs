@@ -105,12 +105,6 @@ fn from_each_to_the_next(
     is_short(longest)
 }
 
-/// Builds the node image for the version in `cluster.yaml`.
-pub fn build(program: &Program) -> Result {
-    let built = program.command(&["store", "build"])?.output()?;
-    expect(built.status.success(), said(&built))
-}
-
 /// The limit for one probe's total outage during an upgrade, in seconds.
 const SHORT: f64 = 2.0;
 
@@ -172,7 +166,7 @@ pub fn in_place(nodes: &str, version: KubernetesVersion) -> String {
 pub fn in_place_upgrade(_: &NodeImage) -> Seen {
     let [old, new] = newest()?;
     let program = Program::with(&in_place(FIVE, old))?;
-    build(&program)?;
+    program.build()?;
     program.says(&["up"])?;
     let members = || program.says(&["ssh", "m1", MEMBERS]);
     let before = members()?;
@@ -194,7 +188,7 @@ pub fn in_place_upgrade(_: &NodeImage) -> Seen {
 pub fn in_place_upgrade_of_single_node(_: &NodeImage) -> Seen {
     let [old, new] = newest()?;
     let program = Program::with(&in_place(ONE, old))?;
-    build(&program)?;
+    program.build()?;
     program.says(&["up"])?;
     program.note("before")?;
     program.write(&in_place(ONE, new))?;
@@ -221,7 +215,7 @@ pub fn rolling_debian_renewal(_: &NodeImage) -> Seen {
     let told = program.regent(&["up"])?;
     let named = said(&told).contains(" up --renew`") && said(&told).contains("nothing was changed");
     expect(named, said(&told))?;
-    build(&program)?;
+    program.build()?;
     let cost = during(&program, &program.file()?, "exec @regent up --renew")?;
     for node in ["m1", "m2", "m3", "w1"] {
         program.says(&["ssh", node, "busybox true"])?;
@@ -257,9 +251,9 @@ pub fn a_version_that_does_not_start(_: &NodeImage) -> Seen {
     let patches = program.directory()?.join("patches");
     std::fs::create_dir(&patches)?;
     std::fs::write(patches.join("kube-apiserver+json.yaml"), OLD_FLAG)?;
-    build(&program)?;
+    program.build()?;
     program.write(&of(OLD))?;
-    build(&program)?;
+    program.build()?;
     program.says(&["up"])?;
     program.write(&of(NEW))?;
     program.down_after(goes_back(&program, &of(OLD)))
@@ -287,7 +281,7 @@ fn goes_back(program: &Program, before: &str) -> Seen {
 /// Creates a cluster of this version and cuts the etcd leader's power. Returns the first cells of the version's row.
 fn survives(version: KubernetesVersion) -> Result<String> {
     let program = Program::with(&format!("{}kubernetes: {version}\n", file(THREE)))?;
-    build(&program)?;
+    program.build()?;
     let begun = Instant::now();
     program.says(&["up"])?;
     let up = begun.elapsed().as_secs_f64();
