@@ -25,6 +25,8 @@ enum Check {
     Flags,
     /// Programs that adopted nodes need
     Tools,
+    /// What a new server lacks and the nodes of an adopted cluster have
+    Peers,
 }
 
 impl OverrideArgs {
@@ -34,6 +36,7 @@ impl OverrideArgs {
             Check::Admission => SkippableCheck::Admission,
             Check::Flags => SkippableCheck::Flags,
             Check::Tools => SkippableCheck::Tools,
+            Check::Peers => SkippableCheck::Peers,
         });
         Overrides {
             discard: self.discard_data.iter().cloned().collect(),

@@ -50,6 +50,7 @@ pub(crate) use expiry::check_admin_kubeconfig;
 pub use foreign::brings_network;
 pub(crate) use forwarded::forwarded_kubeconfig;
 pub(crate) use inventory::{BlockedDrain, Confidence, DataKind, Inventory, LocalData, Outlook};
+pub(crate) use inventory::{HostNeed, Needed, Workloads, volume_needs};
 pub use kubeconfig::{authority, certificate_ended, examine, trusted, whole};
 pub use labels::LabelsAndTaints;
 pub use lease::Lease;

@@ -126,6 +126,25 @@ impl Source {
     }
 }
 
+/// Where a new host node of an adopted cluster gets kubeadm, kubelet and kubectl.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
+pub enum PackageSource {
+    /// `store`: binaries from regent's store.
+    #[default]
+    Store,
+    /// `peers`: the packages that the cluster's nodes have, from the same repository.
+    Peers,
+}
+
+words!(PackageSource, "a source of packages", "store" => Self::Store, "peers" => Self::Peers);
+
+impl PackageSource {
+    /// Whether this is the default.
+    pub fn is_store(&self) -> bool {
+        *self == Self::Store
+    }
+}
+
 /// How regent installs a node on a server.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
 pub enum Install {

@@ -54,12 +54,12 @@ pub use backup::{Period, Recipient};
 pub use budgets::{Budgets, FailureShare};
 pub use choice::Architecture;
 pub use choice::ImageCacheMode;
-pub use choice::Install;
 pub use choice::RegistryTls;
 pub use choice::{
     ApiVersion, BalancerNodes, CertificateMode, Connect, Consent, Driver, DriverChoice,
     DriverDecision, Endpoint, PodNetwork, SecretsCipher, Source, Tuning, UpgradeStrategy,
 };
+pub use choice::{Install, PackageSource};
 pub use diagnostic::{Diagnostic, Diagnostics, Severity, ValueError};
 pub use dual_stack::Ipv6Range;
 pub(crate) use dual_stack::both_families;

@@ -11,11 +11,11 @@ use super::addons::AddonsSpec;
 use super::backup::{Period, Recipient, on_nodes, recipient};
 use super::budgets::Budgets;
 use super::choice::ImageCacheMode;
-use super::choice::Install;
 use super::choice::{
     ApiVersion, BalancerNodes, CertificateMode, Connect, Consent, DriverChoice, Endpoint,
     PodNetwork, SecretsCipher, Source, Tuning, UpgradeStrategy,
 };
+use super::choice::{Install, PackageSource};
 use super::dual_stack::{self, Ipv6Range, ipv6_half};
 use super::existing_machines::{
     EndpointName, MachineSpec, address, adopted, counted, endpoint_name, machines,
@@ -83,6 +83,9 @@ section! {
         /// Node has the server's host name. With `container`, each node is a system container. A machine can override
         /// it. `regent up` converts container nodes to host nodes one at a time, but not the other way round.
         install "install": Install = Install::default(), word(), omit "Install::is_container";
+        /// Where new host nodes of an adopted cluster get kubeadm, kubelet and kubectl. With `store`, regent installs
+        /// binaries from its store. With `peers`, they get the repository and the package versions of an existing node.
+        packages "packages": PackageSource = PackageSource::default(), word(), omit "PackageSource::is_store";
         /// Default SSH settings for all servers. Each machine can override them. Unset values come from root's
         /// `~/.ssh/config`.
         ssh "ssh": SshSpec = SshSpec::defaults(), nested(), omit "SshSpec::is_empty";

@@ -55,6 +55,8 @@ pub enum SkippableCheck {
     Flags,
     /// Programs that adopted nodes need.
     Tools,
+    /// What a new server lacks and its peers have.
+    Peers,
 }
 
 /// Why a site could not be opened.

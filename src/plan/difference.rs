@@ -71,6 +71,7 @@ pub fn difference(now: &Plan, wanted: &Plan) -> Vec<Change> {
         sources: _,
         workers_at_once: _,
         drain_timeout: _,
+        packages: _,
         caches: _,
         verify_labels: _,
         // Compared below: the endpoints and the client certificate.

@@ -68,6 +68,12 @@ pub struct Plan {
     /// The timeout for draining one node. With `None`, each pod gets its termination grace period plus three minutes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub drain_timeout: Option<Limit>,
+    /// Where new host nodes of an adopted cluster get Kubernetes.
+    #[serde(
+        default,
+        skip_serializing_if = "crate::config::PackageSource::is_store"
+    )]
+    pub packages: crate::config::PackageSource,
     /// The settings of image registries. Passwords appear only by reference.
     #[serde(default, skip_serializing_if = "Registries::is_empty")]
     pub registries: Registries,
@@ -162,6 +168,7 @@ impl Plan {
     pub(crate) fn take_command_options(&mut self, file: &Self) {
         self.caches.clone_from(&file.caches);
         self.drain_timeout = file.drain_timeout;
+        self.packages = file.packages;
         self.sources.clone_from(&file.sources);
         self.verify_labels.clone_from(&file.verify_labels);
     }

@@ -16,6 +16,7 @@ mod lab_services;
 mod lookup;
 mod observe;
 mod operations;
+mod peers;
 mod planner;
 pub(crate) mod preflight;
 mod wait;

@@ -8,6 +8,7 @@ mod data;
 mod drains;
 mod flag_files;
 mod node_addresses;
+mod peers;
 mod scope;
 mod tools;
 
@@ -166,10 +167,11 @@ pub(super) async fn check(
             None => Ok(Report::default()),
         }
     };
-    let (workloads, files, tools) = futures::join!(
+    let (workloads, files, tools, peers) = futures::join!(
         workloads,
         flag_files::check(site, api.as_ref(), &scope),
         tools::check(site, &scope),
+        Box::pin(peers::check(site, api.as_ref(), &scope)),
     );
     match workloads {
         Ok(found) => (report.findings, report.warnings) = (found.findings, found.warnings),
@@ -179,6 +181,8 @@ pub(super) async fn check(
         .findings
         .extend(node_addresses::check(scope.wanted, &scope.configured()));
     report.findings.extend(files.into_iter().chain(tools));
+    report.findings.extend(peers.findings);
+    report.warnings.extend(peers.warnings);
     report.skip(site);
     Ok(report)
 }

@@ -12,6 +12,7 @@ mod layout;
 mod leaving;
 mod life;
 mod other_systems;
+mod peers;
 mod speed;
 mod stock_vm;
 mod unlike;
@@ -65,6 +66,7 @@ pub use leaving::{
 };
 pub use life::{adopted_cluster_outlives_its_first_node, adopted_upgrade_is_rehearsed};
 pub use other_systems::{servers_have_an_older_debian, servers_with_ubuntu_binaries};
+pub use peers::new_nodes_copy_their_peers;
 pub use speed::{five_host_nodes_are_timed_beside_containers, five_servers_become_a_cluster};
 pub use stock_vm::a_host_node_on_a_stock_debian_vm;
 pub use unlike::{adopted_from_inventory, mixed_servers_become_a_cluster, six_servers_are_checked};

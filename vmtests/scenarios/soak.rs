@@ -135,6 +135,7 @@ pub const ALL: &[Scenario] = suite![
     Alone(on_servers::adopted_secrets_are_read_everywhere),
     Alone(on_servers::adopted_cluster_is_restored_elsewhere),
     Alone(on_servers::adopted_layout_is_unusual),
+    Alone(on_servers::new_nodes_copy_their_peers),
     Alone(on_servers::adopted_cluster_is_only_described),
     Alone(on_servers::adopted_upgrade_is_rehearsed),
     Alone(on_servers::adopted_nodes_are_upgraded),

@@ -3,11 +3,13 @@
 //! [`Kubernetes::inventory`] reads each kind once, in pages. The submodules analyse the snapshot without I/O.
 
 mod budgets;
+mod host_needs;
 mod host_paths;
 mod local_data;
 mod selectors;
 
 pub(crate) use budgets::{BlockedDrain, Outlook};
+pub(crate) use host_needs::{HostNeed, Needed, Workloads, volume_needs};
 pub(crate) use local_data::{Confidence, DataKind, LocalData};
 
 use std::collections::{BTreeMap, HashMap};

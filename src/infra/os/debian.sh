@@ -11,6 +11,8 @@ debian_owned() {
 	dpkg-query --search "$@" 2>/dev/null | sed -n -e '/diversion /d' -e 's|: /lib/|: /usr/lib/|' -e 's|^.*: /|/|p'
 }
 debian_packages() { dpkg-query --show --showformat '${Package}\n'; }
+debian_origin() { apt-cache madison "$1" | awk -F '|' '{ split($3, place, " "); print place[1] }' | sort -u; }
+debian_repositories() { printf '%s\n' /etc/apt/sources.list /etc/apt/sources.list.d/*.list /etc/apt/sources.list.d/*.sources; }
 debian_install() {
 	export DEBIAN_FRONTEND=noninteractive
 	apt-get -qq update

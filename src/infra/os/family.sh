@@ -5,6 +5,8 @@
 #   owner PATH           prints the package that owns the file, as `install` takes it; fails if there is none
 #   owned PATH...        prints those of the files that a package owns
 #   packages             prints the names of the installed packages
+#   origin NAME          prints the repositories that offer the package, each as its definition names it
+#   repositories         prints the paths of the files that may define repositories
 #   install PACKAGE...   refreshes the index and installs the packages
 #   hold NAME...         keeps system updates away from the packages; `unhold` reverts that
 #   remove NAME...       removes the packages; fails if another package needs one of them
@@ -33,6 +35,8 @@ os_family() {
 unknown_owner() { false; }
 unknown_owned() { :; }
 unknown_packages() { :; }
+unknown_origin() { :; }
+unknown_repositories() { :; }
 unknown_install() { echo "cannot install $*: regent does not know this system's package manager" >&2 && false; }
 unknown_hold() { :; }
 unknown_unhold() { :; }

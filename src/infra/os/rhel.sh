@@ -4,6 +4,8 @@
 rhel_owner() { rpm --query --file "$1" >/dev/null 2>&1 && rpm --query --queryformat '%{NAME}-%{VERSION}-%{RELEASE}\n' --file "$1"; }
 rhel_owned() { for path; do ! rpm --query --file "$path" >/dev/null 2>&1 || echo "$path"; done; }
 rhel_packages() { rpm --query --all --queryformat '%{NAME}\n'; }
+rhel_origin() { dnf --quiet --disableexcludes=all repoquery --installed --queryformat '%{from_repo}\n' "$1"; }
+rhel_repositories() { printf '%s\n' /etc/yum.repos.d/*.repo; }
 # Kubernetes' repository file excludes its own packages, so that a system update skips them.
 rhel_install() { dnf --quiet --assumeyes --refresh --disableexcludes=all --setopt=install_weak_deps=False install "$@"; }
 # That exclusion is the usual hold. The versionlock plugin is optional.

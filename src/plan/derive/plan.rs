@@ -138,6 +138,7 @@ pub fn plan(spec: &ClusterSpec, driver: Driver, beside: ReferencedFiles) -> Plan
         manifests: beside.manifests,
         workers_at_once: spec.workers.max_unavailable,
         drain_timeout: spec.drain_timeout,
+        packages: spec.packages,
         registries: spec.registries.clone(),
         caches: spec.caches.clone(),
         verify_labels: spec.verify.labels.clone(),

@@ -21,7 +21,8 @@ use crate::plan::render::kubeadm::{
 use crate::plan::{NodePlan, NodeRole};
 use crate::reconcile::actions::kubeadm::{self, CONFIG, Invocation};
 use crate::reconcile::actions::{
-    control_plane_files, encryption, etcd_data, etcd_join_order, external_etcd, renew, shell,
+    control_plane_files, copy_peer, encryption, etcd_data, etcd_join_order, external_etcd, renew,
+    shell,
 };
 use crate::reconcile::lookup::{api_server, holds, kept, planned, read_pki_files, session};
 use crate::reconcile::observe::state::kubeadm::{ETCD_CLIENT, whole};
@@ -297,22 +298,30 @@ pub(in crate::reconcile) async fn join(
     secrets: &JoinSecrets,
 ) -> Result<(), ReconcileError> {
     let plan = planned(site, node)?;
-    let copy = site.plan.certificates == CertificateMode::Copy;
+    let peer = copy_peer::Source::read(site, plan).await?;
+    let copies_control_plane = peer.as_ref().is_some_and(|it| it.has_control_plane());
+    // A certificate with the peer's names is issued before kubeadm would download the CA.
+    let copy = site.plan.certificates == CertificateMode::Copy || copies_control_plane;
     if plan.role == NodeRole::ControlPlane && copy {
         copy_certificates(site, node).await?;
     }
-    if plan.role == NodeRole::ControlPlane {
+    if plan.role == NodeRole::ControlPlane && !copies_control_plane {
         control_plane_files::copy_control_plane_files(site, node).await?;
     }
-    control_plane_files::copy_registry_settings(site, node).await?;
-    adopted::spare_proxy(site, node).await?;
+    if peer.is_none() {
+        control_plane_files::copy_registry_settings(site, node).await?;
+        adopted::spare_proxy(site, node).await?;
+    }
     external_etcd::copy_client_credentials(site, plan).await?;
     encryption::copy(site, plan).await?;
     let mut first = kubeadm::write(DISCOVERY, &discovery(&site.plan, &secrets.ca)?);
     if plan.has_member() {
         first.push_str(etcd_data::WITHOUT_LOG);
     }
-    let config = render::kubeadm::join(&site.plan, plan, secrets)?;
+    let mut config = render::kubeadm::join(&site.plan, plan, secrets)?;
+    if let Some(peer) = &peer {
+        config = Box::pin(peer.apply(site, plan, &config)).await?;
+    }
     let use_endpoint = plan.has_member() && etcd_join_order::kubelet_may_use_endpoint(site).await;
     let join_etcd = match plan.has_member() && etcd_join_order::is_possible(site.plan.kubernetes) {
         true => {
@@ -332,7 +341,8 @@ pub(in crate::reconcile) async fn join(
     };
     let certificate = site.plan.layout.pki(renew::CERTIFICATE);
     let attach = renew::cross::keep(site, plan, &secrets.ca, &certificate).await?;
-    let then = shell::all_of(attach.into_iter().chain(join_etcd));
+    let clean_up = peer.map(|_| copy_peer::remove_patches());
+    let then = shell::all_of(attach.into_iter().chain(join_etcd).chain(clean_up));
     let run = Invocation {
         what: "kubeadm join",
         arguments: &(arguments + &super::host_kubeadm::preflight_flags(plan)),

@@ -1,11 +1,12 @@
 //! Installs host nodes, and records every file that regent writes on one, so that removing the node reverts it.
 
 use crate::infra::node::NodeFile;
-use crate::infra::provider::{HostSettings, Installation};
+use crate::infra::provider::Installation;
 use crate::infra::site::Site;
 use crate::name::NodeName;
 use crate::plan::NodePlan;
 use crate::reconcile::ReconcileError;
+use crate::reconcile::actions::copy_peer;
 use crate::reconcile::failpoint::{self, Moment};
 use crate::reconcile::lookup::session;
 use crate::store::image::NodeImage;
@@ -16,14 +17,9 @@ pub(super) async fn install(
     image: &NodeImage,
     node: &NodePlan,
 ) -> Result<bool, ReconcileError> {
-    let settings = settings(site, node).await?;
+    let settings = copy_peer::installation(site, node).await?;
     let installation = Installation::new((&site.plan, node), image, settings, pass_failpoint);
     Ok(site.provider.install(node, installation).await?)
-}
-
-/// Returns what a new node gets in addition to its plan.
-async fn settings(_: &Site, _: &NodePlan) -> Result<HostSettings, ReconcileError> {
-    Ok(HostSettings::default())
 }
 
 fn pass_failpoint(node: &NodeName, step: &str) {

@@ -24,8 +24,9 @@ const KUBEADM_TIMEOUT: Duration = Duration::from_secs(600);
 /// The number of log lines that an error shows.
 const LOG_TAIL_LINES: u32 = 25;
 
-/// The `sed` arguments that strip colours, and the two dozen kernel options that kubeadm lists before an error.
-const LOG_FILTER: &str = r"-e 's/\x1b\[[0-9;]*m//g' -e '/^[A-Z0-9_]\+: /d'";
+/// The `sed` arguments that strip colours, and the two dozen kernel options that kubeadm lists before an error. They
+/// also drop a patch that kubeadm could not apply, which may contain secrets.
+const LOG_FILTER: &str = r#"-e 's/\x1b\[[0-9;]*m//g' -e '/^[A-Z0-9_]\+: /d' -e '/^\[\?{"/d'"#;
 
 /// A kubeadm command that changes the node.
 pub(in crate::reconcile) struct Invocation<'a> {

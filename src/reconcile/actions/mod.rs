@@ -4,6 +4,7 @@ pub(super) mod addons;
 pub(super) mod connectivity;
 pub(super) mod control_plane;
 pub(super) mod control_plane_files;
+pub(super) mod copy_peer;
 pub(super) mod dispatch;
 pub(super) mod drain;
 pub(super) mod encryption;

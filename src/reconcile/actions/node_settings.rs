@@ -102,6 +102,30 @@ fn of_container(site: &Site, node: &NodePlan) -> Option<LabelsAndTaints> {
     Some(settings)
 }
 
+/// Returns the labels and taints that a new node will have, as far as they decide which pods it runs.
+pub(in crate::reconcile) fn expected(
+    site: &Site,
+    nodes: &[NodeStatus],
+    node: &NodePlan,
+) -> LabelsAndTaints {
+    let mut settings = peers(site, nodes, node).inherited();
+    settings.labels.extend(node.labels.clone());
+    settings.labels.extend([
+        ("kubernetes.io/os".to_owned(), "linux".to_owned()),
+        (
+            "kubernetes.io/arch".to_owned(),
+            node.architecture.to_string(),
+        ),
+    ]);
+    settings
+        .taints
+        .retain(|taint| !(node.schedulable && taint.starts_with(CONTROL_PLANE)));
+    settings
+        .taints
+        .extend(node.taints.iter().map(ToString::to_string));
+    settings
+}
+
 /// Returns the other Nodes of a node's role. One that is being recreated counts with its recorded settings; one that is still joining does not count.
 fn peers(site: &Site, nodes: &[NodeStatus], node: &NodePlan) -> Peers {
     let record = site.lab.record();

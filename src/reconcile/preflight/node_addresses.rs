@@ -112,7 +112,12 @@ fn finding(plan: &Plan, created: &[&NodePlan], setting: &Setting<'_>) -> Option<
     {
         let mut addresses = setting.value.split(',').filter_map(host_address);
         let address = addresses.find(|it| !it.is_loopback() && !it.is_unspecified())?;
-        let others = names(created.filter(|node| address != node.address).collect())?;
+        // A host node of an adopted cluster gets its own address in place of a peer's.
+        let is_adapted =
+            setting.component != "kubelet" && plan.adopted().any(|peer| address == peer.address);
+        let lacks =
+            |node: &&&NodePlan| address != node.address && !(is_adapted && node.kind().is_host());
+        let others = names(created.filter(lacks).collect())?;
         (
             format!("{origin} listens on {address}, which is not an address of {others}"),
             "every node gets the same value: use 0.0.0.0 or 127.0.0.1",

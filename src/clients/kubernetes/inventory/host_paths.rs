@@ -130,7 +130,8 @@ pub(super) fn is_system(path: &Utf8Path) -> bool {
     SYSTEM_TREES.iter().any(|tree| path.starts_with(tree)) || SYSTEM_VIEWS.contains(&path.as_str())
 }
 
-fn is_node_state(path: &Utf8Path) -> bool {
+/// Whether a path holds state of the operating system, the runtime or a well-known agent.
+pub(super) fn is_node_state(path: &Utf8Path) -> bool {
     let of_agent = AGENT_PARENTS.iter().any(|parent| {
         let below = path.strip_prefix(parent).map(Utf8Path::as_str);
         below.is_ok_and(|below| below.is_empty() || AGENTS.iter().any(|it| below.starts_with(it)))

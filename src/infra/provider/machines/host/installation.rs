@@ -15,6 +15,8 @@ pub(crate) struct HostSettings {
     pub(crate) packages: Vec<String>,
     /// The pause image for a containerd that regent installs. The default is kubeadm's.
     pub(crate) sandbox_image: Option<String>,
+    /// Whether the cluster has images of its own, so that the node gets none from the store.
+    pub(crate) own_images: bool,
 }
 
 /// Everything that makes a server a host node.
@@ -36,10 +38,16 @@ impl Installation {
         settings: HostSettings,
         after_step: fn(&NodeName, &str),
     ) -> Self {
+        let mut parts = HostPart::for_node(plan, node);
+        if settings.own_images {
+            parts.retain(|part| {
+                ![HostPart::NodeImages, HostPart::ControlPlaneImages].contains(part)
+            });
+        }
         Self {
             variables: variables(plan, &settings),
             image: image.clone(),
-            parts: HostPart::for_node(plan, node),
+            parts,
             settings,
             after_step,
         }

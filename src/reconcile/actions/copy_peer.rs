@@ -1,0 +1,285 @@
+//! Gives a joining host node what its peer has ([`crate::reconcile::peers`]).
+
+mod configuration;
+mod images;
+
+use std::collections::BTreeSet;
+
+use serde_json::Value;
+
+use self::configuration::{Amendment, PATCHES};
+use crate::clients::kubernetes::{Kubernetes, patiently};
+use crate::config::{PackageSource, SECRETS_FLAG, yaml};
+use crate::event::abridged;
+use crate::infra::node::{NodeFile, script_file};
+use crate::infra::provider::HostSettings;
+use crate::infra::site::Site;
+use crate::plan::{NodePlan, NodeRole};
+use crate::reconcile::actions::load_balancer::API_RETRY_TIMEOUT;
+use crate::reconcile::actions::{host, kubeadm};
+use crate::reconcile::lookup::session;
+use crate::reconcile::peers::{self, Cluster, Facts, MergedPod, PeerCopy, Server};
+use crate::reconcile::{ReconcileError, Refusal};
+use crate::sha256::Sha256;
+
+/// The file with the modules that the peer loads.
+const MODULES: &str = "/etc/modules-load.d/regent-peer.conf";
+
+/// The configuration from which kubeadm renders its own static pods for the comparison.
+const RENDER_CONFIG: &str = "/run/regent/render.yaml";
+
+/// The most settings that a note names.
+const NAMED: usize = 12;
+
+/// Returns what a node of an adopted cluster needs at its installation: no images from the store, and maybe packages.
+pub(in crate::reconcile) async fn installation(
+    site: &Site,
+    node: &NodePlan,
+) -> Result<HostSettings, ReconcileError> {
+    let mut settings = HostSettings::default();
+    if !peers::applies(site, node) {
+        return Ok(settings);
+    }
+    let found = peers::find(site, node, &[]).await;
+    // After a restore onto new servers, nothing is left to copy from.
+    settings.own_images = !found.is_empty();
+    if site.plan.packages == PackageSource::Peers {
+        let packages = peers::packages(site, node, site.plan.kubernetes, &found).await?;
+        let packages = packages.map_err(|gap| {
+            ReconcileError::Refused(vec![Refusal {
+                node: Some(node.name.clone()),
+                seen: gap.problem,
+                mend: gap.fix,
+            }])
+        })?;
+        settings.files.extend(packages.files);
+        settings.packages = packages.versions;
+    }
+    Ok(settings)
+}
+
+/// A joining node's peer, as it is now.
+pub(in crate::reconcile) struct Source {
+    kubernetes: Kubernetes,
+    cluster: Cluster,
+    copy: PeerCopy,
+}
+
+impl Source {
+    /// Reads the peer of a node. Returns none if the node copies no peer.
+    pub(in crate::reconcile) async fn read(
+        site: &Site,
+        node: &NodePlan,
+    ) -> Result<Option<Self>, ReconcileError> {
+        if !peers::applies(site, node) {
+            return Ok(None);
+        }
+        let kubernetes = Kubernetes::connect(&site.kubeconfig()).await?;
+        let cluster = patiently(API_RETRY_TIMEOUT, || Cluster::read(&kubernetes)).await?;
+        let found = peers::find(site, node, &cluster.nodes).await;
+        let copy = PeerCopy::read(site, &site.plan, &cluster, Server::Node(node), &found).await?;
+        Ok(copy.map(|copy| Self {
+            kubernetes,
+            cluster,
+            copy,
+        }))
+    }
+
+    /// Whether the peer's control plane is copied, with the files that it reads.
+    pub(in crate::reconcile) fn has_control_plane(&self) -> bool {
+        !self.copy.replica.control_plane.is_empty()
+    }
+
+    /// Prepares the node, and returns the amended configuration for `kubeadm join`. A control-plane node must have the
+    /// cluster's CA.
+    pub(in crate::reconcile) async fn apply(
+        &self,
+        site: &Site,
+        node: &NodePlan,
+        join: &str,
+    ) -> Result<String, ReconcileError> {
+        let replica = &self.copy.replica;
+        self.write_files(site, node).await?;
+        let session = session(site, &node.name)?;
+        session.command(["rm", "-rf", PATCHES]).run().await?;
+        let recorded = site.lab.record().plan;
+        let mut amendment = Amendment::new(&site.plan, recorded.as_ref(), join);
+        amendment.add_kubelet(&replica.kubelet.flags, &replica.kubelet.patch);
+        let mut pods = Vec::new();
+        if node.role == NodeRole::ControlPlane {
+            session.push(&amendment.cluster_patches()).await?;
+            let rendered = self.render(site, node, &amendment).await?;
+            let configuration = &self.cluster.configuration;
+            pods = replica.merged_pods(&rendered, configuration, |name| amendment.changing(name));
+        }
+        session.push(&amendment.patches(&pods)).await?;
+        let all = pods.iter().map(|it| &it.pod);
+        let all: Vec<&Value> = all
+            .chain(replica.extra_pods.iter().map(|it| &it.pod))
+            .collect();
+        let wanted = images::needed(&self.kubernetes, &all, replica.sandbox.as_deref()).await?;
+        images::provide(site, node, &self.copy.peer, &wanted).await?;
+        self.report(site, node, &pods);
+        Ok(amendment.join_configuration()?)
+    }
+
+    /// Lets the node's kubeadm render its static pods. Also issues the API server's certificate if the peer's has more
+    /// names than kubeadm would give it.
+    async fn render(
+        &self,
+        site: &Site,
+        node: &NodePlan,
+        amendment: &Amendment<'_>,
+    ) -> Result<Facts, ReconcileError> {
+        let names = &self.copy.replica.certificate_names;
+        let config = amendment.init_configuration(&self.cluster.configuration, names)?;
+        let script = script_file!("../scripts/render-joining-static-pods.sh").with([
+            RENDER_CONFIG,
+            if node.has_member() {
+                "stacked"
+            } else {
+                "external"
+            },
+            if names.is_empty() {
+                "none"
+            } else {
+                "certificate"
+            },
+            site.plan.layout.certificates_dir.as_str(),
+        ]);
+        let script = format!(
+            ": kubeadm init phase\n{}{script}",
+            kubeadm::write(RENDER_CONFIG, &config)
+        );
+        let output = session(site, &node.name)?
+            .script(script)
+            .run_bytes()
+            .await?;
+        Ok(Facts::parse(&String::from_utf8_lossy(&output)))
+    }
+
+    /// Writes the peer's files and the generated ones, and makes them take effect. A file that the server has is kept.
+    async fn write_files(&self, site: &Site, node: &NodePlan) -> Result<(), ReconcileError> {
+        let (copy, replica) = (&self.copy, &self.copy.replica);
+        let exists = |file: &NodeFile| format!("path:{}", file.path);
+        let is_same = |file: &NodeFile| format!("same:{}:{}", Sha256::of(&file.content), file.path);
+        let is_available = |module: &String| format!("module:{module}");
+        let questions = copy
+            .files
+            .iter()
+            .flat_map(|it| [exists(&it.file), is_same(&it.file)]);
+        let questions: Vec<_> = questions
+            .chain(copy.modules.iter().map(is_available))
+            .collect();
+        let has = Server::Node(node).has(site, &questions).await?;
+        // With a stale key, the new API server could not read Secrets.
+        let key = replica.host_path_of("kube-apiserver", SECRETS_FLAG);
+        let (mut files, mut steps, mut kept) = (replica.generated.clone(), Vec::new(), Vec::new());
+        for found in &copy.files {
+            let file = &found.file;
+            if has.contains(&is_same(file)) {
+                continue;
+            }
+            if has.contains(&exists(file)) && key.as_ref() != Some(&file.path) {
+                kept.push(file.path.to_string());
+                continue;
+            }
+            steps.extend(
+                found
+                    .owner
+                    .iter()
+                    .map(|owner| format!("owner:{owner}:{}", file.path)),
+            );
+            files.push(file.clone());
+        }
+        let mut modules = Vec::from_iter(copy.modules.iter().cloned());
+        modules.retain(|it| has.contains(&is_available(it)));
+        if !modules.is_empty() {
+            files.push(text_file(MODULES, 0o644, modules.join("\n") + "\n"));
+        }
+        for extra in &replica.extra_pods {
+            let text = extra
+                .original
+                .clone()
+                .map_or_else(|| yaml::to_string(&extra.pod), Ok)?;
+            files.push(text_file(&extra.path, 0o600, text));
+        }
+        host::push(site, &node.name, &files).await?;
+        let paths = &replica.paths;
+        let empty: Vec<_> = paths
+            .directories
+            .iter()
+            .chain(&paths.files)
+            .map(Into::into)
+            .collect();
+        if !empty.is_empty() {
+            site.provider.record_files(&node.name, empty).await?;
+        }
+        steps.extend(paths.directories.iter().map(|it| format!("directory:{it}")));
+        steps.extend(paths.files.iter().map(|it| format!("file:{it}")));
+        steps.extend(modules.iter().map(is_available));
+        steps.extend(
+            replica
+                .configures_containerd
+                .then(|| "restart:containerd".to_owned()),
+        );
+        let activate = script_file!("../scripts/activate-peer-settings.sh").with(steps);
+        session(site, &node.name)?.script(activate).run().await?;
+        if !kept.is_empty() {
+            site.events.warn(format!(
+                "{} keeps these files of its server, which differ on {}: {}",
+                node.name,
+                copy.peer.name,
+                abridged(&kept, NAMED)
+            ));
+        }
+        Ok(())
+    }
+
+    /// Names what the node has copied. Values may be secret and are left out.
+    fn report(&self, site: &Site, node: &NodePlan, pods: &[MergedPod]) {
+        let replica = &self.copy.replica;
+        let flags = replica
+            .kubelet
+            .flags
+            .iter()
+            .map(|(name, _)| format!("--{name}"));
+        let kubelet: BTreeSet<_> = flags.chain(replica.kubelet.patch.keys().cloned()).collect();
+        let files = self.copy.files.iter().map(|it| it.file.path.to_string());
+        let others = [
+            ("kubelet", Vec::from_iter(kubelet)),
+            (
+                "static pods",
+                replica
+                    .extra_pods
+                    .iter()
+                    .map(|it| it.path.clone())
+                    .collect(),
+            ),
+            ("certificate names", replica.certificate_names.clone()),
+            ("files", files.collect()),
+        ];
+        let all = pods
+            .iter()
+            .map(|pod| (pod.name, pod.edits.clone()))
+            .chain(others);
+        for (what, names) in all.filter(|(_, names)| !names.is_empty()) {
+            let (name, peer, names) = (&node.name, &self.copy.peer.name, abridged(&names, NAMED));
+            site.events
+                .note(format!("{name} copies from {peer}: {what}: {names}"));
+        }
+    }
+}
+
+/// The shell command that removes the patches after the join. They may contain secrets.
+pub(in crate::reconcile) fn remove_patches() -> String {
+    format!("rm -rf {PATCHES}")
+}
+
+fn text_file(path: &str, mode: u32, text: String) -> NodeFile {
+    NodeFile {
+        path: path.into(),
+        mode,
+        content: text.into_bytes(),
+    }
+}

@@ -1,0 +1,82 @@
+//! The output of the scripts that describe a server.
+
+use std::collections::BTreeMap;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use serde_json::Value;
+
+use crate::config::yaml;
+
+/// A server's facts and small files. It has no `Debug`, because the files may contain secrets.
+#[derive(Clone, Default)]
+pub(crate) struct Facts {
+    values: Vec<(String, String)>,
+    files: BTreeMap<String, String>,
+}
+
+impl Facts {
+    /// Parses lines of `KEY VALUE` and `file BASE64 NAME`. Other lines are ignored.
+    pub(crate) fn parse(output: &str) -> Self {
+        let mut facts = Self::default();
+        for (key, value) in output.lines().filter_map(|line| line.split_once(' ')) {
+            if key != "file" {
+                facts.values.push((key.to_owned(), value.trim().to_owned()));
+            } else if let Some((encoded, name)) = value.split_once(' ')
+                && let Ok(content) = STANDARD.decode(encoded)
+            {
+                let text = String::from_utf8_lossy(&content).into_owned();
+                facts.files.insert(name.to_owned(), text);
+            }
+        }
+        facts
+    }
+
+    /// The non-empty values of a key, in order.
+    pub(crate) fn all(&self, key: &str) -> Vec<&str> {
+        let values = self.values.iter();
+        let values = values.filter(|(name, value)| name == key && !value.is_empty());
+        values.map(|(_, value)| value.as_str()).collect()
+    }
+
+    /// The first value of a key.
+    pub(crate) fn get(&self, key: &str) -> Option<&str> {
+        self.all(key).first().copied()
+    }
+
+    /// A file's text, which is empty if the server has no such file.
+    pub(crate) fn file(&self, name: &str) -> &str {
+        self.files.get(name).map_or("", String::as_str)
+    }
+
+    /// The path and text of each file whose path starts with `prefix`, sorted by path.
+    pub(crate) fn files(&self, prefix: &str) -> Vec<(&str, &str)> {
+        let files = self.files.iter();
+        let files = files.filter(|(path, _)| path.starts_with(prefix));
+        files.map(|(path, text)| (&**path, &**text)).collect()
+    }
+
+    /// Facts as a script would print them.
+    #[cfg(test)]
+    pub(crate) fn of(values: &[&str], files: &[(&str, &str)]) -> Self {
+        let files = files.iter();
+        let files = files.map(|(name, text)| format!("file {} {name}\n", STANDARD.encode(text)));
+        Self::parse(&(files.collect::<String>() + &values.join("\n")))
+    }
+}
+
+/// The first document of a YAML text, or null.
+pub(crate) fn document(text: &str) -> Value {
+    let first = yaml::documents(text).unwrap_or_default().into_iter().next();
+    first.map(|document| document.value).unwrap_or_default()
+}
+
+/// The items of a JSON array. Any other value has none.
+pub(super) fn items(list: &Value) -> &[Value] {
+    list.as_array().map_or(&[], Vec::as_slice)
+}
+
+/// A JSON string. Any other value is empty.
+pub(super) fn text(value: &Value) -> &str {
+    value.as_str().unwrap_or_default()
+}
