@@ -215,6 +215,7 @@ fn every_key_sets_only_its_own_value() {
         ".adopted",
         "joining",
         "changes",
+        "install",
         "loadBalancer.address",
         "loadBalancer.external",
         "loadBalancer.name",

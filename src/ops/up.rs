@@ -104,6 +104,7 @@ pub(crate) fn run(session: &Session, options: Options) -> Result<Outcome, Comman
         &plan,
         options.lost_servers,
     )?);
+    lost_servers::require_replaced_to_answer(session, &paths, &plan)?;
     servers::check_new(session, &paths, &plan)?;
     conversions.check_servers(session)?;
     host::check(session, &plan, is_new)?;

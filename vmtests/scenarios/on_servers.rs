@@ -3,6 +3,7 @@
 mod adopted;
 mod aged;
 mod balancer;
+mod conversion;
 mod defects;
 mod existing;
 mod faults;
@@ -48,6 +49,7 @@ pub use adopted::{
 };
 pub use aged::adopted_cluster_has_aged;
 pub use balancer::adopted_load_balancer_is_examined;
+pub use conversion::container_nodes_become_host_nodes;
 pub use defects::{
     adopted_certificates_have_expired, adopted_coredns_are_autoscaled,
     adopted_coredns_are_on_one_node, adopted_coredns_are_pinned, adopted_join_credentials_are_gone,

@@ -120,6 +120,7 @@ pub const ALL: &[Scenario] = suite![
     Alone(stop_and_start::a_lab_stops_and_starts),
     Alone(peer::new_nodes_work_like_their_peers),
     Alone(on_servers::server_permanently_lost),
+    Alone(on_servers::container_nodes_become_host_nodes),
     Alone(on_servers::server_recovers_from_killed_verifier),
     Alone(on_servers::servers_behind_a_jump_host),
     Alone(on_servers::adopted_cluster_becomes_highly_available),

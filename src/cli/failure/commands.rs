@@ -137,6 +137,9 @@ impl From<LostServerError> for Failure {
             LostServerError::StillListed { node, .. } => {
                 format!("name another server for `{node}`, or remove its entry")
             }
+            LostServerError::Silent { node, .. } => format!(
+                "nothing was changed; start the server, or run `regent up --lost {node}` if it is permanently lost"
+            ),
             LostServerError::Answers(_) => {
                 "omit `--lost` to remove its node normally, or switch the server off permanently"
                     .to_owned()

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use crate::config::MachineAddress;
-use crate::infra::lab::{Lab, LabPaths};
+use crate::infra::lab::{Lab, LabPaths, Record};
 use crate::infra::provider::Capabilities;
 use crate::infra::server_checks;
 use crate::name::NodeName;
@@ -23,6 +23,8 @@ pub(crate) enum LostServerError {
     StillListed { node: NodeName, server: String },
     #[error("{0} is not lost: it answers")]
     Answers(String),
+    #[error("cluster.yaml replaces the server of {node}, {server}, which does not answer")]
+    Silent { node: NodeName, server: String },
 }
 
 /// Forgets the servers of the `lost` nodes, and returns those nodes that had an etcd member, with the new nodes
@@ -97,6 +99,31 @@ pub(super) fn forget(
         .filter(takes_over)
         .map(|node| &node.name);
     Ok(members.iter().copied().chain(successors).cloned().collect())
+}
+
+/// Refuses to exchange a server that does not answer. Its node could not leave, and would block the new one's.
+pub(super) fn require_replaced_to_answer(
+    session: &Session,
+    paths: &LabPaths,
+    wanted: &Plan,
+) -> Result<(), CommandError> {
+    let Some(now) = Record::read(paths)?.and_then(|record| record.plan) else {
+        return Ok(());
+    };
+    let is_in =
+        |plan: &Plan, node: &NodePlan| plan.nodes.iter().any(|it| it.address == node.address);
+    for node in &now.nodes {
+        let is_replaced = node.kind().is_installed_by_regent()
+            && !is_in(wanted, node)
+            && wanted.nodes_with(node.role).any(|new| !is_in(&now, new));
+        if let Some(server) = node.machine.as_ref().filter(|_| is_replaced)
+            && !session.wait(NOTHING_CHANGED, server_checks::answers(server))?
+        {
+            let (node, server) = (node.name.clone(), server.to_string());
+            return Err(LostServerError::Silent { node, server }.into());
+        }
+    }
+    Ok(())
 }
 
 /// Fails if the file still lists the server, or the server answers.
