@@ -21,6 +21,9 @@ use crate::store::{Build, BuildError, Builder, Derivation, Encoding, FileError, 
 
 const SCRIPT: &str = "server/tool";
 
+/// The options that keepalived was built with.
+const KEEPALIVED_OPTIONS: &str = "keepalived.config-opts";
+
 #[derive(Debug)]
 pub(super) struct PortableTools {
     /// The extracted packages.
@@ -32,7 +35,7 @@ pub(super) struct PortableTools {
 impl Builder for PortableTools {
     fn encode(&self, encoding: &mut Encoding) {
         encoding
-            .text("portable-tools/1")
+            .text("portable-tools/2")
             .text(embedded::file(SCRIPT).unwrap_or_default())
             .texts(&self.programs);
     }
@@ -58,6 +61,13 @@ impl Builder for PortableTools {
             wanted.extend(copy(&program, &libexec.join(name))?);
             let script = embedded::file(SCRIPT).unwrap_or_default();
             write(&bin.join(name), script.as_bytes())?;
+            if name == "keepalived" {
+                // Debian's build exits unless this file is in /etc/keepalived or next to argv[0].
+                let options = find(&tree, &["etc/keepalived"], KEEPALIVED_OPTIONS)?;
+                let copy = bin.join(KEEPALIVED_OPTIONS);
+                fs::copy(&options, &copy).map_err(at(&copy))?;
+                set_mode(&copy, 0o644)?;
+            }
         }
         while let Some(name) = wanted.pop() {
             if !lib.join(&name).exists() {
