@@ -370,7 +370,7 @@ impl DriverChoice {
             (Self::Auto, Some(driver)) => DriverDecision {
                 driver,
                 reason: match connect {
-                    Connect::Machines => "nodes on servers are always containers".to_owned(),
+                    Connect::Machines => "nodes on servers need no hypervisor".to_owned(),
                     _ => format!("libvirt at {connect} supports no other driver"),
                 },
             },

@@ -4,7 +4,7 @@
 set -eu
 wanted=$1 timer=$2 script_file=$3 service_file=$4 timer_file=$5
 if [ "$wanted" = enable ]; then
-	systemctl enable --quiet --no-reload "$timer"
+	systemctl enable --quiet "$timer"
 	systemctl restart "$timer"
 else
 	[ ! -e "$timer_file" ] || systemctl disable --quiet --now "$timer"

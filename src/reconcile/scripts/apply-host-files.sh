@@ -3,13 +3,13 @@
 # that its administrator has made by hand.
 # Usage: apply-host-files.sh FILE...
 set -eu
-systemctl daemon-reload
+routes=
 for file; do
 	case $file in
 	/etc/sysctl.d/*.conf) sysctl --quiet --load "$file" 2>/dev/null || /usr/lib/systemd/systemd-sysctl "$file" ;;
-	/etc/systemd/system/pod-routes.service)
-		systemctl enable --quiet --no-reload pod-routes
-		systemctl restart pod-routes
-		;;
+	/etc/systemd/system/pod-routes.service) routes=pod-routes ;;
 	esac
 done
+[ -z "$routes" ] || systemctl enable --quiet --no-reload "$routes"
+systemctl daemon-reload
+[ -z "$routes" ] || systemctl restart "$routes"

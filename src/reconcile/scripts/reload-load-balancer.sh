@@ -27,6 +27,8 @@ echo "interface ${2-}" >"$interface_file"
 mkdir -p /var/lib/regent
 ensure "$haproxy" "$haproxy_config" "$ca_file"
 ensure "$keepalived" "$keepalived_config" "$interface_file"
+# Otherwise systemctl would warn the administrator of a host node that every unit has changed.
+[ "$haproxy" = haproxy ] || systemctl daemon-reload
 tries=0
 until socat -u OPEN:/dev/null "TCP:$endpoint:$REGENT_API_PORT,connect-timeout=1" 2>/dev/null; do
 	tries=$((tries + 1))

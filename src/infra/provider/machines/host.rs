@@ -5,6 +5,7 @@ mod installation;
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::io;
 use std::process::ChildStdin;
@@ -15,6 +16,7 @@ pub use self::installation::Installation;
 pub(crate) use self::installation::{HostSettings, inspection};
 use super::image_bundle::ImageBundle;
 use super::nodes::Inner;
+use super::offer::Expectation;
 use super::pack::pack;
 use super::{DomainState, Machine, ProviderError};
 use crate::certificate;
@@ -195,6 +197,8 @@ impl Inner {
             return Ok(false);
         }
         let _making = self.making();
+        let expect = |part: &HostPart| (*part, self.offers.expect(part.name(node.architecture)));
+        let mut expected: BTreeMap<_, _> = installation.parts.iter().map(expect).collect();
         let done = |step| (installation.after_step)(&node.name, step);
         let run = |(step, doing, arguments): Step<'_>| -> Result<()> {
             let function: Vec<_> = ["step", step].into_iter().chain(arguments).collect();
@@ -223,8 +227,9 @@ impl Inner {
         let names: Vec<_> = parts.iter().map(|packed| packed.name.as_str()).collect();
         let claim = format!("claim {} {}", machine.owner, quoted(names));
         machine.call("claiming the server", &claim)?;
+        expected.retain(|part, _| parts.iter().any(|packed| packed.part == *part));
         for packed in &parts {
-            self.send_packed(machine, node, packed)?;
+            self.send_packed(machine, node, packed, expected.remove(&packed.part))?;
         }
         done("receive");
         steps(&parts).into_iter().try_for_each(run)?;
@@ -233,26 +238,32 @@ impl Inner {
     }
 
     /// Sends a part unless the server has it. The server checks its hash.
-    fn send_packed(&self, machine: &Machine, node: &NodePlan, packed: &Packed) -> Result<()> {
+    fn send_packed(
+        &self,
+        machine: &Machine,
+        node: &NodePlan,
+        packed: &Packed,
+        expectation: Option<Expectation<'_>>,
+    ) -> Result<()> {
         let Packed { name, path, .. } = packed;
         let has = machine.call("looking for an image", &format!("has {name}"))?;
         if has.trim() == "yes" {
             return Ok(());
         }
         let file = File::open(path).map_err(ProviderError::io(&node.name, "reading", path))?;
-        self.deliver(&ImageBundle {
+        let bundle = ImageBundle {
             machine,
             node,
             name,
             path,
             file,
             events: &self.events,
-        })
+        };
+        self.deliver(&bundle, expectation)
     }
 }
 
-/// Compresses the parts that the server needs. Those that most servers need come first, so that all want them at the
-/// same time, and each crosses the link to the servers once.
+/// Compresses the parts that the server needs, in the order in which all servers ask for them.
 fn needed_parts(
     machine: &Machine,
     node: &NodePlan,
@@ -262,11 +273,7 @@ fn needed_parts(
     let says = |word: &str| said.lines().any(|line| line == word);
     let mut parts = installation.parts.clone();
     parts.retain(|part| *part != HostPart::Containerd || says("containerd"));
-    parts.sort_by_key(|part| match part {
-        HostPart::Kubernetes | HostPart::CniPlugins | HostPart::Tools | HostPart::NodeImages => 0,
-        HostPart::Containerd => 2,
-        _ => 1,
-    });
+    parts.sort();
     let packed = parts.into_iter().map(|part| {
         let directory = installation
             .image

@@ -17,7 +17,7 @@ use super::fault::strength;
 use super::host::{Installation, SetAside};
 use super::image_bundle::{ImageBundle, send_plain};
 use super::machine::{NO_OWNER, SCRIPT, owner};
-use super::offer::Offers;
+use super::offer::{Expectation, Offers};
 use super::pack::pack;
 use super::{
     Answer, Boot, DomainChange, DomainState, Fault, Machine, NodeMedia, Provider, ProviderError,
@@ -57,7 +57,7 @@ pub(super) struct Inner {
     changes: broadcast::Sender<DomainChange>,
     /// Each thread that creates a node holds a clone, so the reference count tells how many do.
     making: Arc<()>,
-    offers: Offers,
+    pub(super) offers: Offers,
     pub(super) events: Events,
 }
 
@@ -201,7 +201,7 @@ impl Inner {
             file,
             events: &self.events,
         };
-        self.deliver(&bundle).map(|()| there)
+        self.deliver(&bundle, None).map(|()| there)
     }
 
     /// Counts the calling thread among those that create a node, until the result is dropped.
@@ -210,11 +210,15 @@ impl Inner {
     }
 
     /// Gets a compressed image onto its server, from another server if that has it too.
-    pub(super) fn deliver(&self, bundle: &ImageBundle<'_>) -> Result<()> {
+    pub(super) fn deliver(
+        &self,
+        bundle: &ImageBundle<'_>,
+        expectation: Option<Expectation<'_>>,
+    ) -> Result<()> {
         // A count of two is the provider and this thread, so no other server needs the image.
         match Arc::strong_count(&self.making) {
             ..=2 => bundle.send(),
-            _ => self.offers.take(bundle.name, bundle),
+            _ => self.offers.take(bundle.name, bundle, expectation),
         }
     }
 

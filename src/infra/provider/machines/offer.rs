@@ -4,9 +4,13 @@
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use crate::name::NodeName;
 use crate::sha256::Sha256;
+
+/// How long an offer waits for an expected server, which may be installing packages. A later one gets its own upload.
+const LATEST: Duration = Duration::from_secs(120);
 
 /// A compressed image that a server serves to any client.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -26,6 +30,26 @@ pub(super) struct Offer {
 pub(super) struct Offers {
     states: Mutex<BTreeMap<String, State>>,
     changed: Condvar,
+    /// The number of servers that will still ask for each image, by a name that all its formats share.
+    expected: Mutex<BTreeMap<String, usize>>,
+    arrived: Condvar,
+}
+
+/// A server's notice that it will ask for an image. An offer of that image stays open until the notice is dropped. All
+/// servers must ask for their images in the same order.
+#[derive(Debug)]
+pub(super) struct Expectation<'a> {
+    offers: &'a Offers,
+    name: String,
+}
+
+impl Drop for Expectation<'_> {
+    fn drop(&mut self) {
+        if let Some(count) = self.offers.expected().get_mut(&self.name) {
+            *count -= 1;
+        }
+        self.offers.arrived.notify_all();
+    }
 }
 
 #[derive(Debug)]
@@ -57,12 +81,18 @@ pub(super) trait ImageReceiver {
 impl Offers {
     /// Gets an image onto a server. The first server offers it until it has unpacked it and all fetches are done. Later
     /// ones wait for that offer, and take over if it fails. Blocks.
-    pub(super) fn take<T: ImageReceiver>(&self, image: &str, receiver: &T) -> Result<(), T::Error> {
+    pub(super) fn take<T: ImageReceiver>(
+        &self,
+        image: &str,
+        receiver: &T,
+        expectation: Option<Expectation<'_>>,
+    ) -> Result<(), T::Error> {
         let mut states = self.wait_while(image, |state| matches!(state, State::Coming));
         if let Some(State::Open(offer, fetching)) = states.get_mut(image) {
             *fetching += 1;
             let offer = offer.clone();
             drop(states);
+            drop(expectation);
             let fetched = receiver.fetch(&offer);
             if let Some(State::Open(_, fetching)) = self.states().get_mut(image) {
                 *fetching -= 1;
@@ -72,16 +102,36 @@ impl Offers {
         }
         states.insert(image.to_owned(), State::Coming);
         drop(states);
+        let name = expectation.map(|own| own.name.clone());
         let unpacked = receiver.offer().and_then(|offer| {
             let open = State::Open(offer, 0);
             self.states().insert(image.to_owned(), open);
             self.changed.notify_all();
-            receiver.unpack()
+            receiver.unpack()?;
+            let is_expected = |all: &mut BTreeMap<String, usize>| {
+                let count = name.as_ref().and_then(|name| all.get(name));
+                count.is_some_and(|count| *count > 0)
+            };
+            drop(
+                self.arrived
+                    .wait_timeout_while(self.expected(), LATEST, is_expected),
+            );
+            Ok(())
         });
         let is_fetched = |state: &State| matches!(state, State::Open(_, 1..));
         self.wait_while(image, is_fetched).remove(image);
         self.changed.notify_all();
         unpacked.and(receiver.withdraw())
+    }
+
+    /// Gives notice that a server will ask for the image `name`.
+    pub(super) fn expect(&self, name: String) -> Expectation<'_> {
+        *self.expected().entry(name.clone()).or_default() += 1;
+        Expectation { offers: self, name }
+    }
+
+    fn expected(&self) -> MutexGuard<'_, BTreeMap<String, usize>> {
+        self.expected.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn states(&self) -> MutexGuard<'_, BTreeMap<String, State>> {
@@ -164,15 +214,42 @@ mod tests {
             fails: false,
         };
         thread::scope(|scope| {
-            scope.spawn(|| offers.take("root", &told("m1", "unpacks")).unwrap());
+            scope.spawn(|| offers.take("root", &told("m1", "unpacks"), None).unwrap());
             while all.lock().unwrap().is_empty() {
                 thread::yield_now();
             }
-            offers.take("root", &told("m2", "fetches")).unwrap();
+            offers.take("root", &told("m2", "fetches"), None).unwrap();
         });
         let mut all = all.into_inner().unwrap();
         all.retain(|one| one != "m1 unpacks");
         assert_eq!(all, ["m1 offers", "m2 fetches from m1", "m1 withdraws"]);
+    }
+
+    /// Otherwise an image would cross the link to the servers again for each server that is a moment late.
+    #[test]
+    fn an_offer_waits_for_an_expected_server() {
+        let (offers, all, alone) = (Offers::default(), Mutex::default(), Barrier::new(1));
+        let told = |node| FakeReceiver {
+            node,
+            all: &all,
+            meets: ("", &alone),
+            fails: false,
+        };
+        let [first, late, without] = [(); 3].map(|()| offers.expect("part".to_owned()));
+        thread::scope(|scope| {
+            scope.spawn(|| offers.take("part.zst", &told("m1"), Some(first)).unwrap());
+            while all.lock().unwrap().len() < 2 {
+                thread::yield_now();
+            }
+            thread::sleep(Duration::from_millis(50));
+            drop(without);
+            offers.take("part.zst", &told("m2"), Some(late)).unwrap();
+        });
+        let all = all.into_inner().unwrap().join(", ");
+        assert_eq!(
+            all,
+            "m1 offers, m1 unpacks, m2 fetches from m1, m1 withdraws"
+        );
     }
 
     #[test]
@@ -185,7 +262,7 @@ mod tests {
                 meets: ("", &alone),
                 fails,
             };
-            assert_eq!(offers.take("root", &told).is_err(), fails);
+            assert_eq!(offers.take("root", &told, None).is_err(), fails);
         }
         let all = all.into_inner().unwrap().join(", ");
         assert_eq!(
