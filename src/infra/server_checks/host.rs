@@ -256,12 +256,18 @@ impl Inspected<'_> {
             .value("firewalld")
             .is_some_and(|zone| zone != "trusted")
         {
-            let network = &self.plan.network;
+            let (pods, lan) = (self.plan.network.pod_subnet, self.plan.node_network());
+            let addresses = self.plan.nodes.iter().map(|node| node.address);
+            let elsewhere = addresses.filter(|it| lan.is_none_or(|lan| !lan.contains(it)));
+            let sources = [pods]
+                .into_iter()
+                .chain(lan)
+                .chain(elsewhere.map(Into::into));
+            let sources: String = sources.map(|it| format!(" --add-source={it}")).collect();
             states.push(missing(
                 "firewalld is running, and would reject the traffic of pods",
                 format!(
-                    "firewall-cmd --permanent --zone=trusted --add-source={} --add-source={} && firewall-cmd --reload",
-                    network.pod_subnet, network.cidr
+                    "firewall-cmd --permanent --zone=trusted{sources} && firewall-cmd --reload"
                 ),
             ));
         }

@@ -46,7 +46,9 @@ pub(super) fn drop_in(pair: &Pair<'_>, unit: &str, gaps: &mut Vec<Gap>) -> Optio
             if line.starts_with('[') {
                 in_service = line == "[Service]";
             }
-            let directive = line.split_once('=').filter(|_| !line.starts_with(['#', ';']));
+            let directive = line
+                .split_once('=')
+                .filter(|_| !line.starts_with(['#', ';']));
             let Some((key, value)) = directive else {
                 continue;
             };
