@@ -14,7 +14,7 @@ use crate::ops::backup::{self, Saved};
 ///
 /// A control-plane node archives an etcd snapshot, its `/etc/kubernetes` and the lab's record. It checks the archive,
 /// encrypts it with age to `backup.recipient`, and keeps it with the scheduled backups of `backup.every`. regent copies
-/// the file to this host.
+/// the file to this host. An adopted control plane only sends the snapshot and its files, and this host encrypts them.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -35,13 +35,17 @@ impl Backup {
             bytes,
             node,
             backup,
+            is_kept,
+            is_restorable,
         } = backup::run(&context.session(), self.out)?;
+        let on_node = is_kept.then_some(&backup.path);
+        let copy = on_node.map(|path| format!("; {node} keeps a copy in {path}"));
         context.done(
             &format!(
-                "{file}: etcd up to revision {}, {}; {node} keeps a copy in {}\n",
+                "{file}: etcd up to revision {}, {}{}\n",
                 backup.revision,
                 mebibytes(bytes),
-                backup.path
+                copy.unwrap_or_default()
             ),
             &json!({
                 "file": file,
@@ -50,7 +54,8 @@ impl Backup {
                 "sha256": backup.sha256,
                 "bytes": bytes,
                 "node": node,
-                "onNode": backup.path,
+                "onNode": on_node,
+                "restorable": is_restorable,
             }),
         )
     }

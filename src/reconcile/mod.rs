@@ -40,6 +40,7 @@ pub use observe::state::{
 };
 pub use observe::{ObserveTimeouts, observe};
 pub use operations::adopted::adopt;
+pub(crate) use operations::backup::assembled;
 pub use operations::backup::{Backup, BackupError, OpenedBackup, back_up};
 pub use operations::defrag::{Defragmented, defragment};
 pub use operations::preview::{Preview, preview};

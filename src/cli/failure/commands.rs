@@ -26,7 +26,7 @@ impl From<CommandError> for Failure {
             CommandError::NotRoot => Self::machine(error).hint("labs and twins need root; run it with sudo"),
             CommandError::Ownership(error) => (*error).into(),
             CommandError::ChangesRefused(_) => Self::usage(error)
-                .hint("if `regent adopt` wrote the file, the comment at its top lists what regent does not support in this cluster")
+                .hint("if an earlier `regent adopt` wrote that key, move the file away and run `regent adopt` again: it now rules out only single operations")
                 .hint("`regent doctor --cluster` and `regent probe` need only a kubeconfig"),
             CommandError::ProxyModeNotBuilt(_) => Self::usage(error)
                 .hint("regent's build of kube-proxy supports only nftables; remove the key, or set `source: upstream`"),
@@ -224,8 +224,10 @@ impl From<BackupFailure> for Failure {
         match error {
             BackupFailure::NoRecipient => Self::usage(error).hint(
                 "`age-keygen -o key.txt` (Debian package `age`) creates a key and prints its recipient; \
-                 add `backup: {recipient: age1…}` to cluster.yaml, then run `regent up`",
+                 add `backup: {recipient: age1…}` to cluster.yaml; unless the control plane is adopted, then run `regent up`",
             ),
+            BackupFailure::NoAge => Self::machine(error).hint("install it (Debian package `age`)"),
+            BackupFailure::NoEtcdClient => Self::machine(error).hint("install curl on one of them"),
             BackupFailure::NotRestorable { reason, .. } => Self::operation(error).hint(unbuildable_hint(reason)),
         }
     }

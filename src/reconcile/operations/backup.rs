@@ -1,5 +1,6 @@
 //! Backups, which are made on a control-plane node and checked on this machine.
 
+pub(crate) mod assembled;
 mod opened;
 
 use std::time::Duration;

@@ -14,7 +14,7 @@ use serde_json::json;
 use self::about::{About, FORMAT};
 use self::files::Files;
 use crate::certificate;
-use crate::config::Architecture;
+use crate::config::{Architecture, KubernetesVersion};
 use crate::file;
 use crate::file::format::FormatError;
 use crate::infra::node::NodeFile;
@@ -286,13 +286,18 @@ fn other_layout(about: &About, plan: &Plan) -> Option<String> {
 
 /// False if a snapshot ends with a SHA-256 that is not that of its database: `etcdutl snapshot restore` would refuse
 /// it.
-fn has_valid_checksum(snapshot: &[u8]) -> bool {
+pub(super) fn has_valid_checksum(snapshot: &[u8]) -> bool {
     // etcd appends 32 bytes to a database whose size is a multiple of 512.
     if snapshot.len() % 512 != 32 {
         return true;
     }
     let (database, sum) = snapshot.split_at(snapshot.len() - 32);
     Sha256::of(database).to_string() == hex(sum)
+}
+
+/// The Kubernetes version of the static pods in a tar file of kubeadm's files.
+pub(super) fn version_in(archive: &[u8]) -> Option<KubernetesVersion> {
+    Files(unpacked(archive).ok()?).kubernetes()
 }
 
 fn decrypted(

@@ -1,0 +1,319 @@
+//! Backups that are assembled and encrypted on this machine. The node only streams its files and a snapshot, so it
+//! needs none of regent's binaries, and may have any version, architecture, runtime and etcd topology.
+
+use std::process::Stdio;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use camino::Utf8Path;
+use jiff::Timestamp;
+use serde_json::{Value, json};
+use tokio::io::AsyncWriteExt as _;
+
+use super::opened::{has_valid_checksum, version_in};
+use super::{AGE_HEADER, BACKUP_TIMEOUT, Backup, check};
+use crate::clients::kubernetes;
+use crate::event::chain;
+use crate::infra::node::{CommandFailure, Node, NodeError, NodeFile, script_file};
+use crate::infra::site::Site;
+use crate::name::NodeName;
+use crate::plan::render::backup::{
+    ABOUT, FILES_OF_KUBEADM, RECORD, SNAPSHOT, SUMS, id_for, pack_for, prune,
+};
+use crate::plan::{BackupPlan, Plan};
+use crate::reconcile::ReconcileError;
+use crate::reconcile::actions::control_plane::{ASK, is_foreign};
+use crate::reconcile::lookup::session;
+use crate::reconcile::observe::look::API_FLAG;
+use crate::sha256::Sha256;
+
+/// The API server's keys that are outside `/etc/kubernetes`, within the archive. A restore does not read them.
+const OUTSIDE: &str = "outside.tar";
+
+/// The status of the snapshot script on a node that has no client for etcd.
+const NO_CLIENT: u32 = 127;
+
+/// An encrypted backup in memory.
+#[derive(Debug)]
+pub(crate) struct Assembled {
+    /// The node that supplied its contents.
+    pub(crate) node: NodeName,
+    /// Its description. The path is where the node keeps a copy, if it does.
+    pub(crate) backup: Backup,
+    pub(crate) content: Vec<u8>,
+    /// Why regent could not restore it. Its snapshot is intact in any case.
+    pub(crate) obstacle: Option<String>,
+}
+
+/// Whether a cluster's backups are made this way: no node of regent's has a stacked etcd member.
+pub(crate) fn is_assembled(plan: &Plan) -> bool {
+    let mut nodes = plan.control_plane();
+    nodes.all(|node| node.adopted || (node.external_etcd && node.kind().is_on_server()))
+}
+
+/// Makes a backup through the first control-plane node whose backup passes the restore's checks, or else through any
+/// that can make one. Returns `None` if no node has a client for etcd.
+pub(crate) async fn assemble(
+    site: &Site,
+    plan: &BackupPlan,
+    age: &Utf8Path,
+) -> Result<Option<Assembled>, ReconcileError> {
+    let (mut incomplete, mut failure) = (None, None);
+    for node in site.plan.control_plane() {
+        match assemble_from(site, session(site, &node.name)?, plan, age).await {
+            Ok(Some(made)) if made.obstacle.is_none() => return Ok(Some(made)),
+            Ok(made) => incomplete = incomplete.or(made),
+            Err(error) => failure = failure.or(Some(error)),
+        }
+    }
+    match (incomplete, failure) {
+        (None, Some(error)) => Err(error),
+        (made, _) => Ok(made),
+    }
+}
+
+/// Stores a copy on the backup's node, and deletes the oldest ones there.
+pub(crate) async fn keep_copy(
+    site: &Site,
+    plan: &BackupPlan,
+    made: &Assembled,
+) -> Result<(), ReconcileError> {
+    let (node, path) = (session(site, &made.node)?, &made.backup.path);
+    // etcd may share that disk, and exits when it is full.
+    let needed = (made.content.len() >> 20) + 256;
+    let has_room = script_file!("../../scripts/require-free-space.sh");
+    let has_room = has_room.with([plan.to.to_string(), needed.to_string()]);
+    node.script(has_room).run().await?;
+    let file = NodeFile {
+        path: path.clone(),
+        mode: 0o600,
+        content: made.content.clone(),
+    };
+    node.push(&[file]).await?;
+    let name = path.file_name().unwrap_or_default();
+    let prune = prune(&site.plan.layout, &site.plan.cluster, plan, name);
+    node.script(prune).run().await?;
+    Ok(())
+}
+
+async fn assemble_from(
+    site: &Site,
+    node: &Node,
+    plan: &BackupPlan,
+    age: &Utf8Path,
+) -> Result<Option<Assembled>, ReconcileError> {
+    let (cluster, layout) = (&site.plan.cluster, &site.plan.layout);
+    let mismatch = |what: &str| ReconcileError::Mismatch(format!("{}: {what}", node.name()));
+    let ca = node.read_ca().await?;
+    if is_foreign(kubernetes::trusted(&site.kubeconfig()).as_deref(), &ca) {
+        return Err(mismatch("it belongs to another cluster"));
+    }
+    let id = node.script(id_for(layout) + "echo $id").deadline(ASK);
+    let id = id
+        .run()
+        .await?
+        .replace(|it: char| !it.is_ascii_hexdigit(), "");
+    // The keys come first: once a rotation has rewritten every Secret, it deletes the old key.
+    let files = node.script(pack_for(layout)).run_bytes().await?;
+    let outside = script_file!("../../scripts/pack-outside-keys.sh").plain();
+    let outside = node
+        .script([API_FLAG, &outside].concat())
+        .run_bytes()
+        .await?;
+    let Some(stream) = stream_snapshot(node).await? else {
+        return Ok(None);
+    };
+    let (revision, snapshot) = read_snapshot(&stream).map_err(|why| mismatch(&why))?;
+    drop(stream);
+
+    let at = Timestamp::now().strftime("%Y%m%dT%H%M%SZ").to_string();
+    let kubernetes = version_in(&files).unwrap_or(site.plan.kubernetes).tag();
+    let mut about = json!({
+        "version": 1, "cluster": cluster, "node": node.name(), "at": at,
+        "kubernetes": kubernetes, "revision": revision, "ca": Sha256::of(&ca).to_string(),
+    });
+    if !layout.is_default() {
+        about["layout"] = json!(layout);
+    }
+    let path = site.lab.paths().record();
+    let failed = |source| ReconcileError::File {
+        path: path.clone(),
+        source,
+    };
+    let members = vec![
+        (ABOUT, format!("{about}\n").into_bytes()),
+        (SNAPSHOT, snapshot),
+        (FILES_OF_KUBEADM, files),
+        (OUTSIDE, outside),
+        (RECORD, std::fs::read(&path).map_err(failed)?),
+    ];
+    let archive = archive(members).map_err(failed)?;
+    let name = format!("{cluster}-{id}-{at}.age");
+    let obstacle = check(site, &name, &archive).err();
+    let content = encrypt(age, plan, &archive).await?;
+    Ok(Some(Assembled {
+        node: node.name().clone(),
+        backup: Backup {
+            path: plan.to.join(name),
+            sha256: Sha256::of(&content).to_string(),
+            revision,
+            kubernetes,
+        },
+        content,
+        obstacle: obstacle.map(|error| chain(&error)),
+    }))
+}
+
+/// The output of the snapshot script, or `None` if the node has no client for etcd. No error contains that output.
+async fn stream_snapshot(node: &Node) -> Result<Option<Vec<u8>>, ReconcileError> {
+    let script = script_file!("../../scripts/stream-etcd-snapshot.sh").plain();
+    let command = node.script(format!(": stream an etcd snapshot\n{API_FLAG}{script}"));
+    let command = command.deadline(BACKUP_TIMEOUT).at_most(usize::MAX);
+    match command.run_bytes().await {
+        Err(NodeError::Command(error)) if error.failure == CommandFailure::Status(NO_CLIENT) => {
+            Ok(None)
+        }
+        output => Ok(Some(output?)),
+    }
+}
+
+/// Parses the output of the snapshot script into a revision that the snapshot contains, and the snapshot.
+fn read_snapshot(output: &[u8]) -> Result<(u64, Vec<u8>), String> {
+    let mut parts = output.splitn(3, |byte| *byte == b'\n');
+    let mut next = || parts.next().unwrap_or_default();
+    let (header, format, rest) = (next(), next(), next());
+    let header: Value = serde_json::from_slice(header).unwrap_or_default();
+    // The gateway writes 64-bit numbers as strings.
+    let revision = &header["header"]["revision"];
+    let revision = revision
+        .as_u64()
+        .or_else(|| revision.as_str()?.parse().ok());
+    let revision = revision.ok_or("etcd did not report its revision")?;
+    let snapshot = match format {
+        b"raw" => rest.to_vec(),
+        _ => join_blobs(rest)?,
+    };
+    // etcd ends a snapshot with its SHA-256.
+    match snapshot.len() % 512 == 32 && has_valid_checksum(&snapshot) {
+        true => Ok((revision, snapshot)),
+        false => Err("etcd's snapshot is incomplete, or does not match its checksum".to_owned()),
+    }
+}
+
+/// Joins the parts of a snapshot in the gateway's stream of JSON objects.
+fn join_blobs(stream: &[u8]) -> Result<Vec<u8>, String> {
+    let mut snapshot = Vec::new();
+    for message in serde_json::Deserializer::from_slice(stream).into_iter::<Value>() {
+        let message = message.map_err(|_| "etcd's snapshot is incomplete")?;
+        if let Some(error) = message.get("error") {
+            return Err(format!("etcd cannot make a snapshot: {}", error["message"]));
+        }
+        let blob = message["result"]["blob"].as_str().unwrap_or_default();
+        let decoded = STANDARD.decode_vec(blob, &mut snapshot);
+        decoded.map_err(|_| "etcd's snapshot is not valid base64")?;
+    }
+    Ok(snapshot)
+}
+
+/// A tar file of the members that are not empty, and of their checksums.
+fn archive(mut members: Vec<(&str, Vec<u8>)>) -> std::io::Result<Vec<u8>> {
+    members.retain(|(_, content)| !content.is_empty());
+    let sum = |(name, content): &(&str, Vec<u8>)| format!("{}  {name}\n", Sha256::of(content));
+    let sums: String = members.iter().map(sum).collect();
+    members.push((SUMS, sums.into_bytes()));
+    let mut archive = tar::Builder::new(Vec::new());
+    for (name, content) in members {
+        let mut header = tar::Header::new_gnu();
+        header.set_size(content.len() as u64);
+        header.set_mode(0o600);
+        header.set_uid(0);
+        header.set_gid(0);
+        header.set_mtime(Timestamp::now().as_second().unsigned_abs());
+        archive.append_data(&mut header, name, content.as_slice())?;
+    }
+    archive.into_inner()
+}
+
+async fn encrypt(
+    age: &Utf8Path,
+    plan: &BackupPlan,
+    archive: &[u8],
+) -> Result<Vec<u8>, ReconcileError> {
+    let failed =
+        |why: String| ReconcileError::Mismatch(format!("{age} cannot encrypt the backup: {why}"));
+    let mut command = tokio::process::Command::new(age);
+    command.arg("--recipient").arg(plan.recipient.to_string());
+    command.stdin(Stdio::piped()).stdout(Stdio::piped());
+    let child = command.stderr(Stdio::piped()).kill_on_drop(true).spawn();
+    let mut child = child.map_err(|error| failed(error.to_string()))?;
+    let input = child.stdin.take();
+    let write = async move {
+        match input {
+            Some(mut input) => input.write_all(archive).await,
+            None => Ok(()),
+        }
+    };
+    let (written, output) = futures::join!(write, child.wait_with_output());
+    let output = output.map_err(|error| failed(error.to_string()))?;
+    match written.is_ok() && output.status.success() && output.stdout.starts_with(AGE_HEADER) {
+        true => Ok(output.stdout),
+        false => Err(failed(
+            String::from_utf8_lossy(&output.stderr).trim().to_owned(),
+        )),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    fn snapshot() -> Vec<u8> {
+        let database = [7; 1024];
+        let sum = ring::digest::digest(&ring::digest::SHA256, &database);
+        [&database[..], sum.as_ref()].concat()
+    }
+
+    fn gateway(snapshot: &[u8]) -> Vec<u8> {
+        let message = |blob| {
+            format!(
+                "{}\n",
+                json!({ "result": { "blob": STANDARD.encode(blob) } })
+            )
+        };
+        let messages: String = snapshot.chunks(400).map(message).collect();
+        format!("{{\"header\":{{\"revision\":\"41\"}}}}\ngateway\n{messages}").into_bytes()
+    }
+
+    #[test]
+    fn a_snapshot_is_read_from_the_gateway_or_from_etcdctl() {
+        let raw = [&b"{\"header\":{\"revision\":41}}\nraw\n"[..], &snapshot()].concat();
+        for output in [gateway(&snapshot()), raw] {
+            assert_eq!(read_snapshot(&output), Ok((41, snapshot())));
+        }
+    }
+
+    #[test]
+    fn an_error_in_the_stream_is_reported() {
+        let output = [
+            gateway(&[7; 512]),
+            br#"{"error":{"message":"stopped"}}"#.to_vec(),
+        ]
+        .concat();
+        assert!(read_snapshot(&output).unwrap_err().contains("stopped"));
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig { rng_seed: prop::test_runner::RngSeed::Fixed(62), ..ProptestConfig::with_cases(64) })]
+
+        #[test]
+        fn a_truncated_or_altered_stream_is_no_snapshot(missing in 2usize..1400, altered in 0usize..1056) {
+            let output = gateway(&snapshot());
+            prop_assert!(read_snapshot(&output[..output.len() - missing]).is_err());
+            let mut other = snapshot();
+            other[altered] ^= 1;
+            prop_assert!(read_snapshot(&gateway(&other)).is_err());
+        }
+    }
+}
