@@ -6,22 +6,32 @@ mod endpoint;
 mod external_etcd;
 pub(crate) mod import;
 mod inventory;
+mod layout;
+pub(crate) mod limits;
 mod members;
 mod patches;
+#[cfg(test)]
+mod recorded;
 mod secrets_key;
 mod static_pods;
 mod tuning;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
+use std::time::Duration;
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use ipnet::Ipv4Net;
 use jiff::Timestamp;
 use serde_json::Value;
 
 use crate::certificate;
-use crate::clients::kubernetes::{Kubernetes, KubernetesError};
+use crate::clients::kubernetes::{Kubernetes, KubernetesError, brings_network};
 use crate::config::yaml;
-use crate::config::{Destination, SshSpec};
+use crate::config::{Destination, KubernetesVersion, SshSpec};
+use crate::event::chain;
+use crate::infra::node::Node;
 use crate::infra::server_checks::{self, LookError};
 
 pub use describe::Description;
@@ -30,9 +40,26 @@ pub use inventory::{Inventory, InventoryError};
 /// The script that prints a cluster's configuration on a control-plane node.
 const INSPECT_SCRIPT: &str = include_str!("adopt/look.sh");
 
+/// The deadline for that script before an operation. A working API answers within two seconds.
+const INSPECT_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// Each component's key in `cluster.yaml`, its section in kubeadm's configuration, and its binary.
+const COMPONENTS: [(&str, &str, &str); 4] = [
+    ("apiServer", "/apiServer", "kube-apiserver"),
+    (
+        "controllerManager",
+        "/controllerManager",
+        "kube-controller-manager",
+    ),
+    ("scheduler", "/scheduler", "kube-scheduler"),
+    ("etcd", "/etcd/local", "etcd"),
+];
+
 /// The facts about an existing cluster, as read on one control-plane node.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct Cluster {
+    /// The fingerprint of the CA that the node's `admin.conf` trusts, which identifies the cluster.
+    authority: Option<String>,
     /// Every Node, as the API shows it.
     nodes: Vec<Value>,
     /// kubeadm's `ClusterConfiguration`.
@@ -43,20 +70,22 @@ pub struct Cluster {
     pods: Vec<Value>,
     /// The static pod manifests on the inspected node.
     files: Vec<Value>,
-    /// kube-proxy's configuration, if there is one.
-    proxy: Value,
+    /// The node and the name of every static pod in `kube-system`.
+    static_pods: Vec<(String, String)>,
+    /// The server in kube-proxy's kubeconfig, if there is one.
+    proxy_server: Option<String>,
     /// The kubelet configuration for joining nodes.
     kubelet: Value,
     /// The inspected node's addresses, each with its prefix length.
     addresses: Vec<String>,
     /// The address of the control plane endpoint, as the inspected node resolves it.
     endpoint: Option<Ipv4Addr>,
+    /// The hosts in that node's `--etcd-servers`, as it resolves them.
+    etcd_hosts: BTreeMap<String, Ipv4Addr>,
     /// The path of the Secret encryption configuration on that node, and `kms` if it names a KMS plugin.
     key: Vec<String>,
     /// When that node's API server certificate expires.
     ends: Option<Timestamp>,
-    /// The names and addresses in that certificate.
-    certified: BTreeSet<String>,
 }
 
 /// Why a cluster cannot be adopted.
@@ -86,7 +115,7 @@ pub enum AdoptError {
         /// The part of the output that could not be read.
         what: &'static str,
     },
-    /// The cluster differs so much from what regent supports that no valid file describes it. Holds every difference.
+    /// No file can describe the cluster. Holds every reason.
     #[error("cluster.yaml cannot describe this cluster yet: {}", .0.join("; "))]
     Beyond(Vec<String>),
     /// Its description could not be written.
@@ -111,6 +140,13 @@ pub async fn look(machine: &Destination) -> Result<Cluster, AdoptError> {
         }
     };
     Cluster::read(&said).map_err(|what| AdoptError::Unread { host, what })
+}
+
+/// Inspects the cluster again, on a control-plane node that regent already reaches.
+pub(crate) async fn inspect(node: &Node) -> Result<Cluster, String> {
+    let output = node.script(INSPECT_SCRIPT).deadline(INSPECT_TIMEOUT).run();
+    let output = output.await.map_err(|error| chain(&error))?;
+    Cluster::read(&output).map_err(|what| format!("{}: cannot read the {what}", node.name()))
 }
 
 /// Inspects the cluster behind an API, through the first control-plane node that accepts the login. Also returns that
@@ -176,6 +212,51 @@ async fn inspect_first_reachable(
 }
 
 impl Cluster {
+    /// Whether this is the cluster whose CA has that fingerprint.
+    pub(crate) fn has_authority(&self, fingerprint: Option<&str>) -> bool {
+        fingerprint.is_some() && self.authority.as_deref() == fingerprint
+    }
+
+    /// The version in kubeadm's configuration, which joining nodes get. Kubelets and some API servers may be older.
+    pub(crate) fn version(&self) -> Option<KubernetesVersion> {
+        KubernetesVersion::release(self.text("/kubernetesVersion")?)
+    }
+
+    /// The non-empty string at a JSON pointer in kubeadm's configuration.
+    fn text(&self, place: &str) -> Option<&str> {
+        let text = self.configuration.pointer(place)?.as_str()?;
+        (!text.is_empty()).then_some(text)
+    }
+
+    /// The `extraArgs` of the section at a JSON pointer in kubeadm's configuration.
+    fn extra_args(&self, section: &str) -> &Value {
+        let section = self.configuration.pointer(section);
+        section.map_or(&Value::Null, |section| &section["extraArgs"])
+    }
+
+    /// The inspected node's addresses.
+    fn own_addresses(&self) -> impl Iterator<Item = Ipv4Net> {
+        self.addresses.iter().filter_map(|one| one.parse().ok())
+    }
+
+    fn static_pods_on<'a>(&'a self, node: &'a str) -> impl Iterator<Item = &'a str> {
+        let own = self.static_pods.iter().filter(move |(on, _)| on == node);
+        own.map(|(_, pod)| pod.as_str())
+    }
+
+    fn has_proxy(&self) -> bool {
+        let mut all = self.daemons.iter().map(|daemons| &daemons["metadata"]);
+        all.any(|it| it["name"] == "kube-proxy" && it["namespace"] == "kube-system")
+    }
+
+    /// The DaemonSet that installs the CNI configuration on every node.
+    fn cni_daemon_set(&self) -> Option<String> {
+        let found = self.daemons.iter().find(|one| brings_network(one))?;
+        let names =
+            ["namespace", "name"].map(|key| found["metadata"][key].as_str().unwrap_or_default());
+        Some(names.join("/"))
+    }
+
     fn has_one_of(&self, pods: &BTreeSet<String>) -> bool {
         let mut own = self.pods.iter();
         own.any(|pod| {
@@ -200,13 +281,30 @@ impl Cluster {
         };
         let addresses = part("addresses")?.lines();
         let files = yaml::documents(part("files")?).unwrap_or_default();
+        let rows = |name: &'static str| {
+            let lines = part(name).unwrap_or_default().lines();
+            lines.map(|line| line.split_whitespace().collect::<Vec<_>>())
+        };
+        let static_pod = |row: Vec<&str>| match *row {
+            ["Node", node, pod] => Some((node.to_owned(), pod.to_owned())),
+            _ => None,
+        };
+        let etcd_host = |row: Vec<&str>| match *row {
+            [host, address] => Some((host.to_owned(), address.parse().ok()?)),
+            _ => None,
+        };
+        let first_word = |name| rows(name).flatten().next();
+        let authority = first_word("authority").and_then(|text| STANDARD.decode(text).ok());
         Ok(Self {
+            authority: authority.and_then(|pem| certificate::fingerprint(&pem)),
             nodes: items("nodes")?,
             configuration: document("configuration")?.ok_or("configuration")?,
             daemons: items("daemons")?,
             pods: items("pods")?,
             files: files.into_iter().map(|file| file.value).collect(),
-            proxy: document("proxy")?.unwrap_or_default(),
+            static_pods: rows("owners").filter_map(static_pod).collect(),
+            proxy_server: first_word("proxy server").map(str::to_owned),
+            etcd_hosts: rows("etcd hosts").filter_map(etcd_host).collect(),
             kubelet: document("kubelet")?.unwrap_or_default(),
             // `2: eth0    inet 192.0.2.11/24 brd …`
             addresses: addresses
@@ -215,7 +313,6 @@ impl Cluster {
                 .collect(),
             endpoint: part("endpoint")?.trim().parse().ok(),
             ends: certificate::end(part("certificate")?.as_bytes()),
-            certified: certificate::names(part("certificate")?.as_bytes()),
             key: part("key")?.lines().map(str::to_owned).collect(),
         })
     }

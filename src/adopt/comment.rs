@@ -1,7 +1,10 @@
-//! The comment at the top of an adopted cluster's file: the settings that the file cannot express, and the next step.
+//! The comment at the top of an adopted cluster's file: the settings that the file cannot express, the operations that
+//! regent would refuse, and the next step.
 
 use jiff::Timestamp;
 use serde_json::Value;
+
+use super::limits::{Limit, Operation};
 
 /// The next step for a cluster with one control-plane node.
 pub(super) const HIGHLY_AVAILABLE: &str = "\
@@ -36,23 +39,15 @@ pub(super) const FURTHER_NODES: &str = "\
 # balancer, and run `regent up`. A node that you remove from `adopted` leaves the cluster.
 ";
 
-/// The paragraph before the next step if new nodes would differ from the existing ones.
-const REFUSED: &str = "\
-# `joining: refused` therefore keeps new nodes out. Remove that line if they can do without these. Or fix the cluster and
-# adopt it again: run `regent down` (which only forgets it), move this file away, and run `regent adopt`.
-#
-";
-
-/// The paragraph that replaces the next step if regent must not change the cluster.
-const ONLY_DESCRIBED: &str = "\
-# `changes: refused` therefore keeps regent from changing the cluster: it would check the wrong places or make wrong
-# repairs. `regent doctor --cluster` and `regent probe` still work. After you have changed these settings, move this file
-# away and run `regent adopt` again.
+/// The next step for a cluster whose endpoint kube-vip holds.
+pub(super) const KUBE_VIP: &str = "\
+# kube-vip keeps holding the endpoint, also on new nodes. To add control-plane nodes, list their servers as
+# `machines: [root@ADDRESS]` under `controlPlane`, and run `regent up`. A node that you remove from `adopted` leaves the cluster.
 ";
 
 /// The keys of kubeadm's configuration that the file expresses, or that are reported separately. A section includes all
 /// its keys.
-const DESCRIBED: [&str; 14] = [
+const DESCRIBED: [&str; 15] = [
     "apiServer.certSANs",
     "apiServer.extraArgs",
     "apiVersion",
@@ -63,18 +58,19 @@ const DESCRIBED: [&str; 14] = [
     "etcd.external",
     "etcd.local.dataDir",
     "etcd.local.extraArgs",
+    "imageRepository",
     "kind",
     "kubernetesVersion",
     "networking",
     "scheduler.extraArgs",
 ];
 
-/// kubeadm's default values (`app/apis/kubeadm/v1beta4/defaults.go`).
+/// kubeadm's default values (`defaults.go` in `app/apis/kubeadm/v1beta3` and `v1beta4`).
 const DEFAULTS: [(&str, &str); 4] = [
+    ("apiServer.timeoutForControlPlane", "4m0s"),
     ("caCertificateValidityPeriod", "87600h0m0s"),
     ("certificateValidityPeriod", "8760h0m0s"),
     ("encryptionAlgorithm", "RSA-2048"),
-    ("imageRepository", "registry.k8s.io"),
 ];
 
 /// The content of the comment.
@@ -85,14 +81,16 @@ pub(super) struct Comment<'a> {
     pub(super) network: Option<String>,
     /// When the API server certificate expires.
     pub(super) ends: Option<Timestamp>,
-    /// The static pod settings that no generated patch gives to a new node.
+    /// Further sentences about the cluster.
+    pub(super) notes: &'a [String],
+    /// The Nodes that the file does not list, each with the reason.
+    pub(super) left_out: &'a [String],
+    /// The static pod settings that no generated patch has.
     pub(super) patched: &'a [String],
     /// kubeadm's configuration.
     pub(super) configuration: &'a Value,
-    /// The settings that new nodes would lack.
-    pub(super) lacking: &'a [String],
-    /// The unsupported settings.
-    pub(super) beyond: &'a [String],
+    /// The operations that regent would refuse.
+    pub(super) limits: &'a [Limit],
     /// The next step.
     pub(super) then: &'static str,
 }
@@ -113,29 +111,36 @@ impl Comment<'_> {
                 "Its API server certificate expires on {day}. `regent up` renews it in the last month."
             ));
         }
+        text.extend(self.notes.iter().map(|note| line(note)));
         text += "#\n";
         text += &list(
-            "New nodes and twins do not get these static pod settings, which differ between nodes, may be secret or \
-             depend on the server:",
+            "This file cannot list these Nodes, which regent leaves alone:",
+            self.left_out,
+        );
+        text += &list(
+            "New nodes copy these static pod settings from their peers. Twins, and nodes restored from a backup, lack them:",
             self.patched,
         );
         text += &list(
             "This file cannot express these keys of the ConfigMap kubeadm-config, which stay unchanged:",
             &undescribed("", self.configuration),
         );
-        text += &list(
-            "This file cannot express these settings, which new nodes would lack:",
-            self.lacking,
-        );
-        if !self.beyond.is_empty() {
-            let heading =
-                "This file cannot express these differences from the setup that regent supports:";
-            return text + &list(heading, self.beyond) + ONLY_DESCRIBED;
+        for limit in self.limits {
+            text += &line(&format!("regent cannot {}:", limit.ruled_out()));
+            text += &line(&format!("  cause: {}", limit.cause));
+            text += &line(&format!("  way out: {}", limit.way_out));
+            text += "#\n";
         }
-        if !self.lacking.is_empty() {
-            text += REFUSED;
+        if !self.limits.is_empty() {
+            text += &line(
+                "regent checks this again before each operation. `backup`, `status`, `doctor` and `probe` always work.",
+            );
         }
-        text + self.then
+        let mut ruled_out = self.limits.iter().flat_map(|limit| &limit.operations);
+        match ruled_out.any(|it| *it == Operation::JoinControlPlane) {
+            true => text,
+            false => text + self.then,
+        }
     }
 }
 

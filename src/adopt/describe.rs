@@ -2,50 +2,16 @@
 
 use std::net::SocketAddrV4;
 
-use ipnet::Ipv4Net;
 use serde_json::{Map, Value, json};
 
-use super::comment::{BEHIND_ONE, Comment, FURTHER_NODES, HIGHLY_AVAILABLE};
+use super::comment::{BEHIND_ONE, Comment, FURTHER_NODES, HIGHLY_AVAILABLE, KUBE_VIP};
 use super::endpoint::ControlPlaneEndpoint;
-use super::members::Member;
+use super::limits::{Limit, Operation};
 use super::patches::Patched;
-use super::{AdoptError, Cluster, Inventory, secrets_key, static_pods, tuning};
-use crate::clients::kubernetes::brings_network;
-use crate::config::layout::{API_PORT, DNS_DOMAIN};
-use crate::config::yaml;
-use crate::config::{Consent, Destination, Machine, SECRETS_FLAG, is_settled, load};
+use super::{AdoptError, COMPONENTS, Cluster, Inventory, static_pods, tuning};
+use crate::clients::kubernetes::{flag_list, split_flags};
+use crate::config::{Destination, FailureShare, KubernetesVersion, is_settled, yaml};
 use crate::name::ClusterName;
-
-/// kubeadm's defaults that `cluster.yaml` cannot change: JSON pointer, value and description.
-const REQUIRED_DEFAULTS: [(&str, &str, &str); 3] = [
-    (
-        "/apiVersion",
-        "kubeadm.k8s.io/v1beta4",
-        "the format of kubeadm's configuration (`kubeadm config migrate` updates it)",
-    ),
-    (
-        "/certificatesDir",
-        "/etc/kubernetes/pki",
-        "the certificate directory",
-    ),
-    (
-        "/etcd/local/dataDir",
-        "/var/lib/etcd",
-        "etcd's data directory",
-    ),
-];
-
-/// Each component's key in `cluster.yaml`, its section in kubeadm's configuration, and its binary.
-const COMPONENTS: [(&str, &str, &str); 4] = [
-    ("apiServer", "/apiServer", "kube-apiserver"),
-    (
-        "controllerManager",
-        "/controllerManager",
-        "kube-controller-manager",
-    ),
-    ("scheduler", "/scheduler", "kube-scheduler"),
-    ("etcd", "/etcd/local", "etcd"),
-];
 
 /// The name of a file, and its text.
 type File = (String, String);
@@ -57,20 +23,19 @@ pub struct Description {
     pub text: String,
     /// The patches that give a new node what the static pods have. The text names their directory if there is any.
     pub patches: Vec<File>,
-    /// The settings that new nodes would lack. If there are any, the text lists them and sets `joining: refused`.
+    /// Why nodes cannot join, where nothing else is ruled out. The text lists each cause with its way out.
     pub lacking: Vec<String>,
-    /// The settings that would mislead regent's checks and repairs. If there are any, the text lists them and sets
-    /// `changes: refused`.
+    /// Why other operations are ruled out. The text lists these too.
     pub beyond: Vec<String>,
 }
 
 impl Cluster {
     /// Generates the cluster's file. `through` is the inspected server; its SSH settings apply to the nodes that are
-    /// not in the inventory. A comment lists the settings that the file cannot express. Patches belong in `directory`,
-    /// next to the file.
+    /// not in the inventory. A comment lists the settings that the file cannot express, and the operations that regent
+    /// would refuse. Patches belong in `directory`, next to the file.
     ///
     /// # Errors
-    /// When the remaining settings do not make a valid `cluster.yaml`.
+    /// When the cluster has no version, or no control-plane node with an IPv4 address.
     pub fn describe(
         &self,
         through: &Destination,
@@ -78,71 +43,71 @@ impl Cluster {
         name: Option<&ClusterName>,
         directory: &str,
     ) -> Result<Description, AdoptError> {
-        let (mut beyond, mut lacking) = (Vec::new(), self.lacking());
-        let members = self.members(&mut beyond);
-        self.settled(&mut beyond);
-        let place = self.place(&members, &mut beyond);
-        lacking.extend(self.unrecorded_sans(&members, place.as_ref()));
-        lacking.extend(place.iter().filter_map(|place| self.virtual_address(place)));
-        let network = self.network(through, &members, &mut beyond);
-        let flags = self.flags(&mut beyond, &mut lacking);
-        beyond.extend(self.encryption_obstacle(flags.get("apiServer").and_then(Value::as_object)));
-        let etcd = self.etcd(&members, place.as_ref(), &mut beyond);
-        let name = self.name(name, &mut beyond);
-        let refused = |reasons: &[String]| (!reasons.is_empty()).then(|| json!(Consent::Refused));
+        let (members, left_out) = self.members();
+        let beyond = |why: &str| AdoptError::Beyond([&[why.to_owned()][..], &left_out].concat());
+        let version = self.version();
+        let version = version.ok_or_else(|| beyond("kubeadm's configuration names no version"))?;
+        let inspected = self.inspected(&members);
+        let inspected = inspected.ok_or_else(|| beyond("no control-plane node can be listed"))?;
+        let mut notes = Vec::new();
+        let place = self.place(&members, inspected, &mut notes);
         let (ssh, [servers, workers]) = self.adopted(&members, through, inventory)?;
-        let (control_plane, load_balancer, then) = control_plane(servers, place.as_ref());
+        let then = self.next_step(&place, servers.len());
+        let (control_plane, load_balancer) = self.control_plane(servers, &place);
         let workers = match workers {
             none if none.is_empty() => json!({ "count": 0 }),
             some => json!({ "adopted": some }),
         };
-        let (patches, patched) = self.patches(&flags)?;
-        let mut kubeadm = Map::new();
+        let flags = self.flags();
+        notes.extend(self.encryption_obstacle(flags.get("apiServer").and_then(Value::as_object)));
+        let (patches, patched) = self.patches()?;
+        let mut kubeadm = self.layout();
         kubeadm.extend((!flags.is_empty()).then(|| ("extraArgs".to_owned(), flags.into())));
         kubeadm.extend((!patches.is_empty()).then(|| ("patches".to_owned(), directory.into())));
-        let version = self.text("/kubernetesVersion").unwrap_or_default();
-        if let Err(error) = version.parse::<crate::config::KubernetesVersion>() {
-            beyond.push(format!("Kubernetes: {}", error.in_full()));
-        }
+        kubeadm.extend((!self.has_proxy()).then(|| ("kubeProxy".to_owned(), "none".into())));
         let sections = [
             ("apiVersion", Some(json!("regent/v1"))),
-            ("name", Some(json!(name))),
-            ("kubernetes", Some(json!(version.trim_start_matches('v')))),
-            ("joining", refused(&lacking)),
-            ("changes", refused(&beyond)),
+            ("name", Some(json!(name.cloned().or_else(|| self.name())))),
+            ("kubernetes", Some(json!(version))),
+            ("install", Some(json!("host"))),
             ("ssh", (!ssh.is_empty()).then(|| json!(ssh))),
             ("controlPlane", Some(control_plane)),
             ("workers", Some(workers)),
-            ("network", Some(network)),
+            ("network", Some(self.network(&members))),
             ("loadBalancer", Some(load_balancer)),
-            ("etcd", etcd),
+            ("etcd", self.etcd(&members)),
             ("kubeadm", (!kubeadm.is_empty()).then(|| kubeadm.into())),
+            ("budgets", budgets(version)),
         ];
+        let limits = self.limits();
         let comment = Comment {
             through: &through.host,
             network: self.cni_daemon_set(),
             ends: self.ends,
+            notes: &notes,
+            left_out: &left_out,
             patched: &patched,
             configuration: &self.configuration,
-            lacking: &lacking,
-            beyond: &beyond,
+            limits: &limits,
             then,
         };
-        let text = comment.text() + &yaml::sections(&sections)?;
-        if !beyond.is_empty() && load(&text, "", &Machine::default()).is_err() {
-            return Err(AdoptError::Beyond([beyond, lacking].concat()));
-        }
+        let only_joins = |limit: &&Limit| {
+            let mut operations = limit.operations.iter();
+            operations.all(|it| matches!(it, Operation::JoinWorker | Operation::JoinControlPlane))
+        };
+        let (lacking, beyond): (Vec<_>, Vec<_>) = limits.iter().partition(only_joins);
+        let causes = |limits: Vec<&Limit>| limits.iter().map(|it| it.cause.clone()).collect();
         Ok(Description {
-            text,
+            text: comment.text() + &yaml::sections(&sections)?,
             patches,
-            lacking,
-            beyond,
+            lacking: causes(lacking),
+            beyond: causes(beyond),
         })
     }
 
-    /// Returns the patch files for the settings outside kubeadm's configuration, and the names of the settings, other
-    /// than flags, that they leave out. `told` has the flags of that configuration.
-    fn patches(&self, told: &Map<String, Value>) -> Result<(Vec<File>, Vec<String>), yaml::Error> {
+    /// Returns the patch files for the settings outside kubeadm's configuration, and the names of the settings that
+    /// they leave out.
+    fn patches(&self) -> Result<(Vec<File>, Vec<String>), yaml::Error> {
         let (mut files, mut named) = (Vec::new(), Vec::new());
         let mut write = |name: String, place: &str, patch: &Value| {
             let head = format!(
@@ -152,21 +117,21 @@ impl Cluster {
         };
         for (component, section, program) in COMPONENTS {
             let place = format!("every static pod of {program}");
+            let told = by_name(flag_list(self.extra_args(section)));
             let section = self.configuration.pointer(section).unwrap_or(&Value::Null);
             let Patched { patch, left } = Patched::of(&self.pods, &self.files, program, section);
             named.extend(left);
             if let Some(patch) = patch {
                 write(format!("{program}.yaml"), &place, &patch)?;
             }
-            let told = told.get(component).and_then(Value::as_object);
-            let flags = tuning::of_pods(&self.pods, program, told.unwrap_or(&Map::new()));
+            let flags = tuning::of_pods(&self.pods, program, &told);
             if !flags.is_empty() {
-                write(
-                    format!("{program}+json.yaml"),
-                    &place,
-                    &tuning::adding(&flags),
-                )?;
+                let name = format!("{program}+json.yaml");
+                write(name, &place, &tuning::adding(&flags))?;
             }
+            let edited = static_pods::by_hand(&self.pods, program, &told).into_iter();
+            let edited = edited.filter(|it| !flags.contains_key(it) && !is_settled(component, it));
+            named.extend(edited.map(|flag| format!("{program}: the flag --{flag}")));
         }
         let kubelet = tuning::of_kubelet(&self.kubelet);
         if !kubelet.is_empty() {
@@ -176,196 +141,69 @@ impl Cluster {
         Ok((files, named))
     }
 
-    /// The cluster's name: the user's choice, or else kubeadm's `clusterName`.
-    fn name<'a>(&'a self, given: Option<&'a ClusterName>, beyond: &mut Vec<String>) -> &'a str {
-        let own = self.text("/clusterName").unwrap_or("kubernetes");
-        let name = given.map_or(own, ClusterName::as_str);
-        if name.parse::<ClusterName>().is_err() {
-            beyond.push(format!(
-                "its name {name} is not a valid name for regent; choose a short one of letters, digits and `-` with \
-                 `--name`"
-            ));
-        }
-        name
+    /// kubeadm's `clusterName` as a name for regent. Kubespray's `cluster.local` becomes `cluster-local`.
+    pub(crate) fn name(&self) -> Option<ClusterName> {
+        let own = self.text("/clusterName").unwrap_or_default().to_lowercase();
+        let own = own.replace(|it: char| !it.is_ascii_alphanumeric(), "-");
+        let own = own.trim_start_matches(|it: char| !it.is_ascii_lowercase());
+        let own = own.get(..ClusterName::MAX_LENGTH).unwrap_or(own);
+        let own = own.trim_end_matches('-').parse();
+        own.or_else(|_| "kubernetes".parse()).ok()
     }
 
-    /// The network components that new nodes would lack.
-    fn lacking(&self) -> Vec<String> {
-        let mut lacking = Vec::new();
-        if self.cni_daemon_set().is_none() {
-            lacking.push("a CNI plugin: no DaemonSet installs one".to_owned());
-        }
-        if self.proxy["mode"] == "ipvs" {
-            lacking.push(
-                "the kernel modules for kube-proxy's ipvs mode (set `mode: nftables` in the ConfigMap kube-proxy and \
-                 restart its pods)"
-                    .to_owned(),
-            );
-        }
-        lacking
+    /// `kubeadm.extraArgs`: the flags in kubeadm's configuration that `cluster.yaml` can hold. The others stay there.
+    fn flags(&self) -> Map<String, Value> {
+        let all = COMPONENTS.iter().filter_map(|(component, section, _)| {
+            let (flags, _) = split_flags(component, self.extra_args(section));
+            (!flags.is_empty()).then(|| ((*component).to_owned(), by_name(flags).into()))
+        });
+        all.collect()
     }
 
-    /// The non-empty string at a JSON pointer in kubeadm's configuration.
-    pub(super) fn text(&self, place: &str) -> Option<&str> {
-        let text = self.configuration.pointer(place)?.as_str()?;
-        (!text.is_empty()).then_some(text)
-    }
-
-    /// Reports each deviation from [`REQUIRED_DEFAULTS`].
-    fn settled(&self, beyond: &mut Vec<String>) {
-        for (place, usual, what) in REQUIRED_DEFAULTS {
-            if let Some(other) = self.text(place).filter(|value| *value != usual) {
-                beyond.push(format!("{what} is {other}"));
-            }
-        }
-        for (node, place) in static_pods::data_elsewhere(&self.pods) {
-            beyond.push(format!("etcd's data directory on {node} is {place}"));
-        }
-    }
-
-    fn network(
+    /// The sections of the control plane and of its load balancer.
+    fn control_plane(
         &self,
-        through: &Destination,
-        members: &[Member],
-        beyond: &mut Vec<String>,
-    ) -> Value {
-        let range = self.range(members);
-        if range.is_none() {
-            beyond.push(format!(
-                "no address of {through} belongs to a control-plane node"
-            ));
-        }
-        let named = |daemons: &Value| daemons["metadata"]["name"] == "kube-proxy";
-        if !self.daemons.iter().any(named) {
-            beyond.push(
-                "it has no kube-proxy, and regent cannot update the API server address in its replacement"
-                    .to_owned(),
-            );
-        }
-        let mut network = json!({ "cidr": range, "cni": "none" });
-        for (key, whose) in [("podSubnet", "pods"), ("serviceSubnet", "Services")] {
-            if let Some(range) = self.text(&format!("/networking/{key}")) {
-                if range.parse::<Ipv4Net>().is_err() {
-                    beyond.push(format!(
-                        "the subnet for {whose} is {range}, which is not a single IPv4 range"
-                    ));
-                }
-                if let Some(own) = range.split(',').find(|one| one.parse::<Ipv4Net>().is_ok()) {
-                    network[key] = json!(own);
-                }
-            }
-        }
-        let domain = self.text("/networking/dnsDomain");
-        if let Some(domain) = domain.filter(|domain| *domain != DNS_DOMAIN) {
-            network["dnsDomain"] = json!(domain);
-        }
-        if let Some(sans) = self.configuration.pointer("/apiServer/certSANs") {
-            network["extraSans"] = sans.clone();
-        }
-        network
-    }
-
-    /// The smallest network that contains the inspected node's subnet and all members. Clouds often assign a /32, which
-    /// counts as a /24.
-    fn range(&self, members: &[Member]) -> Option<Ipv4Net> {
-        let is_server = |address| {
-            let mut servers = members.iter().filter(|member| member.control_plane);
-            servers.any(|member| member.address == address)
-        };
-        let all = self.addresses.iter();
-        let mut all = all.filter_map(|one| one.parse::<Ipv4Net>().ok());
-        let own = all.find(|one| is_server(one.addr()))?;
-        let longest = if own.prefix_len() > 30 {
-            24
-        } else {
-            own.prefix_len()
-        };
-        let ranges = (0..=longest).rev();
-        let mut ranges = ranges.filter_map(|length| Ipv4Net::new(own.addr(), length).ok());
-        let holds = |range: &Ipv4Net| members.iter().all(|member| range.contains(&member.address));
-        ranges.find(holds).map(|range| range.trunc())
-    }
-
-    /// The DaemonSet that installs the CNI configuration on every node.
-    fn cni_daemon_set(&self) -> Option<String> {
-        let found = self.daemons.iter().find(|one| brings_network(one))?;
-        let names =
-            ["namespace", "name"].map(|key| found["metadata"][key].as_str().unwrap_or_default());
-        Some(names.join("/"))
-    }
-
-    fn flags(&self, beyond: &mut Vec<String>, lacking: &mut Vec<String>) -> Map<String, Value> {
-        let mut all = Map::new();
-        for (component, section, program) in COMPONENTS {
-            let section = self.configuration.pointer(section);
-            let flags = section.and_then(|section| section["extraArgs"].as_array());
-            let mut named = Map::new();
-            for flag in flags.into_iter().flatten() {
-                let name = flag["name"].as_str().unwrap_or_default();
-                if is_settled(component, name) {
-                    beyond.push(settled_flag(component, name));
-                }
-                if named
-                    .insert(name.to_owned(), flag["value"].clone())
-                    .is_some()
-                {
-                    beyond.push(format!("{component} has the flag --{name} twice"));
-                }
-            }
-            let patched = tuning::of_pods(&self.pods, program, &named);
-            for flag in static_pods::by_hand(&self.pods, program, &named) {
-                match is_settled(component, flag) {
-                    _ if flag == SECRETS_FLAG => beyond.push(secrets_key::by_hand()),
-                    true => beyond.push(settled_flag(program, flag)),
-                    false if patched.contains_key(flag) => {}
-                    false => lacking.push(format!(
-                        "--{flag} of {program}, which is set in its static pod but is missing or different in the \
-                         ConfigMap kubeadm-config"
-                    )),
-                }
-            }
-            named.retain(|name, _| !is_settled(component, name));
-            if !named.is_empty() {
-                all.insert(component.to_owned(), named.into());
-            }
-        }
-        all
-    }
-}
-
-fn settled_flag(of: &str, flag: &str) -> String {
-    format!("{of} has the flag --{flag}, which regent sets itself or does not support")
-}
-
-/// The sections of the control plane and of its load balancer, and the next step for such a cluster.
-fn control_plane(
-    nodes: Map<String, Value>,
-    place: Option<&ControlPlaneEndpoint>,
-) -> (Value, Value, &'static str) {
-    let several = nodes.len() > 1;
-    let mut control_plane = json!({ "adopted": nodes });
-    // Its components have the stock timers.
-    let mut load_balancer = json!({ "tuning": "kubeadm-docs" });
-    if place.is_none_or(|place| place.own) {
-        control_plane["endpoint"] = json!("none");
-    }
-    let then = match place {
-        Some(place) if !place.own => {
+        nodes: Map<String, Value>,
+        place: &ControlPlaneEndpoint,
+    ) -> (Value, Value) {
+        let several = nodes.len() > 1;
+        let mut control_plane = json!({ "adopted": nodes });
+        // Its components have the stock timers.
+        let mut load_balancer = json!({ "tuning": "kubeadm-docs" });
+        if !place.own {
             load_balancer["external"] = json!(place.address);
-            FURTHER_NODES
+        } else {
+            control_plane["endpoint"] = json!("none");
+            if several {
+                load_balancer["address"] = json!(place.address);
+            }
         }
-        Some(place) if several => {
-            load_balancer["address"] = json!(place.address);
-            BEHIND_ONE
+        let usual = SocketAddrV4::new(place.address, self.api_port()).to_string();
+        if let Some(name) = place.name.as_ref().filter(|it| it.to_string() != usual) {
+            load_balancer["name"] = json!(name);
         }
-        _ => HIGHLY_AVAILABLE,
-    };
-    if let Some(ControlPlaneEndpoint { address, name, .. }) = place
-        && name.to_string() != SocketAddrV4::new(*address, API_PORT).to_string()
-    {
-        load_balancer["name"] = json!(name);
+        (control_plane, load_balancer)
     }
-    (control_plane, load_balancer, then)
+
+    /// The advice at the end of the comment.
+    fn next_step(&self, place: &ControlPlaneEndpoint, servers: usize) -> &'static str {
+        match (place.own, servers) {
+            (true, 1) => HIGHLY_AVAILABLE,
+            (true, _) => BEHIND_ONE,
+            (false, _) if self.has_kube_vip() => KUBE_VIP,
+            (false, _) => FURTHER_NODES,
+        }
+    }
+}
+
+fn by_name(flags: Vec<Value>) -> Map<String, Value> {
+    let entry = |flag: Value| Some((flag["name"].as_str()?.to_owned(), flag["value"].clone()));
+    flags.into_iter().filter_map(entry).collect()
+}
+
+/// Before 1.34 a Service cannot prefer a pod's own node, so a lost node's CoreDNS keeps its share of lookups.
+fn budgets(version: KubernetesVersion) -> Option<Value> {
+    (version.minor < 34).then(|| json!({ "clusterDnsFailures": FailureShare::ORDINARY_SERVICE }))
 }
 
 #[cfg(test)]

@@ -2,11 +2,10 @@
 
 use std::net::Ipv4Addr;
 
-use serde_json::{Map, Value};
+use serde_json::{Map, Value, json};
 
 use super::{Cluster, Inventory, InventoryError, static_pods};
-use crate::config::layout::API_PORT;
-use crate::config::{Destination, MachineAddress, SshSpec};
+use crate::config::{Destination, MAX_WORKERS, MachineAddress, SshSpec};
 use crate::name::NodeName;
 use crate::plan::CONTROL_PLANE;
 
@@ -15,69 +14,65 @@ pub(super) struct Member {
     pub(super) name: String,
     pub(super) address: Ipv4Addr,
     pub(super) control_plane: bool,
+    /// Such as `containerd` or `cri-o`.
+    pub(super) runtime: String,
+    /// Such as `amd64`.
+    pub(super) architecture: String,
 }
 
 impl Cluster {
-    /// The cluster's nodes. Unsupported settings are added to `beyond`.
-    pub(super) fn members(&self, beyond: &mut Vec<String>) -> Vec<Member> {
-        let version = &self.configuration["kubernetesVersion"];
-        let mut members = Vec::new();
+    /// The nodes that the file lists, and each other Node with the reason why it cannot be listed.
+    pub(super) fn members(&self) -> (Vec<Member>, Vec<String>) {
+        let (mut members, mut left_out) = (Vec::<Member>::new(), Vec::new());
         for node in &self.nodes {
             let name = node["metadata"]["name"].as_str().unwrap_or_default();
-            let status = &node["status"];
-            let info = &status["nodeInfo"];
-            if info["kubeletVersion"] != *version {
-                beyond.push(format!(
-                    "{name} runs Kubernetes {}, but the cluster runs {version}",
-                    info["kubeletVersion"]
-                ));
+            let workers = members.iter().filter(|it| !it.control_plane).count();
+            match self.member(name, node) {
+                Ok(member) if member.control_plane || workers < usize::from(MAX_WORKERS) => {
+                    members.push(member);
+                }
+                Ok(_) => left_out.push(format!(
+                    "{name}: the file holds at most {MAX_WORKERS} workers"
+                )),
+                Err(why) => left_out.push(format!("{name}: {why}")),
             }
-            let runtime = info["containerRuntimeVersion"].as_str().unwrap_or_default();
-            if !runtime.starts_with("containerd://") {
-                beyond.push(format!(
-                    "{name} uses the container runtime {runtime}, not containerd"
-                ));
-            }
-            if let Some(other) = info["architecture"].as_str().filter(|its| *its != "amd64") {
-                beyond.push(format!(
-                    "{name} is {other}, but regent's binaries are for amd64"
-                ));
-            }
-            if name.parse::<NodeName>().is_ok_and(|name| name.is_regents()) {
-                beyond.push(format!(
-                    "{name} is a name that regent reserves for its own nodes (rejoin the node under another host \
-                     name)"
-                ));
-            }
-            let server = static_pods::server(&self.pods, name);
-            let port = server.map_or(API_PORT, |server| server.port());
-            if port != API_PORT {
-                beyond.push(format!(
-                    "the API server of {name} has port {port}, not {API_PORT}"
-                ));
-            }
-            // On a node with several interfaces, kubelet may report another address than the API server's.
-            let address = server.map(|server| *server.ip()).or(internal(node));
-            let Some(address) = address else {
-                beyond.push(format!("{name} has no IPv4 address"));
-                continue;
-            };
-            let alike = self
-                .nodes
-                .iter()
-                .filter(|other| internal(other) == Some(address));
-            if server.is_none() && alike.count() > 1 {
-                beyond.push(format!(
-                    "{name} shares the address {address} with another node: its kubelet needs `--node-ip`"
-                ));
-            }
-            members.push(Member {
-                name: name.to_owned(),
-                address,
-                control_plane: node["metadata"]["labels"].get(CONTROL_PLANE).is_some(),
-            });
         }
-        members
+        (members, left_out)
+    }
+
+    fn member(&self, name: &str, node: &Value) -> Result<Member, String> {
+        let info = |key: &str| node["status"]["nodeInfo"][key].as_str();
+        if let Some(system) = info("operatingSystem").filter(|it| !["", "linux"].contains(it)) {
+            return Err(format!("it runs {system}"));
+        }
+        name.parse::<NodeName>()
+            .map_err(|error| error.to_string())?;
+        // On a node with several interfaces, kubelet may report another address than the API server's.
+        let server = static_pods::server(&self.pods, name);
+        let address = server.or(internal(node)).ok_or("it has no IPv4 address")?;
+        let alike = self.nodes.iter().filter(|it| internal(it) == Some(address));
+        if server.is_none() && alike.count() > 1 {
+            return Err(format!(
+                "it shares the address {address} with another node, so its kubelet needs `--node-ip`"
+            ));
+        }
+        let runtime = info("containerRuntimeVersion").and_then(|it| it.split_once("://"));
+        let architecture = info("architecture").filter(|it| !it.is_empty());
+        Ok(Member {
+            name: name.to_owned(),
+            address,
+            control_plane: node["metadata"]["labels"].get(CONTROL_PLANE).is_some(),
+            // A kubelet whose runtime is down reports none.
+            runtime: runtime.map_or("containerd", |(name, _)| name).to_owned(),
+            architecture: architecture.unwrap_or("amd64").to_owned(),
+        })
+    }
+
+    /// The control-plane node that was inspected, or else the first.
+    pub(super) fn inspected<'a>(&self, members: &'a [Member]) -> Option<&'a Member> {
+        let servers = || members.iter().filter(|member| member.control_plane);
+        let own = servers().find(|it| self.own_addresses().any(|own| own.addr() == it.address));
+        own.or_else(|| servers().next())
     }
 
     /// The shared `ssh` section, and the `adopted` entries of the control plane and of the workers.
@@ -112,11 +107,21 @@ impl Cluster {
         let roles = [true, false].map(|control_plane| {
             let all = members.iter().zip(&machines);
             let all = all.filter(|(member, _)| member.control_plane == control_plane);
-            all.map(|(member, machine)| (member.name.clone(), machine.written(&ssh)))
+            all.map(|(member, machine)| (member.name.clone(), entry(member, machine, &ssh)))
                 .collect()
         });
         Ok((ssh, roles))
     }
+}
+
+/// A node's entry under `adopted`.
+fn entry(member: &Member, machine: &MachineAddress, shared: &SshSpec) -> Value {
+    if member.architecture != "arm64" {
+        return machine.written(shared);
+    }
+    let mut entry = json!(machine.without_shared(shared));
+    entry["architecture"] = json!(member.architecture);
+    entry
 }
 
 /// A Node's IPv4 `InternalIP`.
@@ -128,8 +133,6 @@ fn internal(node: &Value) -> Option<Ipv4Addr> {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
-
     use super::*;
 
     #[test]
@@ -143,6 +146,8 @@ mod tests {
             name: format!("server{number}"),
             address: Ipv4Addr::new(192, 0, 2, number),
             control_plane: true,
+            runtime: "containerd".to_owned(),
+            architecture: "amd64".to_owned(),
         });
         for (through, first) in [
             (

@@ -4,26 +4,43 @@
 use serde_json::{Map, Value};
 
 use super::Cluster;
+use super::limits::{Limit, LimitKind, Operation};
 use crate::config::SECRETS_FLAG;
 
 impl Cluster {
-    /// Explains why new nodes or backups would lack the configuration. `flags` are the API server's, from kubeadm's
-    /// configuration.
+    pub(super) fn kms_limit(&self) -> Option<Limit> {
+        self.key.iter().any(|line| line == "kms").then(|| {
+            Limit::new(
+                &[Operation::JoinControlPlane],
+                "its Secrets are encrypted by a KMS plugin, which regent cannot set up on a new node",
+                "install the plugin on the new server, and pass `--skip-check peers`",
+            )
+            .of_kind(LimitKind::Skippable)
+        })
+    }
+
+    /// Explains why regent could not restore the configuration from a backup. `flags` are the API server's, from
+    /// kubeadm's configuration.
     pub(super) fn encryption_obstacle(&self, flags: Option<&Map<String, Value>>) -> Option<String> {
-        let path = flags?.get(SECRETS_FLAG)?.as_str().unwrap_or_default();
-        let why = if self.key.iter().any(|line| line == "kms") {
-            "names a KMS plugin, which new nodes would lack"
+        let told = flags.and_then(|flags| flags.get(SECRETS_FLAG)?.as_str());
+        let path = told.or(self.key.first().map(String::as_str))?;
+        let why = if told.is_none() {
+            "is named only in the API server's static pod, not in the ConfigMap kubeadm-config"
+        } else if self.key.iter().any(|line| line == "kms") {
+            "names a KMS plugin"
         } else if self.key.first().is_none_or(|there| there != path) {
             "is not a file at that path on the node, or not the one that its API server uses"
-        } else if !path.starts_with("/etc/kubernetes/") {
-            "is outside /etc/kubernetes, so backups would not include it"
+        } else if !path.starts_with("/etc/kubernetes/")
+            && !path.starts_with(self.certificates_dir())
+        {
+            "is outside /etc/kubernetes"
         } else if !self.servers_see(path) {
             "is in no volume that the ConfigMap kubeadm-config mounts at the same path for the API server"
         } else {
             return None;
         };
         Some(format!(
-            "its Secret encryption configuration, {path}, {why}"
+            "regent cannot restore this cluster's backups by itself: the Secret encryption configuration, {path}, {why}."
         ))
     }
 
@@ -32,17 +49,9 @@ impl Cluster {
         let volumes = volumes.into_iter().flatten();
         let same = volumes.filter(|volume| volume["hostPath"] == volume["mountPath"]);
         let places = same.filter_map(|volume| volume["mountPath"].as_str());
-        let mut places = places.chain(["/etc/kubernetes/pki"]);
+        let mut places = places.chain([self.certificates_dir()]);
         places.any(|place| camino::Utf8Path::new(path).starts_with(place))
     }
-}
-
-/// The message for a configuration that only a static pod names.
-pub(super) fn by_hand() -> String {
-    format!(
-        "only the static pod of kube-apiserver has the flag --{SECRETS_FLAG}: add it and its volume to the ConfigMap \
-         kubeadm-config, or `kubeadm upgrade` would drop it too"
-    )
 }
 
 #[cfg(test)]
@@ -52,7 +61,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_key_is_taken_only_where_nodes_and_backups_get_it() {
+    fn a_key_is_restorable_only_where_backups_and_volumes_have_it() {
         let volumes = json!([
             { "hostPath": "/etc/kubernetes/enc", "mountPath": "/etc/kubernetes/enc" },
             { "hostPath": "/srv/keys", "mountPath": "/etc/kubernetes/keys" },
@@ -73,7 +82,7 @@ mod tests {
             (usual, &["SAME", "kms"][..], "KMS"),
             (usual, &[], "not a file"),
             (usual, &["/srv/keys/enc.yaml"], "not a file"),
-            ("/srv/keys/enc.yaml", &["SAME"], "backups"),
+            ("/srv/keys/enc.yaml", &["SAME"], "is outside"),
             ("/etc/kubernetes/keys/enc.yaml", &["SAME"], "no volume"),
             ("/etc/kubernetes/enc.yaml", &["SAME"], "no volume"),
         ] {

@@ -1,38 +1,57 @@
-//! Finds edits and patches in the control plane's static pods. New nodes get only what kubeadm's configuration says.
+//! Reads the control plane's static pods: their addresses, versions and directories, and flags that were edited.
 
 use std::collections::BTreeSet;
-use std::net::SocketAddrV4;
+use std::net::{Ipv4Addr, SocketAddr};
 
 use serde_json::{Map, Value};
+
+use crate::config::KubernetesVersion;
 
 /// kubeadm's annotation with an API server's `ADDRESS:PORT`.
 pub(super) const ADVERTISED: &str =
     "kubeadm.kubernetes.io/kube-apiserver.advertise-address.endpoint";
 
-/// The advertised address of a node's API server, which its etcd member shares.
-pub(super) fn server(pods: &[Value], node: &str) -> Option<SocketAddrV4> {
+/// The address and port that an API server's pod advertises.
+pub(super) fn advertised(pod: &Value) -> Option<SocketAddr> {
+    pod["metadata"]["annotations"][ADVERTISED]
+        .as_str()?
+        .parse()
+        .ok()
+}
+
+/// The advertised IPv4 address of a node's API server, which its etcd member shares.
+pub(super) fn server(pods: &[Value], node: &str) -> Option<Ipv4Addr> {
     let mut own = pods.iter().filter(|pod| pod["spec"]["nodeName"] == node);
-    own.find_map(|pod| {
-        let place = &pod["metadata"]["annotations"][ADVERTISED];
-        place.as_str()?.parse().ok()
+    match own.find_map(advertised)? {
+        SocketAddr::V4(server) => Some(*server.ip()),
+        SocketAddr::V6(_) => None,
+    }
+}
+
+/// Each API server's node, and the version in its image's tag.
+pub(super) fn api_versions(pods: &[Value]) -> impl Iterator<Item = (&str, KubernetesVersion)> {
+    of(pods, "kube-apiserver").filter_map(|pod| {
+        let image = pod["spec"]["containers"][0]["image"].as_str()?;
+        let (_, tag) = image.split('@').next()?.rsplit_once(':')?;
+        let version = KubernetesVersion::release(tag)?;
+        Some((pod["spec"]["nodeName"].as_str()?, version))
     })
 }
 
-/// kubeadm's default data directory for etcd.
-const DATA: &str = "/var/lib/etcd";
-
-/// The nodes whose etcd has another data directory, in the pod or on the host, and that directory.
-pub(super) fn data_elsewhere(pods: &[Value]) -> impl Iterator<Item = (&str, &str)> {
-    of(pods, "etcd").filter_map(|pod| {
-        let spec = &pod["spec"];
-        let told = flags(pod).filter_map(|(flag, value)| (flag == "data-dir").then_some(value));
-        let volumes = spec["volumes"].as_array().into_iter().flatten();
-        let volumes = volumes.filter(|volume| volume["name"] == "etcd-data");
-        let mounted = volumes.filter_map(|volume| volume["hostPath"]["path"].as_str());
-        let mut places = told.chain(mounted);
-        let other = places.find(|place| place.trim_end_matches('/') != DATA)?;
-        Some((spec["nodeName"].as_str().unwrap_or_default(), other))
-    })
+/// The directory on the host that holds an etcd pod's data.
+pub(super) fn etcd_data_dir(pod: &Value) -> Option<&str> {
+    let list = |list| Value::as_array(list).into_iter().flatten();
+    let told = flags(pod).filter(|(flag, _)| *flag == "data-dir").last();
+    let told = told.map(|(_, path)| path);
+    let mut mounts = list(&pod["spec"]["containers"][0]["volumeMounts"]);
+    let name = match mounts.find(|mount| told.is_some_and(|told| mount["mountPath"] == told)) {
+        Some(mount) => mount["name"].as_str()?,
+        // The directory is within a volume, which kubeadm mounts at its own path.
+        None if told.is_some() => return told,
+        None => "etcd-data",
+    };
+    let volume = list(&pod["spec"]["volumes"]).find(|volume| volume["name"] == name);
+    volume?["hostPath"]["path"].as_str()
 }
 
 /// kubeadm's values of the flags that decide what a cluster allows and does. API servers that differ in one answer the

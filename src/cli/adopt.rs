@@ -2,13 +2,12 @@
 
 use camino::Utf8PathBuf;
 use clap::{ArgGroup, Args};
-use serde_json::json;
 
 use super::any_cluster::AnyCluster;
 use super::context::Context;
 use super::failure::{Failure, Outcome};
 use super::login::LoginFlags;
-use crate::config::{Consent, Destination};
+use crate::config::Destination;
 use crate::name::ClusterName;
 use crate::ops::adopt;
 
@@ -16,7 +15,10 @@ use crate::ops::adopt;
 ///
 /// Inspects the cluster over SSH and changes nothing in it. `regent up` has nothing to do until you edit the file, for
 /// example to add control-plane nodes. Customisations of the static pods become kubeadm patches next to the file.
-/// Settings that neither can express are listed in a comment at the top of the file.
+/// A comment at the top of the file lists the settings that neither can express, and the operations that regent would
+/// refuse in this cluster. `status`, `doctor`, `probe` and `backup` work on every kubeadm cluster.
+///
+/// Run it again after a `kubeadm upgrade`: it keeps an existing file of the same cluster, and updates its version.
 ///
 /// With a kubeconfig, regent asks the API for the control-plane nodes and inspects the first one that accepts its login.
 /// SSH settings for the other nodes come from the inventory, or else are copied from that node; the file records them.
@@ -55,13 +57,8 @@ impl Adopt {
             ssh: self.login.ssh(),
             name: self.name,
         };
-        match adopt::run(&context.session(), options)? {
-            adopt::Outcome::Adopted(preview) => context.print_preview(preview),
-            adopt::Outcome::DescribedOnly(unsupported) => context.done(
-                "the cluster is only described: the file has `changes: refused`, so regent will not change it\n",
-                &json!({ "changes": Consent::Refused, "beyond": unsupported }),
-            ),
-        }
+        let adopted = adopt::run(&context.session(), options)?;
+        context.print_preview_within(&adopted.preview, &adopted)
     }
 }
 

@@ -101,10 +101,19 @@ impl Context {
 
     /// Prints the steps of a dry run. Fails if the preview contains refusals.
     pub(super) fn print_preview(&self, preview: Preview) -> Result<Outcome, Failure> {
-        self.print(&self.show.led(&preview.to_string()), &preview)?;
+        self.print_preview_within(&preview, &preview)
+    }
+
+    /// Like [`print_preview`](Self::print_preview), with a larger `result` as the JSON output.
+    pub(super) fn print_preview_within(
+        &self,
+        preview: &Preview,
+        result: &impl serde::Serialize,
+    ) -> Result<Outcome, Failure> {
+        self.print(&self.show.led(&preview.to_string()), result)?;
         match preview.refusals.is_empty() {
             true => Ok(Outcome::Done),
-            false => Err(ReconcileError::Refused(preview.refusals).into()),
+            false => Err(ReconcileError::Refused(preview.refusals.clone()).into()),
         }
     }
 }

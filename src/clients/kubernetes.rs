@@ -23,6 +23,7 @@ mod node_metadata;
 mod object;
 mod pages;
 mod peers;
+mod pinned_clients;
 mod removed;
 mod retry;
 mod schedulable;
@@ -55,6 +56,7 @@ pub use kubeconfig::{authority, certificate_ended, examine, trusted, whole};
 pub use labels::LabelsAndTaints;
 pub use lease::Lease;
 pub(crate) use peers::Peers;
+pub(crate) use pinned_clients::PinnedClient;
 pub use removed::RemovedApi;
 pub use retry::patiently;
 #[cfg(test)]

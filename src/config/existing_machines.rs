@@ -310,31 +310,18 @@ fn count_mismatch(at: &Positions, role: &str, machines: usize, count: u8) -> Mar
         .at(span.unwrap_or_default())
 }
 
-/// Refuses duplicate node names, and adopted nodes with names that regent reserves: `m1`, `w1`, `lb1`, `e1` and so on.
-fn reserved_name(spec: &ClusterSpec, at: &Positions) -> Option<Mark> {
-    let roles = [
-        ("controlPlane", &spec.control_plane.adopted),
-        ("workers", &spec.workers.adopted),
-    ];
-    let [(_, masters), (workers, others)] = roles;
-    if let Some(name) = masters.keys().find(|name| others.contains_key(name)) {
-        let error = ValueError::new(format!("two nodes have the name {name}"));
-        let hint = "use the names that `kubectl get nodes` shows";
-        return Some(error.hint(hint).at(at.of(&format!("{workers}.adopted"))?));
-    }
-    roles.into_iter().find_map(|(role, adopted)| {
-        let name = adopted.keys().find(|name| name.is_regents())?;
-        let error = ValueError::new(format!(
-            "the name {name} is reserved for nodes that regent creates"
-        ));
-        let hint = "a Node cannot be renamed: rejoin it under another host name, then adopt it";
-        Some(error.hint(hint).at(at.of(&format!("{role}.adopted"))?))
-    })
+/// Refuses a control-plane node and a worker of the same name.
+fn duplicate_name(spec: &ClusterSpec, at: &Positions) -> Option<Mark> {
+    let mut servers = spec.control_plane.adopted.keys();
+    let name = servers.find(|name| spec.workers.adopted.contains_key(name))?;
+    let error = ValueError::new(format!("two nodes have the name {name}"));
+    let hint = "use the names that `kubectl get nodes` shows";
+    Some(error.hint(hint).at(at.of("workers.adopted")?))
 }
 
 /// Checks that all addresses are distinct, including the endpoint's, and in the network if they must be.
 fn check_addresses(spec: &ClusterSpec, at: &Positions) -> Vec<Mark> {
-    let mut marks = Vec::from_iter(reserved_name(spec, at));
+    let mut marks = Vec::from_iter(duplicate_name(spec, at));
     let mut taken = BTreeSet::new();
     let cidr = spec.network.cidr;
     let known = at.of(CIDR).is_some() && !at.is_wrong(CIDR);

@@ -84,6 +84,7 @@ pub(crate) use rule::boolean;
 pub use schema::{TEMPLATE, json_schema, reference_markdown};
 pub use source::{DownloadMirror, DownloadsSpec, SourceSettings};
 pub use ssh::{Destination, Jump, SshSpec};
+pub(crate) use types::MAX_WORKERS;
 pub use types::{
     BackupSpec, ClusterSpec, ControlPlaneSpec, EncryptionSpec, EtcdSpec, ExternalEtcdSpec,
     HypervisorSpec, KubeadmSpec, LoadBalancerSpec, NetworkSpec, UpgradeSpec, VerifySpec,

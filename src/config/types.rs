@@ -48,7 +48,7 @@ use crate::name::{ClusterName, NodeName};
 pub(super) const MAX_CONTROL_PLANE: u8 = 9;
 
 /// The maximum number of workers: the addresses that are left for them in a /24.
-pub(super) const MAX_WORKERS: u8 = 224;
+pub(crate) const MAX_WORKERS: u8 = 224;
 
 section! {
     /// One highly available Kubernetes cluster.

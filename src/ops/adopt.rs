@@ -1,15 +1,22 @@
 //! `regent adopt`: writes the `cluster.yaml` of an existing cluster and records it, without changing the cluster.
 
+mod take_back;
+
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use camino::{Utf8DirEntry, Utf8Path, Utf8PathBuf};
+use serde::Serialize;
 
-use super::{CommandError, Session, servers};
-use crate::adopt::{self, Description, Inventory};
+use super::{CommandError, Session, limits, pinned_clients, servers};
+use crate::adopt::limits::Limit;
+use crate::adopt::{self, Cluster, Description, Inventory};
 use crate::clients::kubernetes::Access;
 use crate::config::{Destination, Machine, SshSpec};
+use crate::event::abridged;
 use crate::file;
-use crate::infra::lab::{Lab, LabPaths, Record};
+use crate::infra::lab::{Lab, Record};
+use crate::infra::site::Site;
 use crate::name::ClusterName;
 use crate::plan::Plan;
 use crate::reconcile::{self, Preview};
@@ -31,12 +38,13 @@ pub(crate) struct Options<'a> {
 }
 
 /// The result of `regent adopt`.
-#[derive(Debug)]
-pub(crate) enum Outcome {
-    /// regent manages the cluster now. The preview shows what `up` would do.
-    Adopted(Preview),
-    /// The cluster has these unsupported properties, so the file has `changes: refused`.
-    DescribedOnly(Vec<String>),
+#[derive(Debug, Serialize)]
+pub(crate) struct Adopted {
+    /// What `up` would do.
+    #[serde(flatten)]
+    pub(crate) preview: Preview,
+    /// The operations that regent would refuse in this cluster.
+    pub(crate) limits: Vec<Limit>,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -49,47 +57,37 @@ pub(crate) enum AdoptRefusal {
     NameTaken(ClusterName),
 }
 
-pub(crate) fn run(session: &Session, options: Options) -> Result<Outcome, CommandError> {
+pub(crate) fn run(session: &Session, options: Options) -> Result<Adopted, CommandError> {
     if session.twin {
         return Err(AdoptRefusal::Twin.into());
     }
     let (file, events) = (&session.file, &session.events);
+    let name = options.name.clone();
+    let (through, cluster, inventory) = session.wait(INTERRUPTED, inspect(options))??;
     let directory = format!("{}-patches", file.file_stem().unwrap_or_default());
-    let description = session.wait(INTERRUPTED, describe(options, &directory))??;
+    let description = cluster.describe(&through, &inventory, name.as_ref(), &directory)?;
+    let is_edited = file.is_file() && !has_content(file, &description.text);
+    if is_edited && let Some(adopted) = take_back::run(session, &cluster, name.as_ref())? {
+        return Ok(adopted);
+    }
+    if let Some(name) = name.or_else(|| cluster.name()) {
+        claim_name(session, name, &cluster, &through)?;
+    }
     let directory = file.with_file_name(directory);
-    let created = write_files(file, &directory, &description)?;
-    // After a failure the new files are invalid or describe another cluster, and would block the next attempt.
-    let remove_created = |_: &CommandError| {
-        for path in &created {
-            drop(std::fs::remove_file(path));
-        }
-        drop(std::fs::remove_dir(&directory));
-    };
-    let plan = session
-        .read_file(&Machine::default())
-        .inspect_err(remove_created)?
-        .plan;
-    let paths = session.paths(&plan.cluster);
-    let is_own = session.require_own_lab(&plan.cluster);
-    is_own.inspect_err(remove_created)?;
-    require_free_name(&paths, &plan).inspect_err(remove_created)?;
+    write_files(file, &directory, &description)?;
     events.note(format!("{file} describes the cluster"));
     if !description.patches.is_empty() {
         events.note(format!(
             "{directory} holds the customisations of its static pods, as kubeadm patches"
         ));
     }
-    if !description.beyond.is_empty() {
-        for unsupported in &description.beyond {
-            events.warn(unsupported.clone());
-        }
-        return Ok(Outcome::DescribedOnly(description.beyond));
-    }
-    for lacking in &description.lacking {
+    let written = session.read_file(&Machine::default()).inspect_err(|_| {
         events.warn(format!(
-            "{file} lets no node join, because a new node would lack {lacking}"
+            "{file} is kept, but regent cannot use it as it is; correct it, then run `regent up --dry-run`"
         ));
-    }
+    })?;
+    session.frontend.file_warnings(&written.warnings);
+    let (paths, plan) = (session.paths(&written.plan.cluster), written.plan);
     let machines = plan.nodes.iter().filter_map(|node| node.machine.as_ref());
     for failure in servers::login_failures(session, machines)? {
         events.warn(format!(
@@ -100,22 +98,49 @@ pub(crate) fn run(session: &Session, options: Options) -> Result<Outcome, Comman
         let (plan, events) = (plan.clone(), events.clone());
         session.blocking(INTERRUPTED, move || Lab::enter(&paths, &plan, &events))??
     };
+    lab.found_at(plan.kubernetes)?;
     session.on_lab(Arc::new(lab), plan, Vec::new(), async |site| {
-        let preview = session
-            .or_interrupt(INTERRUPTED, reconcile::adopt(&site))
-            .await??;
-        Ok(Outcome::Adopted(preview))
+        let adopt = async { conclude(&site, &cluster, reconcile::adopt(&site).await?).await };
+        session.or_interrupt(INTERRUPTED, adopt).await?
     })
 }
 
-async fn describe(options: Options<'_>, patches: &str) -> Result<Description, CommandError> {
+/// Returns the control-plane node that was inspected, its cluster, and the SSH settings for the other nodes.
+async fn inspect(options: Options<'_>) -> Result<(Destination, Cluster, Inventory), CommandError> {
     let inventory = Inventory::read(options.inventory.as_deref(), options.ssh).await?;
     let named = options.host.as_ref().map(|host| inventory.way_to(host));
     let (through, cluster) = match named.transpose()? {
         Some(machine) => (machine.clone(), adopt::look(&machine).await?),
         None => adopt::find(&options.access.connect().await?, &inventory).await?,
     };
-    Ok(cluster.describe(&through, &inventory, options.name.as_ref(), patches)?)
+    Ok((through, cluster, inventory))
+}
+
+/// Records and shows the cluster's limits, and adds their refusals to the preview of `up`.
+async fn conclude(
+    site: &Site,
+    cluster: &Cluster,
+    mut preview: Preview,
+) -> Result<Adopted, CommandError> {
+    let limits = match site.lab.record().is_adopted() {
+        true => cluster.limits(),
+        false => Vec::new(),
+    };
+    limits::remember(site.lab.paths(), &limits)?;
+    for limit in &limits {
+        let Limit { cause, way_out, .. } = limit;
+        let operations = limit.ruled_out();
+        site.events
+            .warn(format!("regent cannot {operations}: {cause}; {way_out}"));
+    }
+    pinned_clients::warn(site, &site.plan, &site.plan).await;
+    let refusals = limits::refusals_of(&preview, &limits);
+    preview.refusals = [refusals, preview.refusals].concat();
+    Ok(Adopted { preview, limits })
+}
+
+fn has_content(path: &Utf8Path, text: &str) -> bool {
+    std::fs::read(path).is_ok_and(|old| old == text.as_bytes())
 }
 
 /// Writes the file and its patches, and returns the paths that are new.
@@ -139,7 +164,7 @@ fn write_files(
         others.retain(|other| files.iter().all(|(path, _)| path != other));
     }
     files.insert(0, (file.to_owned(), &description.text));
-    files.retain(|(path, text)| !std::fs::read(path).is_ok_and(|old| old == text.as_bytes()));
+    files.retain(|(path, text)| !has_content(path, text));
     let mut conflicts = files.iter().map(|(path, _)| path).chain(&others);
     if let Some(path) = conflicts.find(|path| std::fs::read(path).is_ok()) {
         return Err(AdoptRefusal::FileExists(path.clone()).into());
@@ -158,15 +183,42 @@ fn write_files(
     Ok(files.into_iter().map(|(path, _)| path).collect())
 }
 
-/// Fails if a lab of the same name records another cluster.
-fn require_free_name(paths: &LabPaths, plan: &Plan) -> Result<(), CommandError> {
-    let record = Record::read(paths)?;
-    match record.as_ref().and_then(Record::running) {
-        Some(running) if running != plan => {
-            Err(AdoptRefusal::NameTaken(plan.cluster.clone()).into())
-        }
-        _ => Ok(()),
+/// Fails if a lab of the same name records another cluster. The record of this cluster will be replaced.
+fn claim_name(
+    session: &Session,
+    name: ClusterName,
+    cluster: &Cluster,
+    through: &Destination,
+) -> Result<(), CommandError> {
+    session.require_own_lab(&name)?;
+    let paths = session.paths(&name);
+    let record = Record::read(&paths)?;
+    let Some((record, running)) = record.as_ref().and_then(|it| Some((it, it.running()?))) else {
+        return Ok(());
+    };
+    if !take_back::is_known(&paths, record, cluster) && !was_adopted_through(running, through) {
+        return Err(AdoptRefusal::NameTaken(name).into());
     }
+    let installed = record.nodes().filter(|node| !node.adopted);
+    let installed: BTreeSet<_> = installed.map(|node| node.name.to_string()).collect();
+    if !installed.is_empty() {
+        session.events.warn(format!(
+            "what regent installed on {} now counts as yours: regent no longer configures a load balancer there, and \
+             `regent down` leaves it in place",
+            abridged(&Vec::from_iter(installed), 6)
+        ));
+    }
+    Ok(())
+}
+
+/// Whether regent only adopted the plan's nodes, and reaches one of them in this way. Then an earlier `adopt` was
+/// interrupted, or the cluster's CA has changed since.
+fn was_adopted_through(plan: &Plan, through: &Destination) -> bool {
+    let mut servers = plan
+        .control_plane()
+        .filter_map(|node| node.machine.as_ref());
+    plan.nodes.iter().all(|node| node.adopted)
+        && servers.any(|it| it.login.host == through.host && it.login.ssh.jump == through.ssh.jump)
 }
 
 #[cfg(test)]

@@ -5,7 +5,8 @@ use std::io::ErrorKind;
 
 use camino::{Utf8Path, Utf8PathBuf};
 
-use super::{CommandError, LockMode, NOTHING_CHANGED, Session, boot_image, known_nodes};
+use super::{CommandError, LockMode, NOTHING_CHANGED, Session, boot_image, known_nodes, limits};
+use crate::adopt::limits::Operation;
 use crate::clients::kubernetes;
 use crate::infra::lab::Record;
 use crate::name::NodeName;
@@ -94,6 +95,7 @@ pub(crate) struct Options {
 
 /// Restores etcd's quorum, and then reconciles the cluster.
 pub(crate) fn run(session: &Session, options: Options) -> Result<Restored, CommandError> {
+    limits::require_if_known(session, Operation::Restore)?;
     let built = build_missing_image(session, &options)?;
     session.on_site(INTERRUPTED, LockMode::Change, async |site| {
         if let Some(image) = &built {
@@ -109,6 +111,7 @@ pub(crate) fn run(session: &Session, options: Options) -> Result<Restored, Comma
 
 /// The steps that [`run`] would take.
 pub(crate) fn preview(session: &Session, options: Options) -> Result<Preview, CommandError> {
+    limits::require_if_known(session, Operation::Restore)?;
     let built = build_missing_image(session, &options)?;
     session.on_site(NOTHING_CHANGED, LockMode::Look, async |site| {
         let image = built.map_or_else(|| boot_image(&site), Ok)?;

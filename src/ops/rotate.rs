@@ -2,7 +2,8 @@
 
 use jiff::SignedDuration;
 
-use super::{CommandError, LockMode, Session};
+use super::{CommandError, LockMode, Session, limits};
+use crate::adopt::limits::Operation;
 use crate::reconcile::preflight::{Rotation, require_for_rotation};
 use crate::reconcile::{self, Authorities, Rotated, Signed};
 
@@ -10,6 +11,7 @@ use crate::reconcile::{self, Authorities, Rotated, Signed};
 pub(crate) fn authorities(session: &Session) -> Result<Authorities, CommandError> {
     let left = "all certificates are still valid; run `regent rotate ca` to resume";
     session.on_site(left, LockMode::Change, async |site| {
+        limits::require(&site, Operation::Rotate).await?;
         reconcile::check_whole(&site)?;
         require_for_rotation(&site, Rotation::Authorities).await?;
         Ok(reconcile::rotate_authorities(&site).await?)
@@ -20,6 +22,7 @@ pub(crate) fn authorities(session: &Session) -> Result<Authorities, CommandError
 pub(crate) fn secrets_key(session: &Session) -> Result<Rotated, CommandError> {
     let left = "all Secrets are still readable; run `regent rotate secrets-key` to resume";
     session.on_site(left, LockMode::Change, async |site| {
+        limits::require(&site, Operation::Rotate).await?;
         reconcile::check_whole(&site)?;
         require_for_rotation(&site, Rotation::SecretsKey).await?;
         Ok(reconcile::rotate_secrets_key(&site).await?)
@@ -33,6 +36,7 @@ pub(crate) fn service_account_key(
 ) -> Result<Signed, CommandError> {
     let left = "all tokens are still valid; run `regent rotate service-account-key` to resume";
     session.on_site(left, LockMode::Change, async |site| {
+        limits::require(&site, Operation::Rotate).await?;
         reconcile::check_whole(&site)?;
         Ok(reconcile::rotate_service_account_key_with(&site, token_lifetime).await?)
     })

@@ -13,6 +13,7 @@ use conversion::Conversions;
 pub(crate) use host::HostSetup;
 pub(crate) use lost_servers::LostServerError;
 
+use super::limits::{self, Screened};
 use super::{
     BackupSource, CommandError, LockMode, NOTHING_CHANGED, Naming, OpsError, Session, known_nodes,
     on_own_thread, ownership, servers,
@@ -105,6 +106,34 @@ pub(crate) fn run(session: &Session, options: Options) -> Result<Outcome, Comman
         options.lost_servers,
     )?);
     lost_servers::require_replaced_to_answer(session, &paths, &plan)?;
+    let progress = ReconcileProgress {
+        lost: lost.clone(),
+        backup: options.backup.is_some(),
+        removed_apis: options.accept_removed_apis,
+        ..ReconcileProgress::default()
+    };
+    let on_servers = Capabilities::of(&plan).existing_servers;
+    let applied = |wanted: &Plan, changed: bool| -> Result<Outcome, CommandError> {
+        let (added, access) = access::finish(&paths, wanted)?;
+        Ok(Outcome::Applied {
+            changed: added || changed,
+            access,
+            on_servers,
+        })
+    };
+    let asked = (progress.clone(), &options.overrides);
+    match limits::screen_up(session, &paths, &plan, asked, options.dry_run)? {
+        Screened::Proceed => {}
+        Screened::Unchanged => return applied(&plan, false),
+        Screened::Refused(refusals) if options.dry_run => {
+            return Ok(Outcome::Preview(Preview {
+                rounds: Vec::new(),
+                refusals,
+                settings: Vec::new(),
+            }));
+        }
+        Screened::Refused(refusals) => return Err(ReconcileError::Refused(refusals).into()),
+    }
     servers::check_new(session, &paths, &plan)?;
     conversions.check_servers(session)?;
     host::check(session, &plan, is_new)?;
@@ -116,12 +145,6 @@ pub(crate) fn run(session: &Session, options: Options) -> Result<Outcome, Comman
     ));
 
     if options.dry_run {
-        let progress = ReconcileProgress {
-            lost,
-            backup: options.backup.is_some(),
-            removed_apis: options.accept_removed_apis,
-            ..ReconcileProgress::default()
-        };
         let later = conversions.preview(session, &paths, &options.overrides)?;
         let mut steps = preview(session, &paths, &plan, progress, options.overrides)?;
         for Preview {
@@ -149,7 +172,6 @@ pub(crate) fn run(session: &Session, options: Options) -> Result<Outcome, Comman
             INTERRUPTED
         }
     };
-    let on_servers = Capabilities::of(&plan).existing_servers;
     let wanted = plan.clone();
     let consent = (&accepted, options.overrides);
     let outcome = match conversions.is_empty() {
@@ -165,12 +187,7 @@ pub(crate) fn run(session: &Session, options: Options) -> Result<Outcome, Comman
     })?;
     Lab::converts(&paths, None)?;
     ops::store::finish_building(session);
-    let (added, access) = access::finish(&paths, &wanted)?;
-    Ok(Outcome::Applied {
-        changed: added || outcome == reconcile::Outcome::Changed,
-        access,
-        on_servers,
-    })
+    applied(&wanted, outcome == reconcile::Outcome::Changed)
 }
 
 /// Reads the file, and returns whether its lab is new. A new lab must also fit into this host's memory.

@@ -173,6 +173,11 @@ impl Plan {
         self.verify_labels.clone_from(&file.verify_labels);
     }
 
+    /// Whether only regent can have given a node this name. Some owners also call their servers `m1` or `w1`.
+    pub(crate) fn has_generated(&self, name: &NodeName) -> bool {
+        name.is_regents() && !self.adopted().any(|node| node.name.is_regents())
+    }
+
     /// Whether the nodes' clocks run slower than the host's.
     pub(crate) fn is_slowed(&self) -> bool {
         self.slowdown > 1

@@ -204,11 +204,6 @@ fn server_errors_are_reported_at_their_position() {
             "`network.cidr` is missing",
         ),
         (
-            "{machines: [192.0.2.21]}",
-            "{adopted: {w1: 192.0.2.21}}",
-            "the name w1 is reserved",
-        ),
-        (
             "machines: [192.0.2.11, 192.0.2.12, 192.0.2.13]",
             "adopted: {server1: 192.0.2.11}",
             "all control-plane nodes are adopted",

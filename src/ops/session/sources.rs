@@ -7,7 +7,7 @@ use camino::Utf8PathBuf;
 use super::Session;
 use crate::config::KubeProxyMode;
 use crate::infra::lab::{LabPaths, Record};
-use crate::ops::{self, CommandError, Opened, ownership};
+use crate::ops::{self, CommandError, Opened, limits, ownership};
 use crate::plan::Plan;
 use crate::store::image::{HostPart, Needs, NodeImage, Request, Resolved, is_host_part};
 
@@ -89,6 +89,7 @@ impl Session<'_> {
         image: Option<NodeImage>,
         needs: Needs,
     ) -> Result<NodeImage, CommandError> {
+        limits::require_supported(plan)?;
         if needs.root && !image.as_ref().is_some_and(NodeImage::has_root) {
             ownership::require_root_for(plan)?;
         }
@@ -115,6 +116,7 @@ impl Session<'_> {
 
     /// Chooses the source of a plan's binaries and images, and pins what the lock file lacks.
     pub(crate) fn resolve_source(&self, plan: &Plan) -> Result<Resolved, CommandError> {
+        limits::require_supported(plan)?;
         let request = Request::new(&self.store, plan, self.running_image(plan), &self.events)?;
         let resolved = self.blocking(BUILD_INTERRUPTED, move || request.resolve())??;
         match plan.custom.kube_proxy {

@@ -13,7 +13,8 @@ use camino::Utf8PathBuf;
 
 use self::consent::Planned;
 pub(crate) use self::error::{Refusal, VerificationError};
-use super::{LockMode, Opened, Session};
+use super::{LockMode, Opened, Session, limits};
+use crate::adopt::limits::Operation;
 use crate::clients::kubernetes::check_admin_kubeconfig;
 use crate::config::Limit;
 use crate::name::ClusterName;
@@ -65,6 +66,7 @@ fn prepare(
     opened: &mut Opened,
     planned: Planned<'_>,
 ) -> Result<()> {
+    limits::require_if_known(session, Operation::Verify)?;
     consent::check(
         &session.events,
         &opened.plan,

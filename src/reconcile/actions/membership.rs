@@ -38,7 +38,7 @@ pub(in crate::reconcile) async fn remove_etcd_member(
     let leaving = leaving(site);
     let mut going = leaving.iter().chain(&site.plan.nodes);
     let going = going.find(|node| etcd::peer_url(node.address) == *peer);
-    let is_own = node.is_regents() || site.lab.place().kind(node) == NodeKind::Host;
+    let is_own = site.plan.has_generated(node) || site.lab.place().kind(node) == NodeKind::Host;
     if going.is_none() && !is_own && site.plan.hosts().next().is_some() {
         crate::reconcile::operations::adopted::check_gone(site, node, peer).await?;
     }

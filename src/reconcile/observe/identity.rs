@@ -10,10 +10,11 @@ use futures::{Stream, StreamExt as _};
 use jiff::Timestamp;
 use tokio::time::{Instant, timeout_at};
 
+use super::look::API_FLAG;
 use crate::certificate;
 use crate::clients::etcd::Identity;
 use crate::clients::kubernetes;
-use crate::infra::node::{Node, NodeError};
+use crate::infra::node::{Node, NodeError, script_file};
 use crate::infra::site::Site;
 use crate::name::NodeName;
 use crate::node_time;
@@ -181,7 +182,16 @@ async fn fetch(session: &Node, node: &NodePlan) -> Result<Option<NodeCredentials
     // One process reads all files, because each costs the node milliseconds. `tail` prints each file's name, and
     // continues after a missing file.
     let read = ["tail", "--verbose", "--lines=+1", own].into_iter();
-    let read = session.command(read.chain(files)).output().await?;
+    let read = match node.adopted && node.external_etcd {
+        // The owner chose where the files are.
+        true => {
+            let script = script_file!("../scripts/print-etcd-client-files.sh");
+            let script = script.with(std::iter::once(own).chain(files));
+            session.script([API_FLAG, &script].concat())
+        }
+        false => session.command(read.chain(files)),
+    };
+    let read = read.output().await?;
     Ok(parse_credentials(
         &String::from_utf8_lossy(&read.stdout),
         own,

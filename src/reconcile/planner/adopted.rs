@@ -100,7 +100,7 @@ pub(super) fn was_joined_by_owner(facts: &Facts<'_>, name: &NodeName, member: &M
     let is_deleted = api.is_some_and(|api| !api.nodes.iter().any(is_there));
     // An unfinished `up` installed the node, or its name has passed from a lost server to a new one.
     let planned = facts.wanted.node(name);
-    let is_own = name.is_regents()
+    let is_own = facts.wanted.has_generated(name)
         || planned.map_or(facts.observed.domains.contains_key(name), |node| {
             node.kind().is_installed_by_regent()
         });
@@ -342,6 +342,26 @@ mod tests {
         observed.run.after(&revive);
         let then = next(&plan, None, &observed).actions;
         assert!(matches!(*then, [Action::AwaitEtcd(_)]), "{then:?}");
+    }
+
+    /// Kubernetes allows kubelets that are three minor versions older than the API server.
+    #[test]
+    fn older_kubelets_are_left_alone_until_an_upgrade() {
+        let (plan, mut observed) = adopted("w1");
+        // Only a healthy cluster is upgraded.
+        observed.checks = cluster(3, 1).1.checks;
+        let Api::Answers(api) = &mut observed.api else {
+            panic!("the API is silent");
+        };
+        let worker = api.nodes.iter_mut().find(|node| node.name == "w1");
+        worker.unwrap().kubelet = format!("v1.{}.0", plan.kubernetes.minor - 3);
+        let upgrades = |observed: &ObservedState| {
+            let actions = next(&plan, Some(&plan), observed).actions;
+            actions.contains(&Action::Upgrade(name("w1")))
+        };
+        assert!(upgrades(&observed));
+        observed.keeps_versions = true;
+        assert!(!upgrades(&observed));
     }
 
     /// `up --lost` must not try to log in to the lost server.
