@@ -2,6 +2,7 @@
 
 mod adopted;
 mod aged;
+mod any_cluster;
 mod balancer;
 mod conversion;
 mod defects;
@@ -48,6 +49,7 @@ pub use adopted::{
     adopted_load_balancer_stays, adopted_loss_of_a_node_is_rehearsed,
 };
 pub use aged::adopted_cluster_has_aged;
+pub use any_cluster::any_cluster_is_adopted_and_backed_up;
 pub use balancer::adopted_load_balancer_is_examined;
 pub use conversion::container_nodes_become_host_nodes;
 pub use defects::{

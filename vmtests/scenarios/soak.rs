@@ -138,6 +138,7 @@ pub const ALL: &[Scenario] = suite![
     Alone(on_servers::adopted_layout_is_unusual),
     Alone(on_servers::new_nodes_copy_their_peers),
     Alone(on_servers::adopted_cluster_is_only_described),
+    Alone(on_servers::any_cluster_is_adopted_and_backed_up),
     Alone(on_servers::adopted_upgrade_is_rehearsed),
     Alone(on_servers::adopted_nodes_are_upgraded),
     Alone(on_servers::adopted_node_is_upgraded_next_to_new_ones),

@@ -40,10 +40,7 @@ pub fn adopted_cluster_has_aged(image: &NodeImage) -> Seen {
     is_unchanged(&servers)?;
     servers.deploys(&APP.replace("{containers", "{nodeName: server2, containers"))?;
 
-    let file = fs::read_to_string(servers.cluster_file()?)?;
-    expect(file.contains("#   - vpn.rack.example in their"), file)?;
-    servers.edit("\njoining: refused", "")?;
-    servers.edit("\nnetwork:", "\nnetwork:\n  extraSans: [vpn.rack.example]")?;
+    // The new node copies the name in its peer's certificate.
     has_more(&servers, &addresses[2..3])?;
     nobody_is_led_astray(&servers)?;
     regent(&["up"])?;

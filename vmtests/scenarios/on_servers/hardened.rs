@@ -1,7 +1,6 @@
 //! Adoption of customised clusters: one that depends on its owner's files (a Secrets key, an audit policy), and one
-//! without kube-proxy.
+//! whose file refuses changes.
 
-use std::fs;
 use std::time::Instant;
 
 use regent::store::image::NodeImage;
@@ -15,6 +14,7 @@ use crate::harness::process::{refuses, says};
 use crate::harness::program::{APP, ROLLOUT, USAGE, at};
 use crate::harness::servers::Servers;
 use crate::harness::verdicts::goes_well;
+use crate::scenarios::backup::age_key;
 use crate::scenarios::expect;
 
 const BACKUP: [&str; 4] = ["--from", "before.age", "--identity", "key.txt"];
@@ -126,40 +126,26 @@ pub fn adopted_cluster_is_restored_elsewhere(image: &NodeImage) -> Seen {
     Ok(format!("in {took:.1?}"))
 }
 
-/// A cluster without kube-proxy, as with Cilium, is adopted read-only with a comment that says why. Its plan is empty,
-/// and every change is refused until it has kube-proxy and is adopted again.
+/// A file with `changes: refused`, as an earlier `adopt` wrote it, still refuses every change. Backups work, and leave
+/// nothing on the node.
 pub fn adopted_cluster_is_only_described(image: &NodeImage) -> Seen {
     let servers = Servers::with_a_cluster(image)?;
-    let regent = |args: &[&str]| says(servers.command(args)?);
-    let admin = "export KUBECONFIG=/etc/kubernetes/admin.conf; kubectl --namespace kube-system";
-    let gone = "get daemonset kube-proxy --output yaml >/root/proxy.yaml; kubectl delete -f /root/proxy.yaml";
-    servers.on(0, &format!("{admin} {gone}"))?;
-    let files = "find /etc/kubernetes -type f -exec sha256sum {} + | sort";
+    let files = "find /etc/kubernetes /var/backups -type f -exec sha256sum {} + | sort";
     let before = servers.on(0, files)?;
-    let first = &servers.addresses().0[0];
-
-    regent(&["adopt", "--ssh", first])?;
-    let file = fs::read_to_string(servers.cluster_file()?)?;
-    expect(file.contains("#   - it has no kube-proxy"), file)?;
-    let plan = regent(&["plan"])?;
-    expect(plan.contains("nothing to do"), plan)?;
+    is_adopted(&servers, &servers.addresses().0[0])?;
+    let (_, recipient) = age_key(servers.directory()?, image, "key.txt")?;
+    let keys = format!("\nchanges: refused\nbackup: {{recipient: {recipient}}}\nname:");
+    servers.edit("\nname:", &keys)?;
+    servers.run("kubectl get nodes")?;
+    let backup = servers.run("backup --json --out before.age")?;
+    expect(backup.contains(r#""onNode":null"#), backup)?;
     has_two_more(&servers)?;
-    for command in [&["up"][..], &["backup"], &["replace", "server1"]] {
+    for command in [&["up"][..], &["rotate", "ca"], &["replace", "server1"]] {
         let refused = refuses(servers.command(command)?, USAGE)?;
         expect(refused.contains("`changes: refused`"), refused)?;
     }
     let now = servers.on(0, files)?;
     expect(now == before, format!("{before} before, then {now}"))?;
-
-    servers.on(0, &format!("{admin} create -f /root/proxy.yaml"))?;
-    fs::remove_file(servers.cluster_file()?)?;
-    is_adopted(&servers, first)?;
-    let file = fs::read_to_string(servers.cluster_file()?)?;
-    let refusing = file.replace("\nname:", "\nchanges: refused\nname:");
-    fs::write(servers.cluster_file()?, refusing)?;
-    regent(&["kubectl", "get", "nodes"])?;
-    let refused = refuses(servers.command(&["rotate", "ca"])?, USAGE)?;
-    expect(refused.contains("`changes: refused`"), refused)?;
     servers.edit("changes: refused\n", "")?;
     servers.end()?;
     Ok(String::new())

@@ -41,7 +41,7 @@ pub fn adopted_cluster_outlives_its_first_node(image: &NodeImage) -> Seen {
     note("adopted", regent)?;
 
     has_two_more(&servers)?;
-    may_do_without(&servers)?;
+    the_flag_is_named(&servers)?;
     let (clients, moved) = up_amid_clients(servers.directory()?, |args| servers.command(args))?;
     let requests = none_failed(&clients, 0)?;
     note("moved", regent)?;
@@ -67,18 +67,14 @@ pub fn adopted_cluster_outlives_its_first_node(image: &NodeImage) -> Seen {
     ))
 }
 
-/// A comment in `cluster.yaml` names the manual flag, and joining is refused until the owner accepts that new nodes
-/// lack it.
-fn may_do_without(servers: &Servers) -> Result {
+/// A comment in `cluster.yaml` names the manual flag, which new nodes copy from their peers.
+fn the_flag_is_named(servers: &Servers) -> Result {
     let file = std::fs::read_to_string(servers.cluster_file()?)?;
     let named = [
-        "#   - --profiling of kube-scheduler",
+        "#   - kube-scheduler: the flag --profiling",
         "#   - apiServer.extraVolumes\n#\n",
     ];
-    expect(named.iter().all(|named| file.contains(named)), file)?;
-    let refused = refuses(servers.command(&["up"])?, USAGE)?;
-    expect(refused.contains("joining is refused"), refused)?;
-    servers.edit("\njoining: refused\n", "\n")
+    expect(named.iter().all(|named| file.contains(named)), file)
 }
 
 /// Replaces the lost first server with the fourth. Returns how long `up` took.
