@@ -200,7 +200,7 @@
   targets: [virtual-ip-holder]
   hold: 5s
   expect: returns
-# Packet delay needs netem in the kernel. The faults after it need virtual machines or adopted servers, because
+# Packet delay needs netem in the kernel. The faults after it need virtual machines or host nodes, because
 # containers share the host's disk and clock.
 - faults: [packet-delay]
   targets: [etcd-leader, etcd-follower]

@@ -6,6 +6,7 @@ use super::{CommandError, LockMode, NOTHING_CHANGED, Session};
 use crate::infra::node::Node;
 use crate::infra::site::Site;
 use crate::name::NodeName;
+use crate::plan::render::balancer::Balancer;
 use crate::plan::{NodePlan, Plan};
 use crate::store::image::NodeImage;
 
@@ -80,12 +81,20 @@ pub(crate) fn journal(
         "--no-pager".to_owned(),
         format!("--lines={lines}"),
     ];
-    command.extend(units.iter().map(|unit| format!("--unit={unit}")));
     if session.json {
         command.push("--output=json".to_owned());
     }
     session.on_site(NOTHING_CHANGED, LockMode::Look, async |site| {
         let name = resolve_on_site(&site, node);
+        let node = site.plan.node(&name);
+        let balancer = node.filter(|node| node.balances()).map(Balancer::of);
+        // A host node's load balancer has other unit names.
+        let units = units.iter().map(|unit| match (unit.as_str(), balancer) {
+            ("haproxy", Some(balancer)) => balancer.haproxy,
+            ("keepalived", Some(balancer)) => balancer.keepalived,
+            (unit, _) => unit,
+        });
+        command.extend(units.map(|unit| format!("--unit={unit}")));
         let journal = site_node(&site, &name)?.command(&command).run().await;
         journal.map_err(|error| CommandError::Journal(Box::new(error)))
     })

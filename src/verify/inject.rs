@@ -273,14 +273,19 @@ impl Injector<'_> {
         );
         let silent = silent.map(|is_silent| fell_silent(node, was_silent, is_silent));
         let mut proofs = Vec::from_iter(silent);
-        proofs.extend(noticed.map(|holds| Proof {
+        let planned = self.site.plan.node(node);
+        let is_host = planned.is_some_and(|it| it.kind().is_host());
+        proofs.extend(noticed.filter(|_| !is_host).map(|holds| Proof {
             what: format!("libvirt reported that {node} no longer runs"),
             holds,
         }));
         if effect == Effect::Off {
             let now = provider.boot_identity(node).await?;
             proofs.push(Proof {
-                what: format!("the init process that {node} booted with is gone"),
+                what: match is_host {
+                    true => format!("the kubelet and the pods of {node} are gone"),
+                    false => format!("the init process that {node} booted with is gone"),
+                },
                 holds: boot.is_some() && now != boot,
             });
         }

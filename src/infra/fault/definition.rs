@@ -41,7 +41,7 @@ pub(crate) enum ServerImpact {
     NodeOnly,
     /// The server's firewall drops all traffic but regent's SSH connection.
     Unreachable,
-    /// It affects everything on an adopted server. It is refused if the server is itself a container.
+    /// It affects everything on a host node's server. It is refused if the server is itself a container.
     WholeServer,
 }
 

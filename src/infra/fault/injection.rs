@@ -175,11 +175,16 @@ pub async fn inject(site: &Site, name: &NodeName, fault: Fault) -> Result<Instan
 /// If a fault cannot be reverted, or the node does not answer.
 pub async fn revert(site: &Site, name: &NodeName) -> Result<(), FaultError> {
     let (node, _, reach) = find_node(site, name)?;
-    // An adopted server may still be booting, and has no fault for the provider to revert.
-    if !matches!(reach, Reach::Server { adopted: true, .. }) {
+    // A host node's server may still be booting, and then has no fault for the provider to revert.
+    let is_host = matches!(reach, Reach::Server { adopted: true, .. });
+    if !is_host {
         site.provider.heal(name).await?;
     }
     node.wait_reachable(BOOT_TIMEOUT).await?;
+    let has_outage = format!("[ ! -d {} ] || echo yes", provider::OUTAGE_DIR);
+    if is_host && node.script(has_outage).run().await?.trim() == "yes" {
+        site.provider.heal(name).await?;
+    }
     Impairment::lift(node, reach).await?;
     site.lab.fault_reverted(name, None)?;
     Ok(())

@@ -19,6 +19,6 @@ pub(crate) use fault::{LIMIT, limit};
 pub use libvirt::examine_host;
 pub(crate) use libvirt::{answers, strength_in_a_container};
 pub use machines::Installation;
-pub(crate) use machines::{HostSettings, UNINSTALL, inspection, way_in, way_to_host};
+pub(crate) use machines::{HostSettings, OUTAGE_DIR, UNINSTALL, inspection, way_in, way_to_host};
 pub use open::connect;
 pub(crate) use open::sweep;

@@ -5,7 +5,7 @@ use crate::event::Events;
 use crate::infra::fault::ServerImpact;
 use crate::infra::provider::Capabilities;
 use crate::name::ClusterName;
-use crate::plan::{NodeKind, Plan};
+use crate::plan::Plan;
 use crate::verify::{Cell, Fault, Matrix, Scenario, Target};
 
 /// What a verification is about to do.
@@ -78,12 +78,8 @@ fn impact(plan: &Plan, scenarios: &[Scenario]) -> String {
     if impacts.contains(&ServerImpact::Unreachable) {
         text += "; until then everything else on their servers is unreachable too";
     }
-    let has_adopted = plan
-        .nodes
-        .iter()
-        .any(|node| node.kind() == NodeKind::Adopted);
-    if has_adopted && impacts.contains(&ServerImpact::WholeServer) {
-        text += "; it also affects all other workloads on an adopted server";
+    if plan.hosts().next().is_some() && impacts.contains(&ServerImpact::WholeServer) {
+        text += "; it also affects all other workloads on a host node's server";
     }
     text
 }

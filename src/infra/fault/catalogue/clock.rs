@@ -19,7 +19,7 @@ impl InNodeFault for ClockAhead {
         About {
             name: "clock-ahead",
             alias: Some("jump-clock"),
-            help: "Set the clock forward (virtual machines and adopted servers)",
+            help: "Set the clock forward (virtual machines and host nodes)",
             parameter: Some(Parameter::Offset),
             effect: Effect::Degraded,
             on_server: ServerImpact::WholeServer,
@@ -62,7 +62,7 @@ impl InNodeFault for ClockBehind {
         About {
             name: "clock-behind",
             alias: None,
-            help: "Set the clock back (virtual machines and adopted servers)",
+            help: "Set the clock back (virtual machines and host nodes)",
             parameter: Some(Parameter::Offset),
             effect: Effect::Degraded,
             on_server: ServerImpact::WholeServer,

@@ -32,7 +32,7 @@ impl InNodeFault for DiskFull {
         About {
             name: "disk-full",
             alias: Some("fill-disk"),
-            help: "Fill the disk to its last block (virtual machines and adopted servers)",
+            help: "Fill the disk to its last block (virtual machines and host nodes)",
             parameter: None,
             effect: Effect::Degraded,
             on_server: ServerImpact::WholeServer,

@@ -1,9 +1,9 @@
-//! Injects faults into regent's containers on servers, and into adopted servers.
+//! Injects faults into regent's containers on servers. `outage` does so for host nodes.
 
 use std::time::Instant;
 
 use super::nodes::Inner;
-use super::{DomainState, Fault, Machine, ProviderError, Strength};
+use super::{DomainState, Fault, Machine, ProviderError, Strength, outage};
 use crate::infra::provider::limit;
 use crate::name::NodeName;
 
@@ -11,13 +11,10 @@ type Result<T> = std::result::Result<T, ProviderError>;
 
 const OPERATION: &str = "injecting a fault into its node";
 
-/// How fully a fault is supported on regent's own container, or on an `adopted` server.
-pub(super) fn strength(fault: Fault, adopted: bool) -> Strength {
+/// How fully a fault is supported on regent's own container, or on a host node.
+pub(super) fn strength(fault: Fault, on_host: bool) -> Strength {
     match fault {
-        Fault::Reset if adopted => Strength::Full,
-        _ if adopted => Strength::Missing(
-            "regent could not start an adopted server again; use `reset`, a packet fault or a component fault",
-        ),
+        _ if on_host => outage::strength(fault),
         Fault::PowerCut => Strength::Weaker(
             "the server is unreachable but keeps running, so its page cache survives and unsynced data is not lost",
         ),
@@ -64,14 +61,7 @@ impl Inner {
             });
         }
         if machine.kind.is_host() {
-            if machine.call(OPERATION, "has_reset")?.trim() != "yes" {
-                return Err(missing(
-                    "the server is a container, or its kernel has no SysRq",
-                ));
-            }
-            let before = Instant::now();
-            machine.call(OPERATION, "reset_host")?;
-            return Ok(before);
+            return self.inject_into_host(machine, node, fault);
         }
         let limit = limit();
         let fault_to = |what: &str| machine.call(OPERATION, &format!("fault {limit} {what}"));
@@ -115,14 +105,17 @@ impl Inner {
 mod tests {
     use super::*;
 
-    /// regent cannot power an adopted server on, or resume it.
+    /// regent cannot power a server on, or resume it.
     #[test]
-    fn an_adopted_server_gets_only_faults_that_end_by_themselves() {
-        let done = |adopted| {
-            let done = |fault: &Fault| !matches!(strength(*fault, adopted), Strength::Missing(_));
+    fn a_host_node_gets_only_faults_that_end_by_themselves() {
+        let done = |on_host| {
+            let done = |fault: &Fault| !matches!(strength(*fault, on_host), Strength::Missing(_));
             Fault::ALL.into_iter().filter(done).collect::<Vec<_>>()
         };
-        assert_eq!(done(true), [Fault::Reset]);
+        assert_eq!(
+            done(true),
+            [Fault::PowerCut, Fault::Kill, Fault::LinkDown, Fault::Reset]
+        );
         assert!(!done(false).contains(&Fault::SlowDisk));
         assert_eq!(done(false).len(), Fault::ALL.len() - 1);
     }

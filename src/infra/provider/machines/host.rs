@@ -193,8 +193,11 @@ impl Inner {
         node: &NodePlan,
         installation: &Installation,
     ) -> Result<bool> {
-        if self.state(machine, &node.name)? == DomainState::Running {
-            return Ok(false);
+        match self.state(machine, &node.name)? {
+            DomainState::Running => return Ok(false),
+            // A fault has killed a node that is installed.
+            DomainState::Off if self.end_outage(machine, &node.name)? => return Ok(true),
+            DomainState::Off | DomainState::Paused | DomainState::Undefined => {}
         }
         let _making = self.making();
         let expect = |part: &HostPart| (*part, self.offers.expect(part.name(node.architecture)));

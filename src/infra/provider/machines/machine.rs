@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use camino::Utf8Path;
 
-use super::{DomainState, ProviderError};
+use super::{DomainState, ProviderError, outage};
 use crate::config::MachineAddress;
 use crate::infra::lab::{self, Login, RemoteError, Session, Ssh, SshOptions};
 use crate::infra::node::{KeyPair, Transport, quoted};
@@ -199,13 +199,17 @@ impl Machine {
             NodeKind::Adopted => (SCRIPT, "host".to_owned()),
             NodeKind::Lab | NodeKind::ServerContainer => (SCRIPT, "state".to_owned()),
         };
-        let said = self.call_in(script, "checking the node's state", &function)?;
+        let script = format!("{script}\n{}", outage::print_if_killed());
+        let said = self.call_in(&script, "checking the node's state", &function)?;
+        let is_killed = self.kind.is_host() && said.lines().any(|line| line == outage::KILLED);
+        let said = said.lines().next().unwrap_or_default();
         let mut words = said.split_whitespace();
         let owner = words.next().unwrap_or_default().to_owned();
         let state = match words.next() {
             Some("undefined") => DomainState::Undefined,
             Some("off") => DomainState::Off,
             Some("paused") => DomainState::Paused,
+            Some("running") if is_killed => DomainState::Off,
             Some("running") => DomainState::Running,
             _ => {
                 return Err(RemoteError::Refused {
@@ -216,7 +220,7 @@ impl Machine {
                 .into());
             }
         };
-        let boot = words.next().map(str::to_owned);
+        let boot = words.next().filter(|_| !is_killed).map(str::to_owned);
         Ok(NodeStatus { owner, state, boot })
     }
 }

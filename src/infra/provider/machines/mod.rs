@@ -7,6 +7,7 @@ mod image_bundle;
 mod machine;
 mod nodes;
 mod offer;
+mod outage;
 mod pack;
 
 use super::{
@@ -19,3 +20,4 @@ pub(crate) use host::{HostSettings, UNINSTALL, inspection};
 use machine::Machine;
 pub(crate) use machine::{way_in, way_to_host};
 pub(super) use nodes::{Machines, sweep};
+pub(crate) use outage::OUTAGE_DIR;

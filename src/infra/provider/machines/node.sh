@@ -11,6 +11,8 @@ name=regent-node
 offered=6443
 # Where kubeadm has what makes a machine a node, if it is one itself.
 kubernetes=/etc/kubernetes
+# The hashes of the binaries that upgrades have replaced and installed.
+upgraded=/var/lib/regent/upgraded-binaries
 net=/proc/sys/net
 # What the pods' plugins note of each pod until it is gone: `NETWORK-CONTAINER-INTERFACE`.
 pods=$node/upper/var/lib/cni/results
@@ -65,29 +67,40 @@ host() {
 # What the node was made of, as regent's store has it; nothing of one that was made before that was noted.
 boots() { cat $node/boot.json 2>/dev/null || true; }
 
+end_outage() { [ ! -f /run/regent-outage/outage.sh ] || sh /run/regent-outage/outage.sh revert >/dev/null; }
+
 # Takes the machine out of the cluster that it was set up for. What was installed on it stays, and what an upgrade has replaced of that comes back.
 # $1: the certificate directory.
 release() {
+	end_outage
 	kubeadm reset --force --cert-dir "${1:-$kubernetes/pki}" --skip-phases=remove-etcd-member >/dev/null
-	rm -rf /var/lib/regent/etcd-before-upgrade /var/lib/regent/manifests-before-upgrade
+	rm -rf /var/lib/regent/etcd-before-upgrade /var/lib/regent/manifests-before-upgrade /var/lib/regent/settings-before
 	forget
 	systemctl stop kubelet
 	for program in kubeadm kubectl kubelet; do
 		path=$(command -v $program) && [ -e "$path.before-regent" ] || continue
-		os undivert "$path"
-		mv -f "$path.before-regent" "$path"
+		os undivert "$path" 2>/dev/null || true
+		# A binary that the owner has installed since the upgrade stays.
+		if grep -qsF "  $path" $upgraded && ! grep -qxF "$(sha256sum "$path")" $upgraded; then
+			rm "$path.before-regent"
+		else
+			mv -f "$path.before-regent" "$path"
+		fi
 	done
+	rm -f $upgraded
+	rmdir /var/lib/regent 2>/dev/null || true
 }
 
 # Leaves nothing on such a machine that regent needed there. It may run there too, with files of its own beside these.
 forget() {
+	end_outage
 	for image in $(ctr --namespace k8s.io images list --quiet 2>/dev/null | grep '^regent\.internal/' || true); do
 		ctr --namespace k8s.io images remove "$image" >/dev/null
 	done
 	# A fault within it may still be in force.
 	[ ! -f /run/regent-fault/revert ] || sh /run/regent-fault/revert
 	rm -rf /run/regent-fault /run/regent/ssh-* /run/regent/authority /run/regent/*.yaml /run/regent/*.conf \
-		/run/regent/backup.lock /var/lib/regent/images /var/lib/regent/lent /var/lib/regent/pki /var/log/regent
+		/run/regent/backup.lock /var/lib/regent/images /var/lib/regent/lent /var/lib/regent/settings /var/lib/regent/pki /var/log/regent
 	rmdir /run/regent /var/lib/regent 2>/dev/null || true
 }
 

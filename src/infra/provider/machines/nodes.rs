@@ -123,6 +123,10 @@ impl Inner {
     fn ensure(&self, machine: &Machine, node: &NodePlan, media: &NodeMedia) -> Result<bool> {
         let name = &node.name;
         let state = self.state(machine, name)?;
+        let is_host = machine.kind.is_host() && state != DomainState::Undefined;
+        if is_host && self.end_outage(machine, name)? {
+            return Ok(true);
+        }
         match state {
             DomainState::Running if machine.kind.is_host() => return Ok(false),
             _ if machine.kind == NodeKind::Host => return Err(not_installed(name)),
@@ -232,9 +236,9 @@ impl Inner {
             });
         }
         if machine.kind.is_host() {
-            return match state {
-                DomainState::Running => Ok(()),
-                _ => Err(not_installed(node)),
+            return match self.end_outage(machine, node)? || state == DomainState::Running {
+                true => Ok(()),
+                false => Err(not_installed(node)),
             };
         }
         machine.call("starting the node", "start")?;

@@ -6,6 +6,7 @@ use super::give;
 use crate::config::KubernetesVersion;
 use crate::infra::node::script_file;
 use crate::infra::os;
+use crate::infra::server_checks::minimum_containerd;
 use crate::infra::site::Site;
 use crate::plan::{NodePlan, Plan};
 use crate::reconcile::actions::control_plane::ASK;
@@ -35,13 +36,12 @@ enum Verdict {
     Refuse(String),
 }
 
-/// The oldest release series of containerd for a Kubernetes version ("Kubernetes Support" in containerd's RELEASES.md).
-/// kubelet falls back on its own setting for the cgroup driver until 1.37, so containerd 1.7 works up to there.
-fn oldest_containerd(kubernetes: KubernetesVersion) -> (u16, u16) {
+/// The oldest release series of containerd for a Kubernetes version. Up to 1.34 a running node may keep 1.6, which regent
+/// would not install a node with ("Kubernetes Support" in containerd's RELEASES.md).
+fn oldest_containerd(kubernetes: KubernetesVersion) -> (u32, u32) {
     match kubernetes.minor {
         ..35 => (1, 6),
-        35..38 => (1, 7),
-        38.. => (2, 0),
+        35.. => minimum_containerd(kubernetes),
     }
 }
 

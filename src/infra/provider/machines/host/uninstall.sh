@@ -4,7 +4,7 @@
 # What regent's commands leave in /var/lib/regent. Backups, volumes, and the state of a regent that runs on this server
 # are there too, and stay.
 REGENT_FILES='configured *.sums images lent pki archive.part data.* .backup.* restore.db renewing signing-since etcd-patch*
-	etcd-before-upgrade manifests-before-upgrade'
+	etcd-before-upgrade manifests-before-upgrade upgraded-binaries settings settings-before'
 
 # Earlier copies of etcd's data. They stay until the whole cluster is removed.
 SET_ASIDE='before-restore-* etcd-without-log-*'
@@ -30,6 +30,7 @@ remove_installation() {
 	if [ -f "$RECORD/settings" ]; then
 		load_settings
 		rm -f "$RECORD/installed"
+		[ ! -f /run/regent-outage/outage.sh ] || sh /run/regent-outage/outage.sh revert >/dev/null
 		[ ! -f /run/regent-fault/revert ] || sh /run/regent-fault/revert
 		stop_services
 		remove_pods
