@@ -37,6 +37,13 @@ pub const WITH_CONTAINERD: System = System {
     script: "",
 };
 
+/// Debian 13 with containerd and apt, for scenarios in which Kubernetes is a package.
+pub const WITH_APT: System = System {
+    suite: "trixie",
+    more: "apt conntrack containerd containernetworking-plugins openssl",
+    script: "",
+};
+
 /// Debian 13 with containerd and other login shells.
 pub const WITH_SHELLS: System = System {
     suite: "trixie",

@@ -7,7 +7,7 @@ use regent::store::image::NodeImage;
 
 use super::{Servers, VERSION};
 use crate::harness::lab::Result;
-use crate::harness::rack::systems::{DEBIAN, System, WITH_CONTAINERD};
+use crate::harness::rack::systems::{DEBIAN, System, WITH_APT, WITH_CONTAINERD};
 use crate::harness::rack::{FILES, Kind, Server};
 use crate::harness::third_party;
 
@@ -221,7 +221,9 @@ impl Servers {
 
     /// Starts two servers with such a cluster. The second is a worker.
     pub fn with_an_older_cluster_of_two(image: &NodeImage) -> Result<Self> {
-        let servers = Self::for_kubeadm(image, &UPGRADE, 2, 2)?.begin_by(&["init"])?;
+        let servers = Self::of(&[&WITH_APT; 2])?.with_a_mirror(image, &UPGRADE)?;
+        (0..2).try_for_each(|server| servers.prepare(server))?;
+        let servers = servers.begin_by(&["init"])?;
         servers.joins(1, "invite_worker")?;
         Ok(servers)
     }

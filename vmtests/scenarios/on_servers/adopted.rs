@@ -27,12 +27,9 @@ use crate::scenarios::migration::{MOVED, none_failed, up_amid_clients};
 pub fn adopted_cluster_becomes_highly_available(image: &NodeImage) -> Seen {
     let servers = Servers::with_a_cluster(image)?;
     let seen = becomes_highly_available(&servers, under_load)?;
-    // A power cut is refused, because regent could not start an adopted server again.
-    let refused = refuses(servers.command(&["node", "cut", "server1"])?, FAILED)?;
-    expect(
-        refused.contains("could not start an adopted server again"),
-        refused,
-    )?;
+    // regent could not start a stopped server again.
+    let refused = refuses(servers.command(&["node", "stop", "server1"])?, FAILED)?;
+    expect(refused.contains("regent could not start again"), refused)?;
     faults_within_end_by_themselves(&servers, "server1")?;
     servers.end()?;
     Ok(seen)

@@ -11,7 +11,7 @@ use super::{has_nodes, is_unchanged, is_upgraded};
 use crate::harness::cluster::Seen;
 use crate::harness::lab::Result;
 use crate::harness::process::{refuses, says};
-use crate::harness::program::{APP, FAILED, ROLLOUT, USAGE, judged, note};
+use crate::harness::program::{APP, ROLLOUT, USAGE, judged, note};
 use crate::harness::servers::Servers;
 use crate::scenarios::backup::age_key;
 use crate::scenarios::expect;
@@ -107,10 +107,6 @@ pub fn adopted_upgrade_is_rehearsed(image: &NodeImage) -> Seen {
     let same = refuses(rehearse(&old.to_string(), &[])?, USAGE)?;
     expect(same.contains("already"), same)?;
     let to = new.to_string();
-    let single = refuses(rehearse(&to, &[])?, FAILED)?;
-    expect(single.contains("in-place"), single)?;
-    servers.edit("\nworkers:", "\nupgrade: {strategy: in-place}\nworkers:")?;
-
     let verdict = judged(|| rehearse(&to, &["--json", "--keep"]));
     let version = "--output=jsonpath={.items[*].status.nodeInfo.kubeletVersion}";
     let twin = regent(&["--twin", "kubectl", "get", "nodes", version]);

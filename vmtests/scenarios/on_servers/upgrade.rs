@@ -56,11 +56,9 @@ const ENDED: [[&str; 3]; 2] = [
     ],
 ];
 
-const IN_PLACE: [&str; 2] = ["\nworkers:", "\nupgrade: {strategy: in-place}\nworkers:"];
-
 /// Upgrades an adopted control-plane node and worker in place. Settings that would keep a component from starting are
-/// refused, and the attempt is rolled back. The owner's settings are kept. Reinstalling the owner's package does not
-/// bring back the old kubelet until the node has left the cluster.
+/// refused, and the attempt is rolled back. The owner's settings are kept. The owner's package is held, and gets its
+/// binaries back when the node leaves the cluster.
 pub fn adopted_nodes_are_upgraded(image: &NodeImage) -> Seen {
     let [old, new] = Servers::upgrade_path()?;
     let servers = Servers::with_an_older_cluster_of_two(image)?;
@@ -75,9 +73,6 @@ pub fn adopted_nodes_are_upgraded(image: &NodeImage) -> Seen {
     note("before", regent)?;
 
     servers.edit(&old.to_string(), &new.to_string())?;
-    let anew = refuses(servers.command(&["up"])?, FAILED)?;
-    expect(anew.contains("{strategy: in-place}"), anew)?;
-    servers.edit(IN_PLACE[0], IN_PLACE[1])?;
     is_refused_and_taken_back(&servers, old)?;
     edit("sed -i /enable-v2/d etcd.yaml")?;
 
@@ -99,8 +94,9 @@ pub fn adopted_nodes_are_upgraded(image: &NodeImage) -> Seen {
     has_what_was_set(&servers)?;
 
     let kubelet = |first: &str| servers.on(1, &format!("{first}\nkubelet --version"));
-    let installed = kubelet("dpkg --install /root/kubernetes.deb >/dev/null")?;
-    expect(installed.contains(&new.tag()), installed)?;
+    let installed = kubelet("apt-mark showhold")?;
+    let is_held = installed == format!("kubernetes\nKubernetes {}\n", new.tag());
+    expect(is_held, installed)?;
     let worker = format!("  adopted:\n    server2: \"{}\"\n", addresses[1]);
     servers.edit(&worker, "  count: 0\n")?;
     regent(&["up"])?;
@@ -160,7 +156,6 @@ pub fn adopted_node_is_upgraded_next_to_new_ones(image: &NodeImage) -> Seen {
     let (addresses, _) = servers.addresses();
     is_adopted(&servers, &addresses[0])?;
     has_two_more(&servers)?;
-    servers.edit(IN_PLACE[0], IN_PLACE[1])?;
     says(servers.command(&["up"])?)?;
     let cost = is_upgraded(&servers, old, new)?;
     is_unchanged(&servers)?;
