@@ -40,6 +40,9 @@ pub use inventory::{Inventory, InventoryError};
 /// The script that prints a cluster's configuration on a control-plane node.
 const INSPECT_SCRIPT: &str = include_str!("adopt/look.sh");
 
+/// The script that prints what new servers need. The check before an operation does without it.
+const NEEDS_SCRIPT: &str = include_str!("adopt/needs.sh");
+
 /// The deadline for that script before an operation. A working API answers within two seconds.
 const INSPECT_TIMEOUT: Duration = Duration::from_secs(15);
 
@@ -86,6 +89,10 @@ pub struct Cluster {
     key: Vec<String>,
     /// When that node's API server certificate expires.
     ends: Option<Timestamp>,
+    /// Every PersistentVolume.
+    volumes: Vec<Value>,
+    /// The package that owns that node's kubelet.
+    package: Option<String>,
 }
 
 /// Why a cluster cannot be adopted.
@@ -129,7 +136,8 @@ pub enum AdoptError {
 /// When neither root nor a user with passwordless `sudo` can log in, or the server is not a control-plane node.
 pub async fn look(machine: &Destination) -> Result<Cluster, AdoptError> {
     let host = machine.to_string();
-    let said = match server_checks::run(machine, None, INSPECT_SCRIPT).await {
+    let script = [INSPECT_SCRIPT, crate::infra::os::SCRIPT, NEEDS_SCRIPT].join("\n");
+    let said = match server_checks::run(machine, None, &script).await {
         Ok(said) => said,
         Err(error) => {
             let lets_in = server_checks::run(machine, None, "true").await.is_ok();
@@ -313,6 +321,8 @@ impl Cluster {
                 .collect(),
             endpoint: part("endpoint")?.trim().parse().ok(),
             ends: certificate::end(part("certificate")?.as_bytes()),
+            volumes: items("volumes").unwrap_or_default(),
+            package: first_word("package").map(str::to_owned),
             key: part("key")?.lines().map(str::to_owned).collect(),
         })
     }

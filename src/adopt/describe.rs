@@ -30,6 +30,16 @@ pub struct Description {
 }
 
 impl Cluster {
+    /// Says what the cluster's volumes need on a new server, and offers the packages that its nodes have.
+    fn needs_of_new_servers(&self) -> Vec<String> {
+        let needs = crate::clients::kubernetes::volume_needs(&self.volumes).into_iter();
+        let needs = needs.map(|need| format!("New servers need {need}."));
+        let packages = self.package.iter().map(|package| {
+            format!("Its kubelet is the package {package}. To give new nodes the same packages, add `packages: peers`.")
+        });
+        needs.chain(packages).collect()
+    }
+
     /// Generates the cluster's file. `through` is the inspected server; its SSH settings apply to the nodes that are
     /// not in the inventory. A comment lists the settings that the file cannot express, and the operations that regent
     /// would refuse. Patches belong in `directory`, next to the file.
@@ -79,6 +89,7 @@ impl Cluster {
             ("kubeadm", (!kubeadm.is_empty()).then(|| kubeadm.into())),
             ("budgets", budgets(version)),
         ];
+        notes.extend(self.needs_of_new_servers());
         let limits = self.limits();
         let comment = Comment {
             through: &through.host,

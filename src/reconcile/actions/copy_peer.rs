@@ -100,19 +100,12 @@ impl Source {
     ) -> Result<String, ReconcileError> {
         let replica = &self.copy.replica;
         self.write_files(site, node).await?;
-        let session = session(site, &node.name)?;
-        session.command(["rm", "-rf", PATCHES]).run().await?;
         let recorded = site.lab.record().plan;
         let mut amendment = Amendment::new(&site.plan, recorded.as_ref(), join);
         amendment.add_kubelet(&replica.kubelet.flags, &replica.kubelet.patch);
-        let mut pods = Vec::new();
-        if node.role == NodeRole::ControlPlane {
-            session.push(&amendment.cluster_patches()).await?;
-            let rendered = self.render(site, node, &amendment).await?;
-            let configuration = &self.cluster.configuration;
-            pods = replica.merged_pods(&rendered, configuration, |name| amendment.changing(name));
-        }
-        session.push(&amendment.patches(&pods)).await?;
+        let inputs = (&self.copy, &self.cluster.configuration);
+        let pods =
+            write_patches(site, node, inputs, &amendment, &replica.certificate_names).await?;
         let all = pods.iter().map(|it| &it.pod);
         let all: Vec<&Value> = all
             .chain(replica.extra_pods.iter().map(|it| &it.pod))
@@ -120,42 +113,7 @@ impl Source {
         let wanted = images::needed(&self.kubernetes, &all, replica.sandbox.as_deref()).await?;
         images::provide(site, node, &self.copy.peer, &wanted).await?;
         self.report(site, node, &pods);
-        Ok(amendment.join_configuration()?)
-    }
-
-    /// Lets the node's kubeadm render its static pods. Also issues the API server's certificate if the peer's has more
-    /// names than kubeadm would give it.
-    async fn render(
-        &self,
-        site: &Site,
-        node: &NodePlan,
-        amendment: &Amendment<'_>,
-    ) -> Result<Facts, ReconcileError> {
-        let names = &self.copy.replica.certificate_names;
-        let config = amendment.init_configuration(&self.cluster.configuration, names)?;
-        let script = script_file!("../scripts/render-joining-static-pods.sh").with([
-            RENDER_CONFIG,
-            if node.has_member() {
-                "stacked"
-            } else {
-                "external"
-            },
-            if names.is_empty() {
-                "none"
-            } else {
-                "certificate"
-            },
-            site.plan.layout.certificates_dir.as_str(),
-        ]);
-        let script = format!(
-            ": kubeadm init phase\n{}{script}",
-            kubeadm::write(RENDER_CONFIG, &config)
-        );
-        let output = session(site, &node.name)?
-            .script(script)
-            .run_bytes()
-            .await?;
-        Ok(Facts::parse(&String::from_utf8_lossy(&output)))
+        Ok(amendment.text()?)
     }
 
     /// Writes the peer's files and the generated ones, and makes them take effect. A file that the server has is kept.
@@ -271,7 +229,87 @@ impl Source {
     }
 }
 
-/// The shell command that removes the patches after the join. They may contain secrets.
+/// Writes the patches for one run of kubeadm, and returns the control-plane pods that they produce with the
+/// `ClusterConfiguration` `cluster`. With further certificate `names`, also issues the API server's certificate.
+async fn write_patches(
+    site: &Site,
+    node: &NodePlan,
+    (copy, cluster): (&PeerCopy, &Value),
+    amendment: &Amendment<'_>,
+    names: &[String],
+) -> Result<Vec<MergedPod>, ReconcileError> {
+    let session = session(site, &node.name)?;
+    session.script(remove_patches()).run().await?;
+    session.push(&amendment.cluster_patches()).await?;
+    if node.role != NodeRole::ControlPlane {
+        session.push(&amendment.patches(&[])).await?;
+        return Ok(Vec::new());
+    }
+    let config = kubeadm::write(
+        RENDER_CONFIG,
+        &amendment.init_configuration(cluster, names)?,
+    );
+    let topology = if node.has_member() {
+        "stacked"
+    } else {
+        "external"
+    };
+    let issue = if names.is_empty() {
+        "none"
+    } else {
+        "certificate"
+    };
+    let pki = site.plan.layout.certificates_dir.as_str();
+    let render = script_file!("../scripts/render-joining-static-pods.sh").with([
+        RENDER_CONFIG,
+        topology,
+        issue,
+        pki,
+    ]);
+    let render = session.script(format!(": kubeadm init phase\n{config}{render}"));
+    let rendered = Facts::parse(&String::from_utf8_lossy(&render.run_bytes().await?));
+    let pods = copy
+        .replica
+        .merged_pods(&rendered, cluster, |name| amendment.changing(name));
+    session.push(&amendment.patches(&pods)).await?;
+    Ok(pods)
+}
+
+/// Amends the configuration with which `kubeadm init` recreates a node's missing static pods, so that they are copies of
+/// a peer's again. Needs no API. Returns none if no other control-plane node can serve as a peer.
+pub(in crate::reconcile) async fn for_missing_pods(
+    site: &Site,
+    node: &NodePlan,
+    config: &str,
+) -> Result<Option<String>, ReconcileError> {
+    let documents = yaml::documents(config).unwrap_or_default();
+    let (true, [init, configuration, others @ ..]) = (peers::applies(site, node), &documents[..])
+    else {
+        return Ok(None);
+    };
+    let mut found = peers::find(site, node, &[]).await;
+    found.retain(|(peer, _)| peer.role == node.role);
+    let read = PeerCopy::read(
+        site,
+        &site.plan,
+        &Cluster::default(),
+        Server::Node(node),
+        &found,
+    )
+    .await?;
+    let Some(copy) = read else {
+        return Ok(None);
+    };
+    let recorded = site.lab.record().plan;
+    let amendment = Amendment::new(&site.plan, recorded.as_ref(), init.text);
+    write_patches(site, node, (&copy, &configuration.value), &amendment, &[]).await?;
+    let rest = [configuration].into_iter().chain(others);
+    let rest = rest.map(|document| yaml::to_string(&document.value));
+    let all: Result<Vec<_>, _> = [amendment.text()].into_iter().chain(rest).collect();
+    Ok(Some(yaml::join(all?)))
+}
+
+/// The shell command that removes the patches after kubeadm has run. They may contain secrets.
 pub(in crate::reconcile) fn remove_patches() -> String {
     format!("rm -rf {PATCHES}")
 }

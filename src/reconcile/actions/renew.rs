@@ -18,7 +18,7 @@ use crate::reconcile::actions::control_plane::{
 };
 use crate::reconcile::actions::external_etcd::Origin;
 use crate::reconcile::actions::kubeadm::{self, CONFIG, CUT_SHORT, Invocation};
-use crate::reconcile::actions::{etcd_data, external_etcd, membership, shell};
+use crate::reconcile::actions::{copy_peer, etcd_data, external_etcd, membership, shell};
 use crate::reconcile::lookup::{holds, planned, session};
 use crate::reconcile::observe::state::kubeadm::{DERIVED, KUBELET, STATIC_PODS, made_on};
 
@@ -85,6 +85,8 @@ pub(in crate::reconcile) async fn restore(
     }
     external_etcd::copy_client_credentials(site, plan).await?;
     let own = plan.kind().is_host() && left.lines().any(|file| file == KUBELET);
+    let mut pods = made_on(plan, &STATIC_PODS).into_iter();
+    let lacks_pods = pods.any(|pod| left.lines().all(|file| file != pod));
     let left = left.lines().filter(|file| STATIC_PODS.contains(file));
     let mut written: String = left.map(|file| format!(",{}", phase(file))).collect();
     if own {
@@ -99,14 +101,20 @@ pub(in crate::reconcile) async fn restore(
     let ca = session(site, node)?.read_ca().await?;
     let attach = cross::keep(site, plan, &ca, &site.plan.layout.pki(CERTIFICATE)).await?;
     let settings = Settings::read_or_default(site).await;
+    let config = settings.apply(restored_config(site, node, &random_secrets()?)?)?;
+    let copied = match lacks_pods {
+        true => Box::pin(copy_peer::for_missing_pods(site, plan, &config)).await?,
+        false => None,
+    };
+    let clean_up = copied.as_ref().map(|_| copy_peer::remove_patches());
     kubeadm::run(
         site,
         node,
         Invocation {
             what: "kubeadm init phase",
             arguments: &arguments,
-            then: attach.as_deref(),
-            config: settings.apply(restored_config(site, node, &random_secrets()?)?)?,
+            then: Some(&shell::all_of(attach.into_iter().chain(clean_up))),
+            config: copied.unwrap_or(config),
             api: None,
         },
     )

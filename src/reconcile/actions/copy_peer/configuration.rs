@@ -23,7 +23,7 @@ pub(super) struct Amendment<'a> {
 }
 
 impl<'a> Amendment<'a> {
-    /// `recorded` is the plan that the peer follows, and `join` the text of the configuration from `plan`.
+    /// `recorded` is the plan that the peer follows, and `join` the `JoinConfiguration` or `InitConfiguration` from `plan`.
     pub(super) fn new(plan: &'a Plan, recorded: Option<&'a Plan>, join: &str) -> Self {
         let mut join = document(join);
         join["patches"] = json!({ "directory": PATCHES });
@@ -95,7 +95,8 @@ impl<'a> Amendment<'a> {
         files
     }
 
-    pub(super) fn join_configuration(&self) -> Result<String, yaml::Error> {
+    /// The amended configuration.
+    pub(super) fn text(&self) -> Result<String, yaml::Error> {
         yaml::to_string(&self.join)
     }
 
@@ -111,7 +112,7 @@ impl<'a> Amendment<'a> {
             "apiVersion": join["apiVersion"],
             "kind": "InitConfiguration",
             "nodeRegistration": join["nodeRegistration"],
-            "localAPIEndpoint": join["controlPlane"]["localAPIEndpoint"],
+            "localAPIEndpoint": join.get("controlPlane").unwrap_or(join)["localAPIEndpoint"],
             "patches": join["patches"],
             "timeouts": join["timeouts"],
         });
