@@ -13,6 +13,7 @@ mod killed_tester;
 mod layout;
 mod leaving;
 mod life;
+mod lifetime;
 mod other_systems;
 mod peers;
 mod speed;
@@ -69,6 +70,7 @@ pub use leaving::{
     adopted_last_member_is_silent, adopted_quorum_is_lost, adopted_worker_goes_to_another_cluster,
 };
 pub use life::{adopted_cluster_outlives_its_first_node, adopted_upgrade_is_rehearsed};
+pub use lifetime::host_nodes_live_without_regent;
 pub use other_systems::{servers_have_an_older_debian, servers_with_ubuntu_binaries};
 pub use peers::new_nodes_copy_their_peers;
 pub use speed::{five_host_nodes_are_timed_beside_containers, five_servers_become_a_cluster};

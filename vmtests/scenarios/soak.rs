@@ -172,6 +172,7 @@ pub const ALL: &[Scenario] = suite![
     Alone(on_servers::servers_have_an_older_debian),
     Alone(on_servers::servers_with_ubuntu_binaries),
     Alone(on_servers::servers_are_upgraded),
+    Alone(on_servers::host_nodes_live_without_regent),
     Alone(backup::backup_restores_everything),
     Alone(released::a_released_lab_keeps_working),
     Alone(labs::killed_at_any_moment),
