@@ -100,7 +100,8 @@ step_tools() {
 	done
 	os relabel /opt/regent
 	for unit in pod-routes regent-backup; do
-		printf '[Service]\nExecSearchPath=%s\n' "$SERVICE_PATH" | write_file 644 "/etc/systemd/system/$unit.service.d/tools.conf"
+		printf '[Service]\nExecSearchPath=%s\nEnvironment=PATH=%s\n' "$SERVICE_PATH" "$SERVICE_PATH" |
+			write_file 644 "/etc/systemd/system/$unit.service.d/tools.conf"
 	done
 }
 
