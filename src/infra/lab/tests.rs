@@ -21,6 +21,13 @@ pub(crate) fn recorded(plan: Option<&Plan>, target: Option<&Plan>) -> Record {
     record
 }
 
+/// The record of an adopted cluster whose adopted nodes have all left.
+pub(crate) fn once_adopted(plan: &Plan) -> Record {
+    let mut record = recorded(Some(plan), None);
+    record.connection.inherited = true;
+    record
+}
+
 /// Records that this process starts to apply a plan.
 pub(crate) fn begun(paths: &LabPaths, plan: &Plan) {
     let mut record = Record::read(paths).unwrap().unwrap();

@@ -12,9 +12,10 @@ use serde_json::Value;
 use super::{give, needed_images};
 use crate::clients::kubernetes::{Kubernetes, patiently};
 use crate::config::Source;
+use crate::infra::lab::Record;
 use crate::infra::node::{quoted, script_file};
 use crate::infra::site::Site;
-use crate::plan::{ImageArchive, NodePlan, NodeRole};
+use crate::plan::{ImageArchive, NodePlan, NodeRole, Plan};
 use crate::reconcile::actions::load_balancer::API_RETRY_TIMEOUT;
 use crate::reconcile::actions::{addons, images};
 use crate::reconcile::lookup::{holds, session};
@@ -31,10 +32,11 @@ const LIST: &str = "ctr --namespace k8s.io images list --quiet";
 
 /// Whether the cluster's host nodes pull Kubernetes' images, and do not get them from the store.
 pub(in crate::reconcile) fn prefers_registry(site: &Site) -> bool {
-    let plan = &site.plan;
-    plan.may_be_somebodys()
-        || plan.layout.image_repository.is_some()
-        || site.lab.record().is_adopted()
+    has_own_images(&site.plan, &site.lab.record())
+}
+
+fn has_own_images(plan: &Plan, record: &Record) -> bool {
+    plan.may_be_somebodys() || plan.layout.image_repository.is_some() || record.is_adopted()
 }
 
 /// Gives every host node the images of the site's version, before the upgrade changes anything.
@@ -217,7 +219,19 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+    use crate::infra::lab::tests::{once_adopted, recorded};
     use crate::plan::derive::tests::planned;
+
+    /// An adopted cluster keeps pulling, also after its last adopted node has left.
+    #[test]
+    fn case_own_images() {
+        let mut plan = planned(|_| {});
+        let record = recorded(Some(&plan), None);
+        assert!(!has_own_images(&plan, &record));
+        assert!(has_own_images(&plan, &once_adopted(&plan)));
+        plan.layout.image_repository = Some("mirror:5000/k8s".to_owned());
+        assert!(has_own_images(&plan, &record));
+    }
 
     #[test]
     fn images_are_named_as_the_cluster_names_them() {
