@@ -78,7 +78,8 @@ impl Site {
     /// Returns where the binaries and images of regent's own nodes came from, or `None` if there is no such node.
     pub(crate) fn source(&self) -> Option<crate::config::Source> {
         let mut nodes = self.plan.nodes.iter();
-        let has_image = !self.parts.is_empty() && nodes.any(|node| node.kind().has_regent_image());
+        let has_image =
+            !self.parts.is_empty() && nodes.any(|node| node.kind().is_installed_by_regent());
         has_image.then(|| crate::store::image::source_of(&self.parts))
     }
 
