@@ -106,7 +106,12 @@ impl NodeImage {
             true => self,
             false => other,
         };
-        let is_host = |name: &str| is_host_part(name) && !name.contains(MARKER);
+        // The marker's name goes on with a version, unlike that of `HostPart::NodeImages`.
+        let is_marker = |name: &str| {
+            let rest = name.split_once(MARKER);
+            rest.is_some_and(|(_, rest)| rest.starts_with(|it: char| it.is_ascii_digit()))
+        };
+        let is_host = |name: &str| is_host_part(name) && !is_marker(name);
         let all = self.parts.iter().chain(&other.parts);
         let mut hosts: Vec<_> = all.filter(|(name, _)| is_host(name)).collect();
         // Of two parts of one name, the first that exists stays.

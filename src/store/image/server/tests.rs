@@ -145,8 +145,9 @@ fn host_parts_join_an_image_with_a_root() {
         }
     };
     let containers = image(&["node-root-1.37.2", "host-local-1.10.0"]);
-    let hosts = image(&["server-node-1.37.2", "server-etcd-amd64"]);
-    let both = image(&["node-root-1.37.2", "host-local-1.10.0", "server-etcd-amd64"]);
+    let (etcd, images) = ("server-etcd-amd64", "server-node-images-amd64");
+    let hosts = image(&["server-node-1.37.2", etcd, images]);
+    let both = image(&["node-root-1.37.2", "host-local-1.10.0", etcd, images]);
     assert_eq!(containers.completed_by(&hosts), both);
     assert_eq!(hosts.completed_by(&containers), both);
     assert_eq!(both.completed_by(&hosts), both);
