@@ -29,8 +29,8 @@ pub trait Provider: fmt::Debug + Send + Sync {
     /// or resumed. Idempotent.
     fn ensure_node<'a>(&'a self, node: &'a NodePlan, media: &'a NodeMedia) -> Answer<'a, bool>;
 
-    /// Capability: host nodes. Makes the node's server a host node, before [`Self::ensure_node`]. Returns false if it was
-    /// one. Idempotent, also after an interruption.
+    /// Capability: host nodes. Makes the node's server a host node, before [`Self::ensure_node`]. A server that is one
+    /// gets only the tools that it lacks. Returns true if anything changed. Idempotent, also after an interruption.
     fn install<'a>(&'a self, node: &'a NodePlan, installation: Installation) -> Answer<'a, bool> {
         let _ = (node, installation);
         async { Ok(false) }.boxed()

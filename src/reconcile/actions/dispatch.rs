@@ -219,7 +219,7 @@ impl<'a> Reconciler<'a> {
         let site = self.site;
         let done = match action {
             Action::Start(node) => return setup::start(site, self.image, node).await,
-            Action::Configure(node) => setup::configure(site, node).await,
+            Action::Configure(node) => setup::configure(site, self.image, node).await,
             Action::Load(node) => images::load(site, node).await,
             Action::Await(node) => kubeadm::wait(site, node).await,
             Action::AwaitEtcd(nodes) => membership::await_etcd(site, nodes).await,

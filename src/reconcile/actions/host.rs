@@ -1,7 +1,7 @@
 //! Installs host nodes, and records every file that regent writes on one, so that removing the node reverts it.
 
 use crate::infra::node::NodeFile;
-use crate::infra::provider::Installation;
+use crate::infra::provider::{HostSettings, Installation};
 use crate::infra::site::Site;
 use crate::name::NodeName;
 use crate::plan::NodePlan;
@@ -20,6 +20,18 @@ pub(super) async fn install(
     let settings = copy_peer::installation(site, node).await?;
     let installation = Installation::new((&site.plan, node), image, settings, pass_failpoint);
     Ok(site.provider.install(node, installation).await?)
+}
+
+/// Gives an installed node the tools that its planned files need, such as haproxy or age.
+pub(super) async fn add_tools(
+    site: &Site,
+    image: &NodeImage,
+    node: &NodePlan,
+) -> Result<(), ReconcileError> {
+    let settings = HostSettings::default();
+    let installation = Installation::new((&site.plan, node), image, settings, pass_failpoint);
+    site.provider.install(node, installation).await?;
+    Ok(())
 }
 
 fn pass_failpoint(node: &NodeName, step: &str) {

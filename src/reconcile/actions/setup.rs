@@ -124,6 +124,7 @@ fn apply_backup_timer(node: &NodePlan) -> String {
 /// Writes the node's planned files and makes them take effect.
 pub(in crate::reconcile) async fn configure(
     site: &Site,
+    image: &NodeImage,
     name: &NodeName,
 ) -> Result<(), ReconcileError> {
     let node = planned(site, name)?;
@@ -137,6 +138,9 @@ pub(in crate::reconcile) async fn configure(
             content: file.content.clone().into_bytes(),
         })
         .collect();
+    if node.kind() == NodeKind::Host {
+        host::add_tools(site, image, node).await?;
+    }
     host::push(site, name, &files).await?;
     let pin = super::server_defaults::pin_images(&site.plan, node);
     session.script(apply_files(node, &pin)).run().await?;

@@ -5,7 +5,7 @@ mod installation;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io;
 use std::process::ChildStdin;
@@ -16,7 +16,6 @@ pub use self::installation::Installation;
 pub(crate) use self::installation::{HostSettings, inspection};
 use super::image_bundle::ImageBundle;
 use super::nodes::Inner;
-use super::offer::Expectation;
 use super::pack::pack;
 use super::{DomainState, Machine, ProviderError};
 use crate::certificate;
@@ -93,21 +92,37 @@ impl Packed {
 /// One step of the script: its name, what it does, and its arguments.
 type Step<'a> = (&'static str, &'static str, Vec<&'a str>);
 
+/// The parts that are tools: the name by which the script knows each, and its directory. The cluster's own release of
+/// etcdctl comes last, and replaces the one for backups.
+const TOOLS: [(HostPart, &str, &str); 4] = [
+    (HostPart::Tools, "tools", TOOLS_ROOT),
+    (HostPart::Balancer, "balancer", TOOLS_ROOT),
+    (HostPart::Backup, "backup", TOOLS_DIR),
+    (HostPart::Etcd, "etcd", TOOLS_DIR),
+];
+
+/// Returns the step that installs those of the parts that are tools.
+fn tools_step(parts: &[Packed]) -> Step<'_> {
+    let arguments = TOOLS.into_iter().filter_map(|(part, kind, directory)| {
+        let packed = parts.iter().find(|packed| packed.part == part)?;
+        Some([kind, directory, packed.name.as_str()])
+    });
+    (
+        "tools",
+        "installing regent's tools",
+        arguments.flatten().collect(),
+    )
+}
+
 /// Returns the steps that install the parts, in order.
 fn steps(parts: &[Packed]) -> Vec<Step<'_>> {
     let named = |wanted: &[HostPart]| -> Vec<&str> {
         let parts = parts.iter().filter(|packed| wanted.contains(&packed.part));
         parts.map(|packed| packed.name.as_str()).collect()
     };
-    let into = |directory, wanted: &[HostPart]| -> Vec<&str> {
-        let names = named(wanted).into_iter();
-        names.flat_map(|name| [directory, name]).collect()
-    };
-    let mut tools = into(TOOLS_ROOT, &[HostPart::Tools, HostPart::Balancer]);
-    tools.extend(into(TOOLS_DIR, &[HostPart::Etcd, HostPart::Backup]));
     let images = named(&[HostPart::NodeImages, HostPart::ControlPlaneImages]);
     vec![
-        ("tools", "installing regent's tools", tools),
+        tools_step(parts),
         ("kernel", "configuring the kernel", Vec::new()),
         (
             "plugins",
@@ -139,6 +154,11 @@ impl Machine {
     ) -> Result<String> {
         let script = format!("set -- {}\n{SCRIPT}", quoted(function));
         self.run(doing, &script, input)
+    }
+
+    fn run_step(&self, (name, doing, arguments): Step<'_>) -> Result<()> {
+        let function: Vec<_> = ["step", name].into_iter().chain(arguments).collect();
+        self.run_host(doing, &function, |_| Ok(())).map(drop)
     }
 
     /// Records files before they are written.
@@ -193,21 +213,16 @@ impl Inner {
         node: &NodePlan,
         installation: &Installation,
     ) -> Result<bool> {
-        match self.state(machine, &node.name)? {
-            DomainState::Running => return Ok(false),
-            // A fault has killed a node that is installed.
-            DomainState::Off if self.end_outage(machine, &node.name)? => return Ok(true),
-            DomainState::Off | DomainState::Paused | DomainState::Undefined => {}
+        if self.state(machine, &node.name)? == DomainState::Running {
+            return self.add_tools(machine, node, installation);
         }
         let _making = self.making();
         let expect = |part: &HostPart| (*part, self.offers.expect(part.name(node.architecture)));
         let mut expected: BTreeMap<_, _> = installation.parts.iter().map(expect).collect();
         let done = |step| (installation.after_step)(&node.name, step);
-        let run = |(step, doing, arguments): Step<'_>| -> Result<()> {
-            let function: Vec<_> = ["step", step].into_iter().chain(arguments).collect();
-            machine.run_host(doing, &function, |_| Ok(()))?;
-            done(step);
-            Ok(())
+        let run = |step: Step<'_>| {
+            let name = step.0;
+            machine.run_step(step).map(|()| done(name))
         };
 
         let HostSettings {
@@ -226,13 +241,18 @@ impl Inner {
             run(("packages", "installing packages", packages))?;
         }
 
-        let parts = needed_parts(machine, node, installation)?;
-        let names: Vec<_> = parts.iter().map(|packed| packed.name.as_str()).collect();
+        let facts = Facts::of(machine)?;
+        let is_needed = |part| part != HostPart::Containerd || facts.has("containerd");
+        let parts = facts.pack(node, installation, is_needed)?;
+        expected.retain(|part, _| is_needed(*part));
+        let names = parts.iter().map(|packed| packed.name.as_str());
         let claim = format!("claim {} {}", machine.owner, quoted(names));
         machine.call("claiming the server", &claim)?;
-        expected.retain(|part, _| parts.iter().any(|packed| packed.part == *part));
         for packed in &parts {
-            self.send_packed(machine, node, packed, expected.remove(&packed.part))?;
+            let expectation = expected.remove(&packed.part);
+            if let Some(bundle) = self.bundle(machine, node, packed)? {
+                self.deliver(&bundle, expectation)?;
+            }
         }
         done("receive");
         steps(&parts).into_iter().try_for_each(run)?;
@@ -240,52 +260,87 @@ impl Inner {
         Ok(true)
     }
 
-    /// Sends a part unless the server has it. The server checks its hash.
-    fn send_packed(
+    /// Gives an installed node the tools that its plan has come to need. Returns false if it has them all.
+    fn add_tools(
         &self,
         machine: &Machine,
         node: &NodePlan,
-        packed: &Packed,
-        expectation: Option<Expectation<'_>>,
-    ) -> Result<()> {
+        installation: &Installation,
+    ) -> Result<bool> {
+        let facts = Facts::of(machine)?;
+        let is_needed = |wanted| {
+            let mut tools = TOOLS.iter();
+            tools.any(|(part, kind, _)| *part == wanted && !facts.has(kind))
+        };
+        let parts = facts.pack(node, installation, is_needed)?;
+        if parts.is_empty() {
+            return Ok(false);
+        }
+        for packed in &parts {
+            // No offer: the API server has its port.
+            if let Some(bundle) = self.bundle(machine, node, packed)? {
+                bundle.send()?;
+            }
+        }
+        machine.run_step(tools_step(&parts)).map(|()| true)
+    }
+
+    /// Prepares to send a part, unless the server has it. The server checks its hash.
+    fn bundle<'a>(
+        &'a self,
+        machine: &'a Machine,
+        node: &'a NodePlan,
+        packed: &'a Packed,
+    ) -> Result<Option<ImageBundle<'a>>> {
         let Packed { name, path, .. } = packed;
         let has = machine.call("looking for an image", &format!("has {name}"))?;
         if has.trim() == "yes" {
-            return Ok(());
+            return Ok(None);
         }
         let file = File::open(path).map_err(ProviderError::io(&node.name, "reading", path))?;
-        let bundle = ImageBundle {
+        Ok(Some(ImageBundle {
             machine,
             node,
             name,
             path,
             file,
             events: &self.events,
-        };
-        self.deliver(&bundle, expectation)
+        }))
     }
 }
 
-/// Compresses the parts that the server needs, in the order in which all servers ask for them.
-fn needed_parts(
-    machine: &Machine,
-    node: &NodePlan,
-    installation: &Installation,
-) -> Result<Vec<Packed>> {
-    let said = machine.call_in(SCRIPT, "checking the server", "print_needs")?;
-    let says = |word: &str| said.lines().any(|line| line == word);
-    let mut parts = installation.parts.clone();
-    parts.retain(|part| *part != HostPart::Containerd || says("containerd"));
-    parts.sort();
-    let packed = parts.into_iter().map(|part| {
-        let directory = installation
-            .image
-            .require_host_part(part, node.architecture);
-        let directory = directory.map_err(|source| ProviderError::Part {
-            node: node.name.clone(),
-            source: Box::new(source),
-        })?;
-        Packed::of(part, directory, says("zstd"))
-    });
-    packed.collect()
+/// The words that the script's `print_facts` prints.
+struct Facts(String);
+
+impl Facts {
+    fn of(machine: &Machine) -> Result<Self> {
+        let said = machine.call_in(SCRIPT, "checking the server", "print_facts");
+        said.map(Self)
+    }
+
+    fn has(&self, word: &str) -> bool {
+        self.0.lines().any(|line| line == word)
+    }
+
+    /// Compresses the node's needed parts for this server, in the order in which all servers ask for them.
+    fn pack(
+        &self,
+        node: &NodePlan,
+        installation: &Installation,
+        is_needed: impl Fn(HostPart) -> bool,
+    ) -> Result<Vec<Packed>> {
+        let parts: BTreeSet<_> = installation.parts.iter().copied().collect();
+        let parts = parts.into_iter().filter(|part| is_needed(*part));
+        let packed = parts.map(|part| {
+            let directory = installation
+                .image
+                .require_host_part(part, node.architecture);
+            let directory = directory.map_err(|source| ProviderError::Part {
+                node: node.name.clone(),
+                source: Box::new(source),
+            })?;
+            Packed::of(part, directory, self.has("zstd"))
+        });
+        packed.collect()
+    }
 }

@@ -149,7 +149,7 @@ default_sandbox_image() {
 install_containerd() (
 	# shellcheck disable=SC2034 # record.sh reads it.
 	SCOPE=containerd
-	claim_state /var/lib/containerd /opt/containerd /run/containerd
+	claim_state /var/lib/containerd /opt/containerd /run/containerd /run/nri
 	move_files /usr/local/bin "$1/containerd" "$1/containerd-shim-runc-v2" "$1/ctr"
 	move_files /usr/local/sbin "$1/runc"
 	restrict=true

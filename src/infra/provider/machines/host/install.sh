@@ -34,14 +34,16 @@ begin() {
 		/usr/libexec/kubernetes "$CNI_CONF_DIR" "$CNI_BIN_DIR" /run/flannel /opt/regent /etc/regent/balancer /etc/regent/patches /var/log/regent
 	for name in admin super-admin kubelet bootstrap-kubelet controller-manager scheduler; do claim "$KUBERNETES_DIR/$name.conf"; done
 	for name in etcd kube-apiserver kube-controller-manager kube-scheduler; do claim "$KUBERNETES_DIR/manifests/$name.yaml"; done
-	add_missing_directories /var/lib/regent
-	sync "$RECORD/record"
+	# Pods and runtimes create these.
+	for path in /var/lib/regent /usr/lib/modules /run/netns; do add_missing_directories "$path"; done
+	claim /run/xtables.lock
 }
 
-# Prints `containerd` if the server needs the store's, and `zstd` if it can unpack that format.
-print_needs() {
+# Prints `containerd` if the server needs the store's, `zstd` if it can unpack that format, and the kinds of tools that it has.
+print_facts() {
 	server_has_containerd || echo containerd
 	! os reads_packed || echo zstd
+	[ ! -f "$RECORD/tools" ] || cat "$RECORD/tools"
 }
 
 # Runs a command with the part $1 as a tar stream on its input. Usage: read_part NAME COMMAND...
@@ -92,16 +94,23 @@ step_packages() {
 	[ $# = 0 ] || os hold "$@"
 }
 
-# Usage: step_tools [DIRECTORY PART]...
+# Unpacks tools. An installed node runs this again when it begins to balance or to take backups.
+# Usage: step_tools [KIND DIRECTORY PART]...
 step_tools() {
 	while [ $# -gt 0 ]; do
-		unpack_part "$2" "$1"
-		shift 2
+		unpack_part "$3" "$2"
+		os relabel /opt/regent
+		if [ -e "$RECORD/installed" ]; then sync -f /opt/regent && rm "$NODE_DIR/images/$3"*; fi
+		echo "$1" >>"$RECORD/tools"
+		shift 3
 	done
-	os relabel /opt/regent
+	if [ -e /opt/regent/bin/keepalived ]; then
+		# keepalived writes this file, and would give its directory a mode that breaks `ip` for other users.
+		claim /etc/iproute2/rt_addrprotos.d/keepalived.conf
+		mkdir -p /etc/iproute2
+	fi
 	for unit in pod-routes regent-backup; do
-		printf '[Service]\nExecSearchPath=%s\nEnvironment=PATH=%s\n' "$SERVICE_PATH" "$SERVICE_PATH" |
-			write_file 644 "/etc/systemd/system/$unit.service.d/tools.conf"
+		printf '[Service]\nExecSearchPath=%s\n' "$SERVICE_PATH" | write_file 644 "/etc/systemd/system/$unit.service.d/tools.conf"
 	done
 }
 

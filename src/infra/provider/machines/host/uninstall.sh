@@ -4,7 +4,7 @@
 # What regent's commands leave in /var/lib/regent. Backups, volumes, and the state of a regent that runs on this server
 # are there too, and stay.
 REGENT_FILES='configured *.sums images lent pki archive.part data.* .backup.* restore.db renewing signing-since etcd-patch*
-	etcd-before-upgrade manifests-before-upgrade upgraded-binaries settings settings-before'
+	etcd-before-upgrade manifests-before-upgrade upgraded-binaries settings settings-before kept-during-reset.tar'
 
 # Earlier copies of etcd's data. They stay until the whole cluster is removed.
 SET_ASIDE='before-restore-* etcd-without-log-*'
@@ -39,7 +39,8 @@ remove_installation() {
 		remove_packages
 		remove_regent_files "$REGENT_FILES"
 		rm -rf /run/regent-fault /run/regent/ssh-* /run/regent/authority /run/regent/patches /run/regent/*.yaml /run/regent/*.conf \
-			/run/regent/*.sh /run/regent/backup.lock /run/regent-haproxy.ended /var/lib/systemd/timers/stamp-regent-*
+			/run/regent/*.sh /run/regent/unit.* /run/regent/manifests.* /run/regent/backup.lock /run/regent-authorities.lock \
+			/run/regent-haproxy.ended /var/lib/systemd/timers/stamp-regent-*
 		rmdir /run/regent 2>/dev/null || true
 		keep_edited_containerd_config
 		revert_files
@@ -79,7 +80,8 @@ remove_pods() {
 		done
 	fi
 	systemctl stop 'kubepods*.slice' 2>/dev/null || true
-	for group in /sys/fs/cgroup/kubepods.slice /sys/fs/cgroup/*/kubepods.slice; do
+	# cgroup v1 leaves empty groups behind.
+	for group in /sys/fs/cgroup/kubepods.slice /sys/fs/cgroup/*/kubepods.slice /sys/fs/cgroup/*/system.slice/regent-*; do
 		[ ! -d "$group" ] || find "$group" -depth -type d -exec rmdir {} + 2>/dev/null || true
 	done
 	for network in /run/netns/cni-*; do
