@@ -9,6 +9,7 @@ mod defects;
 mod existing;
 mod faults;
 mod hardened;
+mod host_nodes;
 mod killed_tester;
 mod layout;
 mod leaving;
@@ -64,6 +65,7 @@ pub use hardened::{
     adopted_cluster_is_only_described, adopted_cluster_is_restored_elsewhere,
     adopted_secrets_are_read_everywhere,
 };
+pub use host_nodes::{host_nodes_become_a_cluster, killed_at_every_step_of_an_installation};
 pub use killed_tester::server_recovers_from_killed_verifier;
 pub use layout::adopted_layout_is_unusual;
 pub use leaving::{

@@ -165,6 +165,8 @@ pub const ALL: &[Scenario] = suite![
     Alone(on_servers::six_servers_are_checked),
     Alone(on_servers::mixed_servers_become_a_cluster),
     Alone(on_servers::servers_become_a_cluster),
+    Alone(on_servers::host_nodes_become_a_cluster),
+    Alone(on_servers::killed_at_every_step_of_an_installation),
     Alone(on_servers::five_servers_become_a_cluster),
     Alone(on_servers::five_host_nodes_are_timed_beside_containers),
     Machines(on_servers::a_host_node_on_a_stock_debian_vm),

@@ -3,7 +3,7 @@ use crate::config::PodNetwork;
 use crate::plan::Plan;
 use crate::plan::derive::tests::planned;
 
-fn machine(place: u8) -> Machine {
+pub(super) fn machine(place: u8) -> Machine {
     Machine {
         host: format!("root@10.0.0.{place}").parse().unwrap(),
         name: format!("m{place}"),
@@ -43,14 +43,14 @@ fn machine(place: u8) -> Machine {
     }
 }
 
-fn seen(machines: Vec<Machine>) -> Seen {
+pub(super) fn seen(machines: Vec<Machine>) -> Seen {
     Seen {
         machines,
         closed: Vec::new(),
     }
 }
 
-fn told(findings: Vec<Finding>) -> Vec<String> {
+pub(super) fn told(findings: Vec<Finding>) -> Vec<String> {
     let told = findings
         .into_iter()
         .map(|Finding { subject, state }| match state {

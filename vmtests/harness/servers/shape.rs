@@ -11,10 +11,11 @@ use crate::harness::rack::Server;
 
 /// Prints the state that regent must leave unchanged on a server: files, addresses, routes, firewall rules, network
 /// sysctls, units, and processes other than a login's. It drops the `tentative` flag, which a new address has for a
-/// second or two.
+/// second or two, the sizes of directories on disk, which never shrink, and the databases and empty directories that
+/// the server's own containerd keeps.
 const SHAPE: &str = "
-find / -xdev \\( -path /tmp -o -path /var/log -o -path /var/tmp \\) -prune -o -printf '%p %m %s\\n' | grep -v '^/root/\\|^/ ' | sort
-find /var/lib -xdev -printf '%p %m %s\\n' | grep -v ' /var/lib/systemd' | sort
+find / -xdev \\( -path /tmp -o -path /var/log -o -path /var/tmp \\) -prune -o -type d ! -path /run -printf '%p %m\\n' -o -printf '%p %m %s\\n' | grep -v '^/root/\\|^/ ' | sort
+find /var/lib -xdev -path '/var/lib/containerd/*' \\( -type d -o -name '*.db' -o -name uuid \\) -o -type d -printf '%p %m\\n' -o -printf '%p %m %s\\n' | grep -v ' /var/lib/systemd' | sort
 ip -o address | sed 's/ tentative\\| *valid_lft.*//g'
 ip route
 nft --stateless list ruleset

@@ -1,1 +1,186 @@
+use super::*;
+use crate::config::Install;
+use crate::infra::server_checks::tests::{machine, seen, told};
+use crate::infra::server_checks::{Machine, obstacles};
+use crate::plan::derive::tests::planned;
 
+fn plan(kubernetes: &str, install: Install) -> Plan {
+    let mut plan = planned(|spec| {
+        spec.control_plane.machines = vec!["root@10.0.0.1".parse().unwrap()];
+        (spec.control_plane.count, spec.workers.count, spec.install) = (1, 0, install);
+    });
+    plan.kubernetes = kubernetes.parse().unwrap();
+    plan
+}
+
+/// Returns the findings for facts that are separated by commas. An error starts with `!`.
+fn findings(kubernetes: &str, facts: &str) -> String {
+    let (said, plan) = (&facts.replace(',', "\n"), &plan(kubernetes, Install::Host));
+    let show = |state| match state {
+        State::Missing { what, mend } => format!("!{what}; {mend}"),
+        State::Doubtful { what, mend } => format!("?{what}; {mend}"),
+        State::Fine { what } => what,
+    };
+    let states = Inspected { said, plan }.states().into_iter();
+    states.map(show).collect::<Vec<_>>().join("\n")
+}
+
+#[test]
+fn a_server_may_have_what_suits_the_cluster() {
+    for facts in [
+        "",
+        "containerd=1.7.24~ds1,containerd-busy=yes",
+        "containerd=2.1.4,containerd-proxy=missing",
+        "kubeadm=1.34.3,kubelet=1.34.3",
+        "missing=iptables,image-space=15,kubelet-space=10",
+        "firewalld=trusted,cni-config=/etc/cni/net.d/87-podman.conflist",
+    ] {
+        assert_eq!(findings("1.34.3", facts), "", "{facts}");
+    }
+}
+
+#[test]
+fn each_obstacle_is_named_with_its_fix() {
+    let docker =
+        "containerd=1.7.28,containerd-config=/etc/containerd/config.toml,containerd-problem=cri";
+    let idle = format!("{docker},containerd-adjustable=yes");
+    let busy = format!("{idle},containerd-busy=yes");
+    for (kubernetes, facts, start, fix) in [
+        (
+            "1.34.3",
+            &*idle,
+            "?the server's containerd has its CRI",
+            "regent adjusts",
+        ),
+        (
+            "1.34.3",
+            &busy,
+            "!the server's containerd has its CRI",
+            "remove \"cri\"",
+        ),
+        (
+            "1.34.3",
+            docker,
+            "!the server's containerd has its CRI",
+            "in /etc/containerd/config.toml",
+        ),
+        (
+            "1.34.3",
+            "containerd=1.6.20~ds1",
+            "!the server has containerd 1.6.20",
+            "installs its own",
+        ),
+        (
+            "1.38.0",
+            "containerd=1.7.28",
+            "!the server has containerd 1.7.28",
+            "needs 2.0",
+        ),
+        (
+            "1.34.3",
+            "containerd=,containerd-problem=unit",
+            "!the server's containerd is incomplete",
+            "repair",
+        ),
+        (
+            "1.34.3",
+            "system=rocky 9.4,kubelet=1.33.1",
+            "!the server has kubelet 1.33.1",
+            "dnf remove kubeadm",
+        ),
+        (
+            "1.31.4",
+            "system=rocky 9.4,missing=iptables,missing=ss",
+            "!the server lacks",
+            "dnf install iptables iproute",
+        ),
+        ("1.34.3", "image-space=14", "!only 14%", "evictionHard"),
+        (
+            "1.34.3",
+            "cni-config=/etc/cni/net.d/05-cilium.conflist",
+            "!containerd would",
+            "move that file",
+        ),
+        ("1.34.3", "selinux=enforcing", "?SELinux", "setenforce 0"),
+        (
+            "1.34.3",
+            "firewalld=no zone",
+            "!firewalld",
+            "--zone=trusted --add-source=10.",
+        ),
+        (
+            "1.34.3",
+            "joined=yes,kubelet=1.30.0",
+            "!the server is a Kubernetes node",
+            "kubeadm reset",
+        ),
+        (
+            "1.34.3",
+            "joined=yes,record=old/m1",
+            "!the server is a Kubernetes node",
+            UNINSTALL,
+        ),
+        (
+            "1.34.3",
+            "etcd=/data/member",
+            "!the server was",
+            "rm -r /data/member",
+        ),
+        (
+            "1.34.3",
+            "record=old/m1",
+            "?the server has an unused host node",
+            UNINSTALL,
+        ),
+    ] {
+        let found = findings(kubernetes, facts);
+        assert!(
+            found.starts_with(start) && found.contains(fix),
+            "{facts}: {found}"
+        );
+        assert_eq!(found.lines().count(), 1, "{facts}: {found}");
+    }
+}
+
+#[test]
+fn container_nodes_have_the_stricter_requirements() {
+    let on = |system: &str, architecture: &str, install| {
+        let server = Machine {
+            system: system.to_owned(),
+            architecture: architecture.to_owned(),
+            ..machine(1)
+        };
+        told(obstacles(&seen(vec![server]), &plan("1.34.3", install))).concat()
+    };
+    assert_eq!(on("debian 13", "x86_64", Install::Host), "");
+    for (system, architecture, install, words) in [
+        ("rocky 9.4", "x86_64", Install::Host, "is untried"),
+        (
+            "rocky 9.4",
+            "x86_64",
+            Install::Container,
+            "set `install: host`",
+        ),
+        (
+            "fedora 43",
+            "x86_64",
+            Install::Host,
+            "does not support fedora 43",
+        ),
+        (
+            "debian 13",
+            "aarch64",
+            Install::Host,
+            "set `architecture: arm64`",
+        ),
+        (
+            "debian 13",
+            "riscv64",
+            Install::Host,
+            "do not support the architecture",
+        ),
+    ] {
+        let found = on(system, architecture, install);
+        assert!(found.contains(words), "{found}");
+    }
+}

@@ -1,1 +1,288 @@
+use std::fs;
+use std::process::{Command, Output};
 
+use super::installation::variables;
+use super::*;
+use crate::plan::derive::tests::planned;
+use crate::skipped;
+
+/// A directory that stands in for a server.
+struct Server(tempfile::TempDir);
+
+impl Server {
+    fn new() -> Self {
+        let server = Self(tempfile::tempdir().unwrap());
+        fs::create_dir_all(server.path().join("node/host")).unwrap();
+        server
+    }
+
+    fn path(&self) -> &Utf8Path {
+        Utf8Path::from_path(self.0.path()).unwrap()
+    }
+
+    /// Runs commands with the script's functions. `$S` is the server's directory, and no package owns a file.
+    fn output(&self, shell: &[&str], commands: &str) -> Output {
+        let commands = format!(
+            "S={}; cd $S; NODE_DIR=$S/node RECORD=$S/node/host KUBERNETES_DIR=$S/kubernetes CNI=other
+            unknown_owned() {{ :; }}; os_family() {{ echo unknown; }}; sync() {{ :; }}; systemctl() {{ :; }}\n{commands}",
+            self.path()
+        );
+        let mut command = Command::new(shell[0]);
+        command
+            .args(&shell[1..])
+            .args(["-c", SCRIPT, "sh", "eval", &commands]);
+        command.output().unwrap()
+    }
+
+    fn run(&self, commands: &str) -> String {
+        let output = self.output(&["sh"], commands);
+        assert!(output.status.success(), "{commands}: {output:?}");
+        String::from_utf8(output.stdout).unwrap()
+    }
+
+    /// Lists the paths, modes and contents below `root`.
+    fn files(&self) -> String {
+        self.run("find root -printf '%p %m %l\\n' | sort; grep -r '' root | sort")
+    }
+}
+
+const HAS_FILES: &str =
+    "mkdir -p root/etc root/cni; echo own >'root/etc/my config'; chmod 600 root/etc/my*
+    ln -s nowhere root/etc/link; echo own >root/cni/own";
+
+const INSTALLS: &str = r#"claim_state $S/root/cni $S/root/var/kubelet
+    for file in 'etc/my config' etc/link opt/new/file; do echo regent | write_file 644 "$S/root/$file"; done
+    mkdir -p root/var/kubelet/pods; echo node >root/var/kubelet/.hidden; echo node >root/cni/flannel"#;
+
+#[test]
+fn recorded_changes_are_reverted_however_often_they_were_made() {
+    let server = Server::new();
+    server.run(HAS_FILES);
+    let before = server.files();
+    server.run(INSTALLS);
+    server.run(INSTALLS);
+    assert_ne!(server.files(), before);
+    for _ in 0..2 {
+        server.run("revert_files");
+        assert_eq!(server.files(), before);
+    }
+}
+
+/// regent may be killed between the entry and the change.
+#[test]
+fn an_entry_without_its_change_is_harmless() {
+    let server = Server::new();
+    server.run(HAS_FILES);
+    let before = server.files();
+    server.run(r#"claim "$S/root/etc/my config" $S/root/opt/new/file $S/root/etc; revert_files"#);
+    assert_eq!(server.files(), before);
+}
+
+#[test]
+fn what_others_have_added_stays() {
+    let server = Server::new();
+    server.run(&format!(
+        "{HAS_FILES}; {INSTALLS}; claim $S/root/logs $S/root/kubelet"
+    ));
+    server.run(
+        "echo user >root/opt/new/data; mkdir root/logs; echo user >root/logs/audit; echo package >root/kubelet
+        unknown_owned() { echo $S/root/kubelet; }; revert_files",
+    );
+    let left = server.run("cat root/opt/new/* root/logs/audit root/kubelet");
+    assert_eq!(left, "user\nuser\npackage\n");
+}
+
+/// A bind mount of the same file system looks like a plain directory to `rm`.
+#[test]
+fn a_mounted_volume_keeps_its_data() {
+    const PRIVATE: [&str; 4] = ["unshare", "--map-root-user", "--mount", "sh"];
+    let server = Server::new();
+    if !server
+        .output(&PRIVATE, "mount --bind node node")
+        .status
+        .success()
+    {
+        return skipped::because("needs a mount namespace");
+    }
+    let mounts = "claim_state $S/root/kubelet; mkdir -p data 'root/kubelet/pods/a volume'; echo kept >data/file
+        mount --bind data root/kubelet/pods/a*";
+    let stuck = server.output(
+        &PRIVATE,
+        &format!("{mounts}; timeout() {{ false; }}; revert_files"),
+    );
+    let said = String::from_utf8(stuck.stderr).unwrap();
+    assert!(said.contains("cannot unmount"), "{said}");
+    let reverted = server.output(&PRIVATE, &format!("{mounts}; revert_files"));
+    assert!(reverted.status.success(), "{reverted:?}");
+    assert_eq!(server.run("cat data/file; test ! -e root"), "kept\n");
+}
+
+#[test]
+fn a_server_is_free_once_its_node_is_reset() {
+    let server = Server::new();
+    let state = |change: &str, asker: &str| {
+        let said = server.run(&format!("{change}; state {asker}"));
+        said.split_whitespace()
+            .take(2)
+            .collect::<Vec<_>>()
+            .join(" ")
+    };
+    let begun = "echo old/a >node/owner; echo ETCD_DATA=$S/etcd >node/host/settings";
+    assert_eq!(state(begun, "old/a"), "old/a off");
+    assert_eq!(state(": >node/host/installed", "old/a"), "old/a running");
+    let joins = "mkdir -p kubernetes etcd/member; : >kubernetes/kubelet.conf";
+    assert_eq!(state(joins, "new/a"), "old/a undefined");
+    assert_eq!(state("rm -r kubernetes", "new/a"), "old/a undefined");
+    assert_eq!(state("rm -r etcd", "new/a"), "nobody undefined");
+    assert_eq!(state("mkdir node/node", "new/a"), "old/a undefined");
+}
+
+#[test]
+fn a_server_of_another_cluster_is_not_claimed() {
+    let server = Server::new();
+    let joined = "rm -r node; mkdir kubernetes; : >kubernetes/kubelet.conf; begin lab/a";
+    let refused = server.output(&["sh"], joined);
+    let said = String::from_utf8(refused.stderr).unwrap();
+    assert!(said.contains("a Kubernetes node already"), "{said}");
+    assert!(!server.path().join("node").exists());
+}
+
+#[test]
+fn parts_are_unpacked_in_both_formats_and_a_damaged_one_is_dropped() {
+    let server = Server::new();
+    server.run("mkdir -p store/part node/images; seq 50000 >store/part/program");
+    let part = server.path().join("store/part");
+    for reads_zstd in [false, true] {
+        let Packed { path, name, .. } = Packed::of(HostPart::Tools, &part, reads_zstd).unwrap();
+        let unpack =
+            format!("stage_part {name}; ls -A $STAGE; cmp $STAGE/program store/part/program");
+        let whole = server.run(&format!("cp {path} node/images/{name}; {unpack}"));
+        assert_eq!(whole, "program\n");
+        let cut = server.output(
+            &["sh"],
+            &format!("truncate -s -4 node/images/{name}; {unpack}"),
+        );
+        assert!(!cut.status.success(), "{cut:?}");
+        assert!(!server.path().join("node/images").join(name).exists());
+    }
+}
+
+/// The relevant lines of `containerd config dump` 1.7, with Docker's and Debian's settings.
+const CONTAINERD_1: &str = r#"disabled_plugins = ["cri", "zfs"]
+imports = ["/etc/containerd/config.toml"]
+root = "/data/containerd"
+[plugins]
+  [plugins."io.containerd.grpc.v1.cri"]
+    restrict_oom_score_adj = false
+    [plugins."io.containerd.grpc.v1.cri".cni]
+      bin_dir = "/usr/lib/cni"
+      conf_dir = "/var/lib/cni.d"
+    [plugins."io.containerd.grpc.v1.cri".containerd]
+      default_runtime_name = "runc"
+      [plugins."io.containerd.grpc.v1.cri".containerd.runtimes.kata.options]
+        SystemdCgroup = true
+      [plugins."io.containerd.grpc.v1.cri".containerd.runtimes.runc]
+        cni_conf_dir = ""
+        [plugins."io.containerd.grpc.v1.cri".containerd.runtimes.runc.options]
+          SystemdCgroup = false
+    [plugins."io.containerd.grpc.v1.cri".registry]
+      config_path = ""
+"#;
+
+/// The same for containerd 2, whose runtime may have no options.
+const CONTAINERD_2: &str = "disabled_plugins = []
+[plugins.'io.containerd.cri.v1.runtime']
+  restrict_oom_score_adj = false
+  [plugins.'io.containerd.cri.v1.runtime'.containerd]
+    default_runtime_name = 'nvidia'
+    [plugins.'io.containerd.cri.v1.runtime'.containerd.runtimes.nvidia]
+      runtime_type = 'io.containerd.runc.v2'
+  [plugins.'io.containerd.cri.v1.runtime'.cni]
+    bin_dir = ''
+    bin_dirs = ['/usr/libexec/cni', '/opt/cni/bin']
+    conf_dir = '/etc/cni/net.d'
+";
+
+#[test]
+fn an_unsuitable_containerd_is_adjusted_and_keeps_its_other_settings() {
+    let server = Server::new();
+    let mut adjusted = String::new();
+    for (config, expected) in [
+        (
+            CONTAINERD_1,
+            "cri cgroup-driver cni-bin-dir cni-conf-dir oom-score\n",
+        ),
+        (CONTAINERD_2, "cgroup-driver oom-score\n"),
+    ] {
+        fs::write(server.path().join("dump"), config).unwrap();
+        let run = |commands| {
+            server.run(&format!("may_lower_oom_scores() {{ false; }}; CNI_BIN_DIR=/opt/cni/bin; realpath() {{ echo $2; }}; {commands}"))
+        };
+        assert_eq!(run("config_problems <dump | xargs"), expected);
+        adjusted += &run(
+            "RECORD=/record; adjusted_config /etc/containerd/config.toml <dump | tee adjusted",
+        );
+        assert_eq!(run("config_problems <adjusted"), "");
+    }
+    assert_eq!(server.run("echo | config_problems"), "unreadable\n");
+    snapshot("host-containerd-adjusted", &adjusted);
+}
+
+#[test]
+fn case_host_trust() {
+    let server = Server::new();
+    let given = |places: &str| {
+        let none =
+            "services_environment() { :; }; pam_environment() { :; }; login_environment() { :; }";
+        server.run(&format!(
+            "{none}; {places}; server_proxy | proxy_environment .svc | grep -v '^[A-Z]'"
+        ))
+    };
+    let in_file = r#"pam_environment() { printf '%s\n' '#https_proxy=old' 'export HTTPS_PROXY="http://u:a=b@proxy:3128"' "no_proxy='.corp'" http_proxy=; }"#;
+    assert_eq!(
+        given(in_file),
+        "https_proxy=http://u:a=b@proxy:3128\nno_proxy=.corp,.svc\n"
+    );
+    let for_services =
+        r#"services_environment() { echo http_proxy=http://proxy; echo "NO_PROXY=\$'*'"; }"#;
+    assert_eq!(
+        given(&format!("{in_file}; {for_services}")),
+        "http_proxy=http://proxy\nno_proxy=*\n"
+    );
+    let for_logins = "login_environment() { echo Welcome; echo https_proxy=http://proxy; }";
+    assert_eq!(
+        given(for_logins),
+        "https_proxy=http://proxy\nno_proxy=.svc\n"
+    );
+}
+
+#[test]
+fn the_settings_are_as_reviewed() {
+    let plan = planned(|spec| {
+        spec.control_plane.machines = vec!["203.0.113.7".parse().unwrap()];
+        (spec.control_plane.count, spec.workers.count) = (1, 0);
+    });
+    let settings = HostSettings {
+        sandbox_image: Some("example.org/$(pause)".to_owned()),
+        ..HostSettings::default()
+    };
+    snapshot("host-settings", &variables(&plan, &settings));
+}
+
+/// Shell files cannot use the constants.
+#[test]
+fn every_path_has_the_tools_directory_last() {
+    use crate::config::layout::SERVICE_PATH;
+    assert!(SERVICE_PATH.ends_with(&format!(":{TOOLS_ROOT}/bin")));
+    assert!(SERVICE_PATH.ends_with(TOOLS_DIR));
+    assert!(SCRIPT.contains(&format!("SERVICE_PATH={SERVICE_PATH}\n")));
+    let unit = format!("PATH={SERVICE_PATH}\n");
+    assert!(FILES.iter().any(|(_, text)| text.contains(&unit)));
+}
+
+fn snapshot(name: &str, text: &str) {
+    let snapshots = concat!(env!("CARGO_MANIFEST_DIR"), "/snapshots");
+    insta::with_settings!({snapshot_path => snapshots, prepend_module_to_snapshot => false, omit_expression => true}, {
+        insta::assert_snapshot!(name, text);
+    });
+}
