@@ -89,39 +89,40 @@ pub fn host_nodes_become_a_cluster(image: &NodeImage) -> Seen {
         case_pod_egress(&servers)?;
         case_image_gc(&servers)?;
         case_host_trust(&servers)?;
-        case_endpoint_dns(&servers)?;
         node_ports_answer_on_every_address(&servers)?;
         the_load_balancer_fails_over(&servers)?;
         backups_are_added(&servers)?;
         Ok(String::new())
     })?;
+    servers.stage("removed", || {
+        servers.run("down")?;
+        let now = servers.on(1, CONTAINERD)?;
+        expect(now == containerd, format!("{containerd}, then {now}"))?;
+        // A backup is the user's data.
+        servers.on(0, "ls /var/lib/regent/backups/*.age")?;
+        (0..3).try_for_each(|server| {
+            servers
+                .on(server, "rm -rf /var/lib/regent/backups")
+                .map(drop)
+        })?;
+        servers.are_as_before().map(|()| String::new())
+    })?;
+    servers.stage("named", || {
+        case_endpoint_dns(&servers).map(|()| String::new())
+    })?;
     servers.run("down")?;
-    let now = servers.on(1, CONTAINERD)?;
-    expect(now == containerd, format!("{containerd}, then {now}"))?;
-    // Backups are the user's data.
-    let kept = "find /var/lib/regent/backups -name '*.age' 2>/dev/null || true; rm -rf /var/lib/regent/backups";
-    let kept = (0..3).map(|server| servers.on(server, kept));
-    expect(
-        kept.collect::<Result<String>>()?.contains(".age"),
-        "a backup",
-    )?;
     servers.are_as_before()?;
     servers.end()?;
     Ok(summary)
 }
 
-/// Writes `cluster.yaml` with `init --ssh`, and adds a name for the endpoint and an image archive.
+/// Writes `cluster.yaml` with `init --ssh`, and adds an image archive.
 fn describe(servers: &Servers, image: &NodeImage) -> Result {
     let (addresses, endpoint) = servers.addresses();
     servers.run(&format!(
         "init --force --ssh {} --endpoint {endpoint}",
         addresses.join(" ")
     ))?;
-    servers.resolves(ENDPOINT, &endpoint)?;
-    servers.edit(
-        "loadBalancer:\n",
-        &format!("loadBalancer:\n  name: {ENDPOINT}:6443\n"),
-    )?;
     let archive = Images::new(image, servers.directory()?)?.write("example.org/own:1", "1", 0)?;
     servers.edit(
         "install: host\n",
@@ -218,20 +219,41 @@ fn case_host_trust(servers: &Servers) -> Result {
         tr '\0' '\n' </proc/$(systemctl show --property MainPID --value containerd)/environ",
     )?;
     let exempt = format!("NO_PROXY=.company.example,localhost,127.0.0.1,::1,{NETWORK},");
-    let words = ["company\n", "login.company.example", &exempt, ENDPOINT];
+    let words = ["company\n", "login.company.example", &exempt];
     expect(words.iter().all(|word| seen.contains(word)), seen)
 }
 
-/// A node asks DNS for the endpoint each time.
+/// A second cluster, with Flannel and a worker, has a name as its endpoint. Two more addresses of its control-plane
+/// server stand in for an external load balancer that moves.
 fn case_endpoint_dns(servers: &Servers) -> Result {
-    let ask = "kubectl --kubeconfig /etc/kubernetes/admin.conf --request-timeout 5s get --raw /readyz 2>&1 || true";
-    servers.resolves(ENDPOINT, &address(1))?;
-    let refused = servers.on(1, ask);
-    servers.resolves(ENDPOINT, &servers.addresses().1)?;
-    let refused = refused?;
-    expect(refused.contains("refused"), refused)?;
-    let answer = servers.on(1, ask)?;
-    expect(answer == "ok", answer)
+    let (nodes, old, new) = (servers.addresses().0, address(111), address(121));
+    let change = |verb: &str, address: &str| {
+        servers.on(0, &format!("ip address {verb} {address}/32 dev eth0"))
+    };
+    let file = format!(
+        "apiVersion: regent/v1\nname: named\ninstall: host\nnetwork: {{cidr: {NETWORK}, cni: flannel}}\n\
+         controlPlane: {{machines: [{}]}}\nworkers: {{machines: [{}]}}\n\
+         loadBalancer: {{external: {old}, name: {ENDPOINT}}}\n",
+        nodes[0], nodes[2]
+    );
+    fs::write(servers.cluster_file()?, file)?;
+    change("replace", &old)?;
+    servers.resolves(ENDPOINT, &old)?;
+    servers.run("up")?;
+    let images = servers.on(2, "ctr --namespace k8s.io images list --quiet")?;
+    expect(
+        images.contains("flannel") && !images.contains("etcd"),
+        images,
+    )?;
+
+    change("replace", &new)?;
+    servers.resolves(ENDPOINT, &new)?;
+    change("delete", &old)?;
+    let ask =
+        "kubectl --kubeconfig /etc/kubernetes/kubelet.conf --request-timeout 10s get node server3";
+    let answer = servers.on(2, ask)?;
+    change("delete", &new)?;
+    expect(answer.contains("server3"), answer)
 }
 
 /// The second server has a second address, and the pod is on the first.
@@ -272,7 +294,12 @@ fn backups_are_added(servers: &Servers) -> Result {
         fs::write(file, format!("{text}backup: {{recipient: {RECIPIENT}}}\n"))?;
     }
     servers.run("up")?;
-    servers.on(0, "systemctl start regent-backup").map(drop)
+    servers
+        .on(
+            0,
+            "systemctl start regent-backup; ls /var/lib/regent/backups/*.age",
+        )
+        .map(drop)
 }
 
 /// The failpoints of an installation, in order.
