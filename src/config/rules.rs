@@ -59,7 +59,7 @@ fn joining(spec: &ClusterSpec, at: &Positions) -> Option<Mark> {
     let error = ValueError::new(
         "joining is refused, but the file has nodes that are not listed under `adopted`",
     );
-    let hint = "new nodes would lack what `regent adopt` lists at the top of the file; remove this line to let them join";
+    let hint = "if an earlier `regent adopt` wrote this line, the comment at the top of the file says why; remove it to let nodes join";
     Some(error.hint(hint).at(at.of("joining")?))
 }
 
