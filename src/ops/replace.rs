@@ -2,9 +2,12 @@
 
 use super::nodes::known_node;
 use super::{CommandError, LockMode, NOTHING_CHANGED, Session, boot_image};
+use crate::infra::lab::Record;
 use crate::infra::site::Overrides;
 use crate::name::NodeName;
+use crate::ops;
 use crate::reconcile::{self, Preview};
+use crate::store::image::NodeImage;
 
 const INTERRUPTED: &str = "progress is kept; run `regent up` to bring the node back";
 
@@ -14,8 +17,12 @@ pub(crate) fn run(
     node: NodeName,
     overrides: Overrides,
 ) -> Result<NodeName, CommandError> {
+    let completed = complete_image(session)?;
     session.on_site(INTERRUPTED, LockMode::Change, async |mut site| {
         let name = known_node(&site.plan, node)?;
+        if let Some(image) = &completed {
+            ops::retain(&site.lab, &session.store, image)?;
+        }
         site.overrides = overrides;
         reconcile::replace(&site, &boot_image(&site)?, &name).await?;
         Ok(name)
@@ -28,9 +35,21 @@ pub(crate) fn preview(
     node: NodeName,
     overrides: Overrides,
 ) -> Result<Preview, CommandError> {
+    let completed = complete_image(session)?;
     session.on_site(NOTHING_CHANGED, LockMode::Look, async |mut site| {
         let name = known_node(&site.plan, node)?;
         site.overrides = overrides;
-        Ok(reconcile::preview_replace(&site, &boot_image(&site)?, &name).await?)
+        let image = completed.map_or_else(|| boot_image(&site), Ok)?;
+        Ok(reconcile::preview_replace(&site, &image, &name).await?)
     })
+}
+
+/// Returns an image that can install the host nodes again. After `adopt`, the recorded one may lack those parts.
+fn complete_image(session: &Session) -> Result<Option<NodeImage>, CommandError> {
+    let paths = session.paths(&session.cluster_name(LockMode::Look)?);
+    let record = Record::read(&paths)?;
+    let plan = record.as_ref().and_then(Record::settled);
+    let plan = plan.filter(|plan| plan.hosts().any(|it| it.kind().is_installed_by_regent()));
+    plan.map(|plan| session.image_for_up(&paths, plan, false, false))
+        .transpose()
 }
