@@ -166,9 +166,10 @@ fn bind_to(matrix: &mut Matrix, cluster: &ClusterName) -> Result<(), Refusal> {
 /// Refuses a cell that names an unknown node, which is likely a typo. A cell whose role is missing is only skipped.
 fn check_node_names(matrix: &Matrix, indices: &[usize], plan: &Plan) -> Result<()> {
     for &index in indices {
-        let scenario = matrix.cells[index]
+        let mut scenario = matrix.cells[index]
             .scenario()
             .map_err(Refusal::InvalidCell)?;
+        target::resolve_name(&mut scenario, plan);
         if let Fault::Node {
             target: Target::Node(_),
             ..

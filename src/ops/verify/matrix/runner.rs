@@ -88,7 +88,8 @@ impl Runner<'_> {
             let cell = &self.matrix.cells[index];
             let label = cell.label();
             events.note(format!("{} of {count}: {label}", index + 1));
-            let scenario = cell.scenario().map_err(Refusal::InvalidCell)?;
+            let mut scenario = cell.scenario().map_err(Refusal::InvalidCell)?;
+            target::resolve_name(&mut scenario, &site.plan);
             if let Some(why) = unsupported(&site, &scenario, cell.during.as_deref()).await {
                 self.matrix.cells[index].seen = Some(Seen::Missing(why));
             } else if make_ready(session, &site, previous.as_ref(), restore).await? {
