@@ -43,7 +43,7 @@ pub(in crate::reconcile) async fn installation(
     let found = peers::find(site, node, &[]).await;
     // After a restore onto new servers, nothing is left to copy from.
     settings.own_images = !found.is_empty();
-    if site.plan.packages == PackageSource::Peers {
+    if site.plan.packages == PackageSource::Peers && !is_installed(site, node).await? {
         let packages = peers::packages(site, node, site.plan.kubernetes, &found).await?;
         let packages = packages.map_err(|gap| {
             ReconcileError::Refused(vec![Refusal {
@@ -56,6 +56,12 @@ pub(in crate::reconcile) async fn installation(
         settings.packages = packages.versions;
     }
     Ok(settings)
+}
+
+/// Whether the node only needs starting. The peers' packages may no longer suit it then.
+async fn is_installed(site: &Site, node: &NodePlan) -> Result<bool, ReconcileError> {
+    let mut nodes = site.provider.nodes().await?.into_iter();
+    Ok(nodes.any(|(name, _)| name == node.name))
 }
 
 /// A joining node's peer, as it is now.

@@ -127,6 +127,23 @@ pub(super) fn of_workloads(
     requirements.collect()
 }
 
+/// The sockets and devices that the copied static pods mount.
+pub(super) fn of_static_pods(pair: &Pair<'_>, replica: &Replica) -> Vec<Requirement> {
+    let peer = &pair.peer.name;
+    let mut paths = Vec::from_iter(&replica.paths.required);
+    // containerd may not be installed yet.
+    paths.retain(|path| !path.contains("/run/containerd"));
+    let requirements = paths.into_iter().map(|path| {
+        Requirement::new(
+            format!("path:{path}"),
+            true,
+            format!("the server lacks {path}, which a static pod of {peer} mounts"),
+            format!("provide it as on {peer}"),
+        )
+    });
+    requirements.collect()
+}
+
 /// The kernel modules of kube-proxy, and those that the peer loads at boot.
 pub(super) fn of_modules(pair: &Pair<'_>, replica: &Replica) -> Vec<Requirement> {
     let requirements = modules(pair, replica).into_iter().map(|name| {

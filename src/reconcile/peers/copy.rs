@@ -136,6 +136,7 @@ impl PeerCopy {
     ) -> Result<Vec<Gap>, ReconcileError> {
         let (pair, replica) = (self.pair(plan), &self.replica);
         let mut requirements = comparison::of_workloads(&pair, replica, needs);
+        requirements.extend(comparison::of_static_pods(&pair, replica));
         requirements.extend(comparison::of_modules(&pair, replica));
         requirements.extend(comparison::of_host_names(&pair, &self.settings(plan)));
         requirements.extend(comparison::of_authorities(&pair, replica));

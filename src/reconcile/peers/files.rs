@@ -75,6 +75,8 @@ pub(crate) struct Paths {
     /// The directories and files that must exist for a pod to start, even if they are empty.
     pub(crate) directories: BTreeSet<String>,
     pub(crate) files: BTreeSet<String>,
+    /// The sockets, devices and runtime directories that the server must provide.
+    pub(super) required: BTreeSet<String>,
     /// The volumes that may hold the peer's data, and start empty.
     pub(super) left: BTreeSet<String>,
     /// Each volume's path in its container and on the host.
@@ -168,9 +170,12 @@ impl Paths {
             self.left.insert(host.to_string());
         }
         let is_log = host.starts_with("/var/log");
+        let is_runtime = host.starts_with("/run") || host.starts_with("/var/run");
         match kind {
             "Directory" if is_own || is_log => drop(self.directories.insert(root.to_owned())),
             "File" if is_own || is_log => drop(self.files.insert(root.to_owned())),
+            "Socket" | "CharDevice" | "BlockDevice" => drop(self.required.insert(root.to_owned())),
+            "Directory" | "File" if is_runtime => drop(self.required.insert(root.to_owned())),
             _ => {}
         }
         self.mounts.push((inside.to_owned(), host));
@@ -287,10 +292,12 @@ mod tests {
         let copied = [
             "/etc/kubernetes/pki/oidc.crt",
             "/srv/admission",
+            "/srv/admission/all.yaml",
             "/srv/audit/policy.yaml",
         ];
         assert_eq!(Vec::from_iter(&found.copied), copied);
         assert_eq!(Vec::from_iter(&found.left), ["/srv/data"]);
+        assert_eq!(Vec::from_iter(&found.required), ["/var/run/kms"]);
         assert!(found.directories.contains("/var/log/kubernetes"));
         let kubeconfig =
             b"ca: /etc/kubernetes/pki/hook.crt\nkey: \"/etc/kubernetes/pki/ca.key\"\nx: /unmounted";

@@ -25,10 +25,13 @@ const READS: &str = "kubectl get secret sealed --output=jsonpath={.data.word} | 
 /// Succeeds on a node whose etcd has Secrets encrypted with regent's key, and that has no trace of the owner's key.
 const OTHER_KEY: &str = "grep -q k8s:enc:aescbc:v1:key1: /var/lib/etcd/member/snap/db && ! grep -rq secretbox /var/lib/etcd/member/snap/db /etc/kubernetes";
 
-/// Succeeds on a node that has the owner's patches, except for values that may be secret.
+/// Succeeds on a node that has the owner's patches.
 const PATCHED: &str = "cd /etc/kubernetes/manifests && grep -q failureThreshold:.20 etcd.yaml && grep -q memory:.5Gi kube-apiserver.yaml \
     && grep -q quota-backend-bytes=3221225472 etcd.yaml && grep -q maxPods:.77 /var/lib/kubelet/config.yaml \
-    && grep -q GOGC kube-apiserver.yaml && ! grep -q OWN_TOKEN kube-apiserver.yaml";
+    && grep -q GOGC kube-apiserver.yaml";
+
+/// Succeeds on a node with a value that may be secret. Only nodes that copy a peer have it.
+const HAS_TOKEN: &str = "grep -q OWN_TOKEN /etc/kubernetes/manifests/kube-apiserver.yaml";
 
 /// Removes a node's API server manifest and waits until the process has exited.
 const LOSES_ITS_SERVER: &str = "rm /etc/kubernetes/manifests/kube-apiserver.yaml
@@ -46,14 +49,18 @@ fn adopted(image: &NodeImage) -> Result<Servers> {
 }
 
 /// Checks that each of these nodes' API servers can decrypt the Secret and has the first node's patches.
-fn read_it(servers: &Servers, nodes: &[usize]) -> Result {
+fn read_it(servers: &Servers, nodes: &[usize], copied: bool) -> Result {
     let (addresses, _) = servers.addresses();
+    let not = if copied { "" } else { "!" };
     nodes.iter().try_for_each(|number| {
         let own = format!(
             "kubectl --kubeconfig /etc/kubernetes/admin.conf --server https://{}:6443",
             addresses[*number]
         );
-        let reads = format!("{} && {PATCHED}", READS.replace("kubectl", &own));
+        let reads = format!(
+            "{} && {PATCHED} && {not} {HAS_TOKEN}",
+            READS.replace("kubectl", &own)
+        );
         says(servers.command(&["ssh", &format!("server{}", number + 1), &reads])?).map(drop)
     })
 }
@@ -66,7 +73,9 @@ pub fn adopted_secrets_are_read_everywhere(image: &NodeImage) -> Seen {
     let regent = |args: &[&str]| says(servers.command(args)?);
     let reads = at(
         &servers.cluster_file()?,
-        &format!("@regent {READS} && @regent ssh server1 '{OTHER_KEY} && {PATCHED}'"),
+        &format!(
+            "@regent {READS} && @regent ssh server1 '{OTHER_KEY} && {PATCHED} && ! {HAS_TOKEN}'"
+        ),
     );
     let rehearse = [
         &["rehearse", "--json", "--budget", "30s"],
@@ -82,7 +91,7 @@ pub fn adopted_secrets_are_read_everywhere(image: &NodeImage) -> Seen {
     let took = begun.elapsed();
     regent(&["ssh", "server3", LOSES_ITS_SERVER])?;
     regent(&["up"])?;
-    read_it(&servers, &[1, 2])?;
+    read_it(&servers, &[1, 2], true)?;
     is_unchanged(&servers)?;
     servers.edit(
         "encryption-provider-config:",
@@ -110,7 +119,7 @@ pub fn adopted_cluster_is_restored_elsewhere(image: &NodeImage) -> Seen {
     let begun = Instant::now();
     regent(&[&["up"], &BACKUP[..]].concat())?;
     let took = begun.elapsed();
-    read_it(&servers, &[1, 2])?;
+    read_it(&servers, &[1, 2], false)?;
     reach_services(&servers, &["server2", "server3"])?;
     regent(&["kubectl", "rollout", "restart", "deployment/app"])?;
     regent(&ROLLOUT)?;
