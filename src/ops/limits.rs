@@ -10,12 +10,13 @@ pub(super) use up::{Screened, refusals_of, screen_up};
 
 use super::{CommandError, LockMode, NOTHING_CHANGED, Session, on_own_thread};
 use crate::adopt;
-use crate::adopt::limits::{Limit, Operation, too_old};
+use crate::adopt::limits::{Limit, LimitKind, Operation, too_old};
 use crate::clients::kubernetes;
 use crate::file;
 use crate::infra::lab::LabPaths;
 use crate::infra::site::Site;
-use crate::plan::Plan;
+use crate::name::NodeName;
+use crate::plan::{NodeRole, Plan};
 use crate::reconcile::{ReconcileError, Refusal};
 
 /// Keeps the limits in the lab, for the time when the API does not answer.
@@ -72,6 +73,20 @@ pub(super) async fn require(site: &Site, operation: Operation) -> Result<(), Com
     }
     let limits = current(site).await;
     remember(site.lab.paths(), &limits)?;
+    refuse(&limits, operation)
+}
+
+/// Fails if the cluster would not let one of regent's nodes join again. What the user could accept, they have accepted
+/// at its first join.
+pub(super) async fn require_rejoin(site: &Site, name: &NodeName) -> Result<(), CommandError> {
+    let node = site.plan.node(name).filter(|node| !node.adopted);
+    let operation = match node.filter(|_| site.lab.record().is_adopted()) {
+        Some(node) if node.role == NodeRole::ControlPlane => Operation::JoinControlPlane,
+        Some(node) if node.role == NodeRole::Worker => Operation::JoinWorker,
+        _ => return Ok(()),
+    };
+    let mut limits = current(site).await;
+    limits.retain(|limit| limit.kind != LimitKind::Skippable);
     refuse(&limits, operation)
 }
 

@@ -1,7 +1,7 @@
 //! `regent replace`: recreates one node.
 
 use super::nodes::known_node;
-use super::{CommandError, LockMode, NOTHING_CHANGED, Session, boot_image};
+use super::{CommandError, LockMode, NOTHING_CHANGED, Session, boot_image, limits};
 use crate::infra::lab::Record;
 use crate::infra::site::Overrides;
 use crate::name::NodeName;
@@ -23,6 +23,7 @@ pub(crate) fn run(
         if let Some(image) = &completed {
             ops::retain(&site.lab, &session.store, image)?;
         }
+        limits::require_rejoin(&site, &name).await?;
         site.overrides = overrides;
         reconcile::replace(&site, &boot_image(&site)?, &name).await?;
         Ok(name)
@@ -38,6 +39,7 @@ pub(crate) fn preview(
     let completed = complete_image(session)?;
     session.on_site(NOTHING_CHANGED, LockMode::Look, async |mut site| {
         let name = known_node(&site.plan, node)?;
+        limits::require_rejoin(&site, &name).await?;
         site.overrides = overrides;
         let image = completed.map_or_else(|| boot_image(&site), Ok)?;
         Ok(reconcile::preview_replace(&site, &image, &name).await?)
