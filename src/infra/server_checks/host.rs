@@ -280,7 +280,7 @@ fn explain(problem: &str) -> (&'static str, &'static str) {
     match problem {
         "cri" => (
             "has its CRI plugin disabled",
-            "remove \"cri\" from `disabled_plugins`",
+            "remove \"cri\" from `disabled_plugins` (if that is all it sets, start from `containerd config default`)",
         ),
         "cgroup-driver" => (
             "uses the cgroupfs driver",

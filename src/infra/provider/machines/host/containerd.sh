@@ -53,13 +53,14 @@ config_problems() (
 	[ "$(realpath -m "${plugins:-$CNI_BIN_DIR}")" = "$(realpath -m "$CNI_BIN_DIR")" ] ||
 		value 'cni[.]bin_dirs' | grep -qx "$CNI_BIN_DIR" ||
 		{ [ "$CNI" = bridge ] && has_reference_plugins "$plugins"; } || echo cni-bin-dir
-	value 'cni[.]conf_dir' | grep -qx "$CNI_CONF_DIR/\\?" || echo cni-conf-dir
+	! value 'cni[.]conf_dir' | grep -qvx "$CNI_CONF_DIR/\\?" || echo cni-conf-dir
 	may_lower_oom_scores || value restrict_oom_score_adj | grep -qx true || echo oom-score
 )
 
 has_reference_plugins() { [ -x "$1/bridge" ] && [ -x "$1/host-local" ] && [ -x "$1/portmap" ] && [ -x "$1/loopback" ]; }
 
-# Turns the dumped configuration of the file $1, on standard input, into one without these problems.
+# Turns the dumped configuration of the file $1, on standard input, into one without these problems. A dump
+# lists its own file among the imports: $1, or its copy $2.
 adjusted_config() (
 	config=$(cat)
 	value() { printf '%s\n' "$config" | config_values "$1"; }
@@ -72,7 +73,7 @@ adjusted_config() (
 	[ -n "$(value 'registry[.](mirrors[.].*|configs[.].*[.]tls[.].*|config_path)')" ] || registries=$REGISTRY_DIR
 	echo "# Adjusted for Kubernetes by regent, which has kept the original as $RECORD/saved$1."
 	printf '%s\n' "$config" | awk -v quotes="[][\"' \t]" -v runtime="$(value default_runtime_name)" -v restrict="${restrict:-false}" \
-		-v disabled="$(list_without disabled_plugins '(^|\.)cri(\.|$)')" -v imports="$(list_without imports "^$1\$")" \
+		-v disabled="$(list_without disabled_plugins '(^|\.)cri(\.|$)')" -v imports="$(list_without imports "^($1|${2:-$1})\$")" \
 		-v bin="$CNI_BIN_DIR" -v conf="$CNI_CONF_DIR" -v registries="$registries" '
 		function set(value) { sub(/=.*/, ""); $0 = $0 "= " value }
 		/^[ \t]*\[/ { section = $0; gsub(quotes, "", section); header = $0 }
@@ -108,7 +109,12 @@ containerd_problems() {
 # Writes an adjusted configuration to the file $1. Fails if containerd would still not suit.
 try_adjusting() {
 	original=$(containerd_config_file)
-	dump_config "$original" | adjusted_config "$original" >"$1"
+	config=$(dump_config "$original") || return 1
+	printf '%s\n' "$config" | adjusted_config "$original" >"$1"
+	# The dump of containerd 1.7 has the CRI plugin's settings only once that plugin is enabled.
+	config=$(dump_config "$1") || return 1
+	# shellcheck disable=SC2094 # The function takes only the file's name.
+	printf '%s\n' "$config" | adjusted_config "$original" "$1" >"$1"
 	[ -z "$(dump_config "$1" | config_problems)" ]
 }
 

@@ -228,6 +228,26 @@ fn an_unsuitable_containerd_is_adjusted_and_keeps_its_other_settings() {
     snapshot("host-containerd-adjusted", &adjusted);
 }
 
+/// With Docker's configuration, the first dump has no settings of the CRI plugin. A broken file has no dump.
+#[test]
+fn only_a_readable_configuration_is_adjusted() {
+    let server = Server::new();
+    fs::write(
+        server.path().join("dump"),
+        CONTAINERD_1.replace(r#""cri", "#, ""),
+    )
+    .unwrap();
+    let adjusts = |config: &str| {
+        fs::write(server.path().join("config"), config).unwrap();
+        let containerd = r#"containerd_config_file() { echo config; }
+            containerd() { if grep -q -e '"cri"' -e Systemd "$2"; then cat "$2"; else grep -qv broken "$2" && cat dump; fi; }"#;
+        let output = server.output(&["sh"], &format!("{containerd}; try_adjusting new"));
+        output.status.success()
+    };
+    assert!(adjusts("disabled_plugins = [\"cri\"]\n"));
+    assert!(!adjusts("broken\n"));
+}
+
 #[test]
 fn case_host_trust() {
     let server = Server::new();
