@@ -315,8 +315,19 @@ const STEPS: [&str; 9] = [
     "finish",
 ];
 
+/// The administrator resets the node, replaces a binary, and gives the server the files of another cluster's node.
+const JOINS_ANOTHER_CLUSTER: &str = "
+kubeadm reset --force
+rm /usr/bin/kubectl
+echo newer >/usr/bin/kubectl
+version=--kubernetes-version=$(kubeadm version --output short)
+kubeadm init phase certs ca $version
+kubeadm init phase kubeconfig kubelet $version
+";
+
 /// Kills `up` after each step of an installation, and in the middle of some. `down` must then restore the server, and
-/// `up` must finish the node. Another cluster can take the server only after `kubeadm reset`.
+/// `up` must finish the node. Once the node has joined another cluster, `down` spares it, and a new cluster can take
+/// the server only after `kubeadm reset`.
 pub fn killed_at_every_step_of_an_installation(_: &NodeImage) -> Seen {
     let servers = Servers::of(&[&DEBIAN])?;
     let call = |name: &str| -> Result {
@@ -352,18 +363,18 @@ pub fn killed_at_every_step_of_an_installation(_: &NodeImage) -> Seen {
         super::is_unchanged(&servers).map(|()| String::new())
     })?;
 
-    call("second")?;
-    servers.stage("refused", || {
-        let refused = refuses(servers.command(&["up"])?, LACKING)?;
-        expect(refused.contains("host.sh uninstall"), refused)?;
-        // As after an upgrade by hand, the binary is no longer the one that regent installed.
-        servers.on(
-            0,
-            "kubeadm reset --force; rm /usr/bin/kubectl; echo newer >/usr/bin/kubectl",
-        )
+    servers.stage("forgotten", || {
+        servers.on(0, JOINS_ANOTHER_CLUSTER)?;
+        let down = finish(servers.command(&["down"])?)?;
+        let is_spared = down.status.success() && said(&down).contains("joined another cluster");
+        expect(is_spared, said(&down))?;
+        servers.on(0, "ls /usr/bin/kubelet /etc/kubernetes/pki/ca.key")
     })?;
+    call("second")?;
+    let refused = refuses(servers.command(&["up"])?, LACKING)?;
+    expect(refused.contains("host.sh uninstall"), refused)?;
+    servers.on(0, "kubeadm reset --force")?;
     kill("install finish server1/after")?;
-    servers.run("down --name first")?;
     servers.on(
         0,
         "kubectl version --client; sh /var/lib/regent-node/host.sh uninstall",
