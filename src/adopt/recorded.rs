@@ -136,7 +136,12 @@ pub(super) fn read(text: &str) -> ClusterSpec {
 /// The plan of a file, as commands derive it.
 pub(super) fn planned(text: &str) -> Plan {
     let mut plan = derive::plan(&read(text), Driver::Lxc, Default::default());
-    derive::assign(&mut plan, &Servers::default()).unwrap();
+    let new = plan.hosts().filter(|node| !node.adopted);
+    let servers = Servers {
+        unnamed: new.map(|node| node.address).collect(),
+        ..Servers::default()
+    };
+    derive::assign(&mut plan, &servers).unwrap();
     plan
 }
 
