@@ -151,9 +151,6 @@ fn find_age(session: &Session, opened: &mut Opened) -> Result<Utf8PathBuf, Comma
     if let Some(age) = program::find("age") {
         return Ok(age);
     }
-    if !opened.plan.kubernetes.is_supported() {
-        return Err(BackupFailure::NoAge.into());
-    }
     session.ensure_parts(opened, &[HostPart::Backup])?;
     let image = opened.record.image.as_ref().ok_or(BackupFailure::NoAge)?;
     Ok(image.program("age", Architecture::Amd64)?)

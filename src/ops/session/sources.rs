@@ -69,7 +69,7 @@ impl Session<'_> {
     }
 
     /// The recorded image with these host parts added, or `None` if it has them all.
-    pub(crate) fn image_with(
+    fn image_with(
         &self,
         opened: &Opened,
         parts: &[HostPart],
