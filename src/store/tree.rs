@@ -289,7 +289,8 @@ fn attributes_hash(path: &Path, metadata: &Metadata) -> io::Result<Sha256> {
         () if metadata.is_symlink() => "symlink",
         () => Kind::read(path, metadata)?.name(),
     };
-    Ok(attributes(kind, mode(metadata), metadata.uid(), metadata.gid()).hash())
+    let (uid, gid) = owner(metadata);
+    Ok(attributes(kind, mode(metadata), uid, gid).hash())
 }
 
 fn extended_attributes(path: &Path) -> io::Result<Vec<(Vec<u8>, Vec<u8>)>> {
