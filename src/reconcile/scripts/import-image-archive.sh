@@ -23,4 +23,6 @@ for name; do
 	echo "containerd does not have $name after the import" >&2
 	exit 1
 done
+# No registry may have these images, so the kubelet's garbage collection must spare them.
+for name; do ctr --namespace k8s.io images label "$name" io.cri-containerd.pinned=pinned >/dev/null; done
 : >"images/$sum"
