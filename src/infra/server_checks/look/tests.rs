@@ -172,9 +172,10 @@ fn an_address_is_taken_that_a_neighbour_has_or_the_machine_itself() {
 #[test]
 fn a_member_may_be_dead_but_not_behind_a_firewall() {
     let members = ["10.0.0.1".to_owned()];
-    let dropped = PORTS
+    let ports = ["6443"].into_iter().chain(PORTS);
+    let dropped: String = ports
         .map(|port| format!("dropped=10.0.0.1 {port}\n"))
-        .concat();
+        .collect();
     let dead = format!("{dropped}unpinged=10.0.0.1");
     for (said, members, told) in [
         (&*dead, &members[..], (0, 0)),
