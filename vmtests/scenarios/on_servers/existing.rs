@@ -127,8 +127,16 @@ fn by_hand(servers: &Servers, server: usize, verb: &str) -> Seen {
     quiet(servers.upgrades_by_hand(server, RELEASES[2], verb))
 }
 
+/// kubeadm has replaced CoreDNS's Deployment, so `up` may spread its pods again. It must leave the control plane alone.
 fn take_back(servers: &Servers) -> Seen {
-    is_adopted(servers, &servers.addresses().0[1])?;
+    const PROCESSES: &str = "pgrep --exact 'kubelet|etcd|kube-apiserver'";
+    let processes = || -> Result<Vec<_>> { (1..4).map(|it| servers.on(it, PROCESSES)).collect() };
+    let (before, through) = (processes()?, &servers.addresses().0[1]);
+    servers.run(&format!("adopt --ssh {through}"))?;
+    servers.run("up")?;
+    is_adopted(servers, through)?;
+    let now = processes()?;
+    expect(now == before, format!("processes {before:?}, not {now:?}"))?;
     let file = fs::read_to_string(servers.cluster_file()?)?;
     expect(file.contains(RELEASES[2]), file)?;
     runs(servers, RELEASES[2])?;
