@@ -16,7 +16,7 @@ use crate::scenarios::expect;
 const WITH_APT: System = System {
     suite: "trixie",
     more: "apt",
-    script: "rm -f etc/apt/sources.list etc/apt/sources.list.d/*",
+    script: "rm -f etc/apt/sources.list etc/apt/sources.list.d/*; mkdir -p var/cache/apt var/lib/apt/lists",
 };
 
 const CONTROL_PLANE: usize = 1;
