@@ -151,7 +151,7 @@ fn containers(machine: &Machine) -> Vec<State> {
     if let (Some(version), Some(..2)) = (version, major) {
         problems.push(doubtful(
             format!(
-                "containerd {version} is installed, which kubelet 1.37 and later do not support"
+                "containerd {version} is installed, which kubelet 1.38 and later do not support"
             ),
             "install containerd 2, or use an earlier Kubernetes",
         ));

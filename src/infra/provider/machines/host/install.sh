@@ -78,8 +78,9 @@ step_packages() {
 		write_file "$mode" "$path" <"$RECORD/input/upper$path"
 	done
 	[ $# -gt 0 ] || return 0
+	record_interrupted_packages
 	remember packages os packages
-	rm -f "$RECORD/before/packages-after"
+	status=0
 	(
 		IFS='
 '
@@ -87,12 +88,23 @@ step_packages() {
 		for variable in $(server_proxy); do export "$variable"; done
 		unset IFS
 		os install "$@"
-	) >"$RECORD/packages.log" 2>&1 9<&- || fail "cannot install $*: $(tail -n 5 "$RECORD/packages.log")"
-	remember packages-after os packages
+	) >"$RECORD/packages.log" 2>&1 9<&- || status=$?
+	record_packages .
+	[ "$status" = 0 ] || fail "cannot install $*: $(tail -n 5 "$RECORD/packages.log")"
 	# shellcheck disable=SC2046 # Package names have no spaces.
-	set -- $(new_since packages <"$RECORD/before/packages-after" | grep -xE 'kube(adm|let|ctl)' || true)
+	set -- $(entries package | grep -xE 'kube(adm|let|ctl)' || true)
 	[ $# = 0 ] || os hold "$@"
 }
+
+# Records the packages that have appeared since the list `packages` was saved, if they match the pattern $1.
+record_packages() {
+	[ -f "$RECORD/before/packages" ] || return 0
+	for package in $(os packages | new_since packages | grep -E "$1" || true); do record package "$package"; done
+	rm "$RECORD/before/packages"
+}
+
+# If the server lost power during an attempt, its administrator may have installed packages since.
+record_interrupted_packages() { record_packages '^(kube(adm|let|ctl|rnetes-cni)|cri-tools)$'; }
 
 # Unpacks tools. An installed node runs this again when it begins to balance or to take backups.
 # Usage: step_tools [KIND DIRECTORY PART]...

@@ -8,6 +8,7 @@
 #   replaced   existed; the original is below $RECORD/saved
 #   directory  did not exist, and is removed if it is empty
 #   state      a directory that the node fills; everything in it is removed, except what is `kept`
+#   package    was not installed; its entry follows the change, and the list before/packages precedes it
 #   enabled    a unit of the server's own that was disabled
 #   started    a unit of the server's own that was stopped
 #

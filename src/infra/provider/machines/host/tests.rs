@@ -167,6 +167,26 @@ fn parts_are_unpacked_in_both_formats_and_a_damaged_one_is_dropped() {
     }
 }
 
+/// An administrator may install packages between a failed attempt and the next.
+#[test]
+fn only_the_packages_that_regent_installed_are_removed() {
+    let server = Server::new();
+    let manager = r#"server_proxy() { :; }; unknown_packages() { cat installed; }
+        unknown_hold() { echo hold "$@"; }; unknown_remove() { echo remove "$@"; }"#;
+    let fails = "echo own >installed; unknown_install() { echo conntrack >>installed; echo no such version; false; }";
+    let failed = server.output(
+        &["sh"],
+        &format!("{manager}; {fails}; step_packages kubelet=1"),
+    );
+    let said = String::from_utf8(failed.stderr).unwrap();
+    assert_eq!(said, "cannot install kubelet=1: no such version\n");
+    let works = "echo vim >>installed; unknown_install() { echo kubelet >>installed; }";
+    let said = server.run(&format!(
+        "{manager}; {works}; step_packages kubelet=1; echo git >>installed; remove_packages"
+    ));
+    assert_eq!(said, "hold kubelet\nremove conntrack kubelet\n");
+}
+
 /// The relevant lines of `containerd config dump` 1.7, with Docker's and Debian's settings.
 const CONTAINERD_1: &str = r#"disabled_plugins = ["cri", "zfs"]
 imports = ["/etc/containerd/config.toml"]

@@ -133,10 +133,10 @@ restore_containerd() {
 }
 
 remove_packages() {
-	[ -f "$RECORD/before/packages" ] || return 0
-	remember packages-after os packages
+	record_interrupted_packages
+	entries package >"$RECORD/packages"
 	# shellcheck disable=SC2046 # Package names have no spaces.
-	set -- $(os packages | grep -xFf "$RECORD/before/packages-after" | new_since packages)
+	set -- $(os packages | grep -xFf "$RECORD/packages" || true)
 	[ $# -gt 0 ] || return 0
 	os unhold "$@" || true
 	os remove "$@" 2>/dev/null || echo "not all of these packages could be removed; others may need them: $*"
