@@ -73,7 +73,9 @@ pub use leaving::{
 };
 pub use life::{adopted_cluster_outlives_its_first_node, adopted_upgrade_is_rehearsed};
 pub use lifetime::host_nodes_live_without_regent;
-pub use other_systems::{servers_have_an_older_debian, servers_with_ubuntu_binaries};
+pub use other_systems::{
+    host_nodes_run_on_other_systems, servers_have_an_older_debian, servers_with_ubuntu_binaries,
+};
 pub use peers::new_nodes_copy_their_peers;
 pub use speed::{five_host_nodes_are_timed_beside_containers, five_servers_become_a_cluster};
 pub use stock_vm::a_host_node_on_a_stock_debian_vm;

@@ -173,6 +173,7 @@ pub const ALL: &[Scenario] = suite![
     Alone(on_servers::an_ordinary_user_manages_a_server),
     Alone(on_servers::servers_have_an_older_debian),
     Alone(on_servers::servers_with_ubuntu_binaries),
+    Alone(on_servers::host_nodes_run_on_other_systems),
     Alone(on_servers::servers_are_upgraded),
     Alone(on_servers::host_nodes_live_without_regent),
     Alone(backup::backup_restores_everything),

@@ -10,7 +10,7 @@ use crate::harness::cluster::Seen;
 use crate::harness::lab::Result;
 use crate::harness::process::{finish, refuses, said, says};
 use crate::harness::program::FAILED;
-use crate::harness::rack::systems::{OLDER_DEBIAN, UBUNTU_S_PROGRAMS};
+use crate::harness::rack::systems::{DEBIAN, OLDER_DEBIAN, UBUNTU_S_PROGRAMS};
 use crate::harness::servers::Servers;
 use crate::scenarios::expect;
 
@@ -48,6 +48,32 @@ pub fn servers_with_ubuntu_binaries(_: &NodeImage) -> Seen {
     servers.are_as_before()?;
     servers.end()?;
     Ok(format!("up in {took:.1?}"))
+}
+
+/// Makes Debian look like Rocky Linux without zstd, with a stand-in for `rpm` that knows no package.
+const LOOKS_LIKE_ROCKY: &str = r#"
+cd /
+rm -f etc/os-release usr/bin/dpkg* usr/bin/zstd
+printf 'ID="rocky"\nID_LIKE="rhel centos fedora"\nVERSION_ID="9.4"\n' >etc/os-release
+ln -sf false usr/bin/rpm
+"#;
+
+/// Host nodes use their servers' programs: those of Debian 12, Ubuntu's through `sudo`, and a system without dpkg.
+pub fn host_nodes_run_on_other_systems(_: &NodeImage) -> Seen {
+    let systems = [&OLDER_DEBIAN, &UBUNTU_S_PROGRAMS, &DEBIAN];
+    let servers = Servers::of(&systems)?;
+    servers.on(2, LOOKS_LIKE_ROCKY)?;
+    let servers = servers.with_an_admin()?.with_host_nodes();
+    let up = finish(servers.regent("xi", &["up"])?)?;
+    let warns = said(&up).contains("rocky 9.4 follows its documentation");
+    expect(up.status.success() && warns, said(&up))?;
+    let config = servers.run("kubectl get --raw /api/v1/nodes/server2/proxy/configz")?;
+    expect(config.contains("/run/systemd/resolve/resolv.conf"), config)?;
+    servers.on(2, "systemctl cat kubelet | grep /etc/sysconfig/kubelet")?;
+    servers.run("down")?;
+    servers.are_as_before()?;
+    servers.end()?;
+    Ok("three systems form one cluster".to_owned())
 }
 
 /// Every server receives only the first 20 MB of an image. The next `up` sends the rest.
