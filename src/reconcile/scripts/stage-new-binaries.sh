@@ -15,10 +15,7 @@ is_original() {
 }
 
 # Whether regent has installed the package that owns the file $1. Removing that package removes the file.
-came_with_regent() {
-	earlier=/var/lib/regent-node/host/before/packages
-	[ -f $earlier ] && os owner "$1" >/dev/null && ! grep -qx "${1##*/}" $earlier
-}
+came_with_regent() { sh /var/lib/regent-node/host.sh has_entry package "${1##*/}"; }
 
 for program in kubeadm kubectl kubelet; do
 	path=$(command -v $program) || continue

@@ -91,6 +91,24 @@ fn packages_are_held_and_not_diverted() {
     assert!(log.contains("--remove") && !log.contains("--add"), "{log}");
 }
 
+/// A saved copy would come back after its package is removed, and keep the server from being installed again.
+#[test]
+fn binaries_of_regents_own_packages_are_not_saved() {
+    let server = Server::new("rocky");
+    server.install("lent", "new");
+    let record = r#"sh() { case $2 in has_entry) [ "$3 $4" != 'package kubectl' ] ;; *) echo "$2 ${3##*/}" ;; esac; }"#;
+    let script = format!(
+        "{}{record}\n{}",
+        os::SCRIPT,
+        STAGE.with(["lent", "recorded"])
+    );
+    let mut shell = Command::new("/bin/sh");
+    shell.args(["-euc", &script]).current_dir(&server.root);
+    shell.env("OS_RELEASE", server.root.join("os-release"));
+    let output = shell.env("PATH", server.root.join("bin")).output().unwrap();
+    assert_eq!(output.stdout, b"claim kubectl\n", "{output:?}");
+}
+
 #[test]
 fn a_kubelet_that_only_misses_its_kubeconfig_would_start() {
     let output = |why: &str| {
