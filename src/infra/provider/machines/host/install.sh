@@ -30,13 +30,21 @@ begin() {
 	mv "$RECORD/input/host.sh" "$NODE_DIR"
 	mv "$RECORD/input/settings" "$RECORD"
 	load_settings
-	claim_state "$PKI" "$KUBERNETES_DIR/tmp" "$ETCD_DATA/member" /var/lib/kubelet /var/lib/cni /var/log/pods /var/log/containers \
-		/usr/libexec/kubernetes "$CNI_CONF_DIR" "$CNI_BIN_DIR" /run/flannel /opt/regent /etc/regent/balancer /etc/regent/patches /var/log/regent
+	claim_directories
 	for name in admin super-admin kubelet bootstrap-kubelet controller-manager scheduler; do claim "$KUBERNETES_DIR/$name.conf"; done
 	for name in etcd kube-apiserver kube-controller-manager kube-scheduler; do claim "$KUBERNETES_DIR/manifests/$name.yaml"; done
 	# Pods and runtimes create these.
 	for path in /var/lib/regent /usr/lib/modules /run/netns; do add_missing_directories "$path"; done
 	claim /run/xtables.lock
+}
+
+claim_directories() {
+	claim_state "$PKI" "$KUBERNETES_DIR/tmp" /var/lib/kubelet /var/lib/cni /var/log/pods /var/log/containers \
+		/usr/libexec/kubernetes "$CNI_CONF_DIR" "$CNI_BIN_DIR" /run/flannel /etc/regent/balancer /etc/regent/patches /var/log/regent
+	# Next to the tools, an administrator may keep backups or cluster.yaml.
+	claim_state /opt/regent/bin /opt/regent/lib /opt/regent/libexec /opt/regent/loader
+	# On a node without a member, data in etcd's directory is that of another etcd.
+	if [ "$HAS_MEMBER" = true ]; then claim_state "$ETCD_DATA/member"; else add_missing_directories "$ETCD_DATA"; fi
 }
 
 # Prints `containerd` if the server needs the store's, `zstd` if it can unpack that format, and the kinds of tools that it has.

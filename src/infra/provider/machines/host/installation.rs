@@ -45,7 +45,7 @@ impl Installation {
             });
         }
         Self {
-            variables: variables(plan, &settings),
+            variables: variables(plan, &settings) + &format!("HAS_MEMBER={}\n", node.has_member()),
             image: image.clone(),
             parts,
             settings,

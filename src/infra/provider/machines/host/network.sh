@@ -79,10 +79,16 @@ remove_links() {
 	done
 }
 
+# Whether new tables or chains remain after the node's have gone. iptables creates its built-in chains on first use.
+have_others_added_rules() {
+	[ -n "$(list_tables | new_since tables)" ] ||
+		list_chains | new_since chains | grep -qvE ' (PREROUTING|INPUT|FORWARD|OUTPUT|POSTROUTING)$'
+}
+
 restore_kernel_settings() {
 	# Software that has added firewall rules since, such as Docker, may rely on forwarding and on filtering bridges.
 	kept='^$'
-	[ -z "$(list_tables | new_since tables)" ] || kept='forward\|bridge'
+	! have_others_added_rules || kept='forward\|bridge'
 	grep -v "$kept" "$RECORD/before/settings" | while IFS=: read -r name value; do
 		[ "$(cat "/proc/sys/$name" 2>/dev/null)" = "$value" ] || echo "$value" 2>/dev/null >"/proc/sys/$name" || true
 	done

@@ -92,6 +92,38 @@ fn what_others_have_added_stays() {
     assert_eq!(left, "user\nuser\npackage\n");
 }
 
+/// An administrator may add an external etcd's member to the server, or set `backup.to: /opt/regent/backups`.
+#[test]
+fn only_the_node_s_own_directories_are_emptied() {
+    for has_member in [false, true] {
+        let claimed = Server::new().run(&format!(
+            "PKI=/pki ETCD_DATA=$S/etcd HAS_MEMBER={has_member}; claim_directories; entries state"
+        ));
+        let is_emptied = |path| {
+            claimed
+                .lines()
+                .any(|it| Utf8Path::new(path).starts_with(it))
+        };
+        assert!(is_emptied(TOOLS_DIR) && !is_emptied("/opt/regent/backups"));
+        assert_eq!(claimed.contains("/etcd/member\n"), has_member);
+    }
+}
+
+/// Docker adds its chains to the tables of ufw or iptables, and needs forwarding.
+#[test]
+fn rules_that_others_have_added_to_an_older_table_are_noticed() {
+    let server = Server::new();
+    let has_rules_with = |chain: &str| {
+        let commands = format!(
+            "list_tables() {{ echo ip filter; }}; remember tables list_tables; remember chains echo ip filter ufw-input
+            list_chains() {{ printf 'ip filter %s\\n' ufw-input {chain}; }}; have_others_added_rules"
+        );
+        server.output(&["sh"], &commands).status.success()
+    };
+    assert!(has_rules_with("DOCKER-USER"));
+    assert!(!has_rules_with("FORWARD"));
+}
+
 /// A bind mount of the same file system looks like a plain directory to `rm`.
 #[test]
 fn a_mounted_volume_keeps_its_data() {
