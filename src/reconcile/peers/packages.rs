@@ -2,6 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use camino::Utf8PathBuf;
+
 use super::Gap;
 use super::facts::Facts;
 use crate::config::KubernetesVersion;
@@ -73,9 +75,15 @@ impl Packages {
                 "/etc/apt/sources.list" => "/etc/apt/sources.list.d/kubernetes.list",
                 other => other,
             };
+            let mut path = Utf8PathBuf::from(path);
+            // The server's file of that name defines other repositories, maybe those of its security updates.
+            if !own.file(path.as_str()).is_empty() {
+                path.set_file_name(format!("regent-{}", path.file_name().unwrap_or_default()));
+            }
+            let has_password = text.contains('@') || text.contains("password");
             packages.files.push(NodeFile {
-                path: path.into(),
-                mode: 0o644,
+                path,
+                mode: if has_password { 0o600 } else { 0o644 },
                 content: text.into_bytes(),
             });
         }
@@ -201,6 +209,20 @@ mod tests {
             assert_eq!(Vec::from_iter(packages.keys), ["/etc/apt/keyrings/k.gpg"]);
             assert!(of(&peer, &peer).unwrap().files.is_empty());
         }
+    }
+
+    #[test]
+    fn the_server_s_repositories_stay_and_a_password_is_private() {
+        let path = "/etc/apt/sources.list.d/company.list";
+        let line = "deb https://user:secret@deb.example/kubernetes /\n";
+        let other = "deb https://deb.example/debian trixie main\n";
+        let own = Facts::of(&["family debian"], &[(path, other)]);
+        let packages = of(&Facts::of(&DEBS, &[(path, line)]), &own).unwrap();
+        assert_eq!(
+            written(&packages),
+            format!("/etc/apt/sources.list.d/regent-company.list: {line}")
+        );
+        assert_eq!(packages.files[0].mode, 0o600);
     }
 
     #[test]

@@ -14,6 +14,8 @@ for path; do
 	fi
 	list "$path" '%m %U:%G %p\n' | while read -r mode owner file; do
 		[ -f "$file" ] || continue
+		# The copy's directory is open to everyone, so the copy itself must keep others out.
+		case "$owner $(stat -L -c '%u %a' "${file%/*}/")" in '0:0 0 700') mode=${mode%??}00 ;; esac
 		printf 'file %s %s ' "$mode" "$owner"
 		base64 --wrap 0 <"$file"
 		printf ' %s\n' "$file"

@@ -128,7 +128,8 @@ use_containerd() {
 	else
 		if [ -n "$problems" ]; then
 			try_adjusting "$RECORD/containerd.toml" || fail "the server's containerd does not suit Kubernetes ($problems)"
-			write_file 644 "$(containerd_config_file)" <"$RECORD/containerd.toml"
+			# It has the passwords of registries, also those from files that the original imports.
+			write_file 600 "$(containerd_config_file)" <"$RECORD/containerd.toml"
 		fi
 		! containerd_lacks_proxy || give_proxy_to_containerd
 	fi

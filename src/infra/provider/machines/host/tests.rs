@@ -301,6 +301,16 @@ fn only_a_readable_configuration_is_adjusted() {
 }
 
 #[test]
+fn only_root_reads_an_adjusted_configuration() {
+    let mode = Server::new().run(
+        r#"containerd_config_file() { echo $S/config; }; containerd_problems() { echo cri; }
+        try_adjusting() { echo password >"$1"; }; containerd_lacks_proxy() { false; }
+        list_foreign() { :; }; start_containerd() { :; }; use_containerd; stat -c %a config"#,
+    );
+    assert_eq!(mode, "600\n");
+}
+
+#[test]
 fn case_host_trust() {
     let server = Server::new();
     let given = |places: &str| {
