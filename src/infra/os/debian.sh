@@ -14,9 +14,10 @@ debian_packages() { dpkg-query --show --showformat '${Package}\n'; }
 debian_origin() { apt-cache madison "$1" | awk -F '|' '{ split($3, place, " "); print place[1] }' | sort -u; }
 debian_repositories() { printf '%s\n' /etc/apt/sources.list /etc/apt/sources.list.d/*.list /etc/apt/sources.list.d/*.sources; }
 debian_install() {
-	export DEBIAN_FRONTEND=noninteractive
+	# Ubuntu's needrestart would restart the server's other services.
+	export DEBIAN_FRONTEND=noninteractive NEEDRESTART_SUSPEND=1
 	apt-get -qq update
-	apt-get -qq install --no-install-recommends -o DPkg::Lock::Timeout=120 -o Dpkg::Options::=--force-confold "$@"
+	apt-get -qq install --no-install-recommends --no-remove -o DPkg::Lock::Timeout=120 -o Dpkg::Options::=--force-confold "$@"
 }
 debian_hold() { apt-mark hold "$@" >/dev/null; }
 debian_unhold() { apt-mark unhold "$@" >/dev/null; }

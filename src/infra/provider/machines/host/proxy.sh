@@ -5,7 +5,8 @@ PROXY_FILE=/etc/containerd/regent-proxy.env
 
 services_environment() { systemctl show-environment; }
 pam_environment() { cat /etc/environment; }
-login_environment() { env -i HOME=/root PATH="$PATH" timeout 5 bash -lc env </dev/null; }
+# A profile may start an agent, which must not inherit the installation's lock.
+login_environment() { env -i HOME=/root PATH="$PATH" timeout 5 bash -lc env </dev/null 9<&-; }
 
 # Keeps the proxy variables of its input, as NAME=VALUE without quotes.
 proxy_variables() { sed -nE "s/^ *(export +)?((https?|no)_proxy)=(\\\$')?[\"']?([^\"']+)[\"']? *\$/\\2=\\5/Ip"; }
