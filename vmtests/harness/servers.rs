@@ -24,7 +24,7 @@ use crate::harness::registry::{Registry, in_network};
 use crate::harness::web::Web;
 use crate::scenarios::expect;
 
-pub use self::upstream::{BUSYBOX, REGISTRIES, VERSION};
+pub use self::upstream::{BUSYBOX, VERSION};
 
 /// The directory, below the owner's, that has a file for each stage that has passed.
 const PASSED: &str = "passed";

@@ -21,9 +21,10 @@ pub const VERSION: &str = "1.34.3";
 /// An image in the rack's registry, with `sh`, `wget`, `nslookup` and `httpd`.
 pub const BUSYBOX: &str = "registry.rack.example/busybox:rack";
 
-/// The line of `cluster.yaml` that lets the nodes of a new cluster pull from the rack's registry.
-pub const REGISTRIES: &str =
-    "registries: {registry.rack.example: {mirrors: ['http://198.18.0.1:5000']}}\n";
+/// Lets a server's containerd pull from the rack's registry, which has no TLS.
+const FINDS_THE_REGISTRY: &str = r#"
+mkdir -p /etc/containerd/certs.d/registry.rack.example
+echo 'server = "http://198.18.0.1:5000"' >/etc/containerd/certs.d/registry.rack.example/hosts.toml"#;
 
 /// The address of the switch that regent also reaches from behind a jump host.
 const OUTER: &str = "203.0.113.1";
@@ -39,13 +40,16 @@ pub(super) struct Release {
 }
 
 impl Servers {
-    /// Starts the registry, with BusyBox and Flannel.
+    /// Starts the registry, with BusyBox and Flannel. Host nodes on the servers that exist now can pull from it.
     pub fn with_a_registry(self, image: &NodeImage) -> Result<Self> {
+        for server in &self.all {
+            self.rack.on(server, FINDS_THE_REGISTRY)?;
+        }
         self.with_a_mirror(image, &[])
     }
 
-    /// Like `with_a_registry`, and mirrors these releases of Kubernetes. regent then takes everything from the mirror,
-    /// and a new cluster has the first release.
+    /// Starts the registry, and mirrors these releases of Kubernetes. regent then takes everything from the mirror, and
+    /// a new cluster has the first release.
     pub fn with_a_mirror(mut self, image: &NodeImage, versions: &[&str]) -> Result<Self> {
         let mut spec = ClusterSpec::new("rack".parse()?);
         (spec.network.cni, spec.addons.storage) = (PodNetwork::Flannel, true);

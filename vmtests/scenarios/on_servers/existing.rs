@@ -132,9 +132,11 @@ fn take_back(servers: &Servers) -> Seen {
     const PROCESSES: &str = "pgrep --exact 'kubelet|etcd|kube-apiserver'";
     let processes = || -> Result<Vec<_>> { (1..4).map(|it| servers.on(it, PROCESSES)).collect() };
     let (before, through) = (processes()?, &servers.addresses().0[1]);
-    servers.run(&format!("adopt --ssh {through}"))?;
+    let adopt = format!("adopt --ssh {through}");
+    servers.run(&adopt)?;
     servers.run("up")?;
-    is_adopted(servers, through)?;
+    let found = servers.run(&adopt)?;
+    expect(found.contains("cluster.yaml; nothing to do"), found)?;
     let now = processes()?;
     expect(now == before, format!("processes {before:?}, not {now:?}"))?;
     let file = fs::read_to_string(servers.cluster_file()?)?;

@@ -12,7 +12,7 @@ use crate::harness::process::{refuses, says};
 use crate::harness::program::{FAILED, ROLLOUT, judged};
 use crate::harness::rack::NETWORK;
 use crate::harness::rack::systems::DEBIAN;
-use crate::harness::servers::{BUSYBOX, REGISTRIES, Servers};
+use crate::harness::servers::{BUSYBOX, Servers};
 use crate::scenarios::expect;
 use crate::scenarios::versions::newest;
 
@@ -62,7 +62,7 @@ fn write_file(servers: &Servers, version: usize, flag: Option<&str>) -> Result {
     let text = format!(
         "apiVersion: regent/v1\nname: life\nkubernetes: {version}\ninstall: host\nnetwork: {{cidr: {NETWORK}}}\n\
          controlPlane: {{machines: [{first}], endpoint: none}}\nworkers: {{machines: [{second}]}}\n\
-         backup: {{recipient: {RECIPIENT}}}\n{REGISTRIES}{}",
+         backup: {{recipient: {RECIPIENT}}}\n{}",
         settings.unwrap_or_default()
     );
     Ok(fs::write(servers.cluster_file()?, text)?)

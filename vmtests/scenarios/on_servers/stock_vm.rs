@@ -11,7 +11,7 @@ use crate::harness::cluster::Seen;
 use crate::harness::lab::Result;
 use crate::harness::rack::systems::{DEBIAN, NFS_SERVER, WITH_A_KERNEL};
 use crate::harness::rack::{FILES, Kind};
-use crate::harness::servers::{REGISTRIES, Servers};
+use crate::harness::servers::Servers;
 use crate::scenarios::expect;
 
 /// The indexes of the servers. The control plane is the first, in a container, because emulation is too slow for etcd.
@@ -34,8 +34,9 @@ for path in /usr/bin/kubelet /usr/local/bin/containerd /var/lib/kubelet /var/lib
 /// `init --ssh` and `up` make a stock Debian machine a worker. A pod mounts an NFS volume there (the case NFS-VOLUME).
 /// Node and pod come back by themselves after a reboot, and `down` keeps the volume's files.
 pub fn a_host_node_on_a_stock_debian_vm(image: &NodeImage) -> Seen {
-    let mut servers = Servers::of(&[&DEBIAN, &NFS_SERVER])?.with_a_registry(image)?;
+    let mut servers = Servers::of(&[&DEBIAN, &NFS_SERVER])?;
     servers.add_as(Kind::Emulated, &WITH_A_KERNEL)?;
+    let servers = servers.with_a_registry(image)?;
     servers.stage("describe", || describe(&servers))?;
     let seen = [
         servers.stage("up", || up(&servers))?,
@@ -58,8 +59,7 @@ fn describe(servers: &Servers) -> Seen {
         "init --force --ssh {first} --workers {machine} --endpoint {free}"
     ))?;
     let file = fs::read_to_string(servers.cluster_file()?)?;
-    expect(file.contains("\ninstall: host\n"), &file)?;
-    fs::write(servers.cluster_file()?, file + REGISTRIES)?;
+    expect(file.contains("\ninstall: host\n"), file)?;
     Ok(String::new())
 }
 
