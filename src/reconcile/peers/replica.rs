@@ -153,8 +153,8 @@ impl Replica {
     }
 
     fn add_unit(&mut self, pair: &Pair<'_>, unit: &str) {
-        if let Some(text) = units::drop_in(pair, unit, &mut self.gaps) {
-            self.generate(units::path(unit), text);
+        for (path, text) in units::files(pair, unit, &mut self.gaps) {
+            self.generate(path, text);
         }
     }
 

@@ -421,14 +421,19 @@ fn kubelet_gets_the_peers_edits_and_its_own_addresses() {
     );
     assert_eq!(Vec::from_iter(&replica.paths.copied), ["/etc/kubelet.d"]);
     assert!(described(&replica.gaps).contains("are not copied: ExecStartPre"));
-    insta::assert_snapshot!(String::from_utf8_lossy(&replica.generated.last().unwrap().content), @r#"
+    let of_kubelet = replica.generated[1..].iter();
+    let texts: String = of_kubelet
+        .map(|it| String::from_utf8_lossy(&it.content))
+        .collect();
+    insta::assert_snapshot!(texts, @r#"
+    HTTPS_PROXY="http://a:b%40@proxy"
+    NO_PROXY="192.0.2.11,192.0.2.12"
     [Unit]
 
     [Service]
     Environment="GOGC=50"
     LimitNOFILE=9
-    Environment="HTTPS_PROXY=http://a:b%%40@proxy"
-    Environment="NO_PROXY=192.0.2.11,192.0.2.12"
+    EnvironmentFile=/etc/systemd/system/kubelet.service.d/regent-peer.env
     "#);
 }
 

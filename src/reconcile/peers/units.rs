@@ -28,13 +28,9 @@ const PORTABLE: [&str; 20] = [
     "Wants",
 ];
 
-/// The path of the drop-in. It sorts after regent's drop-in with the server's own proxy.
-pub(super) fn path(unit: &str) -> String {
-    format!("/etc/systemd/system/{unit}.service.d/60-regent-peer.conf")
-}
-
-/// The drop-in's text, if the peer has anything to copy. It may contain a proxy's password.
-pub(super) fn drop_in(pair: &Pair<'_>, unit: &str, gaps: &mut Vec<Gap>) -> Option<String> {
+/// The path and text of the new node's drop-in, and of its proxy variables, if the peer has any. The drop-in sorts after
+/// regent's with the server's own proxy.
+pub(super) fn files(pair: &Pair<'_>, unit: &str, gaps: &mut Vec<Gap>) -> Vec<(String, String)> {
     let (mut of_unit, mut of_service) = (String::new(), String::new());
     let mut left = BTreeSet::new();
     let directory = format!("/etc/systemd/system/{unit}.service.d/");
@@ -63,7 +59,9 @@ pub(super) fn drop_in(pair: &Pair<'_>, unit: &str, gaps: &mut Vec<Gap>) -> Optio
                     variables.retain(|it| {
                         !it.starts_with("KUBELET_") && !it.to_lowercase().contains("_proxy=")
                     });
-                    section.extend(variables.iter().map(|it| environment(pair, it)));
+                    for (name, value) in variables.iter().map(|it| adapted(pair, it)) {
+                        section.push_str(&format!("Environment=\"{name}={value}\"\n"));
+                    }
                 }
                 "Description" | "Documentation" | "EnvironmentFile" => {}
                 "ExecStart" if unit == "kubelet" => {}
@@ -74,8 +72,17 @@ pub(super) fn drop_in(pair: &Pair<'_>, unit: &str, gaps: &mut Vec<Gap>) -> Optio
             }
         }
     }
-    for variable in pair.peers.file(&format!("{unit}-proxy")).lines() {
-        of_service += &environment(pair, &variable.replace('%', "%%"));
+    // A proxy's URL may contain a password, and `systemctl show` prints `Environment` to every user.
+    let proxy = pair.peers.file(&format!("{unit}-proxy")).lines();
+    let proxy = proxy.map(|variable| adapted(pair, variable));
+    let proxy: String = proxy
+        .map(|(name, value)| format!("{name}=\"{value}\"\n"))
+        .collect();
+    let mut written = Vec::new();
+    if !proxy.is_empty() {
+        let path = format!("{directory}regent-peer.env");
+        of_service += &format!("EnvironmentFile={path}\n");
+        written.push((path, proxy));
     }
     if !left.is_empty() {
         gaps.push(Gap::warning(
@@ -87,13 +94,16 @@ pub(super) fn drop_in(pair: &Pair<'_>, unit: &str, gaps: &mut Vec<Gap>) -> Optio
             "if the node needs them, add a drop-in on its server".to_owned(),
         ));
     }
-    let is_empty = of_unit.is_empty() && of_service.is_empty();
-    (!is_empty).then(|| format!("[Unit]\n{of_unit}\n[Service]\n{of_service}"))
+    if !of_unit.is_empty() || !of_service.is_empty() {
+        let text = format!("[Unit]\n{of_unit}\n[Service]\n{of_service}");
+        written.push((format!("{directory}60-regent-peer.conf"), text));
+    }
+    written
 }
 
-fn environment(pair: &Pair<'_>, variable: &str) -> String {
+/// A variable's name, and its value on the new node, escaped for double quotes.
+fn adapted<'a>(pair: &Pair<'_>, variable: &'a str) -> (&'a str, String) {
     let (name, value) = variable.split_once('=').unwrap_or((variable, ""));
-    let variable = format!("{name}={}", pair.substitution.setting(name, value));
-    let escaped = variable.replace('\\', r"\\").replace('"', r#"\""#);
-    format!("Environment=\"{escaped}\"\n")
+    let value = pair.substitution.setting(name, value);
+    (name, value.replace('\\', r"\\").replace('"', r#"\""#))
 }
