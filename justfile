@@ -81,6 +81,10 @@ bench RUNS="3":
 bench-init RUNS="3": (build "--test" "vmtests")
     vmtests/bench-init target/debug/regent {{ RUNS }}
 
+# The time from an empty store to the first verdict through a bundle, as a ratio to a source build (root, 15 minutes)
+bench-first-verdict VERSION="1.37": (build "--test" "vmtests")
+    vmtests/bench-first-verdict target/debug/regent {{ quote(VERSION) }}
+
 # Build everything in the store again, for containers and machines, and compare the bits (root)
 reproduce:
     cargo run --quiet --locked -- -f examples/machines.yaml store build

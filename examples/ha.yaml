@@ -41,9 +41,9 @@ upgrade:
 # The timeout for draining one node. By default each pod gets its termination grace period plus three minutes.
 # drainTimeout: 10m
 
-# `regent adopt` sets this if new nodes would lack something that the existing nodes have.
+# Lets no node join an adopted cluster.
 # joining: refused
-# `regent adopt` sets this if regent can describe a cluster but cannot safely change it.
+# Makes the cluster read-only. Backups still work.
 # changes: refused
 
 # Default SSH settings for existing servers. Each machine can override them.

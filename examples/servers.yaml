@@ -1,10 +1,11 @@
 # A highly available cluster on existing Debian or Ubuntu servers. regent logs in by SSH, as root or as a user with
-# passwordless sudo. It runs one node on each server, in a container that uses the server's address.
+# passwordless sudo. Each server becomes an ordinary kubeadm node with its own host name.
 # Run `regent doctor --ssh` to check the servers first. `regent down` returns them to their previous state.
 apiVersion: regent/v1
 name: servers
+install: host
 
-# SSH settings, if root's ~/.ssh/config lacks them. A machine can override them:
+# SSH settings, if your ~/.ssh/config lacks them. A machine can override them:
 # {address: 192.0.2.11, host: a.example.org, port: 2222}.
 # ssh: {key: keys/prod, jump: ops@bastion.example.org}
 
