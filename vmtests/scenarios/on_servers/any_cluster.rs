@@ -73,9 +73,9 @@ fn is_observed(servers: &Servers) -> Result {
     let findings = examined(servers)?;
     let is_examined = findings.contains("etcd") && !findings.contains("error:");
     expect(is_examined, findings)?;
-    let mut probe = servers.command(&["probe", "--for", "1s"])?;
-    probe.env_remove("KUBECONFIG");
-    says(probe).map(drop)
+    let kubeconfig = servers.run("kubeconfig --path")?;
+    let probe = ["probe", "--for", "1s", "--kubeconfig", kubeconfig.trim()];
+    says(servers.command(&probe)?).map(drop)
 }
 
 /// Backs up without an `up`, with this machine's age. The backup must hold etcd's data and the keys.
