@@ -81,6 +81,7 @@ impl Input {
 
     fn parse(path: &Utf8Path, text: &str) -> Result<Self, ImportError> {
         let text = text.trim_start_matches('\u{feff}');
+        let text = &text.replace("\r\n", "\n").replace('\r', "\n");
         let mut lines = text.lines().map(str::trim);
         if lines.all(|line| line.is_empty() || line.starts_with('#')) {
             return Err(ImportError::Empty(path.to_owned()));

@@ -109,6 +109,7 @@ fn other_files_are_refused_with_their_cause() {
             "apiVersion: v1\nkind: Pod\n",
             "`apiVersion: v1` and `kind: Pod`",
         ),
+        ("```yaml\nkind: Cluster\n```\n", "code fence"),
         ("[masters]\nm1\n", "an inventory"),
     ] {
         let error = lab(text).unwrap_err();

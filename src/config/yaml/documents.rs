@@ -42,6 +42,12 @@ pub fn documents(text: &str) -> Result<Vec<Document<'_>>, NotYaml> {
         };
         let read = serde_saphyr::from_str_with_options::<Value>(text, options);
         let value = read.map_err(|error| {
+            if let Some(mistake) = super::tree::paste_mistake(text) {
+                return NotYaml {
+                    line: before + text[..mistake.span.start].matches('\n').count() + 1,
+                    message: format!("{mistake}: {}", mistake.hint),
+                };
+            }
             let line = error.location().map_or(1, |at| at.line());
             let message = UserMessageFormatter.format_message(error.without_snippet());
             NotYaml {
