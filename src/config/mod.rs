@@ -16,6 +16,7 @@ mod external_etcd;
 mod flags;
 mod image_cache;
 mod install;
+mod kubeadm;
 mod kubeadm_choices;
 mod kubeadm_layout;
 mod kubelet;
@@ -52,14 +53,11 @@ pub use access::{KubeconfigSpec, PortMapping, PortTarget};
 pub use addons::{AddonsSpec, AddressRange};
 pub use backup::{Period, Recipient};
 pub use budgets::{Budgets, FailureShare};
-pub use choice::Architecture;
-pub use choice::ImageCacheMode;
-pub use choice::RegistryTls;
 pub use choice::{
-    ApiVersion, BalancerNodes, CertificateMode, Connect, Consent, Driver, DriverChoice,
-    DriverDecision, Endpoint, PodNetwork, SecretsCipher, Source, Tuning, UpgradeStrategy,
+    ApiVersion, Architecture, BalancerNodes, CertificateMode, Connect, Consent, Driver,
+    DriverChoice, DriverDecision, Endpoint, ImageCacheMode, Install, PackageSource, PodNetwork,
+    RegistryTls, SecretsCipher, Source, Tuning, UpgradeStrategy,
 };
-pub use choice::{Install, PackageSource};
 pub use diagnostic::{Diagnostic, Diagnostics, Severity, ValueError};
 pub use dual_stack::Ipv6Range;
 pub(crate) use dual_stack::both_families;
@@ -67,6 +65,7 @@ pub use existing_machines::{EndpointName, MachineAddress, MachineSpec};
 pub use external_etcd::EtcdEndpoint;
 pub use flags::{ExtraArgs, RELOAD_FLAG, SECRETS_FLAG};
 pub(crate) use flags::{can_set_flag, is_settled};
+pub use kubeadm::KubeadmSpec;
 pub use kubeadm_choices::{HostPathType, KubeProxyMode, NodeGroup};
 pub(crate) use labels::{kubelet_may_set, parse_label};
 pub use lists::Taint;
@@ -87,8 +86,7 @@ pub use ssh::{Destination, Jump, SshSpec};
 pub(crate) use types::MAX_WORKERS;
 pub use types::{
     BackupSpec, ClusterSpec, ControlPlaneSpec, EncryptionSpec, EtcdSpec, ExternalEtcdSpec,
-    HypervisorSpec, KubeadmSpec, LoadBalancerSpec, NetworkSpec, UpgradeSpec, VerifySpec,
-    WorkerSpec,
+    HypervisorSpec, LoadBalancerSpec, NetworkSpec, UpgradeSpec, VerifySpec, WorkerSpec,
 };
 pub use units::{Limit, Memory};
 pub use version::{KubernetesVersion, Versions};
