@@ -1,5 +1,6 @@
 //! kubeadm's configuration files (`kubeadm.k8s.io/v1beta4`).
 
+mod components;
 mod config;
 mod document;
 mod encryption;
