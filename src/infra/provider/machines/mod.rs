@@ -1,5 +1,5 @@
-//! Nodes on existing servers, each in a system container that shares its server's network. regent reaches them with the
-//! user's own `ssh`.
+//! Nodes on existing servers, either on the server itself or in a system container that shares its network. regent
+//! reaches them with the user's own `ssh`.
 
 mod fault;
 mod host;
@@ -9,6 +9,7 @@ mod nodes;
 mod offer;
 mod outage;
 mod pack;
+mod sweep;
 
 use super::{
     Answer, Boot, DomainChange, DomainState, Fault, NodeMedia, Provider, ProviderError, Strength,
@@ -19,5 +20,6 @@ pub use host::Installation;
 pub(crate) use host::{HostSettings, UNINSTALL, inspection};
 use machine::Machine;
 pub(crate) use machine::{way_in, way_to_host};
-pub(super) use nodes::{Machines, sweep};
+pub(super) use nodes::Machines;
 pub(crate) use outage::OUTAGE_DIR;
+pub(super) use sweep::sweep;

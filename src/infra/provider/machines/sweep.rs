@@ -1,0 +1,57 @@
+//! Removes a whole lab from its servers, for `regent down`.
+
+use std::collections::BTreeMap;
+
+use super::host::SetAside;
+use super::machine::owner;
+use super::{Machine, ProviderError};
+use crate::event::Events;
+use crate::infra::lab::LabLocation;
+use crate::name::NodeName;
+use crate::plan::NodeKind;
+
+/// Removes a lab's nodes from their servers. Adopted nodes stay.
+///
+/// # Errors
+/// Names every server that may still have a node.
+pub(in crate::infra::provider) fn sweep(
+    place: &LabLocation,
+    events: &Events,
+) -> Result<(), ProviderError> {
+    let remove = |node: &NodeName, machine: &Machine| -> Result<(), ProviderError> {
+        if machine.is_adopted() {
+            return machine.call("removing regent's files", "forget").map(drop);
+        }
+        if machine.kind == NodeKind::Host {
+            return machine.uninstall(node, &place.paths.kubeconfig(), SetAside::Remove, events);
+        }
+        match machine.status()?.owner == machine.owner {
+            true => machine.send("removing the node", &["sweep"], |_| Ok(())),
+            false => Ok(()),
+        }
+    };
+    let left = std::thread::scope(|scope| {
+        let removals = place.machines.iter().map(|(node, address)| {
+            let machine = Machine::new(address, place.kind(node), owner(&place.id, node));
+            let removal = scope.spawn(move || remove(node, &machine));
+            (node, address, removal)
+        });
+        let removals: Vec<_> = removals.collect();
+        let mut left = BTreeMap::new();
+        for (node, address, removal) in removals {
+            let Ok(Err(error)) = removal.join() else {
+                continue;
+            };
+            if place.kind(node) == NodeKind::Adopted {
+                events.warn(format!("regent's files may remain on {address}: {error}"));
+            } else {
+                left.insert(node.clone(), format!("{address} ({error})"));
+            }
+        }
+        left
+    });
+    match left.is_empty() {
+        true => Ok(()),
+        false => Err(ProviderError::Left(left)),
+    }
+}
