@@ -3,6 +3,8 @@
 //! After a power cut the API still shows the old state. So a Node's status counts only if the node has reported since
 //! it booted, and a pod's only if its containers are running.
 
+mod etcd;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
@@ -18,6 +20,8 @@ use crate::reconcile::observe::state::{
     Api, ApiObservation, Inside, NodeObservation, ObservedState,
 };
 use crate::reconcile::observe::{ObserveTimeouts, observe};
+
+pub(in crate::reconcile) use etcd::reports_unhealthy_member;
 
 /// The result of one health check.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -116,7 +120,7 @@ pub(in crate::reconcile) fn checks(plan: &Plan, observed: &ObservedState) -> Vec
     let named = [
         (CheckKind::Domains, domains(plan, observed)),
         (CheckKind::LoadBalancer, balancer(plan, observed)),
-        (CheckKind::Etcd, members(plan, observed)),
+        (CheckKind::Etcd, etcd::members(plan, observed)),
         (CheckKind::Api, ready(observed)),
         (CheckKind::Controllers, controllers(plan, observed)),
         (CheckKind::Nodes, nodes(plan, observed)),
@@ -229,76 +233,6 @@ pub(in crate::reconcile) fn servers(csv: &str) -> BTreeSet<NodeName> {
         (up && done).then(|| server.get("svname")?.parse().ok())?
     };
     statistics(csv).filter_map(up).collect()
-}
-
-/// Precedes the names of nodes whose members do not vote or answer, while etcd has a quorum.
-const UNHEALTHY_MEMBER: &str = "no healthy voting member";
-
-/// Whether a failed check's line reports such a member. The public [`Check`] and errors carry only text.
-pub(in crate::reconcile) fn reports_unhealthy_member(line: &str) -> bool {
-    line.contains(UNHEALTHY_MEMBER)
-}
-
-fn members(plan: &Plan, observed: &ObservedState) -> Option<String> {
-    let etcd = &observed.etcd;
-    if observed.etcd_answers_only_api_servers(plan) {
-        return None;
-    }
-    if etcd.members.is_none() {
-        return Some("no member answers".to_owned());
-    }
-    if !etcd.quorum {
-        let answering = etcd.voters().filter(|voter| etcd.answers(voter));
-        let (answer, of) = (answering.count(), etcd.voters().count());
-        let needed = of / 2 + 1;
-        if answer >= needed {
-            return Some(format!(
-                "{answer} of {of} voting members answer, but a quorum read timed out: they are electing a leader, \
-                 or the machine is busy"
-            ));
-        }
-        return Some(format!(
-            "no quorum: {answer} of {of} voting members answer, and {needed} are needed; run `regent up` to start \
-             stopped nodes and see the other options"
-        ));
-    }
-    if plan.existing_etcd.is_some() {
-        let members = plan.members().into_iter();
-        let silent = members.filter(|(name, _)| !etcd.statuses.contains_key(name));
-        let silent = silent.map(|(name, at)| format!("{name} (https://{at})"));
-        return join_problems([listed("does not answer", silent), alarms(plan, observed)]);
-    }
-    let healthy = |node: &NodePlan| {
-        let status = etcd.statuses.get(&node.name);
-        let member = etcd.member(node).filter(|member| !member.learner);
-        member.is_some_and(|member| {
-            status.is_some_and(|status| {
-                status.id == member.id && status.cluster == etcd.cluster && status.leader != 0
-            })
-        })
-    };
-    let missing = names(plan.etcd_nodes().filter(|node| !healthy(node)));
-    let unplanned = etcd.unplanned(&[plan]).into_iter();
-    join_problems([
-        listed(UNHEALTHY_MEMBER, missing),
-        listed("unplanned member", unplanned.map(|member| &member.peer)),
-        alarms(plan, observed),
-    ])
-}
-
-fn alarms(plan: &Plan, observed: &ObservedState) -> Option<String> {
-    let alarms = observed.etcd.statuses.iter().flat_map(|(node, status)| {
-        let errors = status.errors.iter();
-        errors.map(move |error| format!("{node} reports {}", error.trim()))
-    });
-    let alarms = listed("alarm", alarms)?;
-    // regent does not maintain an existing etcd.
-    Some(
-        match alarms.contains("NOSPACE") && plan.existing_etcd.is_none() {
-            true => format!("{alarms}; run `regent etcd defrag` to free space and clear the alarm"),
-            false => alarms,
-        },
-    )
 }
 
 fn ready(observed: &ObservedState) -> Option<String> {
