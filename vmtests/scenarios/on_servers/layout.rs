@@ -26,6 +26,7 @@ const HAS_THE_LAYOUT: &str = "test -s /srv/pki/ca.key && test -s /data/etcd/memb
 /// Creates the cluster on the first server, behind the external load balancer.
 fn create(servers: &Servers, balancer: &str) -> Result<String> {
     for server in [0, 1] {
+        servers.on(server, "sysctl -qw net.ipv6.conf.all.forwarding=1")?;
         let address = format!("fd00:18:{server}::2/64");
         servers.on(
             server,
