@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
+use super::difference::{KUBECONFIG, PORTS};
 use super::{Change, Reach};
 use crate::config::{ClusterSpec, KubeconfigSpec, PortMapping};
 
@@ -48,15 +49,15 @@ impl AccessPlan {
                 });
             }
         };
-        compare("kubeconfig.context".to_owned(), &|it| {
+        compare(format!("{KUBECONFIG}.context"), &|it| {
             Some(it.kubeconfig.context.to_string())
         });
-        compare("kubeconfig.port".to_owned(), &|it| {
+        compare(format!("{KUBECONFIG}.port"), &|it| {
             Some(it.kubeconfig.port?.to_string())
         });
         let all = self.ports.iter().chain(&wanted.ports);
         for listen in all.map(PortMapping::listen).collect::<BTreeSet<_>>() {
-            compare(format!("ports, {listen}"), &|it| {
+            compare(format!("{PORTS}, {listen}"), &|it| {
                 let mapping = it.ports.iter().find(|port| port.listen() == listen)?;
                 Some(mapping.target.to_string())
             });

@@ -23,6 +23,14 @@ pub const KUBERNETES: &str = "kubernetes";
 /// The key of a [`Change`] of the encryption provider for Secrets.
 pub const ENCRYPTION: &str = "encryption.secrets";
 
+// The keys that `up` applies without an action of the planner. A `Change` may append the entry that differs.
+pub(super) const IMAGE_CACHE: &str = "imageCache";
+pub(super) const IMAGE_PINS: &str = "regent.lock";
+pub(super) const KUBECONFIG: &str = "kubeconfig";
+pub(super) const PORTS: &str = "ports";
+const EGRESS: &str = "network.egress";
+const MOUNTS: &str = "mounts";
+
 /// One difference between two plans.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Change {
@@ -43,6 +51,14 @@ pub enum Reach {
     Up,
     /// The value cannot be changed after the cluster is created.
     Never,
+}
+
+impl Change {
+    /// Whether `up` applies the change without an action of the planner, so that a dry run must list it separately.
+    pub(crate) fn is_applied_without_action(&self) -> bool {
+        let keys = [EGRESS, IMAGE_CACHE, IMAGE_PINS, KUBECONFIG, MOUNTS, PORTS];
+        keys.iter().any(|key| self.key.starts_with(key))
+    }
 }
 
 impl fmt::Display for Change {
@@ -251,7 +267,7 @@ impl Changes {
         self.compare("network.serviceSubnet", &old, &new, never);
         self.compare("network.dnsDomain", &now.domain(), &wanted.domain(), never);
         self.compare("network.cni", cni, &wanted.cni, never);
-        self.compare("network.egress", egress, &wanted.egress, Reach::Up);
+        self.compare(EGRESS, egress, &wanted.egress, Reach::Up);
         if cidr == &wanted.cidr {
             self.compare("the network's gateway", gateway, &wanted.gateway, never);
         }

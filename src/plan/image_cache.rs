@@ -5,6 +5,7 @@ use std::net::SocketAddrV4;
 
 use serde::{Deserialize, Serialize};
 
+use super::difference::{IMAGE_CACHE, IMAGE_PINS};
 use super::{Change, Plan, Reach};
 use crate::config::{ClusterSpec, Connect, ImageCacheMode};
 
@@ -70,12 +71,12 @@ pub(super) fn changes(
             reach: Reach::Up,
         })
     };
-    let mut changes = Vec::from_iter(change("imageCache".to_owned(), state(now), state(wanted)));
+    let mut changes = Vec::from_iter(change(IMAGE_CACHE.to_owned(), state(now), state(wanted)));
     if let (Some(now), Some(wanted)) = (now, wanted) {
         let images: BTreeSet<_> = now.pins.keys().chain(wanted.pins.keys()).collect();
         for image in images {
             let [now, wanted] = [now, wanted].map(|it| it.pins.get(image).map_or("none", |it| it));
-            changes.extend(change(format!("regent.lock, {image}"), now, wanted));
+            changes.extend(change(format!("{IMAGE_PINS}, {image}"), now, wanted));
         }
     }
     changes
@@ -146,6 +147,21 @@ mod tests {
             shown(&first, &second),
             ["regent.lock, example.com/app:1: a → b"]
         );
+    }
+
+    #[test]
+    fn a_dry_run_lists_a_changed_pin_and_leaves_nodes_to_the_planner() {
+        let listed = |now: &Plan, wanted: &Plan| -> Vec<bool> {
+            let changes = difference(now, wanted);
+            changes
+                .iter()
+                .map(Change::is_applied_without_action)
+                .collect()
+        };
+        let [off, first, second] = [None, Some("a"), Some("b")].map(|pin| plan("", pin));
+        assert_eq!(listed(&off, &first), [true]);
+        assert_eq!(listed(&first, &second), [true]);
+        assert_eq!(listed(&off, &plan("workers: {count: 1}", None)), [false]);
     }
 
     #[test]

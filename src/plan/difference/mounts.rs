@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use camino::Utf8Path;
 
-use super::{Changes, Reach, or_none};
+use super::{Changes, MOUNTS, Reach, or_none};
 use crate::plan::Plan;
 
 impl Changes {
@@ -15,7 +15,7 @@ impl Changes {
         let paths: BTreeSet<_> = mounts.map(|mount| &mount.node_path).collect();
         for path in paths {
             let (old, new) = (sources(now, wanted, path), sources(wanted, now, path));
-            self.compare(format!("mounts at {path}"), &old, &new, Reach::Up);
+            self.compare(format!("{MOUNTS} at {path}"), &old, &new, Reach::Up);
         }
     }
 }

@@ -8,22 +8,13 @@ use serde::ser::{SerializeMap, SerializeSeq, Serializer};
 use crate::infra::site::Site;
 use crate::name::NodeName;
 use crate::plan::{NodePlan, Plan, difference};
-use crate::reconcile::actions::dispatch;
+use crate::reconcile::actions::{dispatch, etcd_patch};
 use crate::reconcile::control_loop::{check_reachable, recorded};
 use crate::reconcile::observe::state::{ObservedState, ReconcileProgress};
 use crate::reconcile::operations::{reconfiguration, recreation, upgrade};
 use crate::reconcile::planner::{self, Refusal, next};
 use crate::reconcile::preflight::{self, Operation};
 use crate::reconcile::{Action, ReconcileError};
-
-/// The beginnings of the keys whose changes `up` applies without an [`Action`].
-const APPLIED_WITHOUT_ACTION: &[&str] = &[
-    "imageCache",
-    "kubeconfig",
-    "mounts",
-    "network.egress",
-    "ports",
-];
 
 /// The actions that [`up`](crate::reconcile::up()) would run, and its refusals.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -147,10 +138,10 @@ pub async fn preview(
         preview.refusals.extend(obstacles);
         reconfiguration::foresee(&site.lab.record(), wanted, &mut preview.rounds);
         upgrade::warn_if_cluster_is_newer(site, wanted).await;
-        let changes = difference(now, wanted).into_iter().map(|it| it.to_string());
-        let is_setting = |it: &String| APPLIED_WITHOUT_ACTION.iter().any(|key| it.starts_with(key));
-        preview.settings = changes.filter(is_setting).collect();
-        crate::reconcile::actions::etcd_patch::announce(site, now, wanted).await;
+        let changes = difference(now, wanted);
+        let settings = changes.iter().filter(|it| it.is_applied_without_action());
+        preview.settings = settings.map(ToString::to_string).collect();
+        etcd_patch::announce(site, now, wanted).await;
     }
     let operation = Operation {
         lost: observed.run.lost,
