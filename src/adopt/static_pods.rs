@@ -5,7 +5,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 
 use serde_json::{Map, Value};
 
-use crate::config::KubernetesVersion;
+use crate::config::{KubernetesVersion, parse_flag};
 
 /// kubeadm's annotation with an API server's `ADDRESS:PORT`.
 pub(super) const ADVERTISED: &str =
@@ -94,10 +94,8 @@ pub(super) fn by_hand<'a>(
 /// The flags and values of a pod's first container, in order.
 pub(super) fn flags(pod: &Value) -> impl Iterator<Item = (&str, &str)> {
     let words = pod["spec"]["containers"][0]["command"].as_array();
-    words.into_iter().flatten().filter_map(|word| {
-        let flag = word.as_str()?.strip_prefix("--")?;
-        Some(flag.split_once('=').unwrap_or((flag, "true")))
-    })
+    let words = words.into_iter().flatten().filter_map(Value::as_str);
+    words.filter_map(parse_flag)
 }
 
 /// The pods of a component.

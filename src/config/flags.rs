@@ -102,6 +102,12 @@ pub(crate) fn is_settled(component: &str, flag: &str) -> bool {
     component.is_some_and(|component| component.reserved.contains(&flag))
 }
 
+/// Splits `--name=value` from a component's command line. A bare `--name` is `true`, and any other word is no flag.
+pub(crate) fn parse_flag(word: &str) -> Option<(&str, &str)> {
+    let flag = word.strip_prefix("--")?;
+    Some(flag.split_once('=').unwrap_or((flag, "true")))
+}
+
 /// Whether `cluster.yaml` accepts this flag of the component with this key.
 pub(crate) fn can_set_flag(component: &str, flag: &str, value: &str) -> bool {
     let mut components = COMPONENTS.iter();

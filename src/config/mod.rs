@@ -64,7 +64,7 @@ pub(crate) use dual_stack::both_families;
 pub use existing_machines::{EndpointName, MachineAddress, MachineSpec};
 pub use external_etcd::EtcdEndpoint;
 pub use flags::{ExtraArgs, RELOAD_FLAG, SECRETS_FLAG};
-pub(crate) use flags::{can_set_flag, is_settled};
+pub(crate) use flags::{can_set_flag, is_settled, parse_flag};
 pub use kubeadm::KubeadmSpec;
 pub use kubeadm_choices::{HostPathType, KubeProxyMode, NodeGroup};
 pub(crate) use labels::{kubelet_may_set, parse_label};

@@ -9,10 +9,11 @@ use std::net::IpAddr;
 use serde_json::Value;
 
 use super::replica::Replica;
-use super::static_pods::{flag, words};
+use super::static_pods::words;
 use super::substitution::has_word;
 use super::{Gap, Pair};
 use crate::clients::kubernetes::{HostNeed, Needed};
+use crate::config::parse_flag;
 use crate::infra::node::quoted;
 use crate::infra::os::{DEBIAN, Family};
 
@@ -219,7 +220,7 @@ pub(super) fn of_authorities(pair: &Pair<'_>, replica: &Replica) -> Vec<Requirem
     let has = |name: &str| {
         flags
             .iter()
-            .filter_map(|it| flag(it))
+            .filter_map(|it| parse_flag(it))
             .any(|(flag, _)| flag == name)
     };
     let for_oidc = has("oidc-issuer-url") && !has("oidc-ca-file");

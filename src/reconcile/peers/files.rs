@@ -8,7 +8,8 @@ use camino::{Utf8Path, Utf8PathBuf};
 use serde_json::Value;
 
 use super::facts::{items, text};
-use super::static_pods::{container_words, flag};
+use super::static_pods::container_words;
+use crate::config::parse_flag;
 use crate::infra::node::NodeFile;
 use crate::plan::{Layout, is_plain, is_written};
 use crate::reconcile::observe::state::kubeadm::{DERIVED, KEYS};
@@ -144,7 +145,7 @@ impl Paths {
             return;
         }
         let flags = container_words(container).into_iter();
-        let flags = flags.map(|word| flag(word).unwrap_or(("", word)));
+        let flags = flags.map(|word| parse_flag(word).unwrap_or(("", word)));
         let variables = items(&container["env"]).iter();
         let settings = flags.chain(variables.map(|it| (text(&it["name"]), text(&it["value"]))));
         let (mut reads, mut writes) = (false, false);

@@ -11,10 +11,11 @@ use super::extra_pods::{self, ExtraPod};
 use super::facts::{Facts, document, items, text};
 use super::files::Paths;
 use super::kubelet::Kubelet;
-use super::static_pods::{self, COMPONENTS, Versions, configured_flags, flag, words};
+use super::static_pods::{self, COMPONENTS, Versions, configured_flags, words};
 use super::substitution::{Substitution, has_word, is_own};
 use super::{Cluster, Gap, MANIFESTS, Pair, units};
 use crate::certificate;
+use crate::config::parse_flag;
 use crate::infra::node::NodeFile;
 use crate::plan::{NodeRole, Plan};
 
@@ -206,7 +207,7 @@ impl Replica {
     pub(crate) fn host_path_of(&self, component: &str, name: &str) -> Option<Utf8PathBuf> {
         let mut flags = words(self.control_plane.get(component)?)
             .into_iter()
-            .filter_map(flag);
+            .filter_map(parse_flag);
         let (_, value) = flags.find(|(flag, _)| *flag == name)?;
         self.paths.on_host(Utf8Path::new(value))
     }
@@ -275,7 +276,7 @@ fn address_gaps(pair: &Pair<'_>, component: &str, pod: &Value) -> Vec<Gap> {
     let peer = &pair.peer.name;
     let mut foreign = pair.peers.all("address");
     foreign.retain(|it| !pair.own.all("address").contains(it));
-    let flags = words(pod).into_iter().filter_map(flag);
+    let flags = words(pod).into_iter().filter_map(parse_flag);
     let gaps = flags.filter_map(|(name, value)| {
         if !is_own(name) {
             let is_kubeadms = ["etcd-servers", "initial-cluster"].contains(&name);

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use serde_json::{Value, json};
 
 use super::facts::{items, text};
+use crate::config::parse_flag;
 
 /// kubeadm's static pods, each with its section in the `ClusterConfiguration`.
 pub(crate) const COMPONENTS: [(&str, &str); 4] = [
@@ -93,7 +94,7 @@ impl Versions<'_> {
         };
         let mut command = Vec::new();
         for word in &peers {
-            match flag(word).filter(|(name, _)| kubeadm_decides(name)) {
+            match parse_flag(word).filter(|(name, _)| kubeadm_decides(name)) {
                 None => command.push(*word),
                 Some((name, _)) if with_name(&command, name).is_empty() => {
                     command.extend(with_name(&rendered, name));
@@ -102,7 +103,7 @@ impl Versions<'_> {
             }
         }
         // A default flag that the peer lacks was removed by its owner.
-        for (name, _) in rendered.iter().filter_map(|word| flag(word)) {
+        for (name, _) in rendered.iter().filter_map(|word| parse_flag(word)) {
             let is_configured = self.configured.iter().any(|(flag, _)| flag == name);
             let is_wanted = is_configured || kubeadm_decides(name) || !self.same_version;
             if is_wanted && with_name(&command, name).is_empty() {
@@ -138,14 +139,8 @@ pub(super) fn container_words(container: &Value) -> Vec<&str> {
     command.iter().chain(args).map(text).collect()
 }
 
-/// The name and value of a word that is a flag.
-pub(super) fn flag(word: &str) -> Option<(&str, &str)> {
-    let flag = word.strip_prefix("--")?;
-    Some(flag.split_once('=').unwrap_or((flag, "true")))
-}
-
 fn with_name<'a>(words: &[&'a str], name: &str) -> Vec<&'a str> {
-    let has_name = |word: &&str| flag(word).is_some_and(|(other, _)| other == name);
+    let has_name = |word: &&str| parse_flag(word).is_some_and(|(other, _)| other == name);
     words.iter().copied().filter(has_name).collect()
 }
 
@@ -198,7 +193,10 @@ pub(super) fn patch(rendered: &Value, merged: &Value) -> Value {
 /// Names the settings in which the merged pod differs from kubeadm's. Values may be secret and are left out.
 pub(super) fn edits(rendered: &Value, merged: &Value) -> Vec<String> {
     let (before, after) = (words(rendered), words(merged));
-    let flags = before.iter().chain(&after).filter_map(|word| flag(word));
+    let flags = before
+        .iter()
+        .chain(&after)
+        .filter_map(|word| parse_flag(word));
     let flags = flags.filter(|(name, _)| with_name(&before, name) != with_name(&after, name));
     let mut edits: BTreeSet<_> = flags.map(|(name, _)| format!("--{name}")).collect();
     let (before, after) = (&rendered["spec"], &merged["spec"]);

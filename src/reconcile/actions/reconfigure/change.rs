@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use camino::{Utf8Path, Utf8PathBuf};
 use serde_json::{Map, Value};
 
+use crate::config::parse_flag;
 use crate::reconcile::actions::in_place::merge::named;
 
 /// Returns `own` with everything that differs between `before` and `after`. Applying it again changes nothing.
@@ -70,17 +71,16 @@ pub(super) fn forget_flags(
     before: &BTreeMap<String, String>,
     after: &BTreeMap<String, String>,
 ) {
-    let is_set_anew = |word: &Value| {
-        let flag = word.as_str().and_then(|it| it.strip_prefix("--"));
-        let name = flag.and_then(|it| it.split('=').next());
+    let is_changed = |word: &Value| {
+        let name = word.as_str().and_then(parse_flag).map(|(name, _)| name);
         name.is_some_and(|it| after.contains_key(it) && after.get(it) != before.get(it))
     };
     if let Value::Array(words) = rendered {
-        words.retain(|word| !is_set_anew(word));
+        words.retain(|word| !is_changed(word));
     }
 }
 
-/// The same for the fields of `kubeadm.kubeletConfig`. A list that is set anew replaces the node's list.
+/// The same for the fields of `kubeadm.kubeletConfig`. A changed list replaces the node's list.
 pub(super) fn forget_fields(rendered: &mut Value, before: &Value, after: &Value) {
     let (Some(rendered), Some(after)) = (rendered.as_object_mut(), after.as_object()) else {
         return;
