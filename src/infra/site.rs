@@ -156,4 +156,9 @@ impl Site {
         site.plan.nodes.retain(|kept| !nodes.contains(&kept.name));
         site
     }
+
+    /// Whether the cluster was adopted, and so has its own images and settings that `cluster.yaml` lacks.
+    pub(crate) fn is_adopted(&self) -> bool {
+        self.plan.adopted().next().is_some() || self.lab.record().is_adopted()
+    }
 }

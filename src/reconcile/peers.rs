@@ -137,14 +137,9 @@ impl Cluster {
     }
 }
 
-/// Whether the cluster was adopted, and so has its own images and settings that `cluster.yaml` lacks.
-pub(super) fn is_adopted(site: &Site) -> bool {
-    site.plan.adopted().next().is_some() || site.lab.record().is_adopted()
-}
-
 /// Whether a node copies a peer when it joins.
 pub(super) fn applies(site: &Site, node: &NodePlan) -> bool {
-    node.kind() == NodeKind::Host && is_adopted(site)
+    node.kind() == NodeKind::Host && site.is_adopted()
 }
 
 /// The host nodes that may serve as a peer, best first: Ready, of the same role and version, and adopted. `nodes` are the

@@ -10,11 +10,10 @@ pub(super) async fn allow_absent(
     kubernetes: &Kubernetes,
     seen: &mut ApiObservation,
 ) -> Result<(), KubernetesError> {
-    let (plan, is_adopted) = (&site.plan, site.plan.adopted().next().is_some());
     if seen.unfounded.is_empty() {
         return Ok(());
     }
-    let is_adopted = is_adopted || site.lab.record().is_adopted();
+    let (plan, is_adopted) = (&site.plan, site.is_adopted());
     if !plan.custom.has_kube_proxy() || (is_adopted && plan.custom.kube_proxy.is_none()) {
         seen.allow_no_proxy();
     }

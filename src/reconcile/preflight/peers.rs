@@ -24,7 +24,7 @@ pub(super) async fn check(
     let mut report = Report::default();
     let mut created = scope.created();
     created.retain(|node| node.joins() && node.kind().is_on_server());
-    let (Some(kubernetes), false, true) = (kubernetes, created.is_empty(), peers::is_adopted(site))
+    let (Some(kubernetes), false, true) = (kubernetes, created.is_empty(), site.is_adopted())
     else {
         return report;
     };
