@@ -84,7 +84,7 @@ pub(crate) struct Limit {
     pub(crate) kind: LimitKind,
 }
 
-/// What else lifts a limit, apart from a change to the cluster.
+/// A way to lift a limit, apart from a change to the cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) enum LimitKind {

@@ -42,7 +42,7 @@ pub(super) fn check(spec: &ClusterSpec, at: &Positions) -> Option<Mark> {
     Some(error.hint(hint).at(at.of("kubeadm.kubeProxy")?))
 }
 
-/// What the path of a `hostPath` volume must be.
+/// The kind of file that a `hostPath` volume requires at its path.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum HostPathType {
     /// `""`: anything.

@@ -79,8 +79,8 @@ section! {
         /// Where new host nodes of an adopted cluster get kubeadm, kubelet and kubectl. With `store`, regent installs
         /// binaries from its store. With `peers`, they get the repository and the package versions of an existing node.
         packages "packages": PackageSource = PackageSource::default(), word(), omit "PackageSource::is_store";
-        /// Default SSH settings for all servers. Each machine can override them. Unset values come from root's
-        /// `~/.ssh/config`.
+        /// Default SSH settings for all servers. Each machine can override them. Unset values come from your
+        /// `~/.ssh/config`, or from root's under `sudo`.
         ssh "ssh": SshSpec = SshSpec::defaults(), nested(), omit "SshSpec::is_empty";
         /// Control-plane nodes. Each runs an API server, a controller manager, a scheduler and, with stacked etcd, an
         /// etcd member.
@@ -108,7 +108,8 @@ section! {
         certificates "certificates": CertificateMode = CertificateMode::Upload, word();
         /// Encryption at rest. You can enable it on a running cluster, but you cannot disable it again.
         encryption "encryption": EncryptionSpec = EncryptionSpec::defaults(), nested();
-        /// Extra kubeadm settings. A change recreates the affected nodes, one at a time.
+        /// Extra kubeadm settings. A change reaches the affected nodes one at a time: host nodes and adopted nodes
+        /// change in place, and all others are recreated.
         kubeadm "kubeadm": KubeadmSpec = KubeadmSpec::defaults(), nested();
         /// Image archives to load on every node: tar files from `docker save` or with an OCI layout, relative to this
         /// file. `regent up` loads new archives, and loads all of them on new nodes.
@@ -146,7 +147,7 @@ section! {
         /// `replace` recreates the nodes one at a time, which also updates containerd and Debian. You can roll back
         /// until the last node is replaced; for an upgrade to 1.37, until the last control-plane node is. `in-place`
         /// runs `kubeadm upgrade` on one node at a time and keeps disks and etcd members. Use it for a single
-        /// control-plane node and for adopted nodes.
+        /// control-plane node. A cluster with host nodes or adopted nodes is always upgraded in place.
         strategy "strategy": UpgradeStrategy = UpgradeStrategy::default(), word();
     }
 }
@@ -386,8 +387,8 @@ section! {
         every "every": Period = Period::hours(6), word();
         /// The number of backups that each control-plane node keeps.
         keep "keep": u8 = 14, whole(1..=u8::MAX);
-        /// The backup directory on the control-plane nodes. It is on the node's own disk, and the node cannot see a
-        /// server's mounts. Run `regent backup --out FILE` to store a backup elsewhere.
+        /// The backup directory on the control-plane nodes. It is on the node's own disk; a container node cannot see
+        /// its server's mounts. Run `regent backup --out FILE` to store a backup elsewhere.
         to "to": Utf8PathBuf = "/var/lib/regent/backups".into(), on_nodes("/var/lib/regent/backups");
     }
 }

@@ -71,7 +71,7 @@ section! {
             absolute_path("/var/log/kubernetes").required("name the path in the pod, such as `mountPath: /var/log/kubernetes`");
         /// Whether the pod can only read the volume.
         read_only "readOnly": bool = false, switch(), omit "std::ops::Not::not";
-        /// What the path must be on the node.
+        /// The kind of file that the path must be on the node.
         path_type "pathType": HostPathType = HostPathType::default(), word(), omit "HostPathType::is_unchecked";
     }
 }

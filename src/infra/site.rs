@@ -53,9 +53,9 @@ pub enum SkippableCheck {
     Admission,
     /// Files and addresses that flags name.
     Flags,
-    /// Programs that adopted nodes need.
+    /// Programs that host nodes and adopted nodes need.
     Tools,
-    /// What a new server lacks and its peers have.
+    /// Differences between a new server and its peers.
     Peers,
 }
 

@@ -310,7 +310,7 @@ pub(super) fn no_peer() -> Gap {
     )
 }
 
-/// What a container node lacks in an adopted cluster. It copies only the files in kubeadm's configuration.
+/// The gaps of a container node in an adopted cluster. It copies only the files in kubeadm's configuration.
 pub(super) fn container_gaps(cluster: &Cluster) -> Vec<Gap> {
     let fix = || "set `install: host` in cluster.yaml".to_owned();
     let mut ids = cluster

@@ -134,7 +134,7 @@ struct Node {
     role: &'static str,
     /// Its name in the lab.
     name: String,
-    /// What has not been carried over yet.
+    /// The part of the input that has not been converted yet.
     input: Value,
 }
 

@@ -136,7 +136,7 @@ pub(super) fn convert_document(
 struct Converter<'a> {
     draft: &'a mut Draft,
     kind: &'a str,
-    /// What has not been carried over yet.
+    /// The part of the input that has not been converted yet.
     input: Value,
     directory: &'a Utf8Path,
 }

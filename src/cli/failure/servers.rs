@@ -43,7 +43,7 @@ impl From<InventoryError> for Failure {
                 .hint("on a host where Ansible works, run `ansible-inventory -i … --list >hosts.json`; regent reads that file without Ansible"),
             InventoryError::Missing(_) => Self::usage(error).hint("an inventory's path is the same as for Ansible's `-i`"),
             InventoryError::Host { .. } => Self::usage(error)
-                .hint("`--key` and `--jump` override the inventory; without an inventory, root's ~/.ssh/config applies"),
+                .hint("`--key` and `--jump` override the inventory; without an inventory, ~/.ssh/config applies (root's under sudo)"),
         }
     }
 }

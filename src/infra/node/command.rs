@@ -37,7 +37,8 @@ pub(crate) const CLEAN_ENV: &str = concat!(r#"env -i PATH="$PATH" HOME="$HOME" "
 /// A command's exit status and output.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Output {
-    /// Exit status. Death by a signal is an error of its own; on an adopted node it is the status 128 plus the signal's number.
+    /// Exit status. Death by a signal is an error of its own; on a host node or an adopted one it is the status
+    /// 128 plus the signal's number.
     pub status: u32,
     /// Standard output.
     pub stdout: Vec<u8>,

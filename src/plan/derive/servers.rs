@@ -20,7 +20,7 @@ const MAX_BALANCER_NUMBER: u8 = 9;
 /// The highest number of a worker: its pods get the last /24 of a /16.
 const MAX_WORKER_NUMBER: u8 = 240;
 
-/// What a lab's record knows about one server.
+/// One server, as the lab's record knows it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct KnownServer {
     pub(crate) address: Ipv4Addr,

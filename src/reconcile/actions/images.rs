@@ -76,7 +76,7 @@ pub(crate) async fn import_everywhere(
     Ok(imports)
 }
 
-/// Imports one of regent's images on an adopted node, unless the node has it.
+/// Imports one of regent's images on a host node or an adopted one, unless the node has it.
 ///
 /// # Errors
 /// When the store lacks the image, or the import fails.

@@ -30,7 +30,7 @@ use crate::store::image::NodeImage;
 const KUBELET_CONFIG: &str = "/var/lib/kubelet/config.yaml";
 const KUBELET_FLAGS: &str = "/var/lib/kubelet/kubeadm-flags.env";
 
-/// What must change on a node.
+/// The pending changes of one node.
 #[derive(Debug, Default)]
 struct Changes {
     /// The files to replace, by their final paths.

@@ -79,7 +79,7 @@ pub(in crate::reconcile) async fn warn_if_cluster_is_newer(site: &Site, wanted: 
     }
 }
 
-/// What brings `cluster.yaml` from the `planned` version to the `running` one.
+/// The advice that brings `cluster.yaml` from the `planned` version to the `running` one.
 pub(in crate::reconcile) fn how_to_follow(
     planned: KubernetesVersion,
     running: KubernetesVersion,

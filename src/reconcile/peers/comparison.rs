@@ -86,7 +86,7 @@ fn family(pair: &Pair<'_>) -> &'static Family {
         .unwrap_or(&DEBIAN)
 }
 
-/// What the cluster's volumes and DaemonSets need on the server.
+/// Checks the server against the needs of the cluster's volumes and DaemonSets.
 pub(super) fn of_workloads(
     pair: &Pair<'_>,
     replica: &Replica,

@@ -22,7 +22,7 @@ const NAMES: [&str; 5] = [
 /// How repository definitions name a key file, in lower case.
 const KEY_OPTIONS: [&str; 3] = ["signed-by=", "signed-by:", "gpgkey="];
 
-/// What a new server installs.
+/// The packages that a new server installs.
 #[derive(Debug, Default)]
 pub(crate) struct Packages {
     /// Each package with its version, as the package manager takes it.

@@ -22,7 +22,7 @@ use crate::plan::{NodeRole, Plan};
 /// The modules of kube-proxy's IPVS mode (`pkg/proxy/ipvs/README.md`), without that of its scheduler.
 const IPVS: [&str; 2] = ["ip_vs", "nf_conntrack"];
 
-/// What a new node takes from its peer. It has no `Debug`, because any part may contain secrets.
+/// The setup that a new node copies from its peer. It has no `Debug`, because any part may contain secrets.
 pub(crate) struct Replica {
     substitution: Substitution,
     /// The peer's control-plane pods by name, with the new node's address and name.

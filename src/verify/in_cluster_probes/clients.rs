@@ -58,7 +58,7 @@ pub(in crate::verify) enum ClientsError {
     /// An API request failed.
     #[error(transparent)]
     Api(#[from] ApiError),
-    /// The image could not be imported on an adopted node.
+    /// The image could not be imported on a host node or an adopted one.
     #[error(transparent)]
     Image(#[from] Box<ReconcileError>),
     /// A probe pod did not get good responses.

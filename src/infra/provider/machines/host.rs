@@ -198,7 +198,7 @@ impl Machine {
     }
 }
 
-/// What a removal does with the copies of etcd's data that regent has set aside on the server.
+/// Whether a removal keeps the copies of etcd's data that regent has set aside on the server.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum SetAside {
     Keep,

@@ -241,15 +241,16 @@ pub(super) fn owner(lab: &LabId, node: &crate::name::NodeName) -> String {
     format!("{}/{node}", lab.as_str())
 }
 
-/// The connection to the SSH server of the node that regent runs on a machine.
+/// The connection to the SSH server of a container node on a server.
 pub(crate) fn way_in(machine: &MachineAddress) -> Transport {
     Login::from(machine).transport("exec sh /var/lib/regent-node/node/node.sh enter")
 }
 
-/// Starts the SSH server for one connection to an adopted node.
+/// Starts the SSH server for one connection to a host node or an adopted one.
 const SERVE: &str = include_str!("serve.sh");
 
-/// The connection to an adopted node. Its preamble holds the host key and the client key that the SSH server is started with.
+/// The connection to a host node or an adopted one. Its preamble holds the host key and the client key that the SSH
+/// server is started with.
 pub(crate) fn way_to_host(machine: &MachineAddress, host: &KeyPair, client: &KeyPair) -> Transport {
     let [private, public] = [&host.private, &client.public].map(|key| format!("{}\n", key.trim()));
     // Other operators of this cluster have other keys, and get another directory.

@@ -27,7 +27,7 @@ const PROGRAMS: [&str; 4] = [
     "/usr/local/bin/containerd",
 ];
 
-/// What an upgrade must do about a node's containerd.
+/// The step that a node's containerd needs in an upgrade.
 #[derive(Debug, PartialEq, Eq)]
 enum Verdict {
     Keep,

@@ -24,7 +24,7 @@ pub(super) const STAGING: &str = "/var/lib/regent/settings";
 /// external one.
 const NO_CERTIFICATES: &str = "/var/lib/regent/settings/no-certificates";
 
-/// What kubeadm writes on a node for some settings.
+/// The files that kubeadm writes on a node for some settings.
 #[derive(Debug)]
 pub(super) struct Rendering {
     /// The static pods, by component.

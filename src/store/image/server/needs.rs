@@ -10,7 +10,7 @@ use crate::store::image::{EtcdVersion, ImageError, NodeImage, UpgradePath};
 /// The architecture of the machine that regent runs on.
 const LOCAL: Architecture = Architecture::Amd64;
 
-/// What to realise.
+/// The host parts and images that the store must provide.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Needs {
     /// Whether the Debian root file system and containerd's directory are needed.
@@ -19,7 +19,7 @@ pub(crate) struct Needs {
 }
 
 impl Needs {
-    /// What `up` needs to bring the cluster from the plan `now`, if it exists, to `wanted`.
+    /// The parts that `up` needs to bring the cluster from the plan `now`, if it exists, to `wanted`.
     pub(crate) fn of(wanted: &Plan, now: Option<&Plan>) -> Self {
         let mut nodes = now.into_iter().chain([wanted]).flat_map(|plan| &plan.nodes);
         let mut needs = Self {
@@ -52,7 +52,7 @@ impl Needs {
         needs
     }
 
-    /// What the old version of an upgrade to `wanted` needs: its kubeadm renders the static pods that are compared.
+    /// The old version's parts for an upgrade to `wanted`: its kubeadm renders the static pods that are compared.
     pub(crate) fn before_upgrade(now: &Plan, wanted: &Plan) -> Self {
         let mut needs = Self::of(now, Some(now));
         needs.root |= Self::of(wanted, None).root;
@@ -63,7 +63,7 @@ impl Needs {
         needs
     }
 
-    /// What any command may need, for a machine that cannot download or build.
+    /// Every part that a command may need, for a machine that cannot download or build.
     pub(crate) fn offline(wanted: &Plan, now: Option<&Plan>) -> Self {
         let mut needs = Self::of(wanted, now);
         for node in wanted.hosts() {

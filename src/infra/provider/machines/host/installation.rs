@@ -6,7 +6,7 @@ use crate::name::NodeName;
 use crate::plan::{NodePlan, Plan};
 use crate::store::image::{HostPart, NodeImage};
 
-/// What a new host node gets in addition to its plan, such as the packages of its peers.
+/// The settings that a new host node gets in addition to its plan, such as the packages of its peers.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct HostSettings {
     /// Files that are written first, such as the definition and key of a package repository.
