@@ -9,6 +9,7 @@ use regent::store::image::NodeImage;
 use super::is_unchanged;
 use crate::harness::cluster::Seen;
 use crate::harness::lab::Result;
+use crate::harness::process::says;
 use crate::harness::rack::systems::{DEBIAN, NFS_SERVER, WITH_A_KERNEL};
 use crate::harness::rack::{FILES, Kind};
 use crate::harness::servers::Servers;
@@ -76,8 +77,8 @@ fn case_nfs_volume(servers: &Servers) -> Seen {
     let export = "mkdir -p /var/lib/export; printf %s \"$config\" >/etc/ganesha/ganesha.conf; systemctl restart nfs-ganesha";
     let config = include_str!("../../rack/ganesha.conf");
     servers.on(NAS, &format!("config='{config}'\n{export}"))?;
-    let manifest = fs::read_to_string(format!("{FILES}/nfs-pod.yaml"))?;
-    servers.deploys(&manifest)?;
+    let manifest = format!("{FILES}/nfs-pod.yaml");
+    says(servers.command(&["kubectl", "apply", "--filename", &manifest])?)?;
     let boot = servers.on(MACHINE, BOOT_ID)?;
     until_the_pod_records(servers, |recorded| recorded == boot.trim())?;
     let profile = servers.on(NAS, "cat /var/lib/export/profile")?;
