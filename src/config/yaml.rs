@@ -12,6 +12,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_saphyr::{DuplicateKeyPolicy, Options, UserMessageFormatter};
 
+pub(crate) use self::documents::first_document;
 pub use self::documents::{Document, NotYaml, documents};
 pub(crate) use self::tree::RETYPE_SPACE;
 pub use self::tree::{Node, SyntaxError, Value, parse};

@@ -204,8 +204,7 @@ fn read_in<'a>(
 
 /// Parses a `ClusterConfiguration`, or returns none if the text is not a YAML mapping.
 pub(super) fn parsed(text: &str) -> Option<Value> {
-    let documents = yaml::documents(text).ok()?;
-    let first = documents.into_iter().next()?.value;
+    let first = yaml::first_document(text)?;
     first.is_object().then_some(first)
 }
 

@@ -29,6 +29,11 @@ pub struct NotYaml {
     pub message: String,
 }
 
+/// Returns the first document that is not empty, or `None` if there is none or the stream is not YAML.
+pub(crate) fn first_document(text: &str) -> Option<Value> {
+    Some(documents(text).ok()?.into_iter().next()?.value)
+}
+
 /// Reads every document that is not empty.
 ///
 /// # Errors

@@ -67,8 +67,7 @@ impl Facts {
 
 /// The first document of a YAML text, or null.
 pub(crate) fn document(text: &str) -> Value {
-    let first = yaml::documents(text).unwrap_or_default().into_iter().next();
-    first.map(|document| document.value).unwrap_or_default()
+    yaml::first_document(text).unwrap_or_default()
 }
 
 /// The items of a JSON array. Any other value has none.

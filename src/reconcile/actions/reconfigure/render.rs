@@ -186,6 +186,5 @@ pub(super) async fn read_document(
 
 /// Parses the first document of a text, if that is a mapping.
 pub(super) fn mapping(text: &str) -> Option<Value> {
-    let first = yaml::documents(text).ok()?.into_iter().next()?.value;
-    first.is_object().then_some(first)
+    yaml::first_document(text).filter(Value::is_object)
 }

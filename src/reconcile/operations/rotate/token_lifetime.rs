@@ -82,7 +82,7 @@ async fn maximum(site: &Site, node: &NodePlan) -> Result<Option<SignedDuration>,
 
 /// The last value of a flag in a static pod's manifest.
 fn flag(manifest: &str, name: &str) -> Option<String> {
-    let pod = yaml::documents(manifest).ok()?.into_iter().next()?.value;
+    let pod = yaml::first_document(manifest)?;
     let lists = ["command", "args"].map(|key| pod["spec"]["containers"][0][key].as_array());
     let words = lists.into_iter().flatten().flatten();
     let (mut words, mut last) = (words.filter_map(Value::as_str), None);
