@@ -24,10 +24,10 @@ use crate::reconcile::actions::encryption;
 use crate::reconcile::actions::in_place::{merge, programs, static_pods};
 use crate::reconcile::actions::load_balancer::API_RETRY_TIMEOUT;
 use crate::reconcile::lookup::{holds, planned, session};
+use crate::reconcile::observe::state::kubeadm::KUBELET as KUBELET_CONFIG;
 use crate::reconcile::{ReconcileError, Refusal};
 use crate::store::image::NodeImage;
 
-const KUBELET_CONFIG: &str = "/var/lib/kubelet/config.yaml";
 const KUBELET_FLAGS: &str = "/var/lib/kubelet/kubeadm-flags.env";
 
 /// The pending changes of one node.

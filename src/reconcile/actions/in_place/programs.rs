@@ -4,6 +4,7 @@
 //! kubelet back, and installing a later package still works. A node that leaves the cluster gets its own binaries back.
 
 use super::{give, refuse_if_rejected};
+use crate::config::layout::TOOLS_DIR;
 use crate::infra::node::{ScriptFile, script_file};
 use crate::infra::os;
 use crate::infra::site::Site;
@@ -20,9 +21,6 @@ const MISSING_KUBECONFIG: &str = "/dev/null/none";
 
 /// Lists the hashes of the binaries that regent has put in place of an adopted node's own.
 const REPLACED: &str = "/var/lib/regent/upgraded-binaries";
-
-/// Where a node that regent installed has the tools that ordinary nodes lack.
-const TOOLS: &str = "/opt/regent/bin";
 
 const STAGE: ScriptFile = script_file!("../../scripts/stage-new-binaries.sh");
 
@@ -62,7 +60,7 @@ pub(super) async fn prepare(
     // Scheduled backups use them. They also work with the etcd that is still running.
     if node.kind() == NodeKind::Host && node.has_member() {
         for tool in ["etcdctl", "etcdutl"] {
-            give(site, image, name, tool, &format!("{TOOLS}/{tool}")).await?;
+            give(site, image, name, tool, &format!("{TOOLS_DIR}/{tool}")).await?;
         }
     }
     Ok(())
