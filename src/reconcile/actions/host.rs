@@ -18,7 +18,15 @@ pub(super) async fn install(
     node: &NodePlan,
 ) -> Result<bool, ReconcileError> {
     let settings = copy_peer::installation(site, node).await?;
-    let installation = Installation::new((&site.plan, node), image, settings, pass_failpoint);
+    let mut installation = Installation::new((&site.plan, node), image, settings, pass_failpoint);
+    // In a new cluster, the other nodes have time until the first has run `kubeadm init`.
+    let is_first = site
+        .plan
+        .control_plane()
+        .next()
+        .is_some_and(|first| first.name == node.name);
+    installation.defers_images =
+        !is_first && site.plan.adopted().next().is_none() && site.lab.record().plan.is_none();
     Ok(site.provider.install(node, installation).await?)
 }
 

@@ -5,6 +5,8 @@
 # The text goes through a file that only root can read. On the unit's command line, systemd would expand its dollar
 # signs and the process list would show it. The unit deletes the file as soon as its shell has opened it.
 set -eu
+# A new host node may still be importing its images.
+[ ! -f /var/lib/regent-node/host/pending ] || sh /var/lib/regent-node/host.sh step pending
 [ -d /run/regent ] || mkdir -m 700 /run/regent
 file=$(mktemp /run/regent/unit.XXXXXX)
 printf 'rm -f %s\n%s\n' "$file" "$1" >"$file"

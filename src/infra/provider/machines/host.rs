@@ -115,10 +115,14 @@ fn tools_step(parts: &[Packed]) -> Step<'_> {
 }
 
 /// Returns the steps that install the parts, in order.
-fn steps(parts: &[Packed]) -> Vec<Step<'_>> {
+fn steps(parts: &[Packed], defers_images: bool) -> Vec<Step<'_>> {
     let named = |wanted: &[HostPart]| -> Vec<&str> {
         let parts = parts.iter().filter(|packed| wanted.contains(&packed.part));
         parts.map(|packed| packed.name.as_str()).collect()
+    };
+    let import = match defers_images {
+        true => "defer_images",
+        false => "images",
     };
     let images = named(&[HostPart::NodeImages, HostPart::ControlPlaneImages]);
     vec![
@@ -139,7 +143,7 @@ fn steps(parts: &[Packed]) -> Vec<Step<'_>> {
             "setting up containerd",
             named(&[HostPart::Containerd]),
         ),
-        ("images", "importing images", images),
+        (import, "importing images", images),
         ("finish", "finishing the installation", Vec::new()),
     ]
 }
@@ -255,12 +259,15 @@ impl Inner {
             }
         }
         done("receive");
-        steps(&parts).into_iter().try_for_each(run)?;
+        steps(&parts, installation.defers_images)
+            .into_iter()
+            .try_for_each(run)?;
         self.tell(&node.name, "started", DomainState::Running);
         Ok(true)
     }
 
-    /// Gives an installed node the tools that its plan has come to need. Returns false if it has them all.
+    /// Gives an installed node the tools that its plan has come to need, and starts its deferred import.
+    /// Returns false if it has them all.
     fn add_tools(
         &self,
         machine: &Machine,
@@ -268,6 +275,9 @@ impl Inner {
         installation: &Installation,
     ) -> Result<bool> {
         let facts = Facts::of(machine)?;
+        if facts.has("pending") {
+            machine.call_in(SCRIPT, "starting to import images", "start_pending")?;
+        }
         let is_needed = |wanted| {
             let mut tools = TOOLS.iter();
             tools.any(|(part, kind, _)| *part == wanted && !facts.has(kind))

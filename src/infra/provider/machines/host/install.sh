@@ -47,10 +47,12 @@ claim_directories() {
 	if [ "$HAS_MEMBER" = true ]; then claim_state "$ETCD_DATA/member"; else add_missing_directories "$ETCD_DATA"; fi
 }
 
-# Prints `containerd` if the server needs the store's, `zstd` if it can unpack that format, and the kinds of tools that it has.
+# Prints `containerd` if the server needs the store's, `zstd` if it can unpack that format, `pending` if it has
+# deferred images, and the kinds of tools that it has.
 print_facts() {
 	server_has_containerd || echo containerd
 	! os reads_packed || echo zstd
+	[ ! -f "$RECORD/pending" ] || echo pending
 	[ ! -f "$RECORD/tools" ] || cat "$RECORD/tools"
 }
 
@@ -73,9 +75,10 @@ unpack_part() {
 	read_part "$1" tar -C "$2" -b 128 --no-same-owner --no-same-permissions --no-overwrite-dir --exclude .whole -xf -
 }
 
-# Unpacks the part $1 into an empty $STAGE.
+# Unpacks the part $1 into an empty $STAGE below the directory $2, from where moving a file copies nothing.
 stage_part() {
-	STAGE=$RECORD/stage
+	STAGE=$2/.regent-stage
+	claim_state "$STAGE"
 	rm -rf "$STAGE"
 	unpack_part "$1" "$STAGE"
 }
@@ -147,23 +150,25 @@ step_kernel() {
 
 # Installs those CNI plugins of the part $1 that the server lacks.
 step_plugins() {
-	stage_part "$1"
+	stage_part "$1" "$CNI_BIN_DIR"
 	set --
 	for plugin in "$STAGE"/*; do
 		path=$CNI_BIN_DIR/${plugin##*/}
 		if is_recorded "$path" || ! exists "$path"; then set -- "$@" "$plugin"; fi
 	done
 	move_files "$CNI_BIN_DIR" "$@"
+	rm -r "$STAGE"
 }
 
 # Installs those of Kubernetes' programs in the part $1 that the server lacks, as upstream's packages do.
 step_kubernetes() {
-	stage_part "$1"
+	stage_part "$1" /usr/bin
 	set --
 	for program in "$STAGE"/*; do
 		if is_recorded "/usr/bin/${program##*/}" || ! has_program "${program##*/}"; then set -- "$@" "$program"; fi
 	done
 	move_files /usr/bin "$@"
+	rm -r "$STAGE"
 	if is_recorded /etc/crictl.yaml || ! exists /etc/crictl.yaml; then write_file 644 /etc/crictl.yaml <"$RECORD/input/crictl.yaml"; fi
 	install_kubelet_unit
 }
@@ -194,8 +199,9 @@ kubelet_additions() {
 # Installs containerd from the part $1, or uses the server's own if there is no argument.
 step_containerd() {
 	if [ $# -gt 0 ]; then
-		stage_part "$1"
+		stage_part "$1" /usr/local/bin
 		install_containerd "$STAGE"
+		rm -r "$STAGE"
 	else
 		use_containerd
 	fi
@@ -221,6 +227,31 @@ step_images() {
 	done
 }
 
+# Leaves the import of the parts $@ to `step_pending`, so that it can run while the first node creates the cluster. A
+# second attempt imports them at once, and so reports why the first failed.
+step_defer_images() {
+	if [ -f "$RECORD/pending" ]; then
+		step_images "$@"
+		rm "$RECORD/pending"
+	else
+		echo "$@" >"$RECORD/pending"
+	fi
+}
+
+start_pending() { systemd-run --quiet --collect --unit regent-import sh "$NODE_DIR/host.sh" step pending 2>/dev/null || true; }
+
+# Imports the deferred images. regent runs this in the background, and again before kubeadm. A failure has the
+# installation repeated.
+step_pending() {
+	[ -f "$RECORD/pending" ] || return 0
+	trap '[ ! -f "$RECORD/pending" ] || rm -f "$RECORD/installed"' EXIT
+	# shellcheck disable=SC2046 # One word per part.
+	step_images $(cat "$RECORD/pending")
+	sync -f /var/lib/containerd "$RECORD" 2>/dev/null || true
+	rm "$RECORD/pending"
+	rm -rf "$NODE_DIR/images"
+}
+
 # The server's containerd may expect another version of upstream's pause image than kubeadm. Any version will do.
 name_sandbox_image() {
 	server_has_containerd || return 0
@@ -233,7 +264,7 @@ name_sandbox_image() {
 }
 
 step_finish() {
-	rm -rf "$NODE_DIR/images" "$RECORD/stage"
+	for part in "$NODE_DIR"/images/*; do grep -qsF "${part##*/}" "$RECORD/pending" || rm -rf "$part"; done
 	# After a power cut, no file may be empty that the marker vouches for.
 	sync -f /usr/bin /usr/local/bin /etc /opt/regent "$RECORD"
 	: >"$RECORD/installed"

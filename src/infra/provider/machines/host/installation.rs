@@ -27,6 +27,8 @@ pub struct Installation {
     pub(super) image: NodeImage,
     pub(super) parts: Vec<HostPart>,
     pub(super) settings: HostSettings,
+    /// Whether the node imports its images in the background, once it is configured.
+    pub(crate) defers_images: bool,
     /// Called with the name of each step that is done.
     pub(super) after_step: fn(&NodeName, &str),
 }
@@ -49,6 +51,7 @@ impl Installation {
             image: image.clone(),
             parts,
             settings,
+            defers_images: false,
             after_step,
         }
     }

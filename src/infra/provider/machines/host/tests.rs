@@ -186,8 +186,9 @@ fn parts_are_unpacked_in_both_formats_and_a_damaged_one_is_dropped() {
     let part = server.path().join("store/part");
     for reads_zstd in [false, true] {
         let Packed { path, name, .. } = Packed::of(HostPart::Tools, &part, reads_zstd).unwrap();
-        let unpack =
-            format!("stage_part {name}; ls -A $STAGE; cmp $STAGE/program store/part/program");
+        let unpack = format!(
+            "stage_part {name} $S/root; ls -A $STAGE; cmp $STAGE/program store/part/program"
+        );
         let whole = server.run(&format!("cp {path} node/images/{name}; {unpack}"));
         assert_eq!(whole, "program\n");
         let cut = server.output(
@@ -197,6 +198,29 @@ fn parts_are_unpacked_in_both_formats_and_a_damaged_one_is_dropped() {
         assert!(!cut.status.success(), "{cut:?}");
         assert!(!server.path().join("node/images").join(name).exists());
     }
+}
+
+#[test]
+fn deferred_images_are_imported_once_or_the_installation_is_repeated() {
+    let server = Server::new();
+    let imports = r#"step_images() { echo import "$@"; ls node/images; }"#;
+    let defers = "mkdir -p node/images; touch node/images/a.packed node/images/b.packed; step_defer_images b.packed; step_finish";
+    let said = server.run(&format!(
+        "{imports}; {defers}; echo later; step_pending; step_pending"
+    ));
+    assert_eq!(said, "later\nimport b.packed\nb.packed\n");
+    assert!(server.path().join("node/host/installed").exists());
+
+    let failed = server.output(
+        &["sh"],
+        &format!("step_images() {{ false; }}; {defers}; step_pending"),
+    );
+    assert!(!failed.status.success() && !server.path().join("node/host/installed").exists());
+    assert!(
+        server
+            .run(&format!("{imports}; {defers}"))
+            .starts_with("import b.packed")
+    );
 }
 
 /// An administrator may install packages between a failed attempt and the next.

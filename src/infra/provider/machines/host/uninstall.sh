@@ -14,6 +14,7 @@ SET_ASIDE='before-restore-* etcd-without-log-*'
 # data that regent has set aside.
 uninstall() {
 	[ -d "$NODE_DIR" ] || return 0
+	systemctl stop regent-import.service 2>/dev/null || true
 	lock
 	[ ! -d "$NODE_DIR/node" ] || fail "this server's node is a container: run \`sh $NODE_DIR/node/node.sh sweep\`"
 	systemctl stop regent-offer.service 2>/dev/null || true
