@@ -438,9 +438,9 @@ impl ObservedState {
         if self.etcd.members.is_none() && gives_up && alone {
             return;
         }
+        let has_list = self.etcd.members.is_some();
         for node in data {
-            let listed = self.etcd.members.is_some() && self.etcd.member(node).is_none();
-            if !listed {
+            if !has_list || self.etcd.member(node).is_some() {
                 self.votes(node);
             }
         }
@@ -448,5 +448,27 @@ impl ObservedState {
         let answering = voters.clone().filter(|member| self.etcd.answers(member));
         let enough = answering.count() > voters.count() / 2;
         self.etcd.quorum = enough || self.run.lost.is_empty();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::plan::derive::tests::planned;
+
+    #[test]
+    fn starting_a_silent_control_plane_foresees_no_reset() {
+        let plan = planned(|_| {});
+        let mut observed = after_up(&plan);
+        for node in plan.control_plane() {
+            observed.domains.insert(node.name.clone(), DomainState::Off);
+            observed.nodes.remove(&node.name);
+        }
+        (observed.etcd, observed.api, observed.run) = Default::default();
+        let steps = preview(&plan, Some(&plan), &observed).concat();
+        let starts = steps.iter().filter(|it| matches!(it, Action::Start(_)));
+        assert_eq!(starts.count(), 3, "{steps:?}");
+        let is_reset = |step: &Action| matches!(step, Action::Reset(_) | Action::Remove(_));
+        assert!(!steps.iter().any(is_reset), "{steps:?}");
     }
 }
