@@ -78,6 +78,7 @@ impl Inspected<'_> {
         states.extend(self.containerd());
         states.extend(self.space());
         states.extend(self.pod_network());
+        states.extend(self.ipv6_forwarding());
         states.extend(self.security());
         states
     }
@@ -242,6 +243,20 @@ impl Inspected<'_> {
                 remedy,
             )),
         }
+    }
+
+    /// regent does not enable it, because Linux then ignores router advertisements, and the server may lose its route.
+    fn ipv6_forwarding(&self) -> Option<State> {
+        self.plan.network.pod_subnet_v6?;
+        self.value("ipv6-forwarding")?;
+        let what = "IPv6 forwarding is disabled, and the pods of a dual-stack cluster need it";
+        let remedy = "set net.ipv6.conf.all.forwarding=1 in /etc/sysctl.d and apply it; if the server's IPv6 route comes \
+                      from router advertisements, first set `accept_ra` to 2 on that interface";
+        // `kubeadm init` refuses such a server. A running cluster's CNI plugin may enable forwarding itself.
+        Some(match self.plan.adopted().next() {
+            None => missing(what, remedy),
+            Some(_) => doubtful(what, remedy),
+        })
     }
 
     fn security(&self) -> Vec<State> {

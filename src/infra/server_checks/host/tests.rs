@@ -40,6 +40,18 @@ fn a_server_may_have_what_suits_the_cluster() {
 }
 
 #[test]
+fn only_a_dual_stack_cluster_needs_ipv6_forwarding() {
+    let (said, mut plan) = ("ipv6-forwarding=off", plan("1.34.3", Install::Host));
+    assert_eq!(findings("1.34.3", said), "");
+    plan.network.pod_subnet_v6 = Some(crate::config::Ipv6Range {
+        range: "fd00:10:244::/56".parse().unwrap(),
+        first: false,
+    });
+    let states = Inspected { said, plan: &plan }.states();
+    assert!(matches!(states[..], [State::Missing { .. }]));
+}
+
+#[test]
 fn each_obstacle_is_named_with_its_fix() {
     let docker =
         "containerd=1.7.28,containerd-config=/etc/containerd/config.toml,containerd-problem=cri";

@@ -27,6 +27,7 @@ inspect() {
 		[ ! -e "$file" ] || { [ -d "$RECORD" ] && ! has_entry kept "$file"; } || echo "cni-config=$file"
 	done
 	[ "$(cat /sys/fs/selinux/enforce 2>/dev/null)" != 1 ] || echo selinux=enforcing
+	[ "$(cat /proc/sys/net/ipv6/conf/default/forwarding 2>/dev/null)" = 1 ] || echo ipv6-forwarding=off
 	if systemctl is-active --quiet firewalld; then
 		echo "firewalld=$(firewall-cmd --get-zone-of-source="$POD_SUBNET" 2>/dev/null)"
 	fi
