@@ -173,7 +173,7 @@ fn only_new_members_are_refused(servers: &Servers) -> Result {
 }
 
 fn changes_are_refused(servers: &Servers) -> Result {
-    let verify = ["verify", "--i-know-this-is", "kubernetes"];
+    let verify = ["verify", "--target=server1", "--i-know-this-is=kubernetes"];
     for command in [&["rotate", "ca"][..], &["restore"], &verify] {
         let refused = refuses(servers.command(command)?, FAILED)?;
         let is_explained =
