@@ -297,7 +297,13 @@ fn count_mismatch(at: &Positions, role: &str, machines: usize, count: u8) -> Mar
         "loadBalancer.machines".to_owned(),
     ];
     let span = places.iter().find_map(|path| at.of(path));
-    let message = format!("{role} has {count} nodes, but lists {machines} machines");
+    let nodes = if count == 1 { "node" } else { "nodes" };
+    let listed = if machines == 1 { "machine" } else { "machines" };
+    let default = match at.of(&format!("{role}.count")) {
+        Some(_) => "",
+        None => " by default",
+    };
+    let message = format!("{role} has {count} {nodes}{default}, but lists {machines} {listed}");
     let name = format!("list one machine per node in `{role}: {{machines: […]}}`");
     let hint = match role {
         "loadBalancer" => format!("{name}, or write `loadBalancer: {{on: controlPlane}}`"),

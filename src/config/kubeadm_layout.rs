@@ -105,7 +105,8 @@ pub(super) fn image_repository() -> Rule<Option<String>> {
     Rule::scalar(schema, |scalar| {
         let text = scalar.text.trim_end_matches('/');
         let mut parts = text.splitn(2, '/');
-        parse_host(parts.next().unwrap_or_default())?;
+        let hint = "write `HOST[:PORT][/PATH]` without a scheme, such as `registry.example.org/kubernetes`";
+        parse_host(parts.next().unwrap_or_default()).map_err(|error| error.hint(hint))?;
         parts.try_for_each(check_repository)?;
         Ok((text != "registry.k8s.io").then(|| text.to_owned()))
     })

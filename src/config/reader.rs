@@ -220,6 +220,10 @@ impl Reader {
                 .filter(|meant| elsewhere.is_none() || is_near(text, meant));
             if text.contains('\u{a0}') {
                 error = error.hint(RETYPE_SPACE);
+            } else if name == "kubeadm" && COMPONENTS.contains(&text.as_str()) {
+                error = error.hint(format!(
+                    "its flags go in `kubeadm.extraArgs.{text}`; `regent init --from` converts a kubeadm configuration"
+                ));
             } else if let Some(meant) = meant {
                 error = error.hint(format!("did you mean `{meant}`?"));
             } else if let Some(place) = elsewhere {
@@ -237,6 +241,9 @@ impl Reader {
         Entries { name, found }
     }
 }
+
+/// Sections of kubeadm's ClusterConfiguration that users expect directly under `kubeadm`.
+const COMPONENTS: [&str; 4] = ["apiServer", "controllerManager", "scheduler", "etcd"];
 
 fn the_keys(keys: &[Key]) -> String {
     let names = list(keys.iter().map(|key| key.name), "and");

@@ -98,11 +98,16 @@ fn write(plan: &Plan, foreseen: &[String], text: &mut String) -> std::fmt::Resul
     };
     let names = plan.nodes.iter().map(|node| called(node).len());
     let wide = names.fold(5, usize::max);
-    writeln!(
+    write!(
         text,
-        "\n{:<wide$} {:<14} {:<15} {:<18} {:<17} {:>8} {:>4}",
-        "NODE", "ROLE", "ADDRESS", "PODS", "MAC", "MEMORY", "CPUS"
+        "\n{:<wide$} {:<14} {:<15} {:<18}",
+        "NODE", "ROLE", "ADDRESS", "PODS"
     )?;
+    if plan.nodes.iter().all(|node| node.machine.is_some()) {
+        writeln!(text, " SERVER")?;
+    } else {
+        writeln!(text, " {:<17} {:>8} {:>4}", "MAC", "MEMORY", "CPUS")?;
+    }
     for node in &plan.nodes {
         let role = match node.role {
             NodeRole::LoadBalancer => "load balancer",

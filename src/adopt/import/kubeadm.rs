@@ -237,6 +237,8 @@ impl Converter<'_> {
                 .omit(&setting, "the flag has several values; the first was kept");
         }
         let is_input = value.starts_with('/')
+            // A new cluster may not set this flag at all, and that refusal names the alternative.
+            && name != "encryption-provider-config"
             && !is_written(name)
             && !name.ends_with("prefix")
             && !ON_EVERY_NODE.iter().any(|it| value.starts_with(it));

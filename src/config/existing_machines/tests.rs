@@ -182,7 +182,11 @@ fn server_errors_are_reported_at_their_position() {
             "",
             "`loadBalancer.address` is missing",
         ),
-        ("{on: controlPlane, ", "{", "loadBalancer has 1 nodes"),
+        (
+            "{on: controlPlane, ",
+            "{",
+            "loadBalancer has 1 node by default,",
+        ),
         (
             "workers: {machines: [192.0.2.21]}\n",
             "",
