@@ -30,7 +30,7 @@ const BOOT_ID: &str = "cat /proc/sys/kernel/random/boot_id";
 /// Succeeds if neither Kubernetes nor one of its mounts is left.
 const IS_CLEAN: &str = "
 for path in /usr/bin/kubelet /usr/local/bin/containerd /var/lib/kubelet /var/lib/regent-node; do test ! -e $path; done
-! findmnt --types nfs,nfs4";
+! findmnt --types nfs,nfs4 | grep .";
 
 /// `init --ssh` and `up` make a stock Debian machine a worker. A pod mounts an NFS volume there (the case NFS-VOLUME).
 /// Node and pod come back by themselves after a reboot, and `down` keeps the volume's files.
