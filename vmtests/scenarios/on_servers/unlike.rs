@@ -124,8 +124,9 @@ pub fn mixed_servers_become_a_cluster(_: &NodeImage) -> Seen {
     let doctor = format!("doctor --ssh {third} --key key --jump {gate}");
     let looked = said(&finish(servers.command(&words(&doctor))?)?);
     expect(looked.contains("/24 on eth0"), looked)?;
-    let behind = format!("{{address: {third}, jump: {gate}, labels: {{disk: tape}}}}");
-    servers.edit(&format!("\"{third}\""), &behind)?;
+    let entry = format!("- address: \"{third}\"\n");
+    let behind = format!("{entry}    jump: {gate}\n    labels: {{disk: tape}}\n");
+    servers.edit(&entry, &behind)?;
 
     let regent = |line: &str| says(servers.command(&words(line))?);
     let begun = Instant::now();
