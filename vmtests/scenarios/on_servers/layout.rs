@@ -18,6 +18,9 @@ use crate::scenarios::expect;
 const PODS: &str = "198.16.0.0/14,fd00:10:244::/56";
 const SERVICES: &str = "10.96.0.0/12,fd00:10:96::/112";
 
+/// Flannel crashes on a Node with an IPv6 pod range unless it has one too.
+const FLANNEL_IPV6: &str = r#"sed -i 's|"Backend"|"EnableIPv6": true, "IPv6Network": "fd00:10:244::/56", &|' /root/kube-flannel.yaml"#;
+
 /// Succeeds on a control-plane node that uses the cluster's port and directories, and not kubeadm's defaults.
 const HAS_THE_LAYOUT: &str = "test -s /srv/pki/ca.key && test -s /data/etcd/member/snap/db && \
     test ! -e /etc/kubernetes/pki/ca.crt && test ! -e /var/lib/etcd/member && \
@@ -54,6 +57,7 @@ fn create(servers: &Servers, balancer: &str) -> Result<String> {
     servers.tutorial(0, &["pods 198.16.0.0/14"])?;
     let pods = format!("sed -i 's|podSubnet: .*|podSubnet: {PODS}|' /root/kubeadm.yaml");
     servers.on(0, &pods)?;
+    servers.on(0, FLANNEL_IPV6)?;
     servers.tutorial(0, &[&format!("endpoint {balancer}:8443"), "init"])
 }
 
