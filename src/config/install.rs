@@ -89,7 +89,7 @@ pub(super) fn of_machine() -> Rule<Option<Install>> {
 /// A machine's `architecture`. It also accepts the names that `uname -m` prints.
 pub(super) fn architecture() -> Rule<Architecture> {
     Rule::scalar(Architecture::schema(), |scalar| {
-        Architecture::from_uname(&scalar.text).map_or_else(|| scalar.text.parse(), Ok)
+        Architecture::from_uname(scalar.text).map_or_else(|| scalar.text.parse(), Ok)
     })
 }
 
@@ -97,7 +97,7 @@ pub(super) fn architecture() -> Rule<Architecture> {
 pub(super) fn node_name() -> Rule<Option<NodeName>> {
     let schema = json!({"type": "string", "examples": ["server1"]});
     Rule::scalar(schema, |scalar| {
-        let name = NodeName::of_host(&scalar.text).map(Some);
+        let name = NodeName::of_host(scalar.text).map(Some);
         name.map_err(|error: NameError| ValueError::new(error.to_string()))
     })
 }

@@ -165,7 +165,7 @@ impl<'i> Nodes<'i> {
         let virtual_ip = given.or(virtual_ip);
         match (virtual_ip, external) {
             (Some(address), _) => {
-                document["loadBalancer"] = json!({"on": "controlPlane", "address": address})
+                document["loadBalancer"] = json!({"on": "controlPlane", "address": address});
             }
             (None, Some(address)) => {
                 document["loadBalancer"] = json!({"external": address});
@@ -174,7 +174,7 @@ impl<'i> Nodes<'i> {
                 }
             }
             (None, None) if self.control_plane == 1 => {
-                document["controlPlane"]["endpoint"] = json!("none")
+                document["controlPlane"]["endpoint"] = json!("none");
             }
             (None, None) => return Err(ImportError::NoEndpoint),
         }

@@ -124,7 +124,7 @@ impl Draft {
     /// Sets an entry of the map at a path. Its key may contain dots.
     pub(super) fn insert(&mut self, setting: &str, path: &str, key: &str, value: Value) {
         self.change(setting, |document| {
-            *entry(place(document, path), key) = value
+            *entry(place(document, path), key) = value;
         });
     }
 

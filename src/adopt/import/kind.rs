@@ -120,7 +120,7 @@ fn patches(
                 }
             }
             Some(Err(error)) => {
-                draft.omit(setting, &format!("a patch is not YAML: {}", error.message))
+                draft.omit(setting, &format!("a patch is not YAML: {}", error.message));
             }
             None => draft.omit(setting, "a patch is not text; kind expects `- |` before it"),
         }

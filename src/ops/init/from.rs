@@ -53,7 +53,7 @@ pub(super) fn convert(
     for (path, input) in read {
         match input {
             Input::Kubeadm(documents) => {
-                kubeadm::convert(&mut draft, documents, file::directory(path))
+                kubeadm::convert(&mut draft, documents, file::directory(path));
             }
             Input::Kind(document) => kind::convert(&mut draft, document, file::directory(path)),
             Input::Inventory => {}

@@ -258,7 +258,8 @@ impl Workloads {
                 // Without a type, a missing path becomes an empty directory. That matters for data and devices.
                 let is_harmless =
                     !path.starts_with("/dev") && (is_system(&path) || is_node_state(&path));
-                if !is_provided(&path) && !(kind.is_empty() && is_harmless) {
+                let may_be_missing = is_provided(&path) || (kind.is_empty() && is_harmless);
+                if !may_be_missing {
                     let need = HostNeed::Path {
                         path: path.into(),
                         kind: kind.to_owned(),

@@ -75,7 +75,7 @@ fn what_the_owner_did_with_plain_kubeadm_stays() {
     let plan = three();
     let mut observed = after_up(&plan);
     change(&mut observed, "s4", |guest| {
-        guest.ca = Some("another".to_owned())
+        guest.ca = Some("another".to_owned());
     });
     let refused = next(&plan, Some(&plan), &observed);
     assert_eq!(refused.actions, []);
@@ -88,7 +88,7 @@ fn what_the_owner_did_with_plain_kubeadm_stays() {
     let mut observed = after_up(&hosts(None, &["1", "2", "3", "5"], &["4"]));
     for node in &plan.nodes {
         change(&mut observed, node.name.as_str(), |guest| {
-            guest.configure(Some(node))
+            guest.configure(Some(node));
         });
     }
     let rolled_back = next(&plan, Some(&plan), &observed).actions;
