@@ -46,6 +46,11 @@ upgrade:
 # Makes the cluster read-only. Backups still work.
 # changes: refused
 
+# On existing servers, `host` installs ordinary kubeadm nodes. The default runs each node in a system container.
+# install: host
+# New host nodes of an adopted cluster get the same packages as its nodes, instead of binaries from the store.
+# packages: peers
+
 # Default SSH settings for existing servers. Each machine can override them.
 ssh:
   # user: admin

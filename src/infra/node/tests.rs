@@ -144,7 +144,15 @@ async fn a_command_has_none_of_the_login_s_variables() {
     let names = said.lines().map(|line| line.split_once('=').unwrap().0);
     assert_eq!(
         Vec::from_iter(names),
-        ["PATH", "HOME", "KUBECONFIG", "KUBERC"]
+        [
+            "PATH",
+            "HOME",
+            "KUBECONFIG",
+            "KUBERC",
+            "REGENT_PKI",
+            "REGENT_ETCD_DATA",
+            "REGENT_API_PORT"
+        ]
     );
 }
 
