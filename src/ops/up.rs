@@ -139,10 +139,12 @@ pub(crate) fn run(session: &Session, options: Options) -> Result<Outcome, Comman
     host::check(session, &plan, is_new)?;
     ops::check(&paths, &session.store, &plan)?;
     access::check(&paths, &plan, &session.events)?;
-    session.events.note(format!(
-        "using the {} driver: {}",
-        driver.driver, driver.reason
-    ));
+    if !Capabilities::of(&plan).existing_servers {
+        let (driver, reason) = (driver.driver, &driver.reason);
+        session
+            .events
+            .note(format!("using the {driver} driver: {reason}"));
+    }
 
     if options.dry_run {
         let later = conversions.preview(session, &paths, &options.overrides)?;

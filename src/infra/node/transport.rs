@@ -83,6 +83,11 @@ impl Transport {
     pub(crate) fn proxy_command(&self, preamble: Option<&Utf8Path>) -> String {
         let (ssh, start) = (quoted(&self.words), self.frame.start_line());
         let skip = format!(r#"while read -r line; do [ "$line" != '{start}' ] || exec cat; done"#);
+        // The marker also comes on standard error, after an empty line. The login's own messages pass.
+        let hide = format!(
+            r#"while read -r line; do case $line in ''|'{start}') ;; *) printf '%s\n' "$line" ;; esac; done >&2"#
+        );
+        let ssh = format!("{{ {ssh} 2>&1 >&4 4>&- | {hide}; }} 4>&1");
         // `ssh` runs this with the user's own shell.
         via_sh(&match preamble {
             None => format!("{ssh} | {skip}"),

@@ -122,7 +122,10 @@ impl Setup {
         .args(["root@inner", command])
         .env("HOME", self.server.path("local"))
         .env("SHELL", program::find(shell).unwrap());
-        ssh.output().unwrap()
+        let output = ssh.output().unwrap();
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        assert!(!stderr.contains(&transport.frame.start_line()), "{stderr}");
+        output
     }
 
     async fn scripts_work(&self) {
