@@ -47,7 +47,7 @@ fn revert_timer(limit: &str) -> String {
         "cat >{STATE_DIR}/revert <<'revert'\n\
          {}revert\n\
          systemctl stop regent-revert.timer 2>/dev/null || true\n\
-         systemd-run --quiet --collect --unit regent-revert --on-active {limit} --timer-property AccuracySec=1s \
+         systemd-run --quiet --collect --unit regent-revert --setenv PATH=\"$PATH\" --on-active {limit} --timer-property AccuracySec=1s \
          /bin/sh {STATE_DIR}/revert\n",
         revert_all()
     )

@@ -11,8 +11,9 @@ use super::Output;
 use crate::event::plain;
 
 /// Runs before every script. A profile may leave the system directories out of `PATH`, or set a umask that would make a node's files
-/// unreadable for its services. regent's tools on a host node come last, so the server's own take precedence.
-const PRELUDE: &str = "set --; umask 022; PATH=$PATH:/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin:/opt/regent/bin";
+/// unreadable for its services. regent's tools on a host node come last, so the server's own take precedence,
+/// except for nft: Debian 12's crashes on kube-proxy's tables.
+const PRELUDE: &str = "set --; umask 022; PATH=/opt/regent/libexec/first:$PATH:/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin:/opt/regent/bin";
 
 /// How many bytes of a login's own output are kept for error messages.
 const NOISE_KEPT: usize = 16 << 10;

@@ -4,7 +4,7 @@
 #
 #   sh /run/regent-outage/outage.sh revert
 set -eu
-PATH=$PATH:/usr/sbin:/sbin:/opt/regent/bin
+PATH=/opt/regent/libexec/first:$PATH:/usr/sbin:/sbin:/opt/regent/bin
 # A reboot ends the outage, and empties this directory.
 STATE=/run/regent-outage
 

@@ -132,8 +132,12 @@ step_tools() {
 		claim /etc/iproute2/rt_addrprotos.d/keepalived.conf
 		mkdir -p /etc/iproute2
 	fi
+	mkdir -p "$FIRST_DIR"
+	ln -sf ../../bin/nft "$FIRST_DIR/nft"
+	search=$FIRST_DIR:$SERVICE_PATH
 	for unit in pod-routes regent-backup; do
-		printf '[Service]\nExecSearchPath=%s\n' "$SERVICE_PATH" | write_file 644 "/etc/systemd/system/$unit.service.d/tools.conf"
+		printf '[Service]\nExecSearchPath=%s\nEnvironment=PATH=%s\n' "$search" "$search" |
+			write_file 644 "/etc/systemd/system/$unit.service.d/tools.conf"
 	done
 }
 

@@ -10,7 +10,9 @@ set -eu
 umask 022
 export LC_ALL=C
 SERVICE_PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin:/opt/regent/bin
-PATH=$PATH:$SERVICE_PATH
+# Holds nft, the only tool that precedes the server's own: Debian 12's crashes once kube-proxy has created its tables.
+FIRST_DIR=/opt/regent/libexec/first
+PATH=$FIRST_DIR:$PATH:$SERVICE_PATH
 
 # Shared with node.sh, which receives the store's parts into `images`.
 NODE_DIR=/var/lib/regent-node
