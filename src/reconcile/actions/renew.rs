@@ -42,7 +42,9 @@ fn remove_damaged_files(layout: &Layout, node: &NodePlan) -> String {
     names.retain(|file| file.ends_with(".crt"));
     let certificates = Vec::from_iter(names.iter().map(|name| layout.kubeadm_file(name)));
     let remove = script_file!("../scripts/remove-damaged-kubeadm-files.sh").with(&certificates);
-    let mut script = shell::with_prelude(&[CUT_SHORT, "cd /etc/kubernetes"], &remove);
+    // A node that is restored from a backup has only its keys, and those may be elsewhere.
+    let enter = "mkdir -p /etc/kubernetes; cd /etc/kubernetes";
+    let mut script = shell::with_prelude(&[CUT_SHORT, enter], &remove);
     script += &DERIVE_PUBLIC_KEYS.plain();
     // A host node keeps the etcd manifest that kubeadm wrote, which may be a later kubeadm than the plan's.
     if node.kind().has_regent_image() {
