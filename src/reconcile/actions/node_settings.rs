@@ -126,23 +126,32 @@ pub(in crate::reconcile) fn expected(
     settings
 }
 
-/// Returns the other Nodes of a node's role. One that is being recreated counts with its recorded settings; one that is still joining does not count.
+/// Returns the other Nodes of a node's role. One that is being recreated counts with its recorded settings; one that is still joining
+/// counts only if the control plane has no other.
 fn peers(site: &Site, nodes: &[NodeStatus], node: &NodePlan) -> Peers {
     let record = site.lab.record();
     let live = nodes.iter().cloned();
     let mut all: BTreeMap<_, LabelsAndTaints> =
         live.map(|node| (node.name.clone(), node.into())).collect();
+    let mut joining = BTreeMap::new();
     for (name, settings) in record.to_bear.into_iter().filter(|(_, one)| !one.applied) {
         if settings.added {
             all.remove(name.as_str());
+            joining.insert(name.to_string(), settings);
         } else {
             all.insert(name.to_string(), settings);
         }
     }
     all.remove(node.name.as_str());
+    // After a restore on new servers, only the first node's inheritance tells what the lost control plane had.
+    let is_control_plane = |it: &LabelsAndTaints| it.labels.contains_key(CONTROL_PLANE);
+    if !all.values().any(is_control_plane) {
+        joining.retain(|name, it| name != node.name.as_str() && is_control_plane(it));
+        all.extend(joining);
+    }
     let mut peers = Peers::default();
     for (name, peer) in all {
-        if peer.labels.contains_key(CONTROL_PLANE) == (node.role == NodeRole::ControlPlane) {
+        if is_control_plane(&peer) == (node.role == NodeRole::ControlPlane) {
             peers.add(peer, &plans_of(&name, &site.plan, record.plan.as_ref()));
         }
     }
