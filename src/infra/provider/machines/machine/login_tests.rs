@@ -124,7 +124,9 @@ impl Setup {
         .env("SHELL", program::find(shell).unwrap());
         let output = ssh.output().unwrap();
         let stderr = String::from_utf8_lossy(&output.stderr);
-        assert!(!stderr.contains(&transport.frame.start_line()), "{stderr}");
+        // A profile that echoes commands shows the marker too, but not as a line of its own.
+        let marker = transport.frame.start_line();
+        assert!(stderr.lines().all(|line| line != marker), "{stderr}");
         output
     }
 
