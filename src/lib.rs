@@ -53,6 +53,7 @@ pub mod program;
 mod sha256;
 #[cfg(test)]
 mod skipped;
+mod text;
 pub mod xml;
 
 mod compat;

@@ -18,7 +18,7 @@ const LAYERS: [&str; 10] = [
 ];
 
 /// Single files that every layer may use, and that use no layer.
-const LEAVES: [&str; 9] = [
+const LEAVES: [&str; 10] = [
     "certificate",
     "event",
     "file",
@@ -27,6 +27,7 @@ const LEAVES: [&str; 9] = [
     "program",
     "sha256",
     "skipped",
+    "text",
     "xml",
 ];
 

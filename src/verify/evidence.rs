@@ -1,5 +1,6 @@
 //! Everything that a run recorded, in memory and as files.
 
+mod optional;
 mod record;
 
 use std::collections::BTreeMap;
@@ -18,6 +19,7 @@ use super::subject::digest;
 use crate::file;
 use crate::file::format::{Format, FormatError, VersionField};
 
+pub(super) use optional::OptionalFiles;
 pub use record::{FaultRecord, Phases, Proof, RunRecord, Subject, Tester, Workload};
 
 /// The format of `run.json`.
@@ -51,6 +53,8 @@ pub struct Evidence {
     pub history: History,
     /// The requests of the probe pods, except on nodes that were hit: `inside.jsonl`.
     pub inside: Vec<Question>,
+    /// The files that only some runs have.
+    pub(super) optional: OptionalFiles,
 }
 
 /// The content of `run.json`: the record, and each other file's SHA-256, which detects files from another run.
@@ -110,14 +114,22 @@ pub enum EvidenceError {
 }
 
 impl Evidence {
-    /// Writes `run.json`, `samples.jsonl`, `events.jsonl`, `history.jsonl` and `inside.jsonl` into `directory`.
+    /// Writes `run.json`, `samples.jsonl`, `events.jsonl`, `history.jsonl` and `inside.jsonl` into `directory`, and
+    /// each optional file that has lines.
     pub fn write(&self, directory: &Utf8Path) -> Result<(), EvidenceError> {
-        let files = [
+        let mut files = vec![
             (SAMPLES, lines(&self.samples)),
             (EVENTS, lines(&self.events)),
             (HISTORY, lines(self.history.lines())),
             (INSIDE, lines(&self.inside)),
         ];
+        for (name, text) in self.optional.texts() {
+            if text.is_empty() {
+                remove_file(directory, name)?;
+            } else {
+                files.push((name, text));
+            }
+        }
         let hashes = files.iter();
         let run = RunFile {
             run: self.run.clone(),
@@ -155,6 +167,8 @@ impl Evidence {
                 _ => Err(EvidenceError::Foreign { path }),
             }
         };
+        let optional =
+            OptionalFiles::parse(|name| files.contains_key(name).then(|| read(name)).transpose())?;
         let mut history = History::default();
         for line in parse_lines(read(HISTORY)?)? {
             history.add(line);
@@ -165,6 +179,7 @@ impl Evidence {
             events: parse_lines(read(EVENTS)?)?,
             inside: parse_lines(read(INSIDE)?)?,
             history,
+            optional,
         })
     }
 }
@@ -178,6 +193,17 @@ pub(super) fn write_file(
     let path = directory.join(name);
     file::write_whole(&path, text.as_bytes(), 0o644)
         .map_err(|source| EvidenceError::Write { path, source })
+}
+
+/// Removes a file that an earlier run may have left in the directory.
+fn remove_file(directory: &Utf8Path, name: &str) -> Result<(), EvidenceError> {
+    let path = directory.join(name);
+    match std::fs::remove_file(&path) {
+        Err(source) if source.kind() != io::ErrorKind::NotFound => {
+            Err(EvidenceError::Write { path, source })
+        }
+        _ => Ok(()),
+    }
 }
 
 fn read_file(path: &Utf8Path) -> Result<String, EvidenceError> {

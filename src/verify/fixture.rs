@@ -34,6 +34,7 @@ static GOOD: LazyLock<Evidence> = LazyLock::new(|| {
     let samples = samples();
     let history = history(&samples);
     Evidence {
+        optional: super::evidence::OptionalFiles::default(),
         run: run(),
         samples,
         events: events(),

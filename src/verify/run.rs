@@ -22,7 +22,8 @@ use super::clock::Clock;
 use super::error::VerifyError;
 use super::etcd::Etcd;
 use super::evidence::{
-    Evidence, EvidenceError, FaultRecord, Phases, RUN_SCHEMA, RunRecord, Subject, Tester,
+    Evidence, EvidenceError, FaultRecord, OptionalFiles, Phases, RUN_SCHEMA, RunRecord, Subject,
+    Tester,
 };
 use super::history::{Kept, Stored};
 use super::in_cluster_probes::{ClientsError, Question};
@@ -129,6 +130,7 @@ struct FinalData {
     stored: Option<Vec<Stored>>,
     kept: Vec<Kept>,
     inside: Vec<Question>,
+    optional: OptionalFiles,
 }
 
 /// A run in progress.
@@ -277,6 +279,7 @@ impl<'a> Run<'a> {
             self.record.after = Some(after);
         }
         drop(observers);
+        let optional = OptionalFiles::default();
         let inside = self.inside().await;
         self.done("judge", began);
         Ok((
@@ -285,6 +288,7 @@ impl<'a> Run<'a> {
                 stored,
                 kept,
                 inside,
+                optional,
             },
         ))
     }

@@ -71,6 +71,7 @@ impl Run<'_> {
                 ..recording.history
             },
             inside: held.inside,
+            optional: held.optional,
         };
         evidence.write(out)?;
         let verdict = judge(&evidence);
