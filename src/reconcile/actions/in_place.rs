@@ -9,10 +9,12 @@ pub(super) mod merge;
 pub(super) mod programs;
 mod runtime;
 pub(super) mod static_pods;
+mod trial;
 
-pub(in crate::reconcile) use cluster_images::{fetch_images, prefers_registry};
+pub(in crate::reconcile) use cluster_images::prefers_registry;
 pub(in crate::reconcile) use runtime::runtime_refusals;
 pub(in crate::reconcile) use static_pods::static_pod_image;
+pub(in crate::reconcile) use trial::try_new_version;
 
 use std::time::Duration;
 

@@ -130,7 +130,7 @@ async fn carry_out(
                 let seen = upgrade::obstacles(&as_it_is, &site.plan, options.removed_apis).await?;
                 // The repairs may have brought back an API that the first preflight could not ask.
                 Box::pin(preflight::require(site, operation, seen)).await?;
-                Box::pin(in_place::fetch_images(site, image)).await?;
+                Box::pin(in_place::try_new_version(site, &before, image)).await?;
                 Box::pin(etcd_patch::before_upgrade(&as_it_is, &site.plan, image)).await?;
                 site.lab.begins_from(&as_it_is.plan)?;
             } else if site.plan.hosts().next().is_some() {

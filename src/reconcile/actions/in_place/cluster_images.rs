@@ -40,10 +40,7 @@ fn has_own_images(plan: &Plan, record: &Record) -> bool {
 }
 
 /// Gives every host node the images of the site's version, before the upgrade changes anything.
-pub(in crate::reconcile) async fn fetch_images(
-    site: &Site,
-    image: &NodeImage,
-) -> Result<(), ReconcileError> {
+pub(super) async fn fetch_images(site: &Site, image: &NodeImage) -> Result<(), ReconcileError> {
     // The store's images cannot turn out to be missing.
     if !prefers_registry(site) || site.plan.hosts().next().is_none() {
         return Ok(());

@@ -10,10 +10,11 @@ use crate::infra::os;
 use crate::infra::site::Site;
 use crate::plan::render::kubeadm::upgrade_arguments;
 use crate::plan::{NodeKind, NodePlan};
-use crate::reconcile::ReconcileError;
 use crate::reconcile::actions::kubeadm;
+use crate::reconcile::error::refuse;
 use crate::reconcile::lookup::session;
 use crate::reconcile::operations::adopted::LENT;
+use crate::reconcile::{ReconcileError, Refusal};
 use crate::store::image::NodeImage;
 
 /// A path that cannot exist, at which a trial run of kubelet stops.
@@ -21,6 +22,11 @@ const MISSING_KUBECONFIG: &str = "/dev/null/none";
 
 /// Lists the hashes of the binaries that regent has put in place of an adopted node's own.
 const REPLACED: &str = "/var/lib/regent/upgraded-binaries";
+
+/// The kubelet flags that kubeadm has written.
+const KUBEADM_FLAGS: &str = "/var/lib/kubelet/kubeadm-flags.env";
+
+const TRY: ScriptFile = script_file!("../../scripts/try-new-kubelet.sh");
 
 const STAGE: ScriptFile = script_file!("../../scripts/stage-new-binaries.sh");
 
@@ -45,7 +51,9 @@ pub(super) async fn prepare(
     node: &NodePlan,
 ) -> Result<(), ReconcileError> {
     let name = &node.name;
-    for program in ["kubeadm", "kubectl", "kubelet"] {
+    // The settings may have changed since the upgrade began.
+    try_new_kubelet(site, image, node).await?;
+    for program in ["kubeadm", "kubectl"] {
         give(site, image, name, program, &format!("{LENT}/{program}")).await?;
     }
     let arguments = upgrade_arguments(&site.plan, node);
@@ -53,10 +61,8 @@ pub(super) async fn prepare(
     let arguments = [LENT, &minor]
         .into_iter()
         .chain(arguments.split_whitespace());
-    let check = script_file!("../../scripts/check-host-node-upgrade.sh").with(arguments);
-    kubeadm::outlive(site, name, "kubeadm upgrade node", &check).await?;
-    let why = try_kubelet(site, node, &format!("{LENT}/kubelet"), &[]).await?;
-    refuse_if_rejected(site, node, "the node's kubelet settings", why.as_deref())?;
+    let prepare = script_file!("../../scripts/prepare-host-node-upgrade.sh").with(arguments);
+    kubeadm::outlive(site, name, "kubeadm upgrade node", &prepare).await?;
     // Scheduled backups use them. They also work with the etcd that is still running.
     if node.kind() == NodeKind::Host && node.has_member() {
         for tool in ["etcdctl", "etcdutl"] {
@@ -66,6 +72,29 @@ pub(super) async fn prepare(
     Ok(())
 }
 
+/// Copies the new kubelet to the node, and refuses the upgrade if it rejects the node's settings or would not be the one
+/// that starts.
+pub(super) async fn try_new_kubelet(
+    site: &Site,
+    image: &NodeImage,
+    node: &NodePlan,
+) -> Result<(), ReconcileError> {
+    let (name, kubelet) = (&node.name, format!("{LENT}/kubelet"));
+    give(site, image, name, "kubelet", &kubelet).await?;
+    let why = try_kubelet(site, node, &kubelet, &[]).await?;
+    refuse_if_rejected(site, node, "the node's kubelet settings", why.as_deref())?;
+    let other = script_file!("../../scripts/print-other-kubelet.sh").plain();
+    let other = session(site, name)?.script(other).run().await?;
+    let refusals = other.lines().map(|started| Refusal {
+        node: Some(name.clone()),
+        seen: format!(
+            "kubelet.service starts {started}, but regent replaces the kubelet in root's PATH"
+        ),
+        mend: "make both the same file, then run `regent up` to resume".to_owned(),
+    });
+    refuse(refusals.collect())
+}
+
 /// Returns why a kubelet would not start with the flags of the node's service and some `more`.
 pub(in crate::reconcile::actions) async fn try_kubelet(
     site: &Site,
@@ -73,9 +102,9 @@ pub(in crate::reconcile::actions) async fn try_kubelet(
     kubelet: &str,
     more: &[String],
 ) -> Result<Option<String>, ReconcileError> {
-    let arguments = [kubelet, MISSING_KUBECONFIG].into_iter();
+    let arguments = [kubelet, MISSING_KUBECONFIG, KUBEADM_FLAGS].into_iter();
     let arguments = arguments.chain(more.iter().map(String::as_str));
-    let tried = script_file!("../../scripts/try-new-kubelet.sh").with(arguments);
+    let tried = TRY.with(arguments);
     let output = session(site, &node.name)?.script(tried).output().await?;
     Ok(startup_error(&String::from_utf8_lossy(&output.stderr)).map(str::to_owned))
 }

@@ -22,6 +22,15 @@ use crate::store::image::NodeImage;
 /// Where a node keeps its original manifests, with their comments.
 const ORIGINALS: &str = "/var/lib/regent/manifests-before-upgrade";
 
+/// The result of merging a node's static pods.
+#[derive(Default)]
+pub(super) struct Merged {
+    /// The file name, the present text and the new text of each manifest that changes.
+    changed: Vec<(&'static str, String, String)>,
+    /// Why etcd keeps its version.
+    pins: Vec<String>,
+}
+
 /// Prepares a node's new manifests without changing anything that runs. Returns the script that installs them.
 pub(super) async fn prepare(
     site: &Site,
@@ -29,15 +38,40 @@ pub(super) async fn prepare(
     image: &NodeImage,
     node: &NodePlan,
 ) -> Result<String, ReconcileError> {
-    let stored = patiently(API_RETRY_TIMEOUT, || kubernetes.cluster_configuration()).await?;
-    render_defaults(site, image, node, &stored).await?;
-    if let (Some(tag), true) = (cluster_images::pinned_etcd(&stored), node.has_member()) {
-        site.events.warn(format!(
-            "{}: etcd stays at {tag}, because the ConfigMap kubeadm-config pins that tag",
-            node.name
-        ));
+    let earlier = site.lab.record().earlier;
+    let images = (earlier.last().unwrap_or(image), image);
+    let merged = merge_and_try(site, kubernetes, images, node).await?;
+    for pin in merged.pins {
+        site.events
+            .warn(format!("{}: etcd stays at {pin}", node.name));
     }
-    let (mut files, mut changed) = (Vec::new(), Vec::new());
+    let (mut files, mut arguments) = (Vec::new(), vec![LENT]);
+    for (name, present, new) in merged.changed {
+        files.extend([
+            private(format!("{ORIGINALS}/{name}"), present),
+            private(format!("{LENT}/{name}"), new),
+        ]);
+        arguments.push(name);
+    }
+    session(site, &node.name)?.push(&files).await?;
+    Ok(script_file!("../../scripts/install-static-pods.sh").with(arguments))
+}
+
+/// Merges a node's manifests for the upgrade from one of the `images` to the other, and refuses flags that the new
+/// binaries reject. Writes only below [`LENT`].
+pub(super) async fn merge_and_try(
+    site: &Site,
+    kubernetes: &Kubernetes,
+    images: (&NodeImage, &NodeImage),
+    node: &NodePlan,
+) -> Result<Merged, ReconcileError> {
+    let stored = patiently(API_RETRY_TIMEOUT, || kubernetes.cluster_configuration()).await?;
+    render_defaults(site, images, node, &stored).await?;
+    let mut result = Merged::default();
+    if let (Some(tag), true) = (cluster_images::pinned_etcd(&stored), node.has_member()) {
+        let pin = format!("{tag}, because the ConfigMap kubeadm-config pins that tag");
+        result.pins.push(pin);
+    }
     // etcd comes last, because the other manifests show that an upgrade has started.
     for file in made_on(node, &STATIC_PODS).into_iter().rev() {
         let (_, before) = &read(site, node, &format!("{LENT}/before/{file}")).await?;
@@ -47,10 +81,9 @@ pub(super) async fn prepare(
         let versions = Versions { before, own, after };
         // The pinned etcd may be newer, and an older one cannot read its data.
         if file.ends_with("/etcd.yaml") && versions.is_pinned() {
-            let (name, own) = (&node.name, merge::image(own));
-            let stays =
-                format!("{name}: etcd stays at {own}, because its manifest pins that image");
-            site.events.warn(stays);
+            let own = merge::image(own);
+            let pin = format!("{own}, because its manifest pins that image");
+            result.pins.push(pin);
             continue;
         }
         let merged = versions.merged();
@@ -61,15 +94,9 @@ pub(super) async fn prepare(
         let what = format!("/etc/kubernetes/{file}");
         refuse_if_rejected(site, node, &what, why.as_deref())?;
         let name = file.trim_start_matches("manifests/");
-        files.extend([
-            private(format!("{ORIGINALS}/{name}"), text),
-            private(format!("{LENT}/{name}"), yaml::to_string(&merged)?),
-        ]);
-        changed.push(name);
+        result.changed.push((name, text, yaml::to_string(&merged)?));
     }
-    session(site, &node.name)?.push(&files).await?;
-    let arguments = [LENT].into_iter().chain(changed);
-    Ok(script_file!("../../scripts/install-static-pods.sh").with(arguments))
+    Ok(result)
 }
 
 fn private(path: String, text: String) -> NodeFile {
@@ -84,13 +111,12 @@ fn private(path: String, text: String) -> NodeFile {
 /// matter. The images are those of the cluster's `stored` configuration.
 async fn render_defaults(
     site: &Site,
-    image: &NodeImage,
+    (before, after): (&NodeImage, &NodeImage),
     node: &NodePlan,
     stored: &Value,
 ) -> Result<(), ReconcileError> {
-    let (name, earlier) = (&node.name, site.lab.record().earlier);
-    let before = earlier.last().unwrap_or(image);
-    for (when, image) in [("before", before), ("after", image)] {
+    let name = &node.name;
+    for (when, image) in [("before", before), ("after", after)] {
         let path = format!("{LENT}/{when}/kubeadm");
         give(site, image, name, "kubeadm", &path).await?;
     }

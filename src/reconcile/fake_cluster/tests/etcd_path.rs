@@ -115,6 +115,37 @@ fn an_unsupported_etcd_path_is_refused_before_any_change() {
     });
 }
 
+/// The bench's new kubelet is a text file, so it fails every trial.
+#[test]
+fn a_kubelet_that_would_not_start_is_refused_before_etcd_is_patched() {
+    on_threads(async || {
+        let bench = Bench::of(|spec| {
+            spec.kubernetes = "1.36".parse().unwrap();
+            (spec.control_plane.count, spec.workers.count) = (3, 1);
+        });
+        let bench = bench.founded().await;
+        let nodes = ["m1", "m2", "m3"];
+        run(&bench, nodes, DEPLOYED);
+        build_patch_image(&bench);
+        let with_a_host_node = |version: &str| {
+            let mut plan = bench.planned(|spec| spec.kubernetes = version.parse().unwrap());
+            let worker = plan.nodes.iter_mut().find(|it| it.name.as_str() == "w1");
+            worker.unwrap().adopted = true;
+            plan
+        };
+        let lab = bench.site().lab;
+        lab.brought_to(&with_a_host_node("1.36")).unwrap();
+        drop(lab);
+
+        let newer = with_a_host_node("1.37");
+        let error = bench.up_to(&newer).await.unwrap_err().to_string();
+        assert!(error.contains("the node's kubelet settings"), "{error}");
+        assert_runs(&bench, &nodes, DEPLOYED);
+        assert!(bench.record().is_upgraded_by(&newer));
+        assert!(!bench.disk("w1").join("var/lib/regent/lent").exists());
+    });
+}
+
 /// The nodes of an external etcd get 3.7 only when they are recreated, which may be long after an upgrade by the released version.
 #[test]
 fn an_external_etcd_is_patched_before_a_node_is_recreated() {

@@ -4,7 +4,7 @@ use std::process::Command;
 
 use camino::{Utf8Path, Utf8PathBuf};
 
-use super::{ACTIVATE, STAGE, startup_error};
+use super::{ACTIVATE, STAGE, TRY, startup_error};
 use crate::infra::os;
 use crate::program;
 
@@ -126,4 +126,24 @@ fn a_kubelet_that_only_misses_its_kubeconfig_would_start() {
         Some("unrecognized feature gate: Ended")
     );
     assert!(startup_error("").is_some());
+}
+
+/// The trial comes before `kubeadm upgrade node`, which removes the flag.
+#[test]
+fn a_trial_kubelet_lacks_the_flag_that_the_upgrade_removes() {
+    const SYSTEMD: &str = r#"systemctl() { [ "$3" != EnvironmentFiles ] || echo "$PWD/flags (ignore_errors=yes)"; }
+        systemd-run() { for word; do case $word in *EnvironmentFile=*) cat "${word#*=-}" ;; esac; done; }"#;
+    const FLAGS: &str = "ARGS=\"--v=2 --pod-infra-container-image=pause:3.10\"\n";
+    let scratch = tempfile::tempdir().unwrap();
+    let root = scratch.path().canonicalize().unwrap();
+    let flags = root.join("flags");
+    fs::write(&flags, FLAGS).unwrap();
+    let trial = TRY.with(["kubelet", "none", flags.to_str().unwrap()]);
+    // dash allows no hyphen in a function's name.
+    let mut shell = Command::new("bash");
+    shell.args(["-euc", &format!("{SYSTEMD}\n{trial}")]);
+    let output = shell.current_dir(&root).output().unwrap();
+    assert_eq!(output.stdout, b"ARGS=\"--v=2\"\n", "{output:?}");
+    assert_eq!(fs::read_to_string(flags).unwrap(), FLAGS);
+    assert_eq!(fs::read_dir(root).unwrap().count(), 1);
 }

@@ -1,16 +1,10 @@
 #!/bin/sh
 # Runs "kubeadm upgrade node" of the new version on a host node, and removes those of kubeadm's own kubelet flags that
 # the new kubelet does not know.
-# Usage: check-host-node-upgrade.sh DIRECTORY-OF-NEW-BINARIES NEW-MINOR-VERSION KUBEADM-FLAG...
+# Usage: prepare-host-node-upgrade.sh DIRECTORY-OF-NEW-BINARIES NEW-MINOR-VERSION KUBEADM-FLAG...
 set -eu
 directory=$1 minor=$2
 shift 2
-started=$(systemctl show --property ExecStart --value kubelet | sed -n 's/^{ path=\([^ ]*\) .*/\1/p')
-# shellcheck disable=SC3013 # dash and bash both have -ef.
-if ! [ "$started" -ef "$(command -v kubelet)" ]; then
-	echo "kubelet.service starts $started, but regent replaces the kubelet in root's PATH. Make both the same file."
-	exit 1
-fi
 "$directory/kubeadm" upgrade node "$@"
 # Only kubeadm 1.35 removes this flag itself, and a kubelet that lags behind may skip that version.
 flags=/var/lib/kubelet/kubeadm-flags.env
