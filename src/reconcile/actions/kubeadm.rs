@@ -15,7 +15,7 @@ use crate::reconcile::ReconcileError;
 use crate::reconcile::actions::etcd_data::WITHOUT_LOG;
 use crate::reconcile::actions::force_new_cluster::KEEP;
 use crate::reconcile::actions::shell;
-use crate::reconcile::lookup::{holds, session};
+use crate::reconcile::lookup::{holds, known, session};
 
 /// Limits a whole kubeadm run. kubeadm limits each of its own waits: 2 minutes for the control plane and for each etcd
 /// call, and 1 minute for the others (see `render::kubeadm`).
@@ -178,11 +178,11 @@ pub(in crate::reconcile) async fn wait(site: &Site, node: &NodeName) -> Result<(
 pub(in crate::reconcile) enum Spare {
     /// Nothing, because the cluster has everything elsewhere.
     Nothing,
-    /// The cluster's CA. The reset is refused if the node has etcd data.
+    /// The cluster's CA. The reset is refused if the node's member has data.
     Authority,
 }
 
-/// Removes what an unfinished kubeadm left on the node: files, containers and etcd's data. The node's member must
+/// Removes what an unfinished kubeadm left on the node: files, containers and its member's data. That member must
 /// already be out of etcd.
 pub(in crate::reconcile) async fn reset(
     site: &Site,
@@ -193,12 +193,16 @@ pub(in crate::reconcile) async fn reset(
         Spare::Nothing => "all",
         Spare::Authority => "keep-ca",
     };
+    let etcd = match known(site, node)?.has_member() {
+        true => "member",
+        false => "no-member",
+    };
     let script = shell::with_prelude(
         &[
             &shell::function("archive_data_without_wal", WITHOUT_LOG),
             &shell::function("clear_interrupted_restore", KEEP),
         ],
-        &script_file!("../scripts/reset-kubeadm-node.sh").with([mode]),
+        &script_file!("../scripts/reset-kubeadm-node.sh").with([mode, etcd]),
     );
     let script = match site.lab.place().kind(node).is_host() {
         true => super::host_kubeadm::keeping_owners_files(&site.plan, &script),

@@ -395,3 +395,21 @@ fn a_node_with_other_files_than_planned_is_named() {
         assert_eq!(changed, ["lb1".parse().unwrap()]);
     });
 }
+
+/// A worker's server may also run an etcd that is not the cluster's.
+#[test]
+fn a_reset_keeps_etcd_data_on_a_node_without_a_member() {
+    on_threads(async || {
+        let bench = Bench::new(1, 1).founded().await;
+        let disk = bench.disk("w1");
+        let log = disk.join("var/lib/etcd/member/wal/0.wal");
+        fs::create_dir_all(log.parent().unwrap()).unwrap();
+        fs::write(&log, "another etcd's").unwrap();
+        fs::remove_file(disk.join("etc/kubernetes/kubelet.conf")).unwrap();
+        bench.steps();
+        bench.up().await.unwrap();
+        assert!(bench.steps().contains("reset"));
+        assert_healthy(&bench, "a reset").await;
+        assert_eq!(fs::read_to_string(log).unwrap(), "another etcd's");
+    });
+}

@@ -153,10 +153,12 @@ impl Kubeadm {
             NodeRole::ControlPlane => any(&[]),
             NodeRole::Worker => !self.files.is_empty(),
         };
-        let data = self.data && !self.founds;
+        // On a node without a member, the data is that of another etcd.
+        let has_data = self.data && node.has_member();
+        let data = has_data && !self.founds;
         if self.busy {
             Stage::Busy
-        } else if !begun && !self.data && !self.emptied {
+        } else if !begun && !has_data && !self.emptied {
             Stage::Blank
         } else if (data || !node.has_member()) && self.has(&whole(node)) {
             Stage::Whole
