@@ -109,6 +109,30 @@ fn only_the_node_s_own_directories_are_emptied() {
     }
 }
 
+/// Only containerd itself can tell whether Docker or nerdctl have containers in it.
+#[test]
+fn a_containerd_that_does_not_start_keeps_its_data() {
+    let has_run = "remember containers true";
+    for (before, answers, left) in [
+        (has_run, false, "data\n"),
+        (has_run, true, ""),
+        // The installation failed before containerd had started.
+        (":", false, ""),
+    ] {
+        let server = Server::new();
+        let installs = "SCOPE=containerd; claim_state $S/root/containerd; mkdir -p root/containerd; : >root/containerd/data";
+        let stands_in = "owns_containerd() { :; }; ctr() { :; }";
+        let said = server.run(&format!(
+            "{installs}; {before}; {stands_in}; containerd_answers() {{ {answers}; }}; stop_containerd; revert_files"
+        ));
+        assert_eq!(server.run("ls root/containerd || true"), left);
+        assert_eq!(
+            said.contains("does not start"),
+            !answers && before == has_run
+        );
+    }
+}
+
 /// Docker adds its chains to the tables of ufw or iptables, and needs forwarding.
 #[test]
 fn rules_that_others_have_added_to_an_older_table_are_noticed() {

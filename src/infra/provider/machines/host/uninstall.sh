@@ -96,10 +96,21 @@ remove_images() {
 	grep -qx k8s.io "$RECORD/before/namespaces" || ctr namespaces remove k8s.io >/dev/null 2>&1 || true
 }
 
-# Stops a containerd that regent installed, unless others have begun to use it. From any other it removes the images.
+# Whether containerd has run since the installation, but cannot tell now who uses it.
+is_containerd_unreadable() {
+	[ -f "$RECORD/before/containers" ] || return 1
+	containerd_answers || systemctl start containerd 2>/dev/null || true
+	! { containerd_answers && ctr namespaces list --quiet >/dev/null 2>&1; }
+}
+
+# Stops a containerd that regent installed, unless others may have begun to use it. From any other it removes the images.
 stop_containerd() {
 	if ! owns_containerd; then
 		remove_images
+	elif is_containerd_unreadable; then
+		KEPT_SCOPE=containerd
+		echo "containerd does not start, and may have containers or images that are not Kubernetes';" \
+			"it stays installed in /usr/local, with its data in /var/lib/containerd"
 	elif [ -n "$(list_foreign containers)$(list_foreign images)" ]; then
 		remove_images
 		# shellcheck disable=SC2034 # record.sh reads it.
