@@ -19,8 +19,15 @@ if [ -n "$own_api" ]; then
 	) >/dev/null 2>&1 &
 fi
 
+# A host node's record gets the CA of the cluster that these steps create or join. Without a kubeconfig, `regent down`
+# tells by it whether the node is still its own.
+host=/var/lib/regent-node/host.sh
+records_ca=false
+if [ -f $host ] && ! sh $host is_joined; then records_ca=true; fi
+
 status=0
 steps >/var/log/regent/kubeadm.log 2>&1 || status=$?
+! $records_ca || sh $host record_cluster_ca 2>/dev/null || true
 rm -f "$config"
 [ "$flush" != sync ] || sync
 exit $status

@@ -171,7 +171,8 @@ impl Machine {
         self.call_in(SCRIPT, "recording files", &claim).map(drop)
     }
 
-    /// Removes the lab's host node, unless the server has joined another cluster than that of `kubeconfig` since.
+    /// Removes the lab's host node, unless the server has joined another cluster than that of `kubeconfig` since. Without
+    /// that file, the server's record says which cluster regent made it join.
     pub(super) fn uninstall(
         &self,
         node: &NodeName,
@@ -182,11 +183,18 @@ impl Machine {
         if self.status()?.owner != self.owner {
             return Ok(());
         }
-        let ca = self.call_in(SCRIPT, "reading the node's CA", "print_cluster_ca")?;
-        let clusters = certificate::fingerprint(ca.as_bytes()).zip(kubernetes::trusted(kubeconfig));
-        if clusters.is_some_and(|(joined, own)| joined != own) {
+        let ca = |function: &str| -> Result<Option<String>> {
+            let pem = self.call_in(SCRIPT, "reading the node's CA", function)?;
+            Ok(certificate::fingerprint(pem.as_bytes()))
+        };
+        let joined = ca("print_cluster_ca")?;
+        let own = match kubernetes::trusted(kubeconfig) {
+            None if joined.is_some() => ca("print_recorded_ca")?,
+            trusted => trusted,
+        };
+        if let Some(why) = why_foreign(joined.as_deref(), own.as_deref()) {
             events.warn(format!(
-                "{node} has joined another cluster, so regent leaves its server alone; to remove the node anyway, run `{UNINSTALL}` there"
+                "{node} {why}, so regent leaves its server alone; to remove the node anyway, run `{UNINSTALL}` there"
             ));
             return Ok(());
         }
@@ -199,6 +207,14 @@ impl Machine {
             events.warn(format!("{node}: {remark}"));
         }
         Ok(())
+    }
+}
+
+/// Why a node must not be removed, given the CA of the cluster that it has `joined` and that of regent's `own`.
+fn why_foreign(joined: Option<&str>, own: Option<&str>) -> Option<&'static str> {
+    match (joined?, own) {
+        (joined, Some(own)) => (joined != own).then_some("has joined another cluster"),
+        (_, None) => Some("is in a cluster that regent has no kubeconfig or record of"),
     }
 }
 

@@ -76,3 +76,14 @@ print_cluster_ca() {
 		cat "$PKI/ca.crt" "$KUBERNETES_DIR/pki/ca.crt" 2>/dev/null || true
 	fi
 }
+
+# Records that regent has made the server a node of its present cluster.
+record_cluster_ca() {
+	print_cluster_ca >"$RECORD/ca.crt"
+	sync "$RECORD/ca.crt"
+}
+
+# Prints the CA certificates of the cluster that regent has made the server a node of, or is making it one of.
+print_recorded_ca() {
+	if systemctl is-active --quiet regent-kubeadm; then print_cluster_ca; else cat "$RECORD/ca.crt" 2>/dev/null || true; fi
+}

@@ -193,6 +193,32 @@ fn a_server_is_free_once_its_node_is_reset() {
     assert_eq!(state("mkdir node/node", "new/a"), "old/a undefined");
 }
 
+/// `up` has failed before it got a kubeconfig, and an administrator may have gone on with plain kubeadm.
+#[test]
+fn without_a_kubeconfig_only_a_node_that_regent_joined_is_removed() {
+    let server = Server::new();
+    server.run("echo PKI=$S/pki >node/host/settings; mkdir -p kubernetes/pki");
+    let foreign_after = |change: &str, kubeadm_runs: bool| {
+        server.run(change);
+        let [joined, own] = ["print_cluster_ca", "print_recorded_ca"].map(|print| {
+            let ca = server.run(&format!("systemctl() {{ {kubeadm_runs}; }}; {print}"));
+            Some(ca).filter(|ca| !ca.is_empty())
+        });
+        why_foreign(joined.as_deref(), own.as_deref())
+    };
+    assert_eq!(foreign_after(":", false), None);
+    let joins = ": >kubernetes/kubelet.conf; echo one >kubernetes/pki/ca.crt";
+    assert!(
+        foreign_after(joins, false)
+            .unwrap()
+            .contains("no kubeconfig")
+    );
+    assert_eq!(foreign_after(":", true), None);
+    assert_eq!(foreign_after("record_cluster_ca", false), None);
+    let other = foreign_after("echo two >kubernetes/pki/ca.crt", false);
+    assert_eq!(other, Some("has joined another cluster"));
+}
+
 #[test]
 fn a_server_of_another_cluster_is_not_claimed() {
     let server = Server::new();
