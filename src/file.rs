@@ -1,6 +1,7 @@
 //! Reads and writes regent's state files. Writes are atomic, and a damaged file is an error, never an empty value.
 
 pub(crate) mod format;
+pub(crate) mod text;
 
 use std::fs::{self, File, Permissions};
 use std::io::{self, Write as _};

@@ -10,7 +10,7 @@ use super::limits::{Limit, Operation};
 use super::patches::Patched;
 use super::{AdoptError, COMPONENTS, Cluster, Inventory, static_pods, tuning};
 use crate::clients::kubernetes::{flag_list, split_flags};
-use crate::config::{Destination, FailureShare, KubernetesVersion, is_settled, yaml};
+use crate::config::{Destination, FailureShare, is_settled, yaml};
 use crate::name::ClusterName;
 
 /// The name of a file, and its text.
@@ -87,7 +87,7 @@ impl Cluster {
             ("loadBalancer", Some(load_balancer)),
             ("etcd", self.etcd(&members)),
             ("kubeadm", (!kubeadm.is_empty()).then(|| kubeadm.into())),
-            ("budgets", budgets(version)),
+            ("budgets", FailureShare::budgets_on_servers(version)),
         ];
         notes.extend(self.needs_of_new_servers());
         let limits = self.limits();
@@ -210,11 +210,6 @@ impl Cluster {
 fn by_name(flags: Vec<Value>) -> Map<String, Value> {
     let entry = |flag: Value| Some((flag["name"].as_str()?.to_owned(), flag["value"].clone()));
     flags.into_iter().filter_map(entry).collect()
-}
-
-/// Before 1.34 a Service cannot prefer a pod's own node, so a lost node's CoreDNS keeps its share of lookups.
-fn budgets(version: KubernetesVersion) -> Option<Value> {
-    (version.minor < 34).then(|| json!({ "clusterDnsFailures": FailureShare::ORDINARY_SERVICE }))
 }
 
 #[cfg(test)]

@@ -6,6 +6,7 @@ use std::str::FromStr;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
+use super::KubernetesVersion;
 use super::choice::Tuning;
 use super::diagnostic::ValueError;
 use super::rule::{Spelling, serde_as_text, word};
@@ -84,6 +85,12 @@ pub struct FailureShare(u8);
 impl FailureShare {
     /// The limit of an ordinary Service, whose dead backend keeps its share until its node is NotReady.
     pub(crate) const ORDINARY_SERVICE: Self = Self(60);
+
+    /// The `budgets` section that a cluster on servers needs. Before 1.34 a Service cannot prefer a pod's own node, so a
+    /// lost node's CoreDNS keeps its share of lookups.
+    pub(crate) fn budgets_on_servers(version: KubernetesVersion) -> Option<Value> {
+        (version.minor < 34).then(|| json!({ "clusterDnsFailures": Self::ORDINARY_SERVICE }))
+    }
 
     pub(crate) fn is_default(&self) -> bool {
         *self == Self::default()

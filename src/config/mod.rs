@@ -73,7 +73,7 @@ pub use load::{Loaded, MAX_BYTES, Overrides, load, load_with, text};
 pub use machine::Machine;
 pub use mounts::MountSpec;
 pub use node_files::NodeFileSpec;
-pub(crate) use node_files::{KEEP_SECRETS_OUT, refuse_secret};
+pub(crate) use node_files::read_node_file;
 pub use node_labels::NodeLabels;
 pub(crate) use quantity::long_duration;
 pub use registries::{BinaryCache, Registries, RegistryMirror, RegistrySpec};

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use camino::Utf8PathBuf;
+use camino::{Utf8Path, Utf8PathBuf};
 use serde_json::json;
 
 use super::ClusterSpec;
@@ -13,8 +13,12 @@ use super::reader::Positions;
 use super::rule::{Rule, nested, word};
 use super::section::{Key, Section, section};
 use super::volumes::absolute_path;
+use crate::file::text::{self, TextError};
 
 const KEY: &str = "kubeadm.files";
+
+/// The maximum size of a `from` file, in bytes. The plan holds a copy for each node.
+const MAX_BYTES: usize = 1 << 20;
 
 /// Paths that the kernel, kubeadm or regent manage. A file may not be at or below one.
 const MANAGED: [&str; 19] = [
@@ -97,11 +101,22 @@ fn check_file(file: &NodeFileSpec) -> Result<(), ValueError> {
     }
 }
 
+/// Reads the file that `from` names.
+pub(crate) fn read_node_file(path: &Utf8Path) -> Result<String, TextError> {
+    let text = text::read(path)?;
+    let problem = match refuse_secret(&text) {
+        _ if text.len() > MAX_BYTES => "the file is larger than 1 MiB".to_owned(),
+        Err(why) => format!("the file {why}: {KEEP_SECRETS_OUT}"),
+        Ok(()) => return Ok(text),
+    };
+    Err(TextError::of_file(problem))
+}
+
 /// Why a file with a secret is refused, and what to do instead.
-pub(crate) const KEEP_SECRETS_OUT: &str = "`regent plan` prints these files, and the lab record keeps them; use `encryption.secrets` for Secrets, and copy other keys to the servers yourself";
+const KEEP_SECRETS_OUT: &str = "`regent plan` prints these files, and regent's state keeps them; use `encryption.secrets` for Secrets, and copy other keys to the servers yourself";
 
 /// Recognizes the secrets that people most often put into such files.
-pub(crate) fn refuse_secret(content: &str) -> Result<(), &'static str> {
+fn refuse_secret(content: &str) -> Result<(), &'static str> {
     let markers = ["PRIVATE KEY-----", "client-key-data", "secret:", "token:"];
     match markers.iter().any(|marker| content.contains(marker)) {
         true => Err("seems to contain a key or a token"),

@@ -96,10 +96,7 @@ impl CustomSettings {
     /// Returns the node's path for a path in the component's pod, if an extra volume contains it.
     pub(crate) fn host_path(&self, component: &str, in_pod: &Utf8Path) -> Option<Utf8PathBuf> {
         let volumes = self.volumes_of(component).iter();
-        let volumes = volumes.filter(|it| in_pod.starts_with(&it.mount_path));
-        let volume = volumes.max_by_key(|it| it.mount_path.as_str().len())?;
-        let below = in_pod.strip_prefix(&volume.mount_path).ok()?;
-        Some(volume.host_path.iter().chain(below).collect())
+        path_on_node(volumes.map(|it| (&*it.host_path, &*it.mount_path)), in_pod)
     }
 
     fn files_for(&self, is_worker: bool) -> impl Iterator<Item = &PlannedFile> {
@@ -186,6 +183,18 @@ pub(super) fn with_kubelet_patch(
         patches.sort();
     }
     patches
+}
+
+/// Returns the node's path for a path in a pod. Of the `volumes`, each a host path and a mount path, the one that is
+/// mounted deepest counts.
+pub(crate) fn path_on_node<'a>(
+    volumes: impl Iterator<Item = (&'a Utf8Path, &'a Utf8Path)>,
+    in_pod: &Utf8Path,
+) -> Option<Utf8PathBuf> {
+    let containing =
+        volumes.filter_map(|(host, mount)| Some((host, in_pod.strip_prefix(mount).ok()?)));
+    let (host, below) = containing.min_by_key(|(_, below)| below.as_str().len())?;
+    Some(host.iter().chain(below).collect())
 }
 
 #[cfg(test)]

@@ -1,14 +1,13 @@
 //! A `cluster.yaml` in the making. It accepts only settings that keep it valid, and lists the others.
 
 use std::fmt;
-use std::io::Read as _;
 
 use camino::{Utf8Path, Utf8PathBuf};
 use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::{ImportError, is_blank};
-use crate::config::{self, KubernetesVersion, Machine, Severity, refuse_secret, yaml};
+use crate::config::{self, FailureShare, KubernetesVersion, Machine, Severity, yaml};
 
 /// Each setting costs one validation of the whole file.
 const MAX_SETTINGS: usize = 1000;
@@ -184,15 +183,8 @@ impl Draft {
         path: &str,
         nodes: &str,
     ) -> bool {
-        let mut text = String::new();
-        let read =
-            std::fs::File::open(local).and_then(|it| it.take(1 << 20).read_to_string(&mut text));
-        let problem = match read {
-            Ok(_) => refuse_secret(&text).err().map(str::to_owned),
-            Err(error) => Some(format!("cannot be read: {error}")),
-        };
-        if let Some(problem) = problem {
-            self.omit(setting, &format!("{local} {problem}"));
+        if let Err(error) = config::read_node_file(local) {
+            self.omit(setting, &format!("{local}: {}", error.message));
             return false;
         }
         let file = json!({"path": path, "from": self.relative(local), "nodes": nodes});
@@ -255,9 +247,8 @@ impl Draft {
             .as_str()
             .map(str::parse::<KubernetesVersion>);
         if !self.is_lab() {
-            let is_old = version.is_some_and(|it| it.is_ok_and(|it| it.minor < 34));
-            let budget = is_old
-                .then(|| json!({"clusterDnsFailures": config::FailureShare::ORDINARY_SERVICE}));
+            let version = version.and_then(Result::ok);
+            let budget = version.and_then(FailureShare::budgets_on_servers);
             *place(&mut self.document, "budgets") = budget.unwrap_or_default();
         }
         let entries = self.document.as_object().into_iter().flatten();

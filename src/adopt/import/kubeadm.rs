@@ -4,6 +4,7 @@ use camino::Utf8Path;
 use serde_json::{Value, json};
 
 use super::{Draft, drop_defaults, is_blank, scalar, take, take_list, take_map};
+use crate::plan::custom::path_on_node;
 use crate::plan::{CONTROL_PLANE, is_written};
 
 const KINDS: [&str; 5] = [
@@ -259,16 +260,11 @@ impl Converter<'_> {
         in_pod: &Utf8Path,
         volumes: &[Value],
     ) -> bool {
-        let mounted = volumes.iter().find_map(|volume| {
-            let below = in_pod.strip_prefix(volume["mountPath"].as_str()?).ok()?;
-            Some(
-                Utf8Path::new(volume["hostPath"].as_str()?)
-                    .iter()
-                    .chain(below)
-                    .collect(),
-            )
+        let volumes = volumes.iter().filter_map(|volume| {
+            let path = |key: &str| volume[key].as_str().map(Utf8Path::new);
+            path("hostPath").zip(path("mountPath"))
         });
-        let on_node: camino::Utf8PathBuf = mounted.unwrap_or_else(|| in_pod.to_owned());
+        let on_node = path_on_node(volumes, in_pod).unwrap_or_else(|| in_pod.to_owned());
         let local = self.directory.join(on_node.file_name().unwrap_or_default());
         let nodes = if component == "kubelet" {
             "all"

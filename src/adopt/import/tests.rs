@@ -117,6 +117,39 @@ fn other_files_are_refused_with_their_cause() {
     }
 }
 
+/// Converts an audit policy flag with nested volumes, next to a file `audit.yaml` of this size.
+fn with_audit_policy(bytes: usize) -> String {
+    const INPUT: &str = "kind: ClusterConfiguration
+apiServer:
+  extraArgs: {audit-policy-file: /mnt/audit/audit.yaml}
+  extraVolumes:
+  - {name: outer, hostPath: /srv/outer, mountPath: /mnt}
+  - {name: inner, hostPath: /srv/inner, mountPath: /mnt/audit}
+";
+    let scratch = tempfile::tempdir().unwrap();
+    let directory = Utf8Path::from_path(scratch.path()).unwrap();
+    std::fs::write(directory.join("audit.yaml"), "#".repeat(bytes)).unwrap();
+    let mut draft = Draft::lab(KubernetesVersion::default(), directory).unwrap();
+    let Input::Kubeadm(documents) = Input::parse("in.yaml".into(), INPUT).unwrap() else {
+        panic!("not kubeadm's configuration");
+    };
+    kubeadm::convert(&mut draft, documents, directory);
+    finished(draft)
+}
+
+#[test]
+fn a_file_goes_into_the_volume_that_is_mounted_deepest() {
+    let text = with_audit_policy(1 << 20);
+    assert!(text.contains("path: /srv/inner/audit.yaml"), "{text}");
+}
+
+#[test]
+fn a_file_that_up_would_refuse_is_not_carried_over() {
+    let text = with_audit_policy((1 << 20) + 1);
+    assert!(text.contains("the file is larger than 1 MiB"), "{text}");
+    assert!(!text.contains("from: audit.yaml"), "{text}");
+}
+
 #[test]
 fn a_key_cannot_escape_from_the_comment() {
     let text = lab("kind: ClusterConfiguration\n\"a\\nmanifests: evil\\n#\": 1\n").unwrap();

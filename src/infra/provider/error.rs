@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use camino::{Utf8Path, Utf8PathBuf};
 
-use super::DomainState;
+use super::{DomainState, Fault};
 use crate::file::ReadError;
 use crate::infra::lab::RemoteError;
 use crate::name::NodeName;
@@ -239,6 +239,15 @@ pub enum ProviderError {
 }
 
 impl ProviderError {
+    /// The error for a fault that cannot be injected into a node.
+    pub(super) fn unsupported(node: &NodeName, fault: Fault, why: &'static str) -> Self {
+        Self::Missing {
+            node: node.clone(),
+            action: fault.verb(),
+            why,
+        }
+    }
+
     /// Returns a function that adds the subject, the operation and the path to an I/O error.
     pub(super) fn io(
         subject: &impl ToString,

@@ -185,11 +185,7 @@ impl Provider for Memory {
     fn inject<'a>(&'a self, node: &'a NodeName, fault: Fault) -> Answer<'a, Instant> {
         async move {
             if let Strength::Missing(why) = self.strength(node, fault) {
-                return Err(ProviderError::Missing {
-                    node: node.clone(),
-                    action: fault.verb(),
-                    why,
-                });
+                return Err(ProviderError::unsupported(node, fault, why));
             }
             let state = self.state(node);
             if state != DomainState::Running {

@@ -8,7 +8,7 @@ use serde_json::json;
 use super::Machine;
 use crate::config::yaml;
 use crate::config::{
-    Architecture, Install, KubernetesVersion, MachineAddress, MachineSpec, SshSpec,
+    Architecture, FailureShare, Install, KubernetesVersion, MachineAddress, MachineSpec, SshSpec,
 };
 use crate::name::NodeName;
 
@@ -124,6 +124,7 @@ pub(crate) fn describe_with(
         ("workers", Some(workers)),
         ("loadBalancer", Some(load_balancer)),
         ("network", Some(network)),
+        ("budgets", FailureShare::budgets_on_servers(kubernetes)),
     ])?;
     Ok(format!(
         "# A cluster on existing servers. docs/cluster-yaml.md describes every key.\n{sections}"

@@ -303,6 +303,18 @@ fn host_names_must_be_able_to_name_nodes() {
     );
 }
 
+#[test]
+fn an_older_kubernetes_gets_its_dns_budget() {
+    let machines: Vec<_> = (1..=3).map(machine).collect();
+    let endpoint = "10.0.0.10".parse().unwrap();
+    for (version, share) in [("1.33.4", "60%"), ("1.34.3", "10%")] {
+        let text = describe_with(&machines, 3, endpoint, false, version.parse().unwrap());
+        let loaded = crate::config::load(&text.unwrap(), "", &Default::default());
+        let budgets = loaded.unwrap().spec.budgets;
+        assert_eq!(budgets.cluster_dns_failures.to_string(), share);
+    }
+}
+
 /// Three tainted nodes and no workers could not run any pod.
 #[test]
 fn case_no_workers() {

@@ -7,7 +7,8 @@ use std::io::{self, BufReader, Read};
 use camino::{Utf8Path, Utf8PathBuf};
 use serde::Deserialize;
 
-use super::{ReferencedFileError, ValidationError, open, unless_errors, unreadable};
+use super::{ReferencedFileError, ValidationError, unless_errors, unreadable};
+use crate::file::text::open;
 use crate::plan::ImageArchive;
 use crate::store::Sha256;
 

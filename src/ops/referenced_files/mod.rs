@@ -9,12 +9,12 @@ mod node_files;
 mod patches;
 
 use std::fmt;
-use std::fs::{self, File};
-use std::io::{self, Read as _};
+use std::io;
 
 use camino::{Utf8Path, Utf8PathBuf};
 
 use crate::config::ClusterSpec;
+use crate::file::text::TextError;
 use crate::plan::derive::ReferencedFiles;
 pub(super) use images::{full as qualified_image_name, inspect as inspect_image_archive};
 
@@ -35,6 +35,14 @@ impl ValidationError {
             file: file.to_owned(),
             line: 0,
             message: message.into(),
+        }
+    }
+
+    fn of_text(file: &Utf8Path, TextError { line, message }: TextError) -> Self {
+        Self {
+            file: file.to_owned(),
+            line,
+            message,
         }
     }
 }
@@ -141,35 +149,9 @@ fn entries(
     Ok(entries)
 }
 
-/// The maximum file size, in bytes. An API server accepts 3 MiB per request, and a file may hold many objects.
-const MAX_TEXT: u64 = 64 << 20;
-
 /// Reads a file as UTF-8 text.
 fn text(path: &Utf8Path) -> Result<String, ValidationError> {
-    let mut bytes = Vec::new();
-    open(path)
-        .and_then(|file| file.take(MAX_TEXT + 1).read_to_end(&mut bytes))
-        .map_err(|error| ValidationError::of_file(path, format!("cannot be read: {error}")))?;
-    if bytes.len() as u64 > MAX_TEXT {
-        let message = format!("the file is larger than {MAX_TEXT} bytes; split it");
-        return Err(ValidationError::of_file(path, message));
-    }
-    String::from_utf8(bytes).map_err(|error| {
-        let before = &error.as_bytes()[..error.utf8_error().valid_up_to()];
-        ValidationError {
-            file: path.to_owned(),
-            line: before.split(|byte| *byte == b'\n').count(),
-            message: "not UTF-8; save the file as UTF-8".to_owned(),
-        }
-    })
-}
-
-/// Opens a regular file. A pipe or a device might never end.
-fn open(path: &Utf8Path) -> io::Result<File> {
-    match fs::metadata(path)?.is_file() {
-        true => File::open(path),
-        false => Err(io::Error::other("it is not a regular file")),
-    }
+    crate::file::text::read(path).map_err(|error| ValidationError::of_text(path, error))
 }
 
 /// Returns `found` unless there are errors.

@@ -142,11 +142,7 @@ impl Inner {
     /// Applies the fault; returns the instant before it.
     pub(super) fn inject(&self, node: &NodeName, fault: Fault) -> Result<Instant> {
         if let Strength::Missing(why) = self.driver.strength(fault) {
-            return Err(ProviderError::Missing {
-                node: node.clone(),
-                action: fault.verb(),
-                why,
-            });
+            return Err(ProviderError::unsupported(node, fault, why));
         }
         let domain = self.domain(node);
         let state = self.state(&domain)?;

@@ -42,11 +42,7 @@ impl Inner {
         node: &NodeName,
         fault: Fault,
     ) -> Result<Instant> {
-        let missing = |why| ProviderError::Missing {
-            node: node.clone(),
-            action: fault.verb(),
-            why,
-        };
+        let missing = |why| ProviderError::unsupported(node, fault, why);
         if let Strength::Missing(why) = strength(fault, machine.kind.is_host()) {
             return Err(missing(why));
         }

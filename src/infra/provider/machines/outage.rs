@@ -53,11 +53,7 @@ impl Inner {
         node: &NodeName,
         fault: Fault,
     ) -> Result<Instant> {
-        let missing = |why| ProviderError::Missing {
-            node: node.clone(),
-            action: fault.verb(),
-            why,
-        };
+        let missing = |why| ProviderError::unsupported(node, fault, why);
         let call = |function: &str| machine.call_in(SCRIPT, OPERATION, function);
         let (function, silences, kills) = match fault {
             Fault::PowerCut => ("cut_power", true, true),
