@@ -126,8 +126,8 @@ fn system(machine: &Machine) -> Vec<State> {
         ));
     }
     if !machine.forwards {
-        problems.push(missing(
-            "IP forwarding is disabled, and pods need it",
+        problems.push(doubtful(
+            "IP forwarding is disabled; `regent up` enables it, but plain kubeadm does not",
             fix::FORWARD,
         ));
     }

@@ -243,6 +243,15 @@ fn each_problem_is_reported_with_its_remedy() {
 }
 
 #[test]
+fn forwarding_that_up_enables_is_only_a_warning() {
+    let mut machines = vec![machine(1)];
+    machines[0].forwards = false;
+    let findings = examine(&seen(machines));
+    let states: Vec<_> = findings.iter().map(|it| &it.state).collect();
+    assert!(matches!(states[..], [State::Doubtful { .. }]), "{states:?}");
+}
+
+#[test]
 fn machines_get_a_file_that_leads_to_them_as_they_were_reached() {
     let mut machines: Vec<_> = (1..=4).map(machine).collect();
     machines[1].host = "admin@server2.example.org:2222".parse().unwrap();
