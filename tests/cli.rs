@@ -315,7 +315,7 @@ fn a_missing_lab_suggests_up() {
         let output = regent(scratch.path(), args);
         assert_eq!(code(&output), 4, "{args:?}: {}", stderr(&output));
         assert!(
-            stderr(&output).contains("no lab `demo` is running"),
+            stderr(&output).contains("no lab or cluster `demo` is running"),
             "{args:?}"
         );
         assert!(

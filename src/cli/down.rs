@@ -43,7 +43,7 @@ impl Down {
         let name = down::run(&context.session(), options)?;
         let elapsed = start.elapsed();
         context.done(
-            &format!("the lab `{name}` is removed ({})\n", duration(elapsed)),
+            &format!("`{name}` is removed ({})\n", duration(elapsed)),
             &json!({ "down": name, "seconds": elapsed.as_secs_f64() }),
         )
     }

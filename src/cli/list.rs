@@ -22,7 +22,10 @@ impl List {
     pub(super) fn run(self, context: &Context) -> Result<Outcome, Failure> {
         let entries = list::run(&context.session())?;
         let text = match entries.is_empty() {
-            true => format!("there are no labs in {}\n", context.global.state),
+            true => format!(
+                "there are no labs or clusters in {}\n",
+                context.global.state
+            ),
             false => table(&entries),
         };
         context.done(&text, &entries)

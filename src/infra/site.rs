@@ -70,7 +70,7 @@ pub enum SiteError {
     #[error(transparent)]
     Node(#[from] NodeError),
     /// The lab was created for a plan without this node.
-    #[error("the lab has no host key for {0}")]
+    #[error("regent has no host key for {0}")]
     NoHostKey(NodeName),
 }
 

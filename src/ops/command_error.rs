@@ -67,7 +67,7 @@ pub(crate) enum CommandError {
         "`kubeadm.kubeProxy: {0}` needs upstream's image, but this cluster's source is a build"
     )]
     ProxyModeNotBuilt(crate::config::KubeProxyMode),
-    #[error("the lab's record names no node image")]
+    #[error("the cluster's record names no node image")]
     NoImage,
     #[error("the lab has pulled no image through the image cache")]
     NoPulledImages,

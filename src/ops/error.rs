@@ -17,7 +17,7 @@ pub enum OpsError {
     #[error(transparent)]
     Lab(#[from] LabError),
     /// There is no such lab, or it has stopped.
-    #[error("no lab `{0}` is running")]
+    #[error("no lab or cluster `{0}` is running")]
     NotRunning(ClusterName),
     /// `regent stop` or a reboot of the host has stopped the lab, and `regent start` can start it.
     #[error("the lab `{0}` is stopped")]

@@ -21,7 +21,7 @@ const START_INTERRUPTED: &str = "the data is kept; run `regent start` again to f
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum PowerError {
-    #[error("there is no lab `{name}`")]
+    #[error("there is no lab or cluster `{name}`")]
     NoLab {
         name: ClusterName,
         /// A sentence that names the labs that exist.

@@ -94,7 +94,7 @@ pub(super) fn decide(wanted: &Plan, recorded: Option<&Plan>, observed: &Observed
         // Actions use the lab's kubeconfig too, so it is corrected first. Until then the API counts as unreachable.
         decision.apply(rules::RESTORE_ACCESS, &facts);
         let observed = &ObservedState {
-            api: Api::Silent("the lab's kubeconfig points to another cluster".to_owned()),
+            api: Api::Silent("regent's kubeconfig points to another cluster".to_owned()),
             ..observed.clone()
         };
         decision.apply_all(&Facts { observed, ..facts });

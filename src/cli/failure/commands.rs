@@ -153,7 +153,7 @@ impl From<DownError> for Failure {
     fn from(error: DownError) -> Self {
         match error {
             DownError::NoName(error) => Self::from(*error)
-                .hint("`regent down --name CLUSTER` removes a lab without its file"),
+                .hint("`regent down --name CLUSTER` removes a cluster without its file"),
             DownError::WrongConfirmation { .. } => Self::usage(error).hint("nothing was removed"),
         }
     }

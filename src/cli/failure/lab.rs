@@ -27,7 +27,7 @@ impl From<ReadError> for Failure {
             (ReadError::Io { .. }, _) => return Self::operation(error),
             (ReadError::Later { .. }, _) => "use the regent version that wrote it, or a newer one".to_owned(),
             (_, "lab.json" | "secrets.json") => {
-                "nothing was written; restore a copy of the file, or remove the lab with `regent down`"
+                "nothing was written; restore a copy of the file, or remove the cluster with `regent down`"
                     .to_owned()
             }
             (_, "boot.json") => {
@@ -41,10 +41,10 @@ impl From<ReadError> for Failure {
             ),
             // The host's registration of a lab, and the lab's garbage collection root in the store.
             _ if is_in("labs") => {
-                format!("if the file belongs to this lab, run `rm {path}`, and `regent up` recreates it")
+                format!("if the file belongs to this cluster, run `rm {path}`, and `regent up` recreates it")
             }
             _ if is_in(".roots") => format!(
-                "`regent up` recreates it for its lab; if that lab no longer exists, run `rm {path}`"
+                "`regent up` recreates it for its cluster; if that cluster no longer exists, run `rm {path}`"
             ),
             _ => format!(
                 "nothing was written; restore a copy of the file, or run `rm {path}` if nothing that it describes is still running"
@@ -59,7 +59,7 @@ impl From<LabError> for Failure {
         match error {
             LabError::File(error) => error.into(),
             LabError::Incomplete { .. } => Self::operation(error).hint(
-                "nothing was written; restore a copy of the file, or remove the lab with `regent down`",
+                "nothing was written; restore a copy of the file, or remove the cluster with `regent down`",
             ),
             LabError::OtherLab {
                 ref path,
@@ -70,15 +70,15 @@ impl From<LabError> for Failure {
                     "nothing was changed; if {directory} is a copy, `rm -r {directory}` removes only the copy; if it was renamed, rename it back to `{cluster}`"
                 );
                 Self::operation(error).hint(copied).hint(
-                    "if only this file was copied, restore the lab's own or delete it; `regent down` then uses the host's registration of the lab",
+                    "if only this file was copied, restore the cluster's own or delete it; `regent down` then uses the host's registration of the cluster",
                 )
             }
             LabError::Copy { ref copy, ref root } => {
                 let moved = format!(
-                    "nothing was changed; if the lab has permanently moved to {copy}, run `mv {root} {root}.moved` and try again"
+                    "nothing was changed; if the directory has permanently moved to {copy}, run `mv {root} {root}.moved` and try again"
                 );
                 let copied = format!(
-                    "if the lab is still in {root}, select its state directory with `--state`; `rm -r {copy}` removes only the copy"
+                    "if the original is still in {root}, select its state directory with `--state`; `rm -r {copy}` removes only the copy"
                 );
                 Self::operation(error).hint(moved).hint(copied)
             }
@@ -86,7 +86,7 @@ impl From<LabError> for Failure {
                 "nothing in it was changed; move it away, or choose another state directory with `--state`",
             ),
             LabError::NoKey { .. } => Self::operation(error).hint(
-                "nothing was written; restore a newer copy of the file, or remove the lab with `regent down`",
+                "nothing was written; restore a newer copy of the file, or remove the cluster with `regent down`",
             ),
             LabError::Snapshot { ref name, .. } => {
                 let hint = format!("the lab itself is intact; `regent snapshot rm {name}` removes the snapshot");

@@ -20,7 +20,7 @@ use crate::store::{FetchError, FileError, StoreError};
 use crate::verify::{EvidenceError, MatrixError, VerifyError};
 
 /// The hint for a node whose SSH keys differ from the lab's. Restarting the node does not help.
-const OTHER_KEYS: &str = "the lab's secrets.json is not the one that the node was created with; restore that file, or recreate the node with `regent replace NODE`";
+const OTHER_KEYS: &str = "the cluster's secrets.json is not the one that the node was created with; restore that file, or recreate the node with `regent replace NODE`";
 
 impl From<NodeError> for Failure {
     fn from(error: NodeError) -> Self {

@@ -39,7 +39,7 @@ pub(super) fn down(
         match sweep(paths, known, lost, events) {
             // Deleting the directory is how a user gives up a lab whose host is permanently lost.
             Err(error) if gone => events.warn(format!(
-                "{}; regent forgets the lab, and leaves its resources there in place",
+                "{}; regent forgets the cluster, and leaves its resources there in place",
                 chain(&error)
             )),
             swept => swept?,
@@ -87,7 +87,7 @@ pub(super) fn end_processes(
         let others = host.elsewhere(&paths.state()).into_iter();
         for (_, root) in others.filter(|(cluster, _)| cluster == paths.cluster()) {
             events.warn(format!(
-                "another lab named `{}` is running from {root}; select its state directory with `--state`",
+                "another cluster named `{}` is running from {root}; select its state directory with `--state`",
                 paths.cluster()
             ));
         }
@@ -166,7 +166,7 @@ pub(super) fn known(
     Ok(match host.registered(paths) {
         Ok(Some(known)) => {
             events.warn(format!(
-                "{unread}; using the lab's registration on this host instead"
+                "{unread}; using the cluster's registration on this host instead"
             ));
             Some(known)
         }

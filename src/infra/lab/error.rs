@@ -28,7 +28,7 @@ pub enum LabError {
     #[error(transparent)]
     File(#[from] ReadError),
     /// The lab's record is another lab's.
-    #[error("{path} belongs to the lab `{cluster}`")]
+    #[error("{path} belongs to the cluster `{cluster}`")]
     OtherLab {
         /// The record.
         path: Utf8PathBuf,
@@ -36,7 +36,7 @@ pub enum LabError {
         cluster: ClusterName,
     },
     /// The lab's directory is a copy, and its nodes are those of the original.
-    #[error("{copy} is a copy of {root}, which owns the lab's nodes")]
+    #[error("{copy} is a copy of {root}, which owns the cluster's nodes")]
     Copy {
         /// The copy.
         copy: Utf8PathBuf,
@@ -68,7 +68,7 @@ pub enum LabError {
         node: NodeName,
     },
     /// Another process is changing the lab.
-    #[error("the lab is locked by {holder}; the lock file is {path}")]
+    #[error("the cluster is locked by {holder}; the lock file is {path}")]
     Busy {
         /// The lock.
         path: Utf8PathBuf,
@@ -76,7 +76,7 @@ pub enum LabError {
         holder: String,
     },
     /// A lab with this name runs from another state directory.
-    #[error("a lab named `{cluster}` is already running on this host, from {root}")]
+    #[error("this host already runs or manages a cluster named `{cluster}`, from {root}")]
     NameTaken {
         /// The name.
         cluster: ClusterName,
@@ -135,7 +135,7 @@ pub enum LabError {
         pid: u32,
     },
     /// A process without the lab's lock tried to change its record.
-    #[error("cannot update the record of the lab in {root}: this process does not hold its lock")]
+    #[error("cannot update the record in {root}: this process does not hold its lock")]
     NotHeld {
         /// The lab's directory.
         root: Utf8PathBuf,

@@ -41,7 +41,9 @@ pub enum NodeError {
         limit: Duration,
     },
     /// Another machine answered, or the node lost its identity.
-    #[error("{node}: {address} presents the host key {found}, not the one that this lab generated")]
+    #[error(
+        "{node}: {address} presents the host key {found}, not the one that regent generated for it"
+    )]
     HostKey {
         /// The node.
         node: NodeName,
@@ -51,7 +53,7 @@ pub enum NodeError {
         found: String,
     },
     /// The node does not know regent's key.
-    #[error("{node}: {address} rejects this lab's SSH key")]
+    #[error("{node}: {address} rejects regent's SSH key for this cluster")]
     Refused {
         /// The node.
         node: NodeName,

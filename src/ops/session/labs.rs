@@ -160,5 +160,5 @@ fn own_other_labs(paths: &LabPaths) -> Option<String> {
     let mut names: Vec<_> = names.map(|name| format!("`{name}`")).collect();
     names.sort();
     let (cluster, names) = (paths.cluster(), names.join(", "));
-    (!names.is_empty()).then(|| format!("{all} has no lab `{cluster}`; it has {names}"))
+    (!names.is_empty()).then(|| format!("{all} has no lab or cluster `{cluster}`; it has {names}"))
 }

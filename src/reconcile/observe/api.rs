@@ -23,7 +23,7 @@ pub(super) async fn observe(
     timeouts: ObserveTimeouts,
 ) -> Api {
     let Some(kubernetes) = kubernetes else {
-        return Api::Silent("the lab has no kubeconfig".to_owned());
+        return Api::Silent("regent has no kubeconfig".to_owned());
     };
     // This future takes dozens of kilobytes, which would be added to every enclosing future.
     let request = Box::pin(ask(site, kubernetes));

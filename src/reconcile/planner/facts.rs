@@ -69,13 +69,13 @@ impl<'a> Facts<'a> {
     /// Describes the evidence, in the lab or on a node, that a cluster has existed.
     pub(super) fn evidence(&self) -> Option<String> {
         if !matches!(self.observed.kubeconfig, Kubeconfig::Missing) {
-            return Some("the lab has a cluster's kubeconfig".to_owned());
+            return Some("regent has a cluster's kubeconfig".to_owned());
         }
         // A plan is recorded once its cluster is complete. It lists no control-plane node if all were given up with
         // their servers.
         let mut recorded = self.recorded.into_iter().flat_map(Plan::control_plane);
         if recorded.next().is_some() {
-            return Some("the lab has a record of a cluster".to_owned());
+            return Some("regent has a record of a cluster".to_owned());
         }
         let joined = self
             .nodes()

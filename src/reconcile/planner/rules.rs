@@ -42,7 +42,7 @@ const RULES: [Rule; 19] = [
     },
     Rule {
         name: "identify-cluster",
-        reason: "the nodes' CAs do not show which cluster is the lab's",
+        reason: "the nodes' CAs do not show which cluster is regent's",
         apply: authority::refuse_ambiguous_cluster,
     },
     Rule {
@@ -115,7 +115,7 @@ const RULES: [Rule; 19] = [
 /// Precedes [`RULES`] when the API that answers is [another cluster's](Facts::api_is_other_cluster).
 pub(super) const RESTORE_ACCESS: Rule = Rule {
     name: "restore-access",
-    reason: "the lab's kubeconfig points to another cluster, whose API is ignored",
+    reason: "regent's kubeconfig points to another cluster, whose API is ignored",
     apply: authority::fetch_own_kubeconfig,
 };
 

@@ -147,7 +147,7 @@ pub(super) fn check(paths: &LabPaths, port: u16, events: &Events) -> Result<(), 
     if file.is_world_readable() {
         let path = &file.path;
         events.warn(format!(
-            "{path} is readable by all users, and gets the lab's admin key; run `chmod 600 {path}`"
+            "{path} is readable by all users, and gets the cluster's admin key; run `chmod 600 {path}`"
         ));
     }
     Ok(())

@@ -75,7 +75,7 @@ impl RefusalKind<'_> {
                     ),
                     _ => format!("there is one on {}", clusters.join(", and another on ")),
                 };
-                format!("the lab has no kubeconfig that identifies its cluster, and {found}")
+                format!("regent has no kubeconfig that identifies its cluster, and {found}")
             }
             Self::EtcdJoinBlocked { silent, .. } => format!(
                 "it cannot join etcd while the member on {} does not answer",
@@ -214,7 +214,7 @@ impl RefusalKind<'_> {
                     _ => "run `kubeadm reset` on the nodes of the wrong cluster",
                 };
                 format!(
-                    "nothing was removed; {first}, or replace the lab's kubeconfig with \
+                    "nothing was removed; {first}, or replace the kubeconfig in regent's state directory with \
                  /etc/kubernetes/admin.conf from a node of the right cluster; then run `regent \
                  up`"
                 )
