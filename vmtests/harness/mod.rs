@@ -24,5 +24,6 @@ pub mod servers;
 pub mod spinners;
 pub mod tally;
 pub mod third_party;
+pub mod turn;
 pub mod verdicts;
 pub mod web;

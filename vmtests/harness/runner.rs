@@ -22,6 +22,7 @@ use crate::harness::place::{self, Place};
 use crate::harness::program::Program;
 use crate::harness::runner_tests;
 use crate::harness::tally::Tally;
+use crate::harness::turn::Turn;
 use crate::scenarios::snapshot::{the_cluster_is_kept, the_cluster_is_put_back};
 
 /// A scenario: its name, and how it runs.
@@ -183,6 +184,10 @@ fn lacking(findings: Vec<Finding>) -> Option<String> {
     (!lacking.is_empty()).then(|| format!("lacks what a lab needs: {}", lacking.join("; ")))
 }
 
+/// The clusters with which runners take [turns](Turn).
+const SHARED: &str = "shared";
+const COMMANDS: &str = "commands";
+
 /// A scenario that creates its own labs, and the kind of their nodes.
 type OwnLab = (&'static str, fn(&NodeImage) -> Seen, Driver);
 
@@ -207,8 +212,10 @@ fn run_all(scenarios: &[&'static Scenario], tally: &Tally) -> Result<(), Box<dyn
     let interrupted = interrupt::listen(false)?;
     let show = Show::start(OutputFormat::choose(false))?;
     let place = Place::open(&show.events())?;
-    // Delete any cluster that an earlier run kept.
-    Lab::down(&place.paths, &show.events())?;
+    // Delete any cluster that an earlier run kept, but not the one that another runner is using.
+    if let Some(_turn) = Turn::try_take(SHARED)? {
+        Lab::down(&place.paths, &show.events())?;
+    }
     let run = Run {
         place,
         show,
@@ -270,7 +277,10 @@ impl Run<'_> {
                     self.tally.error(&*error);
                 }
             }
-            Job::Shared(scenarios, timed) => self.shared(&scenarios, timed),
+            Job::Shared(scenarios, timed) => match Turn::take(SHARED, &self.interrupted) {
+                Ok(_turn) => self.shared(&scenarios, timed),
+                Err(error) => self.tally.error(&*error),
+            },
         }
     }
 
@@ -287,6 +297,7 @@ impl Run<'_> {
     /// Runs the `Commands` scenarios, then deletes their cluster. After a failure the next scenario gets the cluster as it
     /// was after the first one that passed, or creates a new one if none has.
     fn by_command(&self, scenarios: &[ByCommand]) -> Result<(), Box<dyn Error>> {
+        let _turn = Turn::take(COMMANDS, &self.interrupted)?;
         let program = Program::new()?;
         let passes = |(name, run): ByCommand| self.scenario(name, || run(&program));
         let (mut passed, mut kept) = (None, false);
@@ -331,6 +342,8 @@ impl Run<'_> {
         timed: mpsc::Sender<()>,
     ) -> Result<bool, Box<dyn Error>> {
         let (place, interrupted) = (&self.place, &self.interrupted);
+        // Another runner may have kept its cluster since this one started.
+        Lab::down(&place.paths, &self.events())?;
         let lab = Arc::new(Lab::enter(&place.paths, &place.plan, &self.events())?);
         let runtime = lab.runtime()?;
         lab.enter_network()?;

@@ -14,6 +14,7 @@ use crate::harness::lab::Result;
 use crate::harness::lanes::{self, Machine};
 use crate::harness::program::judged;
 use crate::harness::tally::Tally;
+use crate::harness::turn::Turn;
 use crate::scenarios;
 use crate::scenarios::expect;
 use crate::scenarios::soak;
@@ -31,6 +32,18 @@ pub fn run(tally: &Tally) {
     tally.record("a_retry_runs_alone", a_retry_runs_alone);
     tally.record("lanes_overlap_once_started", lanes_overlap_once_started);
     tally.record("a_closed_pipe_is_no_panic", a_closed_pipe_is_no_panic);
+    tally.record("runners_take_turns", runners_take_turns);
+}
+
+fn runners_take_turns() -> Seen {
+    let file = tempfile::NamedTempFile::new()?;
+    let first = Turn::try_lock(file.reopen()?)?;
+    let second = Turn::try_lock(file.reopen()?)?;
+    expect(first.is_some() && second.is_none(), "one turn at a time")?;
+    drop(first);
+    let next = Turn::try_lock(file.reopen()?)?;
+    expect(next.is_some(), "a turn after the first has ended")?;
+    Ok("the second runner waits".to_owned())
 }
 
 /// Every released scenario is in CI or in the long suite. A new scenario that is in neither fails `just check` through
