@@ -304,8 +304,7 @@ impl Drop for Lent {
 
 /// Takes the lab's lock without borrowing. The lab need not exist.
 pub(super) fn lock(paths: &LabPaths) -> Result<Lock, LabError> {
-    private_directory(paths.root().parent().unwrap_or(paths.root()))?;
-    let lock = lock_at(paths.lock())?;
+    let lock = lock_in_new_directory(paths)?;
     let below = paths.lock_below();
     if below.exists() {
         // The lender was killed or did not wait, and the borrower may still be running.
@@ -313,6 +312,23 @@ pub(super) fn lock(paths: &LabPaths) -> Result<Lock, LabError> {
         removed.map_err(LabError::io("removing", &below))?;
     }
     Ok(lock)
+}
+
+/// Creates the directory of all labs, and takes a lab's lock in it. While that directory is empty, [`unlock`] in another
+/// process may remove it again.
+fn lock_in_new_directory(paths: &LabPaths) -> Result<Lock, LabError> {
+    use io::ErrorKind::{AlreadyExists, NotFound};
+    const ATTEMPTS: usize = 100;
+    let labs = paths.root().parent().unwrap_or(paths.root());
+    let attempt = || private_directory(labs).and_then(|()| lock_at(paths.lock()));
+    for _ in 1..ATTEMPTS {
+        match attempt() {
+            Err(LabError::Io { source, .. })
+                if matches!(source.kind(), NotFound | AlreadyExists) => {}
+            result => return result,
+        }
+    }
+    attempt()
 }
 
 /// Releases and removes the lock of a lab that may no longer exist.

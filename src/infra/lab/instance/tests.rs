@@ -271,3 +271,20 @@ fn case_second_up() {
     drop(holding);
     Lab::hold(&paths).unwrap().unwrap();
 }
+
+/// Each `down` removes the directory of all labs if it is empty.
+#[test]
+fn commands_on_different_labs_do_not_fail_on_each_other_s_cleanup() {
+    let scratch = tempfile::tempdir().unwrap();
+    let state = camino::Utf8Path::from_path(scratch.path()).unwrap();
+    std::thread::scope(|scope| {
+        for cluster in ["one", "two"] {
+            let paths = LabPaths::new(state, &cluster.parse().unwrap());
+            scope.spawn(move || {
+                for _ in 0..2000 {
+                    super::unlock(&paths, super::lock(&paths).unwrap()).unwrap();
+                }
+            });
+        }
+    });
+}
