@@ -135,6 +135,8 @@ impl Servers {
     pub fn with_a_cluster_on(image: &NodeImage, system: &System) -> Result<Self> {
         let servers = Self::of(&[system; 3])?.with_a_mirror(image, &[VERSION])?;
         servers.prepare(0)?;
+        // regent gives a server's own containerd neither the peers' registry mirror nor their sandbox image.
+        (1..3).try_for_each(|server| servers.configure_containerd(server))?;
         servers.begin_by(&["init"])
     }
 
@@ -188,7 +190,8 @@ impl Servers {
     pub fn with_a_load_balancer(image: &NodeImage) -> Result<(Self, String)> {
         let servers = Self::three_for_kubeadm(image, 2)?;
         let balancer = servers.balance()?;
-        (0..2).try_for_each(|server| servers.knows(server, &balancer))?;
+        // regent does not edit a host node's /etc/hosts, so the third server needs the name too.
+        (0..3).try_for_each(|server| servers.knows(server, &balancer))?;
         servers.begin_at(&format!("{NAMED}:8443"))?;
         servers.joins(1, "invite")?;
         Ok((servers, balancer.address()))

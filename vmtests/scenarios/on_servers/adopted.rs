@@ -69,7 +69,10 @@ pub fn adopted_first_node_is_replaced(image: &NodeImage) -> Seen {
     let (addresses, _) = servers.addresses();
     let (first, third) = (&addresses[0], &addresses[2]);
     servers.edit(&format!("  adopted:\n    server1: \"{first}\"\n"), "")?;
-    let left = regent(&["up", "--json"])?;
+    // regent cannot tell that all servers mount the directory of the shop's hostPath volume.
+    let stays = refuses(servers.command(&["up"])?, USAGE)?;
+    expect(stays.contains("default/shop (shop)"), stays)?;
+    let left = regent(&["up", "--json", "--discard-data", "pv/shop"])?;
     expect(left.contains("rm -r /var/lib/etcd/member"), left)?;
     servers.clear_first()?;
     servers.edit(&format!("{third}]"), &format!("{third}, {first}]"))?;
