@@ -59,6 +59,9 @@ pub struct Baseline {
     /// The request rate per second, which sets the smallest measurable gap. None in older files.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rate_hz: Option<u32>,
+    /// Whether the runs had extra samples around the fault. Those find outages that fall between regular ones.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) dense: bool,
     /// The median time that the nodes' host took for a [fixed workload](calibration_ms). None in older files, and if
     /// the nodes ran on other hosts.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -148,6 +151,7 @@ impl Baseline {
             schema: Schema::V1,
             scenario,
             rate_hz: shows().next().map(|verdict| verdict.load.rate_hz),
+            dense: shows().any(|verdict| verdict.dense_samples > 0),
             calibration_ms: median(calibrations.iter().copied()),
             figures,
         }

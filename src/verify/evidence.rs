@@ -45,7 +45,7 @@ const INSIDE: &str = "inside.jsonl";
 pub struct Evidence {
     /// The fault, the timing and the conditions: `run.json`.
     pub run: RunRecord,
-    /// Every sample: `samples.jsonl`.
+    /// Every sample at the regular rate: `samples.jsonl`.
     pub samples: Vec<Sample>,
     /// Every observed event: `events.jsonl`.
     pub events: Vec<Observation>,
@@ -114,6 +114,13 @@ pub enum EvidenceError {
 }
 
 impl Evidence {
+    /// Returns the regular samples and the extra ones around the fault, in schedule order.
+    pub(super) fn all_samples(&self) -> Vec<Sample> {
+        let mut all = [&self.samples[..], &self.optional.dense].concat();
+        all.sort_by_key(|sample| sample.scheduled);
+        all
+    }
+
     /// Writes `run.json`, `samples.jsonl`, `events.jsonl`, `history.jsonl` and `inside.jsonl` into `directory`, and
     /// each optional file that has lines.
     pub fn write(&self, directory: &Utf8Path) -> Result<(), EvidenceError> {

@@ -40,14 +40,16 @@ const MAX_STOLEN_SHARE: f64 = 0.1;
 /// Judges a run by its evidence alone.
 pub fn judge(evidence: &Evidence) -> Verdict {
     let run = &evidence.run;
+    let all_samples = evidence.all_samples();
+    let dense = lanes(&all_samples, &evidence.history, run.phases.end);
     let lanes = lanes(&evidence.samples, &evidence.history, run.phases.end);
     let lane = |probe| lanes.get(&probe).map_or(&[][..], Vec::as_slice);
-    let views: Vec<View> = Probe::ALL
-        .into_iter()
-        .map(|probe| View::new(probe, lane(probe), run.phases, run.operation.is_some()))
-        .collect();
+    let views = Probe::ALL.map(|probe| {
+        let all = dense.get(&probe).map_or(&[][..], Vec::as_slice);
+        View::new(probe, lane(probe), run.phases, run.operation.is_some()).with_all(all)
+    });
 
-    let ledger = ledger(&evidence.history, &evidence.samples);
+    let ledger = ledger(&evidence.history, &all_samples);
     let watch = watch(&evidence.history);
     let registers = registers(&evidence.history);
     let recovery = recovery(run, &evidence.events);
@@ -101,6 +103,7 @@ pub fn judge(evidence: &Evidence) -> Verdict {
         proofs: run.proofs.clone(),
         phases: run.phases,
         load: run.load,
+        dense_samples: evidence.optional.dense.len(),
         tester: run.tester,
         probes: views
             .iter()
@@ -177,7 +180,7 @@ fn budget_checks(
     let to = run.phases.end;
     costs.push((
         Budget::HangingRequests,
-        longest_hang(&evidence.samples, Window { from, to }).or(Some(Duration::ZERO)),
+        longest_hang(&evidence.all_samples(), Window { from, to }).or(Some(Duration::ZERO)),
     ));
     costs.extend(
         inside

@@ -194,9 +194,11 @@ fn quantiles(spans: impl Iterator<Item = Duration>) -> (f64, f64, f64) {
 
 mod answers;
 mod degraded;
+mod resolution;
 
 pub use answers::{Answers, answers};
 pub use degraded::{Degraded, degraded};
+pub(super) use resolution::resolution;
 
 #[cfg(test)]
 mod tests;

@@ -1,6 +1,7 @@
 //! One run: health checks, load, fault, healing, data checks and verdict.
 
 mod baseline;
+mod burst;
 mod disruption;
 mod during;
 mod end;
@@ -224,7 +225,7 @@ impl<'a> Run<'a> {
                 self.restart_load().await;
                 return Box::pin(self.perform(Some(rate_hz))).await;
             }
-            Ok(()) => self.inject().await,
+            Ok(()) => self.inject(&probes).await,
         }
 
         self.conclude(probes, observers, before).await

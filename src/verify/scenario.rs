@@ -50,6 +50,8 @@ pub struct Scenario {
     pub settle: Duration,
     /// Requests per second of each probe. `None` chooses the highest rate that this machine sustains.
     pub rate_hz: Option<u32>,
+    /// Whether the probes take extra samples around the fault.
+    pub dense: bool,
 }
 
 impl Scenario {
@@ -70,6 +72,7 @@ impl Scenario {
             heal: true,
             settle: Duration::from_secs(5),
             rate_hz: None,
+            dense: true,
         }
     }
 

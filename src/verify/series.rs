@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::budget::{BudgetCheck, ENDLESS};
 use super::percentile::{Percentile, percentile};
-use super::summary::seconds;
+use super::summary::{resolution, seconds};
 use super::verdict::{Ruling, Verdict};
 
 /// Several runs of one scenario.
@@ -21,6 +21,9 @@ pub struct Series {
     pub void: usize,
     /// Every measurement that at least one run has, in report order.
     pub figures: Vec<Figure>,
+    /// The coarsest resolution of the probes' measurements, in milliseconds.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub resolution_ms: Option<f64>,
 }
 
 /// One measurement over several runs.
@@ -98,7 +101,14 @@ pub fn series(verdicts: &[Verdict]) -> Series {
             None => *never += 1,
         }
     }
+    let probes = verdicts
+        .iter()
+        .filter(shows)
+        .flat_map(|verdict| verdict.probes.values());
     Series {
+        resolution_ms: probes
+            .filter_map(|probe| probe.resolution_ms)
+            .reduce(f64::max),
         runs: verdicts.len(),
         passed: count(Ruling::Pass),
         void: count(Ruling::Void),
@@ -178,6 +188,13 @@ impl Series {
                 never => format!("  {ENDLESS} in {never}"),
             };
             let _ = writeln!(text, " {:>9}{never}", shown(figure.max_ms));
+        }
+        if self.resolution_ms.is_some() {
+            let _ = writeln!(
+                text,
+                "  resolution of the probes: {}",
+                resolution(self.resolution_ms)
+            );
         }
         let percentiles = self
             .figures

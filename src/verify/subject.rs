@@ -7,6 +7,7 @@ use super::etcd::Etcd;
 use super::evidence::Subject;
 use crate::infra::site::Site;
 use crate::plan::render::balancer::Balancer;
+use crate::plan::render::libvirt::Accelerator;
 use crate::sha256::Sha256;
 
 /// The key in `versions` for the accelerator of virtual machines.
@@ -20,6 +21,12 @@ pub(super) const CLIENTS: &str = "clients";
 
 /// The key in `versions` that marks an external load balancer.
 pub(super) const LOAD_BALANCER: &str = "loadBalancer";
+
+/// Whether the nodes' CPUs are emulated, so that their times do not apply to real hardware.
+pub(super) fn is_emulated(subject: &Subject) -> bool {
+    let accelerator = subject.versions.get(ACCELERATOR);
+    accelerator.is_some_and(|accelerator| *accelerator == Accelerator::Emulated.to_string())
+}
 
 /// Queries the cluster's versions, and hashes every generated file. Components that do not respond are left out, so
 /// that the run can continue.

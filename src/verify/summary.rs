@@ -4,14 +4,15 @@ use std::collections::BTreeMap;
 use std::fmt::{Display, Write};
 
 use super::budget::ENDLESS;
+use super::clock::millis;
+use super::in_cluster_probes::every;
 use super::ledger::{Ledger, WatchReport};
 use super::operation::{OperationRecord, in_brief};
 use super::probe::Probed;
 use super::registers::RegistersReport;
 use super::sample::Probe;
-use super::subject::{ACCELERATOR, CLIENTS};
-use super::verdict::{InsideReport, ProbeReport, Ruling, Verdict};
-use crate::plan::render::libvirt::Accelerator;
+use super::subject::{CLIENTS, is_emulated};
+use super::verdict::{InsideReport, ProbeReport, Ruling, Verdict, resolution_ms};
 
 /// Returns the verdict in one line:
 /// `PASS etcd leader m2 lost power: new connections 1.1 s, writes 1.8 s, 0 of 259 acknowledged writes lost`.
@@ -48,18 +49,12 @@ pub fn headline(verdict: &Verdict) -> String {
         Some(slowdown) => format!(
             " (emulated CPUs, time slowed {slowdown} times: all times are by the nodes' clocks)"
         ),
-        None if is_emulated(verdict) => {
+        None if is_emulated(&verdict.subject) => {
             " (emulated CPUs: times differ on real hardware)".to_owned()
         }
         None => String::new(),
     };
     format!("{word} {words}: {outages}, {data}{emulated}")
-}
-
-/// Whether the nodes' CPUs were emulated, so that the verdict's times do not apply to real hardware.
-pub(super) fn is_emulated(verdict: &Verdict) -> bool {
-    let accelerator = verdict.subject.versions.get(ACCELERATOR);
-    accelerator.is_some_and(|accelerator| *accelerator == Accelerator::Emulated.to_string())
 }
 
 /// Above this CPU use, 3 of 20 runs of a healthy cluster exceeded a budget.
@@ -87,14 +82,21 @@ pub(crate) fn brief(verdict: &Verdict) -> String {
     }
     let headline = headline(verdict);
     let mut text = format!("{headline}\n\n");
-    let mut row = |probe: &str, requests: &dyn Display, failed: &dyn Display, outage: &str| {
-        let _ = writeln!(text, "  {probe:<18} {requests:>8} {failed:>7} {outage:>9}");
+    let mut row = |probe: &str, [requests, failed, outage, resolution]: [&dyn Display; 4]| {
+        let _ = writeln!(
+            text,
+            "  {probe:<18} {requests:>8} {failed:>7} {outage:>9} {resolution:>11}"
+        );
     };
-    row("probe", &"requests", &"failed", "outage");
+    row("probe", [&"requests", &"failed", &"outage", &"resolution"]);
     for (probe, report) in &verdict.probes {
         let outage = verdict.outage_ms(*probe);
         let outage = outage.map_or(ENDLESS.to_owned(), seconds);
-        row(probe.title(), &report.samples, &report.failed, &outage);
+        let resolution = resolution(verdict.resolution_ms(*probe));
+        row(
+            probe.title(),
+            [&report.samples, &report.failed, &outage, &resolution],
+        );
     }
     text.push('\n');
     for reason in &verdict.reasons {
@@ -130,18 +132,19 @@ pub fn summary(verdict: &Verdict) -> String {
     if !verdict.inside.is_empty() {
         let _ = writeln!(
             text,
-            "\n  {:<18} {:>9} {:>7} {:>9} {:>16} {:>10}",
-            "from pods", "requests", "failed", "gap", "in worst 30 s", "worst node"
+            "\n  {:<18} {:>9} {:>7} {:>9} {:>11} {:>16} {:>10}",
+            "from pods", "requests", "failed", "gap", "resolution", "in worst 30 s", "worst node"
         );
     }
     for (of, report) in &verdict.inside {
         let _ = writeln!(
             text,
-            "  {:<18} {:>9} {:>7} {:>9} {:>16} {:>10}",
+            "  {:<18} {:>9} {:>7} {:>9} {:>11} {:>16} {:>10}",
             of.title(),
             report.questions,
             report.failed,
             seconds(report.silence_ms),
+            resolution(Some(millis(every(verdict.load)))),
             unanswered(report),
             report.node,
         );
@@ -176,12 +179,13 @@ fn probe_table(
 ) {
     let _ = writeln!(
         text,
-        "\n  {:<18} {:>8} {:>7} {:>5} {:>9} {:>9} {:>9} {:>9} {:>9} {:>11}",
+        "\n  {:<18} {:>8} {:>7} {:>5} {:>9} {:>11} {:>9} {:>9} {:>9} {:>9} {:>11}",
         "probe",
         "requests",
         "failed",
         "slow",
         "outage",
+        "resolution",
         "slowest",
         "gap",
         "p50",
@@ -191,12 +195,13 @@ fn probe_table(
     for (probe, report) in probes {
         let _ = writeln!(
             text,
-            "  {:<18} {:>8} {:>7} {:>5} {:>9} {:>9} {:>9} {:>9} {:>9} {:>11}",
+            "  {:<18} {:>8} {:>7} {:>5} {:>9} {:>11} {:>9} {:>9} {:>9} {:>9} {:>11}",
             probe.title(),
             report.samples,
             report.failed,
             report.slow,
             outage(*probe, report).map_or(ENDLESS.to_owned(), seconds),
+            resolution(resolution_ms(probes, *probe)),
             seconds(report.max_ms),
             seconds(report.longest_gap_ms),
             milliseconds(report.p50_ms),
@@ -303,7 +308,10 @@ pub(super) fn facts(verdict: &Verdict) -> Vec<String> {
     lines.extend(verdict.balancing.map(|led| led.to_string()));
     let seen = recovery.seen();
     let seen: Vec<_> = seen
-        .map(|(what, ms)| format!("{what} {}", seconds(ms)))
+        .map(|(what, ms)| match verdict.recovery_resolution_ms(ms) {
+            None => format!("{what} {}", seconds(ms)),
+            known => format!("{what} {} (resolution {})", seconds(ms), resolution(known)),
+        })
         .collect();
     if !seen.is_empty() {
         lines.push(format!("cluster: {}", seen.join(", ")));
@@ -348,6 +356,11 @@ pub(super) fn word(ruling: Ruling) -> &'static str {
 
 pub(super) fn seconds(ms: f64) -> String {
     format!("{:.2} s", ms / 1e3)
+}
+
+/// Formats the resolution of a measurement.
+pub(super) fn resolution(ms: Option<f64>) -> String {
+    ms.map_or("-".to_owned(), |ms| format!("{ms:.0} ms"))
 }
 
 pub(super) fn milliseconds(ms: f64) -> String {

@@ -67,6 +67,9 @@ pub struct Verdict {
     pub phases: Phases,
     /// The load.
     pub load: Load,
+    /// The number of extra samples around the fault.
+    #[serde(default)]
+    pub dense_samples: usize,
     /// The CPU use of the host and the probes.
     pub tester: Tester,
     /// Each probe's measurements.
@@ -115,6 +118,21 @@ impl Verdict {
             .count()
     }
 
+    /// The resolution of a probe's figures in milliseconds.
+    pub(super) fn resolution_ms(&self, probe: Probe) -> Option<f64> {
+        resolution_ms(&self.probes, probe)
+    }
+
+    /// The resolution of a [recovery time](Recovery) in milliseconds: how much earlier its event may have happened.
+    /// None if the time is exact or belongs to no event.
+    pub(super) fn recovery_resolution_ms(&self, ms: f64) -> Option<f64> {
+        let fault = self.phases.fault?;
+        let events = self.events.iter();
+        let then = events.filter(|event| event.at.millis_from(fault).total_cmp(&ms).is_eq());
+        let blur_ms = then.map(|event| event.blur_ms).max()?;
+        (blur_ms > 0).then(|| blur_ms.into())
+    }
+
     /// A probe's outage in milliseconds; None if it did not end. If the probe exceeded its budget, this is the time that
     /// exceeded it, which may have come after the revert.
     pub(super) fn outage_ms(&self, probe: Probe) -> Option<f64> {
@@ -125,6 +143,15 @@ impl Verdict {
         let report = self.probes.get(&probe)?;
         report.recovered.then_some(report.outage_ms)
     }
+}
+
+/// The resolution of a probe's figures in milliseconds. That of the watch is that of the writes.
+pub(super) fn resolution_ms(probes: &BTreeMap<Probe, ProbeReport>, probe: Probe) -> Option<f64> {
+    let scheduled = match probe {
+        Probe::Watch => Probe::Write,
+        probe => probe,
+    };
+    probes.get(&scheduled)?.resolution_ms
 }
 
 /// The measurements of one probe.
@@ -139,6 +166,9 @@ pub struct ProbeReport {
     pub slow: u64,
     /// From the first bad sample after the fault to the first good one after the last bad one, until healing.
     pub outage_ms: f64,
+    /// The interval between samples at the outage's edges. None for the watch, which follows the writes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub resolution_ms: Option<f64>,
     /// False if no good sample followed the last bad one.
     pub recovered: bool,
     /// From the fault until the outage's last bad request ended; 0 without an outage. It exceeds the outage if requests

@@ -126,6 +126,7 @@ impl Request {
         let baseline = self.against.as_ref().map(read).transpose();
         let baseline = baseline.map_err(|error| VerificationError::ReadBaseline(error.into()))?;
         self.scenario.rate_hz = baseline.as_ref().and_then(|baseline| baseline.rate_hz);
+        self.scenario.dense = baseline.as_ref().is_none_or(|baseline| baseline.dense);
         Ok((opened, baseline))
     }
 

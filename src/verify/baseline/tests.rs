@@ -50,6 +50,7 @@ fn runs(noise: &mut Noise, count: usize, more: f64) -> Baseline {
         schema: Schema::V1,
         scenario: "power-cut etcd-leader".to_owned(),
         rate_hz: Some(20),
+        dense: false,
         calibration_ms: None,
         figures: figures.into(),
     }

@@ -33,6 +33,8 @@ macro_rules! optional_files {
 }
 
 optional_files! {
+    /// The extra samples around the fault.
+    dense: regent_load::Sample = "dense.jsonl",
     /// The states of the user's objects.
     workloads: serde_json::Value = "workloads.jsonl",
 }

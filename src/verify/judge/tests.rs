@@ -4,6 +4,7 @@ use crate::verify::fixture::{FAULT, HEAL, evidence};
 use crate::verify::observation::{Observation, Occurrence, PodState};
 use crate::verify::sample::Outcome;
 
+mod dense;
 mod figures;
 mod limits;
 mod surroundings;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use crate::verify::clock::{Moment, millis};
 use crate::verify::evidence::Phases;
 use crate::verify::outage::{
-    Outage, Window, degraded, latency, lateness, longest_gap, longest_hang, outage,
+    Outage, Window, degraded, latency, lateness, longest_gap, longest_hang, outage, resolution,
 };
 use crate::verify::sample::{Probe, Sample};
 use crate::verify::verdict::{HealingReport, ProbeReport};
@@ -15,6 +15,8 @@ use crate::verify::verdict::{HealingReport, ProbeReport};
 pub(super) struct View<'a> {
     pub(super) probe: Probe,
     samples: &'a [Sample],
+    /// The samples without the extra ones around the fault, which would skew percentiles.
+    regular: &'a [Sample],
     phases: Phases,
     fault: Window,
     healing: Option<Window>,
@@ -35,11 +37,17 @@ impl<'a> View<'a> {
         Self {
             probe,
             samples,
+            regular: samples,
             phases,
             fault: Window { from, to },
             healing,
             lasting,
         }
+    }
+
+    /// Measures outages and counts requests with `samples`, which include the extra ones around the fault.
+    pub(super) fn with_all(self, samples: &'a [Sample]) -> Self {
+        Self { samples, ..self }
     }
 
     /// Returns the measurement that the probe's budget limits; None if the outage did not end.
@@ -107,7 +115,7 @@ impl<'a> View<'a> {
         let outage = outage(self.samples, self.fault);
         let gap = longest_gap(self.samples, self.fault);
         let since = |from: Moment| {
-            self.samples
+            self.regular
                 .iter()
                 .filter(move |sample| sample.start >= from)
         };
@@ -133,6 +141,10 @@ impl<'a> View<'a> {
             failed: failures.values().sum(),
             slow: self.samples.iter().filter(|sample| sample.slow()).count() as u64,
             outage_ms: millis(self.outage()),
+            // The watch's samples follow the writes; it has no schedule of its own.
+            resolution_ms: resolution(self.samples, self.fault)
+                .filter(|_| self.probe != Probe::Watch)
+                .map(millis),
             recovered: self.recovers(outage),
             cleared_ms: outage.map_or(0.0, |outage| millis(outage.cleared.since(self.fault.from))),
             longest_gap_ms: millis(gap.length()),

@@ -5,6 +5,7 @@
 //! that it measures. [`Probes::start`] takes an [`Order`] and runs until [`Probes::stop`], which returns the
 //! [`Recording`]: the [`Sample`]s, and the history's [`Write`]s and [`Delivery`]s. One [`Clock`] times everything.
 
+mod burst;
 pub mod clock;
 mod connection;
 mod cover;
@@ -13,12 +14,14 @@ pub mod forwards;
 pub mod history;
 mod kinds;
 pub mod node_time;
+mod priority;
 mod rate;
 mod register;
 pub mod sample;
 mod thread;
 mod watcher;
 
+pub use burst::{DENSE_PERIOD, SHORTEST_BURST};
 pub use clock::{Clock, Moment};
 pub use connection::{Answer, certificate, get, send};
 pub use cover::Server;

@@ -1,21 +1,20 @@
 //! The thread that runs the probes and records their results.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::io;
-use std::process::{Command, Stdio};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use rustix::time::{ClockId, clock_gettime};
 use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use crate::burst::{Burst, samples_per};
 use crate::clock::{Clock, Moment};
 use crate::connection::{Connection, make_room};
 use crate::cover::{self, Known, Server};
@@ -24,6 +23,7 @@ use crate::history::fate;
 use crate::history::{Covered, History, Write};
 use crate::kinds::{Clients, FOR_EACH, Pool, Shown};
 use crate::node_time;
+use crate::priority::{cpu_time, go_first};
 use crate::rate::Load;
 use crate::register::Registers;
 use crate::sample::{Outcome, Probe, Sample};
@@ -66,8 +66,10 @@ pub struct Order {
 /// What the probes recorded.
 #[derive(Debug, Default)]
 pub struct Recording {
-    /// Every sample, in schedule order.
+    /// Every regular sample, in schedule order.
     pub samples: Vec<Sample>,
+    /// The extra samples of [`Probes::sample_densely`], in schedule order.
+    pub dense: Vec<Sample>,
     /// The history, without the final contents of the cluster.
     pub history: History,
     /// When the load began.
@@ -98,6 +100,8 @@ pub struct Probes {
     thread: Option<JoinHandle<Recording>>,
     stop: CancellationToken,
     counts: Arc<Counts>,
+    burst: Arc<Burst>,
+    clock: Clock,
 }
 
 /// Running totals of good and bad samples for each scheduled probe, readable from other threads.
@@ -118,7 +122,8 @@ impl Probes {
         let stop = CancellationToken::new();
         let counts = Arc::new(Counts::default());
         let (started, starting) = oneshot::channel();
-        let (token, shared) = (stop.clone(), Arc::clone(&counts));
+        let (burst, clock) = (Arc::new(Burst::default()), order.clock);
+        let (token, shared) = (stop.clone(), (Arc::clone(&counts), Arc::clone(&burst)));
         let thread = std::thread::Builder::new()
             .name("probes".to_owned())
             .spawn(move || {
@@ -147,7 +152,16 @@ impl Probes {
             thread: Some(thread),
             stop,
             counts,
+            burst,
+            clock,
         })
+    }
+
+    /// Adds samples between the regular ones, so that each probe starts one every [`DENSE_PERIOD`](crate::DENSE_PERIOD).
+    /// That lasts for [`SHORTEST_BURST`](crate::SHORTEST_BURST) and then while requests fail or hang, but for at most
+    /// `longest`.
+    pub fn sample_densely(&self, longest: Duration) {
+        self.burst.start(self.clock.now(), longest);
     }
 
     /// Returns the numbers of good and bad samples so far for each scheduled probe.
@@ -184,14 +198,17 @@ struct Shared {
     load: Load,
     clock: Clock,
     counts: Arc<Counts>,
+    burst: Arc<Burst>,
     samples: RefCell<Vec<Sample>>,
+    dense: RefCell<Vec<Sample>>,
+    writes_started: Cell<u32>,
     writes: RefCell<Vec<Write>>,
 }
 
 async fn work(
     order: Order,
     stop: CancellationToken,
-    counts: Arc<Counts>,
+    (counts, burst): (Arc<Counts>, Arc<Burst>),
     begun: impl FnOnce(),
 ) -> Recording {
     let (clock, load) = (order.clock, order.load);
@@ -238,7 +255,10 @@ async fn work(
         load,
         clock,
         counts,
+        burst,
         samples: RefCell::default(),
+        dense: RefCell::default(),
+        writes_started: Cell::default(),
         writes: RefCell::default(),
     });
     begun();
@@ -247,8 +267,9 @@ async fn work(
     let busy = cpu_time();
     let tracker = TaskTracker::new();
     let schedules = SCHEDULED.into_iter().enumerate().map(|(index, probe)| {
-        // Stagger the probes evenly over the period, so that they do not delay each other.
-        let first = began.after(load.period() * index as u32 / SCHEDULED.len() as u32);
+        // Stagger the probes, so that they do not delay each other, also during a burst.
+        let shortest = load.period() / samples_per(load.period());
+        let first = began.after(shortest * index as u32 / SCHEDULED.len() as u32);
         schedule(&shared, &tracker, probe, first, order.longest)
     });
     tokio::select! {
@@ -269,7 +290,8 @@ async fn work(
             / node_time::on_host(clock.now().since(began))
                 .as_secs_f64()
                 .max(1e-3),
-        samples: shared.samples.take(),
+        samples: in_schedule_order(shared.samples.take()),
+        dense: in_schedule_order(shared.dense.take()),
         history: History {
             covered,
             writes: shared.writes.take(),
@@ -279,9 +301,6 @@ async fn work(
         },
     };
     let history = &mut recording.history;
-    recording
-        .samples
-        .sort_by_key(|sample| (sample.scheduled, sample.probe));
     history.writes.sort_by(|a, b| a.name.cmp(&b.name));
     for (watcher, task) in watches {
         task.abort();
@@ -295,6 +314,11 @@ async fn work(
     history.deliveries.sort_by_key(|delivery| delivery.at);
     history.interruptions.sort_by_key(|end| end.at);
     recording
+}
+
+fn in_schedule_order(mut samples: Vec<Sample>) -> Vec<Sample> {
+    samples.sort_by_key(|sample| (sample.scheduled, sample.probe));
+    samples
 }
 
 /// Counts each server's open connections: the first is for a watch, the rest are for the pools.
@@ -319,22 +343,28 @@ async fn schedule(
     longest: Duration,
 ) {
     let turns = (longest.as_secs_f64() * f64::from(shared.load.rate_hz)) as u32;
-    for turn in 0..turns {
-        let scheduled = first.after(shared.load.period() * turn);
+    let period = shared.load.period();
+    let parts = samples_per(period);
+    for (turn, part) in (0..turns).flat_map(|turn| (0..parts).map(move |part| (turn, part))) {
+        let scheduled = first.after(period * turn + period * part / parts);
         tokio::time::sleep_until(shared.clock.instant(scheduled).into()).await;
-        tracker.spawn_local(Rc::clone(shared).sample(probe, turn, scheduled));
+        let is_extra = part > 0;
+        if !is_extra || shared.burst.is_on(scheduled) {
+            tracker.spawn_local(Rc::clone(shared).sample(probe, scheduled, is_extra));
+        }
     }
 }
 
 impl Shared {
-    async fn sample(self: Rc<Self>, probe: Probe, turn: u32, scheduled: Moment) {
+    async fn sample(self: Rc<Self>, probe: Probe, scheduled: Moment, is_extra: bool) {
         let start = self.clock.now();
+        self.burst.sent(scheduled);
         let (clients, shown) = (&self.clients, Shown::default());
         let outcome = match probe {
             Probe::NewConnection => self.bounded(clients.new_connection(&shown)).await,
             Probe::ReusedConnection => self.bounded(clients.reused_connection(&shown)).await,
             Probe::Read => self.bounded(clients.read(&shown)).await,
-            Probe::Write | Probe::Watch => self.write(turn, start, &shown).await,
+            Probe::Write | Probe::Watch => self.write(start, &shown).await,
         };
         let shown = shown.take();
         let sample = Sample {
@@ -350,10 +380,16 @@ impl Shared {
             let count = if sample.bad() { bad } else { good };
             count.fetch_add(1, Ordering::Relaxed);
         }
-        self.samples.borrow_mut().push(sample);
+        if !sample.bad() {
+            self.burst.answered(scheduled);
+        }
+        let samples = if is_extra { &self.dense } else { &self.samples };
+        samples.borrow_mut().push(sample);
     }
 
-    async fn write(&self, turn: u32, start: Moment, shown: &Shown) -> Outcome {
+    async fn write(&self, start: Moment, shown: &Shown) -> Outcome {
+        let turn = self.writes_started.get();
+        self.writes_started.set(turn.saturating_add(1));
         let name = format!("w-{turn:06}");
         let content = format!("{} {turn}", self.clients.run);
         let write = self.clients.write(&name, &content, shown);
@@ -397,27 +433,4 @@ async fn drain<T>(shared: &Shared, watches: &[(Rc<Watcher>, T)]) {
     };
     let longest = shared.load.timeout() + DRAIN;
     let _ = node_time::timeout(longest, complete).await;
-}
-
-/// Gives the calling thread the lowest real-time priority, so that the measurement does not wait for the cluster on the
-/// same few cores. The thread uses a few percent of one core. A nice value would have no effect where each session is
-/// its own scheduling group (`CONFIG_SCHED_AUTOGROUP`). Without the privilege or without `chrt` (util-linux) the run is
-/// still valid: samples may start later, and that delay is recorded.
-fn go_first() {
-    let thread = rustix::thread::gettid().as_raw_nonzero().to_string();
-    let _ = Command::new("chrt")
-        .args(["--rr", "--pid", "1", &thread])
-        .stdin(Stdio::null())
-        .stdout(Stdio::null())
-        .stderr(Stdio::null())
-        .status();
-}
-
-/// Returns the processor time of the calling thread.
-fn cpu_time() -> Duration {
-    let time = clock_gettime(ClockId::ThreadCPUTime);
-    Duration::new(
-        u64::try_from(time.tv_sec).unwrap_or(0),
-        u32::try_from(time.tv_nsec).unwrap_or(0),
-    )
 }

@@ -1,5 +1,6 @@
 //! The load against a server that misbehaves on purpose.
 
+mod burst;
 mod fake;
 mod policy;
 

@@ -39,9 +39,10 @@ pub(super) async fn watch<F>(
             recorder.note(at, at.since(since), Occurrence::Leader { node, term });
         }
     };
-    let ask = &ask;
+    let (ask, recorder) = (&ask, &recorder);
     let again = |node: NodeName, last: Moment| async move {
-        tokio::time::sleep_until(clock.instant(last.after(pause)).into()).await;
+        let next = last.after(recorder.poll_interval(pause));
+        tokio::time::sleep_until(clock.instant(next).into()).await;
         let asked = clock.now();
         (ask(node.clone()).await, node, last, asked)
     };

@@ -6,4 +6,4 @@ mod recorder;
 mod watchers;
 
 pub(super) use recorder::Recorder;
-pub(super) use watchers::{Observers, Watched, ready};
+pub(super) use watchers::{Observers, POLL_INTERVAL, Watched, ready};

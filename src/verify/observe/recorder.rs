@@ -1,8 +1,11 @@
 //! Stores observations for the evidence, and emits them as progress events.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
+
+use regent_load::DENSE_PERIOD;
 
 use crate::event::{Event, Events};
 use crate::verify::clock::{Clock, Moment};
@@ -17,6 +20,8 @@ pub(in crate::verify) struct Recorder {
     pub(in crate::verify) clock: Clock,
     events: Events,
     seen: Arc<Mutex<Vec<Observation>>>,
+    /// The [`Moment`] at which dense polling ends.
+    dense_until: Arc<AtomicU64>,
 }
 
 impl Recorder {
@@ -25,6 +30,21 @@ impl Recorder {
             clock,
             events,
             seen: Arc::default(),
+            dense_until: Arc::default(),
+        }
+    }
+
+    /// Shortens [`poll_interval`](Self::poll_interval) for the next `length`.
+    pub(in crate::verify) fn poll_densely(&self, length: Duration) {
+        let until = self.clock.now().after(length);
+        self.dense_until.store(until.0, Ordering::Relaxed);
+    }
+
+    /// Returns the interval until an observer's next poll, which is `usual` except around the fault.
+    pub(super) fn poll_interval(&self, usual: Duration) -> Duration {
+        match self.clock.now().0 < self.dense_until.load(Ordering::Relaxed) {
+            true => usual.min(DENSE_PERIOD),
+            false => usual,
         }
     }
 

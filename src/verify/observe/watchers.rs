@@ -21,9 +21,9 @@ use crate::verify::etcd::Etcd;
 use crate::verify::observation::{Occurrence, PodState};
 use crate::verify::workload;
 
-/// The polling interval for etcd, nodes, leases and pods. It costs the cluster little, and is shorter than an election
-/// (1 s) or a lease (15 s).
-const PAUSE: Duration = Duration::from_millis(500);
+/// The polling interval for etcd, nodes, leases and pods. It costs the cluster little. etcd's members are polled more
+/// often around the fault.
+pub(in crate::verify) const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The leader election leases.
 const LEASES: [&str; 2] = ["kube-scheduler", "kube-controller-manager"];
@@ -96,7 +96,7 @@ async fn domains(mut changes: Receiver<DomainChange>, recorder: Recorder) {
 async fn etcd(etcd: Etcd, recorder: Recorder) {
     let etcd = &etcd;
     let ask = |node| async move { etcd.status(&node).await };
-    members::watch(etcd.view().await, PAUSE, ask, recorder).await;
+    members::watch(etcd.view().await, POLL_INTERVAL, ask, recorder).await;
 }
 
 /// A source that can be polled.
@@ -107,7 +107,7 @@ trait Poll: Send {
 
 /// Polls twice a second. A change happened at some time since the last successful poll.
 async fn watch(mut subject: impl Poll, recorder: Recorder) {
-    let mut ticks = tokio::time::interval(node_time::on_host(PAUSE));
+    let mut ticks = tokio::time::interval(node_time::on_host(POLL_INTERVAL));
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     let mut last = recorder.clock.now();
     loop {

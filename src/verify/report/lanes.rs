@@ -69,11 +69,8 @@ fn samples(evidence: &Evidence, probe: Probe) -> Lane {
     let samples = match probe {
         Probe::Watch => watch_samples(&evidence.history, evidence.run.phases.end),
         _ => {
-            let own = evidence
-                .samples
-                .iter()
-                .filter(|sample| sample.probe == probe);
-            own.copied().collect()
+            let all = evidence.all_samples().into_iter();
+            all.filter(|sample| sample.probe == probe).collect()
         }
     };
     Lane {

@@ -20,7 +20,8 @@ use crate::verify::in_cluster_probes::every;
 use crate::verify::judge::counted;
 use crate::verify::operation::in_brief;
 use crate::verify::outage::Window;
-use crate::verify::summary::{facts, headline, is_emulated, never_started, unanswered, word};
+use crate::verify::subject::is_emulated;
+use crate::verify::summary::{facts, headline, never_started, resolution, unanswered, word};
 use crate::verify::verdict::Verdict;
 
 const TEMPLATE: &str = include_str!("report.html");
@@ -88,10 +89,11 @@ pub(super) fn page(evidence: &Evidence, verdict: &Verdict) -> Result<String, min
         headline => headline(verdict),
         impact => impact(verdict),
         started => !never_started(verdict),
-        emulated => is_emulated(verdict),
+        emulated => is_emulated(&verdict.subject),
         probes => probes(verdict),
         inside => inside(verdict),
         inside_hz => format!("{:.0}", every(verdict.load).as_secs_f64().recip()),
+        inside_resolution => resolution(Some(millis(every(verdict.load)))),
         counted => counted(of_command),
         of_command,
         since,
@@ -145,7 +147,8 @@ fn probes(verdict: &Verdict) -> Vec<Value> {
     let rows = verdict.probes.iter();
     rows.map(|(probe, report)| {
         let outage_ms = verdict.outage_ms(*probe);
-        context! { title => probe.title(), outage_ms, r => Value::from(Serde(report)) }
+        let resolution = resolution(verdict.resolution_ms(*probe));
+        context! { title => probe.title(), outage_ms, resolution, r => Value::from(Serde(report)) }
     })
     .collect()
 }

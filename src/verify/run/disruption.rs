@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use futures::future::join_all;
+use regent_load::Probes;
 
 use super::Run;
 use crate::event::chain;
@@ -22,7 +23,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 impl Run<'_> {
     /// Injects, holds and heals the fault, inside the concurrent command if there is one. Errors go into the record,
     /// and the run continues to its checks.
-    pub(super) async fn inject(&mut self) {
+    pub(super) async fn inject(&mut self, probes: &Probes) {
         if self.operation.is_some() || self.during.is_some() {
             self.boots = left::boots(self.site).await;
         }
@@ -33,6 +34,7 @@ impl Run<'_> {
             },
             None => None,
         };
+        self.start_burst(probes).await;
         let injector = Injector {
             site: self.site,
             etcd: &self.etcd,

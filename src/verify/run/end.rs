@@ -10,7 +10,7 @@ use super::{FinalData, Run};
 use crate::event::chain;
 use crate::verify::clock::Moment;
 use crate::verify::error::VerifyError;
-use crate::verify::evidence::Evidence;
+use crate::verify::evidence::{Evidence, OptionalFiles};
 use crate::verify::history::{History, Kept, Stored};
 use crate::verify::judge::judge;
 use crate::verify::verdict::{Ruling, Verdict};
@@ -71,7 +71,10 @@ impl Run<'_> {
                 ..recording.history
             },
             inside: held.inside,
-            optional: held.optional,
+            optional: OptionalFiles {
+                dense: recording.dense,
+                ..held.optional
+            },
         };
         evidence.write(out)?;
         let verdict = judge(&evidence);

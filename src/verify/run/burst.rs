@@ -1,0 +1,30 @@
+//! Starts dense sampling just before a fault.
+
+use std::time::Duration;
+
+use regent_load::{Probes, SHORTEST_BURST};
+
+use super::Run;
+use crate::verify::observe::POLL_INTERVAL;
+use crate::verify::subject::is_emulated;
+
+/// The longest burst. A longer outage is measured at the regular rate, which spares a host that is already busy.
+const LONGEST_BURST: Duration = Duration::from_secs(15);
+
+impl Run<'_> {
+    /// Starts the burst, and returns once the probes and observers follow it. There is none without a fault, because a
+    /// command has no single moment, and none on emulated CPUs in real time, which could not bear it.
+    pub(super) async fn start_burst(&self, probes: &Probes) {
+        let is_too_slow = is_emulated(&self.record.subject) && !self.site.plan.is_slowed();
+        if !self.scenario.dense || self.operation.is_some() || is_too_slow {
+            return;
+        }
+        // The burst must be over before a healed node boots.
+        probes.sample_densely(LONGEST_BURST.min(self.longest_hold()));
+        self.recorder.poll_densely(SHORTEST_BURST);
+        // A fault during a command is due at once.
+        if self.during.is_none() {
+            self.pause(POLL_INTERVAL).await;
+        }
+    }
+}
