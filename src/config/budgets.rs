@@ -17,7 +17,7 @@ section! {
     /// Limits for `regent verify`: exceeding one makes the verdict `fail`. `docs/failure-model.md` defines outage and
     /// longest gap.
     ///
-    /// The defaults depend on the tuning. Those of `fast` are what regent promises for its own settings. Those of
+    /// The defaults depend on the tuning. Those of `fast` and `fastest` are what regent promises for its own settings. Those of
     /// `kubeadm-docs` are generous: with default timers, pods leave a lost node after a toleration of five minutes and
     /// a grace period of 40 to 50 s.
     ///
@@ -61,7 +61,7 @@ section! {
 /// Selects the default for a tuning, in seconds.
 fn by(tuning: Tuning, fast: u64, kubeadm_docs: u64) -> Limit {
     Limit::seconds(match tuning {
-        Tuning::Fast => fast,
+        Tuning::Fast | Tuning::Fastest => fast,
         Tuning::KubeadmDocs => kubeadm_docs,
     })
 }

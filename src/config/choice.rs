@@ -78,9 +78,18 @@ pub enum Tuning {
     Fast,
     /// `kubeadm-docs`: the sample of kubeadm's high availability guide, and stock Kubernetes timers.
     KubeadmDocs,
+    /// `fastest`: like `fast`, with short etcd and leader election timers; see `docs/reference/tuning.md`.
+    Fastest,
 }
 
-words!(Tuning, "a tuning", "fast" => Self::Fast, "kubeadm-docs" => Self::KubeadmDocs);
+impl Tuning {
+    /// Whether it has the settings of `fast`.
+    pub(crate) fn is_fast(self) -> bool {
+        matches!(self, Self::Fast | Self::Fastest)
+    }
+}
+
+words!(Tuning, "a tuning", "fast" => Self::Fast, "fastest" => Self::Fastest, "kubeadm-docs" => Self::KubeadmDocs);
 
 /// How connections to a registry are secured.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

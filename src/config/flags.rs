@@ -6,13 +6,13 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
+use super::ClusterSpec;
 use super::diagnostic::{Mark, ValueError};
 use super::lists::{
     entries, fields, pairs_schema, read_items, read_pairs, required, scalar_schema, text, twice,
 };
 use super::reader::{Positions, is_null};
 use super::rule::{Rule, ValueErrors};
-use super::{ClusterSpec, Tuning};
 use crate::config::yaml::{Node, Value};
 
 /// Flags by component: name without the leading `--`, and value.
@@ -242,7 +242,7 @@ impl Component {
     }
 }
 
-/// The flags that `tuning: fast` sets.
+/// The flags that `tuning: fast` and `fastest` set.
 const TIMERS: [&str; 4] = [
     "default-not-ready-toleration-seconds",
     "default-unreachable-toleration-seconds",
@@ -254,7 +254,7 @@ const TIMERS: [&str; 4] = [
 pub(super) fn check(spec: &ClusterSpec, at: &Positions) -> Vec<Mark> {
     let why_not = |flag: &str| {
         let is_of_key = [SECRETS_FLAG, RELOAD_FLAG].contains(&flag);
-        if TIMERS.contains(&flag) && spec.load_balancer.tuning == Tuning::Fast {
+        if TIMERS.contains(&flag) && spec.load_balancer.tuning.is_fast() {
             Some("`loadBalancer.tuning` sets it, unless the tuning is `kubeadm-docs`")
         } else if is_of_key && !spec.encryption.secrets.is_none() {
             Some("`encryption.secrets` sets it")

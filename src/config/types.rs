@@ -135,7 +135,7 @@ section! {
         /// Settings of `regent verify`. They apply at once, without `regent up`.
         verify "verify": VerifySpec = VerifySpec::defaults(), nested(), omit "VerifySpec::is_default";
         /// Limits for `regent verify`: exceeding one makes the verdict `fail`. Each is a Go duration of at most 24h,
-        /// such as `500ms`, `1.5s` or `1m30s`. The defaults shown are those of `tuning: fast`.
+        /// such as `500ms`, `1.5s` or `1m30s`. The defaults shown are those of `tuning: fast` and `fastest`.
         budgets "budgets": Budgets = Budgets::of(Tuning::default()), nested(),
             from |spec| Budgets::of(spec.load_balancer.tuning);
     }
@@ -287,8 +287,10 @@ section! {
         memory "memory": Memory = Memory::mib(256), at_least(Memory::mib(128));
         /// CPUs per node: a whole number, or a Kubernetes quantity such as `2000m`.
         cpus "cpus": u8 = 1, cpus(1..=64);
-        /// The failure detection timers of all components. `fast` uses regent's measured settings. `kubeadm-docs` uses
-        /// the example in kubeadm's high availability guide and the default Kubernetes timers.
+        /// The failure detection timers of all components. `fast` uses regent's measured settings. `fastest` also
+        /// shortens etcd's elections and the controllers' leases, and takes a dead API server out of the `kubernetes`
+        /// Service. `kubeadm-docs` uses the example in kubeadm's high availability guide and the default Kubernetes
+        /// timers.
         tuning "tuning": Tuning = Tuning::default(), word();
     }
 }

@@ -17,6 +17,7 @@ mod read_by_flags;
 pub mod render;
 mod settings;
 mod summary;
+mod timers;
 mod types;
 
 pub use access::AccessPlan;
@@ -33,6 +34,7 @@ pub use read_by_flags::{Read, is_kubeadms, is_plain, is_written};
 pub(crate) use settings::ComponentSettings;
 pub(crate) use summary::steps;
 pub use summary::summary;
+pub(crate) use timers::ElectionTimeout;
 pub use types::{
     BackupPlan, CONTROL_PLANE, EtcdClient, ExistingEtcd, ImageArchive, NetworkPlan, NodePlan,
     NodeRole, PATCHES, Plan, PlannedFile,

@@ -5,7 +5,7 @@ use std::fmt::Write;
 
 use super::difference::etcd_topology;
 use super::{NodeKind, NodePlan, NodeRole, Plan};
-use crate::config::{CertificateMode, Connect, Driver, Endpoint, PodNetwork, Source, Tuning};
+use crate::config::{CertificateMode, Connect, Driver, Endpoint, PodNetwork, Source};
 
 /// Formats the plan's settings, its nodes and the expected steps.
 pub fn summary(plan: &Plan, steps: &[String]) -> String {
@@ -31,10 +31,6 @@ fn write(plan: &Plan, foreseen: &[String], text: &mut String) -> std::fmt::Resul
         Connect::Uri(uri) => uri,
         Connect::Remote(uri) => uri.as_str(),
         Connect::Machines => "existing servers",
-    };
-    let tuning = match plan.tuning {
-        Tuning::Fast => "fast",
-        Tuning::KubeadmDocs => "kubeadm-docs",
     };
     let certificates = match plan.certificates {
         CertificateMode::Upload => "uploaded, encrypted",
@@ -78,7 +74,7 @@ fn write(plan: &Plan, foreseen: &[String], text: &mut String) -> std::fmt::Resul
         ),
         ("pods", network.pod_ranges()),
         ("services", network.service_ranges()),
-        ("tuning", tuning.to_owned()),
+        ("tuning", plan.tuning.to_string()),
         ("certificates", certificates.to_owned()),
     ] {
         writeln!(text, "{what:<13} {is}")?;

@@ -57,6 +57,7 @@ pub(super) fn node_files(plan: &Plan, node: &NodePlan) -> Vec<PlannedFile> {
         files.push(file(service, render::backup::service()));
         files.push(file(timer, render::backup::timer(backup)));
     }
+    files.extend(render::eviction::files(plan, node));
     if plan.image_cache.is_some() && node.joins() {
         files.push(file(image_cache::HOSTS_FILE, image_cache::hosts_file(plan)));
     }

@@ -104,6 +104,13 @@ fn the_default_cluster() {
 }
 
 #[test]
+fn the_fastest_tuning() {
+    let mut fastest = spec(3, 0);
+    fastest.load_balancer.tuning = crate::config::Tuning::Fastest;
+    review("fastest-3+0", &plan(&fastest));
+}
+
+#[test]
 fn a_large_cluster_in_other_ranges() {
     let mut large = spec(5, 3);
     large.name = "field-lab".parse().unwrap();

@@ -13,7 +13,7 @@ pub const ADMIN_SOCKET: &str = "/run/haproxy/admin.sock";
 /// Renders `haproxy.cfg`. It lists every planned control-plane node from the start, so haproxy needs no reload while
 /// the cluster is created or when a worker is added.
 ///
-/// Both tunings use the same health check, and differ only in their timers: `GET /readyz` over TLS, verified against
+/// All tunings use the same health check, and differ only in their timers: `GET /readyz` over TLS, verified against
 /// the cluster's CA and the node's name. A TCP check would fill the API server's log with handshake errors, and pass
 /// while etcd is down. `/healthz`, which kubeadm's guide uses, keeps passing while an API server shuts down. An
 /// unreachable node answers neither, so this choice does not affect a comparison of the tunings under a power cut.
@@ -24,12 +24,12 @@ pub fn config(plan: &Plan) -> String {
 /// Like [`config`], with this balancer's paths.
 pub(super) fn config_for(plan: &Plan, balancer: &Balancer) -> String {
     match plan.tuning {
-        Tuning::Fast => fast(plan, balancer),
+        Tuning::Fast | Tuning::Fastest => fast(plan, balancer),
         Tuning::KubeadmDocs => kubeadm_docs(plan, balancer),
     }
 }
 
-/// The part that both tunings share. haproxy logs to its standard output, which is the journal.
+/// The part that all tunings share. haproxy logs to its standard output, which is the journal.
 fn global(balancer: &Balancer) -> String {
     let (socket, [user, group]) = (balancer.socket, balancer.account);
     format!(
@@ -60,7 +60,7 @@ const CHECK: &str = "    option httpchk
     http-check expect status 200
 ";
 
-/// Renders the `fast` tuning.
+/// Renders the tunings `fast` and `fastest`.
 ///
 /// haproxy detects a silently dead node in three ways:
 ///

@@ -4,6 +4,7 @@ pub(crate) mod addons;
 pub mod backup;
 pub(crate) mod balancer;
 pub mod cni;
+pub(crate) mod eviction;
 mod files;
 pub mod haproxy;
 pub mod keepalived;

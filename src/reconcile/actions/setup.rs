@@ -107,6 +107,11 @@ fn apply_files(node: &NodePlan, pin_images: &str) -> String {
             render::node_clock::UNIT
         );
     }
+    if render::eviction::runs_on(node) {
+        let unit = render::eviction::UNIT;
+        script +=
+            &format!("systemctl enable --quiet --no-reload {unit}\nsystemctl restart {unit}\n");
+    }
     script
         + &script_file!("../scripts/record-node-fingerprint.sh").with([fingerprint::of_node(node)])
 }

@@ -5,13 +5,13 @@ use std::collections::BTreeMap;
 use super::document::{
     Conntrack, CrashLoopBackOff, KubeProxyConfiguration, KubeletConfiguration, Meta,
 };
-use crate::config::{Connect, Driver, KubeProxyMode, Tuning};
+use crate::config::{Connect, Driver, KubeProxyMode};
 use crate::plan::Plan;
 
 pub(super) fn kubelet(plan: &Plan) -> KubeletConfiguration {
     let lxc = plan.driver == Driver::Lxc;
     let in_lab = plan.connect != Connect::Machines;
-    let fast = plan.tuning == Tuning::Fast;
+    let fast = plan.tuning.is_fast();
     // The feature gate exists from 1.32, and a kubelet exits on an unknown one.
     let short_back_off = fast && plan.kubernetes.minor >= 32;
     KubeletConfiguration {

@@ -11,7 +11,7 @@ use super::document::*;
 use super::volumes::volumes;
 use super::{CertificateKey, InitSecrets, JoinSecrets};
 use crate::config::yaml;
-use crate::config::{Driver, Endpoint, RELOAD_FLAG, SECRETS_FLAG, Taint, Tuning};
+use crate::config::{Driver, Endpoint, RELOAD_FLAG, SECRETS_FLAG, Taint};
 use crate::plan::{CONTROL_PLANE, NodeKind, NodePlan, NodeRole, PATCHES, Plan};
 
 /// Renders the file for `kubeadm init` on `node`. Later phases such as `upload-certs` need it too, or they would look
@@ -30,7 +30,8 @@ pub fn etcd_member(
 ) -> Result<String, yaml::Error> {
     let others = joined.map(|members| Arg::new("initial-cluster", members));
     let existing = Arg::new("initial-cluster-state", "existing");
-    let flags = args(&plan.extra_args.etcd).chain(others).chain([existing]);
+    let flags = plan.etcd_flags();
+    let flags = args(&flags).chain(others).chain([existing]);
     let cluster = ClusterConfiguration {
         etcd: Some(local_etcd(plan, flags)),
         ..cluster(plan)
@@ -340,7 +341,7 @@ fn cluster(plan: &Plan) -> ClusterConfiguration {
         // Each node's pods have their planned subnet (`render::cni`); the controller would hand out others.
         controller_manager.push(Arg::new("allocate-node-cidrs", false));
     }
-    if plan.tuning == Tuning::Fast {
+    if plan.tuning.is_fast() {
         // A silent worker is NotReady after 15 to 22 s and its pods are evicted 10 s later, instead of 50 s and 5
         // minutes. The price: a worker that is cut off for half a minute loses its pods. Kubelets renew every 5 s
         // (`nodeLeaseDurationSeconds`), so three renewals in a row must fail.
@@ -363,7 +364,7 @@ fn cluster(plan: &Plan) -> ClusterConfiguration {
     }
     let extra = &plan.extra_args;
     api_server.extend(args(&extra.api_server));
-    controller_manager.extend(args(&extra.controller_manager));
+    controller_manager.extend(args(&plan.with_leader_election(&extra.controller_manager)));
     ClusterConfiguration {
         meta: Meta::kubeadm("ClusterConfiguration"),
         cluster_name: plan.cluster.to_string(),
@@ -389,7 +390,7 @@ fn cluster(plan: &Plan) -> ClusterConfiguration {
             extra_volumes: volumes(plan, "controllerManager", &extra.controller_manager),
         },
         scheduler: Component {
-            extra_args: args(&extra.scheduler).collect(),
+            extra_args: args(&plan.with_leader_election(&extra.scheduler)).collect(),
             extra_volumes: volumes(plan, "scheduler", &extra.scheduler),
         },
         etcd: etcd(plan),
@@ -409,7 +410,7 @@ fn etcd(plan: &Plan) -> Option<Etcd> {
             key_file,
         }));
     }
-    let flags = &plan.extra_args.etcd;
+    let flags = &plan.etcd_flags();
     let is_default = flags.is_empty() && plan.layout.other_etcd_data_dir().is_none();
     (!is_default).then(|| local_etcd(plan, args(flags)))
 }
