@@ -107,8 +107,8 @@ loadBalancer:
   # name: api.example.org:6443
   memory: 256MiB
   cpus: 1
-  # `fast` detects a dead node within 2 seconds. `kubeadm-docs` follows kubeadm's guide, for comparison.
-  tuning: fast
+  # `fastest` fails over in half a second, and `fast` within 2 seconds. `kubeadm-docs` follows kubeadm's guide.
+  tuning: fastest
 
 # The three ranges must not overlap. Each node gets an address from cidr and a /24 from podSubnet.
 network:
@@ -192,7 +192,7 @@ backup:
 verify:
   # labels: {owner: platform}
 
-# `regent verify` fails if a measurement exceeds its budget. These are the defaults for `tuning: fast`.
+# `regent verify` fails if a measurement exceeds its budget. These are the defaults for `fast` and `fastest`.
 budgets:
   newConnectionOutage: 2s
   reusedConnectionOutage: 2s

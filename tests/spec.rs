@@ -78,6 +78,7 @@ fn the_template_has_the_defaults_and_opens_the_lab() {
     let loaded = config::load(config::TEMPLATE, "cluster.yaml", &MACHINE).unwrap();
     let mut expected = ClusterSpec::new("demo".parse().unwrap());
     expected.kubeconfig.context = true;
+    expected.load_balancer.tuning = config::Tuning::Fastest;
     expected.network.egress = true;
     expected.addons.storage = true;
     expected.addons.load_balancer = true;

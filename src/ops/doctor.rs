@@ -82,6 +82,7 @@ pub(crate) fn cluster(session: &Session, access: Access<'_>) -> Result<Vec<Findi
         let timeouts = ObserveTimeouts::to_act(site.plan.driver);
         let observed = reconcile::observe(&site, api.as_ref(), timeouts).await?;
         findings.extend(reconcile::examine_disks(&site.plan, &observed));
+        findings.extend(availability::examine_etcd_timers(&site).await);
         Ok(findings)
     })
 }

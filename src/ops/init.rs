@@ -1,10 +1,12 @@
 //! `regent init`: writes a `cluster.yaml`, for a lab or for existing servers.
 
+mod disk;
 mod from;
 
 use std::fs::OpenOptions;
 use std::io::{ErrorKind, Write};
 use std::net::Ipv4Addr;
+use std::time::Duration;
 
 use camino::Utf8PathBuf;
 
@@ -12,6 +14,7 @@ use super::{CommandError, Session, newest_patch, servers};
 use crate::adopt::import::Omission;
 use crate::config::{self, Destination, Diagnostics, KubernetesVersion, Machine, TEMPLATE};
 use crate::infra::server_checks;
+use crate::plan::ElectionTimeout;
 pub(crate) use from::Inputs;
 
 pub(crate) const NOTHING_WRITTEN: &str = "no file was written";
@@ -53,7 +56,10 @@ pub(crate) fn run(
         _ if !force && path.exists() => return Err(exists()),
         servers if !inputs.files.is_empty() => from::convert(session, inputs, servers)?,
         Some(servers) => (describe(session, servers)?, Vec::new()),
-        None => (template(newest_patch::for_init()), Vec::new()),
+        None => {
+            let fsync = disk::fsync_time(&session.state).unwrap_or_default();
+            (template(newest_patch::for_init(), fsync), Vec::new())
+        }
     };
     let mut options = OpenOptions::new();
     options.write(true);
@@ -72,10 +78,21 @@ pub(crate) fn run(
     Ok(omissions)
 }
 
-/// Returns the commented template, with `version` in place of the default one.
-fn template(version: KubernetesVersion) -> String {
+/// Returns the commented template, with `version` in place of the default one, and with etcd timers if the lab's disk
+/// takes too long for an `fsync`. The round trip between a lab's nodes is negligible.
+fn template(version: KubernetesVersion, fsync: Duration) -> String {
     let line = |version| format!("\nkubernetes: {version}\n");
-    TEMPLATE.replace(&line(KubernetesVersion::default()), &line(version))
+    let text = TEMPLATE.replace(&line(KubernetesVersion::default()), &line(version));
+    let timeout = ElectionTimeout::for_latency(Duration::ZERO, fsync);
+    if timeout == ElectionTimeout::SHORTEST {
+        return text;
+    }
+    let timers = format!(
+        "\nkubeadm:\n  # An fsync took {} ms on this host, which is too long for the etcd timers of `tuning: fastest`.\n  extraArgs: {{etcd: {}}}\n",
+        fsync.as_millis(),
+        timeout.as_extra_args()
+    );
+    text.replace("\n# kubeadm:\n", &timers)
 }
 
 /// Logs in to all servers, and returns them in the same order.
@@ -109,4 +126,23 @@ fn describe(session: &Session, servers: Servers) -> Result<String, CommandError>
     let loaded = loaded.map_err(|errors| InitError::Invalid(Box::new(errors)))?;
     session.frontend.file_warnings(&loaded.warnings);
     Ok(text)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_slow_disk_gets_longer_etcd_timers() {
+        let etcd_flags = |fsync_ms| {
+            let text = template(
+                KubernetesVersion::default(),
+                Duration::from_millis(fsync_ms),
+            );
+            let spec = config::load(&text, "", &Machine::default()).unwrap().spec;
+            Vec::from_iter(spec.kubeadm.extra_args.etcd.into_values())
+        };
+        assert_eq!(etcd_flags(25), [""; 0]);
+        assert_eq!(etcd_flags(42), ["450", "45"]);
+    }
 }

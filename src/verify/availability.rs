@@ -1,5 +1,6 @@
 //! The checks of `regent doctor --cluster`: would any kubeadm cluster survive the loss of a node, judging by its API?
 
+mod etcd_timers;
 mod keys;
 mod left;
 mod starting;
@@ -15,6 +16,7 @@ use crate::certificate::end_of_der;
 use crate::clients::kubernetes::{Kubernetes, KubernetesError, NodeStatus, PodStatus};
 use crate::infra::host_checks::{Finding, State, doubtful, finding, fine, missing};
 use crate::node_time;
+pub(crate) use etcd_timers::examine_etcd_timers;
 
 /// The cluster's state, as its API shows it.
 #[derive(Debug, Clone, PartialEq, Default)]

@@ -61,6 +61,7 @@ impl Draft {
             "name": "demo",
             "kubernetes": version.to_string(),
             "kubeconfig": {"context": true},
+            "loadBalancer": {"tuning": "fastest"},
             "network": {"egress": true},
         });
         Self::new(document, directory)
