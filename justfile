@@ -81,6 +81,9 @@ bench RUNS="3":
 bench-init RUNS="3": (build "--test" "vmtests")
     vmtests/bench-init target/debug/regent {{ RUNS }}
 
+# Failover with `tuning: fastest`, as ratios to `fast`: medians of 20 runs each, in turn (root, 45 minutes)
+bench-tuning: (soak "fastest_is_timed_beside_fast")
+
 # The time from an empty store to the first verdict through a bundle, as a ratio to a source build (root, 15 minutes)
 bench-first-verdict VERSION="1.37": (build "--test" "vmtests")
     vmtests/bench-first-verdict target/debug/regent {{ quote(VERSION) }}

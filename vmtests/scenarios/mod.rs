@@ -43,6 +43,7 @@ pub mod slowed_machines;
 pub mod snapshot;
 pub mod soak;
 pub mod stop_and_start;
+pub mod tuning;
 pub mod versions;
 pub mod virtual_machines;
 

@@ -7,7 +7,7 @@
 //! - A lab on another host: its nodes are virtual machines, which boot slowly under emulation.
 //! - Rotation of the Secrets key: API servers reload it once a minute, so it takes four minutes.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use regent::infra::fault::{self, Impairment};
 use regent::verify::{self, Fault, Target};
@@ -15,7 +15,6 @@ use regent::verify::{self, Fault, Target};
 use crate::harness::cluster::{Cluster, Seen};
 use crate::harness::own_cluster;
 use crate::harness::runner::{Scenario, suite};
-use crate::harness::spinners::Spinners;
 use crate::scenarios::access;
 use crate::scenarios::addons;
 use crate::scenarios::any_version;
@@ -55,6 +54,7 @@ use crate::scenarios::simulated_host;
 use crate::scenarios::slowed_machines;
 use crate::scenarios::snapshot;
 use crate::scenarios::stop_and_start;
+use crate::scenarios::tuning;
 use crate::scenarios::versions;
 use crate::scenarios::virtual_machines;
 use crate::scenarios::{self, expect};
@@ -79,7 +79,10 @@ pub const ALL: &[Scenario] = suite![
     Alone(safety::preflight_time_by_cluster_size),
     Alone(addons::addons_serve_an_application),
     Alone(addons::addons_run_on_flannel),
-    Shared(no_false_alarm_under_full_load),
+    Alone(tuning::benchmark::fastest_is_timed_beside_fast),
+    Alone(tuning::no_false_failover_with_the_fastest_tuning),
+    Alone(tuning::only_a_silent_api_server_is_evicted),
+    Shared(tuning::no_false_alarm_under_full_load),
     Shared(ten_leaders_lost_in_a_row),
     Shared(failover_of_an_etcd_follower),
     Shared(soft_kill_of_the_etcd_leader),
@@ -221,9 +224,6 @@ pub const ALL: &[Scenario] = suite![
 /// How often the leader is lost.
 const LOSSES: usize = 10;
 
-/// How long the processors are kept busy.
-const BUSY: Duration = Duration::from_secs(600);
-
 /// A worker loses power: its pods must become Ready on the other one.
 async fn a_worker_is_lost(cluster: &Cluster) -> Seen {
     let lost = verify::Scenario::power_cut(Target::AnyWorker);
@@ -298,23 +298,4 @@ async fn ten_leaders_lost_in_a_row(cluster: &Cluster) -> Seen {
         println!("        {loss} of {LOSSES}: {seen}");
     }
     Ok(format!("{LOSSES} of {LOSSES}"))
-}
-
-/// An overloaded machine is slow but not dead, so the load balancer must not mark a server as down.
-async fn no_false_alarm_under_full_load(cluster: &Cluster) -> Seen {
-    let began = Instant::now();
-    let spinners = Spinners::start();
-    // The test is the overload itself, so there is no condition to wait for.
-    tokio::time::sleep(BUSY).await;
-    drop(spinners);
-    let log = cluster.balancer_log(began.elapsed()).await?;
-    let alarms: Vec<_> = log.lines().filter(|line| line.contains(" DOWN")).collect();
-    let failures = log.matches("failed, reason").count();
-    match alarms.first() {
-        None => Ok(format!(
-            "no server was taken out in {} s; {failures} single checks failed",
-            BUSY.as_secs()
-        )),
-        Some(first) => Err(format!("{} false alarms, the first: {first}", alarms.len()).into()),
-    }
 }
