@@ -41,6 +41,14 @@ pub enum NameError {
     /// The string is not a lab ID.
     #[error("`{0}` is not a lab ID: expected 32 hexadecimal digits")]
     Identifier(String),
+    /// The string is not a fault's target.
+    #[error("`{target}` is not a target: {why}")]
+    Target {
+        /// The invalid target.
+        target: String,
+        /// The mistake, and how to correct it.
+        why: String,
+    },
 }
 
 /// The pattern of names, without the length limit.

@@ -33,6 +33,7 @@ use crate::verify::{self, Ruling, Scenario, Shard, Verdict};
 Examples:
   regent verify                             cut the power of the etcd leader's node
   regent verify --target any-worker         cut the power of a worker
+  regent verify --target pod:shop/app=web   cut the power of an application's node
   regent verify --target virtual-ip-holder  cut the power of the active load balancer
   regent verify --target control-plane      check that the whole control plane recovers by itself
   regent verify --fault pause --target m2   freeze one node

@@ -79,7 +79,7 @@ pub(super) fn check_node_label(key: &str, value: &str) -> Result<(), ValueError>
 }
 
 /// Checks the key and the value of a label or a taint. A key is a name, optionally after a domain and a `/`.
-pub(super) fn check_syntax(key: &str, value: &str) -> Result<(), ValueError> {
+pub(crate) fn check_syntax(key: &str, value: &str) -> Result<(), ValueError> {
     let (prefix, name) = key
         .split_once('/')
         .map_or((None, key), |(prefix, name)| (Some(prefix), name));

@@ -67,7 +67,7 @@ pub use flags::{ExtraArgs, RELOAD_FLAG, SECRETS_FLAG};
 pub(crate) use flags::{can_set_flag, is_settled, parse_flag};
 pub use kubeadm::KubeadmSpec;
 pub use kubeadm_choices::{HostPathType, KubeProxyMode, NodeGroup};
-pub(crate) use labels::{kubelet_may_set, parse_label};
+pub(crate) use labels::{check_syntax as check_label, kubelet_may_set, parse_label};
 pub use lists::Taint;
 pub use load::{Loaded, MAX_BYTES, Overrides, load, load_with, text};
 pub use machine::Machine;

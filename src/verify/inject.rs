@@ -13,6 +13,7 @@ use self::proof::fell_silent;
 use super::api::Api;
 use super::etcd::Etcd;
 use super::evidence::{FaultRecord, Proof};
+use super::object_target::{LocateError, locate};
 use super::operation::in_brief;
 use super::scenario::{Fault, Scenario, Target};
 use super::workload;
@@ -46,6 +47,9 @@ pub(super) enum InjectError {
     /// No node matches the target.
     #[error("no node currently matches the target `{0}`")]
     NoTarget(Target),
+    /// The target's pod or Lease has no node.
+    #[error(transparent)]
+    Locate(#[from] LocateError),
     /// The injection or the revert failed.
     #[error(transparent)]
     Fault(#[from] FaultError),
@@ -101,7 +105,16 @@ impl Injector<'_> {
         let none = || InjectError::NoTarget(target.clone());
         let holders = reconcile::endpoint_holders(self.site).await;
         let leader = self.etcd.view().await.leader().cloned();
-        let hit = self.resolve(target, &holders, leader.as_ref()).await;
+        let (hit, object) = match target {
+            Target::NodeOf(object) => {
+                let located = locate(self.site, object, Duration::ZERO).await?;
+                (vec![located.node], format!(", with {}", located.what))
+            }
+            _ => (
+                self.resolve(target, &holders, leader.as_ref()).await,
+                String::new(),
+            ),
+        };
         let (node, others) = hit.split_first().ok_or_else(none)?;
         let weakness = match fault::strength(self.site, node, fault)? {
             Strength::Weaker(how) => Some(how),
@@ -121,7 +134,7 @@ impl Injector<'_> {
             node: Some(node.clone()),
             others: others.to_vec(),
             weakness: weakness.map(str::to_owned),
-            ..FaultRecord::of(scenario, descriptions.join(", "))
+            ..FaultRecord::of(scenario, descriptions.join(", ") + &object)
         })
     }
 
@@ -169,6 +182,8 @@ impl Injector<'_> {
                 others.find(|name| !holders.contains(name)).cloned()
             }
             Target::Node(name) => Some(name.clone()),
+            // `choose` locates it, because that can fail with a reason.
+            Target::NodeOf(_) => None,
         };
         one.into_iter().collect()
     }

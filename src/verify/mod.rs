@@ -25,6 +25,7 @@ mod left;
 #[cfg(test)]
 mod load_tests;
 mod matrix;
+mod object_target;
 mod observation;
 mod observe;
 mod operation;
@@ -62,6 +63,8 @@ pub use matrix::{
     Cell, DEFAULT as DEFAULT_MATRIX, Figures, Grade, Matrix, MatrixError, Seen, Shard,
     TWINS as TWINS_MATRIX,
 };
+pub use object_target::ObjectTarget;
+pub(crate) use object_target::{LocateError, START_TIMEOUT, locate};
 pub use observation::{Observation, Occurrence, Phase, PodState, ServerState};
 pub use operation::{Operation, OperationRecord};
 pub use outage::{

@@ -7,6 +7,7 @@ mod during;
 mod end;
 mod load;
 mod pace;
+mod rescheduling;
 
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
@@ -123,6 +124,7 @@ enum StageError {
     Api(#[from] ApiError),
     Workload(#[from] workload::WorkloadError),
     Clients(#[from] ClientsError),
+    Locate(#[from] super::LocateError),
 }
 
 /// The data read from the cluster at the end of a run.
@@ -244,6 +246,7 @@ impl<'a> Run<'a> {
                     self.record.void("if the policy requires labels, set them under `verify.labels` in cluster.yaml");
                 }
             }
+            StageError::Locate(error) => self.record.void(chain(error)),
             error => self.record.sick.push(chain(error)),
         }
     }

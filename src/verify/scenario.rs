@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use super::object_target::ObjectTarget;
 use super::operation::in_brief;
 use crate::config::Limit;
 use crate::infra::fault;
@@ -110,6 +111,17 @@ impl Scenario {
         }
     }
 
+    /// The pods or the Lease whose node the fault hits, if the target names any.
+    pub(crate) fn object(&self) -> Option<&ObjectTarget> {
+        match &self.fault {
+            Fault::Node {
+                target: Target::NodeOf(object),
+                ..
+            } => Some(object),
+            _ => None,
+        }
+    }
+
     /// The fault with its argument and hold where they differ from the defaults, such as `packet-loss 30%` or
     /// `pause (5s)`. Baselines store this text.
     pub fn what(&self) -> String {
@@ -157,6 +169,9 @@ impl Scenario {
 
     /// A name for files, such as `power-cut-etcd-leader` or `during-regent-up`.
     pub fn slug(&self) -> String {
+        if let Some(object) = self.object() {
+            return format!("{}-{}", self.kind(), object.slug());
+        }
         let target = self.target();
         // Keep a command's first words, a path's last part, and only characters that are safe in a file name.
         let word = |word: &str| -> String {
@@ -225,6 +240,8 @@ pub enum Target {
     VirtualIpStandby,
     /// The node of this name.
     Node(NodeName),
+    /// The node of a pod or of a Lease's holder: `pod:NAMESPACE/SELECTOR` or `lease:NAMESPACE/NAME`.
+    NodeOf(ObjectTarget),
 }
 
 impl fmt::Display for Target {
@@ -241,6 +258,7 @@ impl fmt::Display for Target {
             Self::VirtualIpHolder => "virtual-ip-holder",
             Self::VirtualIpStandby => "virtual-ip-standby",
             Self::Node(name) => name.as_str(),
+            Self::NodeOf(object) => return write!(f, "{object}"),
         })
     }
 }
@@ -259,6 +277,7 @@ impl FromStr for Target {
             "any-worker" => Self::AnyWorker,
             "virtual-ip-holder" => Self::VirtualIpHolder,
             "virtual-ip-standby" => Self::VirtualIpStandby,
+            object if ObjectTarget::is_meant(object) => Self::NodeOf(ObjectTarget::parse(object)?),
             name => Self::Node(name.parse()?),
         })
     }

@@ -5,6 +5,7 @@ use camino::Utf8PathBuf;
 use crate::cli::failure::Failure;
 use crate::name::NodeName;
 use crate::ops::verify::{Refusal, VerificationError};
+use crate::verify::LocateError;
 
 impl From<Refusal> for Failure {
     fn from(refusal: Refusal) -> Self {
@@ -39,6 +40,20 @@ impl From<Refusal> for Failure {
     }
 }
 
+impl From<LocateError> for Failure {
+    fn from(error: LocateError) -> Self {
+        match &error {
+            LocateError::NoNode { target, .. } => {
+                let hint = format!("run `{}` to see what there is", target.listing());
+                Self::usage(error).hint(hint)
+            }
+            LocateError::Api { .. } => {
+                Self::operation(error).hint("run `regent status` to check the cluster")
+            }
+        }
+    }
+}
+
 impl From<VerificationError> for Failure {
     fn from(error: VerificationError) -> Self {
         use VerificationError as E;
@@ -47,6 +62,7 @@ impl From<VerificationError> for Failure {
             E::Refused(refusal) => refusal.into(),
             E::Run(error) => (*error).into(),
             E::Fault(error) => (*error).into(),
+            E::Locate(error) => (*error).into(),
             E::Matrix(error) => (*error).into(),
             E::ReadBaseline(_) | E::ReadMatrix { .. } => Self::usage(error),
             // The cluster is not at fault, and the exit code says so.

@@ -17,7 +17,7 @@ pub(in crate::cli) struct FaultArgs {
     /// Fault to inject
     #[arg(long, default_value = "power-cut", value_parser = fault_names())]
     fault: FaultName,
-    /// Node to inject the fault into: its name, or a role
+    /// Node to inject the fault into: its name, a role, or what runs on it
     ///
     /// Roles:
     /// - etcd-leader, etcd-follower
@@ -28,6 +28,11 @@ pub(in crate::cli) struct FaultArgs {
     /// - busiest-api-server: the node with the most connections from the load balancer
     /// - any-worker: the worker that runs the most of the test's pods
     /// - virtual-ip-holder, virtual-ip-standby: a load balancer with or without the endpoint
+    ///
+    /// By what runs on it:
+    /// - pod:NAMESPACE/SELECTOR: the node with the most Ready pods that match a label selector
+    /// - pod:NAMESPACE/NAME: the node of that pod
+    /// - lease:NAMESPACE/NAME: the node of that Lease's holder
     #[arg(
         long,
         value_name = "NODE",
@@ -46,7 +51,7 @@ pub(in crate::cli) struct FaultArgs {
     /// Time until the fault is reverted, in seconds or as a duration such as `1m30s`
     ///
     /// The default is 30 seconds, or 10 for restart-load-balancer. A lost worker always stays down until its pods run
-    /// elsewhere.
+    /// elsewhere, unless no other node runs pods.
     #[arg(long, value_name = "DURATION", value_parser = parse_hold)]
     hold: Option<Duration>,
 }

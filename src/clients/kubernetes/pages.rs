@@ -24,7 +24,9 @@ impl Kubernetes {
         what: &'static str,
     ) -> Result<Vec<T>, KubernetesError> {
         let mut all = Vec::new();
-        let mut url = format!("{path}?limit={PAGE}");
+        let separator = if path.contains('?') { '&' } else { '?' };
+        let first = format!("{path}{separator}limit={PAGE}");
+        let mut url = first.clone();
         loop {
             let request = http_get(&url).map_err(kube::Error::HttpError);
             let page = self.0.request(request.map_err(failed(what))?).await;
@@ -34,7 +36,7 @@ impl Kubernetes {
                 return Ok(all);
             };
             let token = utf8_percent_encode(&token, NON_ALPHANUMERIC);
-            url = format!("{path}?limit={PAGE}&continue={token}");
+            url = format!("{first}&continue={token}");
         }
     }
 }

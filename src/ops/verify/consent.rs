@@ -128,6 +128,11 @@ mod tests {
             "{words}"
         );
         assert!(pause(Target::AnyWorker).contains("loses 1 of"));
+        let of_pod = pause("pod:shop/app=web".parse().unwrap());
+        assert!(
+            of_pod.contains("of pod:shop/app=web: it loses 1 of"),
+            "{of_pod}"
+        );
         let mut adopted = plan.clone();
         adopted.nodes[0].adopted = true;
         let full = Scenario::new(Fault::Node {

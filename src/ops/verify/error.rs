@@ -9,7 +9,7 @@ use crate::infra::fault::FaultError;
 use crate::infra::lab::ActiveFault;
 use crate::name::{ClusterName, NodeName, SnapshotName};
 use crate::ops::CommandError;
-use crate::verify::{BaselineError, LeftError, MatrixError, Target, VerifyError};
+use crate::verify::{BaselineError, LeftError, LocateError, MatrixError, Target, VerifyError};
 
 /// A request that does not fit the cluster or contradicts itself. Nothing was changed.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
@@ -68,6 +68,8 @@ pub(crate) enum VerificationError {
     Run(Box<VerifyError>),
     #[error(transparent)]
     Fault(Box<FaultError>),
+    #[error(transparent)]
+    Locate(Box<LocateError>),
     #[error(transparent)]
     Matrix(Box<MatrixError>),
     #[error(transparent)]
@@ -146,6 +148,12 @@ impl From<VerifyError> for VerificationError {
 impl From<FaultError> for VerificationError {
     fn from(error: FaultError) -> Self {
         Self::Fault(Box::new(error))
+    }
+}
+
+impl From<LocateError> for VerificationError {
+    fn from(error: LocateError) -> Self {
+        Self::Locate(Box::new(error))
     }
 }
 

@@ -53,6 +53,7 @@ pub(in crate::ops) async fn fault(
     scenario: &Scenario,
     out: &Utf8Path,
 ) -> Result<Run> {
+    target::check_located(site, scenario, session.twin).await?;
     target::check_supported(site, scenario).await?;
     await_rest(session, site).await?;
     healing_on_interrupt(

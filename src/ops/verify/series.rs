@@ -56,6 +56,7 @@ where
     let (opened, baseline) = request.open(session, options)?;
     let (times, baseline, name) = (request.times, baseline.as_ref(), request.name());
     session.on_opened(opened, async |site| {
+        target::check_located(&site, &request.scenario, false).await?;
         target::check_supported(&site, &request.scenario).await?;
         let mut measured = Measured { verdicts: Vec::new(), calibrations: Vec::new(), slower: 1.0 };
         while verify::goes_on(&measured.verdicts, times, request.measures()) {

@@ -1,5 +1,7 @@
 //! Checks, before anything changes, that a cluster has a scenario's target and supports its fault.
 
+use std::time::Duration;
+
 use super::{Refusal, Result, VerificationError};
 use crate::infra::fault;
 use crate::infra::provider::{self, Capabilities, Strength};
@@ -8,7 +10,7 @@ use crate::name::NodeName;
 use crate::ops::{self, CommandError};
 use crate::plan::derive::twin_name;
 use crate::plan::{NodePlan, Plan};
-use crate::verify::{Fault, Scenario, Target};
+use crate::verify::{self, Fault, Scenario, Target};
 
 /// The node that a scenario targets by name.
 fn named_node(scenario: &mut Scenario) -> Option<&mut NodeName> {
@@ -120,6 +122,27 @@ pub(super) fn check_replaced_node(plan: &Plan, command: &str) -> Result<()> {
     }
 }
 
+/// Refuses a `pod:` or `lease:` target that has no node. In a cluster that `just_started`, it waits for one.
+pub(super) async fn check_located(
+    site: &Site,
+    scenario: &Scenario,
+    just_started: bool,
+) -> Result<()> {
+    let timeout = match just_started {
+        true => verify::START_TIMEOUT,
+        false => Duration::ZERO,
+    };
+    let Some(object) = scenario.object() else {
+        return Ok(());
+    };
+    let located = verify::locate(site, object, timeout).await;
+    if site.interrupt.is_cancelled() {
+        return Err(CommandError::interrupted(super::run::UNCHANGED).into());
+    }
+    located?;
+    Ok(())
+}
+
 /// Refuses a scenario whose fault is [`unsupported`].
 pub(super) async fn check_supported(site: &Site, scenario: &Scenario) -> Result<()> {
     unsupported(site, scenario).await.map_or(Ok(()), |why| {
@@ -133,7 +156,12 @@ pub(super) async fn unsupported(site: &Site, scenario: &Scenario) -> Option<&'st
     let Fault::Node { fault, target } = &scenario.fault else {
         return None;
     };
-    for node in representatives(&site.plan, target) {
+    let located = match scenario.object() {
+        Some(object) => verify::locate(site, object, Duration::ZERO).await.ok(),
+        None => None,
+    };
+    let located = located.map(|located| Target::Node(located.node));
+    for node in representatives(&site.plan, located.as_ref().unwrap_or(target)) {
         if let Some(why) = fault::missing(site, &node.name, *fault).await {
             return Some(why);
         }
@@ -149,9 +177,11 @@ fn representatives<'a>(plan: &'a Plan, target: &Target) -> Vec<&'a NodePlan> {
         Target::EtcdLeader | Target::EtcdFollower | Target::EtcdQuorum => plan.etcd_nodes().next(),
         Target::AnyWorker => plan.workers().next(),
         Target::VirtualIpHolder | Target::VirtualIpStandby => plan.load_balancers().next(),
-        Target::ControlPlane | Target::ControllerManagerLeader | Target::BusiestApiServer => {
-            plan.control_plane().next()
-        }
+        // A control-plane node supports every fault that a worker does.
+        Target::ControlPlane
+        | Target::ControllerManagerLeader
+        | Target::BusiestApiServer
+        | Target::NodeOf(_) => plan.control_plane().next(),
     };
     one.into_iter().collect()
 }

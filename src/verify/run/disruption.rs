@@ -45,7 +45,10 @@ impl Run<'_> {
         };
         let began = self.step(self.what());
         match injector.choose(self.scenario).await {
-            Ok(chosen) => {
+            Ok(mut chosen) => {
+                if let Some(why) = self.unmeasured(chosen.node.as_ref()) {
+                    chosen.weaken(why);
+                }
                 // The worker may have been cordoned before, so that no pod has to move.
                 let empty = |node| !hosts_pods(&self.recorder.all(), node);
                 let nothing_moves = self.record.workload.is_some() && chosen.hit().any(empty);

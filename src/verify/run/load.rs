@@ -12,14 +12,14 @@ use crate::config::Endpoint;
 use crate::event::chain;
 use crate::infra::provider::ProviderError;
 use crate::name::NodeName;
-use crate::plan::{NodePlan, NodeRole, Plan};
+use crate::plan::{NodePlan, Plan};
 use crate::reconcile;
 use crate::verify::api::ANCHOR;
 use crate::verify::evidence::Workload;
 use crate::verify::in_cluster_probes::{Clients, GIVEN_UP, Question, all_logged, every};
 use crate::verify::observation::{Occurrence, ServerState};
 use crate::verify::observe::Watched;
-use crate::verify::scenario::{Fault, Scenario, Target};
+use crate::verify::scenario::Scenario;
 use crate::verify::workload;
 
 /// Added to the scenario's times before the load stops by itself. It covers a busy cluster, the proofs and a node's
@@ -74,6 +74,7 @@ impl Run<'_> {
 
     /// Creates the load's objects. Returns the resource version at which its watches start.
     pub(super) async fn stage(&mut self) -> Result<u64, StageError> {
+        let moves_pods = self.moves_pods().await?;
         // Remove the probe pods of killed runs, unless another run has lent us the lab and is using its namespace.
         if !self.site.lab.paths().lock_below().exists() {
             self.api.remove_namespaces_of(OWNER).await?;
@@ -83,7 +84,7 @@ impl Run<'_> {
         let clients = Clients::of(self.site, &self.namespace);
         clients.start(&self.api, self.record.load).await?;
         self.record.inside = clients.nodes().cloned().collect();
-        if self.loses_worker() {
+        if moves_pods {
             let replicas = workload::replicas(&self.site.plan);
             workload::make(&self.api, &self.namespace, replicas).await?;
             self.record.workload = Some(Workload { replicas });
@@ -122,30 +123,6 @@ impl Run<'_> {
         let unread = unread.iter().map(|error| chain(error));
         self.record.violations.extend(unread);
         asked
-    }
-
-    /// Whether the fault hits a worker and leaves other nodes, so that pods must move.
-    fn loses_worker(&self) -> bool {
-        let Fault::Node { fault, target } = &self.scenario.fault else {
-            return false;
-        };
-        match target {
-            _ if !fault.takes_the_node() => false,
-            Target::AnyWorker => true,
-            Target::Node(name) => {
-                let planned = self.site.plan.node(name);
-                planned.is_some_and(|planned| planned.role == NodeRole::Worker)
-            }
-            Target::EtcdLeader
-            | Target::EtcdFollower
-            | Target::EtcdQuorum
-            | Target::ControlPlane
-            | Target::Host
-            | Target::ControllerManagerLeader
-            | Target::BusiestApiServer
-            | Target::VirtualIpHolder
-            | Target::VirtualIpStandby => false,
-        }
     }
 
     pub(super) async fn watched(&self) -> Result<Watched, ProviderError> {
@@ -230,6 +207,7 @@ fn longest(scenario: &Scenario, hold: Duration, command: Duration) -> Duration {
 mod tests {
     use super::*;
     use crate::plan::derive::tests::planned;
+    use crate::verify::scenario::Target;
 
     /// In an adopted cluster without a load balancer, the load must not wait for clients on the other API servers.
     #[test]

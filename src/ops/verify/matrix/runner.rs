@@ -54,11 +54,13 @@ impl Runner<'_> {
         mut indices: &[usize],
         restore: Option<&SnapshotName>,
     ) -> Result<()> {
+        let mut just_started = session.twin;
         loop {
             if indices.iter().any(|&index| self.commands[index].is_some()) {
                 reach_planned_nodes(session, &mut opened)?;
             }
             let cells = async |site| {
+                self.check_targets(&site, indices, just_started).await?;
                 self.run_until_restore_needed(session, site, indices, restore)
                     .await
             };
@@ -69,7 +71,23 @@ impl Runner<'_> {
             };
             ops::on_own_thread(|| ops::snapshot::restore(session, snapshot))?;
             opened = session.open(LockMode::Change)?;
+            just_started = true;
         }
+    }
+
+    /// Refuses the matrix if the pod or Lease of any cell has no node. Skipping that cell would hide a typo.
+    async fn check_targets(
+        &self,
+        site: &Site,
+        indices: &[usize],
+        just_started: bool,
+    ) -> Result<()> {
+        for &index in indices {
+            let scenario = self.matrix.cells[index].scenario();
+            let scenario = scenario.map_err(Refusal::InvalidCell)?;
+            target::check_located(site, &scenario, just_started).await?;
+        }
+        Ok(())
     }
 
     /// Runs cells until the snapshot must be restored, and returns how many it has run.

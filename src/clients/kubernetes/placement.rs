@@ -1,0 +1,101 @@
+//! Where pods run, and who holds a Lease.
+
+use std::fmt;
+
+use k8s_openapi::api::coordination::v1::Lease;
+use k8s_openapi::api::core::v1::Pod;
+use kube::api::Api;
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+
+use super::inventory::{HOSTNAME, is_ready};
+use super::{Kubernetes, KubernetesError, failed};
+
+/// The label of an API server's identity Lease.
+const API_SERVER_IDENTITY: &str = "apiserver.kubernetes.io/identity";
+
+/// The pods to list.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum PodQuery<'a> {
+    Name(&'a str),
+    /// A label selector.
+    Labels(&'a str),
+}
+
+/// A pod and its node. It displays as `namespace/name`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct PlacedPod {
+    pub(crate) namespace: String,
+    pub(crate) name: String,
+    /// None if the pod is pending, has finished or is terminating.
+    pub(crate) running_on: Option<String>,
+    pub(crate) ready: bool,
+}
+
+impl fmt::Display for PlacedPod {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}/{}", self.namespace, self.name)
+    }
+}
+
+/// The holder of a Lease.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct HeldLease {
+    /// Its identity; empty if the Lease was released.
+    pub(crate) holder: String,
+    /// The host name, if this is an API server's identity Lease.
+    pub(crate) api_server_host: Option<String>,
+}
+
+/// The node of a pod that runs and is not terminating.
+pub(super) fn running_on(pod: &Pod) -> Option<&str> {
+    let runs = pod.status.as_ref()?.phase.as_deref() == Some("Running");
+    let node = pod.spec.as_ref()?.node_name.as_deref();
+    node.filter(|_| runs && pod.metadata.deletion_timestamp.is_none())
+}
+
+impl Kubernetes {
+    /// Lists pods in one namespace, or in all.
+    pub(crate) async fn placed_pods(
+        &self,
+        namespace: Option<&str>,
+        query: PodQuery<'_>,
+    ) -> Result<Vec<PlacedPod>, KubernetesError> {
+        let (parameter, value) = match query {
+            PodQuery::Name(name) => ("fieldSelector", format!("metadata.name={name}")),
+            PodQuery::Labels(selector) => ("labelSelector", selector.to_owned()),
+        };
+        let scope = namespace.map(|name| format!("/namespaces/{name}"));
+        let path = format!(
+            "/api/v1{}/pods?{parameter}={}",
+            scope.unwrap_or_default(),
+            utf8_percent_encode(&value, NON_ALPHANUMERIC)
+        );
+        let pods = self.list_in_pages::<Pod>(&path, "list pods").await?;
+        let placed = pods.into_iter().map(|pod| PlacedPod {
+            running_on: running_on(&pod).map(str::to_owned),
+            ready: is_ready(&pod),
+            namespace: pod.metadata.namespace.unwrap_or_default(),
+            name: pod.metadata.name.unwrap_or_default(),
+        });
+        Ok(placed.collect())
+    }
+
+    /// Returns the holder of a Lease, or none if there is no such Lease.
+    pub(crate) async fn held_lease(
+        &self,
+        namespace: &str,
+        name: &str,
+    ) -> Result<Option<HeldLease>, KubernetesError> {
+        let api: Api<Lease> = Api::namespaced(self.client(), namespace);
+        let lease = api.get_opt(name).await.map_err(failed("return a Lease"))?;
+        Ok(lease.map(|lease| {
+            let mut labels = lease.metadata.labels.unwrap_or_default();
+            let host = labels.remove(HOSTNAME);
+            let holder = lease.spec.and_then(|spec| spec.holder_identity);
+            HeldLease {
+                holder: holder.unwrap_or_default(),
+                api_server_host: host.filter(|_| labels.contains_key(API_SERVER_IDENTITY)),
+            }
+        }))
+    }
+}
