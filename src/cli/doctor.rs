@@ -1,5 +1,6 @@
 //! `regent doctor`
 
+use std::collections::BTreeMap;
 use std::fmt::Write;
 
 use camino::Utf8PathBuf;
@@ -12,14 +13,18 @@ use super::login::LoginFlags;
 use crate::config::Destination;
 use crate::infra::host_checks::{Finding, State};
 use crate::ops::{CommandError, doctor};
+use crate::verify::availability::ClusterFinding;
+
+/// The most predictions of one kind that the table shows.
+const MAX_SHOWN: usize = 10;
 
 /// Check this host, a cluster or servers, and say how to fix each problem
 ///
 /// By default, checks what labs need on this host, and on the remote libvirt host if cluster.yaml names one.
 ///
-/// With `--cluster`, checks how each part of any cluster would cope with the loss of a node. With `--ssh`, checks
-/// whether servers, and the network between them, are ready for Kubernetes. Both exit with code 1 if something is
-/// missing, and change nothing unless you pass `--fix`.
+/// With `--cluster`, checks how each part of any cluster, and each workload, would cope with the loss of a node. With
+/// `--ssh`, checks whether servers, and the network between them, are ready for Kubernetes. Both exit with code 1 if
+/// something is missing, and change nothing unless you pass `--fix`. Findings about workloads do not change the exit code.
 #[derive(Debug, Args)]
 #[command(mut_group("LoginFlags", |flags| flags.requires("ssh")), after_help = "\
 Examples:
@@ -55,7 +60,8 @@ pub struct Doctor {
 impl Doctor {
     pub(super) fn run(self, context: &Context) -> Result<Outcome, Failure> {
         let findings = if self.cluster || self.which.is_named() {
-            doctor::cluster(&context.session(), self.which.access())?
+            let findings = doctor::cluster(&context.session(), self.which.access())?;
+            return show_cluster(context, findings);
         } else if !self.ssh.is_empty() {
             let options = doctor::ServerOptions {
                 hosts: &self.login.apply_to(&self.ssh),
@@ -73,6 +79,49 @@ impl Doctor {
             _ => Outcome::NotPassed,
         })
     }
+}
+
+fn show_cluster(context: &Context, mut findings: Vec<ClusterFinding>) -> Result<Outcome, Failure> {
+    let regent = format!("regent{}", context.global.same_lab());
+    for prediction in findings.iter_mut().flat_map(|it| &mut it.prediction) {
+        prediction.command = prediction.command.replacen("regent", &regent, 1);
+    }
+    let limit = match context.global.verbose {
+        true => usize::MAX,
+        false => MAX_SHOWN,
+    };
+    context.print(&cluster_table(&findings, limit), &findings)?;
+    let is_missing = |it: &ClusterFinding| matches!(it.finding.state, State::Missing { .. });
+    Ok(super::verify::outcome(!findings.iter().any(is_missing)))
+}
+
+/// The table with at most `limit` predictions of each kind, each followed by its command.
+fn cluster_table(findings: &[ClusterFinding], limit: usize) -> String {
+    let (mut text, mut counts) = (String::new(), BTreeMap::<&str, usize>::new());
+    for ClusterFinding {
+        finding,
+        prediction,
+    } in findings
+    {
+        let row = table(std::slice::from_ref(finding));
+        let Some(prediction) = prediction else {
+            text += &row;
+            continue;
+        };
+        let count = counts.entry(&finding.subject).or_default();
+        *count += 1;
+        if *count <= limit {
+            let _ = writeln!(text, "{row}{:<28} $ {}", "", prediction.command);
+        }
+    }
+    for (subject, count) in counts.into_iter().filter(|(_, count)| *count > limit) {
+        let (mark, more) = ("doubtful", count - limit);
+        let _ = writeln!(
+            text,
+            "{mark:<9} {subject:<18} and {more} more; `--verbose` lists all"
+        );
+    }
+    text
 }
 
 fn check_host(context: &Context) -> Result<Outcome, Failure> {

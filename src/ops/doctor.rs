@@ -10,7 +10,7 @@ use crate::infra::host_checks::{self, Finding};
 use crate::infra::provider::examine_host;
 use crate::infra::server_checks;
 use crate::reconcile::{self, ObserveTimeouts};
-use crate::verify::availability;
+use crate::verify::availability::{self, ClusterFinding};
 
 /// The result of checking the hosts that run labs.
 #[derive(Debug)]
@@ -51,13 +51,23 @@ pub(crate) fn host(session: &Session) -> Result<HostReport, CommandError> {
 /// Checks how a cluster would cope with the loss of a node.
 ///
 /// If neither `access` nor `KUBECONFIG` names a cluster and the file's cluster is up, checks that one, with its disks.
-pub(crate) fn cluster(session: &Session, access: Access<'_>) -> Result<Vec<Finding>, CommandError> {
+pub(crate) fn cluster(
+    session: &Session,
+    access: Access<'_>,
+) -> Result<Vec<ClusterFinding>, CommandError> {
     let is_named = access.kubeconfig.is_some()
         || access.context.is_some()
         || std::env::var_os("KUBECONFIG").is_some();
     let has_lab = |name| session.paths(&name).kubeconfig().exists();
     if is_named || !session.cluster_name(LockMode::Look).is_ok_and(has_lab) {
-        return session.wait(NOTHING_CHANGED, examine_api(access))?;
+        let findings = session.wait(NOTHING_CHANGED, examine_api(access))??;
+        if findings.iter().any(|it| it.prediction.is_some()) {
+            session.advise(format!(
+                "the commands below act on the cluster of {}; if regent does not manage this cluster yet, run `regent adopt` first",
+                session.file
+            ));
+        }
+        return Ok(findings);
     }
     session.on_site(NOTHING_CHANGED, LockMode::Look, async |site| {
         session
@@ -73,24 +83,30 @@ pub(crate) fn cluster(session: &Session, access: Access<'_>) -> Result<Vec<Findi
             let expired = check_admin_kubeconfig(&kubeconfig).err();
             let error = expired.map_or(error, CommandError::from);
             let remedy = "run `regent up --dry-run` to see the repair steps";
-            vec![host_checks::finding(
-                "API",
-                host_checks::missing(error.summary(), remedy),
-            )]
+            let state = host_checks::missing(error.summary(), remedy);
+            vec![host_checks::finding("API", state).into()]
         });
         let api = access.connect().await.ok();
         let timeouts = ObserveTimeouts::to_act(site.plan.driver);
         let observed = reconcile::observe(&site, api.as_ref(), timeouts).await?;
-        findings.extend(reconcile::examine_disks(&site.plan, &observed));
-        findings.extend(availability::examine_etcd_timers(&site).await);
+        let disks = reconcile::examine_disks(&site.plan, &observed);
+        let timers = availability::examine_etcd_timers(&site).await;
+        findings.extend(disks.into_iter().chain(timers).map(ClusterFinding::from));
+        // The list of predictions can be long, so it comes last.
+        findings.sort_by_key(|it| it.prediction.is_some());
         Ok(findings)
     })
 }
 
-async fn examine_api(access: Access<'_>) -> Result<Vec<Finding>, CommandError> {
+async fn examine_api(access: Access<'_>) -> Result<Vec<ClusterFinding>, CommandError> {
     let (kubernetes, endpoint) = (access.connect().await?, access.endpoint().await?);
     let seen = availability::look(&kubernetes, &endpoint).await?;
-    Ok(availability::examine(&seen, Timestamp::now()))
+    let findings = availability::examine(&seen, Timestamp::now()).into_iter();
+    let predictions = availability::predict(&kubernetes).await;
+    Ok(findings
+        .map(ClusterFinding::from)
+        .chain(predictions)
+        .collect())
 }
 
 /// The options of `regent doctor --ssh`.

@@ -4,6 +4,7 @@ mod etcd_timers;
 mod keys;
 mod left;
 mod starting;
+mod workloads;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -12,6 +13,7 @@ use futures::future::join_all;
 use jiff::{SignedDuration, Timestamp};
 use regent_load::{Endpoint, Outcome, certificate};
 
+pub(crate) use self::workloads::{ClusterFinding, predict};
 use crate::certificate::end_of_der;
 use crate::clients::kubernetes::{Kubernetes, KubernetesError, NodeStatus, PodStatus};
 use crate::infra::host_checks::{Finding, State, doubtful, finding, fine, missing};

@@ -6,21 +6,27 @@ mod budgets;
 mod host_needs;
 mod host_paths;
 mod local_data;
+mod risks;
 mod selectors;
 
+pub(super) use budgets::is_ready;
 pub(crate) use budgets::{BlockedDrain, Outlook};
 pub(crate) use host_needs::{HostNeed, Needed, Workloads, volume_needs};
 pub(crate) use local_data::{Confidence, DataKind, LocalData};
+pub(crate) use risks::{Risk, RiskKind};
+pub(crate) use selectors::HOSTNAME;
 
 use std::collections::{BTreeMap, HashMap};
 
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, Pod, PodTemplateSpec};
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 use kube::api::ObjectMeta;
 use serde::Deserialize;
 
 use super::eviction::hosted;
 use super::{Fate, HostedPod, Kubernetes, KubernetesError};
+use crate::plan::render::addons;
 
 /// The cluster's Nodes, pods, volumes, disruption budgets and pod templates.
 #[derive(Debug, Default)]
@@ -39,6 +45,11 @@ struct Template {
     /// The workload, such as `Deployment shop/db`.
     owner: String,
     pod: PodTemplateSpec,
+    replicas: Option<usize>,
+    /// The `matchLabels` of its selector.
+    match_labels: Option<selectors::Labels>,
+    /// Whether it belongs to one of regent's add-ons.
+    is_addon: bool,
 }
 
 /// The part of a Deployment, StatefulSet, CronJob or job template that leads to its pod template.
@@ -53,6 +64,8 @@ struct Workload {
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct WorkloadSpec {
+    replicas: Option<usize>,
+    selector: Option<LabelSelector>,
     template: Option<PodTemplateSpec>,
     job_template: Option<Box<Workload>>,
 }
@@ -60,7 +73,11 @@ struct WorkloadSpec {
 impl Workload {
     fn into_template(self, kind: &str) -> Option<Template> {
         let of_job = self.spec.job_template.and_then(|job| job.spec.template);
+        let labels = self.metadata.labels.as_ref();
         Some(Template {
+            replicas: self.spec.replicas,
+            match_labels: self.spec.selector.and_then(|it| it.match_labels),
+            is_addon: labels.is_some_and(|labels| labels.contains_key(addons::LABEL)),
             owner: format!("{kind} {}", qualified(&self.metadata)),
             pod: self.spec.template.or(of_job)?,
         })

@@ -43,36 +43,14 @@ pub(super) fn check(inventory: &Inventory, scope: &Scope<'_>) -> Report {
 
 /// The finding for a budget. While the cluster is `in_flux`, only a budget that can never allow the eviction counts.
 fn budget(node: Option<&NodeName>, blocked: &BlockedDrain, in_flux: bool) -> Option<Finding> {
-    let (why, fix, wait) = match &blocked.outlook {
-        Outlook::NoSpareReplica => (
-            "it requires every replica".to_owned(),
-            "add a replica or relax the budget",
-            None,
-        ),
-        Outlook::Overlaps(other) => (
-            format!(
-                "{other} selects the same pod, and the API server evicts no pod with two budgets"
-            ),
-            "delete one of the budgets or narrow its selector",
-            None,
-        ),
+    let wait = match &blocked.outlook {
+        Outlook::NoSpareReplica | Outlook::Overlaps(_) => None,
         _ if in_flux => return None,
-        Outlook::NoOtherNode => (
-            "evicted replicas must run again first, and no other node would take them".to_owned(),
-            "add a node that can run them, or relax the budget",
-            None,
-        ),
-        Outlook::ReplicasUnhealthy => (
-            "too few of its other replicas are healthy".to_owned(),
-            "repair those replicas or relax the budget",
-            Some(std::time::Duration::ZERO),
-        ),
-        Outlook::Recovering => (
-            "it allows no disruption at the moment".to_owned(),
-            "try again when its replicas are Ready",
-            Some(STALL),
-        ),
+        Outlook::NoOtherNode => None,
+        Outlook::ReplicasUnhealthy => Some(std::time::Duration::ZERO),
+        Outlook::Recovering => Some(STALL),
     };
+    let (why, fix) = blocked.outlook.explain();
     let BlockedDrain { budget, pod, .. } = blocked;
     let finding = Finding::new(
         Concern::Skippable(SkippableCheck::Budgets),

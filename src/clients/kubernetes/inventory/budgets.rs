@@ -39,6 +39,37 @@ pub(crate) enum Outlook {
     Recovering,
 }
 
+impl Outlook {
+    /// Why the budget blocks, and the fix.
+    pub(crate) fn explain(&self) -> (String, &'static str) {
+        match self {
+            Self::NoSpareReplica => (
+                "it requires every replica".to_owned(),
+                "add a replica or relax the budget",
+            ),
+            Self::Overlaps(other) => (
+                format!(
+                    "{other} selects the same pod, and the API server evicts no pod with two budgets"
+                ),
+                "delete one of the budgets or narrow its selector",
+            ),
+            Self::NoOtherNode => (
+                "evicted replicas must run again first, and no other node would take them"
+                    .to_owned(),
+                "add a node that can run them, or relax the budget",
+            ),
+            Self::ReplicasUnhealthy => (
+                "too few of its other replicas are healthy".to_owned(),
+                "repair those replicas or relax the budget",
+            ),
+            Self::Recovering => (
+                "it allows no disruption at the moment".to_owned(),
+                "try again when its replicas are Ready",
+            ),
+        }
+    }
+}
+
 impl Inventory {
     /// The budgets that would stop the drain of each of these nodes, taken one at a time.
     pub(crate) fn blocked_drains<'n>(
@@ -160,7 +191,7 @@ fn is_pending(pod: &Pod) -> bool {
     pod.status.as_ref().and_then(|it| it.phase.as_deref()) == Some("Pending")
 }
 
-fn is_ready(pod: &Pod) -> bool {
+pub(in crate::clients::kubernetes) fn is_ready(pod: &Pod) -> bool {
     let conditions = pod.status.iter().flat_map(|it| &it.conditions);
     let mut conditions = conditions.flatten();
     conditions.any(|it| it.type_ == "Ready" && it.status == "True")

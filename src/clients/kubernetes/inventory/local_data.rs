@@ -104,7 +104,12 @@ impl Inventory {
         found.collect()
     }
 
-    fn volume_on(&self, volume: &PersistentVolume, node: &Node, pods: &[Pod]) -> Option<LocalData> {
+    pub(super) fn volume_on(
+        &self,
+        volume: &PersistentVolume,
+        node: &Node,
+        pods: &[Pod],
+    ) -> Option<LocalData> {
         let spec = volume.spec.as_ref()?;
         if is_given_up(&volume.metadata) || spec.nfs.is_some() {
             return None;

@@ -8,9 +8,9 @@ use k8s_openapi::api::core::v1::{
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 
 /// The label in which kubelet records its node's host name.
-pub(super) const HOSTNAME: &str = "kubernetes.io/hostname";
+pub(crate) const HOSTNAME: &str = "kubernetes.io/hostname";
 
-type Labels = BTreeMap<String, String>;
+pub(super) type Labels = BTreeMap<String, String>;
 
 /// Whether a label selector matches. An empty selector matches everything.
 pub(super) fn matches_labels(selector: &LabelSelector, labels: Option<&Labels>) -> bool {
@@ -20,6 +20,21 @@ pub(super) fn matches_labels(selector: &LabelSelector, labels: Option<&Labels>) 
             let value = labels.and_then(|labels| labels.get(&one.key));
             satisfies(value, &one.operator, one.values.as_deref())
         })
+}
+
+/// A label selector in the syntax of `kubectl --selector`.
+pub(super) fn as_text(selector: &LabelSelector) -> String {
+    let labels = selector.match_labels.iter().flatten();
+    let labels = labels.map(|(key, value)| format!("{key}={value}"));
+    let expressions = selector.match_expressions.iter().flatten().map(|one| {
+        let (key, values) = (&one.key, one.values.as_deref().unwrap_or_default());
+        match one.operator.as_str() {
+            "Exists" => key.clone(),
+            "DoesNotExist" => format!("!{key}"),
+            operator => format!("{key} {} ({})", operator.to_lowercase(), values.join(",")),
+        }
+    });
+    labels.chain(expressions).collect::<Vec<_>>().join(",")
 }
 
 /// Whether a node matches at least one term of a node selector.
@@ -87,7 +102,7 @@ fn covers(toleration: &Toleration, taint: &Taint) -> bool {
         && (operator == "Exists" || value == taint_value)
 }
 
-fn has_all(labels: Option<&Labels>, wanted: Option<&Labels>) -> bool {
+pub(super) fn has_all(labels: Option<&Labels>, wanted: Option<&Labels>) -> bool {
     let mut wanted = wanted.into_iter().flatten();
     wanted.all(|(key, value)| labels.and_then(|labels| labels.get(key)) == Some(value))
 }
