@@ -3,6 +3,7 @@
 pub mod access;
 pub mod addons;
 pub mod any_version;
+pub mod application;
 pub mod backup;
 pub mod baseline;
 pub mod certificate;
@@ -77,6 +78,7 @@ pub const ALL: &[Scenario] = suite![
     Commands(commands::case_secrets),
     Commands(commands::case_other_file),
     Commands(safety::preflight_protects_workloads),
+    Commands(application::a_service_loses_its_only_pod),
     Commands(commands::a_change_is_rehearsed),
     Commands(matrix::a_matrix_runs_one_cell),
     Commands(etcd_space::etcd_is_out_of_space),

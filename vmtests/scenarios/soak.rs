@@ -18,6 +18,7 @@ use crate::harness::runner::{Scenario, suite};
 use crate::scenarios::access;
 use crate::scenarios::addons;
 use crate::scenarios::any_version;
+use crate::scenarios::application;
 use crate::scenarios::backup;
 use crate::scenarios::baseline;
 use crate::scenarios::certificate;
@@ -77,6 +78,7 @@ pub const ALL: &[Scenario] = suite![
     Commands(lifecycle::a_learner_never_starts),
     Commands(safety::drain_waits_for_a_slow_pod),
     Alone(safety::preflight_time_by_cluster_size),
+    Alone(application::redis_fails_alone_and_passes_replicated),
     Alone(addons::addons_serve_an_application),
     Alone(addons::addons_run_on_flannel),
     Alone(tuning::benchmark::fastest_is_timed_beside_fast),
