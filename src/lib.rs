@@ -46,6 +46,7 @@ pub mod verify;
 
 mod certificate;
 pub mod event;
+mod fan_out;
 pub mod file;
 pub mod name;
 mod node_time;

@@ -1,6 +1,9 @@
 //! Validated names that are safe in libvirt, shells, file systems and XML. Each type is created only through `FromStr`
 //! or `TryFrom<String>`, so callers need not check it again.
 
+#[cfg(test)]
+pub(crate) mod uses;
+
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
@@ -124,9 +127,13 @@ pub(crate) use as_text;
 macro_rules! name_type {
     ($(#[$doc:meta])* $type:ident, $kind:literal, $max:expr, $checked:ident) => {
         $(#[$doc])*
-        #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+        #[derive(Debug, Serialize, Deserialize)]
+        #[cfg_attr(not(test), derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash))]
         #[serde(try_from = "String", into = "String")]
         pub struct $type(String);
+
+        #[cfg(test)]
+        uses::counted!($type);
 
         impl $type {
             /// The maximum length, in characters.
@@ -134,6 +141,8 @@ macro_rules! name_type {
 
             /// Returns the name as text.
             pub fn as_str(&self) -> &str {
+                #[cfg(test)]
+                uses::count();
                 &self.0
             }
         }

@@ -18,9 +18,10 @@ const LAYERS: [&str; 10] = [
 ];
 
 /// Single files that every layer may use, and that use no layer.
-const LEAVES: [&str; 10] = [
+const LEAVES: [&str; 11] = [
     "certificate",
     "event",
+    "fan_out",
     "file",
     "name",
     "node_time",

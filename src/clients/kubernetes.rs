@@ -331,6 +331,7 @@ impl Kubernetes {
             .is_ok_and(|text| text == "ok")
     }
 
+    /// Lists the objects that match a label selector, in pages.
     async fn list<K>(
         &self,
         api: Api<K>,
@@ -340,9 +341,16 @@ impl Kubernetes {
     where
         K: Resource + Clone + std::fmt::Debug + serde::de::DeserializeOwned,
     {
-        let params = ListParams::default().labels(labels);
-        let list = api.list(&params).await.map_err(failed(what))?;
-        Ok(list.items)
+        let mut params = ListParams::default().labels(labels).limit(pages::PAGE);
+        let mut all = Vec::new();
+        loop {
+            let page = api.list(&params).await.map_err(failed(what))?;
+            all.extend(page.items);
+            params.continue_token = page.metadata.continue_.filter(|token| !token.is_empty());
+            if params.continue_token.is_none() {
+                return Ok(all);
+            }
+        }
     }
 }
 

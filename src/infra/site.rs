@@ -7,8 +7,8 @@ use camino::Utf8PathBuf;
 use tokio_util::sync::CancellationToken;
 
 use crate::event::Events;
-use crate::infra::lab::Lab;
-use crate::infra::node::{Node, NodeError};
+use crate::infra::lab::{Lab, Record};
+use crate::infra::node::{Node, NodeError, pool};
 use crate::infra::provider::{self, Provider, ProviderError};
 use crate::name::NodeName;
 use crate::plan::{NodeKind, NodePlan, Plan};
@@ -127,6 +127,7 @@ impl Site {
             };
             nodes.insert(name.clone(), node.with_layout(&plan.layout));
         }
+        pool::share_connections(plan.workers().filter_map(|node| nodes.get(&node.name)));
         Ok(Self {
             plan,
             lab,
@@ -159,6 +160,6 @@ impl Site {
 
     /// Whether the cluster was adopted, and so has its own images and settings that `cluster.yaml` lacks.
     pub(crate) fn is_adopted(&self) -> bool {
-        self.plan.adopted().next().is_some() || self.lab.record().is_adopted()
+        self.plan.adopted().next().is_some() || self.lab.with_record(Record::is_adopted)
     }
 }

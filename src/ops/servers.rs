@@ -2,11 +2,12 @@
 
 use std::net::Ipv4Addr;
 
-use futures::future::{join, join_all};
+use futures::future::join;
 
 use super::{CommandError, NOTHING_CHANGED, Session};
 use crate::config::MachineAddress;
 use crate::event::chain;
+use crate::fan_out::on_nodes;
 use crate::infra::host_checks::{Finding, State};
 use crate::infra::lab::{Lab, LabPaths, Record};
 use crate::infra::server_checks::{self, LookError, Seen};
@@ -160,7 +161,7 @@ pub(super) fn record_ssh_settings(
         let why = server_checks::lets_in(new).await.err()?;
         server_checks::lets_in(old).await.ok().map(|()| chain(&why))
     });
-    let broken = session.wait(NOTHING_CHANGED, join_all(broken))?;
+    let broken = session.wait(NOTHING_CHANGED, on_nodes(broken))?;
     let broken: Vec<_> = broken.into_iter().flatten().collect();
     match broken.is_empty() {
         true => Ok(Lab::take_ways(paths, plan)?),
@@ -175,7 +176,7 @@ pub(super) fn login_failures<'a>(
 ) -> Result<Vec<String>, CommandError> {
     let logins = session.wait(
         NOTHING_CHANGED,
-        join_all(servers.map(server_checks::lets_in)),
+        on_nodes(servers.map(server_checks::lets_in)),
     )?;
     let failures = logins.into_iter().filter_map(Result::err);
     Ok(failures.map(|error| chain(&error)).collect())

@@ -1,8 +1,7 @@
 //! The control loop: observe, plan, act, and repeat.
 
 mod log;
-
-use futures::future::join_all;
+mod pacing;
 
 use crate::config::Endpoint;
 use crate::infra::lab::{LabPaths, Record};
@@ -45,6 +44,8 @@ pub(super) trait ReconcileTarget {
     }
     /// Observes the cluster.
     async fn look(&self) -> Result<ObservedState, ReconcileError>;
+    /// Does the work that the actions of a round share, before any of them starts.
+    async fn prepare(&self, _: &[Action]) {}
     /// Runs an action, and reports whether it changed anything.
     async fn act(&self, action: &Action) -> Result<Outcome, ReconcileError>;
 }
@@ -172,6 +173,10 @@ impl ReconcileTarget for UntilApiAnswers<'_> {
         self.0.look().await
     }
 
+    async fn prepare(&self, actions: &[Action]) {
+        self.0.prepare(actions).await;
+    }
+
     async fn act(&self, action: &Action) -> Result<Outcome, ReconcileError> {
         self.0.act(action).await
     }
@@ -193,7 +198,7 @@ pub(super) async fn drive(
     let mut failed = Vec::new();
     let mut left = Vec::new();
     let mut outcome = Outcome::Unchanged;
-    let rounds = rounds(wanted, recorded);
+    let (rounds, pace) = (rounds(wanted, recorded), pacing::Pace::of(wanted));
     for round in 1..=rounds {
         let mut observed = match target.look().await {
             Ok(observed) => observed,
@@ -218,7 +223,10 @@ pub(super) async fn drive(
                 None => Ok(outcome),
             };
         }
-        let results = join_all(next.actions.iter().map(|action| target.act(action))).await;
+        target.prepare(&next.actions).await;
+        let results = pace
+            .run(wanted, &next.actions, |action| target.act(action))
+            .await;
         let mut must_stop = false;
         for (action, result) in next.actions.iter().zip(results) {
             match (result, action.node()) {

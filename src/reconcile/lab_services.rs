@@ -8,6 +8,7 @@ use crate::reconcile::{Outcome, ReconcileError};
 /// the plan does not ask for them, stops them.
 pub(super) async fn ensure(site: &Site) -> Result<Outcome, ReconcileError> {
     site.provider.ensure_network().await?;
+    site.provider.ensure_cpu_weights().await?;
     let mut changed = false;
     changed |= access::ensure(&site.lab, &site.plan, &site.events)?;
     changed |= site.lab.ensure_egress(&site.plan)?;

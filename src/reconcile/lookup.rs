@@ -1,10 +1,13 @@
 //! Looks up a node's plan, SSH session and API server by name, with small helpers that many actions share.
 
+use std::collections::BTreeMap;
+
 use camino::Utf8PathBuf;
-use futures::future::try_join_all;
 
 use crate::clients::kubernetes::Kubernetes;
+use crate::fan_out::try_on_nodes;
 use crate::infra::node::{Node, NodeFile, script_file};
+use crate::infra::provider::{Capabilities, DomainState};
 use crate::infra::site::Site;
 use crate::name::NodeName;
 use crate::plan::NodePlan;
@@ -19,12 +22,25 @@ pub(super) fn session<'a>(site: &'a Site, name: &NodeName) -> Result<&'a Node, R
 
 /// Returns the planned nodes that do not answer on SSH now.
 pub(super) async fn silent(site: &Site) -> Result<Vec<NodeName>, ReconcileError> {
+    // The kernel takes three seconds to report a lab node that is off. A server may answer whatever its state.
+    let mut running = None;
+    if !Capabilities::of(&site.plan).existing_servers {
+        let mut domains: BTreeMap<_, _> = site.provider.nodes().await?.into_iter().collect();
+        domains.retain(|_, state| *state == DomainState::Running);
+        running = Some(domains);
+    }
     let asked = site.plan.nodes.iter().map(async |node| {
+        if running
+            .as_ref()
+            .is_some_and(|it| !it.contains_key(&node.name))
+        {
+            return Ok(Some(node.name.clone()));
+        }
         let timeout = ObserveTimeouts::to_act(site.plan.driver).node;
         let asked = session(site, &node.name)?.script("true").deadline(timeout);
         Ok::<_, ReconcileError>(asked.run().await.is_err().then(|| node.name.clone()))
     });
-    let silent = try_join_all(asked).await?;
+    let silent = try_on_nodes(asked).await?;
     Ok(silent.into_iter().flatten().collect())
 }
 
@@ -87,18 +103,22 @@ pub(super) fn planned<'a>(site: &'a Site, name: &NodeName) -> Result<&'a NodePla
 
 /// Returns the plan of a node that is planned or being removed.
 pub(super) fn known(site: &Site, name: &NodeName) -> Result<NodePlan, ReconcileError> {
-    let leaving = leaving(site);
-    let mut nodes = site.plan.nodes.iter().chain(&leaving);
-    let node = nodes.find(|node| node.name == *name);
-    node.cloned().ok_or_else(|| unknown_node(name))
+    let recorded = || {
+        site.lab
+            .with_record(|it| it.plan.as_ref()?.node(name).cloned())
+    };
+    let node = site.plan.node(name).cloned().or_else(recorded);
+    node.ok_or_else(|| unknown_node(name))
 }
 
 /// Returns the nodes of the last applied plan that the current plan no longer has.
 pub(super) fn leaving(site: &Site) -> Vec<NodePlan> {
-    let recorded = site.lab.record().plan;
-    let mut nodes = recorded.map(|plan| plan.nodes).unwrap_or_default();
-    nodes.retain(|node| site.plan.node(&node.name).is_none());
-    nodes
+    let plan = site.plan.indexed();
+    site.lab.with_record(|record| {
+        let recorded = record.plan.iter().flat_map(|plan| &plan.nodes);
+        let leaving = recorded.filter(|node| plan.node(&node.name).is_none());
+        leaving.cloned().collect()
+    })
 }
 
 /// The error that says why a node and its data were left unchanged.

@@ -18,12 +18,13 @@ use std::net::Ipv4Addr;
 use std::pin::pin;
 use std::time::Duration;
 
-use futures::future::{Either, join_all, select};
+use futures::future::{Either, select};
 use tokio::net::TcpStream;
 use tokio_util::sync::CancellationToken;
 
 use crate::clients::kubernetes::{self, Kubernetes};
 use crate::config::Driver;
+use crate::fan_out::on_nodes;
 use crate::infra::provider::DomainState;
 use crate::infra::site::Site;
 use crate::name::NodeName;
@@ -166,7 +167,7 @@ pub async fn observe(
         kubeconfig: api::kubeconfig(site),
         trusted: kubernetes::trusted(&site.kubeconfig()),
         saved: endpoint::saved(site),
-        keeps_versions: site.lab.record().keeps_versions(&site.plan),
+        keeps_versions: site.lab.with_record(|it| it.keeps_versions(&site.plan)),
         domains,
         ..ObservedState::default()
     };
@@ -198,7 +199,7 @@ async fn nodes(
         };
         (node.name.clone(), inside)
     });
-    join_all(observations).await.into_iter().collect()
+    on_nodes(observations).await.into_iter().collect()
 }
 
 #[cfg(test)]

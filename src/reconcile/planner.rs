@@ -26,6 +26,7 @@ mod external;
 mod facts;
 #[cfg(test)]
 mod fixture;
+mod late_workers;
 mod leave;
 mod lost;
 mod peer;
@@ -84,11 +85,7 @@ pub fn next(wanted: &Plan, recorded: Option<&Plan>, observed: &ObservedState) ->
 
 /// Like [`next`], but also returns which rules led to the result.
 pub(super) fn decide(wanted: &Plan, recorded: Option<&Plan>, observed: &ObservedState) -> Decision {
-    let facts = Facts {
-        wanted,
-        recorded,
-        observed,
-    };
+    let facts = Facts::new(wanted, recorded, observed);
     let mut decision = Decision::default();
     if facts.api_is_other_cluster() {
         // Actions use the lab's kubeconfig too, so it is corrected first. Until then the API counts as unreachable.
@@ -97,7 +94,7 @@ pub(super) fn decide(wanted: &Plan, recorded: Option<&Plan>, observed: &Observed
             api: Api::Silent("regent's kubeconfig points to another cluster".to_owned()),
             ..observed.clone()
         };
-        decision.apply_all(&Facts { observed, ..facts });
+        decision.apply_all(&Facts::new(wanted, recorded, observed));
     } else {
         decision.apply_all(&facts);
     }
@@ -115,7 +112,7 @@ fn start_nodes(facts: &Facts<'_>, next: &mut Next) {
     let observed = facts.observed;
     for node in facts.nodes() {
         let up = observed.domain(&node.name) == DomainState::Running && facts.guest(node).is_some();
-        if !up {
+        if !up && !facts.boots_late(node) {
             next.actions.push(Action::Start(node.name.clone()));
         }
     }
@@ -125,7 +122,7 @@ fn start_nodes(facts: &Facts<'_>, next: &mut Next) {
 fn configure_nodes(facts: &Facts<'_>, next: &mut Next) {
     for node in facts
         .nodes()
-        .filter(|node| node.kind().is_installed_by_regent())
+        .filter(|node| node.kind().is_installed_by_regent() && !facts.boots_late(node))
     {
         let guest = facts.guest(node);
         let is_of = |node: &NodePlan| guest.is_some_and(|guest| guest.has_files_of(node));
@@ -203,9 +200,10 @@ fn repair_nodes(facts: &Facts<'_>, next: &mut Next) {
     }
     let mut workers = facts.with(NodeRole::Worker);
     let away = workers.any(|node| facts.at(node, Stage::Blank));
+    let is_reset = |action: &Action| matches!(action, Action::Reset(_));
+    let mut resets = next.actions.iter().any(is_reset);
     for node in facts.with(NodeRole::Worker) {
-        let mut actions = next.actions.iter();
-        let resets = actions.any(|action| matches!(action, Action::Reset(_)));
+        resets |= next.actions.last().is_some_and(is_reset);
         match facts.observed.stage(node) {
             // Its pods may still be serving, so only one such worker is taken down at a time.
             Some(Stage::Partial) if facts.serves(node) && (resets || away) => {}
@@ -214,7 +212,7 @@ fn repair_nodes(facts: &Facts<'_>, next: &mut Next) {
             Some(Stage::Whole) if facts.is_foreign(node) && !facts.serves(node) => {
                 next.reset(node, ResetReason::OtherCluster);
             }
-            Some(Stage::Blank) if api.node(&node.name).is_some() => {
+            Some(Stage::Blank) if facts.api_node(&node.name).is_some() => {
                 next.actions.push(Action::DeleteNode(node.name.clone()));
             }
             _ => {}
@@ -275,6 +273,7 @@ fn bootstrap(facts: &Facts<'_>, next: &mut Next) {
             .extend(control_plane::first(facts).map(Action::Init));
         if !next.actions.is_empty() {
             addons::load_images(facts, next);
+            late_workers::start(facts, next);
         }
         return;
     };
@@ -294,9 +293,9 @@ fn bootstrap(facts: &Facts<'_>, next: &mut Next) {
 
 /// Joins the remaining nodes, and brings the Nodes of joined ones in line with the plan.
 fn join_nodes(facts: &Facts<'_>, next: &mut Next) {
-    let Some(api) = facts.observed.api.seen() else {
+    if facts.observed.api.seen().is_none() {
         return;
-    };
+    }
     // An add-on's pod starts as soon as its node joins, and would back off without its image.
     addons::load_images(facts, next);
     if !next.actions.is_empty() {
@@ -304,7 +303,7 @@ fn join_nodes(facts: &Facts<'_>, next: &mut Next) {
     }
     let silent = facts.observed.etcd.silent();
     for node in facts.nodes() {
-        let (name, known) = (node.name.clone(), api.node(&node.name));
+        let (name, known) = (node.name.clone(), facts.api_node(&node.name));
         match (node.role, facts.observed.stage(node)) {
             (NodeRole::LoadBalancer | NodeRole::Etcd, _)
             | (_, None | Some(Stage::Busy | Stage::Partial)) => {}

@@ -19,10 +19,9 @@ pub(super) use scope::Operation;
 
 use std::time::{Duration, Instant};
 
-use futures::future::join_all;
-
 use crate::clients::kubernetes::{Kubernetes, KubernetesError, NodeStatus, patiently};
 use crate::event::{Event, chain};
+use crate::fan_out::on_nodes;
 use crate::infra::provider::DomainState;
 use crate::infra::site::{Site, SkippableCheck};
 use crate::name::NodeName;
@@ -271,7 +270,7 @@ async fn start(site: &Site, stopped: &[NodeName]) -> bool {
         return false;
     }
     let started = stopped.iter().map(|node| setup::start(site, &image, node));
-    join_all(started).await.iter().any(Result::is_ok)
+    on_nodes(started).await.iter().any(Result::is_ok)
 }
 
 /// Refuses at once what only the user can clear. `up` calls this before it builds an image or records its target.

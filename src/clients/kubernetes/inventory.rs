@@ -160,8 +160,12 @@ impl Inventory {
 
     /// The Node of that name. If it was deleted, a stand-in with the label that kubelet would give it.
     fn node(&self, name: &str) -> Node {
-        let mut nodes = self.nodes.iter();
-        let known = nodes.find(|node| node.metadata.name.as_deref() == Some(name));
+        let order = |node: &Node| node.metadata.name.as_deref().cmp(&Some(name));
+        // The API lists Nodes by name, but does not promise that.
+        let known = match self.nodes.binary_search_by(order) {
+            Ok(at) => self.nodes.get(at),
+            Err(_) => self.nodes.iter().find(|node| order(node).is_eq()),
+        };
         known.cloned().unwrap_or_else(|| Node {
             metadata: ObjectMeta {
                 name: Some(name.to_owned()),

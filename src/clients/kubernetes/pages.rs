@@ -7,7 +7,7 @@ use serde::de::DeserializeOwned;
 use super::{Kubernetes, KubernetesError, failed, http_get};
 
 /// Objects per page, as in kubectl.
-const PAGE: usize = 500;
+pub(super) const PAGE: u32 = 500;
 
 #[derive(Deserialize)]
 struct Page<T> {

@@ -1,6 +1,6 @@
 //! The parts of Nodes, Deployments and pods that regent reads.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 
 use k8s_openapi::api::apps::v1::{DaemonSet, Deployment};
 use k8s_openapi::api::core::v1::{ContainerStatus, Node, Pod, PodSpec, Taint};
@@ -52,6 +52,12 @@ pub(super) fn taint_in_words(key: &str, value: &str, effect: &str) -> String {
 }
 
 impl NodeStatus {
+    /// Indexes Nodes, for code that looks up many of them.
+    pub(crate) fn by_name(nodes: &[Self]) -> HashMap<&str, &Self> {
+        let nodes = nodes.iter().rev();
+        nodes.map(|node| (node.name.as_str(), node)).collect()
+    }
+
     pub(super) fn of(node: Node) -> Self {
         let leaving = Leaving::of(&node);
         let (annotations, cordoned_by_user) = (user_annotations(&node), is_cordoned_by_user(&node));

@@ -134,7 +134,7 @@ pub async fn inject(site: &Site, name: &NodeName, fault: Fault) -> Result<Instan
             why,
         });
     }
-    let faults = site.lab.record().faults;
+    let faults = site.lab.with_record(|record| record.faults.clone());
     let recorded = faults
         .iter()
         .any(|known| known.node == *name && known.fault == fault.name());

@@ -1,6 +1,7 @@
 //! Access to this host's kernel: processes, cgroups, mounts, network namespaces and interfaces.
 
 pub(crate) mod cgroup;
+pub(crate) mod cpu_weight;
 pub(crate) mod directories;
 pub(crate) mod links;
 pub(crate) mod mounts;

@@ -5,6 +5,7 @@ mod error;
 mod keys;
 mod link;
 pub(crate) mod log;
+pub(crate) mod pool;
 mod push;
 pub(crate) mod script;
 mod script_file;

@@ -1,16 +1,17 @@
 //! An SSH session to one node: one connection, many channels, reconnected when it died.
 
 use std::net::{Ipv4Addr, SocketAddrV4};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use russh::Channel;
 use russh::client::Msg;
 use russh::keys::{PrivateKey, PublicKey};
-use tokio::sync::{Mutex, Semaphore, SemaphorePermit};
+use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{sleep, timeout};
 
 use super::link::{Connector, Link, LinkError, connect};
+use super::pool::{Pool, Slot};
 use super::{Command, KeyPair, NodeError, Transport};
 use crate::name::NodeName;
 use crate::node_time;
@@ -39,7 +40,9 @@ struct Shared {
     connector: Connector,
     client: Arc<PrivateKey>,
     host: PublicKey,
-    link: Mutex<Option<Arc<Link>>>,
+    link: Arc<Slot>,
+    /// Set if the node shares a bounded number of connections with others.
+    pool: OnceLock<Arc<Pool>>,
     channels: Semaphore,
 }
 
@@ -89,7 +92,8 @@ impl Node {
             connector,
             client: Arc::new(client.private_key()?),
             host: host.public_key()?,
-            link: Mutex::new(None),
+            link: Arc::default(),
+            pool: OnceLock::new(),
             channels: Semaphore::new(CHANNELS),
         };
         Ok(Self(Arc::new(shared), Arc::default()))
@@ -98,6 +102,11 @@ impl Node {
     /// Returns this session for a cluster with another layout than kubeadm's default.
     pub(crate) fn with_layout(self, layout: &Layout) -> Self {
         Self(self.0, Arc::new(layout.clone()))
+    }
+
+    /// Counts this node's connections against a pool. A node stays in its first pool.
+    pub(super) fn join_pool(&self, pool: &Arc<Pool>) {
+        let _ = self.0.pool.set(Arc::clone(pool));
     }
 
     /// The node's port and directories. Every command gets them as `REGENT_API_PORT`, `REGENT_PKI` and
@@ -213,6 +222,9 @@ impl Node {
             .map_err(|error| self.link_error(error))?;
         let link = Arc::new(link);
         *slot = Some(Arc::clone(&link));
+        if let Some(pool) = shared.pool.get() {
+            pool.add(&shared.link);
+        }
         Ok(link)
     }
 

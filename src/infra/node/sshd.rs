@@ -4,6 +4,7 @@ use std::borrow::Cow;
 use std::collections::HashMap;
 use std::process::Stdio;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
@@ -36,6 +37,7 @@ pub(crate) type Whole = Box<dyn FnOnce(Vec<u8>) -> BoxFuture<'static, Output> + 
 /// A running server. Dropping it closes its connections; commands that it has started keep running.
 pub(crate) struct Sshd {
     _accepting: AbortOnDropHandle<()>,
+    most_connections: Arc<AtomicUsize>,
 }
 
 impl Sshd {
@@ -58,6 +60,8 @@ impl Sshd {
             ..server::Config::default()
         });
         let client: Arc<str> = authorized.into();
+        let most_connections = Arc::new(AtomicUsize::new(0));
+        let most = Arc::clone(&most_connections);
         let accepting = tokio::spawn(async move {
             let mut connections = JoinSet::new();
             loop {
@@ -76,11 +80,19 @@ impl Sshd {
                         let _ = session.await;
                     }
                 });
+                while connections.try_join_next().is_some() {}
+                most.fetch_max(connections.len(), Ordering::Relaxed);
             }
         });
         Self {
             _accepting: AbortOnDropHandle::new(accepting),
+            most_connections,
         }
+    }
+
+    /// The most connections that were open at the same time.
+    pub(crate) fn most_connections(&self) -> usize {
+        self.most_connections.load(Ordering::Relaxed)
     }
 }
 

@@ -50,6 +50,12 @@ pub trait Provider: fmt::Debug + Send + Sync {
         async { Ok(false) }.boxed()
     }
 
+    /// Capability: shared CPUs. Gives the running nodes their planned CPU weights, which depend on the number of workers.
+    /// A node that starts gets its weight without this call. Idempotent.
+    fn ensure_cpu_weights(&self) -> Answer<'_, ()> {
+        async { Ok(()) }.boxed()
+    }
+
     /// Removes the node and its disk. Idempotent. If it `comes_back`, its image may stay.
     fn remove_node<'a>(&'a self, node: &'a NodeName, comes_back: bool) -> Answer<'a, ()>;
 

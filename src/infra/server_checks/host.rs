@@ -1,10 +1,9 @@
 //! Checks what a server already has of the things that a host node installs, and what would keep that node from working.
 
-use futures::future::join_all;
-
 use super::look::values;
 use super::{LookError, run};
 use crate::config::KubernetesVersion;
+use crate::fan_out::on_nodes;
 use crate::infra::host_checks::{Finding, State, doubtful, finding, missing};
 use crate::infra::os::{DEBIAN, Family};
 use crate::infra::provider::{UNINSTALL, inspection};
@@ -43,7 +42,7 @@ pub(crate) async fn host_obstacles(plan: &Plan, nodes: &[&NodePlan]) -> Vec<Find
         let named = |state| finding(server.login.to_string(), state);
         states.into_iter().map(named).collect::<Vec<_>>()
     });
-    join_all(each).await.into_iter().flatten().collect()
+    on_nodes(each).await.into_iter().flatten().collect()
 }
 
 /// A server's facts, as `inspect.sh` prints them.

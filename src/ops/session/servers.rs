@@ -3,10 +3,9 @@
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 
-use futures::future::join_all;
-
 use super::Session;
 use crate::config::Connect;
+use crate::fan_out::on_nodes;
 use crate::infra::lab::Record;
 use crate::infra::server_checks;
 use crate::name::NodeName;
@@ -67,7 +66,7 @@ impl Session<'_> {
         let unnamed = nodes.filter(|node| servers.needs_host_name(node));
         let machines: Vec<_> = unnamed.filter_map(|node| node.machine.as_ref()).collect();
         let asked = machines.iter().map(|it| server_checks::host_name(it));
-        let answers = self.wait(NOTHING_CHANGED, join_all(asked))?;
+        let answers = self.wait(NOTHING_CHANGED, on_nodes(asked))?;
         let mut names = BTreeMap::new();
         for (machine, answer) in machines.into_iter().zip(answers) {
             let address = machine.address;

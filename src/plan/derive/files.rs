@@ -1,11 +1,32 @@
 //! The generated files of each node.
 
-use crate::plan::render::network::{MASQUERADE, ROUTES};
+use crate::plan::render::network::{MASQUERADE, PodRoutes, ROUTES};
 use crate::plan::{NodePlan, NodeRole, PATCHES, Plan, PlannedFile, image_cache, render};
+
+/// The texts that list every node. They are rendered once per plan.
+pub(super) struct Listings<'a> {
+    hosts: String,
+    lab_routes: PodRoutes<'a>,
+    server_routes: PodRoutes<'a>,
+}
+
+impl<'a> Listings<'a> {
+    pub(super) fn of(plan: &'a Plan) -> Self {
+        Self {
+            hosts: render::network::hosts(plan),
+            lab_routes: PodRoutes::for_networkd(plan),
+            server_routes: PodRoutes::for_shell(plan),
+        }
+    }
+}
 
 /// Returns the files that `up` writes on a node, sorted by path. A host node keeps its server's names, resolver and
 /// containerd settings.
-pub(super) fn node_files(plan: &Plan, node: &NodePlan) -> Vec<PlannedFile> {
+pub(super) fn node_files(
+    plan: &Plan,
+    node: &NodePlan,
+    listings: &Listings<'_>,
+) -> Vec<PlannedFile> {
     if node.adopted {
         return Vec::new();
     }
@@ -17,7 +38,7 @@ pub(super) fn node_files(plan: &Plan, node: &NodePlan) -> Vec<PlannedFile> {
     let has_image = node.kind().has_regent_image();
     let mut files = Vec::new();
     if has_image {
-        files.push(file("/etc/hosts", render::network::hosts(plan)));
+        files.push(file("/etc/hosts", listings.hosts.clone()));
     }
     if plan.is_slowed() {
         let service = render::node_clock::SERVICE.to_owned();
@@ -80,14 +101,17 @@ pub(super) fn node_files(plan: &Plan, node: &NodePlan) -> Vec<PlannedFile> {
     match node.machine {
         // A server has its own address and DNS configuration.
         Some(_) if has_image || plan.network.cni.is_bridge() => {
-            files.push(file(ROUTES, render::network::routes(plan, node)));
+            files.push(file(
+                ROUTES,
+                render::network::routes_with(node, &listings.server_routes),
+            ));
             let rules = render::network::masquerade(plan, node);
             files.extend(rules.map(|rules| file(MASQUERADE, rules)));
         }
         Some(_) => {}
         None => {
             files.push(file("/etc/resolv.conf", render::network::resolver(plan)));
-            let interface = render::network::interface(plan, node);
+            let interface = render::network::interface_with(plan, node, &listings.lab_routes);
             files.push(file("/etc/systemd/network/10-lab.network", interface));
         }
     }

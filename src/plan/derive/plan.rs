@@ -5,7 +5,7 @@ use std::net::Ipv4Addr;
 
 use ipnet::Ipv4Net;
 
-use super::files::node_files;
+use super::files::{Listings, node_files};
 use super::identity::{self, MacAddresses};
 use crate::config::{
     BalancerNodes, ClusterSpec, Driver, Endpoint, Install, MachineSpec, Memory, SecretsCipher,
@@ -169,7 +169,8 @@ pub fn plan(spec: &ClusterSpec, driver: Driver, beside: ReferencedFiles) -> Plan
 
 /// Fills in each node's files and settings fingerprint, which follow from the rest of the plan.
 pub(super) fn complete(plan: &mut Plan) {
-    let follows = |node| (node_files(plan, node), plan.settings(node));
+    let listings = Listings::of(plan);
+    let follows = |node| (node_files(plan, node, &listings), plan.settings(node));
     let follows: Vec<_> = plan.nodes.iter().map(follows).collect();
     for (node, (files, settings)) in plan.nodes.iter_mut().zip(follows) {
         (node.files, node.settings) = (files, settings);

@@ -22,7 +22,7 @@ impl Changes {
 
 /// Describes what `plan` mounts at a path, on the nodes that `other` has too.
 fn sources(plan: &Plan, other: &Plan, path: &Utf8Path) -> String {
-    let mut sources = BTreeMap::<_, Vec<_>>::new();
+    let (mut sources, other) = (BTreeMap::<_, Vec<_>>::new(), other.indexed());
     for node in plan
         .nodes
         .iter()

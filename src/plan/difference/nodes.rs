@@ -1,6 +1,6 @@
 //! Compares the nodes of two plans.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashMap};
 
 use super::{Changes, Reach, or_none};
 use crate::name::NodeName;
@@ -184,10 +184,9 @@ fn both<'a>(
     now: &'a [NodePlan],
     wanted: &'a [NodePlan],
 ) -> impl Iterator<Item = (&'a NodePlan, &'a NodePlan)> {
-    now.iter().filter_map(|node| {
-        let other = wanted.iter().find(|other| other.name == node.name)?;
-        Some((node, other))
-    })
+    let wanted: HashMap<_, _> = wanted.iter().map(|node| (&node.name, node)).collect();
+    now.iter()
+        .filter_map(move |node| Some((node, *wanted.get(&node.name)?)))
 }
 
 /// A role's section of `cluster.yaml`.

@@ -1,10 +1,53 @@
 //! A node's host names, address and routes.
 
+use std::collections::HashMap;
 use std::net::Ipv4Addr;
+use std::ops::Range;
+
+use ipnet::Ipv4Net;
 
 use crate::config::Endpoint;
 use crate::config::layout::SERVICE_PATH;
 use crate::plan::{NodePlan, Plan};
+
+/// The routes to every node's pods. They are rendered once for all nodes, each of which leaves out its own.
+pub(crate) struct PodRoutes<'a> {
+    text: String,
+    places: HashMap<&'a str, Range<usize>>,
+}
+
+impl<'a> PodRoutes<'a> {
+    fn new(plan: &'a Plan, route: impl Fn(&NodePlan, Ipv4Net) -> String) -> Self {
+        let (mut text, mut places) = (String::new(), HashMap::new());
+        for node in &plan.nodes {
+            let start = text.len();
+            text.extend(node.pod_subnet.map(|pods| route(node, pods)));
+            places.insert(node.name.as_str(), start..text.len());
+        }
+        Self { text, places }
+    }
+
+    /// The sections of a lab node's [`interface`].
+    pub(crate) fn for_networkd(plan: &'a Plan) -> Self {
+        Self::new(plan, |NodePlan { name, address, .. }, pods| {
+            format!("\n# {name}\n[Route]\nDestination={pods}\nGateway={address}\n")
+        })
+    }
+
+    /// The commands of a server's [`routes`].
+    pub(crate) fn for_shell(plan: &'a Plan) -> Self {
+        Self::new(plan, |NodePlan { address, .. }, pods| {
+            format!(" ip route replace {pods} via {address} proto {ROUTE_PROTOCOL};")
+        })
+    }
+
+    fn to_others(&self, node: &NodePlan) -> String {
+        let own = self.places.get(node.name.as_str()).cloned();
+        let mut text = self.text.clone();
+        text.replace_range(own.unwrap_or_default(), "");
+        text
+    }
+}
 
 /// Renders `/etc/hosts`, which is the same on every node, so that nodes need no DNS server.
 ///
@@ -53,6 +96,10 @@ pub const ENDPOINT_SYSCTL: [&str; 2] = [
 ///   networkd restores them after a reboot. Load balancers need them too, to answer pods that use the endpoint.
 /// - On a load balancer networkd keeps foreign addresses, because keepalived manages the virtual IP.
 pub fn interface(plan: &Plan, node: &NodePlan) -> String {
+    interface_with(plan, node, &PodRoutes::for_networkd(plan))
+}
+
+pub(crate) fn interface_with(plan: &Plan, node: &NodePlan, routes: &PodRoutes<'_>) -> String {
     let network = &plan.network;
     let mut text = format!(
         "[Match]\nMACAddress={}\n\n[Network]\nAddress={}/{}\nGateway={}\nLinkLocalAddressing=no\n",
@@ -64,15 +111,7 @@ pub fn interface(plan: &Plan, node: &NodePlan) -> String {
     if node.balances() {
         text.push_str("KeepConfiguration=static\n");
     }
-    for other in plan.nodes.iter().filter(|other| other.name != node.name) {
-        if let Some(pods) = other.pod_subnet {
-            text.push_str(&format!(
-                "\n# {}\n[Route]\nDestination={pods}\nGateway={}\n",
-                other.name, other.address
-            ));
-        }
-    }
-    text
+    text + &routes.to_others(node)
 }
 
 /// The unit that [`routes`] writes.
@@ -81,14 +120,11 @@ pub const ROUTES: &str = "/etc/systemd/system/pod-routes.service";
 /// Renders the unit that routes a server to other nodes' pods, and loads [`MASQUERADE`]. regent does not manage a
 /// server's network, so the unit restores removed routes and rules within half a minute.
 pub fn routes(plan: &Plan, node: &NodePlan) -> String {
-    let others = plan.nodes.iter().filter(|other| other.name != node.name);
-    let routes = others.filter_map(|other| {
-        let (pods, address) = (other.pod_subnet?, other.address);
-        Some(format!(
-            " ip route replace {pods} via {address} proto {ROUTE_PROTOCOL};"
-        ))
-    });
-    let mut routes: String = routes.collect();
+    routes_with(node, &PodRoutes::for_shell(plan))
+}
+
+pub(crate) fn routes_with(node: &NodePlan, routes: &PodRoutes<'_>) -> String {
+    let mut routes = routes.to_others(node);
     let (mut order, mut load) = ("", String::new());
     if node.kind().is_host() {
         order = "Wants=network-online.target\nAfter=network-online.target\n";

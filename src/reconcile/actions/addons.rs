@@ -1,6 +1,8 @@
 //! Cluster settings beyond kubeadm's: a CoreDNS that survives the loss of any node, each Node's pod CIDR, and the
 //! images of the add-ons.
 
+mod replicas;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
@@ -16,6 +18,10 @@ use crate::plan::{CONTROL_PLANE, Plan};
 use crate::reconcile::ReconcileError;
 use crate::reconcile::actions::load_balancer::API_RETRY_TIMEOUT;
 use crate::store::image;
+
+pub(in crate::reconcile) use replicas::replicas;
+use replicas::replicas_now;
+pub(super) use replicas::{await_dns_pods, may_hold_replicas_back};
 
 /// kubeadm's names for the objects and containers of CoreDNS and kube-proxy, and for the DNS Service.
 pub(super) const COREDNS: &str = "coredns";
@@ -47,7 +53,9 @@ pub(in crate::reconcile) async fn ensure(
             }
         }
         _ => {
-            let patch = per_node_patch(plan, closed);
+            let mut patch = per_node_patch(plan, closed);
+            let current = dns.map_or(0, |dns| dns.wanted);
+            patch["spec"]["replicas"] = json!(replicas_now(replicas(plan), nodes.len(), current));
             kubernetes.patch_deployment(COREDNS, patch).await?;
         }
     }
@@ -65,8 +73,8 @@ async fn prefer_own_node(
     nodes: &[NodeStatus],
     is_on_every_node: bool,
 ) -> Result<(), KubernetesError> {
-    let serves_api =
-        |node: &&NodeStatus| plan.control_plane().any(|it| it.name.as_str() == node.name);
+    let servers: BTreeSet<_> = plan.control_plane().map(|it| it.name.as_str()).collect();
+    let serves_api = |node: &&NodeStatus| servers.contains(node.name.as_str());
     let running = nodes
         .iter()
         .filter(serves_api)
@@ -266,29 +274,26 @@ pub(in crate::reconcile) fn closed<'n>(
     plan: &'n Plan,
     nodes: &'n [NodeStatus],
 ) -> impl Iterator<Item = &'n NodeStatus> {
-    let keeps_out = |taint: &String| {
+    let taints = plan.nodes.iter().flat_map(|node| &node.taints);
+    let tolerated: BTreeSet<_> = taints.map(|taint| taint.key.as_str()).collect();
+    let keeps_out = move |taint: &String| {
         let (key, rest) = taint.split_once('=').unwrap_or((taint, ""));
-        let mut planned = plan.nodes.iter().flat_map(|node| &node.taints);
         // Kubernetes sets and removes its own taints as node conditions change.
         let own = key.starts_with("node.") || TOLERATED.contains(&key);
-        !own && !rest.ends_with(":PreferNoSchedule") && !planned.any(|taint| taint.key == key)
+        !own && !rest.ends_with(":PreferNoSchedule") && !tolerated.contains(key)
     };
+    let plan = plan.indexed();
     let planned = nodes
         .iter()
-        .filter(|node| plan.nodes.iter().any(|one| one.name.as_str() == node.name));
+        .filter(move |node| plan.named(&node.name).is_some());
     planned.filter(move |node| {
         let cordoned = node.unschedulable && node.leaving.is_none();
-        cordoned || node.taints.iter().any(keeps_out)
+        cordoned || node.taints.iter().any(&keeps_out)
     })
 }
 
 /// The taints that kubeadm's CoreDNS tolerates.
 const TOLERATED: [&str; 2] = ["CriticalAddonsOnly", CONTROL_PLANE];
-
-/// The wanted number of CoreDNS replicas: one per Kubernetes node.
-pub(in crate::reconcile) fn replicas(plan: &Plan) -> usize {
-    plan.nodes.iter().filter(|node| node.joins()).count()
-}
 
 /// The patch for one CoreDNS pod on every node except the `closed` ones. CoreDNS stays a Deployment, because kubeadm's
 /// upgrades expect one.
@@ -397,12 +402,10 @@ pub(in crate::reconcile) fn without_range(
     nodes: &[NodeStatus],
 ) -> Vec<(String, String)> {
     let lacking = nodes.iter().filter(|node| node.pod_cidr.is_none());
+    let plan = plan.indexed();
     lacking
         .filter_map(|node| {
-            let planned = plan
-                .nodes
-                .iter()
-                .find(|planned| planned.name.as_str() == node.name)?;
+            let planned = plan.named(&node.name)?;
             Some((node.name.clone(), planned.pod_subnet?.to_string()))
         })
         .collect()

@@ -5,13 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::time::{Duration, Instant};
 
-use futures::future::try_join_all;
-
+use crate::fan_out::try_on_nodes;
 use crate::infra::node::script_file;
 use crate::infra::site::Site;
 use crate::name::NodeName;
 use crate::node_time;
-use crate::plan::Plan;
+use crate::plan::{IndexedPlan, NodeRole, Plan};
 use crate::reconcile::ReconcileError;
 use crate::reconcile::lookup::{session, silent};
 
@@ -35,8 +34,16 @@ impl fmt::Display for Link {
 /// Returns every connection that the cluster needs.
 pub(in crate::reconcile) fn links(plan: &Plan) -> Vec<Link> {
     let mut links = Vec::new();
+    let all: Vec<_> = plan.nodes.iter().collect();
+    let mut servers = all.clone();
+    servers.retain(|node| node.role != NodeRole::Worker);
     for from in &plan.nodes {
-        for to in plan.nodes.iter().filter(|to| to.name != from.name) {
+        // Workers need no port of each other.
+        let targets = match from.role {
+            NodeRole::Worker => &servers,
+            _ => &all,
+        };
+        for to in targets.iter().filter(|to| to.name != from.name) {
             links.extend(plan.ports_between(from, to).into_iter().map(|port| Link {
                 from: from.name.clone(),
                 to: to.name.clone(),
@@ -63,7 +70,8 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// Adopted nodes serve their ports already and may lack `socat`, so they are only targets. Unreachable nodes are
 /// reported elsewhere, and must not keep others from joining.
 pub(in crate::reconcile) async fn check(site: &Site) -> Result<(), ReconcileError> {
-    let silent = silent(site).await?;
+    let silent = BTreeSet::from_iter(silent(site).await?);
+    let plan = site.plan.indexed();
     let mut links = links(&site.plan);
     links.retain(|link| !silent.contains(&link.from) && !silent.contains(&link.to));
     let adopted: BTreeSet<_> = site.plan.adopted().map(|node| &node.name).collect();
@@ -78,14 +86,14 @@ pub(in crate::reconcile) async fn check(site: &Site) -> Result<(), ReconcileErro
             ports.push(link.port);
         }
     }
-    try_join_all(
+    try_on_nodes(
         served
             .iter()
-            .map(|(node, ports)| run(site, node, listen(&site.plan, node, ports))),
+            .map(|(node, ports)| run(site, node, listen(&plan, node, ports))),
     )
     .await?;
     let failed = failing(site, &links).await;
-    try_join_all(served.keys().map(|node| run(site, node, stop_listeners()))).await?;
+    try_on_nodes(served.keys().map(|node| run(site, node, stop_listeners()))).await?;
     let mut failed = failed?;
     let begun = Instant::now();
     let is_starting = |link: &Link| adopted.contains(&link.to);
@@ -109,11 +117,12 @@ async fn failing(site: &Site, links: &[Link]) -> Result<Vec<Link>, ReconcileErro
     for link in links {
         tried.entry(&link.from).or_default().push(link);
     }
+    let plan = site.plan.indexed();
     let failed = tried.iter().map(|(node, links)| async {
-        let output = run(site, node, connect(&site.plan, links)).await?;
+        let output = run(site, node, connect(&plan, links)).await?;
         Ok::<_, ReconcileError>(failures(links, &output))
     });
-    Ok(try_join_all(failed).await?.concat())
+    Ok(try_on_nodes(failed).await?.concat())
 }
 
 async fn run(site: &Site, node: &NodeName, script: String) -> Result<String, ReconcileError> {
@@ -132,7 +141,7 @@ fn unit_prefix() -> String {
 }
 
 /// The script that makes a node accept connections on these ports.
-fn listen(plan: &Plan, node: &NodeName, ports: &[u16]) -> String {
+fn listen(plan: &IndexedPlan<'_>, node: &NodeName, ports: &[u16]) -> String {
     let Some(node) = plan.node(node) else {
         return String::new();
     };
@@ -148,7 +157,7 @@ fn stop_listeners() -> String {
 }
 
 /// The script that tries these links and prints `TO PORT` for each that fails.
-fn connect(plan: &Plan, links: &[&Link]) -> String {
+fn connect(plan: &IndexedPlan<'_>, links: &[&Link]) -> String {
     let mut arguments = vec![CONNECT_SECONDS.to_string()];
     for link in links {
         if let Some(to) = plan.node(&link.to) {
@@ -163,10 +172,10 @@ fn connect(plan: &Plan, links: &[&Link]) -> String {
 }
 
 fn failures(links: &[&Link], output: &str) -> Vec<Link> {
-    let failed: Vec<&str> = output.lines().collect();
+    let failed: BTreeSet<&str> = output.lines().collect();
     links
         .iter()
-        .filter(|link| failed.contains(&&*format!("{} {}", link.to, link.port)))
+        .filter(|link| failed.contains(&*format!("{} {}", link.to, link.port)))
         .map(|&link| link.clone())
         .collect()
 }

@@ -14,6 +14,7 @@ use crate::node_time;
 use crate::plan::render::kubeadm::JoinSecrets;
 use crate::reconcile::actions::force_new_cluster::Survivor;
 use crate::reconcile::actions::load_balancer::API_RETRY_TIMEOUT;
+use crate::reconcile::actions::worker_joins::WorkerJoins;
 use crate::reconcile::actions::{
     addons, connectivity, control_plane, drain, endpoint, endpoint_reachability, external_etcd,
     force_new_cluster, images, in_place, init, kubeadm, labels, load_balancer, manifests,
@@ -44,6 +45,7 @@ pub(in crate::reconcile) struct Reconciler<'a> {
     files: Mutex<()>,
     /// The observation that ended the last `settle`, which the control loop need not repeat.
     settled: Mutex<Option<ObservedState>>,
+    worker_joins: WorkerJoins,
 }
 
 /// A restarted API server is back in the load balancer within 20 s. The rest is room for a busy host.
@@ -83,6 +85,10 @@ impl ReconcileTarget for Reconciler<'_> {
         }
     }
 
+    async fn prepare(&self, actions: &[Action]) {
+        Box::pin(self.worker_joins.begin(self.site, actions)).await;
+    }
+
     /// Performs an action, and emits an event before and after it.
     async fn act(&self, action: &Action) -> Result<Outcome, ReconcileError> {
         let (step, node) = (action.name().to_owned(), action.node().cloned());
@@ -115,6 +121,7 @@ impl<'a> Reconciler<'a> {
             survivor: OnceCell::new(),
             files: Mutex::new(()),
             settled: Mutex::new(None),
+            worker_joins: WorkerJoins::default(),
         }
     }
 
@@ -166,15 +173,11 @@ impl<'a> Reconciler<'a> {
             return Reconciler::new(&without, self.image).remove(node).await;
         }
         let secrets = self.join_secrets(site).await?;
-        node_settings::inherit(site, node).await?;
-        let join = Box::pin(control_plane::join(site, node, secrets));
-        node_settings::while_joining(site, node, join).await?;
-        if let Ok(kubernetes) = self.kubernetes().await
-            && let Ok(nodes) = kubernetes.nodes().await
-        {
-            let _ = addons::assign_pod_cidrs(&site.plan, &kubernetes, &nodes).await;
+        if !self.worker_joins.has(node) {
+            node_settings::inherit(site, node).await?;
         }
-        Ok(())
+        let join = Box::pin(control_plane::join(site, node, secrets));
+        node_settings::while_joining(site, node, join).await
     }
 
     /// Waits for the control plane to serve again, before the next node restarts. After a timeout, the next observation
@@ -309,7 +312,13 @@ impl<'a> Reconciler<'a> {
             Action::Kubeconfig(node) => control_plane::fetch_kubeconfig(site, node).await,
             Action::FoundEtcd(node) => external_etcd::bootstrap(site, node).await,
             Action::JoinEtcd(node) => external_etcd::join(site, node).await,
-            Action::JoinControlPlane(node) | Action::JoinWorker(node) => self.join(node).await,
+            Action::JoinControlPlane(node) | Action::JoinWorker(node) => {
+                let joined = self.join(node).await;
+                if joined.is_ok() || self.worker_joins.has(node) {
+                    Box::pin(self.worker_joins.end(site, node)).await;
+                }
+                joined
+            }
             Action::Kubelet(node) => membership::start_kubelet(site, node).await,
             Action::Register(node) => {
                 node_settings::inherit(site, node).await?;
@@ -368,7 +377,8 @@ impl<'a> Reconciler<'a> {
                 });
             }
             // A failed request is repeated in the next iteration.
-            let _ = addons::ensure(&self.site.plan, &self.kubernetes().await?).await;
+            let kubernetes = self.kubernetes().await?;
+            let _ = addons::ensure(&self.site.plan, &kubernetes).await;
             if missing != last {
                 let what = missing.join("; ");
                 self.site.events.emit(Event::Observed {
@@ -378,6 +388,7 @@ impl<'a> Reconciler<'a> {
                 last = missing;
             }
             node_time::sleep(pause).await;
+            Box::pin(addons::await_dns_pods(&self.site.plan, &kubernetes, &world)).await;
         }
     }
 }

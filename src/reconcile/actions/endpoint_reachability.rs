@@ -6,10 +6,10 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
-use futures::future::join_all;
 use ipnet::IpNet;
 
 use crate::config::Endpoint;
+use crate::fan_out::on_nodes;
 use crate::infra::node::script_file;
 use crate::infra::site::Site;
 use crate::name::NodeName;
@@ -40,7 +40,7 @@ pub(in crate::reconcile) async fn check_reaches_endpoint(
     let asked = site.plan.adopted();
     let asked = asked
         .filter(|node| node.name == repointed.name || repointed.role == NodeRole::ControlPlane);
-    let output = join_all(asked.map(async |node| match obstacles(site, node).await {
+    let output = on_nodes(asked.map(async |node| match obstacles(site, node).await {
         Err(_) if node.name != repointed.name => Ok(Vec::new()),
         output => output,
     }));

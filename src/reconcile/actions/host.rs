@@ -25,8 +25,9 @@ pub(super) async fn install(
         .control_plane()
         .next()
         .is_some_and(|first| first.name == node.name);
-    installation.defers_images =
-        !is_first && site.plan.adopted().next().is_none() && site.lab.record().plan.is_none();
+    installation.defers_images = !is_first
+        && site.plan.adopted().next().is_none()
+        && site.lab.with_record(|it| it.plan.is_none());
     Ok(site.provider.install(node, installation).await?)
 }
 

@@ -4,8 +4,7 @@ use std::collections::BTreeSet;
 use std::fs::File;
 use std::io;
 
-use futures::future::join_all;
-
+use crate::fan_out::on_nodes;
 use crate::infra::node::{script_file, sending};
 use crate::infra::site::Site;
 use crate::name::NodeName;
@@ -67,7 +66,7 @@ pub(crate) async fn import_everywhere(
         silent,
         ..Imports::default()
     };
-    for result in join_all(all).await {
+    for result in on_nodes(all).await {
         match result {
             Ok(name) => imports.done.push(name),
             Err(error) => imports.failed.push(error),

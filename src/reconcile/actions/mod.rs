@@ -36,3 +36,4 @@ pub(super) mod serving;
 pub(super) mod setup;
 mod shell;
 pub(super) mod twin;
+mod worker_joins;

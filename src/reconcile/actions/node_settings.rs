@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use crate::clients::kubernetes::{Kubernetes, LabelsAndTaints, NodeStatus, Peers, patiently};
 use crate::event::{abridged, chain};
+use crate::infra::lab::Record;
 use crate::infra::site::Site;
 use crate::name::NodeName;
 use crate::node_time;
@@ -65,7 +66,7 @@ fn record(site: &Site, node: &NodeName, settings: LabelsAndTaints) -> Result<(),
 }
 
 fn pending(site: &Site, node: &NodeName) -> Option<LabelsAndTaints> {
-    let settings = site.lab.record().to_bear.remove(node);
+    let settings = site.lab.with_record(|it| it.to_bear.get(node).cloned());
     settings.filter(|settings| !settings.applied)
 }
 
@@ -93,9 +94,38 @@ pub(in crate::reconcile) async fn inherit(
     record(site, node, inherited)
 }
 
+/// Like [`inherit`] for several workers, with one list of the Nodes and one write of the record.
+pub(super) async fn inherit_all(
+    site: &Site,
+    workers: &BTreeSet<NodeName>,
+) -> Result<(), ReconcileError> {
+    let nodes = Kubernetes::connect(&site.kubeconfig())
+        .await?
+        .nodes()
+        .await?;
+    let new = site.plan.workers();
+    let new = new.filter(|it| workers.contains(&it.name) && pending(site, &it.name).is_none());
+    let (mut shared, mut all) = (None, Vec::new());
+    for node in new {
+        // None of these workers has a Node, so all have the same peers.
+        let inherited = shared.get_or_insert_with(|| {
+            let mut settings = peers(site, &nodes, node).inherited();
+            let nothing = LabelsAndTaints {
+                added: true,
+                ..LabelsAndTaints::default()
+            };
+            settings.applied = settings == nothing;
+            settings
+        });
+        let settings = of_container(site, node).unwrap_or_else(|| inherited.clone());
+        all.push((node.name.clone(), settings));
+    }
+    Ok(site.lab.change_settings(|waiting| waiting.extend(all))?)
+}
+
 /// Returns the settings of the container node that this host node replaces.
 fn of_container(site: &Site, node: &NodePlan) -> Option<LabelsAndTaints> {
-    let conversion = site.lab.record().converting;
+    let conversion = site.lab.with_record(|it| it.converting.clone());
     let conversion = conversion.filter(|it| it.address == node.address)?;
     let mut settings = pending(site, &conversion.from)?;
     settings.labels.remove("kubernetes.io/hostname");
@@ -129,12 +159,17 @@ pub(in crate::reconcile) fn expected(
 /// Returns the other Nodes of a node's role. One that is being recreated counts with its recorded settings; one that is still joining
 /// counts only if the control plane has no other.
 fn peers(site: &Site, nodes: &[NodeStatus], node: &NodePlan) -> Peers {
-    let record = site.lab.record();
+    site.lab
+        .with_record(|record| peers_in(record, &site.plan, nodes, node))
+}
+
+fn peers_in(record: &Record, wanted: &Plan, nodes: &[NodeStatus], node: &NodePlan) -> Peers {
     let live = nodes.iter().cloned();
     let mut all: BTreeMap<_, LabelsAndTaints> =
         live.map(|node| (node.name.clone(), node.into())).collect();
     let mut joining = BTreeMap::new();
-    for (name, settings) in record.to_bear.into_iter().filter(|(_, one)| !one.applied) {
+    for (name, settings) in record.to_bear.iter().filter(|(_, one)| !one.applied) {
+        let settings = settings.clone();
         if settings.added {
             all.remove(name.as_str());
             joining.insert(name.to_string(), settings);
@@ -150,19 +185,15 @@ fn peers(site: &Site, nodes: &[NodeStatus], node: &NodePlan) -> Peers {
         all.extend(joining);
     }
     let mut peers = Peers::default();
+    let plans = [Some(wanted), record.plan.as_ref()].into_iter().flatten();
+    let plans: Vec<_> = plans.map(Plan::indexed).collect();
     for (name, peer) in all {
         if is_control_plane(&peer) == (node.role == NodeRole::ControlPlane) {
-            peers.add(peer, &plans_of(&name, &site.plan, record.plan.as_ref()));
+            let own: Vec<_> = plans.iter().filter_map(|plan| plan.named(&name)).collect();
+            peers.add(peer, &own);
         }
     }
     peers
-}
-
-/// Returns a node's entries in the wanted and the recorded plan.
-fn plans_of<'a>(name: &str, wanted: &'a Plan, recorded: Option<&'a Plan>) -> Vec<&'a NodePlan> {
-    let plans = [Some(wanted), recorded].into_iter().flatten();
-    let nodes = plans.flat_map(|plan| &plan.nodes);
-    nodes.filter(|node| node.name.as_str() == name).collect()
 }
 
 /// Runs a node's `join`, and applies its recorded settings as soon as its Node exists. [`finish`] retries what fails here.
@@ -224,8 +255,10 @@ async fn patch(
     node: &NodeName,
     settings: &LabelsAndTaints,
 ) -> Result<bool, ReconcileError> {
-    let recorded = site.lab.record().plan;
-    let plans = plans_of(node.as_str(), &site.plan, recorded.as_ref());
+    let recorded = site
+        .lab
+        .with_record(|it| it.plan.as_ref()?.node(node).cloned());
+    let plans: Vec<_> = site.plan.node(node).into_iter().chain(&recorded).collect();
     let mut settings = settings.clone();
     for key in settings.invalid_at(planned(site, node)?.address) {
         settings.annotations.remove(&key);
@@ -264,9 +297,10 @@ fn report(site: &Site, node: &NodePlan, settings: &LabelsAndTaints) {
 pub(in crate::reconcile) async fn finish(site: &Site) -> Result<Outcome, ReconcileError> {
     let kubernetes = Kubernetes::connect(&site.kubeconfig()).await?;
     let mut registered = Vec::new();
-    let converted = site.lab.record().converting.map(|it| it.from);
-    for (name, settings) in site.lab.record().to_bear {
-        match site.plan.node(&name) {
+    let (record, plan) = (site.lab.record(), site.plan.indexed());
+    let converted = record.converting.map(|it| it.from);
+    for (name, settings) in record.to_bear {
+        match plan.node(&name) {
             // Its host node has yet to join.
             None if converted.as_ref() == Some(&name) => {}
             None => site.lab.given_back(&name)?,
@@ -280,28 +314,28 @@ pub(in crate::reconcile) async fn finish(site: &Site) -> Result<Outcome, Reconci
     if !registered.is_empty() {
         let nodes = patiently(API_RETRY_TIMEOUT, || kubernetes.nodes()).await?;
         // Nodes that were added together lack the same things, so each is compared with the older ones.
-        let is_added = |name: &str| {
-            registered
-                .iter()
-                .any(|(node, added)| *added && node.name.as_str() == name)
-        };
+        let added = registered.iter().filter(|(_, added)| *added);
+        let added: BTreeSet<_> = added.map(|(node, _)| node.name.as_str()).collect();
         let mut older = nodes.clone();
-        older.retain(|known| !is_added(&known.name));
+        older.retain(|known| !added.contains(known.name.as_str()));
+        let (nodes, mut peers_by_role) = (NodeStatus::by_name(&nodes), BTreeMap::new());
         for &(node, added) in &registered {
             let name = &node.name;
-            let mut all = nodes.iter();
-            let Some(known) = all.find(|known| known.name == name.as_str() && known.ready) else {
+            let Some(known) = nodes.get(name.as_str()).filter(|known| known.ready) else {
                 continue;
             };
             if added {
-                warn_of_lacking(site, name, &peers(site, &older, node).lacking_on(known));
+                let of_role = peers_by_role.entry(node.role);
+                let of_role = of_role.or_insert_with(|| peers(site, &older, node));
+                warn_of_lacking(site, name, &of_role.lacking_on(known));
             }
             ready.insert(name.clone());
         }
     }
     let outcome = serving::ensure(site, ready.clone()).await?;
-    for name in &ready {
-        site.lab.given_back(name)?;
+    if !ready.is_empty() {
+        site.lab
+            .change_settings(|waiting| waiting.retain(|name, _| !ready.contains(name)))?;
     }
     Ok(outcome)
 }

@@ -3,10 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-use futures::future::join_all;
-
 use crate::clients::kubernetes::{Kubernetes, KubernetesError};
 use crate::event::chain;
+use crate::fan_out;
 use crate::infra::provider::Capabilities;
 use crate::infra::site::Site;
 use crate::name::NodeName;
@@ -15,6 +14,9 @@ use crate::plan::Plan;
 use crate::reconcile::{Outcome, ReconcileError};
 
 const PAUSE: Duration = Duration::from_millis(500);
+
+/// Each concurrent request needs its own connection to the API.
+const PROBES_AT_ONCE: usize = 8;
 
 /// A kubelet requests its certificate within seconds of registering. A virtual machine may be emulated and take longer.
 fn timeout(plan: &Plan) -> Duration {
@@ -54,7 +56,8 @@ pub(in crate::reconcile) async fn ensure(
             let error = kubernetes.reach_kubelet(node.as_str()).await.err()?;
             Some((node, chain(&error)))
         });
-        for (node, error) in join_all(probes).await.into_iter().flatten() {
+        let answers = fan_out::at_most(PROBES_AT_ONCE, probes).await;
+        for (node, error) in answers.into_iter().flatten() {
             let cause = match (review.refused.get(&node), &failure) {
                 (Some(refusal), _) => refusal.clone(),
                 _ if Instant::now() < deadline => {
@@ -80,13 +83,10 @@ pub(in crate::reconcile) async fn ensure(
 impl Review {
     /// Approves each pending CSR that is exactly its node's. The CSRs of adopted nodes are left to the cluster's owner.
     async fn run(&mut self, site: &Site, kubernetes: &Kubernetes) -> Result<(), KubernetesError> {
+        let plan = site.plan.indexed();
         for request in kubernetes.serving_requests().await? {
-            let mut own = site
-                .plan
-                .nodes
-                .iter()
-                .filter(|node| node.kind().is_installed_by_regent());
-            let Some(node) = own.find(|node| request.node() == Some(node.name.as_str())) else {
+            let node = request.node().and_then(|name| plan.named(name));
+            let Some(node) = node.filter(|node| node.kind().is_installed_by_regent()) else {
                 continue;
             };
             if !kubernetes.is_current(&request).await? {

@@ -11,7 +11,7 @@ use crate::plan::image_cache::{HOSTS_FILE, HOSTS_MARK};
 use crate::plan::render;
 use crate::plan::render::backup::TIMER;
 use crate::plan::render::libvirt::Accelerator;
-use crate::plan::{NodeKind, NodePlan, NodeRole};
+use crate::plan::{NodeKind, NodePlan, NodeRole, PATCHES};
 use crate::reconcile::actions::host;
 use crate::reconcile::lookup::{known, planned, session, unknown_node};
 use crate::reconcile::{Outcome, ReconcileError, fingerprint};
@@ -83,12 +83,31 @@ pub(in crate::reconcile) async fn start(
     })
 }
 
+/// The generated files from which systemd takes no unit.
+const WITHOUT_UNITS: [&str; 6] = [
+    "/etc/cni",
+    "/etc/containerd",
+    "/etc/hosts",
+    "/etc/resolv.conf",
+    "/etc/systemd/network",
+    PATCHES,
+];
+
+/// Whether systemd must reload its units for a node's files. That costs more than the rest of the step.
+fn reload(node: &NodePlan) -> &'static str {
+    let mut paths = node.files.iter().map(|file| &file.path);
+    match paths.all(|path| WITHOUT_UNITS.iter().any(|it| path.starts_with(it))) {
+        true => "no-reload",
+        false => "reload",
+    }
+}
+
 /// The script that makes a node's written files take effect, and then records their fingerprint.
 fn apply_files(node: &NodePlan, pin_images: &str) -> String {
     let in_image = script_file!("../scripts/apply-node-files.sh");
     let mut script = match node.kind() {
-        NodeKind::Lab => in_image.with(["networkd"]),
-        NodeKind::ServerContainer => in_image.with(["pod-routes"]),
+        NodeKind::Lab => in_image.with(["networkd", reload(node)]),
+        NodeKind::ServerContainer => in_image.with(["pod-routes", "reload"]),
         NodeKind::Host | NodeKind::Adopted => {
             let paths = node.files.iter().map(|file| &file.path);
             script_file!("../scripts/apply-host-files.sh").with(paths)
@@ -157,6 +176,15 @@ mod tests {
     use super::*;
     use crate::config::Driver;
     use crate::plan::derive::tests::planned;
+
+    #[test]
+    fn systemd_reloads_only_for_files_that_may_be_units() {
+        let plan = planned(|_| {});
+        let mut worker = plan.workers().next().unwrap().clone();
+        assert_eq!(reload(&worker), "no-reload");
+        worker.files[0].path = "/etc/systemd/system/kubelet.service.d/own.conf".into();
+        assert_eq!(reload(&worker), "reload");
+    }
 
     /// A hung node is given up early, unless it may just be slow.
     #[test]

@@ -2,6 +2,7 @@
 //! seconds. kubeadm, systemd, etcd and the API are replaced by stand-ins.
 
 mod bench;
+mod crowd;
 mod kubelets;
 mod login;
 mod objects;

@@ -67,8 +67,9 @@ impl Truth {
                 ),
             });
         }
-        let limit: usize = parameter("limit=")?.parse().unwrap();
-        if !LISTED.contains(&resource) || self.shared("forbidden") {
+        parameter("limit=")?;
+        let is_selected = parameter("labelSelector=").is_some();
+        if !LISTED.contains(&resource) || is_selected || self.shared("forbidden") {
             return None;
         }
         let mut objects = match self.read_json(&format!("objects-{resource}")) {
@@ -84,12 +85,18 @@ impl Truth {
         let served = self.root.join(format!("cluster/pages-of-{resource}"));
         let served = fs::File::options().append(true).create(true).open(served);
         served.unwrap().write_all(b".").unwrap();
-        let first = parameter("continue=").map_or(0, |it| it.parse().unwrap());
-        let end = objects.len().min(first + limit);
-        let next = (end < objects.len()).then(|| end.to_string());
-        Some((
-            200,
-            json!({ "metadata": { "continue": next }, "items": objects[first..end] }),
-        ))
+        Some((200, page(&objects, query)))
     }
+}
+
+/// The page of a list that a query asks for.
+pub(super) fn page(objects: &[Value], query: &str) -> Value {
+    let number = |name| {
+        let value = query.split('&').find_map(|it| it.strip_prefix(name));
+        value.map(|value: &str| value.parse::<usize>().unwrap())
+    };
+    let first = number("continue=").unwrap_or(0);
+    let end = number("limit=").map_or(objects.len(), |limit| objects.len().min(first + limit));
+    let next = (end < objects.len()).then(|| end.to_string());
+    json!({ "metadata": { "continue": next }, "items": objects[first..end] })
 }

@@ -4,6 +4,7 @@ use std::fs;
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -24,6 +25,7 @@ use tokio_rustls::TlsAcceptor;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::kubelets;
+use super::objects::page;
 use super::truth::{Member, Truth};
 use crate::clients::kubernetes::authority::{Authority, acceptor};
 use crate::name::NodeName;
@@ -97,6 +99,9 @@ pub(super) fn serve(
     AbortOnDropHandle::new(tokio::spawn(async move {
         while let Ok((tcp, _)) = listener.accept().await {
             let _ = tcp.set_nodelay(true);
+            if matches!(component, Component::Balanced) {
+                truth.traffic.connections.fetch_add(1, Ordering::Relaxed);
+            }
             let acceptor = rotated(&component, &truth).unwrap_or_else(|| acceptor.clone());
             let (component, truth) = (component.clone(), Arc::clone(&truth));
             tokio::spawn(async move {
@@ -136,6 +141,9 @@ async fn answer(
     let (method, uri) = (request.method().clone(), request.uri().clone());
     let sent = request.into_body().collect().await.unwrap().to_bytes();
     let sent: Value = serde_json::from_slice(&sent).unwrap_or_default();
+    if matches!(component, Component::Balanced) {
+        truth.traffic.requests.fetch_add(1, Ordering::Relaxed);
+    }
     let (code, said) = match component {
         Component::Etcd(node) => etcd(truth, node, uri.path(), &sent),
         // A load balancer without a backend closes the connection.
@@ -251,7 +259,7 @@ fn api(truth: &Truth, method: &Method, path: &str, query: &str, sent: Value) -> 
         truth.seal();
         return (200, sent);
     }
-    let list = |items: Vec<Value>| (200, json!({ "metadata": {}, "items": items }));
+    let list = |items: Vec<Value>| (200, page(&items, query));
     let made = |by: &str| match truth.shared(by) {
         true => (200, truth.object(path)),
         false => (
@@ -399,6 +407,9 @@ fn api_node(truth: &Truth, node: &NodeName) -> Value {
 fn api_pod(truth: &Truth, node: &NodeName, kind: &str) -> Value {
     let lives = truth.kubelet_lives(node);
     let name = format!("{kind}-{node}");
+    // A copy of a worker runs that worker's containers.
+    let model = truth.disk(node).read_link_utf8();
+    let container = model.map_or_else(|_| name.clone(), |model| format!("{kind}-{model}"));
     json!({
         "metadata": { "name": name, "uid": name },
         "spec": { "nodeName": node, "containers": [] },
@@ -406,7 +417,7 @@ fn api_pod(truth: &Truth, node: &NodeName, kind: &str) -> Value {
             "conditions": [{ "type": "Ready", "status": if lives { "True" } else { "False" } }],
             "containerStatuses": [{
                 "name": kind, "image": "", "imageID": "", "ready": lives, "restartCount": 0,
-                "containerID": format!("containerd://{name}"), "state": { "running": {} },
+                "containerID": format!("containerd://{container}"), "state": { "running": {} },
             }],
         },
     })

@@ -13,6 +13,7 @@ mod quorum;
 mod reconfiguration;
 mod replacement;
 mod role_labels;
+mod scale;
 mod secrets;
 mod settings;
 mod token_lifetime;

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::sync::Mutex;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::SystemTime;
 
 use camino::Utf8PathBuf;
@@ -32,6 +32,13 @@ const ETCD: usize = 3;
 const API: usize = 5;
 const LEASES: usize = 2;
 
+/// What the API has received through the load balancer.
+#[derive(Default)]
+pub(super) struct Traffic {
+    pub(super) requests: AtomicUsize,
+    pub(super) connections: AtomicUsize,
+}
+
 /// The fake cluster's true state.
 pub(super) struct Truth {
     pub(super) plan: Plan,
@@ -52,6 +59,7 @@ pub(super) struct Truth {
     leads: Mutex<String>,
     /// What nodes boot.
     pub(super) boots: Boots,
+    pub(super) traffic: Traffic,
 }
 
 impl Truth {
@@ -67,6 +75,7 @@ impl Truth {
             forbidden: AtomicBool::default(),
             leads: Mutex::default(),
             boots: Boots::default(),
+            traffic: Traffic::default(),
         }
     }
 

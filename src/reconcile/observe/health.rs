@@ -173,6 +173,7 @@ fn domains(plan: &Plan, observed: &ObservedState) -> Option<String> {
             Inside::Silent(why) => Some(format!("{name} ({why})")),
             Inside::Answers(_) => None,
         });
+    let plan = plan.indexed();
     let unplanned = observed
         .domains
         .keys()
@@ -278,25 +279,24 @@ fn nodes(plan: &Plan, observed: &ObservedState) -> Option<String> {
         Err(missing) => return missing,
     };
     let wanted = || plan.nodes.iter().filter(|node| node.joins());
-    let ready = |name: &NodeName| api.node(name).is_some_and(|node| node.ready);
+    let by_name = observed.api_nodes();
+    let known = |name: &NodeName| by_name.get(name.as_str()).copied();
+    let ready = |name: &NodeName| known(name).is_some_and(|node| node.ready);
     let unready = names(wanted()).filter(|name| !ready(name));
-    let without_network =
-        |name: &&NodeName| api.node(name).is_some_and(|node| node.without_network);
+    let without_network = |name: &&NodeName| known(name).is_some_and(|node| node.without_network);
     let (without_network, unready): (Vec<_>, Vec<_>) = unready.partition(without_network);
     // A node that was cordoned or tainted by hand is not unhealthy.
     let unmarked = names(plan.control_plane())
-        .filter(|name| api.node(name).is_some_and(|node| !node.control_plane));
+        .filter(|name| known(name).is_some_and(|node| !node.control_plane));
     let old = names(wanted()).filter(|name| ready(name) && !observed.reported(api, name));
     // This happens when a kubelet registers a deleted Node again.
     let without_range = addons::without_range(plan, &api.nodes).into_iter();
     // Such a node is Ready, but its kubelet evicts pods and accepts no new ones.
-    let pressed = names(wanted())
-        .filter_map(|name| api.node(name))
-        .flat_map(|node| {
-            let conditions = node.conditions.iter();
-            let pressures = conditions.filter(|condition| condition.ends_with("Pressure"));
-            pressures.map(|pressure| format!("{} ({pressure})", node.name))
-        });
+    let pressed = names(wanted()).filter_map(known).flat_map(|node| {
+        let conditions = node.conditions.iter();
+        let pressures = conditions.filter(|condition| condition.ends_with("Pressure"));
+        pressures.map(|pressure| format!("{} ({pressure})", node.name))
+    });
     join_problems([
         listed("not ready", unready),
         listed("CNI plugin not ready", without_network),
@@ -318,7 +318,8 @@ fn dns(plan: &Plan, observed: &ObservedState) -> Option<String> {
     let living = || api.dns_pods.iter().filter(|pod| lives(observed, pod));
     let lives = i32::try_from(living().count()).unwrap_or(i32::MAX);
     let available = rollout.available.min(lives);
-    let has_none = |node: &&NodeStatus| !living().any(|pod| pod.node.as_ref() == Some(&node.name));
+    let on: BTreeSet<_> = living().filter_map(|pod| pod.node.as_ref()).collect();
+    let has_none = |node: &&NodeStatus| !on.contains(&node.name);
     let closed = addons::closed(plan, &api.nodes).filter(has_none).count();
     // The Deployment may have been scaled down. An adopted cluster's owner may want fewer replicas, and pinned replicas
     // may not all fit. Every cluster needs at least one.
@@ -341,7 +342,6 @@ fn dns(plan: &Plan, observed: &ObservedState) -> Option<String> {
             .any(|node| node.kind().is_installed_by_regent());
         let may_part =
             has_own && !rollout.pinned && lives > 1 && addons::replicas(plan) > closed + 1;
-        let on: BTreeSet<_> = living().filter_map(|pod| pod.node.as_ref()).collect();
         let only = on.first().filter(|_| may_part && on.len() == 1);
         only.map(|only| format!("all coredns pods are on {only}"))
     }
@@ -357,10 +357,9 @@ fn proxies(plan: &Plan, observed: &ObservedState) -> Option<String> {
         return None;
     }
     let hosts = plan.nodes.iter().filter(|node| node.joins());
-    let without = hosts.filter(|node| {
-        let mut pods = api.proxy_pods.iter();
-        !pods.any(|pod| pod.node.as_deref() == Some(node.name.as_str()) && lives(observed, pod))
-    });
+    let living = api.proxy_pods.iter().filter(|pod| lives(observed, pod));
+    let with: BTreeSet<_> = living.filter_map(|pod| pod.node.as_deref()).collect();
+    let without = hosts.filter(|node| !with.contains(node.name.as_str()));
     listed("not running", names(without))
 }
 

@@ -4,7 +4,7 @@
 mod etcd;
 pub(in crate::reconcile) mod kubeadm;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::Ipv4Addr;
 
 use camino::Utf8PathBuf;
@@ -345,6 +345,12 @@ impl ObservedState {
     pub(in crate::reconcile) fn etcd_answers_only_api_servers(&self, plan: &Plan) -> bool {
         let is_owners = plan.existing_etcd.is_some() && plan.adopted().next().is_some();
         is_owners && self.etcd.members.is_none() && self.api.seen().is_some_and(|api| api.ready)
+    }
+
+    /// The Nodes by name; none if the API does not answer.
+    pub(in crate::reconcile) fn api_nodes(&self) -> HashMap<&str, &NodeStatus> {
+        let nodes = self.api.seen().map(|api| &*api.nodes);
+        NodeStatus::by_name(nodes.unwrap_or_default())
     }
 
     /// The state of a node's domain.

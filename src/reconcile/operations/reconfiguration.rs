@@ -6,14 +6,14 @@
 use crate::infra::lab::Record;
 use crate::infra::site::Site;
 use crate::name::NodeName;
-use crate::plan::{NodePlan, Plan};
+use crate::plan::{IndexedPlan, NodePlan, Plan};
 use crate::reconcile::actions::dispatch::Reconciler;
 use crate::reconcile::control_loop::{ReconcileTarget, bring};
 use crate::reconcile::{Action, ReconcileError};
 use crate::store::image::NodeImage;
 
 /// Whether a node's settings in the `wanted` plan differ from those in the recorded one, and change in place.
-pub(in crate::reconcile) fn differs(now: &Plan, wanted: &Plan, node: &NodePlan) -> bool {
+pub(in crate::reconcile) fn differs(now: &IndexedPlan<'_>, wanted: &Plan, node: &NodePlan) -> bool {
     let recorded = now.node(&node.name).filter(|_| node.changes_in_place());
     recorded.is_some_and(|it| {
         it.secrets != node.secrets || now.settings_on(it) != wanted.settings_on(node)
@@ -22,10 +22,10 @@ pub(in crate::reconcile) fn differs(now: &Plan, wanted: &Plan, node: &NodePlan) 
 
 /// The nodes whose settings have yet to change, in the plan's order.
 pub(in crate::reconcile) fn pending<'a>(record: &Record, wanted: &'a Plan) -> Vec<&'a NodePlan> {
+    let now = record.plan.as_ref().map(Plan::indexed);
     let is_pending = |node: &&NodePlan| {
-        let now = record.plan.as_ref();
         record.reconfiguring.contains_key(&node.name)
-            || now.is_some_and(|now| differs(now, wanted, node))
+            || now.as_ref().is_some_and(|now| differs(now, wanted, node))
     };
     wanted.nodes.iter().filter(is_pending).collect()
 }

@@ -16,8 +16,11 @@ fn creation_settings(plan: &Plan, node: &NodePlan) -> (Memory, u8, String, Secre
 /// out, because the API would be unreachable while it is recreated.
 pub(in crate::reconcile) fn others(recorded: Option<&Plan>, wanted: &Plan) -> Vec<NodeName> {
     let only = wanted.nodes_with(NodeRole::LoadBalancer).count() == 1;
+    let recorded = recorded.map(Plan::indexed);
     let others = wanted.nodes.iter().filter(|node| {
-        let now = recorded.and_then(|plan| Some(creation_settings(plan, plan.node(&node.name)?)));
+        let now = recorded
+            .as_ref()
+            .and_then(|plan| Some(creation_settings(plan, plan.node(&node.name)?)));
         let differs = now.is_some_and(|now| now != creation_settings(wanted, node));
         differs && !node.changes_in_place() && !(only && node.role == NodeRole::LoadBalancer)
     });
@@ -26,7 +29,7 @@ pub(in crate::reconcile) fn others(recorded: Option<&Plan>, wanted: &Plan) -> Ve
 
 /// The wanted plan, with the current creation settings for existing nodes.
 pub(in crate::reconcile) fn with_current_settings(now: &Plan, wanted: &Plan) -> Plan {
-    let mut plan = wanted.clone();
+    let (mut plan, now) = (wanted.clone(), &now.indexed());
     for node in &mut plan.nodes {
         match now.node(&node.name) {
             Some(before) => {

@@ -140,12 +140,12 @@ fn etcd_may_be_slow(plan: &Plan, observed: &ObservedState) -> bool {
     missing && answering > etcd.voters().count() / 2
 }
 
-fn of(plan: &Plan, observed: &ObservedState) -> Status {
-    let balanced = balanced(observed);
+pub(in crate::reconcile) fn of(plan: &Plan, observed: &ObservedState) -> Status {
+    let (balanced, known) = (balanced(observed), observed.api_nodes());
     let nodes = plan.nodes.iter().map(|node| {
         let control_plane = node.role == NodeRole::ControlPlane;
-        let (domain, api) = (observed.domain(&node.name), observed.api.seen());
-        let ready = api.and_then(|api| Some(api.node(&node.name)?.ready));
+        let domain = observed.domain(&node.name);
+        let ready = known.get(node.name.as_str()).map(|known| known.ready);
         NodeStatus {
             name: node.name.clone(),
             alias: node.alias(),
@@ -209,11 +209,9 @@ fn behind(plan: &Plan, observed: &ObservedState) -> Vec<String> {
     if addons::outdated(plan, &api.addons).is_empty() {
         return Vec::new();
     }
-    let version = plan.kubernetes.tag();
-    let others = api.nodes.iter().filter(|node| {
-        let mut planned = plan.nodes.iter();
-        node.kubelet != version && planned.all(|one| one.name.as_str() != node.name)
-    });
+    let (version, plan) = (plan.kubernetes.tag(), plan.indexed());
+    let others = api.nodes.iter();
+    let others = others.filter(|node| node.kubelet != version && plan.named(&node.name).is_none());
     others.map(|node| node.name.clone()).collect()
 }
 

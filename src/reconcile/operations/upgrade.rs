@@ -12,13 +12,13 @@ pub(in crate::reconcile) use obstacles::{obstacles, obstacles_now};
 use std::time::Duration;
 
 use camino::Utf8Path;
-use futures::future::try_join_all;
 
 use crate::clients::kubernetes::{
     KubeadmSettings, Kubernetes, KubernetesError, NodeStatus, patiently,
 };
 use crate::config::{Architecture, KubernetesVersion};
 use crate::event::chain;
+use crate::fan_out::try_on_nodes;
 use crate::infra::lab::LockFile;
 use crate::infra::node::Command;
 use crate::infra::provider::{Boot, Capabilities};
@@ -140,8 +140,9 @@ pub(in crate::reconcile) fn refusal(now: &Plan, wanted: &Plan) -> Option<Refusal
 /// with a later version is left out.
 pub(in crate::reconcile) fn outdated(wanted: &Plan, nodes: &[NodeStatus]) -> Vec<NodeName> {
     let version = wanted.kubernetes.tag();
+    let nodes = NodeStatus::by_name(nodes);
     let is_outdated = |node: &&NodePlan| {
-        let known = nodes.iter().find(|known| known.name == node.name.as_str());
+        let known = nodes.get(node.name.as_str());
         known.is_some_and(|known| {
             let ahead = KubernetesVersion::any(&known.kubelet) > Some(wanted.kubernetes);
             known.kubelet != version && (node.kind().is_recreatable() || !ahead)
@@ -195,7 +196,7 @@ pub(in crate::reconcile) async fn left(
         };
         Ok::<_, ReconcileError>(must_recreate.then(|| node.name.clone()))
     });
-    let outside = try_join_all(asked).await?;
+    let outside = try_on_nodes(asked).await?;
     let is_later = |node: &NodeStatus| {
         KubernetesVersion::any(&node.kubelet).is_some_and(|kubelet| kubelet > wanted)
     };
@@ -212,7 +213,7 @@ pub(in crate::reconcile) async fn has_other_version(
     image: &NodeImage,
     node: &NodePlan,
 ) -> Result<bool, ReconcileError> {
-    if site.lab.record().earlier.is_empty() {
+    if site.lab.with_record(|record| record.earlier.is_empty()) {
         return Ok(false);
     }
     let boots = site.provider.boots(&node.name).await?;

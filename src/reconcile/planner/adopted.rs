@@ -26,15 +26,16 @@ pub(in crate::reconcile) fn before_up(wanted: &Plan) -> ObservedState {
     if wanted.load_balancers().next().is_some() {
         (made.endpoint, made.network.endpoint) = (Endpoint::None, first.address);
     }
+    let mut joins = Vec::new();
     for node in &made.nodes {
         let name = node.name.clone();
         observed.domains.insert(name.clone(), DomainState::Running);
-        let joined = match node.role {
+        joins.push(match node.role {
             NodeRole::ControlPlane => Action::Init(name),
             _ => Action::JoinWorker(name),
-        };
-        observed.expect(&made, &joined);
+        });
     }
+    observed.expect_all(&made.indexed(), &joins);
     // The first `up` fetches the kubeconfig.
     (observed.kubeconfig, observed.trusted) = Default::default();
     observed

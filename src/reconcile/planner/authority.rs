@@ -31,6 +31,10 @@ impl<'a> Facts<'a> {
     /// The fingerprint of the cluster's CA: the one that the lab's kubeconfig trusts if a node has it, or else the one
     /// that the nodes show beyond doubt.
     pub(super) fn authority(&self) -> Option<&'a str> {
+        self.authority
+    }
+
+    pub(super) fn find_authority(&self) -> Option<&'a str> {
         if let Some(trusted) = self.trusted_ca_on_nodes() {
             return Some(trusted);
         }
@@ -59,8 +63,11 @@ impl<'a> Facts<'a> {
         let own: Vec<_> = own.collect();
         // On a further tie, the first node wins.
         let most = own.into_iter().rev();
-        let alike = |ca: &str| self.known().filter(|other| *other == ca).count();
-        let most = most.max_by_key(|(ca, data)| (alike(ca), *data));
+        let mut alike = BTreeMap::<_, usize>::new();
+        for ca in self.known() {
+            *alike.entry(ca).or_default() += 1;
+        }
+        let most = most.max_by_key(|(ca, data)| (alike.get(ca).copied(), *data));
         most.map(|(ca, _)| ca)
     }
 
@@ -89,7 +96,7 @@ impl<'a> Facts<'a> {
         let taken = self.most_common_ca().filter(|ca| holders.contains_key(ca));
         let alone = self.recorded.is_some() && self.known().count() == 1;
         let doubted = taken.is_some_and(|taken| alone || self.known().any(|ca| ca != taken));
-        !self.is_rotating() && (holders.len() > 1 || (doubted && !self.silent().is_empty()))
+        !self.rotating && (holders.len() > 1 || (doubted && !self.silent().is_empty()))
     }
 
     /// Control-plane nodes that were not observed, because they are unreachable or not in `cluster.yaml`.
@@ -115,7 +122,7 @@ impl<'a> Facts<'a> {
     }
 
     /// Whether `regent rotate ca` is unfinished, so that some nodes may have the new CA and others the old one.
-    fn is_rotating(&self) -> bool {
+    pub(super) fn find_rotation(&self) -> bool {
         let rotating = |node| self.guest(node).is_some_and(|guest| guest.rotating);
         !self.observed.run.rotated && self.wanted.nodes.iter().any(rotating)
     }
@@ -123,7 +130,7 @@ impl<'a> Facts<'a> {
     /// Whether a node belongs to another cluster, such as one created there by hand.
     pub(super) fn is_foreign(&self, node: &NodePlan) -> bool {
         // During a rotation, both CAs are this cluster's.
-        if self.is_rotating() {
+        if self.rotating {
             return false;
         }
         let own = self.guest(node).and_then(|guest| guest.ca.as_deref());
@@ -136,7 +143,7 @@ impl<'a> Facts<'a> {
     pub(super) fn serves(&self, node: &NodePlan) -> bool {
         let api = self.observed.api.seen();
         api.is_some_and(|api| {
-            let ready = api.node(&node.name).is_some_and(|known| known.ready);
+            let ready = self.api_node(&node.name).is_some_and(|known| known.ready);
             ready && self.observed.reported(api, &node.name)
         })
     }
@@ -175,7 +182,7 @@ pub(super) fn finish_rotation(facts: &Facts<'_>, next: &mut Next) {
     } = facts;
     let external_etcd = wanted.nodes_with(NodeRole::Etcd).next().is_some();
     let all_answer = !external_etcd || observed.etcd.silent().is_empty();
-    if observed.api.seen().is_some() && all_answer && facts.is_rotating() {
+    if observed.api.seen().is_some() && all_answer && facts.rotating {
         next.actions.push(Action::Trust);
     }
 }

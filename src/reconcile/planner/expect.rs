@@ -1,13 +1,15 @@
 //! Predicts the state after each action. This gives the previews of `regent plan` (from the state before the first
 //! `up`) and of `up --dry-run` (from the observed state).
 
+use std::collections::HashSet;
+
 use super::endpoint::certificate_names;
 use super::{Action, before_up, next};
 use crate::clients::etcd::{self, Member, MemberStatus};
 use crate::clients::kubernetes::{KubeadmSettings, Leaving, Named, NodeStatus, server};
 use crate::infra::provider::DomainState;
 use crate::name::NodeName;
-use crate::plan::{NodePlan, NodeRole, Plan};
+use crate::plan::{IndexedPlan, NodePlan, NodeRole, Plan};
 use crate::reconcile::actions::addons;
 use crate::reconcile::observe::state::kubeadm::{KEYS, whole};
 use crate::reconcile::observe::state::{
@@ -31,15 +33,13 @@ pub(in crate::reconcile) fn foresee(
     recorded: Option<&Plan>,
     observed: &mut ObservedState,
 ) -> Vec<Vec<Action>> {
-    let mut rounds = Vec::new();
+    let (mut rounds, indexed) = (Vec::new(), wanted.indexed());
     for _ in 0..control_loop::rounds(wanted, recorded) {
         let actions = next(wanted, recorded, observed).actions;
         if actions.is_empty() {
             break;
         }
-        for action in &actions {
-            observed.expect(wanted, action);
-        }
+        observed.expect_all(&indexed, &actions);
         rounds.push(actions);
     }
     rounds
@@ -60,9 +60,7 @@ pub fn steps(wanted: &Plan) -> Vec<Action> {
 #[cfg(test)]
 pub(in crate::reconcile) fn after_up(wanted: &Plan) -> ObservedState {
     let mut observed = before_up(wanted);
-    for action in preview(wanted, None, &observed).concat() {
-        observed.expect(wanted, &action);
-    }
+    foresee(wanted, None, &mut observed);
     observed
 }
 
@@ -81,7 +79,25 @@ impl ApiObservation {
 
 impl ObservedState {
     /// Applies the effect of a successful action.
+    #[cfg(test)]
     pub(super) fn expect(&mut self, wanted: &Plan, action: &Action) {
+        self.expect_all(&wanted.indexed(), std::slice::from_ref(action));
+    }
+
+    /// Applies the effects of one round's successful actions.
+    pub(super) fn expect_all(&mut self, wanted: &IndexedPlan<'_>, actions: &[Action]) {
+        for action in actions {
+            self.apply(wanted, action);
+        }
+        if let Api::Answers(api) = &mut self.api {
+            let mut names = HashSet::new();
+            api.nodes.reverse();
+            api.nodes.retain(|known| names.insert(known.name.clone()));
+            api.nodes.reverse();
+        }
+    }
+
+    fn apply(&mut self, wanted: &IndexedPlan<'_>, action: &Action) {
         self.run.after(action);
         match action {
             Action::Start(node) => self.started(wanted, node),
@@ -141,7 +157,7 @@ impl ObservedState {
                 .retain(|known| known.name != node.as_str()),
             // A host node stays installed.
             Action::SetAside(node) if wanted.hosts().any(|host| host.name == *node) => {
-                self.expect(wanted, &Action::Reset(node.clone()));
+                self.apply(wanted, &Action::Reset(node.clone()));
             }
             Action::Remove(node) | Action::Release(node) | Action::SetAside(node) => {
                 self.domains.remove(node);
@@ -269,7 +285,7 @@ impl ObservedState {
     }
 
     /// Predicts what a silent API will show: the joined nodes and the applied manifests.
-    fn api_shows(&mut self, wanted: &Plan) {
+    fn api_shows(&mut self, wanted: &IndexedPlan<'_>) {
         if self.api.seen().is_some() {
             return;
         }
@@ -287,7 +303,7 @@ impl ObservedState {
     }
 
     /// The cluster's CA: the one that the lab trusts if a node has it, or else the first one found.
-    fn ca(&self, wanted: &Plan) -> String {
+    fn ca(&self, wanted: &IndexedPlan<'_>) -> String {
         let all = || wanted.control_plane().chain(wanted.nodes.iter());
         let mut own = all().filter_map(|node| self.guest(&node.name)?.ca.as_ref());
         let trusted = own.find(|ca| self.trusted.as_ref() == Some(*ca));
@@ -323,18 +339,18 @@ impl ObservedState {
 
     /// The disk of a stopped node cannot be observed. An existing node is assumed to be fully joined, and a new or lost
     /// one to be blank.
-    fn started(&mut self, wanted: &Plan, node: &NodeName) {
+    fn started(&mut self, wanted: &IndexedPlan<'_>, node: &NodeName) {
         let made = self.domain(node) != DomainState::Undefined && !self.run.lost.contains(node);
         self.domains.insert(node.clone(), DomainState::Running);
         self.guest_mut(node);
         if made && matches!(self.kubeconfig, Kubeconfig::Usable { .. }) {
             self.guest_mut(node).configure(wanted.node(node));
-            self.expect(wanted, &Action::Load(node.clone()));
+            self.apply(wanted, &Action::Load(node.clone()));
             self.complete_files(wanted, node);
         }
     }
 
-    fn complete_files(&mut self, wanted: &Plan, node: &NodeName) {
+    fn complete_files(&mut self, wanted: &IndexedPlan<'_>, node: &NodeName) {
         let Some(planned) = wanted.node(node) else {
             return;
         };
@@ -362,7 +378,7 @@ impl ObservedState {
         }
     }
 
-    fn joined(&mut self, wanted: &Plan, node: &NodeName) {
+    fn joined(&mut self, wanted: &IndexedPlan<'_>, node: &NodeName) {
         self.complete_files(wanted, node);
         if let Some(planned) = wanted.node(node) {
             let control_plane = planned.role == NodeRole::ControlPlane;
@@ -374,9 +390,9 @@ impl ObservedState {
         self.api_answers();
     }
 
-    fn known(&mut self, wanted: &Plan, node: &NodeName, control_plane: bool) {
+    /// Adds a Node. [`Self::expect_all`] drops an earlier one of the same name.
+    fn known(&mut self, wanted: &IndexedPlan<'_>, node: &NodeName, control_plane: bool) {
         let api = self.api_mut();
-        api.nodes.retain(|known| known.name != node.as_str());
         let planned = wanted.node(node);
         let mut known = NodeStatus {
             name: node.to_string(),
@@ -424,7 +440,7 @@ impl ObservedState {
     }
 
     /// Assumes that every member with data answers eventually, unless it is given up.
-    fn members_answer(&mut self, wanted: &Plan) {
+    fn members_answer(&mut self, wanted: &IndexedPlan<'_>) {
         let data: Vec<_> = wanted
             .etcd_nodes()
             .filter(|node| {

@@ -1,6 +1,10 @@
 //! The planner's inputs, and the queries on them that several rules share.
 
-use crate::plan::{NodePlan, NodeRole, Plan};
+use std::collections::HashMap;
+
+use crate::clients::kubernetes::NodeStatus;
+use crate::name::NodeName;
+use crate::plan::{IndexedPlan, NodePlan, NodeRole, Plan};
 use crate::reconcile::observe::state::{Kubeconfig, NodeObservation, ObservedState, Stage};
 
 /// The desired, recorded and observed state.
@@ -8,9 +12,47 @@ pub(super) struct Facts<'a> {
     pub(super) wanted: &'a Plan,
     pub(super) recorded: Option<&'a Plan>,
     pub(super) observed: &'a ObservedState,
+    /// The remaining fields are computed once, because rules need them for every node.
+    pub(super) wanted_nodes: IndexedPlan<'a>,
+    pub(super) recorded_nodes: Option<IndexedPlan<'a>>,
+    api_nodes: HashMap<&'a str, &'a NodeStatus>,
+    leaving: Vec<&'a NodePlan>,
+    pub(super) rotating: bool,
+    pub(super) authority: Option<&'a str>,
+    pub(super) has_late_workers: bool,
 }
 
 impl<'a> Facts<'a> {
+    pub(super) fn new(
+        wanted: &'a Plan,
+        recorded: Option<&'a Plan>,
+        observed: &'a ObservedState,
+    ) -> Self {
+        let mut facts = Self {
+            wanted,
+            recorded,
+            observed,
+            wanted_nodes: wanted.indexed(),
+            recorded_nodes: recorded.map(Plan::indexed),
+            api_nodes: observed.api_nodes(),
+            leaving: Vec::new(),
+            rotating: false,
+            authority: None,
+            has_late_workers: false,
+        };
+        // The authority depends on the two before it.
+        facts.leaving = facts.find_leaving();
+        facts.rotating = facts.find_rotation();
+        facts.authority = facts.find_authority();
+        facts.has_late_workers = facts.find_late_workers();
+        facts
+    }
+
+    /// The Node of that name, if the API answers and has it.
+    pub(super) fn api_node(&self, name: &NodeName) -> Option<&'a NodeStatus> {
+        self.api_nodes.get(name.as_str()).copied()
+    }
+
     /// Planned nodes on which no action has failed in this run.
     pub(super) fn nodes(&self) -> impl Iterator<Item = &'a NodePlan> {
         let given_up = &self.observed.run.given_up;
@@ -56,7 +98,7 @@ impl<'a> Facts<'a> {
 
     /// The node in the recorded plan.
     pub(super) fn recorded_node(&self, node: &NodePlan) -> Option<&'a NodePlan> {
-        self.recorded.and_then(|plan| plan.node(&node.name))
+        self.recorded_nodes.as_ref()?.node(&node.name)
     }
 
     /// Whether the node has a voting member of this cluster's etcd.
@@ -104,19 +146,19 @@ impl<'a> Facts<'a> {
     /// Recorded nodes that are no longer planned and of which something remains. They come in reverse order, so workers
     /// precede control-plane nodes.
     pub(super) fn leaving(&self) -> impl Iterator<Item = &'a NodePlan> {
-        let Self {
-            wanted,
-            recorded,
-            observed,
-        } = *self;
-        let recorded = recorded.map(|plan| &*plan.nodes).unwrap_or_default();
-        recorded.iter().rev().filter(move |node| {
-            let api = observed.api.seen();
-            let left = observed.domains.contains_key(&node.name)
-                || observed.etcd.member(node).is_some()
-                || api.is_some_and(|api| api.node(&node.name).is_some());
-            left && wanted.node(&node.name).is_none()
-        })
+        self.leaving.iter().copied()
+    }
+
+    fn find_leaving(&self) -> Vec<&'a NodePlan> {
+        let remains = |node: &&NodePlan| {
+            self.observed.domains.contains_key(&node.name)
+                || self.observed.etcd.member(node).is_some()
+                || self.api_node(&node.name).is_some()
+        };
+        let recorded = self.recorded.map(|plan| &*plan.nodes).unwrap_or_default();
+        let unplanned = recorded.iter().rev();
+        let unplanned = unplanned.filter(|node| self.wanted_nodes.node(&node.name).is_none());
+        unplanned.filter(remains).collect()
     }
 
     /// Whether a node has yet to join.

@@ -100,13 +100,9 @@ pub(super) fn start(facts: &Facts<'_>, next: &mut Next) {
 
 /// Nodes that are neither planned nor recorded. An unfinished `up` created them.
 fn unknown<'a>(facts: &Facts<'a>) -> impl Iterator<Item = &'a NodeName> {
-    let Facts {
-        wanted,
-        recorded,
-        observed,
-    } = *facts;
-    observed.domains.keys().filter(move |name| {
-        wanted.node(name).is_none() && recorded.is_none_or(|plan| plan.node(name).is_none())
+    facts.observed.domains.keys().filter(move |name| {
+        let mut plans = facts.recorded_nodes.iter().chain([&facts.wanted_nodes]);
+        plans.all(|plan| plan.node(name).is_none())
     })
 }
 
@@ -156,7 +152,7 @@ pub(super) fn remove_unplanned(facts: &Facts<'_>, next: &mut Next) {
             .iter()
             .flatten()
             .any(|member| member.name == name.as_str());
-        let known = observed.api.seen().and_then(|api| api.node(name));
+        let known = facts.api_node(name);
         if listed {
             // The rule for unplanned members removes its member first.
         } else if known.is_some_and(serves) {

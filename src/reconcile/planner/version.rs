@@ -22,7 +22,7 @@ pub(super) fn refuse_older_nodes(facts: &Facts<'_>, next: &mut Next) {
         return;
     };
     let wanted = facts.wanted;
-    let is_known = |node: &NodePlan| api.node(&node.name).is_some();
+    let is_known = |node: &NodePlan| facts.api_node(&node.name).is_some();
     let comes = |node: &NodePlan| {
         let outside = !is_known(node) && !facts.at(node, Stage::Whole);
         node.joins() && node.kind().is_installed_by_regent() && outside
@@ -54,14 +54,11 @@ pub(super) fn update_configuration(facts: &Facts<'_>, next: &mut Next) {
 
 /// The next in-place upgrades: control-plane nodes one at a time, then `workers_at_once` workers at a time.
 pub(super) fn outdated(facts: &Facts<'_>) -> Vec<Action> {
-    let (Some(api), None) = (facts.observed.api.seen(), newer_version(facts)) else {
-        return Vec::new();
-    };
-    if facts.observed.keeps_versions {
+    if newer_version(facts).is_some() || facts.observed.keeps_versions {
         return Vec::new();
     }
     let outdated = facts.nodes().filter(|node| {
-        let known = api.node(&node.name);
+        let known = facts.api_node(&node.name);
         let now = known.and_then(|known| KubernetesVersion::any(&known.kubelet));
         now.is_some_and(|now| upgrade::is_in_place(facts.wanted, now))
     });
@@ -87,7 +84,7 @@ pub(super) fn addons_are_outdated(facts: &Facts<'_>) -> bool {
     };
     let version = facts.wanted.kubernetes.tag();
     let mut recorded = facts.recorded.into_iter().flat_map(|plan| &plan.nodes);
-    let stays = |node: &NodePlan| facts.wanted.node(&node.name).is_some();
+    let stays = |node: &NodePlan| facts.wanted_nodes.node(&node.name).is_some();
     !facts.observed.keeps_versions
         && recorded.all(stays)
         && api.nodes.iter().all(|node| node.kubelet == version)

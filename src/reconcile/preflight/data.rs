@@ -6,18 +6,20 @@
 use std::collections::BTreeSet;
 
 use camino::Utf8PathBuf;
-use futures::future::join_all;
+use tokio::sync::OnceCell;
 
-use super::scope::{Disk, Scope};
+use super::scope::{Disk, Domains, Scope};
 use super::{Concern, Finding};
 use crate::clients::kubernetes::{
     Confidence, DataKind, Inventory, Kubernetes, LocalData, patiently,
 };
 use crate::event::abridged;
+use crate::fan_out::on_nodes;
 use crate::infra::node::quoted;
 use crate::infra::provider::DomainState;
 use crate::infra::site::Site;
 use crate::name::NodeName;
+use crate::plan::{IndexedPlan, Plan};
 use crate::reconcile::ReconcileError;
 use crate::reconcile::actions::control_plane::ASK;
 use crate::reconcile::actions::load_balancer::API_RETRY_TIMEOUT;
@@ -28,13 +30,36 @@ const HAS_FILES: &str = include_str!("../scripts/has-files.sh");
 /// How many pods and workloads one finding or warning names.
 pub(super) const NAMED: usize = 5;
 
+/// What the checks of several nodes share.
+struct Check<'a> {
+    site: &'a Site,
+    inventory: &'a Inventory,
+    recorded: Option<IndexedPlan<'a>>,
+    /// Listed when first needed, because that contacts every server. Empty if the provider does not answer.
+    domains: OnceCell<Domains>,
+}
+
+impl Check<'_> {
+    async fn is_running(&self, node: &NodeName) -> bool {
+        let list =
+            || async { Domains::from_iter(self.site.provider.nodes().await.unwrap_or_default()) };
+        self.domains.get_or_init(list).await.get(node) == Some(&DomainState::Running)
+    }
+}
+
 pub(super) async fn check(site: &Site, inventory: &Inventory, scope: &Scope<'_>) -> Vec<Finding> {
-    let nodes = scope.leaving.iter();
+    let (nodes, wanted) = (scope.leaving.iter(), scope.wanted.indexed());
+    let check = Check {
+        site,
+        inventory,
+        recorded: scope.recorded.map(Plan::indexed),
+        domains: OnceCell::new(),
+    };
     // The volumes of a host node that is not Ready are stranded already. One that is replaced comes back to them.
-    let is_stranded = |node| scope.drained.contains(node) && scope.wanted.node(node).is_none();
+    let is_stranded = |node| scope.drained.contains(node) && wanted.node(node).is_none();
     let nodes = nodes.filter(|(node, disk)| **disk == Disk::Deleted || is_stranded(*node));
-    let found = nodes.map(|(node, disk)| on_node(site, inventory, node, *disk));
-    let mut findings: Vec<_> = join_all(found).await.into_iter().flatten().collect();
+    let found = nodes.map(|(node, disk)| on_node(&check, node, *disk));
+    let mut findings: Vec<_> = on_nodes(found).await.into_iter().flatten().collect();
     if scope.changes_version() {
         for finding in &mut findings {
             finding.refusal.mend +=
@@ -63,7 +88,13 @@ pub(in crate::reconcile) async fn guard_disk(
         _ => Disk::Deleted,
     };
     let inventory = patiently(API_RETRY_TIMEOUT, || kubernetes.inventory()).await?;
-    let findings = on_node(site, &inventory, node, disk).await;
+    let check = Check {
+        site,
+        inventory: &inventory,
+        recorded: record.plan.as_ref().map(Plan::indexed),
+        domains: OnceCell::new(),
+    };
+    let findings = on_node(&check, node, disk).await;
     // A node whose disk is already gone has nothing left to lose.
     if findings.is_empty() || state(site, node).await? == DomainState::Undefined {
         return Ok(());
@@ -78,12 +109,12 @@ async fn state(site: &Site, node: &NodeName) -> Result<DomainState, ReconcileErr
     Ok(found.map_or(DomainState::Undefined, |(_, state)| state))
 }
 
-async fn on_node(site: &Site, inventory: &Inventory, node: &NodeName, disk: Disk) -> Vec<Finding> {
-    let mut places = inventory.local_data(node.as_str());
+async fn on_node(check: &Check<'_>, node: &NodeName, disk: Disk) -> Vec<Finding> {
+    let site = check.site;
+    let mut places = check.inventory.local_data(node.as_str());
     places.retain(|data| !site.overrides.discard.contains(&name(node, data)));
     // Files below a mount are on the host, and stay there.
-    let record = site.lab.record();
-    let recorded = record.plan.as_ref().and_then(|plan| plan.node(node));
+    let recorded = check.recorded.as_ref().and_then(|plan| plan.node(node));
     let mounts = recorded.iter().flat_map(|node| &node.mounts);
     let mounts: Vec<_> = mounts.map(|mount| mount.node_path.as_str()).collect();
     let is_mounted = |path: &Utf8PathBuf| mounts.iter().any(|mount| path.starts_with(mount));
@@ -97,7 +128,7 @@ async fn on_node(site: &Site, inventory: &Inventory, node: &NodeName, disk: Disk
         .filter(|it| it.confidence < Confidence::Certain);
     let paths: BTreeSet<_> = uncertain.filter_map(|it| it.path.as_deref()).collect();
     let paths = paths.into_iter().map(|it| it.as_str());
-    let with_files = paths_with_files(site, node, paths, &mounts).await;
+    let with_files = paths_with_files(check, node, paths, &mounts).await;
     let findings = places.iter().filter_map(|data| {
         let path = data.path.as_ref().map_or("", |path| path.as_str());
         let verified = match (data.confidence, &with_files) {
@@ -115,7 +146,7 @@ async fn on_node(site: &Site, inventory: &Inventory, node: &NodeName, disk: Disk
 
 /// Those of the paths that hold files on the node, outside its `mounts`. None if the node cannot be asked.
 async fn paths_with_files(
-    site: &Site,
+    check: &Check<'_>,
     node: &NodeName,
     paths: impl Iterator<Item = &str>,
     mounts: &[&str],
@@ -124,9 +155,10 @@ async fn paths_with_files(
     if input.is_empty() {
         return Some(BTreeSet::new());
     }
-    if state(site, node).await.ok()? != DomainState::Running {
+    if !check.is_running(node).await {
         return None;
     }
+    let site = check.site;
     let command = site
         .node(node)?
         .command([&["sh", "-c", HAS_FILES, "sh"], mounts].concat());

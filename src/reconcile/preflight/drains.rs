@@ -1,6 +1,6 @@
 //! Checks that every drain of an operation can finish, and loses no pod.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashMap};
 
 use jiff::Timestamp;
 
@@ -29,9 +29,10 @@ pub(super) fn check(inventory: &Inventory, scope: &Scope<'_>) -> Report {
         report.warnings.extend(warnings(inventory, scope, node));
     }
     let nodes = scope.drained.iter().map(NodeName::as_str);
+    let by_name: HashMap<_, _> = nodes.clone().zip(&scope.drained).collect();
     let mut reported = BTreeSet::new();
     for (node, blocked) in inventory.blocked_drains(nodes, Timestamp::now()) {
-        let node = scope.drained.iter().find(|name| name.as_str() == node);
+        let node = by_name.get(node).copied();
         if reported.insert((node, blocked.budget.clone())) {
             report
                 .findings

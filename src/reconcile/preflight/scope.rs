@@ -1,6 +1,6 @@
 //! Works out which nodes an operation deletes, drains and joins. Pure.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use crate::clients::kubernetes::NodeStatus;
 use crate::config::KubernetesVersion;
@@ -87,6 +87,12 @@ impl<'a> Scope<'a> {
         nodes: &[NodeStatus],
     ) -> Self {
         let (wanted, recorded) = (operation.wanted, record.plan.as_ref());
+        let (planned, before) = (wanted.indexed(), recorded.map(Plan::indexed));
+        let known = NodeStatus::by_name(nodes);
+        let mut existing = HashMap::new();
+        for node in record.nodes() {
+            existing.entry(node.name.as_str()).or_insert(node);
+        }
         let mut recreated: BTreeSet<_> = recreation::others(recorded, wanted).into_iter().collect();
         recreated.extend(operation.recreate.iter().cloned());
         let mut upgraded = BTreeSet::new();
@@ -95,15 +101,15 @@ impl<'a> Scope<'a> {
                 match upgrade::is_in_place(wanted, version) {
                     true => upgraded.insert(name),
                     // A downgrade of such a node is refused as an obstacle.
-                    false if wanted.node(&name).is_some_and(NodePlan::changes_in_place) => false,
+                    false if planned.node(&name).is_some_and(NodePlan::changes_in_place) => false,
                     false => recreated.insert(name),
                 };
             }
         }
         let exists = |name: &NodeName| domains.contains_key(name) && !operation.lost.contains(name);
-        let removed = domains.keys().filter(|name| wanted.node(name).is_none());
+        let removed = domains.keys().filter(|name| planned.node(name).is_none());
         let leaving = removed.chain(&recreated).filter(|name| exists(name));
-        let leaving = leaving.filter_map(|name| match record.node(name) {
+        let leaving = leaving.filter_map(|name| match existing.get(name.as_str()) {
             Some(node) if !node.joins() => None,
             Some(node) if !node.kind().is_recreatable() => Some((name.clone(), Disk::Kept)),
             _ => Some((name.clone(), Disk::Deleted)),
@@ -117,8 +123,10 @@ impl<'a> Scope<'a> {
         let drained = leaving.keys().chain(&upgraded);
         let drained = drained.filter(|name| ready.contains(name.as_str()));
         let is_new = |node: &&NodePlan| {
-            let is_recorded = recorded.is_some_and(|plan| plan.node(&node.name).is_some());
-            let is_known = nodes.iter().any(|known| known.name == node.name.as_str());
+            let is_recorded = before
+                .as_ref()
+                .is_some_and(|plan| plan.node(&node.name).is_some());
+            let is_known = known.contains_key(node.name.as_str());
             node.kind().is_installed_by_regent()
                 && !(exists(&node.name) && (is_recorded || is_known))
         };
@@ -185,9 +193,10 @@ impl<'a> Scope<'a> {
 
     /// Recorded nodes that are powered off and that the operation would start.
     pub(super) fn stopped(&self, domains: &Domains) -> Vec<NodeName> {
+        let (wanted, recorded) = (self.wanted.indexed(), self.recorded.map(Plan::indexed));
         let stays = |name: &&NodeName| {
-            let in_both = |plan: &Plan| plan.node(name).and(self.wanted.node(name)).is_some();
-            self.recorded.is_some_and(in_both) && !self.lost.contains(*name)
+            let is_recorded = recorded.as_ref().is_some_and(|it| it.node(name).is_some());
+            is_recorded && wanted.node(name).is_some() && !self.lost.contains(*name)
         };
         let off = domains.iter().filter(|(_, it)| **it == DomainState::Off);
         off.map(|(name, _)| name).filter(stays).cloned().collect()
@@ -201,14 +210,16 @@ fn outdated(
     nodes: &[NodeStatus],
 ) -> Vec<(NodeName, KubernetesVersion)> {
     if let (true, Some(now)) = (nodes.is_empty(), recorded) {
+        let wanted = wanted.indexed();
         let all = now.nodes.iter().filter(|node| node.joins());
         let all =
             all.filter(|it| now.kubernetes != wanted.kubernetes && wanted.node(&it.name).is_some());
         return all.map(|it| (it.name.clone(), now.kubernetes)).collect();
     }
     let outdated = upgrade::outdated(wanted, nodes).into_iter();
+    let nodes = NodeStatus::by_name(nodes);
     let versions = outdated.filter_map(|name| {
-        let known = nodes.iter().find(|known| known.name == name.as_str())?;
+        let known = nodes.get(name.as_str())?;
         Some((name, KubernetesVersion::any(&known.kubelet)?))
     });
     versions.collect()

@@ -1,9 +1,8 @@
 //! Checks that host nodes have the programs that regent's scripts call. Nodes made from regent's image always do.
 
-use futures::future::join_all;
-
 use super::scope::Scope;
 use super::{Concern, Finding};
+use crate::fan_out::on_nodes;
 use crate::infra::node::quoted;
 use crate::infra::site::{Site, SkippableCheck};
 use crate::name::NodeName;
@@ -65,7 +64,7 @@ pub(super) async fn check(site: &Site, scope: &Scope<'_>) -> Vec<Finding> {
         });
         findings.collect::<Vec<_>>()
     });
-    join_all(findings).await.into_iter().flatten().collect()
+    on_nodes(findings).await.into_iter().flatten().collect()
 }
 
 fn needed(node: &NodePlan, scope: &Scope<'_>) -> Vec<Tool> {

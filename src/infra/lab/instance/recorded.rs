@@ -1,6 +1,6 @@
 //! Reads and updates a lab's record.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::sync::{MutexGuard, PoisonError};
 
@@ -18,6 +18,12 @@ impl Lab {
     /// The lab's record as this process last saw it.
     pub fn record(&self) -> Record {
         self.recorded().clone()
+    }
+
+    /// Reads from the record without copying it. It holds up to three plans, so work for one node should use this.
+    /// `read` must not use the lab's record in another way.
+    pub(crate) fn with_record<T>(&self, read: impl FnOnce(&Record) -> T) -> T {
+        read(&self.recorded())
     }
 
     /// Records the node image, before the first node is created.
@@ -187,6 +193,14 @@ impl Lab {
         settings: LabelsAndTaints,
     ) -> Result<(), LabError> {
         self.change(|record| drop(record.to_bear.insert(node.clone(), settings)))
+    }
+
+    /// Changes the settings that wait for several Nodes, in one write.
+    pub(crate) fn change_settings(
+        &self,
+        change: impl FnOnce(&mut BTreeMap<NodeName, LabelsAndTaints>),
+    ) -> Result<(), LabError> {
+        self.change(|record| change(&mut record.to_bear))
     }
 
     /// Forgets the recorded labels and taints: the new Node has them, or no Node will come.

@@ -11,7 +11,7 @@ use super::driver::{self, Driver, Guest, Plug};
 use super::{DomainChange, DomainState, Fault, NodeMedia, ProviderError, SLOW_DISK, Strength};
 use crate::config;
 use crate::event::Events;
-use crate::infra::host::cgroup;
+use crate::infra::host::{cgroup, cpu_weight};
 use crate::infra::lab::LabLocation;
 use crate::name::NodeName;
 use crate::plan::{NodePlan, Plan};
@@ -108,11 +108,31 @@ impl Inner {
         if self.wake(node, domain)? {
             return Ok(());
         }
-        if let Some(planned) = self.plan.node(node) {
+        let planned = self.plan.node(node);
+        if let Some(planned) = planned {
             self.ensure_mounts(planned)?;
         }
-        let _alone = self.starting.lock().unwrap_or_else(PoisonError::into_inner);
-        self.libvirt.start(domain)
+        let alone = self.starting.lock().unwrap_or_else(PoisonError::into_inner);
+        self.libvirt.start(domain)?;
+        drop(alone);
+        let is_container = self.plan.driver == config::Driver::Lxc;
+        if let Some(planned) = planned.filter(|it| is_container && self.plan.cpu_weight(it) > 1) {
+            cpu_weight::await_cgroup(domain);
+            self.set_cpu_weight(planned);
+        }
+        Ok(())
+    }
+
+    /// Gives a running container its planned CPU weight. A failure costs only speed. A private libvirt puts virtual
+    /// machines in no cgroups, so they have no weights.
+    pub(super) fn set_cpu_weight(&self, node: &NodePlan) {
+        if self.plan.driver != config::Driver::Lxc {
+            return;
+        }
+        let holder = self.place.holder.map(|holder| holder.0);
+        if let Err(error) = cpu_weight::set(&node.domain, holder, self.plan.cpu_weight(node)) {
+            tracing::debug!("cannot set the CPU weight of {}: {error}", node.name);
+        }
     }
 
     pub(super) fn remove(&self, node: &NodeName) -> Result<()> {

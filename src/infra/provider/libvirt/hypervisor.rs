@@ -19,7 +19,7 @@ use crate::event::Events;
 use crate::infra::lab::Lab;
 use crate::name::{ClusterName, NodeName};
 use crate::plan::render::libvirt::{self as render, Accelerator};
-use crate::plan::{NodePlan, Plan};
+use crate::plan::{NodePlan, NodeRole, Plan};
 
 /// A connection to the lab's libvirt, with its driver. Cheap to clone.
 #[derive(Debug, Clone)]
@@ -42,10 +42,12 @@ pub(in crate::infra::provider) async fn connect(
     let (place, mut plan, events) = (lab.place().clone(), plan.clone(), events.clone());
     // Nodes that are leaving or half added can get link faults too.
     let record = lab.record();
-    let others = record
-        .nodes()
-        .filter(|node| plan.node(&node.name).is_none());
-    let others: Vec<_> = others.cloned().collect();
+    let others: Vec<_> = {
+        let planned = plan.indexed();
+        let others = record.nodes();
+        let others = others.filter(|node| planned.node(&node.name).is_none());
+        others.cloned().collect()
+    };
     plan.nodes.extend(others);
     within(CONNECT_TIMEOUT, "connecting", move || {
         let libvirt = Libvirt::at(&place)?;
@@ -95,6 +97,17 @@ impl Provider for Hypervisor {
                 changed |= inner.ensure_mounts(node)?;
             }
             Ok(changed)
+        })
+        .boxed()
+    }
+
+    fn ensure_cpu_weights(&self) -> Answer<'_, ()> {
+        self.blocking(|inner| {
+            let nodes = inner.plan.nodes.iter();
+            for node in nodes.filter(|node| node.role != NodeRole::Worker) {
+                inner.set_cpu_weight(node);
+            }
+            Ok(())
         })
         .boxed()
     }

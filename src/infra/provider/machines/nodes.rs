@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use camino::{Utf8Path, Utf8PathBuf};
 use futures::FutureExt;
-use futures::future::{BoxFuture, join_all};
+use futures::future::BoxFuture;
 use ipnet::Ipv4Net;
 use serde_json::json;
 use tokio::sync::broadcast;
@@ -24,6 +24,7 @@ use super::{
     Strength, identity,
 };
 use crate::event::Events;
+use crate::fan_out::on_nodes;
 use crate::infra::lab::LabLocation;
 use crate::name::NodeName;
 use crate::plan::{NodeKind, NodePlan};
@@ -363,7 +364,7 @@ impl Provider for Machines {
                     Ok(Err(_)) | Err(_) => Ok((node.clone(), DomainState::Off)),
                 }
             });
-            let all: Result<Vec<_>> = join_all(statuses).await.into_iter().collect();
+            let all: Result<Vec<_>> = on_nodes(statuses).await.into_iter().collect();
             let there = all?.into_iter();
             Ok(there
                 .filter(|(_, state)| *state != DomainState::Undefined)

@@ -6,12 +6,12 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use futures::future::try_join_all;
 use serde_json::Value;
 
 use super::{give, needed_images};
 use crate::clients::kubernetes::{Kubernetes, patiently};
 use crate::config::Source;
+use crate::fan_out::try_on_nodes;
 use crate::infra::lab::Record;
 use crate::infra::node::{quoted, script_file};
 use crate::infra::site::Site;
@@ -47,7 +47,7 @@ pub(super) async fn fetch_images(site: &Site, image: &NodeImage) -> Result<(), R
     }
     let kubernetes = Kubernetes::connect(&site.kubeconfig()).await?;
     let hosts = site.plan.hosts();
-    try_join_all(hosts.map(|node| provide(site, &kubernetes, image, node))).await?;
+    try_on_nodes(hosts.map(|node| provide(site, &kubernetes, image, node))).await?;
     Ok(())
 }
 

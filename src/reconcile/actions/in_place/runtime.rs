@@ -1,9 +1,8 @@
 //! Makes sure that a host node's containerd suits the next Kubernetes version. regent replaces only one that it installed.
 
-use futures::future::join_all;
-
 use super::give;
 use crate::config::KubernetesVersion;
+use crate::fan_out::on_nodes;
 use crate::infra::node::script_file;
 use crate::infra::os;
 use crate::infra::server_checks::minimum_containerd;
@@ -93,7 +92,7 @@ pub(in crate::reconcile) async fn runtime_refusals(
             Verdict::Keep | Verdict::Replace => None,
         },
     );
-    join_all(refusals).await.into_iter().flatten().collect()
+    on_nodes(refusals).await.into_iter().flatten().collect()
 }
 
 /// Copies the store's containerd to a node that needs it, and returns the script that puts it in place.

@@ -7,12 +7,12 @@
 //! startup keep working.
 
 use camino::Utf8PathBuf;
-use futures::future::try_join_all;
 use serde::Serialize;
 
 use super::trust::trust;
 use super::{check_nodes, pass_failpoint, refused};
 use crate::certificate;
+use crate::fan_out::try_on_nodes;
 use crate::infra::node::{NodeFile, ScriptFile, script_file};
 use crate::infra::site::Site;
 use crate::name::NodeName;
@@ -101,7 +101,7 @@ pub async fn rotate_authorities(site: &Site) -> Result<Authorities, ReconcileErr
         );
     }
     let nodes: Vec<_> = key_holders(site).collect();
-    let stages = try_join_all(nodes.iter().map(|node| stage(site, node))).await?;
+    let stages = try_on_nodes(nodes.iter().map(|node| stage(site, node))).await?;
     let furthest = |role| {
         let of_role = nodes.iter().zip(&stages).rev();
         let of_role = of_role.filter(|(node, _)| node.role == role);

@@ -3,11 +3,10 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use futures::future::{join_all, try_join_all};
-
 use crate::clients::kubernetes::{Kubernetes, NodeStatus, RemovedApi};
 use crate::config::KubernetesVersion;
 use crate::event::abridged;
+use crate::fan_out::{on_nodes, try_on_nodes};
 use crate::infra::node::{ScriptFile, script_file};
 use crate::infra::site::Site;
 use crate::plan::{NodePlan, Plan};
@@ -25,7 +24,7 @@ pub(in crate::reconcile) async fn obstacles(
     removed_apis: bool,
 ) -> Result<Vec<Refusal>, ReconcileError> {
     let servers = now.plan.control_plane().map(|node| api_server(now, node));
-    let servers = try_join_all(servers).await?;
+    let servers = try_on_nodes(servers).await?;
     if let Some(kubernetes) = servers.first() {
         for image in addons::foreign(wanted, &kubernetes.founded().await?.addons) {
             now.events.warn(format!(
@@ -54,7 +53,7 @@ pub(in crate::reconcile) async fn obstacles_now(
         .hosts()
         .filter(|node| now.node(&node.name).is_some())
         .map(|node| downgrade_refusal(site, node, wanted, back));
-    let later: Vec<_> = join_all(later).await.into_iter().flatten().collect();
+    let later: Vec<_> = on_nodes(later).await.into_iter().flatten().collect();
     if !later.is_empty() {
         return later;
     }
@@ -68,7 +67,7 @@ pub(in crate::reconcile) async fn obstacles_now(
         let server = api_server(site, node).await.ok()?;
         server.ready().await.then_some(server)
     });
-    let servers: Vec<_> = join_all(servers).await.into_iter().flatten().collect();
+    let servers: Vec<_> = on_nodes(servers).await.into_iter().flatten().collect();
     let seen = api_obstacles(&servers, wanted, removed_apis).await;
     let etcd = etcd_patch::refusals(site, now, wanted).await;
     let runtimes = in_place::runtime_refusals(site, now, wanted).await;
@@ -152,7 +151,7 @@ async fn api_obstacles(
         // Each API server knows only its own requests, and only since it started.
         let minor = wanted.kubernetes.minor;
         let removed = servers.iter().map(|server| server.removed_apis(minor));
-        let removed = try_join_all(removed).await?;
+        let removed = try_on_nodes(removed).await?;
         for api in removed.into_iter().flatten().collect::<BTreeSet<_>>() {
             let written = kubernetes.written_through(&api).await?;
             refusals.push(in_use(&api, &written));

@@ -1,0 +1,36 @@
+//! The shares of a host's CPUs that a lab's nodes get when all of them are busy.
+
+use super::{NodePlan, NodeRole, Plan};
+
+/// The number of workers in the default cluster, whose nodes all have the same weight.
+const DEFAULT_WORKERS: usize = 2;
+
+/// cgroup v2 accepts weights up to 100 times its default.
+const MAX_WEIGHT: usize = 100;
+
+impl Plan {
+    /// A node's CPU weight, as a multiple of a worker's. However many workers there are, the control plane, etcd and the
+    /// load balancers keep the share that they have in the default cluster.
+    pub(crate) fn cpu_weight(&self, node: &NodePlan) -> usize {
+        match node.role {
+            NodeRole::Worker => 1,
+            _ => (self.workers().count() / DEFAULT_WORKERS).clamp(1, MAX_WEIGHT),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::plan::derive::tests::planned;
+
+    #[test]
+    fn the_control_plane_keeps_its_share_among_many_workers() {
+        for (workers, weight) in [(0, 1), (2, 1), (20, 10), (224, 100)] {
+            let plan = planned(|spec| spec.workers.count = workers);
+            for node in plan.control_plane().chain(plan.load_balancers()) {
+                assert_eq!(plan.cpu_weight(node), weight, "{workers} workers");
+            }
+            assert!(plan.workers().all(|node| plan.cpu_weight(node) == 1));
+        }
+    }
+}

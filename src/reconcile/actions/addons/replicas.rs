@@ -1,0 +1,87 @@
+//! How many CoreDNS replicas a cluster gets and when, and the wait for their pods.
+
+use std::time::{Duration, Instant};
+
+use super::closed;
+use crate::clients::kubernetes::{Kubernetes, Rollout};
+use crate::infra::provider::Capabilities;
+use crate::node_time;
+use crate::plan::Plan;
+use crate::reconcile::{Check, CheckKind, ObservedState};
+
+/// The most replicas that wait for nodes which have yet to join. The scheduler retries each of them whenever a Node
+/// changes, and writes a status and an event every time.
+const MAX_PENDING: usize = 8;
+
+/// The longest time between two full observations while only pods are missing.
+const POD_WAIT: Duration = Duration::from_secs(5);
+
+/// The wanted number of CoreDNS replicas: one per Kubernetes node.
+pub(in crate::reconcile) fn replicas(plan: &Plan) -> usize {
+    plan.nodes.iter().filter(|node| node.joins()).count()
+}
+
+/// Whether the cluster is so large that [`replicas_now`] may be less than [`replicas`].
+pub(in crate::reconcile) fn may_hold_replicas_back(plan: &Plan) -> bool {
+    replicas(plan) > MAX_PENDING
+}
+
+/// The number of replicas to set while `registered` Nodes exist: the `planned` number, unless many nodes are missing.
+pub(super) fn replicas_now(planned: usize, registered: usize, current: i32) -> usize {
+    match planned.saturating_sub(registered) > MAX_PENDING {
+        true => usize::try_from(current)
+            .unwrap_or(0)
+            .clamp(registered, planned),
+        false => planned,
+    }
+}
+
+/// If only CoreDNS and kube-proxy pods keep the cluster from being healthy, waits a while for CoreDNS's Deployment. That
+/// takes one request, whereas an observation runs a script on every node.
+pub(in crate::reconcile) async fn await_dns_pods(
+    plan: &Plan,
+    kubernetes: &Kubernetes,
+    observed: &ObservedState,
+) {
+    let failing = || observed.checks.iter().filter(|check| !check.ok());
+    let is_dns = |check: &Check| check.is(CheckKind::Dns);
+    let only_pods = failing().all(|check| is_dns(check) || check.is(CheckKind::KubeProxy));
+    let awaits_dns = only_pods && failing().any(is_dns);
+    let Some(api) = observed.api.seen().filter(|_| awaits_dns) else {
+        return;
+    };
+    let closed = closed(plan, &api.nodes).count();
+    let is_starting = |dns: Rollout| !dns.pinned && !dns.complete_but(closed);
+    let interval = Capabilities::of(plan).timeouts.settle_interval;
+    let began = Instant::now();
+    while node_time::since(began) < POD_WAIT
+        && kubernetes
+            .dns()
+            .await
+            .ok()
+            .flatten()
+            .is_some_and(is_starting)
+    {
+        node_time::sleep(interval).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn replicas_wait_only_while_many_nodes_are_missing() {
+        for (planned, registered, current, expected) in [
+            (5, 1, 2, 5),
+            (23, 1, 2, 2),
+            (23, 12, 2, 12),
+            (23, 15, 2, 23),
+            // The replicas of nodes that have left stay, and a surplus does not.
+            (23, 3, 23, 23),
+            (23, 3, 40, 23),
+        ] {
+            assert_eq!(replicas_now(planned, registered, current), expected);
+        }
+    }
+}

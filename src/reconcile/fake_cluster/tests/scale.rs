@@ -1,0 +1,177 @@
+//! regent's work grows in proportion to the number of nodes, and its connections do not grow at all.
+//!
+//! Work is counted, never timed: commands, API requests, and [uses of node names](crate::name::uses).
+
+use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+use super::super::bench::Bench;
+use super::super::crowd::Crowd;
+use super::{assert_healthy, on_threads};
+use crate::clients::kubernetes::Kubernetes;
+use crate::fan_out::NODES_AT_ONCE;
+use crate::infra::node::pool::ALWAYS_CONNECTED;
+use crate::name::uses;
+use crate::plan::derive::tests::planned;
+use crate::plan::{NodeRole, difference};
+use crate::reconcile::actions::connectivity;
+use crate::reconcile::observe::state::ObservedState;
+use crate::reconcile::operations::status;
+use crate::reconcile::preflight::{self, Operation};
+use crate::reconcile::{Action, Next, ObserveTimeouts, next, observe, planner};
+
+/// Long enough for any test machine.
+const TIMEOUTS: ObserveTimeouts = ObserveTimeouts {
+    kernel: Duration::from_secs(60),
+    node: Duration::from_secs(60),
+    etcd: Duration::from_secs(60),
+    api: Duration::from_secs(60),
+};
+
+/// The uses of names and the time of each part of regent.
+#[derive(Debug, Default)]
+struct Parts(BTreeMap<&'static str, (usize, Duration)>);
+
+impl Parts {
+    async fn measure<T>(&mut self, part: &'static str, work: impl Future<Output = T>) -> T {
+        let (before, began) = (uses::so_far(), Instant::now());
+        let result = work.await;
+        self.0
+            .insert(part, (uses::so_far() - before, began.elapsed()));
+        result
+    }
+}
+
+/// What a cluster of one size has cost.
+#[derive(Debug)]
+struct Cost {
+    parts: Parts,
+    /// Of one observation, on the copied workers.
+    commands: usize,
+    /// Of one observation.
+    requests: usize,
+    api_connections: usize,
+    /// The most that were open at once.
+    ssh_connections: usize,
+}
+
+async fn cost(bench: &Bench, nodes: usize) -> Cost {
+    let crowd = Crowd::new(bench, nodes).await;
+    let (site, plan, traffic) = (&crowd.site, &crowd.site.plan, &bench.truth.traffic);
+    let mut parts = Parts::default();
+
+    let kubernetes = Kubernetes::connect(&site.kubeconfig()).await.unwrap();
+    traffic.requests.store(0, Ordering::Relaxed);
+    traffic.connections.store(0, Ordering::Relaxed);
+    let observed = Box::pin(observe(site, Some(&kubernetes), TIMEOUTS));
+    let observed = parts.measure("observe", observed).await.unwrap();
+    assert!(observed.healthy(), "{:?}", observed.checks);
+    assert_eq!(observed.nodes.len(), nodes);
+    let commands = *crowd.commands.borrow();
+    let requests = traffic.requests.load(Ordering::Relaxed);
+    let api_connections = traffic.connections.load(Ordering::Relaxed);
+
+    let nothing = parts.measure("planner", async { next(plan, Some(plan), &observed) });
+    assert_eq!(nothing.await, Next::default());
+    let status = parts.measure("status", async { status::of(plan, &observed) });
+    let ready = status.await.nodes.into_iter();
+    assert_eq!(ready.filter(|it| it.ready == Some(true)).count(), nodes - 1);
+    let from_nothing = async { planner::preview(plan, None, &ObservedState::default()) };
+    let steps = parts.measure("preview", from_nothing).await.concat();
+    let joins = steps
+        .iter()
+        .filter(|it| matches!(it, Action::JoinWorker(_)));
+    assert_eq!(joins.count(), plan.workers().count());
+    let links = parts.measure("connectivity", async { connectivity::links(plan) });
+    assert!(links.await.len() > nodes);
+
+    // A resize drains and recreates every worker.
+    let mut resized = plan.clone();
+    for node in &mut resized.nodes {
+        node.cpus += u8::from(node.role == NodeRole::Worker);
+    }
+    let changes = parts.measure("difference", async { difference(plan, &resized) });
+    assert_eq!(changes.await.len(), 1);
+    let operation = Operation::to(&resized);
+    let report = Box::pin(preflight::check(site, &operation));
+    let report = parts.measure("preflight", report).await.unwrap();
+    assert_eq!(report.conclude(site), []);
+
+    Cost {
+        parts,
+        commands,
+        requests,
+        api_connections,
+        ssh_connections: crowd.sshd.most_connections(),
+    }
+}
+
+/// Four times the nodes cost four times the work, or five in a sorted map. Quadratic work would cost sixteen times.
+fn assert_linear(part: &str, small: usize, large: usize) {
+    assert!(
+        small > 0 && large < 6 * small,
+        "{part}: {small}, then {large}"
+    );
+}
+
+#[test]
+fn observing_and_planning_500_nodes_is_linear_with_bounded_connections() {
+    on_threads(async || {
+        let bench = Bench::new(1, 1).founded().await;
+        let (small, large) = (cost(&bench, 125).await, cost(&bench, 500).await);
+        for (part, (uses, _)) in &small.parts.0 {
+            assert_linear(part, *uses, large.parts.0[part].0);
+        }
+        let own = bench.truth.plan.nodes.len();
+        assert_eq!((small.commands, large.commands), (125 - own, 500 - own));
+        // Only the stand-in's list of controller pods, which has two for every node, needs a second page.
+        assert_eq!(large.requests, small.requests + 1, "{large:?}");
+        assert!(large.api_connections <= 8, "{large:?}");
+        // The pool, and the connections that are being opened before they replace its oldest.
+        let most = ALWAYS_CONNECTED + 2 * NODES_AT_ONCE;
+        // The server notices a closed connection a little later than the client.
+        assert!(large.ssh_connections <= most + NODES_AT_ONCE, "{large:?}");
+    });
+}
+
+#[test]
+fn deriving_the_largest_plan_is_linear() {
+    let work = |workers| {
+        let before = uses::so_far();
+        planned(|spec| spec.workers.count = workers);
+        uses::so_far() - before
+    };
+    assert_linear("derive", work(56), work(224));
+}
+
+/// These workers boot next to `kubeadm init`, share one inheritance, and get their CoreDNS replicas after the last join.
+#[test]
+fn a_lab_with_many_workers_comes_up() {
+    on_threads(async || {
+        let bench = Bench::new(1, 9);
+        bench.up().await.unwrap();
+        assert_healthy(&bench, "up").await;
+        assert_eq!(bench.truth.nodes().len(), 10);
+        assert_eq!(bench.record().to_bear, BTreeMap::new());
+    });
+}
+
+#[test]
+#[ignore = "a benchmark: `just bench-planning`"]
+fn time_of_observing_and_planning() {
+    on_threads(async || {
+        let bench = Bench::new(1, 1).founded().await;
+        for nodes in [125, 250, 500] {
+            let cost = cost(&bench, nodes).await;
+            println!(
+                "{nodes} nodes: {} commands, {} API requests on {} connections, at most {} SSH connections",
+                cost.commands, cost.requests, cost.api_connections, cost.ssh_connections
+            );
+            for (part, (uses, time)) in &cost.parts.0 {
+                let millis = time.as_secs_f64() * 1000.0;
+                println!("  {part:<13}{millis:>8.1} ms{uses:>9} uses of names");
+            }
+        }
+    });
+}
