@@ -215,3 +215,8 @@ budgets:
   nodeReady: 30s
   # Time from that restart until its API server, etcd member and load balancer serve requests.
   nodeServing: 60s
+  # Limits for client-go inside the cluster, which is measured in any case: how long a write may be missing from an
+  # informer whose API server was not hit, or was hit, and how long a controller may be without a leader.
+  # informerStaleness: 5s
+  # informerFailover: 50s
+  # timeWithoutLeader: 25s

@@ -149,6 +149,9 @@ fn valid() -> impl Strategy<Value = ClusterSpec> {
             pods_elsewhere: pods,
             node_ready: ready,
             node_serving: serving,
+            informer_staleness: None,
+            informer_failover: None,
+            time_without_leader: None,
         };
         spec
     })

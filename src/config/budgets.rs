@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use super::KubernetesVersion;
 use super::choice::Tuning;
 use super::diagnostic::ValueError;
-use super::rule::{Spelling, serde_as_text, word};
+use super::rule::{Rule, Spelling, serde_as_text, word};
 use super::section::{Key, Section, section};
 use super::units::Limit;
 
@@ -55,6 +55,12 @@ section! {
         node_ready "nodeReady": Limit = by(tuning, 30, 60), word();
         /// Time from the restart of a killed node until its API server, etcd member and load balancer serve requests.
         node_serving "nodeServing": Limit = by(tuning, 60, 90), word();
+        /// Longest time that an acknowledged write may be missing from a client-go informer whose API server was not hit.
+        informer_staleness "informerStaleness": Option<Limit> = None, optional_limit(), omit "Option::is_none";
+        /// The same for an informer whose API server was hit. client-go takes up to 45 s to drop a silent connection.
+        informer_failover "informerFailover": Option<Limit> = None, optional_limit(), omit "Option::is_none";
+        /// Longest time that a client-go controller with a standby and a 15 s Lease may be without a leader.
+        time_without_leader "timeWithoutLeader": Option<Limit> = None, optional_limit(), omit "Option::is_none";
     }
 }
 
@@ -66,11 +72,25 @@ fn by(tuning: Tuning, fast: u64, kubeadm_docs: u64) -> Limit {
     })
 }
 
+/// A limit without a default.
+fn optional_limit() -> Rule<Option<Limit>> {
+    Rule::scalar(Limit::schema(), |scalar| scalar.text.parse().map(Some))
+}
+
 impl Budgets {
+    /// The text of [`Self::limits`] for a key that is not set.
+    pub(crate) const UNSET: &str = "none";
+
+    /// Whether a budget limits a measurement of the client-go probe.
+    pub(crate) fn needs_client_go(self) -> bool {
+        let informers = self.informer_staleness.or(self.informer_failover);
+        informers.or(self.time_without_leader).is_some()
+    }
+
     /// Returns each key that has a time limit, with that limit, in declaration order.
     pub(crate) fn limits(self) -> impl Iterator<Item = (&'static str, String)> {
         let values = serde_json::to_value(self).unwrap_or_default();
-        let text = move |key: &Key| values[key.name].as_str().unwrap_or_default().to_owned();
+        let text = move |key: &Key| values[key.name].as_str().unwrap_or(Self::UNSET).to_owned();
         let times = Self::KEYS
             .iter()
             .filter(|it| it.name != "clusterDnsFailures");

@@ -160,6 +160,7 @@ pub fn enter(
     if let Some(record) = Record::read(paths)? {
         reconcile::build_etcd_patch(&record, plan, image, events)?;
     }
+    image::ClientGoProbe::build_while_cached(store, plan, image, events);
     let cache_program = super::image_cache::build(store, plan, events)?;
     let lab = Lab::enter(paths, plan, events)?;
     // Check again: the previous holder of the lock may have changed the lab.

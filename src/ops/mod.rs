@@ -9,6 +9,7 @@
 mod addons;
 pub(crate) mod adopt;
 pub(crate) mod backup;
+mod client_go_probe;
 pub mod cluster_file;
 mod command_error;
 pub(crate) mod doctor;

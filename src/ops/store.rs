@@ -1,9 +1,9 @@
 //! `regent store`: builds, lists, verifies and cleans the store.
 
 use super::{CommandError, Session};
-use crate::config::Driver;
+use crate::config::{Architecture, Driver};
 use crate::event::{Events, chain};
-use crate::store::image::{self, Lock, NodeImage, PatchImage, Selector};
+use crate::store::image::{self, ClientGoProbe, Lock, NodeImage, PatchImage, Selector};
 use crate::store::image_cache::{CachedImage, ImageCache};
 use crate::store::oci::Digest;
 use crate::store::{Checked, Collected, Derivation, Finding, Registration, Store};
@@ -11,11 +11,12 @@ use crate::store::{Checked, Collected, Derivation, Finding, Registration, Store}
 const INTERRUPTED: &str =
     "finished work is kept and the store is consistent; run the same command to resume";
 
-/// Builds the node image and the add-ons of the session's cluster.
+/// Builds the node image, the add-ons and the client-go probe of the session's cluster.
 pub(crate) fn build(session: &Session) -> Result<NodeImage, CommandError> {
     let plan = session.plan()?;
     let image = session.image(&plan)?;
     session.addon_images(&plan, &image)?;
+    super::client_go_probe::build(session, &session.store, &plan)?;
     on_store(session, move |store, events| {
         Ok(super::image_cache::build(store.root(), &plan, events)?)
     })?;
@@ -41,7 +42,8 @@ pub(crate) fn check_reproducible(session: &Session) -> Result<Vec<Checked>, Comm
     let source = session.resolve_source(&plan)?;
     on_store(session, move |store, events| {
         let lock = Selector::new(store.root()).select()?.lock;
-        let tops = source.derivations(&lock, &plan)?;
+        let mut tops = source.derivations(&lock, &plan)?;
+        tops.extend(ClientGoProbe::archives(&lock, &plan)?);
         Ok(store.check(&Derivation::closure(&tops), events)?)
     })
 }
@@ -87,6 +89,11 @@ pub(crate) fn collect_garbage(session: &Session) -> Result<Collected, CommandErr
         for lock in resolved.iter().chain([&pinned]) {
             for addon in image::all_addon_images(lock)? {
                 let all = Derivation::closure(&[addon.archive]);
+                keep.extend(all.iter().map(|derivation| derivation.path().clone()));
+            }
+            for architecture in [Architecture::Amd64, Architecture::Arm64] {
+                let probe = ClientGoProbe::derive(lock, architecture)?;
+                let all = Derivation::closure(&[probe.archive]);
                 keep.extend(all.iter().map(|derivation| derivation.path().clone()));
             }
             keep.extend(image::pinned_paths(lock)?);

@@ -228,6 +228,11 @@ fn realise(session: &Session, file: &ClusterFile) -> Result<Vec<Group>, CommandE
         groups.extend([vec![boot.0, boot.1], paths(image(Driver::Qemu)?)]);
     }
     groups.push(addons.into_values().collect());
+    groups.push(super::client_go_probe::build(
+        session,
+        &session.store,
+        plan,
+    )?);
     let cached = plan.clone();
     groups.extend(on_store(session, move |store, events| {
         let program = super::image_cache::build(store.root(), &cached, events)?;

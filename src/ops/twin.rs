@@ -52,6 +52,7 @@ impl Twin<'_> {
         }
         // A command that escapes from the twin finds the real cluster locked, or finds that it is not root's.
         let _lock = Lab::hold(&session.paths(&cluster))?;
+        super::client_go_probe::ensure(session, &session.store, &self.plan)?;
         let in_twin = session.for_twin();
         let create_and_work = || {
             in_twin.events.note("creating the cluster's twin");

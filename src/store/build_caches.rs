@@ -21,6 +21,11 @@ impl Store {
         }
     }
 
+    /// Whether Go has compiled something since its caches were last removed.
+    pub(super) fn has_build_cache(&self) -> bool {
+        self.directory(".cache").join("go-build").exists()
+    }
+
     /// Keeps Go's caches until the next garbage collection.
     fn keep_build_caches(&self) -> Result<(), StoreError> {
         let marker = self.directory(".cache").join(KEEP_MARKER);

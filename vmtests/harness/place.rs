@@ -36,9 +36,11 @@ impl Place {
             "nodes are {} ({})",
             file.driver.driver, file.driver.reason
         ));
+        let image = image::realise(&store, file.plan.kubernetes, file.plan.driver, events)?;
+        image::realise_client_go_probe(&store, &file.plan, events)?;
         Ok(Self {
             paths: LabPaths::new(&state, &file.plan.cluster),
-            image: image::realise(&store, file.plan.kubernetes, file.plan.driver, events)?,
+            image,
             plan: file.plan,
         })
     }

@@ -13,12 +13,12 @@ use camino::Utf8PathBuf;
 
 use self::consent::Planned;
 pub(crate) use self::error::{Refusal, VerificationError};
-use super::{LockMode, Opened, Session, limits};
+use super::{LockMode, Opened, Session, client_go_probe, limits};
 use crate::adopt::limits::Operation;
 use crate::clients::kubernetes::check_admin_kubeconfig;
 use crate::config::Limit;
 use crate::name::ClusterName;
-use crate::store::image::HostPart;
+use crate::store::image::{HostPart, NodeImage};
 use crate::verify::Verdict;
 
 type Result<T, E = VerificationError> = std::result::Result<T, E>;
@@ -78,6 +78,8 @@ fn prepare(
     }
     check_admin_kubeconfig(&opened.lab.paths().kubeconfig())?;
     session.ensure_parts(opened, &[HostPart::Probe])?;
+    let store = opened.record.image.as_ref().and_then(NodeImage::store);
+    client_go_probe::ensure(session, store.unwrap_or(&session.store), &opened.plan)?;
     session.frontend.record_events(&opened.lab.paths().events());
     Ok(())
 }

@@ -263,6 +263,11 @@ impl NodeImage {
         super::source_of(&self.parts)
     }
 
+    /// The directory of the store that holds it.
+    pub(crate) fn store(&self) -> Option<&Utf8Path> {
+        self.root.parent()
+    }
+
     /// Whether the image is still in the store.
     pub fn is_there(&self) -> bool {
         let disk = self.machine.as_ref().map(|machine| &machine.disk);
