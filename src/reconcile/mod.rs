@@ -26,7 +26,7 @@ pub use actions::control_plane::member;
 pub(crate) use actions::etcd_patch::build_image as build_etcd_patch;
 pub use actions::force_new_cluster::{Restored, Survivor, preview_restore, restore};
 pub use actions::images::give_image;
-pub(crate) use actions::images::import_everywhere;
+pub(crate) use actions::images::{give_archive, import_everywhere};
 pub use actions::load_balancer::{busiest_server, endpoint_holders, servers_up};
 pub use actions::twin::part_secrets;
 pub use control_loop::{Outcome, check_reachable, unreachable};

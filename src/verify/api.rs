@@ -230,6 +230,17 @@ impl Api {
         Ok(())
     }
 
+    /// Creates any object of a namespace in the collection at `path`.
+    pub(super) async fn make(
+        &self,
+        path: &str,
+        namespace: &str,
+        body: Value,
+    ) -> Result<(), ApiError> {
+        self.create::<IgnoredAny>(path, namespace, body).await?;
+        Ok(())
+    }
+
     /// Runs `wait`, which waits for the pods of a controller. The API server rejects those pods to the controller and
     /// not to regent, so this watches the `FailedCreate` events. A denial ends the wait at once; any other such event
     /// explains a wait that failed.
@@ -238,10 +249,33 @@ impl Api {
         namespace: &str,
         wait: impl Future<Output = Result<(), E>>,
     ) -> Result<(), E> {
+        // A run can go on without the client-go probe.
+        let others = format!("%21%3D{}", super::client_go::NAME);
+        self.await_selected(namespace, &others, wait).await
+    }
+
+    /// Like [`Self::await_pods`], for the pods of the controller with this name.
+    pub(super) async fn await_pods_of<E: From<ApiError>>(
+        &self,
+        namespace: &str,
+        name: &str,
+        wait: impl Future<Output = Result<(), E>>,
+    ) -> Result<(), E> {
+        let own = format!("%3D{name}");
+        self.await_selected(namespace, &own, wait).await
+    }
+
+    /// `owner` selects the controllers by name: the URL-encoded operator and value of a field selector.
+    async fn await_selected<E: From<ApiError>>(
+        &self,
+        namespace: &str,
+        owner: &str,
+        wait: impl Future<Output = Result<(), E>>,
+    ) -> Result<(), E> {
         let denied = async {
             loop {
                 node_time::sleep(EVENT_POLL).await;
-                let mut failures = self.pod_failures(namespace).await.into_iter();
+                let mut failures = self.pod_failures(namespace, owner).await.into_iter();
                 if let Some(denial) = failures.find(ApiError::is_denial) {
                     return denial;
                 }
@@ -252,14 +286,15 @@ impl Api {
             denial = denied => return Err(denial.into()),
         };
         let Err(error) = waited else { return Ok(()) };
-        let failure = self.pod_failures(namespace).await.pop();
+        let failure = self.pod_failures(namespace, owner).await.pop();
         Err(failure.map_or(error, E::from))
     }
 
     /// Returns why controllers could not create pods in a namespace, as far as its events can be listed.
-    async fn pod_failures(&self, namespace: &str) -> Vec<ApiError> {
-        let path =
-            format!("/api/v1/namespaces/{namespace}/events?fieldSelector=reason%3DFailedCreate");
+    async fn pod_failures(&self, namespace: &str, owner: &str) -> Vec<ApiError> {
+        let path = format!(
+            "/api/v1/namespaces/{namespace}/events?fieldSelector=reason%3DFailedCreate,involvedObject.name{owner}"
+        );
         let events = self.list::<List<Event>>("list the events", &path).await;
         let events = events.map(|list| list.items).unwrap_or_default();
         events.iter().filter_map(ApiError::of_event).collect()

@@ -147,6 +147,16 @@ impl Baseline {
             let measured = figures.entry(check.budget).or_default();
             measured.push(check.measured_ms);
         }
+        // The time without a leader needs no budget. An informer's staleness does: on a lost API server it mostly
+        // measures the hold, and elsewhere the host's noise.
+        let leaderless = Budget::TimeWithoutLeader;
+        if !figures.contains_key(&leaderless) {
+            let reports = shows().filter_map(|verdict| verdict.client_go.as_ref());
+            let costs = reports.flat_map(|report| report.costs());
+            for (_, ms) in costs.filter(|(budget, _)| *budget == leaderless) {
+                figures.entry(leaderless).or_default().push(ms);
+            }
+        }
         Self {
             schema: Schema::V1,
             scenario,

@@ -42,6 +42,12 @@ pub enum Budget {
     NodeReady,
     /// From the start of a killed node until it serves.
     NodeServing,
+    /// The longest staleness of a client-go informer whose API server was not hit.
+    InformerStaleness,
+    /// The longest staleness of a client-go informer whose API server was hit.
+    InformerFailover,
+    /// The longest time in which one of the client-go probe's controllers had no leader.
+    TimeWithoutLeader,
 }
 
 impl Budget {
@@ -80,6 +86,9 @@ impl Budget {
             Self::PodsElsewhere => "pods Ready elsewhere",
             Self::NodeReady => "node Ready again",
             Self::NodeServing => "node serves again",
+            Self::InformerStaleness => "staleness of an informer",
+            Self::InformerFailover => "failover of an informer",
+            Self::TimeWithoutLeader => "time without a controller's leader",
         }
     }
 
@@ -105,7 +114,7 @@ impl Budget {
 /// Returns the limits of `budgets` in milliseconds.
 pub(super) fn limits(budgets: &Budgets) -> BTreeMap<Budget, u64> {
     let ms = |limit: Limit| u64::try_from(limit.0.as_millis()).unwrap_or(u64::MAX);
-    BTreeMap::from([
+    let mut limits = BTreeMap::from([
         (
             Budget::NewConnectionOutage,
             ms(budgets.new_connection_outage),
@@ -127,7 +136,20 @@ pub(super) fn limits(budgets: &Budgets) -> BTreeMap<Budget, u64> {
         (Budget::PodsElsewhere, ms(budgets.pods_elsewhere)),
         (Budget::NodeReady, ms(budgets.node_ready)),
         (Budget::NodeServing, ms(budgets.node_serving)),
-    ])
+    ]);
+    limits.extend(limits_of_client_go(budgets));
+    limits
+}
+
+/// Returns the limits that the file sets for the client-go probe, in milliseconds. They apply to commands too.
+fn limits_of_client_go(budgets: &Budgets) -> impl Iterator<Item = (Budget, u64)> {
+    let all = [
+        (Budget::InformerStaleness, budgets.informer_staleness),
+        (Budget::InformerFailover, budgets.informer_failover),
+        (Budget::TimeWithoutLeader, budgets.time_without_leader),
+    ];
+    all.into_iter()
+        .filter_map(|(budget, limit)| Some((budget, limit?.0.as_millis().try_into().ok()?)))
 }
 
 /// Returns a run's limits in milliseconds. If the fault leaves half-open connections, two budgets are raised, because
@@ -170,7 +192,8 @@ pub(super) fn limits_of_operation(budgets: &Budgets, budget: Duration) -> BTreeM
     let others = others.map(|of| (of, ms(budget.max(UNNOTICED))));
     let hanging = budget.max(budgets.hanging_requests.0);
     let hanging = [(Budget::HangingRequests, ms(hanging))];
-    outages.into_iter().chain(others).chain(hanging).collect()
+    let all = outages.into_iter().chain(others).chain(hanging);
+    all.chain(limits_of_client_go(budgets)).collect()
 }
 
 /// A budget and what was measured against it.

@@ -150,6 +150,9 @@ fn run() -> RunRecord {
             pods_elsewhere: Limit::seconds(40),
             node_ready: Limit::seconds(30),
             node_serving: Limit::seconds(60),
+            informer_staleness: None,
+            informer_failover: None,
+            time_without_leader: None,
         }),
         subject: Subject {
             versions: BTreeMap::from([pair("kubernetes", "1.35.4"), pair("regent", "0.1.0")]),

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use super::balancing::balancing;
 use super::budget::{self, Budget, BudgetCheck};
+use super::client_go;
 use super::clock::Moment;
 use super::evidence::{Evidence, Phases};
 use super::history::History;
@@ -54,12 +55,15 @@ pub fn judge(evidence: &Evidence) -> Verdict {
     let registers = registers(&evidence.history);
     let recovery = recovery(run, &evidence.events);
     let inside = inside::reports(evidence);
-    let budgets = budget_checks(evidence, &views, &inside, &recovery);
+    let client_go = client_go::report(evidence);
+    let mut budgets = budget_checks(evidence, &views, &inside, &recovery);
+    budgets.extend(client_go.iter().flat_map(|report| report.checks(run)));
 
     let elsewhere = bystanders(evidence);
     let broken = integrity_violations(&ledger, &watch, &registers);
     let mut void = void_reasons(evidence, &lanes);
     void.extend(undecided(&registers));
+    void.extend(client_go::unmeasured(run, client_go.as_ref()).map(Reason::Recorded));
     let missed = [
         missed_budgets(evidence, &ledger, &budgets, &views),
         inside::too_many(run, &inside),
@@ -114,6 +118,7 @@ pub fn judge(evidence: &Evidence) -> Verdict {
             answers(&evidence.samples, Window { from, to })
         }),
         inside,
+        client_go,
         ledger,
         watch,
         registers,

@@ -10,6 +10,7 @@ mod balancing;
 mod baseline;
 mod budget;
 mod bundle;
+mod client_go;
 mod data;
 mod error;
 mod etcd;
@@ -49,6 +50,7 @@ pub use api::ApiError;
 pub use balancing::Balancing;
 pub use baseline::{Baseline, BaselineError, Regression, SETTLING, calibration_ms, compared};
 pub use budget::{Budget, BudgetCheck};
+pub use client_go::{ClientGoFigure, ClientGoReport};
 pub use error::VerifyError;
 pub use etcd::EtcdError;
 pub use evidence::{

@@ -2,6 +2,7 @@
 
 mod baseline;
 mod burst;
+mod client_go;
 mod disruption;
 mod during;
 mod end;
@@ -124,6 +125,8 @@ enum StageError {
     Api(#[from] ApiError),
     Workload(#[from] workload::WorkloadError),
     Clients(#[from] ClientsError),
+    #[error("a budget needs the client-go probe, which did not start: {0}")]
+    ClientGo(String),
     Locate(#[from] super::LocateError),
 }
 
@@ -154,6 +157,8 @@ struct Run<'a> {
     boots: left::Boots,
     /// The cluster, reopened after a command.
     left: Option<Site>,
+    /// Why the client-go probe did not start.
+    without_client_go: Option<String>,
 }
 
 impl<'a> Run<'a> {
@@ -188,6 +193,7 @@ impl<'a> Run<'a> {
             during: None,
             boots: left::Boots::new(),
             left: None,
+            without_client_go: None,
         })
     }
 
@@ -247,6 +253,7 @@ impl<'a> Run<'a> {
                 }
             }
             StageError::Locate(error) => self.record.void(chain(error)),
+            StageError::ClientGo(_) => self.record.void(error.to_string()),
             error => self.record.sick.push(chain(error)),
         }
     }
@@ -283,7 +290,10 @@ impl<'a> Run<'a> {
             self.record.after = Some(after);
         }
         drop(observers);
-        let optional = OptionalFiles::default();
+        let optional = OptionalFiles {
+            client_go: self.client_go_records(&recording.history.writes).await,
+            ..OptionalFiles::default()
+        };
         let inside = self.inside().await;
         self.done("judge", began);
         Ok((

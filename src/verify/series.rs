@@ -145,6 +145,7 @@ pub(super) fn figures(verdict: &Verdict) -> Vec<(String, Option<f64>)> {
     let seen = verdict.recovery.seen();
     let seen = seen.map(|(what, ms)| (what.to_owned(), Some(ms)));
     found.extend(seen);
+    found.extend(super::client_go::figures(verdict));
     found
 }
 

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt::{Display, Write};
 
 use super::budget::ENDLESS;
+use super::client_go;
 use super::clock::millis;
 use super::in_cluster_probes::every;
 use super::ledger::{Ledger, WatchReport};
@@ -98,6 +99,7 @@ pub(crate) fn brief(verdict: &Verdict) -> String {
             [&report.samples, &report.failed, &outage, &resolution],
         );
     }
+    text.push_str(&client_go::table(verdict));
     text.push('\n');
     for reason in &verdict.reasons {
         let _ = writeln!(text, "  {reason}");
@@ -149,6 +151,7 @@ pub fn summary(verdict: &Verdict) -> String {
             report.node,
         );
     }
+    text.push_str(&client_go::table(verdict));
     text.push('\n');
     for line in facts(verdict) {
         let _ = writeln!(text, "  {line}");
@@ -324,6 +327,7 @@ pub(super) fn facts(verdict: &Verdict) -> Vec<String> {
         "probes used {:.1} % of one core{busy}",
         tester.cpu_share * 100.0
     ));
+    lines.extend(client_go::missing(verdict));
     if let Some(weakness) = &verdict.fault.weakness {
         lines.push(format!("note: {weakness}"));
     }

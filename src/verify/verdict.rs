@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::balancing::Balancing;
 use super::budget::{Budget, BudgetCheck};
+use super::client_go::ClientGoReport;
 use super::evidence::{FaultRecord, Phases, Proof, Subject, Tester};
 use super::in_cluster_probes::Dependency;
 use super::judge::ReasonKind;
@@ -79,6 +80,9 @@ pub struct Verdict {
     pub answers: Option<Answers>,
     /// The probe pods' measurements on the worst affected node.
     pub inside: BTreeMap<Dependency, InsideReport>,
+    /// What controllers inside the cluster went through. None without a fault or command, and in older verdicts.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub client_go: Option<ClientGoReport>,
     /// The outcome of the writes.
     pub ledger: Ledger,
     /// What the watch delivered.

@@ -7,6 +7,7 @@ pub mod application;
 pub mod backup;
 pub mod baseline;
 pub mod certificate;
+pub mod client_go;
 pub mod commands;
 pub mod egress;
 pub mod etcd;
@@ -96,11 +97,12 @@ pub const ALL: &[Scenario] = suite![
 ];
 
 /// Cuts the power of the etcd leader's node while clients read, write and watch. New leaders are elected, the load
-/// balancer drops the dead API server, and no acknowledged write is lost.
+/// balancer drops the dead API server, and no acknowledged write is lost. Only the controller on that server suffers.
 async fn failover_of_the_etcd_leader(cluster: &Cluster) -> Seen {
-    cluster
-        .survives(verify::Scenario::power_cut(Target::EtcdLeader))
-        .await
+    let scenario = verify::Scenario::power_cut(Target::EtcdLeader);
+    let verdict = cluster.passes(scenario).await?;
+    let controllers = client_go::only_the_lost_server_s_controller_suffers(&verdict)?;
+    Ok(format!("{}; {controllers}", verify::headline(&verdict)))
 }
 
 /// `up` changes nothing on a healthy cluster.

@@ -4,6 +4,8 @@ use std::collections::BTreeSet;
 use std::fs::File;
 use std::io;
 
+use camino::Utf8Path;
+
 use crate::fan_out::on_nodes;
 use crate::infra::node::{script_file, sending};
 use crate::infra::site::Site;
@@ -84,8 +86,7 @@ pub async fn give_image(
     name: &NodeName,
     reference: &str,
 ) -> Result<(), ReconcileError> {
-    let there = format!("ctr --namespace k8s.io images list --quiet | grep -Fqx {reference}");
-    if holds(site, name, there).await? {
+    if has_image(site, name, reference).await? {
         return Ok(());
     }
     let image = site.lab.record().image;
@@ -94,6 +95,24 @@ pub async fn give_image(
     let none = || ReconcileError::Mismatch(format!("the store has no image {reference}"));
     let archive = upgrade::archive(&path.ok_or_else(none)?, reference)?;
     import(site, name, &archive).await
+}
+
+/// Imports the archive of one of regent's images on any node, unless the node has that image.
+pub(crate) async fn give_archive(
+    site: &Site,
+    name: &NodeName,
+    reference: &str,
+    path: &Utf8Path,
+) -> Result<(), ReconcileError> {
+    if has_image(site, name, reference).await? {
+        return Ok(());
+    }
+    import(site, name, &upgrade::archive(path, reference)?).await
+}
+
+async fn has_image(site: &Site, name: &NodeName, reference: &str) -> Result<bool, ReconcileError> {
+    let there = format!("ctr --namespace k8s.io images list --quiet | grep -Fqx {reference}");
+    holds(site, name, there).await
 }
 
 /// Fails if an archive is missing or has changed, because a new node could then not get its images.

@@ -33,6 +33,8 @@ macro_rules! optional_files {
 }
 
 optional_files! {
+    /// What the client-go probe saw.
+    client_go: crate::verify::client_go::Record = "client-go.jsonl",
     /// The extra samples around the fault.
     dense: regent_load::Sample = "dense.jsonl",
     /// The states of the user's objects.

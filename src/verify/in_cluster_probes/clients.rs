@@ -175,12 +175,7 @@ impl<'a> Clients<'a> {
     }
 
     async fn log(&self, node: &NodeName, shown: &str) -> Result<String, NodeError> {
-        let Some(session) = self.site.node(node) else {
-            return Ok(String::new());
-        };
-        let directory = format!("/var/log/pods/{}_{LABEL}", self.namespace);
-        let script = PROBE_LOG.with([directory.as_str(), shown]);
-        session.script(script).deadline(START_TIMEOUT).run().await
+        pod_log(self.site, node, (self.namespace, LABEL), shown).await
     }
 
     /// How far a node's clock is ahead of this host's, in microseconds. Local containers share the host's clock.
@@ -196,6 +191,30 @@ impl<'a> Clients<'a> {
         let there = said.trim().parse::<i64>().unwrap_or_default() / 1000;
         Ok(there - (before + after) / 2)
     }
+}
+
+/// Reads the whole log of the pod that a DaemonSet has on a node. Empty if there is no such pod yet.
+pub(in crate::verify) async fn whole_log(
+    site: &Site,
+    node: &NodeName,
+    namespace: &str,
+    daemon_set: &str,
+) -> Result<String, NodeError> {
+    pod_log(site, node, (namespace, daemon_set), ALL).await
+}
+
+async fn pod_log(
+    site: &Site,
+    node: &NodeName,
+    (namespace, daemon_set): (&str, &str),
+    shown: &str,
+) -> Result<String, NodeError> {
+    let Some(session) = site.node(node) else {
+        return Ok(String::new());
+    };
+    let directory = format!("/var/log/pods/{namespace}_{daemon_set}");
+    let script = PROBE_LOG.with([directory.as_str(), shown]);
+    session.script(script).deadline(START_TIMEOUT).run().await
 }
 
 /// Checks that the latest responses in a pod's log are good.

@@ -60,6 +60,7 @@ pub(super) fn lanes(evidence: &Evidence) -> Vec<Lane> {
         by_key(evidence, domain),
     ];
     lanes.extend(Dependency::ALL.into_iter().map(|of| inside(evidence, of)));
+    lanes.extend(super::client_go::lanes(evidence));
     lanes.extend(states.into_iter().flatten());
     lanes.extend(pods(evidence));
     lanes

@@ -94,6 +94,7 @@ pub(super) fn page(evidence: &Evidence, verdict: &Verdict) -> Result<String, min
         inside => inside(verdict),
         inside_hz => format!("{:.0}", every(verdict.load).as_secs_f64().recip()),
         inside_resolution => resolution(Some(millis(every(verdict.load)))),
+        client_go => super::client_go::section(verdict),
         counted => counted(of_command),
         of_command,
         since,
@@ -121,6 +122,7 @@ pub(in crate::verify) fn fill_in(template: &str, words: Value) -> Result<String,
     environment.add_filter("s", |ms: f64| format!("{:.2} s", ms / 1e3));
     environment.add_filter("ms", |ms: f64| format!("{ms:.1} ms"));
     environment.add_template("style.css", STYLE)?;
+    environment.add_template("client_go.html", super::client_go::TEMPLATE)?;
     // A name that ends in .html turns escaping on.
     environment.add_template("page.html", template)?;
     environment.get_template("page.html")?.render(words)

@@ -81,9 +81,12 @@ impl Run<'_> {
         }
         self.api.make_namespace(&self.namespace, OWNER).await?;
         let from = self.api.make_anchor(&self.namespace).await?;
+        // Both kinds of pod start at the same time.
+        let client_go = self.client_go_pods().create(&self.api).await;
         let clients = Clients::of(self.site, &self.namespace);
         clients.start(&self.api, self.record.load).await?;
         self.record.inside = clients.nodes().cloned().collect();
+        self.await_client_go(client_go).await?;
         if moves_pods {
             let replicas = workload::replicas(&self.site.plan);
             workload::make(&self.api, &self.namespace, replicas).await?;

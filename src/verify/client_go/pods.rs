@@ -1,0 +1,210 @@
+//! Starts the probe's pods, and reads the log of one that the fault did not hit.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use futures::future::try_join_all;
+
+use super::Record;
+use super::log::{Log, LogError};
+use super::objects::{NAME, objects};
+use crate::infra::node::NodeError;
+use crate::infra::site::Site;
+use crate::name::NodeName;
+use crate::node_time;
+use crate::plan::{NodePlan, NodeRole, Plan};
+use crate::reconcile::{self, ReconcileError};
+use crate::store::image::{ClientGoProbe, ImageError, NodeImage};
+use crate::verify::api::{Api, ApiError};
+use crate::verify::evidence::Phases;
+use crate::verify::history::Write;
+use crate::verify::in_cluster_probes::whole_log;
+use crate::verify::scenario::{Fault, Target};
+
+/// The pods start together with the other probe pods, and are usually ready when those are.
+const START_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Why the client-go probe measured nothing.
+#[derive(Debug, thiserror::Error)]
+pub(in crate::verify) enum ClientGoError {
+    #[error("the store does not have its image; `regent store build` adds it")]
+    NoImage,
+    #[error(transparent)]
+    Store(#[from] Box<ImageError>),
+    #[error("cannot import its image")]
+    Import(#[from] Box<ReconcileError>),
+    #[error(transparent)]
+    Api(#[from] ApiError),
+    #[error("its pod on {node} was not ready within {} s: {last}", START_TIMEOUT.as_secs())]
+    NotReady { node: NodeName, last: String },
+    #[error("every node with one of its pods was hit")]
+    AllHit,
+    #[error("cannot read the log of its pod on {node}")]
+    Unread {
+        node: NodeName,
+        source: Box<NodeError>,
+    },
+    #[error("its pod on {node} is unusable")]
+    Log { node: NodeName, source: LogError },
+}
+
+/// Chooses the nodes that get a pod, workers first. A pod on a node that is hit shows nothing about client-go, so there
+/// is a spare one unless the first node is certainly spared. `with_command` is true if a command runs as well.
+pub(in crate::verify) fn placement(
+    plan: &Plan,
+    fault: &Fault,
+    with_command: bool,
+) -> Vec<NodeName> {
+    let target = match fault {
+        Fault::Node { target, .. } => Some(target),
+        Fault::RestartLoadBalancer | Fault::Command(_) => None,
+    };
+    let is_named = |node: &NodePlan| matches!(target, Some(Target::Node(it)) if *it == node.name);
+    let mut nodes: Vec<_> = plan.nodes.iter().filter(|node| node.joins()).collect();
+    nodes.sort_by_key(|node| (is_named(node), node.role != NodeRole::Worker));
+    let on_worker = nodes.first().is_some_and(|it| it.role == NodeRole::Worker);
+    let count = match target {
+        _ if with_command || matches!(fault, Fault::Command(_)) => 2,
+        None | Some(Target::Node(_)) => 1,
+        Some(Target::EtcdQuorum) if !on_worker => nodes.len(),
+        Some(
+            Target::EtcdLeader
+            | Target::EtcdFollower
+            | Target::EtcdQuorum
+            | Target::ControlPlane
+            | Target::ControllerManagerLeader
+            | Target::BusiestApiServer
+            | Target::VirtualIpHolder
+            | Target::VirtualIpStandby,
+        ) if on_worker => 1,
+        Some(_) => 2,
+    };
+    // One DaemonSet has one image.
+    let architecture = nodes.first().map(|node| node.architecture);
+    nodes.retain(|node| Some(node.architecture) == architecture);
+    let chosen = nodes.into_iter().take(count);
+    chosen.map(|node| node.name.clone()).collect()
+}
+
+/// The probe's pods in one run.
+pub(in crate::verify) struct Pods<'a> {
+    pub(in crate::verify) site: &'a Site,
+    pub(in crate::verify) namespace: &'a str,
+    /// The result of [`placement`].
+    pub(in crate::verify) nodes: Vec<NodeName>,
+}
+
+impl Pods<'_> {
+    /// Imports the image and creates the objects, without waiting for the pods.
+    pub(in crate::verify) async fn create(&self, api: &Api) -> Result<(), ClientGoError> {
+        let (site, image) = (self.site, self.site.lab.record().image);
+        let store = image.as_ref().and_then(NodeImage::store);
+        let (store, first) = store
+            .zip(self.nodes.first())
+            .ok_or(ClientGoError::NoImage)?;
+        let stored = ClientGoProbe::stored(store, site.plan.architecture_of(first));
+        let (reference, archive) = stored.map_err(Box::new)?.ok_or(ClientGoError::NoImage)?;
+        let nodes = self.nodes.iter();
+        let imports = nodes.map(|node| reconcile::give_archive(site, node, &reference, &archive));
+        try_join_all(imports).await.map_err(Box::new)?;
+        for (path, body) in objects(&site.plan, self.namespace, &self.nodes, &reference) {
+            api.make(&path, self.namespace, body).await?;
+        }
+        Ok(())
+    }
+
+    /// Waits until every controller of every pod has a synced informer, a leader and a standby.
+    pub(in crate::verify) async fn await_ready(&self, api: &Api) -> Result<(), ClientGoError> {
+        let all_ready = async {
+            let each = self.nodes.iter().map(|node| self.await_pod(node));
+            try_join_all(each).await.map(drop)
+        };
+        api.await_pods_of(self.namespace, NAME, all_ready).await
+    }
+
+    async fn await_pod(&self, node: &NodeName) -> Result<(), ClientGoError> {
+        let mut last = None;
+        let ready = async {
+            loop {
+                match self.log(node).await {
+                    Ok(log) if log.is_ready => return,
+                    Ok(log) => last = log.last_error,
+                    Err(error) => last = Some(error.to_string()),
+                }
+                node_time::sleep(Duration::from_millis(300)).await;
+            }
+        };
+        let waited = node_time::timeout(START_TIMEOUT, ready).await;
+        waited.map_err(|_| ClientGoError::NotReady {
+            node: node.clone(),
+            last: last.unwrap_or_else(|| "it logged no error, and may not have started".to_owned()),
+        })
+    }
+
+    /// Returns the records of the first usable pod on a node that was not `hit`.
+    pub(in crate::verify) async fn read(
+        &self,
+        hit: &BTreeSet<NodeName>,
+        writes: &[Write],
+        phases: Phases,
+    ) -> Result<Vec<Record>, ClientGoError> {
+        let mut failure = ClientGoError::AllHit;
+        for node in self.nodes.iter().filter(|node| !hit.contains(*node)) {
+            let records = self.log(node).await.and_then(|log| {
+                let records = log.records(node, &self.servers(), writes, phases);
+                let node = node.clone();
+                records.map_err(|source| ClientGoError::Log { node, source })
+            });
+            match records {
+                Ok(records) => return Ok(records),
+                Err(error) => failure = error,
+            }
+        }
+        Err(failure)
+    }
+
+    async fn log(&self, node: &NodeName) -> Result<Log, ClientGoError> {
+        let text = whole_log(self.site, node, self.namespace, NAME).await;
+        let text = text.map_err(|source| ClientGoError::Unread {
+            node: node.clone(),
+            source: Box::new(source),
+        })?;
+        Ok(Log::parse(&text, &self.servers()))
+    }
+
+    /// The API servers in the order of the pods' arguments.
+    fn servers(&self) -> Vec<NodeName> {
+        let servers = self.site.plan.control_plane();
+        servers.map(|node| node.name.clone()).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::plan::derive::tests::planned;
+    use crate::verify::Scenario;
+
+    #[test]
+    fn a_pod_runs_where_the_fault_does_not_hit() {
+        let placed = |workers, target: &str, with_command| {
+            let plan = planned(|spec| spec.workers.count = workers);
+            let fault = Scenario::power_cut(target.parse().unwrap()).fault;
+            let nodes = placement(&plan, &fault, with_command);
+            Vec::from_iter(nodes.iter().map(NodeName::as_str)).join(" ")
+        };
+        let any_worker = Target::AnyWorker.to_string();
+        for (workers, target, with_command, nodes) in [
+            (2, "etcd-leader", false, "w1"),
+            (2, "etcd-leader", true, "w1 w2"),
+            (2, "w1", false, "w2"),
+            (1, "w1", false, "m1"),
+            (2, any_worker.as_str(), false, "w1 w2"),
+            (1, any_worker.as_str(), false, "w1 m1"),
+            (0, "etcd-leader", false, "m1 m2"),
+            (0, "etcd-quorum", false, "m1 m2 m3"),
+        ] {
+            assert_eq!(placed(workers, target, with_command), nodes, "{target}");
+        }
+    }
+}

@@ -1,0 +1,71 @@
+//! Runs the client-go probe. Without a budget for it, a run goes on if the probe cannot start.
+
+use std::time::Duration;
+
+use super::{Run, StageError};
+use crate::event::chain;
+use crate::text::printable;
+use crate::verify::client_go::{ClientGoError, MAX_REASON, Pods, Record, is_needed, placement};
+use crate::verify::history::Write;
+
+/// The time after the load's end by which the probe has printed everything before it.
+const FLUSHED: Duration = Duration::from_millis(600);
+
+impl Run<'_> {
+    pub(super) fn client_go_pods(&self) -> Pods<'_> {
+        let (plan, fault) = (&self.site.plan, &self.scenario.fault);
+        Pods {
+            site: self.site,
+            namespace: &self.namespace,
+            nodes: placement(plan, fault, self.during.is_some()),
+        }
+    }
+
+    /// Waits for the pods, if they were `created`, and notes why they do not run.
+    pub(super) async fn await_client_go(
+        &mut self,
+        created: Result<(), ClientGoError>,
+    ) -> Result<(), StageError> {
+        let started = match created {
+            Ok(()) => self.client_go_pods().await_ready(&self.api).await,
+            Err(error) => Err(error),
+        };
+        self.without_client_go = None;
+        let Err(error) = started else { return Ok(()) };
+        let mut why = printable(&chain(&error), MAX_REASON);
+        if matches!(&error, ClientGoError::Api(error) if error.is_policy_denial()) {
+            why.push_str("; if the policy requires labels, set them under `verify.labels`");
+        }
+        if is_needed(&self.record) {
+            return Err(StageError::ClientGo(why));
+        }
+        // The command that failed to build the image has warned, once for all its runs.
+        if !matches!(error, ClientGoError::NoImage) {
+            let warning = format!("continuing without the client-go probe: {why}");
+            self.site.events.warn(warning);
+        }
+        self.without_client_go = Some(why);
+        Ok(())
+    }
+
+    /// Returns the lines of `client-go.jsonl`. The pods' logs are deleted with the load's namespace.
+    pub(super) async fn client_go_records(&self, writes: &[Write]) -> Vec<Record> {
+        let phases = self.record.phases;
+        if let Some(why) = self.without_client_go.clone() {
+            return vec![Record::Unavailable { why }];
+        }
+        if phases.fault.is_none() {
+            return Vec::new();
+        }
+        let now = self.recorder.clock.now();
+        self.pause(phases.end.after(FLUSHED).since(now)).await;
+        let hit = self.record.hit(&self.recorder.all());
+        let read = self.client_go_pods().read(&hit, writes, phases).await;
+        read.unwrap_or_else(|error| {
+            let why = printable(&chain(&error), MAX_REASON);
+            let warning = format!("the client-go probe measured nothing: {why}");
+            self.site.events.warn(warning);
+            vec![Record::Unavailable { why }]
+        })
+    }
+}
