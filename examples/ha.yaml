@@ -215,6 +215,11 @@ budgets:
   nodeReady: 30s
   # Time from that restart until its API server, etcd member and load balancer serve requests.
   nodeServing: 60s
+  # Your own workloads are always reported. They change the verdict only if these keys are set.
+  # serviceOutage: 10s
+  # services: {default/shop: 2s}
+  # leaseUnheld: 5s
+  # containerRestarts: 0
   # Limits for client-go inside the cluster, which is measured in any case: how long a write may be missing from an
   # informer whose API server was not hit, or was hit, and how long a controller may be without a leader.
   # informerStaleness: 5s

@@ -149,6 +149,7 @@ fn valid() -> impl Strategy<Value = ClusterSpec> {
             pods_elsewhere: pods,
             node_ready: ready,
             node_serving: serving,
+            ..spec.budgets
             informer_staleness: None,
             informer_failover: None,
             time_without_leader: None,

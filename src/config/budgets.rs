@@ -11,6 +11,7 @@ use super::choice::Tuning;
 use super::diagnostic::ValueError;
 use super::rule::{Rule, Spelling, serde_as_text, word};
 use super::section::{Key, Section, section};
+use super::service_budgets::{ServiceBudgets, optional_count, optional_limit, service_budgets};
 use super::units::Limit;
 
 section! {
@@ -55,6 +56,16 @@ section! {
         node_ready "nodeReady": Limit = by(tuning, 30, 60), word();
         /// Time from the restart of a killed node until its API server, etcd member and load balancer serve requests.
         node_serving "nodeServing": Limit = by(tuning, 60, 90), word();
+        /// Total time without a reachable endpoint, for each Service outside the system namespaces. This key and the next
+        /// three apply at once, without `regent up`; see `docs/reference/workload-impact.md`.
+        service_outage "serviceOutage": Option<Limit> = None, optional_limit(), omit "Option::is_none";
+        /// The same limit for single Services, by `NAMESPACE/NAME`. It overrides `serviceOutage`.
+        services "services": ServiceBudgets = ServiceBudgets::default(), service_budgets(), omit "ServiceBudgets::is_empty";
+        /// Total time in which a Lease outside the system namespaces may be expired or released.
+        lease_unheld "leaseUnheld": Option<Limit> = None, optional_limit(), omit "Option::is_none";
+        /// Number of container restarts outside the system namespaces, except those that the loss of the container's own
+        /// node explains.
+        container_restarts "containerRestarts": Option<u16> = None, optional_count(), omit "Option::is_none";
         /// Longest time that an acknowledged write may be missing from a client-go informer whose API server was not hit.
         informer_staleness "informerStaleness": Option<Limit> = None, optional_limit(), omit "Option::is_none";
         /// The same for an informer whose API server was hit. client-go takes up to 45 s to drop a silent connection.
@@ -87,13 +98,22 @@ impl Budgets {
         informers.or(self.time_without_leader).is_some()
     }
 
-    /// Returns each key that has a time limit, with that limit, in declaration order.
+    /// Copies the budgets for workloads, which apply without `regent up`.
+    pub(crate) fn take_workload_budgets(&mut self, file: &Self) {
+        self.service_outage = file.service_outage;
+        self.services = file.services;
+        self.lease_unheld = file.lease_unheld;
+        self.container_restarts = file.container_restarts;
+    }
+
+    /// Returns each key that has a default time limit, with its limit, in declaration order.
     pub(crate) fn limits(self) -> impl Iterator<Item = (&'static str, String)> {
+        let defaults = serde_json::to_value(Self::of(Tuning::default())).unwrap_or_default();
         let values = serde_json::to_value(self).unwrap_or_default();
         let text = move |key: &Key| values[key.name].as_str().unwrap_or(Self::UNSET).to_owned();
         let times = Self::KEYS
             .iter()
-            .filter(|it| it.name != "clusterDnsFailures");
+            .filter(move |it| defaults.get(it.name).is_some());
         times.map(move |key| (key.name, text(key)))
     }
 }

@@ -37,6 +37,7 @@ mod rule;
 mod rules;
 mod schema;
 mod section;
+mod service_budgets;
 pub(crate) mod slowdown;
 mod source;
 mod ssh;
@@ -53,6 +54,7 @@ pub use access::{KubeconfigSpec, PortMapping, PortTarget};
 pub use addons::{AddonsSpec, AddressRange};
 pub use backup::{Period, Recipient};
 pub use budgets::{Budgets, FailureShare};
+pub use service_budgets::ServiceBudgets;
 pub use choice::{
     ApiVersion, Architecture, BalancerNodes, CertificateMode, Connect, Consent, Driver,
     DriverChoice, DriverDecision, Endpoint, ImageCacheMode, Install, PackageSource, PodNetwork,

@@ -125,6 +125,23 @@ fn durations_follow_go_syntax() {
 }
 
 #[test]
+fn budgets_for_workloads_apply_without_up() {
+    let keys = "budgets: {serviceOutage: 0s, services: {default/shop: 1m}, containerRestarts: 0}";
+    let budgets = spec(keys).budgets;
+    assert_eq!(budgets.services.limits()["default/shop"], Limit::seconds(60));
+    let mut running = crate::plan::derive::tests::planned(|_| {});
+    assert!(!serde_json::to_string(&running).unwrap().contains("serviceOutage"));
+    let wanted = crate::plan::derive::tests::planned(|spec| spec.budgets = budgets);
+    assert_eq!(crate::plan::difference(&running, &wanted), []);
+    running.take_command_options(&wanted);
+    assert_eq!(running.budgets, budgets);
+    assert_refused("budgets: {services: {shop.web.svc: 2s}}", "`web/shop`");
+    assert_refused("budgets: {services: {default/shop: 2}}", "write `2s`");
+    assert_refused("budgets: {services: [default/shop]}", "must be a map");
+    assert_refused("budgets: {containerRestarts: -1}", "is not a count");
+}
+
+#[test]
 fn drain_timeout_reaches_the_plan_and_is_no_difference() {
     let timeout = spec("drainTimeout: 90m").drain_timeout;
     let mut running = crate::plan::derive::tests::planned(|_| {});

@@ -123,14 +123,18 @@ pub(crate) fn run<T: Send>(
 }
 
 /// The recorded plan with only those image archives that `cluster.yaml` still names. The others may have been deleted.
+/// The budgets for workloads are the file's.
 fn with_available_archives(current: &Plan, file: &Plan) -> Plan {
     let mut images = file.images.clone();
     images.retain(|archive| {
         let mut recorded = current.images.iter();
         recorded.any(|known| known.sha256 == archive.sha256)
     });
+    let mut budgets = current.budgets;
+    budgets.take_workload_budgets(&file.budgets);
     Plan {
         images,
+        budgets,
         ..current.clone()
     }
 }
