@@ -136,6 +136,7 @@ fn run() -> RunRecord {
             busy_share: Some(0.62),
         },
         cluster_dns_failures: Default::default(),
+        workload_budgets: super::WorkloadBudgets::default(),
         budgets_ms: limits(&Budgets {
             cluster_dns_failures: Default::default(),
             new_connection_outage: Limit::seconds(2),
@@ -150,6 +151,7 @@ fn run() -> RunRecord {
             pods_elsewhere: Limit::seconds(40),
             node_ready: Limit::seconds(30),
             node_serving: Limit::seconds(60),
+            ..Budgets::of(crate::config::Tuning::Fast)
             informer_staleness: None,
             informer_failover: None,
             time_without_leader: None,

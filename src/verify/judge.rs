@@ -17,6 +17,7 @@ use super::registers::{RegistersReport, registers};
 use super::sample::{Probe, Sample};
 use super::two_members::two_members;
 use super::verdict::{InsideReport, ProbeReport, Ruling, Verdict};
+use super::workload_impact::{self, WorkloadBudgetCheck, WorkloadImpact};
 
 /// The format of `verdict.json`. Increase the number when a field changes its meaning or is removed.
 const SCHEMA: &str = "regent/verdict/v1";
@@ -63,9 +64,14 @@ pub fn judge(evidence: &Evidence) -> Verdict {
     let broken = integrity_violations(&ledger, &watch, &registers);
     let mut void = void_reasons(evidence, &lanes);
     void.extend(undecided(&registers));
+    let workloads = workload_impact::of_run(evidence);
+    let unmeasured = workloads.iter().flat_map(WorkloadImpact::unmeasured);
+    void.extend(workload_reasons(unmeasured, Reason::Recorded));
+    let exceeded = workloads.iter().flat_map(WorkloadImpact::exceeded);
     void.extend(client_go::unmeasured(run, client_go.as_ref()).map(Reason::Recorded));
     let missed = [
         missed_budgets(evidence, &ledger, &budgets, &views),
+        workload_reasons(exceeded, Reason::WorkloadBudget),
         inside::too_many(run, &inside),
         inside::not_recovered(evidence),
         elsewhere,
@@ -119,6 +125,7 @@ pub fn judge(evidence: &Evidence) -> Verdict {
         }),
         inside,
         client_go,
+        workloads,
         ledger,
         watch,
         registers,
@@ -129,6 +136,14 @@ pub fn judge(evidence: &Evidence) -> Verdict {
         events: evidence.events.clone(),
         subject: run.subject.clone(),
     }
+}
+
+fn workload_reasons<'a>(
+    checks: impl Iterator<Item = &'a WorkloadBudgetCheck>,
+    reason: fn(String) -> Reason,
+) -> Vec<Reason> {
+    let failures = checks.filter_map(WorkloadBudgetCheck::failure);
+    failures.map(reason).collect()
 }
 
 /// Turns a verdict that is void only because of a busy host into the failure that it would otherwise be. None for any

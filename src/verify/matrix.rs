@@ -156,6 +156,7 @@ impl Matrix {
                 short: row.short,
                 seen: None,
                 figures: None,
+                workloads: None,
             })
         });
         let cells: Vec<_> = cells.collect();

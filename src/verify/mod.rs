@@ -45,6 +45,7 @@ mod summary;
 mod two_members;
 mod verdict;
 mod workload;
+mod workload_impact;
 
 pub use api::ApiError;
 pub use balancing::Balancing;
@@ -92,6 +93,10 @@ pub(crate) use summary::brief;
 pub use summary::{headline, summary, went_through};
 pub use two_members::TwoMembers;
 pub use verdict::{HealingReport, ProbeReport, Ruling, Verdict};
+pub use workload_impact::{
+    ContainerRestarts, LeaseImpact, ObjectCounts, Period, PodMove, ServiceImpact, StuckCause,
+    StuckVolume, WorkloadBudgetCheck, WorkloadBudgets, WorkloadImpact,
+};
 
 // A name of release 0.1.0.
 pub use Regression as Worse;

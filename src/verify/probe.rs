@@ -23,6 +23,7 @@ use super::registers::{RegistersReport, registers};
 use super::run::AROUND;
 use super::sample::Probe;
 use super::verdict::ProbeReport;
+use super::workload_impact::{self, Watches, WorkloadImpact};
 use crate::event::Events;
 
 /// The request timeout, the same as in a run.
@@ -78,6 +79,9 @@ pub struct Probed {
     pub watch: WatchReport,
     /// The result of the linearizability check.
     pub registers: RegistersReport,
+    /// What happened to the cluster's workloads.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub workloads: Option<WorkloadImpact>,
 }
 
 /// Runs the five probes against a cluster's API until the time is over, the command ends, or `interrupt` is cancelled.
@@ -109,6 +113,7 @@ pub async fn probe(
             clock,
             longest: Duration::MAX,
         };
+        let watches = Watches::start(endpoint, clock, interrupt).await;
         let probes = Probes::start(order, || Ok::<_, io::Error>(())).await?;
         events.note("the probes are running");
         let operation = match watched {
@@ -130,10 +135,12 @@ pub async fn probe(
             }
         };
         let recording = probes.stop().await?;
+        let workloads = workload_impact::of_probe(&watches.lines(), recording.began);
+        drop(watches);
         // Check the writes even after an interrupt.
         let never = CancellationToken::new();
         let stored = api.stored_at_last(&namespace, &never).await;
-        Ok(Probed::of(recording, stored.ok(), operation, budget))
+        Ok(Probed { workloads: Some(workloads), ..Probed::of(recording, stored.ok(), operation, budget) })
     };
     let probed = probed.await;
     // If the API is down the namespace stays. Its name shows its purpose.
@@ -218,6 +225,7 @@ impl Probed {
             ledger,
             watch,
             registers,
+            workloads: None,
         }
     }
 }

@@ -9,6 +9,7 @@ mod end;
 mod load;
 mod pace;
 mod rescheduling;
+mod workloads;
 
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
@@ -38,6 +39,7 @@ use super::precondition;
 use super::scenario::Scenario;
 use super::subject::subject;
 use super::verdict::Verdict;
+use super::workload_impact::{Watches, WorkloadBudgets};
 use super::{kubeconfig, left, workload};
 use crate::event::{Event, chain};
 use crate::infra::site::Site;
@@ -216,6 +218,9 @@ impl<'a> Run<'a> {
             return Ok((Recording::default(), FinalData::default()));
         };
 
+        let Some(watches) = self.watch_workloads().await else {
+            return Ok((Recording::default(), FinalData::default()));
+        };
         let observers = Observers::start(self.watched().await?, &self.recorder).await;
         self.note_servers().await;
         let probes = self.load(from).await?;
@@ -229,14 +234,14 @@ impl<'a> Run<'a> {
             _ if self.site.interrupt.is_cancelled() => {}
             Err(NoBaseline::Unhealthy(bad)) => self.record.sick.push(bad),
             Err(NoBaseline::Overloaded(rate_hz)) => {
-                drop((probes, observers));
+                drop((probes, watches, observers));
                 self.restart_load().await;
                 return Box::pin(self.perform(Some(rate_hz))).await;
             }
             Ok(()) => self.inject(&probes).await,
         }
 
-        self.conclude(probes, observers, before).await
+        self.conclude(probes, observers, watches, before).await
     }
 
     /// Records why the run cannot start. A cluster that rejects the verifier's objects is not unhealthy.
@@ -263,6 +268,7 @@ impl<'a> Run<'a> {
         &mut self,
         probes: Probes,
         observers: Observers,
+        watches: Watches,
         before: Option<pace::CpuTimes>,
     ) -> Result<(Recording, FinalData), VerifyError> {
         if self.site.interrupt.is_cancelled() {
@@ -289,9 +295,11 @@ impl<'a> Run<'a> {
             let after = precondition::await_preconditions(site, RECOVERY_TIMEOUT).await;
             self.record.after = Some(after);
         }
+        let workloads = self.workloads(watches).await;
         drop(observers);
         let optional = OptionalFiles {
             client_go: self.client_go_records(&recording.history.writes).await,
+            workloads,
             ..OptionalFiles::default()
         };
         let inside = self.inside().await;
@@ -383,6 +391,7 @@ fn blank_record(site: &Site, scenario: &Scenario, clock: Clock, out: &Utf8Path) 
         tester: Tester::default(),
         budgets_ms: limits(&site.plan.budgets),
         cluster_dns_failures: site.plan.budgets.cluster_dns_failures,
+        workload_budgets: WorkloadBudgets::of(&site.plan.budgets),
         subject: Subject::default(),
     }
 }

@@ -14,6 +14,7 @@ use super::registers::RegistersReport;
 use super::sample::Probe;
 use super::subject::{CLIENTS, is_emulated};
 use super::verdict::{InsideReport, ProbeReport, Ruling, Verdict, resolution_ms};
+use super::workload_impact::WorkloadImpact;
 
 /// Returns the verdict in one line:
 /// `PASS etcd leader m2 lost power: new connections 1.1 s, writes 1.8 s, 0 of 259 acknowledged writes lost`.
@@ -55,7 +56,9 @@ pub fn headline(verdict: &Verdict) -> String {
         }
         None => String::new(),
     };
-    format!("{word} {words}: {outages}, {data}{emulated}")
+    let service = verdict.workloads.as_ref().and_then(WorkloadImpact::worst_outage);
+    let service = service.map_or_else(String::new, |outage| format!("; {outage}"));
+    format!("{word} {words}: {outages}, {data}{service}{emulated}")
 }
 
 /// Above this CPU use, 3 of 20 runs of a healthy cluster exceeded a budget.
@@ -101,6 +104,7 @@ pub(crate) fn brief(verdict: &Verdict) -> String {
     }
     text.push_str(&client_go::table(verdict));
     text.push('\n');
+    text.extend(verdict.workloads.iter().map(|it| it.section(false, "the report")));
     for reason in &verdict.reasons {
         let _ = writeln!(text, "  {reason}");
     }
@@ -153,6 +157,7 @@ pub fn summary(verdict: &Verdict) -> String {
     }
     text.push_str(&client_go::table(verdict));
     text.push('\n');
+    text.extend(verdict.workloads.iter().map(|it| it.section(true, "the report")));
     for line in facts(verdict) {
         let _ = writeln!(text, "  {line}");
     }
@@ -226,6 +231,7 @@ pub fn went_through(probed: &Probed) -> String {
         _ => probed.outages_ms.get(&probe).copied().flatten(),
     });
     text.push('\n');
+    text.extend(probed.workloads.iter().map(|it| it.section(false, "the JSON output")));
     for line in data_facts(&probed.ledger, &probed.watch, &probed.registers) {
         let _ = writeln!(text, "  {line}");
     }

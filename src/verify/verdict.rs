@@ -19,6 +19,7 @@ use super::recovery::Recovery;
 use super::registers::RegistersReport;
 use super::sample::Probe;
 use super::two_members::TwoMembers;
+use super::workload_impact::WorkloadImpact;
 use crate::name::{ClusterName, NodeName};
 use regent_load::Load;
 
@@ -83,6 +84,9 @@ pub struct Verdict {
     /// What controllers inside the cluster went through. None without a fault or command, and in older verdicts.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub client_go: Option<ClientGoReport>,
+    /// What happened to the cluster's workloads. None if nothing was injected, and in older evidence.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub workloads: Option<WorkloadImpact>,
     /// The outcome of the writes.
     pub ledger: Ledger,
     /// What the watch delivered.

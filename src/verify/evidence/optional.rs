@@ -38,5 +38,5 @@ optional_files! {
     /// The extra samples around the fault.
     dense: regent_load::Sample = "dense.jsonl",
     /// The states of the user's objects.
-    workloads: serde_json::Value = "workloads.jsonl",
+    workloads: crate::verify::workload_impact::Line = "workloads.jsonl",
 }

@@ -13,6 +13,7 @@ use crate::verify::observation::{Observation, Occurrence};
 use crate::verify::operation::OperationRecord;
 use crate::verify::sample::SLOW;
 use crate::verify::scenario::Scenario;
+use crate::verify::workload_impact::WorkloadBudgets;
 use regent_load::Load;
 
 /// A run's fault, timing and conditions.
@@ -61,6 +62,9 @@ pub struct RunRecord {
     /// The budget for failed DNS lookups.
     #[serde(default, skip_serializing_if = "FailureShare::is_default")]
     pub cluster_dns_failures: FailureShare,
+    /// The budgets for the user's workloads.
+    #[serde(default, skip_serializing_if = "WorkloadBudgets::is_empty")]
+    pub workload_budgets: WorkloadBudgets,
     /// The versions and hashes of the cluster under test.
     pub subject: Subject,
 }

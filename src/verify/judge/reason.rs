@@ -58,6 +58,8 @@ pub(in crate::verify) enum Reason {
         check: BudgetCheck,
         partial: bool,
     },
+    /// An exceeded budget for the user's workloads, in words.
+    WorkloadBudget(String),
     /// `period` names the 30 s in which `share` was measured.
     PodRequestsFailed {
         of: Dependency,
@@ -126,7 +128,7 @@ impl Reason {
         match self {
             Self::Violation(Violation::WatchExpired { .. }) => ReasonKind::WatchExpired,
             Self::Violation(_) => ReasonKind::Integrity,
-            Self::OverBudget { .. } => ReasonKind::Budget,
+            Self::OverBudget { .. } | Self::WorkloadBudget(_) => ReasonKind::Budget,
             Self::PodRequestsFailed { .. } => ReasonKind::PodRequests,
             Self::BystanderNotReady { .. } => ReasonKind::BystanderNotReady,
             Self::BusyHost { .. } => ReasonKind::BusyHost,
@@ -193,7 +195,7 @@ impl fmt::Display for Reason {
                 stolen_share * 100.0,
             ),
             Self::Void(void) => void.fmt(f),
-            Self::Recorded(text) => f.write_str(text),
+            Self::Recorded(text) | Self::WorkloadBudget(text) => f.write_str(text),
         }
     }
 }

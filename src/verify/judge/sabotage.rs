@@ -17,6 +17,7 @@ mod during;
 mod half_open;
 mod operation;
 mod pods;
+mod workloads;
 
 const S: u64 = 1_000_000;
 

@@ -6,6 +6,7 @@
 //! [`Recording`]: the [`Sample`]s, and the history's [`Write`]s and [`Delivery`]s. One [`Clock`] times everything.
 
 mod burst;
+mod client;
 pub mod clock;
 mod connection;
 mod cover;
@@ -22,6 +23,7 @@ mod thread;
 mod watcher;
 
 pub use burst::{DENSE_PERIOD, SHORTEST_BURST};
+pub use client::Client;
 pub use clock::{Clock, Moment};
 pub use connection::{Answer, certificate, get, send};
 pub use cover::Server;

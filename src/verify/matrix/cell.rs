@@ -10,6 +10,7 @@ use crate::verify::budget::Budget;
 use crate::verify::judge::ignoring_busy_host;
 use crate::verify::scenario::{Fault, RESTART, RESTART_STORED, Scenario, Target, checked_hold};
 use crate::verify::verdict::Verdict;
+use crate::verify::workload_impact::WorkloadImpact;
 
 /// One fault on one target, with its expected and actual result.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -42,6 +43,9 @@ pub struct Cell {
     /// The measurements, once the cell has a run that is not void.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub figures: Option<Figures>,
+    /// The longest outage of the user's Services in that run, in words.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub workloads: Option<String>,
 }
 
 /// The result of a cell.
@@ -131,6 +135,8 @@ impl Cell {
         }
         self.seen = Some(seen);
         self.figures = Figures::of(verdict, took);
+        let impact = self.figures.and(verdict.workloads.as_ref());
+        self.workloads = impact.and_then(WorkloadImpact::worst_outage);
     }
 
     /// Advice for a row whose hold is shorter than its expected outage. The row is valid: a shorter outage passes.

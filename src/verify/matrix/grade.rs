@@ -62,8 +62,9 @@ impl Grade {
         let missed: Vec<_> = verdict.budgets.iter().filter(|one| !one.held).collect();
         let suffered = verdict.bystanders_not_ready();
         let relisted = usize::from(watch.relisted > 0);
+        let of_workloads = Self::of_workloads(verdict);
         // A reason that is not about a duration means lasting damage.
-        if verdict.reasons.len() > missed.len() + over(inside) + suffered + relisted {
+        if verdict.reasons.len() > missed.len() + over(inside) + suffered + relisted + of_workloads.len() {
             return Some(Self::NeedsHelp);
         }
         let healed = phases.fault.zip(phases.heal);
@@ -92,11 +93,31 @@ impl Grade {
         // Pods that could not be rescheduled have their node back.
         let returned: Vec<_> = returned.chain([Budget::PodsElsewhere]).collect();
         let mut endless = missed.iter().filter(|one| one.measured_ms.is_none());
-        Some(match worst {
+        let grade = match worst {
             Some(ms) => Self::Outage(Limit(Duration::from_millis(ms as u64))),
             None if endless.all(|one| returned.contains(&one.budget)) => Self::Returns,
             None => Self::NeedsHelp,
-        })
+        };
+        Some(of_workloads.into_iter().fold(grade, Self::max))
+    }
+
+    /// The grade of each exceeded budget for workloads.
+    fn of_workloads(verdict: &Verdict) -> Vec<Self> {
+        let Some(impact) = &verdict.workloads else {
+            return Vec::new();
+        };
+        let phases = verdict.phases;
+        let healed = phases.heal.map(|heal| heal.millis_from(phases.origin()));
+        let grades = impact.exceeded().map(|check| {
+            let times = impact.cleared_ms(check).zip(healed);
+            let lasted = times.is_some_and(|(to_ms, healed)| to_ms + millis(REVERT_MARGIN) >= healed);
+            match check.measured_ms() {
+                Some(ms) if !lasted => Self::Outage(Limit(Duration::from_millis(ms as u64))),
+                _ if check.measured.is_some() => Self::Returns,
+                _ => Self::NeedsHelp,
+            }
+        });
+        grades.collect()
     }
 }
 

@@ -17,13 +17,27 @@ impl Matrix {
             // A `|` in a command would end the column.
             let what = cell.what().replace('|', r"\|");
             let [outage, p50, p95] = cell.figures.map(Figures::words).unwrap_or_default();
+            let workloads = cell.workloads.as_deref().map(escape);
+            let workloads = workloads.map_or_else(String::new, |text| format!("; {text}"));
             let _ = writeln!(
                 text,
-                "| `{what}` | `{}` | {} | {outage} | {p50} | {p95} |",
+                "| `{what}` | `{}` | {}{workloads} | {outage} | {p50} | {p95} |",
                 cell.target,
                 cell.word()
             );
         }
         text
     }
+}
+
+/// Makes text from a cluster literal in a Markdown table.
+fn escape(text: &str) -> String {
+    let mut escaped = String::new();
+    for character in crate::text::printable(text, 500).chars() {
+        if r"\`*_[]<>|&~!#@$".contains(character) {
+            escaped.push('\\');
+        }
+        escaped.push(character);
+    }
+    escaped
 }

@@ -183,6 +183,7 @@ fn a_cell_is_as_expected_better_or_worse() {
         twin: None,
         short: false,
         figures: None,
+        workloads: None,
         seen: Some(Seen::Grade {
             grade: grade.parse().unwrap(),
             run: "run".to_owned(),
@@ -291,6 +292,18 @@ fn the_markdown_table_has_results_and_figures() {
     for row in rows {
         assert!(table.lines().any(|line| line == row), "{row} in {table}");
     }
+}
+
+#[test]
+fn a_cell_names_the_worst_service_as_text() {
+    use crate::verify::workload_impact::fixture::{affected, rename};
+    let (mut matrix, mut evidence) = (filled(), affected(""));
+    rename(&mut evidence, "shop", "<b>|[a](b)");
+    matrix.cells[0].note(&crate::verify::judge(&evidence), std::time::Duration::ZERO);
+    let expected = r"| survives; Service default/\<b\>\|\[a\](b) had no reachable endpoint for 40.00 s |";
+    assert!(matrix.markdown().contains(expected), "{}", matrix.markdown());
+    let html = super::page::page(&matrix).unwrap();
+    assert!(html.contains("&lt;b&gt;") && !html.contains("<b>"));
 }
 
 #[test]

@@ -4,12 +4,15 @@ use crate::verify::judge::integrity_violations;
 use crate::verify::sample::Probe;
 use crate::verify::summary::seconds;
 use crate::verify::verdict::{ProbeReport, Verdict};
+use crate::verify::workload_impact::WorkloadImpact;
 
-/// Returns the effect on API clients, pods and data. None if no fault was injected and no command ran.
+/// Returns the effect on workloads, API clients, pods and data. None if no fault was injected and no command ran.
 pub(super) fn impact(verdict: &Verdict) -> Option<String> {
     verdict.phases.fault?;
     let (api, pods, data) = (api_clients(verdict), pods(verdict), data(verdict));
-    Some(format!("{api}; {pods}; {data}."))
+    let workloads = verdict.workloads.as_ref().and_then(WorkloadImpact::sentence);
+    let workloads = workloads.map_or_else(String::new, |sentence| sentence + "; ");
+    Some(format!("{workloads}{api}; {pods}; {data}."))
 }
 
 fn api_clients(verdict: &Verdict) -> String {

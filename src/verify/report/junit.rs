@@ -87,6 +87,10 @@ pub(super) fn junit(verdict: &Verdict) -> Result<String, XmlError> {
         });
         cases.push(case(check.budget.junit_name().to_owned(), measured, broken));
     }
+    for check in verdict.workloads.iter().flat_map(|it| &it.budgets) {
+        let measured = check.measured_ms().unwrap_or(0.0);
+        cases.push(case(check.title(), measured, check.failure()));
+    }
     let ledger = (!verdict.ledger.sound()).then(|| "see verdict.json, ledger".to_owned());
     cases.push(case(
         "no acknowledged write is lost".to_owned(),

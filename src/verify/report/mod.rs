@@ -12,6 +12,7 @@ mod serve;
 mod share;
 mod spread;
 mod svg;
+mod workloads;
 
 pub use compare::{Beside, Comparison, Difference, compare, compare_matrices};
 pub(super) use junit::of_matrix;

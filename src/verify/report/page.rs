@@ -92,6 +92,7 @@ pub(super) fn page(evidence: &Evidence, verdict: &Verdict) -> Result<String, min
         emulated => is_emulated(&verdict.subject),
         probes => probes(verdict),
         inside => inside(verdict),
+        workloads => verdict.workloads.as_ref().map(super::workloads::section).transpose()?,
         inside_hz => format!("{:.0}", every(verdict.load).as_secs_f64().recip()),
         inside_resolution => resolution(Some(millis(every(verdict.load)))),
         client_go => super::client_go::section(verdict),

@@ -1,0 +1,238 @@
+//! The budgets for the user's workloads.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use super::findings::{Period, WorkloadImpact};
+use super::line::Kind;
+use super::services::Services;
+use super::shown;
+use super::timeline::Timeline;
+use crate::config::{Budgets, Limit, ServiceBudgets};
+use crate::verify::budget::ENDLESS;
+use crate::verify::clock::millis;
+use crate::verify::summary::seconds;
+
+const SERVICE_OUTAGE: &str = "serviceOutage";
+const SERVICES: &str = "services";
+const LEASE_UNHELD: &str = "leaseUnheld";
+const CONTAINER_RESTARTS: &str = "containerRestarts";
+
+/// The resources that a Service's outage is derived from.
+const OF_SERVICES: [Kind; 3] = [Kind::Services, Kind::EndpointSlices, Kind::Pods];
+
+/// The limits that `cluster.yaml` sets for workloads.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct WorkloadBudgets {
+    service_outage: Option<Limit>,
+    services: ServiceBudgets,
+    lease_unheld: Option<Limit>,
+    container_restarts: Option<u16>,
+}
+
+/// A budget for workloads, and what was measured against it.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct WorkloadBudgetCheck {
+    /// The key under `budgets`.
+    pub key: String,
+    /// The named Service, or the worst object if any was affected.
+    pub name: Option<String>,
+    /// The limit in milliseconds, or as a count for `containerRestarts`.
+    pub limit: f64,
+    /// The measurement in the same unit; None if it did not end or is missing.
+    pub measured: Option<f64>,
+    /// Whether the measurement is within the limit.
+    pub held: bool,
+    /// Why nothing could be measured, which makes the run void.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unmeasured: Option<String>,
+}
+
+/// An object, and its measurement if that ended.
+type Measured<'a> = (&'a String, Option<f64>);
+
+impl WorkloadBudgets {
+    pub(in crate::verify) fn of(budgets: &Budgets) -> Self {
+        Self {
+            service_outage: budgets.service_outage,
+            services: budgets.services,
+            lease_unheld: budgets.lease_unheld,
+            container_restarts: budgets.container_restarts,
+        }
+    }
+
+    pub(in crate::verify) fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
+
+    pub(in crate::verify) fn named_services(&self) -> impl Iterator<Item = &'static String> + use<> {
+        self.services.limits().keys()
+    }
+
+    /// The longest of the limits on time.
+    pub(in crate::verify) fn longest(&self) -> Option<Duration> {
+        let named = self.services.limits().values().copied();
+        let all = named.chain(self.service_outage).chain(self.lease_unheld);
+        all.max().map(|limit| limit.0)
+    }
+
+    pub(super) fn check(
+        &self,
+        impact: &WorkloadImpact,
+        services: &Services<'_>,
+        timeline: &Timeline<'_>,
+    ) -> Vec<WorkloadBudgetCheck> {
+        let incomplete = |kinds: &[Kind]| kinds.iter().find_map(|it| timeline.incomplete(*it));
+        let none = |count: usize, what: &str| {
+            (count == 0).then(|| format!("no {what} outside the system namespaces"))
+        };
+        let named = self.services.limits();
+        let outages = impact.services.iter();
+        let outages = outages.map(|it| (it, it.recovered.then_some(it.outage_ms)));
+        let by_name: BTreeMap<_, _> = outages.clone().map(|(it, ms)| (&it.name, ms)).collect();
+        let mut checks = Vec::new();
+        if let Some(limit) = self.service_outage {
+            // A Service that was deleted on purpose need not recover, unless it is named.
+            let own = outages.filter(|(it, _)| !it.system && !named.contains_key(&it.name));
+            let own = own.map(|(it, ms)| (&it.name, ms.or(it.deleted.then_some(it.outage_ms))));
+            let nothing = || none(impact.watched.services, "Service has a reachable endpoint");
+            let why = incomplete(&OF_SERVICES).or_else(nothing);
+            checks.push(worst(SERVICE_OUTAGE, millis(limit.0), own.collect(), why));
+        }
+        for (name, limit) in named {
+            let why = incomplete(&OF_SERVICES).or_else(|| match name.as_str() {
+                name if services.measured.contains(name) => None,
+                name if services.never_reachable.contains(name) => {
+                    Some("it never had a reachable endpoint".to_owned())
+                }
+                _ => Some(WorkloadBudgetCheck::NO_SUCH_SERVICE.to_owned()),
+            });
+            let ms = by_name.get(name).copied().unwrap_or(Some(0.0));
+            checks.push(worst(SERVICES, millis(limit.0), vec![(name, ms)], why));
+        }
+        if let Some(limit) = self.lease_unheld {
+            let own = impact.leases.iter().filter(|it| !it.system);
+            let own = own.map(|it| (&it.name, it.held_at_end.then_some(it.unheld_ms)));
+            let nothing = || none(impact.watched.leases, "Lease is held");
+            let why = incomplete(&[Kind::Leases]).or_else(nothing);
+            checks.push(worst(LEASE_UNHELD, millis(limit.0), own.collect(), why));
+        }
+        if let Some(limit) = self.container_restarts {
+            let own = impact.restarts.iter().filter(|it| !it.system);
+            let mut own = own.filter(|it| it.count > it.with_node);
+            let total: f64 = own.clone().map(|it| f64::from(it.count - it.with_node)).sum();
+            let most = own.next().map(|it| (&it.pod, Some(total)));
+            let nothing = || none(impact.watched.pods, "pod exists");
+            let why = incomplete(&[Kind::Pods]).or_else(nothing);
+            let most = Vec::from_iter(most);
+            checks.push(worst(CONTAINER_RESTARTS, limit.into(), most, why));
+        }
+        checks
+    }
+}
+
+/// Compares the worst measurement with the limit. Without an affected object, the measurement is zero.
+fn worst(
+    key: &str,
+    limit: f64,
+    measured: Vec<Measured<'_>>,
+    unmeasured: Option<String>,
+) -> WorkloadBudgetCheck {
+    let size = |it: &Measured<'_>| it.1.unwrap_or(f64::INFINITY);
+    let affected = measured.into_iter();
+    let affected = affected.filter(|it| key == SERVICES || size(it) > 0.0);
+    let worst = affected.min_by(|a, b| size(b).total_cmp(&size(a)));
+    let measured = worst.map_or(Some(0.0), |it| it.1);
+    let measured = measured.filter(|_| unmeasured.is_none());
+    WorkloadBudgetCheck {
+        key: key.to_owned(),
+        name: worst.map(|(name, _)| shown(name)),
+        limit,
+        measured,
+        held: measured.is_some_and(|measured| measured <= limit),
+        unmeasured,
+    }
+}
+
+impl WorkloadBudgetCheck {
+    pub(in crate::verify) const NO_SUCH_SERVICE: &str =
+        "no such Service exists, or it is of type ExternalName; list them with `regent kubectl get services -A`";
+
+    /// The measurement's name. It is also that of its JUnit test case, so it never changes.
+    pub(in crate::verify) fn title(&self) -> String {
+        match (self.key.as_str(), &self.name) {
+            (SERVICES, Some(name)) => format!("outage of Service {name}"),
+            (LEASE_UNHELD, _) => "time of any Lease without a holder".to_owned(),
+            (CONTAINER_RESTARTS, _) => "container restarts".to_owned(),
+            _ => "outage of any Service".to_owned(),
+        }
+    }
+
+    /// The measured time in milliseconds; None for a count, or if there is none.
+    pub(in crate::verify) fn measured_ms(&self) -> Option<f64> {
+        self.measured.filter(|_| self.key != CONTAINER_RESTARTS)
+    }
+
+    /// The measurement in words, with the worst object.
+    pub(in crate::verify) fn result(&self) -> String {
+        let amount = match (&self.unmeasured, self.measured) {
+            (Some(why), _) => return format!("not measured: {why}"),
+            (None, None) => ENDLESS.to_owned(),
+            (None, Some(count)) if self.key == CONTAINER_RESTARTS => count.to_string(),
+            (None, Some(ms)) => seconds(ms),
+        };
+        match self.name.as_ref().filter(|_| self.key != SERVICES) {
+            Some(name) => format!("{amount} (worst: {name})"),
+            None => amount,
+        }
+    }
+
+    pub(in crate::verify) fn limit_text(&self) -> String {
+        match self.key.as_str() {
+            CONTAINER_RESTARTS => self.limit.to_string(),
+            _ => format!("{} s", self.limit / 1e3),
+        }
+    }
+
+    /// Why the budget was not met; None if it was.
+    pub(in crate::verify) fn failure(&self) -> Option<String> {
+        let (title, result) = (self.title(), self.result());
+        (!self.held).then(|| match self.unmeasured {
+            Some(_) => format!("{title} (budgets.{}) was {result}", self.key),
+            None => format!("{title}: {result}, the budget is {}", self.limit_text()),
+        })
+    }
+}
+
+impl WorkloadImpact {
+    /// The budgets that were measured and exceeded.
+    pub(in crate::verify) fn exceeded(&self) -> impl Iterator<Item = &WorkloadBudgetCheck> {
+        let checks = self.budgets.iter();
+        checks.filter(|check| !check.held && check.unmeasured.is_none())
+    }
+
+    /// The budgets that could not be measured.
+    pub(in crate::verify) fn unmeasured(&self) -> impl Iterator<Item = &WorkloadBudgetCheck> {
+        let checks = self.budgets.iter();
+        checks.filter(|check| check.unmeasured.is_some())
+    }
+
+    /// The end of the last period that counts against a budget on time.
+    pub(in crate::verify) fn cleared_ms(&self, check: &WorkloadBudgetCheck) -> Option<f64> {
+        let name = check.name.as_ref()?;
+        let periods: &[Period] = match check.key.as_str() {
+            LEASE_UNHELD => &self.leases.iter().find(|it| it.name == *name)?.unheld,
+            _ => &self.services.iter().find(|it| it.name == *name)?.outages,
+        };
+        Some(periods.last()?.to_ms)
+    }
+
+    /// Whether one of the user's Services, or an object with a budget, has not recovered yet.
+    pub(in crate::verify) fn is_recovering(&self) -> bool {
+        let mut own = self.services.iter().filter(|it| !it.system && !it.deleted);
+        own.any(|it| !it.recovered) || self.exceeded().any(|it| it.measured.is_none())
+    }
+}

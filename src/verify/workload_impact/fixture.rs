@@ -1,0 +1,141 @@
+//! Synthetic recordings of workloads, on the time axis of the good run: m2 is without power from 10 s to 40 s.
+
+use super::line::{Container, Endpoint, Kind, Lease, Line, Phase, Pod, Service, Slice, State};
+use crate::config::Budgets;
+use crate::verify::clock::Moment;
+use crate::verify::evidence::Evidence;
+use crate::verify::fixture::evidence;
+
+pub(super) fn at(second: u64) -> Moment {
+    Moment(second * 1_000_000)
+}
+
+pub(super) fn line(second: u64, name: &str, state: State) -> Line {
+    let (at, name) = (at(second), name.to_owned());
+    Line { at, name, state }
+}
+
+/// A Ready pod of `Deployment/shop`, whose container has run since before the fault.
+pub(super) fn pod(uid: &str, node: &str) -> Pod {
+    Pod {
+        uid: uid.to_owned(),
+        node: node.to_owned(),
+        owner: "Deployment/shop".to_owned(),
+        phase: Phase::Running,
+        ready: true,
+        started: Some("before".to_owned()),
+        ..Pod::default()
+    }
+}
+
+/// The pod after its container's `restarts`-th restart.
+pub(super) fn restarted(pod: Pod, restarts: u32, reason: &str, exit_code: i32) -> Pod {
+    Pod {
+        started: Some(format!("restart {restarts}")),
+        restarted: vec![Container {
+            name: "app".to_owned(),
+            init: false,
+            restarts,
+            reason: Some(reason.to_owned()),
+            exit_code: Some(exit_code),
+        }],
+        ..pod
+    }
+}
+
+/// The EndpointSlice of `default/shop`. Each endpoint is a pod, its node, and whether it is ready or only serving.
+pub(super) fn slice(second: u64, endpoints: &[(&str, &str, bool)]) -> Line {
+    let endpoints = endpoints.iter().map(|&(pod, node, ready)| Endpoint {
+        pod: pod.to_owned(),
+        node: node.to_owned(),
+        ready,
+    });
+    let slice = Slice {
+        service: "shop".to_owned(),
+        endpoints: endpoints.collect(),
+    };
+    line(second, "default/shop-x1", State::Slice(slice))
+}
+
+/// A series of renewals of the 15 s Lease `default/leader`.
+pub(super) fn lease(from: u64, to: u64, holder: &str) -> Line {
+    let lease = Lease {
+        holder: holder.to_owned(),
+        duration_s: 15,
+        renewed: Some(at(to)),
+    };
+    line(from, "default/leader", State::Lease(lease))
+}
+
+/// The good run with the Service `default/shop` and these lines. The recording ends at 70 s.
+pub(super) fn run_with(lines: Vec<Line>) -> Evidence {
+    let mut all = vec![line(0, "default/shop", State::Service(Service::default()))];
+    all.extend(lines);
+    all.extend(Kind::ALL.map(|kind| line(0, "", State::Listed(kind))));
+    all.push(line(70, "", State::End));
+    all.sort_by_key(|line| line.at);
+    let mut evidence = evidence();
+    evidence.optional.workloads = all;
+    evidence
+}
+
+/// The Service's only pod is on m2. The API lists it as ready throughout, and its container is back at 50 s.
+pub(super) fn single_replica() -> Vec<Line> {
+    let back = restarted(pod("a", "m2"), 1, "Unknown", 255);
+    vec![
+        line(0, "default/a", State::Pod(pod("a", "m2"))),
+        slice(0, &[("default/a", "m2", true)]),
+        line(50, "default/a", State::Pod(back)),
+    ]
+}
+
+/// A run in which `default/shop` is out for 40 s, `default/leader` is unheld for 2 s, and a container on w1 runs out of
+/// memory twice. `budgets` are the keys of that section of `cluster.yaml`.
+pub(in crate::verify) fn affected(budgets: &str) -> Evidence {
+    let mut lines = single_replica();
+    let killed = restarted(pod("b", "w1"), 2, "OOMKilled", 137);
+    lines.extend([
+        lease(0, 9, "a"),
+        lease(26, 69, "b"),
+        line(0, "default/b", State::Pod(pod("b", "w1"))),
+        line(20, "default/b", State::Pod(killed)),
+    ]);
+    let mut evidence = run_with(lines);
+    evidence.run.workload_budgets = super::WorkloadBudgets::of(&parsed(budgets));
+    evidence
+}
+
+fn parsed(budgets: &str) -> Budgets {
+    let text = format!("apiVersion: regent/v1\nname: demo\nbudgets: {{{budgets}}}\n");
+    let machine = crate::config::Machine::default();
+    let loaded = crate::config::load(&text, "cluster.yaml", &machine);
+    loaded.unwrap().spec.budgets
+}
+
+/// Removes the lines from this second on, except the recording's end.
+pub(in crate::verify) fn forget_from(evidence: &mut Evidence, second: u64) {
+    let lines = &mut evidence.optional.workloads;
+    lines.retain(|line| line.at < at(second) || line.state == State::End);
+}
+
+/// Makes the API refuse the watch of EndpointSlices.
+pub(in crate::verify) fn refuse_slices(evidence: &mut Evidence) {
+    let (kind, why) = (Kind::EndpointSlices, "forbidden".to_owned());
+    let refusal = line(70, "", State::Unreadable { kind, why });
+    evidence.optional.workloads.push(refusal);
+}
+
+/// Breaks the watch of pods from this second to the end.
+pub(in crate::verify) fn lose_api(evidence: &mut Evidence, second: u64) {
+    let (kind, from) = (Kind::Pods, at(second));
+    let gap = line(70, "", State::Gap { kind, from });
+    evidence.optional.workloads.push(gap);
+}
+
+/// Replaces every occurrence of a text in the recording.
+pub(in crate::verify) fn rename(evidence: &mut Evidence, from: &str, to: &str) {
+    let json = serde_json::to_string(&evidence.optional.workloads).unwrap();
+    let quoted = serde_json::to_string(to).unwrap();
+    let json = json.replace(from, &quoted[1..quoted.len() - 1]);
+    evidence.optional.workloads = serde_json::from_str(&json).unwrap();
+}
