@@ -48,6 +48,7 @@ pub mod stop_and_start;
 pub mod tuning;
 pub mod versions;
 pub mod virtual_machines;
+pub mod workload_impact;
 
 use std::error::Error;
 use std::fs::Permissions;

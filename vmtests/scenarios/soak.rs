@@ -58,6 +58,7 @@ use crate::scenarios::stop_and_start;
 use crate::scenarios::tuning;
 use crate::scenarios::versions;
 use crate::scenarios::virtual_machines;
+use crate::scenarios::workload_impact;
 use crate::scenarios::{self, expect};
 
 /// Every long scenario.
@@ -78,6 +79,8 @@ pub const ALL: &[Scenario] = suite![
     Commands(lifecycle::a_learner_never_starts),
     Commands(safety::drain_waits_for_a_slow_pod),
     Alone(safety::preflight_time_by_cluster_size),
+    Alone(workload_impact::a_lost_worker_shows_in_workloads),
+    Alone(workload_impact::workload_watches_by_cluster_size),
     Alone(application::redis_fails_alone_and_passes_replicated),
     Alone(addons::addons_serve_an_application),
     Alone(addons::addons_run_on_flannel),
