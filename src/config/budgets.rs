@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use super::KubernetesVersion;
 use super::choice::Tuning;
 use super::diagnostic::ValueError;
-use super::rule::{Rule, Spelling, serde_as_text, word};
+use super::rule::{Spelling, serde_as_text, word};
 use super::section::{Key, Section, section};
 use super::service_budgets::{ServiceBudgets, optional_count, optional_limit, service_budgets};
 use super::units::Limit;
@@ -67,6 +67,7 @@ section! {
         /// node explains.
         container_restarts "containerRestarts": Option<u16> = None, optional_count(), omit "Option::is_none";
         /// Longest time that an acknowledged write may be missing from a client-go informer whose API server was not hit.
+        /// This key and the next two also apply at once.
         informer_staleness "informerStaleness": Option<Limit> = None, optional_limit(), omit "Option::is_none";
         /// The same for an informer whose API server was hit. client-go takes up to 45 s to drop a silent connection.
         informer_failover "informerFailover": Option<Limit> = None, optional_limit(), omit "Option::is_none";
@@ -83,34 +84,29 @@ fn by(tuning: Tuning, fast: u64, kubeadm_docs: u64) -> Limit {
     })
 }
 
-/// A limit without a default.
-fn optional_limit() -> Rule<Option<Limit>> {
-    Rule::scalar(Limit::schema(), |scalar| scalar.text.parse().map(Some))
-}
-
 impl Budgets {
-    /// The text of [`Self::limits`] for a key that is not set.
-    pub(crate) const UNSET: &str = "none";
-
     /// Whether a budget limits a measurement of the client-go probe.
     pub(crate) fn needs_client_go(self) -> bool {
         let informers = self.informer_staleness.or(self.informer_failover);
         informers.or(self.time_without_leader).is_some()
     }
 
-    /// Copies the budgets for workloads, which apply without `regent up`.
+    /// Copies the budgets for workloads and client-go, which apply without `regent up`.
     pub(crate) fn take_workload_budgets(&mut self, file: &Self) {
         self.service_outage = file.service_outage;
         self.services = file.services;
         self.lease_unheld = file.lease_unheld;
         self.container_restarts = file.container_restarts;
+        self.informer_staleness = file.informer_staleness;
+        self.informer_failover = file.informer_failover;
+        self.time_without_leader = file.time_without_leader;
     }
 
     /// Returns each key that has a default time limit, with its limit, in declaration order.
     pub(crate) fn limits(self) -> impl Iterator<Item = (&'static str, String)> {
         let defaults = serde_json::to_value(Self::of(Tuning::default())).unwrap_or_default();
         let values = serde_json::to_value(self).unwrap_or_default();
-        let text = move |key: &Key| values[key.name].as_str().unwrap_or(Self::UNSET).to_owned();
+        let text = move |key: &Key| values[key.name].as_str().unwrap_or_default().to_owned();
         let times = Self::KEYS
             .iter()
             .filter(move |it| defaults.get(it.name).is_some());

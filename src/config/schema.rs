@@ -75,7 +75,6 @@ pub fn reference_markdown() -> String {
     }
     let stock = Budgets::of(Tuning::KubeadmDocs).limits();
     let stock: Vec<_> = stock
-        .filter(|(_, limit)| limit != Budgets::UNSET)
         .map(|(key, limit)| format!("`{key}: {limit}`"))
         .collect();
     let _ = writeln!(
