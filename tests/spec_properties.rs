@@ -150,9 +150,6 @@ fn valid() -> impl Strategy<Value = ClusterSpec> {
             node_ready: ready,
             node_serving: serving,
             ..spec.budgets
-            informer_staleness: None,
-            informer_failover: None,
-            time_without_leader: None,
         };
         spec
     })

@@ -102,14 +102,18 @@ impl Budgets {
         self.time_without_leader = file.time_without_leader;
     }
 
-    /// Returns each key that has a default time limit, with its limit, in declaration order.
+    /// Returns each key that has a time limit and needs `regent up`, with that limit, in declaration order.
     pub(crate) fn limits(self) -> impl Iterator<Item = (&'static str, String)> {
-        let defaults = serde_json::to_value(Self::of(Tuning::default())).unwrap_or_default();
+        const OTHERS: [&str; 5] = [
+            "clusterDnsFailures",
+            "serviceOutage",
+            "services",
+            "leaseUnheld",
+            "containerRestarts",
+        ];
         let values = serde_json::to_value(self).unwrap_or_default();
         let text = move |key: &Key| values[key.name].as_str().unwrap_or_default().to_owned();
-        let times = Self::KEYS
-            .iter()
-            .filter(move |it| defaults.get(it.name).is_some());
+        let times = Self::KEYS.iter().filter(|it| !OTHERS.contains(&it.name));
         times.map(move |key| (key.name, text(key)))
     }
 }

@@ -54,7 +54,6 @@ pub use access::{KubeconfigSpec, PortMapping, PortTarget};
 pub use addons::{AddonsSpec, AddressRange};
 pub use backup::{Period, Recipient};
 pub use budgets::{Budgets, FailureShare};
-pub use service_budgets::ServiceBudgets;
 pub use choice::{
     ApiVersion, Architecture, BalancerNodes, CertificateMode, Connect, Consent, Driver,
     DriverChoice, DriverDecision, Endpoint, ImageCacheMode, Install, PackageSource, PodNetwork,
@@ -83,6 +82,7 @@ pub(crate) use registries::{check_repository, parse_host as parse_registry_host}
 pub use remote::RemoteUri;
 pub(crate) use rule::boolean;
 pub use schema::{TEMPLATE, json_schema, reference_markdown};
+pub use service_budgets::ServiceBudgets;
 pub use source::{DownloadMirror, DownloadsSpec, SourceSettings};
 pub use ssh::{Destination, Jump, SshSpec};
 pub(crate) use types::MAX_WORKERS;

@@ -128,9 +128,16 @@ fn durations_follow_go_syntax() {
 fn budgets_for_workloads_apply_without_up() {
     let keys = "budgets: {serviceOutage: 0s, services: {default/shop: 1m}, containerRestarts: 0}";
     let budgets = spec(keys).budgets;
-    assert_eq!(budgets.services.limits()["default/shop"], Limit::seconds(60));
+    assert_eq!(
+        budgets.services.limits()["default/shop"],
+        Limit::seconds(60)
+    );
     let mut running = crate::plan::derive::tests::planned(|_| {});
-    assert!(!serde_json::to_string(&running).unwrap().contains("serviceOutage"));
+    assert!(
+        !serde_json::to_string(&running)
+            .unwrap()
+            .contains("serviceOutage")
+    );
     let wanted = crate::plan::derive::tests::planned(|spec| spec.budgets = budgets);
     assert_eq!(crate::plan::difference(&running, &wanted), []);
     running.take_command_options(&wanted);

@@ -152,9 +152,6 @@ fn run() -> RunRecord {
             node_ready: Limit::seconds(30),
             node_serving: Limit::seconds(60),
             ..Budgets::of(crate::config::Tuning::Fast)
-            informer_staleness: None,
-            informer_failover: None,
-            time_without_leader: None,
         }),
         subject: Subject {
             versions: BTreeMap::from([pair("kubernetes", "1.35.4"), pair("regent", "0.1.0")]),

@@ -140,7 +140,10 @@ pub async fn probe(
         // Check the writes even after an interrupt.
         let never = CancellationToken::new();
         let stored = api.stored_at_last(&namespace, &never).await;
-        Ok(Probed { workloads: Some(workloads), ..Probed::of(recording, stored.ok(), operation, budget) })
+        Ok(Probed {
+            workloads: Some(workloads),
+            ..Probed::of(recording, stored.ok(), operation, budget)
+        })
     };
     let probed = probed.await;
     // If the API is down the namespace stays. Its name shows its purpose.

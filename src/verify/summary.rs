@@ -56,7 +56,10 @@ pub fn headline(verdict: &Verdict) -> String {
         }
         None => String::new(),
     };
-    let service = verdict.workloads.as_ref().and_then(WorkloadImpact::worst_outage);
+    let service = verdict
+        .workloads
+        .as_ref()
+        .and_then(WorkloadImpact::worst_outage);
     let service = service.map_or_else(String::new, |outage| format!("; {outage}"));
     format!("{word} {words}: {outages}, {data}{service}{emulated}")
 }
@@ -104,7 +107,12 @@ pub(crate) fn brief(verdict: &Verdict) -> String {
     }
     text.push_str(&client_go::table(verdict));
     text.push('\n');
-    text.extend(verdict.workloads.iter().map(|it| it.section(false, "the report")));
+    text.extend(
+        verdict
+            .workloads
+            .iter()
+            .map(|it| it.section(false, "the report")),
+    );
     for reason in &verdict.reasons {
         let _ = writeln!(text, "  {reason}");
     }
@@ -157,7 +165,12 @@ pub fn summary(verdict: &Verdict) -> String {
     }
     text.push_str(&client_go::table(verdict));
     text.push('\n');
-    text.extend(verdict.workloads.iter().map(|it| it.section(true, "the report")));
+    text.extend(
+        verdict
+            .workloads
+            .iter()
+            .map(|it| it.section(true, "the report")),
+    );
     for line in facts(verdict) {
         let _ = writeln!(text, "  {line}");
     }
@@ -231,7 +244,12 @@ pub fn went_through(probed: &Probed) -> String {
         _ => probed.outages_ms.get(&probe).copied().flatten(),
     });
     text.push('\n');
-    text.extend(probed.workloads.iter().map(|it| it.section(false, "the JSON output")));
+    text.extend(
+        probed
+            .workloads
+            .iter()
+            .map(|it| it.section(false, "the JSON output")),
+    );
     for line in data_facts(&probed.ledger, &probed.watch, &probed.registers) {
         let _ = writeln!(text, "  {line}");
     }

@@ -109,7 +109,7 @@ fn lose_a_worker(program: &Program) -> Seen {
     program.write(&format!(
         "{CLUSTER}budgets: {{services: {{default/shop: 1s, default/web: 1s}}}}\n"
     ))?;
-    let verdict = program.judged(&["verify", "--target", "w1"])?;
+    let verdict = program.judged(&["--json", "verify", "--target", "w1"])?;
     let impact = &verdict["workloads"];
     let find = |list: &str, name: &str| {
         let mut entries = impact[list].as_array().into_iter().flatten();
@@ -203,7 +203,7 @@ fn cost_by_cluster_size(program: &Program) -> Seen {
 fn measured_probe(program: &Program) -> Result<(Duration, u64, Value)> {
     let file = program.directory()?.join("probed.json");
     // The probe is a child of `exec`, so it reports its own process ID.
-    let script = format!("echo $$ >{file}.pid; exec regent probe --for 1s --output json >{file}");
+    let script = format!("echo $$ >{file}.pid; exec regent probe --for 1s --json >{file}");
     let begun = Instant::now();
     let mut command = program.command(&["exec", "--", "sh", "-c", &script])?;
     let mut child = command.stdout(Stdio::null()).spawn()?;

@@ -64,7 +64,9 @@ impl Grade {
         let relisted = usize::from(watch.relisted > 0);
         let of_workloads = Self::of_workloads(verdict);
         // A reason that is not about a duration means lasting damage.
-        if verdict.reasons.len() > missed.len() + over(inside) + suffered + relisted + of_workloads.len() {
+        if verdict.reasons.len()
+            > missed.len() + over(inside) + suffered + relisted + of_workloads.len()
+        {
             return Some(Self::NeedsHelp);
         }
         let healed = phases.fault.zip(phases.heal);
@@ -110,7 +112,8 @@ impl Grade {
         let healed = phases.heal.map(|heal| heal.millis_from(phases.origin()));
         let grades = impact.exceeded().map(|check| {
             let times = impact.cleared_ms(check).zip(healed);
-            let lasted = times.is_some_and(|(to_ms, healed)| to_ms + millis(REVERT_MARGIN) >= healed);
+            let lasted =
+                times.is_some_and(|(to_ms, healed)| to_ms + millis(REVERT_MARGIN) >= healed);
             match check.measured_ms() {
                 Some(ms) if !lasted => Self::Outage(Limit(Duration::from_millis(ms as u64))),
                 _ if check.measured.is_some() => Self::Returns,

@@ -300,8 +300,13 @@ fn a_cell_names_the_worst_service_as_text() {
     let (mut matrix, mut evidence) = (filled(), affected(""));
     rename(&mut evidence, "shop", "<b>|[a](b)");
     matrix.cells[0].note(&crate::verify::judge(&evidence), std::time::Duration::ZERO);
-    let expected = r"| survives; Service default/\<b\>\|\[a\](b) had no reachable endpoint for 40.00 s |";
-    assert!(matrix.markdown().contains(expected), "{}", matrix.markdown());
+    let expected =
+        r"| survives; Service default/\<b\>\|\[a\](b) had no reachable endpoint for 40.00 s |";
+    assert!(
+        matrix.markdown().contains(expected),
+        "{}",
+        matrix.markdown()
+    );
     let html = super::page::page(&matrix).unwrap();
     assert!(html.contains("&lt;b&gt;") && !html.contains("<b>"));
 }

@@ -10,7 +10,10 @@ use crate::verify::workload_impact::WorkloadImpact;
 pub(super) fn impact(verdict: &Verdict) -> Option<String> {
     verdict.phases.fault?;
     let (api, pods, data) = (api_clients(verdict), pods(verdict), data(verdict));
-    let workloads = verdict.workloads.as_ref().and_then(WorkloadImpact::sentence);
+    let workloads = verdict
+        .workloads
+        .as_ref()
+        .and_then(WorkloadImpact::sentence);
     let workloads = workloads.map_or_else(String::new, |sentence| sentence + "; ");
     Some(format!("{workloads}{api}; {pods}; {data}."))
 }

@@ -69,7 +69,9 @@ pub(super) fn lanes(evidence: &Evidence) -> Vec<Lane> {
         let label = format!("{} → {}", it.from, it.to.as_deref().unwrap_or("no node"));
         let period = Period {
             from_ms: it.lost_at_ms,
-            to_ms: it.replica_missing_ms.map_or(impact.end_ms, |ms| it.lost_at_ms + ms),
+            to_ms: it
+                .replica_missing_ms
+                .map_or(impact.end_ms, |ms| it.lost_at_ms + ms),
         };
         lanes.push(axis.lane("pod", &it.pod, vec![(period, Colour::Doubtful, &label)]));
     }
@@ -139,7 +141,11 @@ mod tests {
         let outage = "Service default/shop had no reachable endpoint for 40.00 s";
         assert!(brief(&verdict).lines().next().unwrap().ends_with(outage));
         let html = page(&evidence, &verdict).unwrap().replace("&#x2f;", "/");
-        for part in [outage, ">Service default/shop</text>", "OOMKilled, exit code 137"] {
+        for part in [
+            outage,
+            ">Service default/shop</text>",
+            "OOMKilled, exit code 137",
+        ] {
             assert!(html.contains(part), "{part}");
         }
         let xml = junit(&verdict).unwrap();
@@ -160,7 +166,10 @@ mod tests {
         for text in &markup {
             assert!(text.contains("&lt;img") && !text.contains("<img"));
         }
-        for text in markup.into_iter().chain([brief(&verdict), summary(&verdict)]) {
+        for text in markup
+            .into_iter()
+            .chain([brief(&verdict), summary(&verdict)])
+        {
             assert!(!text.contains(['\u{1b}', '\u{202e}']) && !text.contains("\nPASS"));
         }
     }

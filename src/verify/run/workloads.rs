@@ -21,7 +21,8 @@ impl Run<'_> {
         let missing: Vec<_> = missing.collect();
         for name in &missing {
             let why = WorkloadBudgetCheck::NO_SUCH_SERVICE;
-            self.record.void(format!("budgets.services names {name}, but {why}"));
+            self.record
+                .void(format!("budgets.services names {name}, but {why}"));
         }
         missing.is_empty().then_some(watches)
     }
@@ -41,7 +42,8 @@ impl Run<'_> {
             let lines = watches.lines();
             let is_over = node_time::since(began) >= timeout || self.site.interrupt.is_cancelled();
             if is_over
-                || !so_far(record, &self.recorder.all(), &lines).is_some_and(|it| it.is_recovering())
+                || !so_far(record, &self.recorder.all(), &lines)
+                    .is_some_and(|it| it.is_recovering())
             {
                 return lines;
             }

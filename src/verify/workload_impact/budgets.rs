@@ -68,7 +68,9 @@ impl WorkloadBudgets {
         *self == Self::default()
     }
 
-    pub(in crate::verify) fn named_services(&self) -> impl Iterator<Item = &'static String> + use<> {
+    pub(in crate::verify) fn named_services(
+        &self,
+    ) -> impl Iterator<Item = &'static String> + use<> {
         self.services.limits().keys()
     }
 
@@ -123,7 +125,10 @@ impl WorkloadBudgets {
         if let Some(limit) = self.container_restarts {
             let own = impact.restarts.iter().filter(|it| !it.system);
             let mut own = own.filter(|it| it.count > it.with_node);
-            let total: f64 = own.clone().map(|it| f64::from(it.count - it.with_node)).sum();
+            let total: f64 = own
+                .clone()
+                .map(|it| f64::from(it.count - it.with_node))
+                .sum();
             let most = own.next().map(|it| (&it.pod, Some(total)));
             let nothing = || none(impact.watched.pods, "pod exists");
             let why = incomplete(&[Kind::Pods]).or_else(nothing);
@@ -158,8 +163,7 @@ fn worst(
 }
 
 impl WorkloadBudgetCheck {
-    pub(in crate::verify) const NO_SUCH_SERVICE: &str =
-        "no such Service exists, or it is of type ExternalName; list them with `regent kubectl get services -A`";
+    pub(in crate::verify) const NO_SUCH_SERVICE: &str = "no such Service exists, or it is of type ExternalName; list them with `regent kubectl get services -A`";
 
     /// The measurement's name. It is also that of its JUnit test case, so it never changes.
     pub(in crate::verify) fn title(&self) -> String {

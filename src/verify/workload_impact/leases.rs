@@ -66,7 +66,11 @@ fn impact(
         name: shown(name),
         system: is_system(name),
         changes: holders.len().saturating_sub(1),
-        changed_at_ms: holders.iter().skip(1).map(|it| timeline.ms(it.from)).collect(),
+        changed_at_ms: holders
+            .iter()
+            .skip(1)
+            .map(|it| timeline.ms(it.from))
+            .collect(),
         holders: holders.iter().map(|it| shown(&it.state.holder)).collect(),
         unheld_ms: millis(unheld.total()),
         held_at_end: unheld.last().is_none_or(|(_, to)| to < end),

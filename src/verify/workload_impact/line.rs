@@ -75,7 +75,10 @@ pub(super) enum State {
     /// The first list of this resource is complete.
     Listed(Kind),
     /// The API refuses to list or watch this resource, or the recording is full.
-    Unreadable { kind: Kind, why: String },
+    Unreadable {
+        kind: Kind,
+        why: String,
+    },
     /// The watch of this resource was broken from `from` until now. Changes in that time arrived late.
     Gap {
         kind: Kind,

@@ -71,9 +71,8 @@ fn predates(versions: Versions<'_, '_>, version: &Version<'_, Pod>, loss: &Loss)
     let known = versions.partition_point(|it| it.from <= loss.stale_until());
     let before = known.checked_sub(1).and_then(|index| versions.get(index));
     let pod = version.state;
-    let is_same = |old: &Pod| {
-        old.uid == pod.uid && (pod.started.is_none() || pod.started == old.started)
-    };
+    let is_same =
+        |old: &Pod| old.uid == pod.uid && (pod.started.is_none() || pod.started == old.started);
     version.from <= loss.stale_until() || before.is_some_and(|old| is_same(old.state))
 }
 
@@ -157,7 +156,8 @@ struct Replica<'a> {
 impl<'a> Replica<'a> {
     fn of(name: &'a str, versions: Versions<'_, 'a>, lives: &Lives<'_>) -> Option<Self> {
         let (first, last) = (versions.first()?, versions.last()?);
-        let leaves = |it: &&Version<'_, Pod>| it.state.terminating || it.state.phase == Phase::Failed;
+        let leaves =
+            |it: &&Version<'_, Pod>| it.state.terminating || it.state.phase == Phase::Failed;
         let left = versions.iter().find(leaves).map(|it| it.from);
         let deleted = last.to != NEVER && last.state.phase != Phase::Succeeded;
         let ready = versions.iter().filter(|it| it.state.ready);
@@ -172,11 +172,7 @@ impl<'a> Replica<'a> {
     }
 }
 
-pub(super) fn moves(
-    timeline: &Timeline<'_>,
-    lost: &Losses<'_>,
-    lives: &Lives<'_>,
-) -> Vec<PodMove> {
+pub(super) fn moves(timeline: &Timeline<'_>, lost: &Losses<'_>, lives: &Lives<'_>) -> Vec<PodMove> {
     // Pods without a controller are grouped by their own name.
     let mut groups: BTreeMap<(&str, &str, &str), Vec<Replica<'_>>> = BTreeMap::new();
     for (&name, versions) in &timeline.pods {
@@ -184,7 +180,11 @@ pub(super) fn moves(
             let owner = pod.first().map_or("", |it| it.state.owner.as_str());
             // These pods are tied to their node.
             if !owner.starts_with("DaemonSet/") && !owner.starts_with("Node/") {
-                let key = (namespace_of(name), owner, if owner.is_empty() { name } else { "" });
+                let key = (
+                    namespace_of(name),
+                    owner,
+                    if owner.is_empty() { name } else { "" },
+                );
                 let group = groups.entry(key).or_default();
                 group.extend(Replica::of(name, pod, lives));
             }
@@ -228,7 +228,10 @@ fn moves_of(
     in_order.sort_by_key(|replica| replica.left);
     let mut moves = Vec::new();
     for old in in_order {
-        let Some(left) = old.left.filter(|at| *at > new_after && !old.node.is_empty()) else {
+        let Some(left) = old
+            .left
+            .filter(|at| *at > new_after && !old.node.is_empty())
+        else {
             continue;
         };
         let queue = new.get_mut(if by_name { old.name } else { "" });
@@ -248,7 +251,9 @@ fn moves_of(
             system: is_system(old.name),
             owner: shown(owner),
             from: shown(old.node),
-            to: replacement.map(|new| shown(new.node)).filter(|node| !node.is_empty()),
+            to: replacement
+                .map(|new| shown(new.node))
+                .filter(|node| !node.is_empty()),
             replacement: replacement.map(|new| shown(new.name)),
             at_ms: timeline.ms(left),
             lost_at_ms: timeline.ms(lost_at.unwrap_or(left)),

@@ -217,7 +217,9 @@ impl Object {
         let running = running.filter_map(|it| it.state.running.as_ref()?.started_at.clone());
         let init = status.init_container_statuses.iter().map(|it| (it, true));
         let containers = status.container_statuses.iter().map(|it| (it, false));
-        let restarted = containers.chain(init).filter(|(it, _)| it.restart_count > 0);
+        let restarted = containers
+            .chain(init)
+            .filter(|(it, _)| it.restart_count > 0);
         let restarted = restarted.map(|(container, init)| {
             let ended = container.last_state.terminated.as_ref();
             line::Container {

@@ -13,7 +13,9 @@ fn impact(lines: Vec<Line>) -> WorkloadImpact {
 /// The outages of the first Service, in seconds from the fault.
 fn outages(impact: &WorkloadImpact) -> Vec<(f64, f64)> {
     let periods = impact.services.iter().take(1).flat_map(|it| &it.outages);
-    periods.map(|it| (it.from_ms / 1e3, it.to_ms / 1e3)).collect()
+    periods
+        .map(|it| (it.from_ms / 1e3, it.to_ms / 1e3))
+        .collect()
 }
 
 fn outages_if(change: impl FnOnce(&mut Evidence)) -> Vec<(f64, f64)> {
@@ -29,7 +31,11 @@ fn domain(second: u64, node: &str, change: &str) -> Observation {
         running: matches!(change, "started" | "resumed"),
     };
     let at = at(second);
-    Observation { at, blur_ms: 0, what }
+    Observation {
+        at,
+        blur_ms: 0,
+        what,
+    }
 }
 
 fn state(second: u64, name: &str, pod: Pod) -> Line {
@@ -88,7 +94,12 @@ fn a_service_may_never_recover() {
     let impact = of_run(&evidence).unwrap();
     assert_eq!(outages(&impact), [(0.0, 60.0)]);
     assert!(!impact.services[0].recovered && impact.is_recovering());
-    assert!(impact.worst_outage().unwrap().ends_with("for at least 60.00 s"));
+    assert!(
+        impact
+            .worst_outage()
+            .unwrap()
+            .ends_with("for at least 60.00 s")
+    );
 }
 
 #[test]
@@ -125,7 +136,10 @@ fn terminating_endpoints_serve_only_while_none_is_ready() {
 
 #[test]
 fn endpoints_without_a_pod_follow_their_node() {
-    assert_eq!(outages(&impact(vec![slice(0, &[("", "m2", true)])])), [(0.0, 30.0)]);
+    assert_eq!(
+        outages(&impact(vec![slice(0, &[("", "m2", true)])])),
+        [(0.0, 30.0)]
+    );
     let external = impact(vec![slice(0, &[("", "", true)])]);
     assert_eq!((external.services.len(), external.watched.services), (0, 1));
 }
@@ -143,7 +157,10 @@ fn only_the_time_after_a_service_first_worked_counts() {
     assert_eq!(outages(&gone), [(19.0, 20.0)]);
     assert!(gone.services[0].deleted && !gone.is_recovering());
     let again = line(33, "default/shop", State::Service(Service::default()));
-    assert_eq!(outages(&impact(vec![up(0), deleted, again])), [(20.0, 23.0)]);
+    assert_eq!(
+        outages(&impact(vec![up(0), deleted, again])),
+        [(20.0, 23.0)]
+    );
 }
 
 #[test]
@@ -151,8 +168,15 @@ fn a_node_that_a_command_recreates_is_lost_from_its_stop() {
     let found = outages_if(|evidence| {
         evidence.run.fault.kind = "during".to_owned();
         evidence.run.fault.node = None;
-        let changes = [(15, "defined"), (20, "stopped"), (21, "undefined"), (25, "started")];
-        evidence.events = changes.map(|(at, change)| domain(at, "m2", change)).to_vec();
+        let changes = [
+            (15, "defined"),
+            (20, "stopped"),
+            (21, "undefined"),
+            (25, "started"),
+        ];
+        evidence.events = changes
+            .map(|(at, change)| domain(at, "m2", change))
+            .to_vec();
     });
     assert_eq!(found, [(10.0, 40.0)]);
 }
@@ -181,17 +205,30 @@ fn a_probe_dates_a_loss_from_the_last_heartbeat() {
     assert_eq!(outages(&cut_off), [(2.0, 36.0)]);
     let rebooted = probed(vec![node(46, false, "2")]);
     assert_eq!(outages(&rebooted), [(2.0, 40.0)]);
-    assert_eq!((rebooted.restarts[0].with_node, rebooted.leases.len()), (1, 0));
+    assert_eq!(
+        (rebooted.restarts[0].with_node, rebooted.leases.len()),
+        (1, 0)
+    );
 }
 
 #[test]
 fn restarts_count_from_the_fault_and_keep_their_reason() {
     let crashed = |count| restarted(pod("b", "w1"), count, "Error", 3);
     let lines = [(0, 4), (5, 5), (20, 6), (30, 8)];
-    let impact = impact(lines.map(|(at, count)| state(at, "default/b", crashed(count))).to_vec());
+    let impact = impact(
+        lines
+            .map(|(at, count)| state(at, "default/b", crashed(count)))
+            .to_vec(),
+    );
     let found = &impact.restarts[0];
-    assert_eq!((found.count, found.with_node, found.at_ms), (3, 0, 10_000.0));
-    assert_eq!(impact.rows()[0].what, "container app, 3 times: Error, exit code 3");
+    assert_eq!(
+        (found.count, found.with_node, found.at_ms),
+        (3, 0, 10_000.0)
+    );
+    assert_eq!(
+        impact.rows()[0].what,
+        "container app, 3 times: Error, exit code 3"
+    );
 }
 
 #[test]
@@ -210,7 +247,8 @@ fn a_moved_pod_is_paired_with_its_replacement() {
         state(35, "default/b", starting),
         state(38, "default/b", pod("b", "w1")),
     ]);
-    let expected = "from m2 to w1, Ready after 28.00 s; Deployment/shop had no Ready replica for 28.00 s";
+    let expected =
+        "from m2 to w1, Ready after 28.00 s; Deployment/shop had no Ready replica for 28.00 s";
     let rows: Vec<_> = impact.rows().into_iter().map(|row| row.what).collect();
     assert_eq!(rows, [expected]);
     assert_eq!(impact.moves[0].replacement.as_deref(), Some("default/b"));
@@ -251,7 +289,9 @@ fn pods_wait_for_volumes_and_lost_nodes() {
         state(32, "default/db-0", pending("w1")),
     ]);
     let stuck = impact.volumes.iter();
-    let stuck: Vec<_> = stuck.map(|it| (it.cause, it.stuck_ms / 1e3, it.ended)).collect();
+    let stuck: Vec<_> = stuck
+        .map(|it| (it.cause, it.stuck_ms / 1e3, it.ended))
+        .collect();
     let expected = [
         (StuckCause::Attached, 38.0, false),
         (StuckCause::NodeAffinity, 7.0, true),
@@ -262,11 +302,16 @@ fn pods_wait_for_volumes_and_lost_nodes() {
 
 #[test]
 fn a_lease_is_unheld_from_its_expiry() {
-    let found = impact(vec![lease(0, 9, "a"), lease(26, 69, "b")]).leases.remove(0);
+    let found = impact(vec![lease(0, 9, "a"), lease(26, 69, "b")])
+        .leases
+        .remove(0);
     assert_eq!(found.holders, ["a", "b"]);
     assert_eq!((found.unheld_ms, found.renewal_gap_ms), (2000.0, 17_000.0));
     let abandoned = impact(vec![lease(0, 9, "a")]).leases.remove(0);
-    assert_eq!((abandoned.unheld_ms, abandoned.held_at_end), (46_000.0, false));
+    assert_eq!(
+        (abandoned.unheld_ms, abandoned.held_at_end),
+        (46_000.0, false)
+    );
     assert_eq!(impact(vec![lease(0, 69, "a")]).leases, []);
 }
 
@@ -284,7 +329,10 @@ fn timely_renewals_share_one_line_even_if_they_arrive_late() {
         let name = "default/leader".to_owned();
         log.renew(name, lease, time, Some(Duration::ZERO), at(arrived));
     }
-    assert_eq!(log.until(at(40))[..2], [lease(0, 8, "a"), lease(30, 30, "a")]);
+    assert_eq!(
+        log.until(at(40))[..2],
+        [lease(0, 8, "a"), lease(30, 30, "a")]
+    );
 }
 
 #[test]
@@ -299,6 +347,9 @@ fn the_system_does_not_drown_the_user() {
     let impact = impact(lines);
     assert!(impact.restarts.is_sorted_by_key(|it| it.system));
     let text = impact.section(false, "the report");
-    assert!(!text.contains("kube-system") && text.lines().count() == 7, "{text}");
+    assert!(
+        !text.contains("kube-system") && text.lines().count() == 7,
+        "{text}"
+    );
     assert!(text.contains("and 48 more in the report"), "{text}");
 }

@@ -54,7 +54,13 @@ impl WorkloadImpact {
             rows.push(row("moved", &it.pod, it.system, Some(it.at_ms), it.words()));
         }
         for it in &self.restarts {
-            rows.push(row("restart", &it.pod, it.system, Some(it.at_ms), it.words()));
+            rows.push(row(
+                "restart",
+                &it.pod,
+                it.system,
+                Some(it.at_ms),
+                it.words(),
+            ));
         }
         rows
     }
@@ -78,7 +84,9 @@ impl WorkloadImpact {
         }
         if let Some((first, others)) = self.never_reachable.split_first() {
             let others = and_more(others.len());
-            notes.push(format!("Service {first}{others} never had a reachable endpoint"));
+            notes.push(format!(
+                "Service {first}{others} never had a reachable endpoint"
+            ));
         }
         notes
     }
@@ -113,7 +121,10 @@ impl WorkloadImpact {
         } else if self.has_user_objects() && self.unreadable.is_empty() {
             let _ = writeln!(text, "  workloads ({}): not affected", self.counts());
         }
-        for Row { kind, name, what, .. } in &listed {
+        for Row {
+            kind, name, what, ..
+        } in &listed
+        {
             let _ = writeln!(text, "    {kind:<7}  {name:<width$}  {what}");
         }
         if rows.len() > listed.len() {
@@ -150,7 +161,10 @@ impl WorkloadImpact {
         let mut own = self.services.iter().filter(|it| !it.system);
         let degraded = own.find(|it| it.degraded_ms > 0.0).map(|it| {
             let time = seconds(it.degraded_ms);
-            format!("Service {} listed an endpoint on a lost node for {time}", it.name)
+            format!(
+                "Service {} listed an endpoint on a lost node for {time}",
+                it.name
+            )
         });
         let mut parts = Vec::from_iter(self.worst_outage().or(degraded));
         let rows = self.rows();
@@ -160,7 +174,10 @@ impl WorkloadImpact {
             ("moved", "pod", "had to move"),
             ("restart", "container", "restarted"),
         ] {
-            let count = rows.iter().filter(|it| it.kind == kind && !it.system).count();
+            let count = rows
+                .iter()
+                .filter(|it| it.kind == kind && !it.system)
+                .count();
             parts.extend((count > 0).then(|| format!("{} {verb}", counted(count, noun))));
         }
         if parts.is_empty() && self.has_user_objects() && self.unreadable.is_empty() {
@@ -197,7 +214,11 @@ impl ServiceImpact {
         }
         match self.lost_nodes.as_slice() {
             [] => parts.join(", "),
-            nodes => format!("{} (lost {})", parts.join(", "), printable(&nodes.join(", "), 60)),
+            nodes => format!(
+                "{} (lost {})",
+                parts.join(", "),
+                printable(&nodes.join(", "), 60)
+            ),
         }
     }
 }
@@ -212,7 +233,9 @@ impl StuckVolume {
                 format!("Pending for {time}{end}: the volume of claim {claim} is bound to {node}")
             }
             StuckCause::Attached => {
-                format!("Pending for {time}{end}: the volume of claim {claim} is attached to {node}")
+                format!(
+                    "Pending for {time}{end}: the volume of claim {claim} is attached to {node}"
+                )
             }
             StuckCause::Terminating => {
                 format!("terminating on {node} for {time}{end}: its StatefulSet cannot replace it")
@@ -234,7 +257,11 @@ impl LeaseImpact {
         }
         parts.push(format!("not renewed for {}", seconds(self.renewal_gap_ms)));
         if !self.unheld.is_empty() {
-            let end = if self.held_at_end { "" } else { " and at the end" };
+            let end = if self.held_at_end {
+                ""
+            } else {
+                " and at the end"
+            };
             parts.push(format!("unheld for {}{end}", seconds(self.unheld_ms)));
         }
         parts.join(", ")
@@ -275,7 +302,11 @@ impl ContainerRestarts {
             1 => "once".to_owned(),
             count => format!("{count} times"),
         };
-        format!("container {}, {times}: {}", self.container, causes.join("; "))
+        format!(
+            "container {}, {times}: {}",
+            self.container,
+            causes.join("; ")
+        )
     }
 }
 

@@ -112,7 +112,10 @@ fn page(items: &[Value], next: &str) -> Reply {
 }
 
 fn event(change: &str, object: &Value) -> Reply {
-    (200, Some(format!("{}\n", json!({"type": change, "object": object}))))
+    (
+        200,
+        Some(format!("{}\n", json!({"type": change, "object": object}))),
+    )
 }
 
 #[tokio::test]
@@ -130,7 +133,10 @@ async fn requests_and_memory_grow_in_proportion_to_the_pods() {
         })
         .await;
         let mut lines = mock.watches.lines();
-        assert_eq!(of_probe(&lines, lines.last().unwrap().at).watched.pods, count);
+        assert_eq!(
+            of_probe(&lines, lines.last().unwrap().at).watched.pods,
+            count
+        );
         let queries = mock.queries.lock().unwrap().clone();
         let pages = queries.iter().filter(|query| query.starts_with("limit="));
         assert_eq!(pages.count(), count / 500);
@@ -149,12 +155,17 @@ async fn an_expired_watch_lists_again_and_notices_deletions() {
         0 => page(&[pod("a", "1"), pod("b", "2")], ""),
         // Only fields that are not recorded have changed.
         1 => event("MODIFIED", &pod("a", "8")),
-        2 => event("ERROR", &json!({"kind": "Status", "status": "Failure", "code": 410})),
+        2 => event(
+            "ERROR",
+            &json!({"kind": "Status", "status": "Failure", "code": 410}),
+        ),
         3 => page(&[pod("a", "8")], ""),
         _ => (200, None),
     })
     .await;
-    let lines = mock.until(|line| line.state == State::Deleted(Kind::Pods)).await;
+    let lines = mock
+        .until(|line| line.state == State::Deleted(Kind::Pods))
+        .await;
     let names = lines.iter().map(|line| line.name.as_str());
     let names: Vec<_> = names.filter(|name| !name.is_empty()).collect();
     assert_eq!(names, ["default/a", "default/b", "default/b"]);
@@ -170,7 +181,15 @@ async fn a_watch_on_a_dead_server_resumes_and_records_its_gap() {
     })
     .await;
     let lines = mock.until(|line| line.name == "default/a").await;
-    let is_gap = |line: &Line| matches!(line.state, State::Gap { kind: Kind::Pods, .. });
+    let is_gap = |line: &Line| {
+        matches!(
+            line.state,
+            State::Gap {
+                kind: Kind::Pods,
+                ..
+            }
+        )
+    };
     assert!(lines.iter().any(is_gap), "{lines:?}");
     assert!(mock.queries.lock().unwrap()[2].ends_with("resourceVersion=7"));
 }
@@ -195,10 +214,16 @@ fn objects_are_reduced_or_ignored() {
     };
     let identity = json!({"labels": {"apiserver.kubernetes.io/identity": "kube-apiserver"}});
     for (kind, ignored) in [
-        (Kind::Pods, json!({"metadata": {"namespace": "regent-verify-1"}})),
+        (
+            Kind::Pods,
+            json!({"metadata": {"namespace": "regent-verify-1"}}),
+        ),
         (Kind::Services, json!({"spec": {"type": "ExternalName"}})),
         (Kind::Leases, json!({"metadata": identity})),
-        (Kind::PersistentVolumes, json!({"status": {"phase": "Available"}})),
+        (
+            Kind::PersistentVolumes,
+            json!({"status": {"phase": "Available"}}),
+        ),
         (Kind::EndpointSlices, json!({"endpoints": null})),
     ] {
         assert_eq!(reduced(kind, ignored), Value::Null, "{kind:?}");
@@ -213,8 +238,12 @@ fn objects_are_reduced_or_ignored() {
         ],
     });
     let kept = json!([{"pod": "n/a", "node": "", "ready": true}, {"pod": "n/b", "node": "", "ready": false}]);
-    assert_eq!(reduced(Kind::EndpointSlices, slice)["slice"]["endpoints"], kept);
+    assert_eq!(
+        reduced(Kind::EndpointSlices, slice)["slice"]["endpoints"],
+        kept
+    );
     let owner = json!({"kind": "ReplicaSet", "name": "shop-5d9", "controller": true});
-    let pod = json!({"metadata": {"labels": {"pod-template-hash": "5d9"}, "ownerReferences": [owner]}});
+    let pod =
+        json!({"metadata": {"labels": {"pod-template-hash": "5d9"}, "ownerReferences": [owner]}});
     assert_eq!(reduced(Kind::Pods, pod)["pod"]["owner"], "Deployment/shop");
 }

@@ -9,7 +9,11 @@ use crate::verify::workload_impact::fixture::{affected, forget_from, lose_api, r
 fn is(evidence: &Evidence, ruling: Ruling, reason: &str) {
     let verdict = judge(evidence);
     assert_eq!(verdict.verdict, ruling, "{:?}", verdict.reasons);
-    assert!(verdict.reasons.join("\n").contains(reason), "{:?}", verdict.reasons);
+    assert!(
+        verdict.reasons.join("\n").contains(reason),
+        "{:?}",
+        verdict.reasons
+    );
 }
 
 #[test]
@@ -26,10 +30,22 @@ fn an_outage_within_its_budget_or_without_one_passes() {
 #[test]
 fn each_budget_for_workloads_fails_a_run() {
     for (budgets, reason) in [
-        ("serviceOutage: 39s", "outage of any Service: 40.00 s (worst: default/shop), the budget is 39 s"),
-        ("services: {default/shop: 0s}", "outage of Service default/shop: 40.00 s, the budget is 0 s"),
-        ("leaseUnheld: 1s", "without a holder: 2.00 s (worst: default/leader)"),
-        ("containerRestarts: 1", "container restarts: 2 (worst: default/b), the budget is 1"),
+        (
+            "serviceOutage: 39s",
+            "outage of any Service: 40.00 s (worst: default/shop), the budget is 39 s",
+        ),
+        (
+            "services: {default/shop: 0s}",
+            "outage of Service default/shop: 40.00 s, the budget is 0 s",
+        ),
+        (
+            "leaseUnheld: 1s",
+            "without a holder: 2.00 s (worst: default/leader)",
+        ),
+        (
+            "containerRestarts: 1",
+            "container restarts: 2 (worst: default/b), the budget is 1",
+        ),
     ] {
         is(&affected(budgets), Ruling::Fail, reason);
     }
@@ -47,7 +63,11 @@ fn a_service_that_does_not_recover_exceeds_any_budget() {
 #[test]
 fn a_budget_without_its_measurement_voids_a_run() {
     let misspelt = affected("services: {default/shpo: 1h}");
-    is(&misspelt, Ruling::Void, "default/shpo (budgets.services) was not measured: no such Service");
+    is(
+        &misspelt,
+        Ruling::Void,
+        "default/shpo (budgets.services) was not measured: no such Service",
+    );
     let spoilt = |spoil: fn(&mut Evidence), reason| {
         let mut evidence = affected("serviceOutage: 1h");
         spoil(&mut evidence);
@@ -64,7 +84,10 @@ fn a_matrix_grades_workloads_by_when_they_recover() {
         Seen::Grade { grade, .. } => grade,
         other => panic!("{other:?}"),
     };
-    assert!(matches!(grade(&affected("leaseUnheld: 1s")), Grade::Outage(_)));
+    assert!(matches!(
+        grade(&affected("leaseUnheld: 1s")),
+        Grade::Outage(_)
+    ));
     let mut evidence = affected("serviceOutage: 1s");
     assert_eq!(grade(&evidence), Grade::Returns);
     forget_from(&mut evidence, 45);
@@ -75,11 +98,17 @@ fn a_matrix_grades_workloads_by_when_they_recover() {
 fn the_recording_is_stored_and_cannot_be_swapped() {
     let directory = tempfile::tempdir().unwrap();
     let directory = camino::Utf8Path::from_path(directory.path()).unwrap();
-    let (mut evidence, file) = (affected("services: {default/shop: 1s}"), directory.join("workloads.jsonl"));
+    let (mut evidence, file) = (
+        affected("services: {default/shop: 1s}"),
+        directory.join("workloads.jsonl"),
+    );
     evidence.write(directory).unwrap();
     assert_eq!(judge(&Evidence::read(directory).unwrap()), judge(&evidence));
     std::fs::write(&file, "").unwrap();
-    assert!(matches!(Evidence::read(directory), Err(EvidenceError::Foreign { .. })));
+    assert!(matches!(
+        Evidence::read(directory),
+        Err(EvidenceError::Foreign { .. })
+    ));
     evidence.optional.workloads.clear();
     evidence.write(directory).unwrap();
     assert!(!file.exists() && Evidence::read(directory).is_ok());
