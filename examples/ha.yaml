@@ -192,6 +192,12 @@ backup:
 verify:
   # labels: {owner: platform}
 
+# Your own tests of an application. `regent verify` runs them throughout the fault, and fails if an outage exceeds the budget.
+# checks:
+# - {name: shop, http: "http://shop.default/healthz", budget: 2s}
+# - {name: db, tcp: "db.default:5432", budget: 30s}
+# - {name: orders, exec: [./place-order.sh], every: 500ms, budget: 10s}
+
 # `regent verify` fails if a measurement exceeds its budget. These are the defaults for `fast` and `fastest`.
 budgets:
   newConnectionOutage: 2s

@@ -73,6 +73,11 @@ pub(super) struct Mark {
 }
 
 impl Mark {
+    /// The byte offset of an error; None for a warning.
+    pub(super) fn error_offset(&self) -> Option<usize> {
+        (self.severity == Severity::Error).then_some(self.span.start)
+    }
+
     /// Makes it a warning.
     pub(super) fn warning(mut self) -> Self {
         self.severity = Severity::Warning;
@@ -226,7 +231,7 @@ impl Diagnostics {
     }
 }
 
-/// Masks age private keys, the logins in HTTP URLs and the values of `password` keys, without changing any byte offset.
+/// Masks age private keys, the credentials in URLs and the values of `password` keys, without changing any byte offset.
 fn without_secrets(text: &str) -> String {
     const MARK: &str = "AGE-SECRET-KEY-";
     let mut parts = text.split(MARK);
@@ -237,12 +242,17 @@ fn without_secrets(text: &str) -> String {
         shown.extend([MARK, &"*".repeat(secret.len()), rest]);
     }
     let lower = text.to_ascii_lowercase();
-    let schemes = lower.match_indices("http://");
-    for (at, scheme) in schemes.chain(lower.match_indices("https://")) {
-        let start = at + scheme.len();
+    for (at, separator) in lower.match_indices("://") {
+        let start = at + separator.len();
         let url = text[start..].split(char::is_whitespace).next();
-        if let Some(length) = url.and_then(|url| url.rfind('@')) {
-            shown.replace_range(start..start + length, &"*".repeat(length));
+        let url = url.unwrap_or_default();
+        let is_http = lower[..at].ends_with("http") || lower[..at].ends_with("https");
+        // The user name of an SSH or libvirt URI is no secret, but an HTTP login may be a token.
+        let login = url.rfind('@').filter(|end| is_http || url[..*end].contains(':'));
+        let query = url.find('?').filter(|_| is_http);
+        let query = query.map(|at| at + 1..url.trim_end_matches(['"', '\'', ',', '}', ']']).len());
+        for secret in [login.map(|end| 0..end), query].into_iter().flatten() {
+            shown.replace_range(start + secret.start..start + secret.end, &"*".repeat(secret.len()));
         }
     }
     for (at, key) in lower.match_indices("password: ") {

@@ -25,6 +25,14 @@ pub struct Loaded {
 }
 
 impl Loaded {
+    pub(super) fn new(spec: ClusterSpec, warnings: Diagnostics, positions: Positions) -> Self {
+        Self {
+            spec,
+            warnings,
+            positions,
+        }
+    }
+
     /// Creates an error at a key's position, for a problem found outside the file, such as unreadable `manifests`.
     pub fn wrong(&self, key: &str, message: impl Into<String>, hint: &str) -> Diagnostics {
         let at = self.positions.of(key).unwrap_or_default();
@@ -74,7 +82,8 @@ pub fn load_with(
     }
 }
 
-fn read(
+/// Reads as much as possible. Invalid values keep their defaults.
+pub(super) fn read(
     text: &str,
     machine: &Machine,
     overrides: &Overrides,

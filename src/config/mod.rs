@@ -8,6 +8,7 @@ mod addons;
 mod backup;
 mod budgets;
 mod capacity;
+mod checks;
 mod choice;
 mod diagnostic;
 mod dual_stack;
@@ -54,6 +55,8 @@ pub use access::{KubeconfigSpec, PortMapping, PortTarget};
 pub use addons::{AddonsSpec, AddressRange};
 pub use backup::{Period, Recipient};
 pub use budgets::{Budgets, FailureShare};
+pub use checks::{CheckOrigin, CheckSpec, HostPort, HttpUrl, LedgerSpec};
+pub(crate) use checks::{MAX_CHECK_NAME, load_checks, without_credentials};
 pub use choice::{
     ApiVersion, Architecture, BalancerNodes, CertificateMode, Connect, Consent, Driver,
     DriverChoice, DriverDecision, Endpoint, ImageCacheMode, Install, PackageSource, PodNetwork,

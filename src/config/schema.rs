@@ -4,6 +4,7 @@ use std::fmt::Write;
 
 use serde_json::Value;
 
+use super::checks::{CHECK, LEDGER};
 use super::existing_machines::MACHINE;
 use super::mounts::MOUNT;
 use super::node_files::NODE_FILE;
@@ -57,6 +58,8 @@ pub fn reference_markdown() -> String {
         table(&mut page, &title, section, node);
         if path.is_empty() {
             table(&mut page, "A mount", &MOUNT, &MOUNT.schema(None));
+            table(&mut page, "A check", &CHECK, &CHECK.schema(None));
+            table(&mut page, "A check's `ledger`", &LEDGER, &LEDGER.schema(None));
         }
         if path == "kubeadm.extraVolumes" {
             table(&mut page, "A volume", &VOLUME, &VOLUME.schema(None));

@@ -10,6 +10,7 @@ use super::access::{KubeconfigSpec, PortMapping, ports};
 use super::addons::AddonsSpec;
 use super::backup::{Period, Recipient, on_nodes, recipient};
 use super::budgets::Budgets;
+use super::checks::{CheckSpec, checks};
 use super::choice::{
     ApiVersion, BalancerNodes, CertificateMode, Connect, Consent, DriverChoice, Endpoint,
     ImageCacheMode, Install, PackageSource, PodNetwork, SecretsCipher, Source, Tuning,
@@ -134,6 +135,9 @@ section! {
         backup "backup": BackupSpec = BackupSpec::defaults(), nested(), omit "BackupSpec::is_none";
         /// Settings of `regent verify`. They apply at once, without `regent up`.
         verify "verify": VerifySpec = VerifySpec::defaults(), nested(), omit "VerifySpec::is_default";
+        /// Your own tests of an application, at most 32. `regent verify` and `regent rehearse` run them before, during
+        /// and after the fault. They apply at once, without `regent up`.
+        checks "checks": Vec<CheckSpec> = Vec::new(), checks(), omit "Vec::is_empty";
         /// Limits for `regent verify`: exceeding one makes the verdict `fail`. Each is a Go duration of at most 24h,
         /// such as `500ms`, `1.5s` or `1m30s`. The defaults shown are those of `tuning: fast` and `fastest`.
         budgets "budgets": Budgets = Budgets::of(Tuning::default()), nested(),
