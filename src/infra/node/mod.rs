@@ -11,6 +11,7 @@ pub(crate) mod script;
 mod script_file;
 mod session;
 mod transport;
+mod tunnel;
 
 #[cfg(test)]
 pub(crate) mod sshd;
@@ -25,3 +26,4 @@ pub use push::{NodeFile, sending};
 pub(crate) use script_file::{ScriptFile, script_file};
 pub use session::Node;
 pub(crate) use transport::Transport;
+pub(crate) use tunnel::{Tunnel, TunnelError};

@@ -12,7 +12,7 @@ use tokio::time::{sleep, timeout};
 
 use super::link::{Connector, Link, LinkError, connect};
 use super::pool::{Pool, Slot};
-use super::{Command, KeyPair, NodeError, Transport};
+use super::{Command, KeyPair, NodeError, Transport, Tunnel};
 use crate::name::NodeName;
 use crate::node_time;
 use crate::plan::Layout;
@@ -177,6 +177,13 @@ impl Node {
     /// Reads a file.
     pub async fn read(&self, path: &str) -> Result<Vec<u8>, NodeError> {
         self.command(["cat", "--", path]).run_bytes().await
+    }
+
+    /// Opens another SSH connection, for TCP connections that start on the node.
+    pub(crate) async fn tunnel(&self) -> Result<Tunnel, NodeError> {
+        let shared = &*self.0;
+        let link = connect(&shared.connector, &shared.client, &shared.host, CONNECT).await;
+        link.map(Tunnel::new).map_err(|error| self.link_error(error))
     }
 
     /// Closes the connection, if one is open; the next use opens a new one.
