@@ -1,6 +1,7 @@
 //! What every command shares: the global options, the output and the interrupt token.
 
 use std::io::{self, Write};
+use std::sync::Arc;
 
 use camino::Utf8Path;
 use serde::Serialize;
@@ -41,6 +42,7 @@ impl Context {
             events: self.events(),
             interrupt: self.interrupt.clone(),
             frontend: self,
+            checks: Arc::default(),
         }
     }
 

@@ -6,6 +6,7 @@ pub(super) mod fault;
 use camino::{Utf8Path, Utf8PathBuf};
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
+use serde_json::json;
 
 use self::fault::FaultArgs;
 use super::args::{output, spelt};
@@ -158,8 +159,16 @@ impl Verify {
             Finding::Series(series) => context.print(&format!("\n{}", series.text()), series),
             Finding::Comparison {
                 regressions,
+                of_checks,
                 slower,
-            } => context.print(&verify::compared(regressions, slower), &regressions),
+            } => {
+                let all = regressions.iter().map(|one| json!(one));
+                let all: Vec<_> = all.chain(of_checks.iter().map(|one| json!(one))).collect();
+                context.print(
+                    &verify::compared_with_checks(regressions, of_checks, slower),
+                    &all,
+                )
+            }
         })?;
         Ok(outcome(passed))
     }

@@ -248,11 +248,16 @@ fn without_secrets(text: &str) -> String {
         let url = url.unwrap_or_default();
         let is_http = lower[..at].ends_with("http") || lower[..at].ends_with("https");
         // The user name of an SSH or libvirt URI is no secret, but an HTTP login may be a token.
-        let login = url.rfind('@').filter(|end| is_http || url[..*end].contains(':'));
+        let login = url
+            .rfind('@')
+            .filter(|end| is_http || url[..*end].contains(':'));
         let query = url.find('?').filter(|_| is_http);
         let query = query.map(|at| at + 1..url.trim_end_matches(['"', '\'', ',', '}', ']']).len());
         for secret in [login.map(|end| 0..end), query].into_iter().flatten() {
-            shown.replace_range(start + secret.start..start + secret.end, &"*".repeat(secret.len()));
+            shown.replace_range(
+                start + secret.start..start + secret.end,
+                &"*".repeat(secret.len()),
+            );
         }
     }
     for (at, key) in lower.match_indices("password: ") {

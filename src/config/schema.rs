@@ -59,7 +59,12 @@ pub fn reference_markdown() -> String {
         if path.is_empty() {
             table(&mut page, "A mount", &MOUNT, &MOUNT.schema(None));
             table(&mut page, "A check", &CHECK, &CHECK.schema(None));
-            table(&mut page, "A check's `ledger`", &LEDGER, &LEDGER.schema(None));
+            table(
+                &mut page,
+                "A check's `ledger`",
+                &LEDGER,
+                &LEDGER.schema(None),
+            );
         }
         if path == "kubeadm.extraVolumes" {
             table(&mut page, "A volume", &VOLUME, &VOLUME.schema(None));

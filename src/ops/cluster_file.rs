@@ -1,9 +1,10 @@
 //! Reads `cluster.yaml` and the files that it references, and derives the plan.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io::{self, Read as _};
 use std::net::Ipv4Addr;
+use std::sync::{Mutex, PoisonError};
 
 use camino::{Utf8Path, Utf8PathBuf};
 
@@ -187,7 +188,7 @@ pub struct Head {
     pub changes: Consent,
 }
 
-/// Reads a file's [`Head`]. It reads the file only once, because it may be a pipe.
+/// Reads a file's [`Head`].
 ///
 /// # Errors
 /// When the file cannot be read, or has no valid name.
@@ -232,8 +233,14 @@ fn top_level_values(text: &str, wanted: &str) -> Vec<String> {
     named.collect()
 }
 
-/// Reads at most one byte more than the size limit, so that reading `/dev/zero` terminates.
-fn bytes(path: &Utf8Path) -> Result<Vec<u8>, ClusterFileError> {
+/// Reads at most one byte more than the size limit, so that reading `/dev/zero` terminates. A pipe gives its
+/// content only once, so that is kept for later calls.
+pub(super) fn bytes(path: &Utf8Path) -> Result<Vec<u8>, ClusterFileError> {
+    static PIPES: Mutex<BTreeMap<Utf8PathBuf, Vec<u8>>> = Mutex::new(BTreeMap::new());
+    let pipes = || PIPES.lock().unwrap_or_else(PoisonError::into_inner);
+    if let Some(bytes) = pipes().get(path) {
+        return Ok(bytes.clone());
+    }
     let mut bytes = Vec::new();
     File::open(path)
         .and_then(|file| {
@@ -241,6 +248,9 @@ fn bytes(path: &Utf8Path) -> Result<Vec<u8>, ClusterFileError> {
                 .read_to_end(&mut bytes)
         })
         .map_err(unreadable(path))?;
+    if !path.is_file() {
+        pipes().insert(path.to_owned(), bytes.clone());
+    }
     Ok(bytes)
 }
 

@@ -48,6 +48,7 @@ pub(crate) fn run<T: Send>(
 ) -> Result<T, VerificationError> {
     session.require_root()?;
     twin::refuse_nesting(session)?;
+    session.checks()?;
     let (command, version) = match &request.subject {
         Subject::Command(command) => (command.as_str(), None),
         Subject::Upgrade(version) => ("regent up", Some(*version)),

@@ -2,10 +2,13 @@
 //!
 //! This file reads `cluster.yaml`. [`labs`] opens labs and builds their images, and [`runtime`] runs interruptible work.
 
+mod checks;
 mod labs;
 mod runtime;
 mod servers;
 mod sources;
+
+use std::sync::{Arc, OnceLock};
 
 use camino::{Utf8Path, Utf8PathBuf};
 use tokio_util::sync::CancellationToken;
@@ -21,7 +24,7 @@ use crate::event::Events;
 use crate::name::ClusterName;
 use crate::plan::{KUBERNETES, Plan, derive};
 use crate::store::{Caches, OnMiss};
-use crate::verify::Operation;
+use crate::verify::{Checks, Operation};
 
 /// The variable that passes `--file` to the commands that regent runs for its user.
 pub(crate) const FILE_VARIABLE: &str = "REGENT_FILE";
@@ -60,6 +63,8 @@ pub(crate) struct Session<'a> {
     /// Cancelled when the user interrupts the command.
     pub(crate) interrupt: CancellationToken,
     pub(crate) frontend: &'a dyn Frontend,
+    /// The user's checks, once [`checks`](Self::checks) has read them.
+    pub(crate) checks: Arc<OnceLock<Checks>>,
 }
 
 impl Session<'_> {
@@ -200,21 +205,26 @@ impl Session<'_> {
         variables: &[(&str, String)],
         limit: Limit,
     ) -> Result<Operation, CommandError> {
+        let mut environment = self.command_environment()?;
+        environment.push((STEPS_VARIABLE, "1".to_owned()));
+        let environment = [&environment[..], variables].concat();
+        Ok(Operation::prepare(command, &environment, limit.0)?)
+    }
+
+    /// The variables with which `regent` in a user's command is this binary and works on the same cluster.
+    fn command_environment(&self) -> Result<Vec<(&'static str, String)>, CommandError> {
         let binary = std::env::current_exe()?;
         let directory = binary.parent().unwrap_or(&binary).to_string_lossy();
         let path = std::env::var("PATH").unwrap_or_default();
-        let environment = [
+        Ok(vec![
             (
                 FILE_VARIABLE,
                 camino::absolute_utf8(&self.file)?.into_string(),
             ),
             ("REGENT_STATE", self.state.to_string()),
             ("REGENT_STORE", self.store.to_string()),
-            (STEPS_VARIABLE, "1".to_owned()),
             ("PATH", format!("{directory}:{path}")),
-        ];
-        let environment = [&environment[..], variables].concat();
-        Ok(Operation::prepare(command, &environment, limit.0)?)
+        ])
     }
 
     /// Emits a warning, unless the output is JSON.

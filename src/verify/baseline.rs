@@ -1,6 +1,7 @@
 //! Detects regressions by comparing the measurements of several runs with a saved baseline.
 
 mod calibration;
+mod checks;
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -16,6 +17,7 @@ use super::verdict::{Ruling, Verdict};
 use crate::file::format::{Format, VersionField};
 use crate::store::write_atomically;
 pub use calibration::calibration_ms;
+pub(crate) use checks::CheckRegression;
 
 /// The versions of a baseline file that can be read.
 const FORMAT: Format = Format {
@@ -68,6 +70,9 @@ pub struct Baseline {
     calibration_ms: Option<f64>,
     /// For each budget, every run's measurement in milliseconds; null if it did not end.
     figures: BTreeMap<Budget, Vec<Option<f64>>>,
+    /// The same for the outage of each of the user's checks.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    checks: checks::Outages,
 }
 
 /// Why a baseline cannot be used.
@@ -163,6 +168,7 @@ impl Baseline {
             rate_hz: shows().next().map(|verdict| verdict.load.rate_hz),
             dense: shows().any(|verdict| verdict.dense_samples > 0),
             calibration_ms: median(calibrations.iter().copied()),
+            checks: checks::outages(shows()),
             figures,
         }
     }
@@ -217,7 +223,7 @@ impl Baseline {
     /// The p-value below which any measurement is significant, regardless of the others.
     fn threshold(&self) -> f64 {
         let weights = self.figures.keys().map(|figure| self.weight(*figure));
-        FALSE_ALARMS / weights.sum::<f64>().max(1.0)
+        FALSE_ALARMS / weights.sum::<f64>().max(self.checks.len().max(1) as f64)
     }
 
     /// A measurement's share of the false alarm rate. The write outage weighs as much as all others together: nearly
@@ -290,8 +296,17 @@ impl Baseline {
 
 /// Formats a comparison: one line for each regression, and one if the host was slower.
 pub fn compared(worse: &[Regression], slower: f64) -> String {
-    let mut text = match worse {
-        [] => "no worse than the baseline\n".to_owned(),
+    compared_with_checks(worse, &[], slower)
+}
+
+/// Like [`compared`], with the regressions of the user's checks.
+pub(crate) fn compared_with_checks(
+    worse: &[Regression],
+    worse_checks: &[CheckRegression],
+    slower: f64,
+) -> String {
+    let mut text = match (worse, worse_checks) {
+        ([], []) => "no worse than the baseline\n".to_owned(),
         _ => "worse than the baseline:\n".to_owned(),
     };
     for one in worse {
@@ -305,6 +320,7 @@ pub fn compared(worse: &[Regression], slower: f64) -> String {
             1.0 / one.chance,
         );
     }
+    text.push_str(&checks::describe(worse_checks));
     let more = 100.0 * (slower - 1.0);
     if more >= 1.0 {
         let _ = writeln!(

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use super::balancing::balancing;
 use super::budget::{self, Budget, BudgetCheck};
+use super::checks;
 use super::client_go;
 use super::clock::Moment;
 use super::evidence::{Evidence, Phases};
@@ -61,15 +62,25 @@ pub fn judge(evidence: &Evidence) -> Verdict {
     budgets.extend(client_go.iter().flat_map(|report| report.checks(run)));
 
     let elsewhere = bystanders(evidence);
-    let broken = integrity_violations(&ledger, &watch, &registers);
+    let checks = checks::measure(&evidence.optional.checks, run.phases);
+    let mut broken = integrity_violations(&ledger, &watch, &registers);
+    broken.extend(checks.lost.iter().cloned().map(Reason::LostRecords));
     let mut void = void_reasons(evidence, &lanes);
     void.extend(undecided(&registers));
+    // A check that kept the fault from being injected is the first reason.
+    let first = if run.phases.fault.is_none() {
+        0
+    } else {
+        void.len()
+    };
+    void.splice(first..first, checks.void.iter().cloned().map(Reason::Check));
     let workloads = workload_impact::of_run(evidence);
     let unmeasured = workloads.iter().flat_map(WorkloadImpact::unmeasured);
     void.extend(workload_reasons(unmeasured, Reason::Recorded));
     let exceeded = workloads.iter().flat_map(WorkloadImpact::exceeded);
     void.extend(client_go::unmeasured(run, client_go.as_ref()).map(Reason::Recorded));
     let missed = [
+        checks.missed.iter().cloned().map(Reason::Check).collect(),
         missed_budgets(evidence, &ledger, &budgets, &views),
         workload_reasons(exceeded, Reason::WorkloadBudget),
         inside::too_many(run, &inside),
@@ -79,7 +90,8 @@ pub fn judge(evidence: &Evidence) -> Verdict {
     .concat();
     // Lost data fails any run, even a void one. Every other violation, including an expired watch, counts only in a
     // valid run.
-    let is_data_lost = !integrity_violations(&ledger, &watch.in_place(), &registers).is_empty();
+    let is_data_lost = !checks.lost.is_empty()
+        || !integrity_violations(&ledger, &watch.in_place(), &registers).is_empty();
     let (verdict, reasons) = if is_data_lost || (void.is_empty() && !broken.is_empty()) {
         (Ruling::Fail, [broken, void, missed].concat())
     } else if !void.is_empty() {
@@ -132,6 +144,7 @@ pub fn judge(evidence: &Evidence) -> Verdict {
         recovery,
         balancing: balancing(run, lane(Probe::NewConnection)),
         two_members: two_members(&evidence.events, lane(Probe::Write), run.phases),
+        checks: checks.reports,
         budgets,
         events: evidence.events.clone(),
         subject: run.subject.clone(),

@@ -1,12 +1,14 @@
 //! A matrix: faults, targets, expected results and actual results. `ops::verify::matrix` runs it.
 
 mod cell;
+mod checks;
 mod figures;
 mod grade;
 mod page;
 mod shard;
 mod table;
 
+use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
 use camino::{Utf8Path, Utf8PathBuf};
@@ -14,6 +16,7 @@ use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize};
 
 pub use self::cell::{Cell, Seen};
+pub use self::checks::CheckFigures;
 pub use self::figures::Figures;
 pub use self::grade::Grade;
 pub use self::shard::Shard;
@@ -121,6 +124,9 @@ pub struct Matrix {
     /// The cluster that it runs on. `None` before the first run, and in older files.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cluster: Option<ClusterName>,
+    /// The names of the user's checks that the cells run with, and a hash of each.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    checks: BTreeMap<String, String>,
     /// The cells, in the order in which they run.
     pub cells: Vec<Cell>,
 }
@@ -156,6 +162,7 @@ impl Matrix {
                 short: row.short,
                 seen: None,
                 figures: None,
+                checks: Vec::new(),
                 workloads: None,
             })
         });
@@ -187,6 +194,7 @@ impl Matrix {
         Ok(Self {
             schema: Schema::V1,
             cluster: None,
+            checks: BTreeMap::new(),
             cells,
         })
     }
@@ -274,6 +282,9 @@ impl Matrix {
         for cell in &self.cells {
             let (what, target) = (cell.what(), cell.target.to_string());
             let _ = writeln!(text, "{what:<wide$} {target:<18} {}", cell.word());
+            if !cell.checks.is_empty() {
+                let _ = writeln!(text, "  checks: {}", cell.check_words());
+            }
             for reason in cell.reasons() {
                 let _ = writeln!(text, "  {reason}");
             }

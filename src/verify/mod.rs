@@ -10,6 +10,7 @@ mod balancing;
 mod baseline;
 mod budget;
 mod bundle;
+mod checks;
 mod client_go;
 mod data;
 mod error;
@@ -50,7 +51,10 @@ mod workload_impact;
 pub use api::ApiError;
 pub use balancing::Balancing;
 pub use baseline::{Baseline, BaselineError, Regression, SETTLING, calibration_ms, compared};
+pub(crate) use baseline::{CheckRegression, compared_with_checks};
 pub use budget::{Budget, BudgetCheck};
+pub(crate) use checks::Checks;
+pub use checks::{CheckLedger, CheckReport};
 pub use client_go::{ClientGoFigure, ClientGoReport};
 pub use error::VerifyError;
 pub use etcd::EtcdError;
@@ -63,8 +67,8 @@ pub use kubeconfig::KubeconfigError;
 pub use ledger::{Ledger, WatchReport, ledger, watch, watch_samples};
 pub use left::{LeftError, reopen};
 pub use matrix::{
-    Cell, DEFAULT as DEFAULT_MATRIX, Figures, Grade, Matrix, MatrixError, Seen, Shard,
-    TWINS as TWINS_MATRIX,
+    Cell, CheckFigures, DEFAULT as DEFAULT_MATRIX, Figures, Grade, Matrix, MatrixError, Seen,
+    Shard, TWINS as TWINS_MATRIX,
 };
 pub use object_target::ObjectTarget;
 pub(crate) use object_target::{LocateError, START_TIMEOUT, locate};
@@ -86,6 +90,7 @@ use regent_load::{clock, history, sample};
 pub use registers::{RegistersReport, registers};
 pub use report::{Beside, Comparison, Difference, compare, compare_matrices, serve};
 pub use run::{during, evaluate, lasting_rate_hz, run, run_name};
+pub(crate) use run::{during_with_checks, run_with_checks};
 pub use scenario::{Fault, Scenario, Target, checked_hold};
 pub(crate) use scenario::{RESTART, RESTART_STORED};
 pub use series::{Figure, Series, goes_on, is_bearable, series};

@@ -2,6 +2,7 @@
 
 mod baseline;
 mod burst;
+mod checks;
 mod client_go;
 mod disruption;
 mod during;
@@ -22,6 +23,7 @@ use self::baseline::NoBaseline;
 pub use self::pace::lasting_rate_hz;
 use super::api::{Api, ApiError, namespace};
 use super::budget::{limits, limits_of_operation};
+use super::checks::{Checks, Running};
 use super::clock::Clock;
 use super::error::VerifyError;
 use super::etcd::Etcd;
@@ -81,9 +83,21 @@ pub async fn run(
     during: Option<&Operation>,
     out: &Utf8Path,
 ) -> Result<Verdict, VerifyError> {
+    run_with_checks(site, scenario, during, Checks::default(), out).await
+}
+
+/// Like [`run`], with the user's checks.
+pub(crate) async fn run_with_checks(
+    site: &Site,
+    scenario: &Scenario,
+    during: Option<&Operation>,
+    checks: Checks,
+    out: &Utf8Path,
+) -> Result<Verdict, VerifyError> {
     make(out)?;
     let mut run = Run::prepare(site, scenario, out).await?;
     run.during = during;
+    run.checks = checks;
     run.complete(out).await
 }
 
@@ -102,6 +116,17 @@ pub async fn during(
     budget: Duration,
     out: &Utf8Path,
 ) -> Result<Verdict, VerifyError> {
+    during_with_checks(site, operation, budget, Checks::default(), out).await
+}
+
+/// Like [`during`], with the user's checks.
+pub(crate) async fn during_with_checks(
+    site: &Site,
+    operation: &Operation,
+    budget: Duration,
+    checks: Checks,
+    out: &Utf8Path,
+) -> Result<Verdict, VerifyError> {
     let scenario = Scenario {
         settle: AROUND,
         ..operation.scenario()
@@ -109,6 +134,7 @@ pub async fn during(
     make(out)?;
     let mut run = Run::prepare(site, &scenario, out).await?;
     run.operation = Some(operation);
+    run.checks = checks;
     run.record.budgets_ms = limits_of_operation(&site.plan.budgets, budget);
     run.complete(out).await
 }
@@ -151,6 +177,9 @@ struct Run<'a> {
     etcd: Etcd,
     namespace: String,
     record: RunRecord,
+    /// The user's checks.
+    checks: Checks,
+    running_checks: Option<Running>,
     /// The command that runs instead of a fault.
     operation: Option<&'a Operation>,
     /// The command that runs while the fault is injected.
@@ -191,6 +220,8 @@ impl<'a> Run<'a> {
             etcd,
             namespace: namespace(&clock),
             record: blank_record(site, scenario, clock, out),
+            checks: Checks::default(),
+            running_checks: None,
             operation: None,
             during: None,
             boots: left::Boots::new(),
@@ -223,6 +254,11 @@ impl<'a> Run<'a> {
         };
         let observers = Observers::start(self.watched().await?, &self.recorder).await;
         self.note_servers().await;
+        if !self.start_checks().await {
+            let mut held = FinalData::default();
+            held.optional.checks = self.finish_checks().await;
+            return Ok((Recording::default(), held));
+        }
         let probes = self.load(from).await?;
         self.phase(Phase::Baseline);
         let (began, before) = (Instant::now(), pace::cpu_times());
@@ -238,6 +274,7 @@ impl<'a> Run<'a> {
                 self.restart_load().await;
                 return Box::pin(self.perform(Some(rate_hz))).await;
             }
+            Ok(()) if self.has_failed_check() => {}
             Ok(()) => self.inject(&probes).await,
         }
 
@@ -271,6 +308,7 @@ impl<'a> Run<'a> {
         watches: Watches,
         before: Option<pace::CpuTimes>,
     ) -> Result<(Recording, FinalData), VerifyError> {
+        self.wind_down_checks().await;
         if self.site.interrupt.is_cancelled() {
             // The verdict is void, and the evidence so far is kept.
             self.record.void("the run was interrupted");
@@ -288,6 +326,7 @@ impl<'a> Run<'a> {
             stolen_share: taken.map_or(0.0, |(before, after)| before.stolen_until(after)),
             busy_share: taken.map(|(before, after)| before.busy_until(after)),
         };
+        let checks = self.finish_checks().await;
         let stored = self.final_read().await;
         let kept = self.kept().await;
         if self.record.phases.fault.is_some() && self.scenario.heal {
@@ -298,6 +337,7 @@ impl<'a> Run<'a> {
         let workloads = self.workloads(watches).await;
         drop(observers);
         let optional = OptionalFiles {
+            checks,
             client_go: self.client_go_records(&recording.history.writes).await,
             workloads,
             ..OptionalFiles::default()
@@ -317,6 +357,7 @@ impl<'a> Run<'a> {
 
     /// Discards the load so far, before any fault, so that the run can start again.
     async fn restart_load(&mut self) {
+        self.running_checks = None;
         // If this fails, the next `stage` removes the namespace.
         let _ = self.api.remove_namespace(&self.namespace).await;
         // The next health check reports anything that still fails.

@@ -5,6 +5,7 @@ use std::fmt::Write;
 use serde::{Deserialize, Serialize};
 
 use super::budget::{BudgetCheck, ENDLESS};
+use super::checks::{CheckReport, text};
 use super::percentile::{Percentile, percentile};
 use super::summary::{resolution, seconds};
 use super::verdict::{Ruling, Verdict};
@@ -78,8 +79,15 @@ fn is_unlucky(verdict: &Verdict) -> bool {
         one.measured_ms
             .is_some_and(|ms| ms <= 2.0 * one.limit_ms as f64)
     };
+    let checks = || verdict.checks.iter().filter(|one| one.is_over_budget());
+    let is_near_check = |one: &CheckReport| {
+        let measured = one.outage_ms.zip(one.budget_ms);
+        measured.is_some_and(|(ms, budget)| ms <= 2.0 * budget as f64)
+    };
     // Each exceeded budget is one reason.
-    missed().count() == verdict.reasons.len() && missed().all(is_near)
+    missed().count() + checks().count() == verdict.reasons.len()
+        && missed().all(is_near)
+        && checks().all(is_near_check)
 }
 
 /// Computes the statistics of several runs.
@@ -142,6 +150,8 @@ pub(super) fn figures(verdict: &Verdict) -> Vec<(String, Option<f64>)> {
         found.push((format!("{title}: longest"), Some(report.max_ms)));
         found.push((format!("{title}: longest gap"), Some(report.longest_gap_ms)));
     }
+    let checks = text::measured(verdict).iter();
+    found.extend(checks.map(|check| (text::figure_name(&check.name), check.outage_ms)));
     let seen = verdict.recovery.seen();
     let seen = seen.map(|(what, ms)| (what.to_owned(), Some(ms)));
     found.extend(seen);

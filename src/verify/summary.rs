@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt::{Display, Write};
 
 use super::budget::ENDLESS;
+use super::checks;
 use super::client_go;
 use super::clock::millis;
 use super::in_cluster_probes::every;
@@ -61,7 +62,8 @@ pub fn headline(verdict: &Verdict) -> String {
         .as_ref()
         .and_then(WorkloadImpact::worst_outage);
     let service = service.map_or_else(String::new, |outage| format!("; {outage}"));
-    format!("{word} {words}: {outages}, {data}{service}{emulated}")
+    let checks = checks::text::headline(verdict);
+    format!("{word} {words}: {outages}, {data}{checks}{service}{emulated}")
 }
 
 /// Above this CPU use, 3 of 20 runs of a healthy cluster exceeded a budget.
@@ -113,6 +115,7 @@ pub(crate) fn brief(verdict: &Verdict) -> String {
             .iter()
             .map(|it| it.section(false, "the report")),
     );
+    text.push_str(&checks::text::table(verdict));
     for reason in &verdict.reasons {
         let _ = writeln!(text, "  {reason}");
     }
@@ -171,6 +174,7 @@ pub fn summary(verdict: &Verdict) -> String {
             .iter()
             .map(|it| it.section(true, "the report")),
     );
+    text.push_str(&checks::text::table(verdict));
     for line in facts(verdict) {
         let _ = writeln!(text, "  {line}");
     }

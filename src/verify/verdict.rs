@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::balancing::Balancing;
 use super::budget::{Budget, BudgetCheck};
+use super::checks::CheckReport;
 use super::client_go::ClientGoReport;
 use super::evidence::{FaultRecord, Phases, Proof, Subject, Tester};
 use super::in_cluster_probes::Dependency;
@@ -102,6 +103,9 @@ pub struct Verdict {
     /// The time in which every write needed both of two etcd members, if there was one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub two_members: Option<TwoMembers>,
+    /// The user's checks.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub checks: Vec<CheckReport>,
     /// The budgets that apply to this fault.
     pub budgets: Vec<BudgetCheck>,
     /// Every observed event.

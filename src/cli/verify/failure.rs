@@ -27,6 +27,12 @@ impl From<Refusal> for Failure {
             } => format!(
                 "pass the cluster.yaml of `{started_on}` with `-f`, or run `regent verify --matrix` to start a matrix on `{cluster}`"
             ),
+            Refusal::UnknownOrigin(_) => {
+                "write `from: node`, `from: host`, or a name that `regent status` shows".to_owned()
+            }
+            Refusal::OtherChecks(_) => {
+                "restore them in cluster.yaml to resume, or run `regent verify --matrix` to start again".to_owned()
+            }
             Refusal::TwinOfTwin => "run it without `--twin`".to_owned(),
             Refusal::Sudo => "remove `sudo`: the command already runs as root".to_owned(),
             Refusal::NoChange => {

@@ -183,7 +183,8 @@ impl Node {
     pub(crate) async fn tunnel(&self) -> Result<Tunnel, NodeError> {
         let shared = &*self.0;
         let link = connect(&shared.connector, &shared.client, &shared.host, CONNECT).await;
-        link.map(Tunnel::new).map_err(|error| self.link_error(error))
+        link.map(Tunnel::new)
+            .map_err(|error| self.link_error(error))
     }
 
     /// Closes the connection, if one is open; the next use opens a new one.

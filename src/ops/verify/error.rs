@@ -45,6 +45,12 @@ pub(crate) enum Refusal {
         started_on: ClusterName,
         cluster: ClusterName,
     },
+    /// A check's `from` names no node.
+    #[error("{0}")]
+    UnknownOrigin(String),
+    /// The names of the checks that were added, removed or changed.
+    #[error("these checks have changed since the matrix was started: {}", .0.join(", "))]
+    OtherChecks(Vec<String>),
     #[error("a twin cannot have a twin of its own")]
     TwinOfTwin,
     #[error(

@@ -47,6 +47,7 @@ pub(crate) fn run(
     request: &Request,
 ) -> Result<(Matrix, bool)> {
     let mut matrix = request.read()?;
+    let checks = session.checks()?;
     // The commands' threads must start before this one enters a lab's network.
     let commands = matrix
         .cells
@@ -55,6 +56,8 @@ pub(crate) fn run(
     let commands = commands.collect::<Result<Vec<_>>>()?;
     let cluster = session.cluster_name(LockMode::Look)?;
     bind_to(&mut matrix, &cluster)?;
+    let bound = matrix.bind_checks(checks.fingerprints());
+    bound.map_err(Refusal::OtherChecks)?;
     let twins = twins::plan_all(session, &mut matrix, request.is_user_file())?;
     let own = matrix.own();
     let opened = (!own.is_empty()).then(|| request.open(session, options, &matrix));

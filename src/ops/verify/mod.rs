@@ -49,6 +49,7 @@ pub(crate) fn command(
     command: &str,
     budget: Limit,
 ) -> Result<Run> {
+    session.checks()?;
     // The command's thread must start before this one enters the lab's network.
     let operation = session.user_command(command, &[], options.timeout)?;
     let mut opened = session.open(LockMode::Change)?;
@@ -67,6 +68,9 @@ fn prepare(
     planned: Planned<'_>,
 ) -> Result<()> {
     limits::require_if_known(session, Operation::Verify)?;
+    if let Some(unknown) = session.checks()?.unknown_origin(&opened.plan) {
+        return Err(Refusal::UnknownOrigin(unknown).into());
+    }
     consent::check(
         &session.events,
         &opened.plan,

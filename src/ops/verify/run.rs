@@ -38,7 +38,8 @@ pub(in crate::ops) async fn command(
 ) -> Result<Run> {
     await_rest(session, site).await?;
     let directory = directory(out, site, &operation.scenario());
-    let verdict = verify::during(site, operation, budget.0, &directory).await?;
+    let checks = session.checks()?;
+    let verdict = verify::during_with_checks(site, operation, budget.0, checks, &directory).await?;
     if session.interrupt.is_cancelled() {
         let left = format!("the command was stopped; the evidence so far is in {directory}");
         return Err(CommandError::interrupted(left).into());
@@ -86,13 +87,19 @@ pub(super) async fn healing_on_interrupt(
     during: Option<&Operation>,
     directory: Utf8PathBuf,
 ) -> Result<Run> {
+    let checks = session.checks()?;
+    if let Some(why) = checks.unobservable(&site.plan, scenario) {
+        let warning =
+            format!("{why}, so this run cannot pass; use `from: host`, or another target");
+        session.events.warn(warning);
+    }
     let before = site.provider.nodes().await?;
     let overdue = async {
         session.interrupt.cancelled().await;
         node_time::sleep(WIND_UP_TIMEOUT).await;
     };
     let verdict = tokio::select! {
-        verdict = verify::run(site, scenario, during, &directory) => Some(verdict),
+        verdict = verify::run_with_checks(site, scenario, during, checks, &directory) => Some(verdict),
         () = overdue => None,
     };
     let has_evidence = match verdict {

@@ -9,7 +9,9 @@ use super::{Options, Refusal, Result, Run, VerificationError, prepare, run, targ
 use crate::config::Connect;
 use crate::infra::site::Site;
 use crate::ops::{CommandError, LockMode, Opened, Session};
-use crate::verify::{self, Baseline, Regression, Ruling, Scenario, Series, Verdict};
+use crate::verify::{
+    self, Baseline, CheckRegression, Regression, Ruling, Scenario, Series, Verdict,
+};
 
 /// What to run, and how often.
 #[derive(Debug)]
@@ -30,6 +32,7 @@ pub(crate) enum Finding<'a> {
     /// The comparison with the baseline, on a machine that is `slower` times slower than the baseline's.
     Comparison {
         regressions: &'a [Regression],
+        of_checks: &'a [CheckRegression],
         slower: f64,
     },
 }
@@ -78,8 +81,10 @@ where
             now.write(path).map_err(|error| VerificationError::WriteBaseline(error.into()))?;
         }
         let regressions = baseline.map(|baseline| baseline.worse(&now, slower));
+        let of_checks = baseline.map(|baseline| baseline.worse_checks(&now, slower)).unwrap_or_default();
         if let Some(regressions) = &regressions {
-            show(Finding::Comparison { regressions, slower })?;
+            warn_of_unmatched_checks(session, baseline)?;
+            show(Finding::Comparison { regressions, of_checks: &of_checks, slower })?;
         }
         let tolerated = request.measures() && series.passed < times && verify::is_bearable(&verdicts);
         if tolerated {
@@ -88,7 +93,7 @@ where
                 times - series.passed
             ));
         }
-        let regressed = regressions.is_some_and(|found| !found.is_empty());
+        let regressed = regressions.is_some_and(|found| !found.is_empty()) || !of_checks.is_empty();
         Ok((series.passed == times || tolerated) && !regressed)
     })
 }
@@ -113,6 +118,7 @@ impl Request {
         if !self.scenario.heal && (self.times > 1 || self.measures()) {
             return Err(Refusal::SeriesWithoutHeal.into());
         }
+        session.checks()?;
         let mut opened = session.open(LockMode::Change)?;
         target::resolve_name(&mut self.scenario, &opened.plan);
         // An impossible target is refused before the user is asked to confirm it.
@@ -128,6 +134,7 @@ impl Request {
         let baseline = baseline.map_err(|error| VerificationError::ReadBaseline(error.into()))?;
         self.scenario.rate_hz = baseline.as_ref().and_then(|baseline| baseline.rate_hz);
         self.scenario.dense = baseline.as_ref().is_none_or(|baseline| baseline.dense);
+        warn_of_unmatched_checks(session, baseline.as_ref())?;
         Ok((opened, baseline))
     }
 
@@ -164,6 +171,17 @@ impl Request {
         }
         Ok(run)
     }
+}
+
+/// Names the checks that only the baseline or only `cluster.yaml` has. It is called before the runs, and again next to
+/// the result.
+fn warn_of_unmatched_checks(session: &Session<'_>, baseline: Option<&Baseline>) -> Result<()> {
+    if let Some(baseline) = baseline {
+        for warning in baseline.unmatched_checks(&session.checks()?.names()) {
+            session.events.warn(warning);
+        }
+    }
+    Ok(())
 }
 
 /// Measures this machine's speed. With a baseline, it repeats every second until the speed has

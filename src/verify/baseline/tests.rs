@@ -52,6 +52,7 @@ fn runs(noise: &mut Noise, count: usize, more: f64) -> Baseline {
         rate_hz: Some(20),
         dense: false,
         calibration_ms: None,
+        checks: BTreeMap::new(),
         figures: figures.into(),
     }
 }

@@ -33,6 +33,8 @@ macro_rules! optional_files {
 }
 
 optional_files! {
+    /// The attempts of the user's checks.
+    checks: crate::verify::checks::Line = "checks.jsonl",
     /// What the client-go probe saw.
     client_go: crate::verify::client_go::Record = "client-go.jsonl",
     /// The extra samples around the fault.

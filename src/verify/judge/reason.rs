@@ -29,6 +29,8 @@ pub enum ReasonKind {
     BystanderNotReady,
     /// The hypervisor withheld so much CPU time that the other reasons may be its effect.
     BusyHost,
+    /// One of the user's checks exceeded a limit, failed before the fault, or could not run.
+    Check,
     /// Any other reason.
     #[serde(other)]
     Other,
@@ -83,6 +85,10 @@ pub(in crate::verify) enum Reason {
         stolen_share: f64,
     },
     Void(Void),
+    /// A ledger check lost acknowledged records.
+    LostRecords(String),
+    /// Any other finding about one of the user's checks.
+    Check(String),
     /// An error or failed command that the run recorded in the evidence as text.
     Recorded(String),
 }
@@ -127,7 +133,8 @@ impl Reason {
     pub(super) fn kind(&self) -> ReasonKind {
         match self {
             Self::Violation(Violation::WatchExpired { .. }) => ReasonKind::WatchExpired,
-            Self::Violation(_) => ReasonKind::Integrity,
+            Self::Violation(_) | Self::LostRecords(_) => ReasonKind::Integrity,
+            Self::Check(_) => ReasonKind::Check,
             Self::OverBudget { .. } | Self::WorkloadBudget(_) => ReasonKind::Budget,
             Self::PodRequestsFailed { .. } => ReasonKind::PodRequests,
             Self::BystanderNotReady { .. } => ReasonKind::BystanderNotReady,
@@ -195,7 +202,10 @@ impl fmt::Display for Reason {
                 stolen_share * 100.0,
             ),
             Self::Void(void) => void.fmt(f),
-            Self::Recorded(text) | Self::WorkloadBudget(text) => f.write_str(text),
+            Self::Recorded(text)
+            | Self::WorkloadBudget(text)
+            | Self::LostRecords(text)
+            | Self::Check(text) => f.write_str(text),
         }
     }
 }

@@ -11,6 +11,7 @@ use crate::verify::observation::Occurrence;
 use crate::verify::sample::Outcome;
 use crate::verify::{Delivery, Observation, Question};
 
+mod checks;
 mod client_go;
 mod data;
 mod during;

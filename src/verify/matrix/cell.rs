@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Figures, Grade};
+use super::{CheckFigures, Figures, Grade};
 use crate::config::{Limit, Overrides};
 use crate::verify::budget::Budget;
 use crate::verify::judge::ignoring_busy_host;
@@ -43,6 +43,9 @@ pub struct Cell {
     /// The measurements, once the cell has a run that is not void.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub figures: Option<Figures>,
+    /// The results of the user's checks in that run.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub checks: Vec<CheckFigures>,
     /// The longest outage of the user's Services in that run, in words.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub workloads: Option<String>,
@@ -135,6 +138,7 @@ impl Cell {
         }
         self.seen = Some(seen);
         self.figures = Figures::of(verdict, took);
+        self.checks = CheckFigures::of(verdict);
         let impact = self.figures.and(verdict.workloads.as_ref());
         self.workloads = impact.and_then(WorkloadImpact::worst_outage);
     }

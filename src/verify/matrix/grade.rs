@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use super::checks;
 use crate::config::Limit;
 use crate::verify::budget::Budget;
 use crate::verify::clock::millis;
@@ -13,7 +14,7 @@ use crate::verify::judge::{integrity_violations, over, without};
 use crate::verify::verdict::{Ruling, Verdict};
 
 /// An outage that ends this close to the revert counts as lasting until it. Requests that fail at once leave a gap.
-const REVERT_MARGIN: Duration = Duration::from_secs(1);
+pub(super) const REVERT_MARGIN: Duration = Duration::from_secs(1);
 
 /// How well a cluster recovers from a fault. Smaller is better.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -42,6 +43,14 @@ impl Grade {
 
     /// The grade of a run. `None` for a void run.
     pub(super) fn of(verdict: &Verdict) -> Option<Self> {
+        match verdict.checks.iter().any(|check| check.lost() > 0) {
+            true => Some(Self::Breaks),
+            false => Some(Self::of_cluster(verdict)?.max(checks::grade(verdict))),
+        }
+    }
+
+    /// The grade without the outages of the user's checks.
+    fn of_cluster(verdict: &Verdict) -> Option<Self> {
         let Verdict {
             ledger,
             watch,
@@ -65,7 +74,12 @@ impl Grade {
         let of_workloads = Self::of_workloads(verdict);
         // A reason that is not about a duration means lasting damage.
         if verdict.reasons.len()
-            > missed.len() + over(inside) + suffered + relisted + of_workloads.len()
+            > missed.len()
+                + checks::exceeded_limits(verdict)
+                + over(inside)
+                + suffered
+                + relisted
+                + of_workloads.len()
         {
             return Some(Self::NeedsHelp);
         }

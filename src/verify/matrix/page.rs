@@ -16,7 +16,7 @@ pub(super) fn page(matrix: &Matrix) -> Result<String, minijinja::Error> {
             let cell = matrix.cell(what, target);
             cell.map_or(Value::from(()), |cell| {
                 let figures = cell.figures.map(|figures| figures.words().join(" · "));
-                context! { class => class(cell), word => cell.word(), run => run(cell), workloads => cell.workloads.as_deref(), figures }
+                context! { class => class(cell), word => cell.word(), run => run(cell), checks => cell.check_words(), workloads => cell.workloads.as_deref(), figures }
             })
         });
         context! { what, cells => cells.collect::<Vec<_>>() }

@@ -19,9 +19,13 @@ impl Matrix {
             let [outage, p50, p95] = cell.figures.map(Figures::words).unwrap_or_default();
             let workloads = cell.workloads.as_deref().map(escape);
             let workloads = workloads.map_or_else(String::new, |text| format!("; {text}"));
+            let checks = match cell.checks.is_empty() {
+                true => String::new(),
+                false => format!("; checks: {}", escape(&cell.check_words())),
+            };
             let _ = writeln!(
                 text,
-                "| `{what}` | `{}` | {}{workloads} | {outage} | {p50} | {p95} |",
+                "| `{what}` | `{}` | {}{checks}{workloads} | {outage} | {p50} | {p95} |",
                 cell.target,
                 cell.word()
             );

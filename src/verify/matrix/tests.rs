@@ -183,6 +183,7 @@ fn a_cell_is_as_expected_better_or_worse() {
         twin: None,
         short: false,
         figures: None,
+        checks: Vec::new(),
         workloads: None,
         seen: Some(Seen::Grade {
             grade: grade.parse().unwrap(),

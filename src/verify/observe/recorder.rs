@@ -69,6 +69,11 @@ impl Recorder {
         self.note(self.clock.now(), Duration::ZERO, what);
     }
 
+    /// Calls `read` with the observations in the order of their arrival, without copying them.
+    pub(in crate::verify) fn read<T>(&self, read: impl FnOnce(&[Observation]) -> T) -> T {
+        read(&self.seen.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+
     /// Returns every observation in time order.
     pub(in crate::verify) fn all(&self) -> Vec<Observation> {
         let mut all = self

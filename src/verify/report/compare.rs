@@ -83,7 +83,11 @@ pub fn compare_matrices(matrices: [(&str, &Matrix); 2]) -> Comparison {
     let came = matrices.map(|(_, matrix)| {
         let cells = matrix.cells.iter();
         cells
-            .map(|cell| (cell.words(), cell.word()))
+            .map(|cell| {
+                let broken = cell.checks.iter().filter(|check| !check.held);
+                let broken = broken.map(|check| format!("; check {} not held", check.name));
+                (cell.words(), cell.word() + &broken.collect::<String>())
+            })
             .collect::<BTreeMap<_, _>>()
     });
     Comparison {
@@ -104,7 +108,19 @@ fn conditions(run: &Verdict) -> BTreeMap<String, String> {
         done,
         ("samples a second", run.load.rate_hz.to_string()),
     ];
-    conditions.map(|(what, is)| (what.to_owned(), is)).into()
+    let mut conditions: BTreeMap<_, _> = conditions.map(|(what, is)| (what.to_owned(), is)).into();
+    for check in &run.checks {
+        let (name, kind, target) = (&check.name, &check.kind, &check.target);
+        let keys = format!("{kind} {target} every {} ms", check.every_ms);
+        conditions.insert(format!("check {name}"), keys);
+        if check.ledger.is_some() {
+            conditions.insert(
+                format!("check {name}: records lost"),
+                check.lost().to_string(),
+            );
+        }
+    }
+    conditions
 }
 
 fn differing(kind: &str, runs: [&BTreeMap<String, String>; 2]) -> Vec<Difference> {

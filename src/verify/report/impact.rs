@@ -1,5 +1,6 @@
 //! One sentence that says what the cluster's users would have noticed.
 
+use crate::verify::checks;
 use crate::verify::judge::integrity_violations;
 use crate::verify::sample::Probe;
 use crate::verify::summary::seconds;
@@ -15,7 +16,9 @@ pub(super) fn impact(verdict: &Verdict) -> Option<String> {
         .as_ref()
         .and_then(WorkloadImpact::sentence);
     let workloads = workloads.map_or_else(String::new, |sentence| sentence + "; ");
-    Some(format!("{workloads}{api}; {pods}; {data}."))
+    let checks = checks::text::overview(verdict);
+    let checks = checks.map_or_else(String::new, |checks| format!(" Your checks: {checks}."));
+    Some(format!("{workloads}{api}; {pods}; {data}.{checks}"))
 }
 
 fn api_clients(verdict: &Verdict) -> String {

@@ -91,6 +91,11 @@ pub(super) fn junit(verdict: &Verdict) -> Result<String, XmlError> {
         let measured = check.measured_ms().unwrap_or(0.0);
         cases.push(case(check.title(), measured, check.failure()));
     }
+    for check in &verdict.checks {
+        let broken = (!check.held).then(|| check.reasons.join("; "));
+        let outage = check.outage_ms.unwrap_or(0.0);
+        cases.push(case(format!("check {}", check.name), outage, broken));
+    }
     let ledger = (!verdict.ledger.sound()).then(|| "see verdict.json, ledger".to_owned());
     cases.push(case(
         "no acknowledged write is lost".to_owned(),

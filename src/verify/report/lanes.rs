@@ -62,6 +62,7 @@ pub(super) fn lanes(evidence: &Evidence) -> Vec<Lane> {
     lanes.extend(Dependency::ALL.into_iter().map(|of| inside(evidence, of)));
     lanes.extend(super::client_go::lanes(evidence));
     lanes.extend(super::workloads::lanes(evidence));
+    lanes.extend(super::checks::lanes(evidence));
     lanes.extend(states.into_iter().flatten());
     lanes.extend(pods(evidence));
     lanes

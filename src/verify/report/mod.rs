@@ -1,6 +1,7 @@
 //! Reports on a run: an HTML page with a timeline, and JUnit XML.
 
 mod calls;
+mod checks;
 mod client_go;
 mod compare;
 mod impact;

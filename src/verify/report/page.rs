@@ -100,6 +100,7 @@ pub(super) fn page(evidence: &Evidence, verdict: &Verdict) -> Result<String, min
         of_command,
         since,
         budgets => budgets(verdict),
+        checks => super::checks::section(verdict),
         facts => facts(verdict),
         command => command(verdict),
         events,
@@ -123,6 +124,7 @@ pub(in crate::verify) fn fill_in(template: &str, words: Value) -> Result<String,
     environment.add_filter("s", |ms: f64| format!("{:.2} s", ms / 1e3));
     environment.add_filter("ms", |ms: f64| format!("{ms:.1} ms"));
     environment.add_template("style.css", STYLE)?;
+    environment.add_template("checks.html", include_str!("checks.html"))?;
     environment.add_template("client_go.html", super::client_go::TEMPLATE)?;
     // A name that ends in .html turns escaping on.
     environment.add_template("page.html", template)?;

@@ -64,6 +64,7 @@ impl Run<'_> {
                 return self.await_command(under_way).await;
             }
         }
+        self.move_checks().await;
         self.phase(Phase::Fault);
         if let Some(operation) = self.operation {
             return self.operate(operation, began).await;

@@ -108,7 +108,9 @@ impl Runner<'_> {
             events.note(format!("{} of {count}: {label}", index + 1));
             let mut scenario = cell.scenario().map_err(Refusal::InvalidCell)?;
             target::resolve_name(&mut scenario, &site.plan);
-            if let Some(why) = unsupported(&site, &scenario, cell.during.as_deref()).await {
+            let why = unsupported(&site, &scenario, cell.during.as_deref()).await;
+            let unobservable = session.checks()?.unobservable(&site.plan, &scenario);
+            if let Some(why) = why.or(unobservable) {
                 self.matrix.cells[index].seen = Some(Seen::Missing(why));
             } else if make_ready(session, &site, previous.as_ref(), restore).await? {
                 previous = Some(

@@ -1,0 +1,43 @@
+//! Reads the user's checks from `cluster.yaml`, once for each command.
+
+use super::Session;
+use crate::config;
+use crate::ops::CommandError;
+use crate::ops::cluster_file::{self, ClusterFileError};
+use crate::ops::twin::TWIN_VARIABLE;
+use crate::verify::Checks;
+
+const HINT: &str = "paths are relative to this file; no fault was injected";
+
+impl Session<'_> {
+    /// The checks that `cluster.yaml` had at the first call, so that a command under load cannot change them by editing
+    /// the file. Errors elsewhere in the file are ignored, unless they could hide a check.
+    pub(crate) fn checks(&self) -> Result<Checks, CommandError> {
+        let checks = match self.checks.get() {
+            Some(checks) => checks,
+            None => {
+                let checks = self.read_checks()?;
+                self.checks.get_or_init(|| checks)
+            }
+        };
+        let variables = self.command_environment()?.into_iter();
+        let twin = self.twin.then(|| (TWIN_VARIABLE, "true".to_owned()));
+        let variables = variables.chain(twin);
+        let variables = variables.map(|(name, value)| (name.to_owned(), value));
+        Ok(checks.clone().for_cluster(variables.collect(), self.twin))
+    }
+
+    fn read_checks(&self) -> Result<Checks, CommandError> {
+        let (bytes, name) = (cluster_file::bytes(&self.file)?, self.file.as_str());
+        let loaded = config::load_checks(&String::from_utf8_lossy(&bytes), name);
+        // A stray byte in a comment does no harm to a file without checks.
+        if !loaded.as_ref().is_ok_and(|it| it.spec.checks.is_empty()) {
+            config::text(bytes, name).map_err(ClusterFileError::Wrong)?;
+        }
+        let loaded = loaded.map_err(ClusterFileError::Wrong)?;
+        let directory = camino::absolute_utf8(&self.file)?.with_file_name("");
+        Checks::new(loaded.spec.checks.clone(), &directory).map_err(|unusable| {
+            ClusterFileError::Wrong(loaded.wrong(&unusable.key, unusable.message, HINT)).into()
+        })
+    }
+}

@@ -1,0 +1,127 @@
+//! The lines of `checks.jsonl`.
+
+use serde::{Deserialize, Serialize};
+
+use crate::config::{FailureShare, without_credentials};
+use crate::text::printable;
+use crate::verify::clock::Moment;
+use crate::verify::sample::SLOW;
+
+/// The outcome of an attempt that succeeded.
+pub(super) const GOOD: &str = "good";
+
+/// The outcome of an attempt that says nothing about the application, because its node was lost.
+pub(super) const UNOBSERVED: &str = "unobserved";
+
+/// The maximum length of a stored message, in characters.
+pub(super) const MAX_DETAIL: usize = 400;
+
+/// One line of `checks.jsonl`.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(tag = "record", rename_all = "snake_case")]
+pub(in crate::verify) enum Line {
+    Check(Definition),
+    /// The check has succeeded steadily. A failure from here to the fault makes the run void.
+    Ready {
+        check: String,
+        at_us: Moment,
+    },
+    /// The check did not succeed steadily in the time that a starting application gets.
+    NotReady {
+        check: String,
+        why: String,
+    },
+    Attempt(Attempt),
+    /// Attempts that start from `at_us` on can only end an outage. None started after `until_us`.
+    End {
+        check: String,
+        at_us: Moment,
+        until_us: Moment,
+    },
+    /// The last run of a ledger's `list` command, and the numbers of this run that it printed.
+    List {
+        attempt: Attempt,
+        records: Vec<u64>,
+    },
+}
+
+/// A check as the run used it. It holds no credentials and no arguments.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub(in crate::verify) struct Definition {
+    pub(in crate::verify) name: String,
+    /// `http`, `tcp`, `exec` or `ledger`.
+    pub(in crate::verify) kind: String,
+    /// The URL, the address or the program.
+    pub(in crate::verify) target: String,
+    pub(in crate::verify) every_ms: u64,
+    pub(in crate::verify) timeout_ms: u64,
+    pub(in crate::verify) budget_ms: Option<u64>,
+    pub(in crate::verify) failures: Option<FailureShare>,
+}
+
+/// One request, connection or command.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(in crate::verify) struct Attempt {
+    pub(in crate::verify) check: String,
+    /// The node on which its connections started, or `host`. Empty if there was none.
+    pub(in crate::verify) from: String,
+    #[serde(rename = "start_us")]
+    pub(in crate::verify) start: Moment,
+    #[serde(rename = "end_us")]
+    pub(in crate::verify) end: Moment,
+    /// `good`, `unobserved`, or the cause of the failure: `timeout`, `refused`, `dns`, `http503`, `exit1`…
+    pub(in crate::verify) outcome: String,
+    /// The error message, or the end of a failed command's output.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub(in crate::verify) detail: String,
+    /// The number that a ledger's `write` command was given.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(in crate::verify) number: Option<u64>,
+}
+
+impl Attempt {
+    pub(in crate::verify) fn is_good(&self) -> bool {
+        self.outcome == GOOD
+    }
+
+    pub(in crate::verify) fn is_observed(&self) -> bool {
+        self.outcome != UNOBSERVED
+    }
+
+    pub(in crate::verify) fn has_failed(&self) -> bool {
+        self.is_observed() && !self.is_good()
+    }
+
+    /// Whether it succeeded after more than a second.
+    pub(in crate::verify) fn is_slow(&self) -> bool {
+        self.is_good() && self.end.since(self.start) > SLOW
+    }
+
+    /// The detail, or else the outcome, safe to print.
+    pub(in crate::verify) fn why(&self) -> String {
+        match self.detail.is_empty() {
+            true => printable(&self.outcome, MAX_DETAIL),
+            false => printable(&self.detail, MAX_DETAIL),
+        }
+    }
+}
+
+/// Why an attempt did not succeed.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Failure {
+    pub(super) outcome: String,
+    pub(super) detail: String,
+}
+
+impl Failure {
+    pub(super) fn new(outcome: impl Into<String>, detail: impl AsRef<str>) -> Self {
+        Self {
+            outcome: outcome.into(),
+            detail: printable(&without_credentials(detail.as_ref()), MAX_DETAIL),
+        }
+    }
+
+    pub(super) fn is_observed(&self) -> bool {
+        self.outcome != UNOBSERVED
+    }
+}

@@ -1,0 +1,455 @@
+//! Runs the checks on their schedules, from before the load until after the healing.
+
+use std::collections::BTreeSet;
+use std::net::{Ipv4Addr, SocketAddr};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::time::Duration;
+
+use camino::Utf8PathBuf;
+use futures::future::join_all;
+use ipnet::Ipv4Net;
+use tokio::task::JoinSet;
+use tokio::time::MissedTickBehavior;
+
+use super::attempt::{Attempter, Shared};
+use super::command::Commands;
+use super::record::{Attempt, Definition, Line};
+use super::route::Resolver;
+use super::vantage::Vantages;
+use super::{Check, Checks, origins};
+use crate::config::{CheckSpec, Limit, without_credentials};
+use crate::event::{Events, chain};
+use crate::infra::node::Node;
+use crate::infra::site::Site;
+use crate::name::NodeName;
+use crate::node_time;
+use crate::plan::{NodePlan, NodeRole, Plan};
+use crate::verify::clock::Moment;
+use crate::verify::observe::Recorder;
+use crate::verify::scenario::{Fault, Scenario, Target};
+
+/// How long a check must succeed before the load starts. It exceeds the default timeout of a request, so that one that
+/// hangs is noticed.
+const STEADY: Duration = Duration::from_secs(3);
+
+/// The pause between two runs of a ledger's `list` command.
+const LIST_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The pause between two looks at the attempts while the run waits for a check.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// The time that a check gets to move to another node before the fault, in addition to one attempt.
+const MOVE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// What checks need from the cluster and the run.
+pub(in crate::verify) struct Surroundings<'a> {
+    pub(super) plan: &'a Plan,
+    /// The nodes that run pods, in order of preference.
+    pub(super) nodes: Vec<Node>,
+    pub(super) dns: SocketAddr,
+    /// Whether the nodes' addresses exist only in the lab's network namespace.
+    pub(super) is_private: bool,
+    pub(super) kubeconfig: Utf8PathBuf,
+    pub(super) kubectl: Option<Utf8PathBuf>,
+    pub(super) recorder: Recorder,
+}
+
+impl<'a> Surroundings<'a> {
+    /// Prefers the role that the scenario is unlikely to hit, so that checks seldom move before the fault.
+    pub(in crate::verify) fn of(
+        site: &'a Site,
+        scenario: &Scenario,
+        recorder: &Recorder,
+    ) -> Result<Self, String> {
+        let is_likely_hit = |node: &NodePlan| match &scenario.fault {
+            Fault::Node { target, .. } => match target {
+                Target::Node(name) => node.name == *name,
+                Target::EtcdLeader
+                | Target::EtcdFollower
+                | Target::EtcdQuorum
+                | Target::ControlPlane
+                | Target::ControllerManagerLeader
+                | Target::BusiestApiServer
+                | Target::VirtualIpHolder
+                | Target::VirtualIpStandby => node.role == NodeRole::ControlPlane,
+                _ => node.role == NodeRole::Worker,
+            },
+            Fault::RestartLoadBalancer | Fault::Command(_) => node.role == NodeRole::ControlPlane,
+        };
+        let mut planned: Vec<_> = site.plan.nodes.iter().filter(|it| it.joins()).collect();
+        planned.sort_by_key(|node| is_likely_hit(node));
+        let sessions = planned.iter().filter_map(|node| site.node(&node.name));
+        // kubeadm gives the cluster's DNS the tenth address.
+        let services = site.plan.network.service_subnet.network();
+        let dns = Ipv4Addr::from_bits(services.to_bits().saturating_add(10));
+        let kubeconfig = site.lab.kubeconfig_for_commands();
+        let image = site.lab.record().image;
+        Ok(Self {
+            plan: &site.plan,
+            nodes: sessions.cloned().collect(),
+            dns: (dns, 53).into(),
+            is_private: site.lab.is_private(),
+            kubeconfig: kubeconfig.map_err(|error| chain(&error))?,
+            kubectl: image.and_then(|image| image.local_program("kubectl")),
+            recorder: recorder.clone(),
+        })
+    }
+}
+
+/// The checks of a run in progress. Dropping it stops them, and kills their commands.
+pub(in crate::verify) struct Running {
+    checks: Vec<Arc<Active>>,
+    shared: Arc<Shared>,
+    schedules: JoinSet<()>,
+}
+
+/// One running check.
+struct Active {
+    attempter: Attempter,
+    /// The number of a ledger's first record: the time in microseconds, which no earlier run has counted up to.
+    first_record: u64,
+    log: Mutex<Log>,
+    ending: OnceLock<Ending>,
+}
+
+#[derive(Default)]
+struct Log {
+    /// In the order in which they finished.
+    attempts: Vec<Attempt>,
+    started: u64,
+    ready: Option<Moment>,
+    /// Every line except the definition and the attempts.
+    others: Vec<Line>,
+}
+
+/// The end of the measurement, and how long a failing check may at least take to recover after it.
+#[derive(Clone, Copy)]
+struct Ending {
+    at: Moment,
+    grace: Duration,
+}
+
+impl Running {
+    /// Starts every check. Call it on the lab's runtime.
+    pub(in crate::verify) fn start(
+        checks: &Checks,
+        surroundings: Surroundings<'_>,
+    ) -> Result<Self, String> {
+        let (plan, clock) = (surroundings.plan, surroundings.recorder.clock);
+        if let Some(unknown) = checks.unknown_origin(plan) {
+            return Err(unknown);
+        }
+        let mut environment = checks.environment.clone();
+        let kubeconfig = surroundings.kubeconfig.into_string();
+        environment.push(("KUBECONFIG".to_owned(), kubeconfig));
+        let kubectl = surroundings.kubectl.as_deref();
+        let has_command = checks.specs().any(CheckSpec::is_command);
+        let commands = has_command
+            .then(|| Commands::start(&checks.directory, environment, kubectl))
+            .transpose()
+            .map_err(|error| format!("cannot prepare the commands of the checks: {error}"))?;
+        let resolver = Resolver {
+            server: surroundings.dns,
+            domain: plan.network.domain().to_owned(),
+        };
+        let shared = Arc::new(Shared {
+            clock,
+            vantages: Vantages::new(surroundings.nodes, resolver, surroundings.recorder),
+            lab: match checks.is_twin {
+                // Every address: from the host's network, a twin's check would test the real cluster.
+                true => Some(Ipv4Net::default()),
+                false => surroundings.is_private.then_some(plan.network.cidr),
+            },
+            commands,
+        });
+        let now = u64::try_from(clock.wall().as_microsecond()).unwrap_or_default();
+        let activate = |(index, check): (usize, &Check)| {
+            let origins = origins(plan, &check.spec).into_iter();
+            Arc::new(Active {
+                attempter: Attempter {
+                    check: check.clone(),
+                    origins: origins.map(|node| node.name.clone()).collect(),
+                    shared: Arc::clone(&shared),
+                },
+                // Two ledgers may share a table. No run writes a million records.
+                first_record: now + index as u64 * 1_000_000,
+                log: Mutex::default(),
+                ending: OnceLock::new(),
+            })
+        };
+        let checks: Vec<_> = checks.items.iter().enumerate().map(activate).collect();
+        let mut schedules = JoinSet::new();
+        for check in &checks {
+            schedules.spawn(Arc::clone(check).schedule());
+        }
+        Ok(Self {
+            checks,
+            shared,
+            schedules,
+        })
+    }
+
+    /// Waits up to `limit` until every check succeeds steadily, and returns whether all do.
+    pub(in crate::verify) async fn await_ready(&self, limit: Duration, events: &Events) -> bool {
+        let each = self.checks.iter();
+        let ready = join_all(each.map(|check| check.await_ready(limit, events))).await;
+        !ready.contains(&false)
+    }
+
+    /// Whether a check has failed since it was ready.
+    pub(in crate::verify) fn has_failed(&self) -> bool {
+        self.checks.iter().any(|check| {
+            let log = check.log();
+            let is_late = |attempt: &Attempt| log.ready.is_some_and(|at| attempt.start >= at);
+            log.attempts.iter().any(|it| it.has_failed() && is_late(it))
+        })
+    }
+
+    /// Moves the checks off the nodes that are about to be hit, and waits until each has made an attempt from elsewhere.
+    pub(in crate::verify) async fn avoid(&self, hit: BTreeSet<NodeName>) {
+        let vantages = &self.shared.vantages;
+        let node_of = |check: &Active| vantages.current(&check.attempter.origins).cloned();
+        let before: Vec<_> = self.checks.iter().map(|check| node_of(check)).collect();
+        vantages.exclude(hit);
+        let since = self.shared.clock.now();
+        let moved = self.checks.iter().zip(before).filter(|(check, before)| {
+            let now = node_of(check);
+            check.spec().needs_node() && now.is_some() && now != *before
+        });
+        join_all(moved.map(|(check, _)| check.await_attempt(since))).await;
+    }
+
+    /// Lets the checks use every node again.
+    pub(in crate::verify) fn release(&self) {
+        self.shared.vantages.exclude(BTreeSet::new());
+    }
+
+    /// Ends the measurement now. Each check goes on until it succeeds, but at most for `grace`, or for the rest of its
+    /// budget if that is longer.
+    pub(in crate::verify) fn wind_down(&self, grace: Duration) {
+        let at = self.shared.clock.now();
+        for check in &self.checks {
+            check.ending.get_or_init(|| Ending { at, grace });
+        }
+    }
+
+    /// Waits until every check has wound down. It can be cancelled and called again.
+    pub(in crate::verify) async fn stopped(&mut self) {
+        while self.schedules.join_next().await.is_some() {}
+    }
+
+    /// Lists the records of every ledger. A command that fails is repeated for up to `limit`.
+    pub(in crate::verify) async fn list_ledgers(&self, limit: Duration) {
+        let ledgers = self.checks.iter().filter(|check| check.is_ledger());
+        join_all(ledgers.map(|check| check.list_at_last(limit))).await;
+    }
+
+    /// Stops the checks, and returns the evidence.
+    pub(in crate::verify) fn into_lines(self) -> Vec<Line> {
+        let mut lines = Vec::new();
+        for check in &self.checks {
+            let mut log = std::mem::take(&mut *check.log());
+            log.attempts.sort_by_key(|attempt| attempt.start);
+            lines.push(Line::Check(definition(check.spec())));
+            lines.extend(log.attempts.into_iter().map(Line::Attempt));
+            lines.extend(log.others);
+        }
+        lines
+    }
+}
+
+impl Active {
+    fn spec(&self) -> &CheckSpec {
+        &self.attempter.check.spec
+    }
+
+    fn is_ledger(&self) -> bool {
+        !self.spec().ledger.is_empty()
+    }
+
+    fn log(&self) -> MutexGuard<'_, Log> {
+        self.log.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn now(&self) -> Moment {
+        self.attempter.shared.clock.now()
+    }
+
+    /// Starts attempts on schedule, whether or not earlier ones have finished.
+    async fn schedule(self: Arc<Self>) {
+        let mut turns = tokio::time::interval(node_time::on_host(self.spec().interval()));
+        turns.set_missed_tick_behavior(MissedTickBehavior::Skip);
+        // Attempts that time out on schedule never reach this limit.
+        let most = self.spec().max_overlap() as usize + 2;
+        let mut running = JoinSet::new();
+        let ending = loop {
+            turns.tick().await;
+            while running.try_join_next().is_some() {}
+            if let Some(ending) = self.ending.get().filter(|ending| self.is_over(**ending)) {
+                break *ending;
+            }
+            if running.len() < most {
+                running.spawn(Arc::clone(&self).attempt());
+            }
+        };
+        let end = Line::End {
+            check: self.spec().name.clone(),
+            at_us: ending.at,
+            until_us: self.now(),
+        };
+        self.log().others.push(end);
+        while running.join_next().await.is_some() {}
+    }
+
+    async fn attempt(self: Arc<Self>) {
+        let number = {
+            let mut log = self.log();
+            log.started += 1;
+            self.first_record + log.started - 1
+        };
+        let number = self.is_ledger().then_some(number);
+        let attempt = self.attempter.attempt(number).await;
+        self.log().attempts.push(attempt);
+    }
+
+    /// Whether the check has succeeded after the end of the measurement, or has no time left for that.
+    fn is_over(&self, ending: Ending) -> bool {
+        let log = self.log();
+        let starts = |is_good: bool| {
+            let attempts = log.attempts.iter();
+            attempts.filter_map(move |it| (it.is_good() == is_good).then_some(it.start))
+        };
+        let success = starts(true).max();
+        if success >= Some(ending.at) {
+            return true;
+        }
+        let failing_since = starts(false).filter(|start| Some(*start) > success).min();
+        let spec = self.spec();
+        let budget = spec.budget.map_or(Duration::ZERO, |budget| budget.0);
+        let one_attempt = 2 * spec.interval() + spec.time_limit();
+        let spent = failing_since.unwrap_or(ending.at).after(budget);
+        self.now() > spent.max(ending.at.after(ending.grace.max(one_attempt)))
+    }
+
+    async fn await_ready(&self, limit: Duration, events: &Events) -> bool {
+        let (began, check) = (self.now(), self.spec().name.clone());
+        let mut has_warned = false;
+        loop {
+            let mut pause = POLL_INTERVAL;
+            let mut ready = self.steadiness(began);
+            if ready.is_ok() && self.is_ledger() {
+                pause = LIST_INTERVAL;
+                ready = self.lists_its_writes().await;
+            }
+            let now = self.now();
+            let Err(why) = ready else {
+                let mut log = self.log();
+                log.ready = Some(now);
+                log.others.push(Line::Ready { check, at_us: now });
+                return true;
+            };
+            // A slow check gets time for at least two attempts.
+            let least = 2 * self.spec().interval() + self.spec().time_limit();
+            if now.since(began) >= limit.max(least) {
+                self.log().others.push(Line::NotReady { check, why });
+                return false;
+            }
+            if !has_warned && now.since(began) > 2 * STEADY {
+                has_warned = true;
+                let seconds = limit.as_secs();
+                events.warn(format!(
+                    "waiting up to {seconds} s for the check `{check}`: {why}"
+                ));
+            }
+            node_time::sleep(pause).await;
+        }
+    }
+
+    /// Succeeds if there has been a success, and nothing else for [`STEADY`]. Otherwise returns the last problem.
+    fn steadiness(&self, began: Moment) -> Result<(), String> {
+        let log = self.log();
+        let bad = log.attempts.iter().rfind(|attempt| !attempt.is_good());
+        let since = bad.map_or(began, |attempt| attempt.end);
+        let has_succeeded = log.attempts.last().is_some_and(Attempt::is_good);
+        match bad {
+            _ if has_succeeded && self.now().since(since) >= STEADY => Ok(()),
+            Some(attempt) => Err(attempt.why()),
+            None => Err(format!(
+                "no attempt has finished; the timeout is {}",
+                Limit(self.spec().time_limit())
+            )),
+        }
+    }
+
+    async fn list(&self) -> (Attempt, Vec<u64>) {
+        let started = self.log().started;
+        let issued = self.first_record..self.first_record + started;
+        self.attempter.list(issued).await
+    }
+
+    /// Checks that the two commands fit together, so that a mistake in them is not reported as lost data.
+    async fn lists_its_writes(&self) -> Result<(), String> {
+        let acknowledged: Vec<u64> = {
+            let log = self.log();
+            let good = log.attempts.iter().filter(|attempt| attempt.is_good());
+            good.filter_map(|attempt| attempt.number).collect()
+        };
+        let (list, records) = self.list().await;
+        if !list.is_good() {
+            return Err(list.why());
+        }
+        let is_missing = |number: &&u64| records.binary_search(number).is_err();
+        match acknowledged.iter().find(is_missing) {
+            Some(number) => Err(format!(
+                "`list` does not print the record {number}, which `write` acknowledged"
+            )),
+            None => Ok(()),
+        }
+    }
+
+    async fn list_at_last(&self, limit: Duration) {
+        let deadline = self.now().after(limit);
+        loop {
+            let (attempt, records) = self.list().await;
+            if attempt.is_good() || self.now() >= deadline {
+                self.log().others.push(Line::List { attempt, records });
+                return;
+            }
+            node_time::sleep(LIST_INTERVAL).await;
+        }
+    }
+
+    /// Waits for the result of an attempt that started at `since` or later.
+    async fn await_attempt(&self, since: Moment) {
+        let spec = self.spec();
+        let deadline = since.after(MOVE_TIMEOUT + spec.interval() + spec.time_limit());
+        while self.now() < deadline && !self.has_attempt_since(since) {
+            node_time::sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    fn has_attempt_since(&self, since: Moment) -> bool {
+        let log = self.log();
+        let mut attempts = log.attempts.iter();
+        attempts.any(|attempt| attempt.start >= since && attempt.is_observed())
+    }
+}
+
+fn definition(spec: &CheckSpec) -> Definition {
+    let millis = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
+    let program = spec.exec.first().or(spec.ledger.write.first());
+    let target = match (&spec.http, &spec.tcp) {
+        (Some(url), _) => url.to_string(),
+        (None, Some(address)) => address.to_string(),
+        (None, None) => without_credentials(program.map_or("", String::as_str)),
+    };
+    Definition {
+        name: spec.name.clone(),
+        kind: spec.kind().to_owned(),
+        target,
+        every_ms: millis(spec.interval()),
+        timeout_ms: millis(spec.time_limit()),
+        budget_ms: spec.budget.map(|budget| millis(budget.0)),
+        failures: spec.failures,
+    }
+}

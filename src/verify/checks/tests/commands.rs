@@ -1,0 +1,95 @@
+//! The limits on commands, with real processes.
+
+use std::time::Duration;
+
+use super::{path, pause};
+use crate::verify::checks::command::{Commands, MAX_OUTPUT};
+
+fn shell(script: &str) -> Vec<String> {
+    ["sh", "-c", script].map(str::to_owned).into()
+}
+
+/// Starts a process that outlives the shell, and writes its ID to the file `pid`.
+const LEAVES_A_CHILD: &str = "sleep 60 & echo $! >new; mv new pid;";
+
+/// Waits until the process in the file `pid` has ended, and removes the file.
+async fn assert_child_ends(directory: &std::path::Path) {
+    let pid = std::fs::read_to_string(directory.join("pid")).unwrap();
+    std::fs::remove_file(directory.join("pid")).unwrap();
+    for _ in 0..500 {
+        let stat = std::fs::read_to_string(format!("/proc/{}/stat", pid.trim()));
+        if stat.ok().is_none_or(|stat| stat.contains(") Z ")) {
+            return;
+        }
+        pause(10).await;
+    }
+    panic!("process {pid} is still running");
+}
+
+#[tokio::test]
+async fn a_command_that_hangs_or_floods_is_cut_off_with_its_children() {
+    let directory = tempfile::tempdir().unwrap();
+    let commands = Commands::start(path(&directory), Vec::new(), None).unwrap();
+    for (rest, seconds, outcome, detail) in [
+        ("echo stuck; wait", 1, "timeout", "timeout of 1s: stuck"),
+        ("yes", 20, "output", "cut off after 1 MiB"),
+        ("yes >&2", 20, "output", "cut off after 1 MiB"),
+        ("kill -KILL $$", 20, "signal9", "died of signal 9"),
+        (
+            r"printf 'no\033[2J db://ann:hunter2@db\377\n' >&2; exit 3",
+            20,
+            "exit3",
+            "`sh` exited with status 3: no db://***@db\u{fffd}",
+        ),
+        ("exit 0", 20, "good", ""),
+    ] {
+        let words = shell(&format!("{LEAVES_A_CHILD} {rest}"));
+        let limit = Duration::from_secs(seconds);
+        match commands.run(&words, &[], limit, MAX_OUTPUT).await {
+            Ok(_) => assert_eq!(outcome, "good"),
+            Err(failure) => {
+                assert_eq!(failure.outcome, outcome, "{failure:?}");
+                assert!(failure.detail.contains(detail), "{failure:?}");
+            }
+        }
+        assert_child_ends(directory.path()).await;
+    }
+}
+
+#[tokio::test]
+async fn arguments_reach_the_program_without_a_shell() {
+    let directory = tempfile::tempdir().unwrap();
+    let commands = Commands::start(path(&directory), Vec::new(), Some("/bin/sh".into())).unwrap();
+    let words = ["kubectl", "-c", "echo \"$0\" $PORT", "$(PORT); $(date) *"].map(str::to_owned);
+    let variables = [("PORT".to_owned(), "7".to_owned())];
+    let limit = Duration::from_secs(20);
+    let output = commands.run(&words, &variables, limit, MAX_OUTPUT).await;
+    assert_eq!(output.unwrap(), b"7; $(date) * 7\n");
+}
+
+/// The variable that makes [`commands_end_with_a_killed_regent`] play regent's part.
+const AS_REGENT: &str = "CHECK_TEST_DIRECTORY";
+
+#[tokio::test]
+async fn commands_end_with_a_killed_regent() {
+    if let Ok(directory) = std::env::var(AS_REGENT) {
+        let commands = Commands::start(directory.as_str().into(), Vec::new(), None).unwrap();
+        let words = shell(&format!("sleep 0.2; {LEAVES_A_CHILD} wait"));
+        let limit = Duration::from_secs(30);
+        return drop(commands.run(&words, &[], limit, MAX_OUTPUT).await);
+    }
+    let directory = tempfile::tempdir().unwrap();
+    let test = "verify::checks::tests::commands::commands_end_with_a_killed_regent";
+    let mut regent = tokio::process::Command::new(std::env::current_exe().unwrap())
+        .args(["--exact", test])
+        .env(AS_REGENT, directory.path())
+        .stdout(std::process::Stdio::null())
+        .spawn()
+        .unwrap();
+    while !directory.path().join("pid").exists() {
+        assert_eq!(regent.try_wait().unwrap(), None);
+        pause(10).await;
+    }
+    regent.kill().await.unwrap();
+    assert_child_ends(directory.path()).await;
+}

@@ -1,0 +1,150 @@
+//! Describes the checks' results for people.
+
+use std::fmt::Write as _;
+
+use super::report::CheckReport;
+use crate::event::abridged;
+use crate::verify::budget::ENDLESS;
+use crate::verify::summary::seconds;
+use crate::verify::verdict::Verdict;
+
+/// The number of checks that a headline names.
+const IN_HEADLINE: usize = 3;
+
+/// The checks that were measured: none if there was no fault and no command.
+pub(in crate::verify) fn measured(verdict: &Verdict) -> &[CheckReport] {
+    match verdict.phases.fault {
+        Some(_) => &verdict.checks,
+        None => &[],
+    }
+}
+
+/// A check's outage. One that was only partly observed is a lower bound.
+pub(in crate::verify) fn outage(check: &CheckReport) -> String {
+    match (check.outage_ms, check.unobserved_ms > 0.0) {
+        (None, _) => ENDLESS.to_owned(),
+        (Some(0.0), true) => "unknown".to_owned(),
+        (Some(ms), true) => format!("≥ {}", seconds(ms)),
+        (Some(ms), false) => seconds(ms),
+    }
+}
+
+/// A check's result in a few words: `shop 1.20 s`, `db no outage`, `orders 2 of 90 records lost`.
+pub(in crate::verify) fn brief(check: &CheckReport) -> String {
+    let outage = match check.outage_ms {
+        Some(0.0) if check.unobserved_ms == 0.0 => "no outage".to_owned(),
+        _ => outage(check),
+    };
+    let name = &check.name;
+    let records = check.ledger.as_ref().map(|ledger| match ledger.listed {
+        true => format!("{} of {} records lost", ledger.lost, ledger.acknowledged),
+        false => format!("{} records not checked", ledger.acknowledged),
+    });
+    match records {
+        Some(records) if check.is_over_budget() => format!("{name} {outage} and {records}"),
+        Some(records) => format!("{name} {records}"),
+        None if check.fails_too_often() => {
+            let share = check.failed_share * 100.0;
+            format!("{name} {outage} and {share:.0} % failed")
+        }
+        None => format!("{name} {outage}"),
+    }
+}
+
+/// The checks in one line, those that did not hold first. None without checks.
+pub(in crate::verify) fn overview(verdict: &Verdict) -> Option<String> {
+    let mut checks: Vec<_> = measured(verdict).iter().collect();
+    checks.sort_by_key(|check| check.held);
+    let results: Vec<_> = checks.into_iter().map(brief).collect();
+    (!results.is_empty()).then(|| abridged(&results, IN_HEADLINE))
+}
+
+/// The checks' part of a headline; empty without checks.
+pub(in crate::verify) fn headline(verdict: &Verdict) -> String {
+    overview(verdict).map_or_else(String::new, |checks| format!("; checks: {checks}"))
+}
+
+/// A table for a terminal, with the notes and an empty line after it. Empty without checks.
+pub(in crate::verify) fn table(verdict: &Verdict) -> String {
+    let checks = measured(verdict);
+    let Some(width) = checks.iter().map(|it| it.name.chars().count()).max() else {
+        return String::new();
+    };
+    let (width, mut text) = (width.max(18), String::new());
+    let mut row = |name: &str, [attempts, failed, outage, resolution, budget, from]: [&str; 6]| {
+        let _ = writeln!(
+            text,
+            "  {name:<width$} {attempts:>8} {failed:>7} {outage:>9} {resolution:>11} {budget:>9}  {from}"
+        );
+    };
+    let head = [
+        "attempts",
+        "failed",
+        "outage",
+        "resolution",
+        "budget",
+        "from",
+    ];
+    row("check", head);
+    for check in checks {
+        let budget = check.budget_ms.map(|ms| seconds(ms as f64));
+        let cells = [
+            check.attempts.to_string(),
+            check.failed.to_string(),
+            outage(check),
+            seconds(check.resolution_ms),
+            budget.unwrap_or_else(|| "none".to_owned()),
+            check.from.join(", "),
+        ];
+        row(&check.name, cells.each_ref().map(String::as_str));
+    }
+    for note in notes(verdict) {
+        let _ = writeln!(text, "  {note}");
+    }
+    text + "\n"
+}
+
+/// What the table cannot show: partial failures, unobserved time, and the ledgers.
+pub(in crate::verify) fn notes(verdict: &Verdict) -> Vec<String> {
+    let (checks, mut notes) = (measured(verdict), Vec::new());
+    for check in checks {
+        let name = &check.name;
+        if check.outage_ms.is_some_and(|ms| check.degraded_ms > ms) {
+            notes.push(format!(
+                "{name}: some attempts failed over {}, {:.0} % in the worst 30 s",
+                seconds(check.degraded_ms),
+                check.failed_share * 100.0,
+            ));
+        }
+        if check.unobserved_ms > 0.0 {
+            let time = seconds(check.unobserved_ms);
+            notes.push(format!("{name}: could not run for {time}"));
+        }
+        if let Some(ledger) = &check.ledger {
+            let end = match ledger.listed {
+                true => format!(
+                    " ({} of them stored), {} lost",
+                    ledger.indeterminate_stored, ledger.lost
+                ),
+                false => ", losses not checked".to_owned(),
+            };
+            notes.push(format!(
+                "{name}: {} writes acknowledged, {} indeterminate{end}",
+                ledger.acknowledged, ledger.indeterminate
+            ));
+        }
+    }
+    let weakness = verdict.fault.weakness.as_deref().unwrap_or_default();
+    if weakness.contains("page cache") && checks.iter().any(|check| check.ledger.is_some()) {
+        notes.push(
+            "note: the node kept its page cache, so this run cannot show a missing fsync"
+                .to_owned(),
+        );
+    }
+    notes
+}
+
+/// The name of a check's outage in series and comparisons.
+pub(in crate::verify) fn figure_name(check: &str) -> String {
+    format!("check {check}: outage")
+}

@@ -1,0 +1,316 @@
+//! Sabotage of the user's checks, and where their results appear.
+
+use std::time::Duration;
+
+use camino::Utf8Path;
+
+use super::each;
+use crate::verify::checks::Line;
+use crate::verify::checks::fixture::{FIRST_RECORD, add, failing};
+use crate::verify::fixture::evidence;
+use crate::verify::{
+    Baseline, CheckReport, Evidence, Grade, Matrix, Ruling, Seen, Verdict, brief, compare,
+    compared_with_checks, evaluate, is_bearable, judge, report, series,
+};
+
+fn judged(change: impl FnOnce(&mut Evidence)) -> Verdict {
+    let mut evidence = evidence();
+    change(&mut evidence);
+    judge(&evidence)
+}
+
+/// The verdict of a run whose check `shop` is refused for this many milliseconds from the fault.
+fn out_for(ms: i64) -> Verdict {
+    judged(|e| add(e, "shop", "http", failing(0..ms, "refused")))
+}
+
+fn only(verdict: &Verdict) -> &CheckReport {
+    assert_eq!(verdict.checks.len(), 1);
+    &verdict.checks[0]
+}
+
+/// Adds a ledger check, and changes its list.
+fn ledger(evidence: &mut Evidence, change: impl Fn(&mut String, &mut Vec<u64>)) {
+    add(evidence, "rows", "ledger", failing(0..1000, "exit1"));
+    for line in &mut evidence.optional.checks {
+        if let Line::List { attempt, records } = line {
+            change(&mut attempt.outcome, records);
+        }
+    }
+}
+
+fn lose_one(_: &mut String, records: &mut Vec<u64>) {
+    records.retain(|number| *number != FIRST_RECORD + 99);
+}
+
+#[test]
+fn each_kind_of_check_fails_the_run_over_its_budget() {
+    each(&[
+        (
+            "http",
+            |e| add(e, "shop", "http", failing(0..2000, "http503")),
+            Ruling::Fail,
+            "check `shop`: outage of 2.01 s, the budget is 2 s; first failure: it said <http503>",
+        ),
+        (
+            "tcp, during the healing",
+            |e| add(e, "db", "tcp", failing(35_000..40_000, "refused")),
+            Ruling::Fail,
+            "check `db`: outage of 5.01 s",
+        ),
+        (
+            "exec, for good",
+            |e| add(e, "orders", "exec", failing(54_500..i64::MAX, "exit1")),
+            Ruling::Fail,
+            "check `orders`: the outage did not end",
+        ),
+        (
+            "successes that hang until the healing",
+            |e| {
+                add(e, "shop", "http", |_| None);
+                let (fault, heal) = (e.run.phases.fault.unwrap(), e.run.phases.heal.unwrap());
+                for line in &mut e.optional.checks {
+                    if let Line::Attempt(attempt) = line
+                        && (fault..heal).contains(&attempt.start)
+                    {
+                        attempt.end = heal;
+                    }
+                }
+            },
+            Ruling::Fail,
+            "check `shop`: outage of 30.00 s",
+        ),
+    ]);
+    let within = out_for(1900);
+    assert_eq!(within.verdict, Ruling::Pass, "{:?}", within.reasons);
+    let check = only(&within);
+    let figures = (check.outage_ms, check.resolution_ms, check.failed);
+    assert_eq!((figures, check.held), ((Some(1910.0), 100.0, 19), true));
+}
+
+#[test]
+fn a_dead_endpoint_among_live_ones_is_a_share_of_failures() {
+    let half = |ms: i64| ((0..15_000).contains(&ms) && ms % 200 == 0).then_some("timeout");
+    let unlimited = judged(|e| add(e, "shop", "http", half));
+    let check = only(&unlimited);
+    assert_eq!(unlimited.verdict, Ruling::Pass);
+    assert_eq!((check.outage_ms, check.failed_share), (Some(110.0), 0.25));
+    let note = "shop: some attempts failed over 14.80 s, 25 % in the worst 30 s";
+    assert!(brief(&unlimited).contains(note), "{}", brief(&unlimited));
+    let limited = judged(|e| {
+        add(e, "shop", "http", half);
+        if let Line::Check(definition) = &mut e.optional.checks[0] {
+            definition.failures = Some("20%".parse().unwrap());
+        }
+    });
+    assert_eq!(limited.verdict, Ruling::Fail);
+    assert!(limited.reasons[0].contains("25.0 % of the attempts failed"));
+}
+
+#[test]
+fn a_check_that_fails_before_the_fault_voids_the_run() {
+    each(&[
+        (
+            "once",
+            |e| add(e, "shop", "exec", failing(-500..-400, "exit1")),
+            Ruling::Void,
+            "check `shop` failed before the fault: it said <exit1>",
+        ),
+        (
+            "no attempts",
+            |e| {
+                add(e, "shop", "tcp", |_| None);
+                e.optional.checks.truncate(1);
+            },
+            Ruling::Void,
+            "check `shop` did not run before the fault",
+        ),
+    ]);
+    let starting = judged(|e| add(e, "shop", "tcp", failing(-10_000..-9000, "refused")));
+    assert_eq!(starting.verdict, Ruling::Pass);
+}
+
+#[test]
+fn a_lost_vantage_point_is_neither_an_outage_nor_a_pass() {
+    each(&[
+        (
+            "every node is hit",
+            |e| add(e, "shop", "http", failing(0..50_000, "unobserved")),
+            Ruling::Void,
+            "check `shop` could not run for 50.10 s from -0.1 s, so its outage is unknown: it said",
+        ),
+        (
+            "an outage may go on unseen",
+            |e| {
+                add(e, "shop", "http", |ms| match ms {
+                    0..1000 => Some("refused"),
+                    1000..3000 => Some("unobserved"),
+                    _ => None,
+                });
+            },
+            Ruling::Void,
+            "could not run for 2.10 s",
+        ),
+        (
+            "the outage that was seen is too long already",
+            |e| {
+                add(e, "shop", "http", |ms| match ms {
+                    0..3000 => Some("refused"),
+                    3000..20_000 => Some("unobserved"),
+                    _ => None,
+                });
+            },
+            Ruling::Fail,
+            "outage of 2.90 s",
+        ),
+    ]);
+    let moved = judged(|e| add(e, "shop", "http", failing(5000..6200, "unobserved")));
+    let check = only(&moved);
+    assert_eq!(moved.verdict, Ruling::Pass);
+    assert_eq!((check.outage_ms, check.unobserved_ms), (Some(0.0), 1300.0));
+}
+
+#[test]
+fn a_ledger_reports_lost_records() {
+    each(&[
+        (
+            "one is lost",
+            |e| ledger(e, lose_one),
+            Ruling::Fail,
+            "check `rows`: 1 of 641 acknowledged records lost (1800000000000099); the first was acknowledged at -0.1 s",
+        ),
+        (
+            "in a void run",
+            |e| {
+                ledger(e, lose_one);
+                e.run.proofs.clear();
+            },
+            Ruling::Fail,
+            "acknowledged records lost",
+        ),
+        (
+            "the list has only an earlier run's records",
+            |e| ledger(e, |_, records| *records = (0..1000).collect()),
+            Ruling::Fail,
+            "641 of 641 acknowledged records lost",
+        ),
+        (
+            "the list is cut off",
+            |e| ledger(e, |outcome, _| *outcome = "output".to_owned()),
+            Ruling::Fail,
+            "no write is verified",
+        ),
+        (
+            "there is no list",
+            |e| {
+                ledger(e, |_, _| {});
+                e.optional.checks.pop();
+            },
+            Ruling::Fail,
+            "no write is verified",
+        ),
+    ]);
+    // A failed write may or may not be stored.
+    let kept = judged(|e| ledger(e, |_, records| records.push(FIRST_RECORD + 100)));
+    assert_eq!(kept.verdict, Ruling::Pass);
+    let found = only(&kept).ledger.clone().unwrap();
+    assert_eq!((found.indeterminate, found.indeterminate_stored), (10, 1));
+    assert!(brief(&kept).contains("cannot show a missing fsync"));
+}
+
+#[test]
+fn checks_appear_in_every_output_as_text() {
+    let mut evidence = evidence();
+    add(
+        &mut evidence,
+        "<b>&|\u{1b}[2J",
+        "http",
+        failing(0..3000, "x"),
+    );
+    let verdict = judge(&evidence);
+    let directory = tempfile::tempdir().unwrap();
+    let directory = Utf8Path::from_path(directory.path()).unwrap();
+    evidence.write(directory).unwrap();
+    report::write(&evidence, &verdict, directory).unwrap();
+    assert_eq!(evaluate(directory).unwrap(), verdict);
+    for (file, expected) in [
+        ("report.html", "<h2>Your checks</h2>"),
+        ("timeline.svg", ">check &lt;b&gt;&amp;|"),
+        ("junit.xml", "name=\"check &lt;b"),
+    ] {
+        let text = std::fs::read_to_string(directory.join(file)).unwrap();
+        assert!(text.contains(expected), "{file}: {text}");
+        let is_raw = text.contains("<b>") || text.contains("<x>") || text.contains('\u{1b}');
+        assert!(!is_raw, "{file}");
+    }
+    let text = brief(&verdict);
+    assert!(text.contains("; checks: <b>&|\\u{1b}[2J 3.01 s"), "{text}");
+
+    let mut matrix = one_cell();
+    matrix.cells[0].note(&verdict, Duration::ZERO);
+    matrix.write(directory).unwrap();
+    assert_eq!(Matrix::begun(directory).unwrap(), matrix);
+    let page = std::fs::read_to_string(directory.join("matrix.html")).unwrap();
+    assert!(page.contains("checks: &lt;b&gt;"), "{page}");
+    assert!(matrix.markdown().contains(r"checks: \<b\>\&\|"));
+    assert!(matrix.text().contains("3.01 s (not held)"));
+
+    let compared = compare([&out_for(500), &out_for(1500)]).text();
+    let line = compared
+        .lines()
+        .find(|it| it.contains("check shop: outage"));
+    assert!(line.unwrap().ends_with("0.51 s    1.51 s"), "{compared}");
+    assert!(
+        series(&[out_for(500)])
+            .text()
+            .contains("check shop: outage")
+    );
+}
+
+fn one_cell() -> Matrix {
+    let row = "- {faults: [kill], targets: [m1], expect: survives}";
+    Matrix::wanted(row, "m.yaml".into()).unwrap()
+}
+
+#[test]
+fn a_matrix_grades_checks_and_resumes_only_with_the_same_ones() {
+    let grade = |verdict: &Verdict| match Seen::of(verdict) {
+        Seen::Grade { grade, .. } => grade,
+        other => panic!("{other:?}"),
+    };
+    assert_eq!(grade(&out_for(1000)), Grade::Survives);
+    assert_eq!(grade(&out_for(12_000)), "12010ms".parse().unwrap());
+    assert_eq!(grade(&out_for(40_000)), Grade::Returns);
+    assert_eq!(grade(&out_for(i64::MAX)), Grade::NeedsHelp);
+    assert_eq!(grade(&judged(|e| ledger(e, lose_one))), Grade::Breaks);
+
+    let mut matrix = one_cell();
+    let checks = |hash: &str| [("shop".to_owned(), hash.to_owned())].into();
+    // Without results, nothing is mixed.
+    assert_eq!(matrix.bind_checks(checks("a")), Ok(()));
+    assert_eq!(matrix.bind_checks(checks("b")), Ok(()));
+    matrix.cells[0].note(&out_for(0), Duration::ZERO);
+    assert_eq!(matrix.bind_checks(checks("b")), Ok(()));
+    for other in [checks("c"), [].into()] {
+        assert_eq!(matrix.bind_checks(other), Err(vec!["shop".to_owned()]));
+    }
+}
+
+#[test]
+fn a_baseline_shows_a_longer_outage_and_a_missing_check() {
+    let baseline = |ms| Baseline::of("kill m1".to_owned(), &vec![out_for(ms); 8], &[]);
+    let (before, now) = (baseline(300), baseline(1500));
+    assert!(before.worse_checks(&before, 1.0).is_empty());
+    let worse = before.worse_checks(&now, 1.0);
+    let text = compared_with_checks(&[], &worse, 1.0);
+    let expected = "worse than the baseline:\n  check shop: outage: 0.31 s → 1.51 s";
+    assert!(text.starts_with(expected), "{text}");
+    assert_eq!(serde_json::json!(worse)[0]["figure"], "check");
+
+    assert!(before.unmatched_checks(&["shop"]).is_empty());
+    let renamed = before.unmatched_checks(&["store"]);
+    assert!(renamed[0].contains("`shop` is in the baseline but no longer"));
+    assert!(renamed[1].contains("`store` is not in the baseline"));
+    let with = |ms| [vec![out_for(0); 4], vec![out_for(ms)]].concat();
+    assert!(is_bearable(&with(3000)) && !is_bearable(&with(5000)));
+}

@@ -1,0 +1,84 @@
+//! The user's checks in the report: a lane and a table row for each.
+
+use minijinja::context;
+use minijinja::value::{Serde, Value};
+
+use super::lanes::{Colour, Content, Lane, State};
+use crate::text::printable;
+use crate::verify::checks::{Attempt, Line, text};
+use crate::verify::evidence::Evidence;
+use crate::verify::verdict::Verdict;
+
+/// The number of characters that fit to the left of a lane.
+const LABEL: usize = 30;
+
+/// One lane for each check. Consecutive attempts with the same outcome form one bar.
+pub(super) fn lanes(evidence: &Evidence) -> Vec<Lane> {
+    let lines = &evidence.optional.checks;
+    let lane = |name: &str| {
+        let attempts = lines.iter().filter_map(|line| match line {
+            Line::Attempt(attempt) if attempt.check == name => Some(attempt),
+            _ => None,
+        });
+        let mut attempts: Vec<_> = attempts.collect();
+        attempts.sort_by_key(|attempt| attempt.start);
+        Lane {
+            label: printable(&format!("check {name}"), LABEL),
+            content: Content::States(bars(evidence, &attempts)),
+        }
+    };
+    let lanes = lines.iter().filter_map(|line| match line {
+        Line::Check(definition) => Some(lane(&definition.name)),
+        _ => None,
+    });
+    lanes.collect()
+}
+
+fn bars(evidence: &Evidence, attempts: &[&Attempt]) -> Vec<State> {
+    let (phases, mut bars) = (evidence.run.phases, Vec::<State>::new());
+    let is_alike = |a: &&Attempt, b: &&Attempt| {
+        (&a.outcome, &a.from, a.is_slow()) == (&b.outcome, &b.from, b.is_slow())
+    };
+    for alike in attempts.chunk_by(is_alike) {
+        let Some(first) = alike.first() else { continue };
+        let (colour, label) = match first {
+            _ if first.is_slow() => (Colour::Doubtful, "slow".to_owned()),
+            _ if first.is_good() => (Colour::Good, format!("ok from {}", first.from)),
+            _ if first.has_failed() => (Colour::Bad, first.outcome.clone()),
+            _ => (Colour::Plain(0), "not observed".to_owned()),
+        };
+        if let Some(previous) = bars.last_mut() {
+            previous.to = first.start;
+        }
+        let at = first.start.millis_from(phases.origin()) / 1e3;
+        bars.push(State {
+            from: first.start,
+            to: phases.end.max(first.start),
+            colour,
+            label: printable(&label, LABEL),
+            title: format!("{at:+.2} s, {} in a row: {}", alike.len(), first.why()),
+        });
+    }
+    bars
+}
+
+/// The values of the page's section on checks.
+pub(super) fn section(verdict: &Verdict) -> Value {
+    let rows = text::measured(verdict).iter().map(|check| {
+        let causes = check.failures.iter();
+        let causes: Vec<_> = causes
+            .map(|(cause, count)| format!("{count} {cause}"))
+            .collect();
+        context! {
+            r => Value::from(Serde(check)),
+            origins => check.from.join(", "),
+            outage => text::outage(check),
+            share => format!("{:.0} %", check.failed_share * 100.0),
+            causes => causes.join(", "),
+        }
+    });
+    context! {
+        rows => rows.collect::<Vec<_>>(),
+        notes => text::notes(verdict),
+    }
+}
