@@ -7,6 +7,7 @@ pub mod application;
 pub mod backup;
 pub mod baseline;
 pub mod certificate;
+pub mod checks;
 pub mod client_go;
 pub mod commands;
 pub mod egress;

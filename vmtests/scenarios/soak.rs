@@ -22,6 +22,7 @@ use crate::scenarios::application;
 use crate::scenarios::backup;
 use crate::scenarios::baseline;
 use crate::scenarios::certificate;
+use crate::scenarios::checks;
 use crate::scenarios::commands;
 use crate::scenarios::egress;
 use crate::scenarios::etcd;
@@ -125,6 +126,7 @@ pub const ALL: &[Scenario] = suite![
     Alone(keys::certificates_change_under_load),
     Commands(quorum::the_whole_control_plane_loses_power),
     Alone(migration::one_becomes_three),
+    Alone(checks::checks_judge_an_application),
     Alone(stop_and_start::a_lab_stops_and_starts),
     Alone(peer::new_nodes_work_like_their_peers),
     Alone(on_servers::server_permanently_lost),
