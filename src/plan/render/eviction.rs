@@ -16,8 +16,10 @@ pub(crate) fn files(plan: &Plan, node: &NodePlan) -> Vec<PlannedFile> {
         return Vec::new();
     }
     let peers = plan.control_plane().filter(|peer| peer.name != node.name);
-    let mut arguments = vec!["/etc/kubernetes/manifests/kube-apiserver.yaml".to_owned()];
-    arguments.extend(peers.map(|peer| peer.address.to_string()));
+    let peers = peers.map(|peer| peer.address.to_string());
+    let paths = ["manifests/kube-apiserver.yaml", "admin.conf"];
+    let paths = paths.map(|path| format!("/etc/kubernetes/{path}"));
+    let arguments = Vec::from_iter(paths.into_iter().chain(peers));
     let unit = format!(
         "[Unit]
 Description=Takes dead API servers out of the kubernetes Service

@@ -1,6 +1,8 @@
-//! The script's decisions, with stand-ins for ping, curl and kubectl.
+//! The script's decisions, with stand-ins for ping and curl.
 
 use std::process::Command;
+
+use serde_json::json;
 
 use super::SCRIPT;
 
@@ -14,6 +16,11 @@ const MANIFEST: &str = "    - --advertise-address=10.0.0.1
 fn evict(ping_status: u8, has_quorum: bool, endpoints: &str) -> String {
     let directory = tempfile::tempdir().unwrap();
     std::fs::write(directory.path().join("manifest"), MANIFEST).unwrap();
+    let endpoints = endpoints
+        .split(' ')
+        .map(|address| json!({"addresses": [address]}));
+    let slice =
+        json!({"metadata": {"resourceVersion": "41"}, "endpoints": Vec::from_iter(endpoints)});
     let stand_ins = format!(
         r#"
 ping() {{ return {ping_status}; }}
@@ -22,19 +29,17 @@ curl() {{
     *10.0.1.1*) false ;;
     */range) {has_quorum} ;;
     */deleterange) echo "delete $(echo "$*" | cut -d '"' -f 4 | base64 -d)" >>changes ;;
-    esac
-}}
-kubectl() {{
-    case $* in
-    *' get '*) echo '41 {endpoints}' ;;
-    *'https://10.0.0.1:6443 '*' patch '*) echo "patch $(echo "$*" | grep -o '"41"\|/endpoints/[0-9]' | xargs)" >>changes ;;
+    *PATCH*) echo "patch $(echo "$*" | grep -o '"41"\|/endpoints/[0-9]' | xargs)" >>changes ;;
+    *https://10.0.0.1:6443/*) echo '{slice:#}' ;;
     esac
 }}
 "#
     );
     let script = format!("{stand_ins}{SCRIPT}\n: >changes\nevict 10.0.0.2 >/dev/null\ncat changes");
     let mut shell = Command::new("sh");
-    shell.args(["-c", &script, "sh", "manifest"]);
+    shell
+        .args(["-c", &script, "sh", "manifest", "/dev/null"])
+        .env("RUNTIME_DIRECTORY", ".");
     let output = shell.current_dir(&directory).output().unwrap();
     assert_eq!(String::from_utf8_lossy(&output.stderr), "");
     String::from_utf8(output.stdout).unwrap()
