@@ -3,6 +3,7 @@
 //! A pod (`images/go/client-go-probe`) runs one controller for each API server, so every run shows a controller that was
 //! connected to the lost server and others that were not. A controller is named after that server's node.
 
+mod alignment;
 #[cfg(test)]
 pub(super) mod fixture;
 mod log;

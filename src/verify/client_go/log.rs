@@ -1,21 +1,11 @@
-//! Parses the probe's log, and puts its events on the run's time axis.
-//!
-//! The probe logs its own monotonic clock, because a node's date may be wrong, may jump, and advances in steps in
-//! slowed time. The load's writes align the two clocks: no informer sees a write before it starts, and the quickest
-//! delivery arrives about as soon as the write's response.
+//! Parses the probe's log.
 
-use std::collections::BTreeMap;
-use std::time::Duration;
-
+use super::alignment::Alignment;
 use super::{Event, Record, What};
 use crate::name::NodeName;
-use crate::verify::clock::{Moment, micros};
+use crate::verify::clock::Moment;
 use crate::verify::evidence::Phases;
-use crate::verify::history::{Fate, Write};
-use crate::verify::sample::SLOW;
-
-/// The last part of the load, whose writes show how far the clocks have drifted apart.
-const DRIFT_WINDOW: Duration = Duration::from_secs(5);
+use crate::verify::history::Write;
 
 /// Why a log gives no measurements.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
@@ -105,48 +95,19 @@ impl Log {
             1 => {}
             _ => return Err(LogError::Restarted),
         }
-        let before = |write: &&Write| phases.in_baseline(write.start, write.end);
-        let aligned = self.align(writes.iter().filter(before));
-        let (least_us, quickest_us) = aligned.ok_or(LogError::NoDeliveries)?;
-        let last = |write: &&Write| phases.end.since(write.start) <= DRIFT_WINDOW;
-        let drift_us = self.align(writes.iter().filter(last));
-        let drift_us =
-            drift_us.and_then(|(at_end, _)| u64::try_from((at_end - least_us).abs()).ok());
-        // A greater difference means that every informer was stale.
-        let drift_us = drift_us.filter(|drift| *drift < micros(SLOW));
-        let shift = |at: Moment| {
-            let shifted = i128::from(at.0) + least_us + i128::from(quickest_us / 2);
-            Moment(u64::try_from(shifted.max(0)).unwrap_or(u64::MAX))
-        };
+        let alignment = Alignment::of(&self.events, writes, phases);
+        let alignment = alignment.ok_or(LogError::NoDeliveries)?;
         let probe = Record::Probe {
             node: node.clone(),
             controllers: servers.to_vec(),
-            until: shift(self.until),
-            clock_error_us: quickest_us.saturating_add(drift_us.unwrap_or(0)),
+            until: alignment.convert(self.until),
+            clock_error_us: alignment.error_us,
         };
         let events = self.events.into_iter().map(|event| {
-            let at = shift(event.at);
+            let at = alignment.convert(event.at);
             Record::Event(Event { at, ..event })
         });
         Ok(std::iter::once(probe).chain(events).collect())
-    }
-
-    /// Returns the least offset from the probe's clock to the run's at which none of `writes` is seen before it starts,
-    /// and the duration of the quickest write, both in microseconds.
-    fn align<'a>(&self, writes: impl Iterator<Item = &'a Write>) -> Option<(i128, u64)> {
-        let acknowledged = writes.filter_map(|write| match write.fate {
-            Fate::Acknowledged(version) => Some((version, write)),
-            Fate::Rejected(_) | Fate::Indeterminate(_) => None,
-        });
-        let writes: BTreeMap<u64, &Write> = acknowledged.collect();
-        let offsets = self.events.iter().filter_map(|event| match &event.what {
-            What::Seen { version } => {
-                Some(i128::from(writes.get(version)?.start.0) - i128::from(event.at.0))
-            }
-            _ => None,
-        });
-        let durations = writes.values().map(|write| write.end.since(write.start));
-        Some((offsets.max()?, micros(durations.min()?)))
     }
 }
 
@@ -156,6 +117,7 @@ mod tests {
 
     use super::*;
     use crate::verify::fixture::evidence;
+    use crate::verify::history::Fate;
 
     fn servers() -> Vec<NodeName> {
         ["m1", "m2"].map(|name| name.parse().unwrap()).to_vec()
@@ -181,9 +143,9 @@ mod tests {
 
     #[test]
     fn the_log_is_aligned_by_its_quickest_delivery() {
-        // The probe started 1.5 s after the run's clock, and is 3 ms behind at the end.
+        // The probe started 1.5 s after the run's clock.
         let log = [
-            line("62505000 seen 0 9;64000000 alive"),
+            line("62502000 seen 0 9;64000000 alive"),
             line("1 start;10 connect 1 0 1;20 connect 1 2 -1;30 renew 1 0;40 ready"),
             line("530000 seen 0 7;1502000 seen 1 8;1600000 resign 1 0"),
             line("soon seen 0 7;5 seen 2 7;5 seen 0;5 renew 0 x;5 other 0 0"),
@@ -199,14 +161,14 @@ mod tests {
         assert_eq!(
             lines,
             [
-                r#"{"record":"probe","node":"w1","controllers":["m1","m2"],"until_us":65500000,"clock_error_us":7000}"#,
+                r#"{"record":"probe","node":"w1","controllers":["m1","m2"],"until_us":65500000,"clock_error_us":4000}"#,
                 r#"{"record":"event","at_us":1500010,"controller":"m2","event":"connect","replica":0,"server":"m2"}"#,
                 r#"{"record":"event","at_us":1500020,"controller":"m2","event":"connect","replica":2,"server":null}"#,
                 r#"{"record":"event","at_us":1500030,"controller":"m2","event":"renew","replica":0}"#,
                 r#"{"record":"event","at_us":2030000,"controller":"m1","event":"seen","version":7}"#,
                 r#"{"record":"event","at_us":3002000,"controller":"m2","event":"seen","version":8}"#,
                 r#"{"record":"event","at_us":3100000,"controller":"m2","event":"resign","replica":0}"#,
-                r#"{"record":"event","at_us":64005000,"controller":"m1","event":"seen","version":9}"#,
+                r#"{"record":"event","at_us":64002000,"controller":"m1","event":"seen","version":9}"#,
             ]
         );
         let read = |line: &String| serde_json::from_str::<Record>(line).unwrap();
