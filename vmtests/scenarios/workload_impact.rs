@@ -105,9 +105,9 @@ fn lose_a_worker(program: &Program) -> Seen {
         "deployments",
         "--all",
     ])?;
-    // A budget applies without `up`.
+    // A budget applies without `up`, and despite an error in another key.
     program.write(&format!(
-        "{CLUSTER}budgets: {{services: {{default/shop: 1s, default/web: 1s}}}}\n"
+        "{CLUSTER}drainTimeout: soon\nbudgets: {{services: {{default/shop: 1s, default/web: 1s}}}}\n"
     ))?;
     let verdict = program.judged(&["--json", "verify", "--target", "w1"])?;
     let impact = &verdict["workloads"];

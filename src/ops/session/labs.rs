@@ -62,7 +62,24 @@ impl Session<'_> {
                 "{error}; using only its `name`, and the running cluster's recorded settings"
             )),
         };
+        if differs.is_some() {
+            self.take_workload_budgets(&mut opened);
+        }
         Ok((opened, differs))
+    }
+
+    /// Takes the budgets for workloads from a file that may have errors in other keys, so that none turns them off.
+    fn take_workload_budgets(&self, opened: &mut Opened) {
+        let Ok(bytes) = ops::cluster_file::bytes(&self.file) else {
+            return;
+        };
+        let text = String::from_utf8_lossy(&bytes);
+        if let Ok(loaded) = crate::config::load_checks(&text, self.file.as_str()) {
+            opened
+                .plan
+                .budgets
+                .take_workload_budgets(&loaded.spec.budgets);
+        }
     }
 
     /// Resolves `driver: auto`: the driver of the existing lab, or else the best one for this host.
