@@ -2,19 +2,16 @@
 
 use super::{NodePlan, NodeRole, Plan};
 
-/// The number of workers in the default cluster, whose nodes all have the same weight.
-const DEFAULT_WORKERS: usize = 2;
-
 /// cgroup v2 accepts weights up to 100 times its default.
 const MAX_WEIGHT: usize = 100;
 
 impl Plan {
-    /// A node's CPU weight, as a multiple of a worker's. However many workers there are, the control plane, etcd and the
-    /// load balancers keep the share that they have in the default cluster.
+    /// A node's CPU weight, as a multiple of a worker's. Control-plane nodes, etcd nodes and load balancers each weigh
+    /// about as much as all workers together. In the default cluster, with two workers, all nodes weigh the same.
     pub(crate) fn cpu_weight(&self, node: &NodePlan) -> usize {
         match node.role {
             NodeRole::Worker => 1,
-            _ => (self.workers().count() / DEFAULT_WORKERS).clamp(1, MAX_WEIGHT),
+            _ => self.workers().skip(1).count().clamp(1, MAX_WEIGHT),
         }
     }
 }
@@ -25,7 +22,7 @@ mod tests {
 
     #[test]
     fn the_control_plane_keeps_its_share_among_many_workers() {
-        for (workers, weight) in [(0, 1), (2, 1), (20, 10), (224, 100)] {
+        for (workers, weight) in [(0, 1), (2, 1), (20, 19), (224, 100)] {
             let plan = planned(|spec| spec.workers.count = workers);
             for node in plan.control_plane().chain(plan.load_balancers()) {
                 assert_eq!(plan.cpu_weight(node), weight, "{workers} workers");

@@ -198,7 +198,10 @@ pub(super) async fn drive(
     let mut failed = Vec::new();
     let mut left = Vec::new();
     let mut outcome = Outcome::Unchanged;
-    let (rounds, pace) = (rounds(wanted, recorded), pacing::Pace::of(wanted));
+    let (rounds, pace) = (
+        rounds(wanted, recorded),
+        pacing::Pace::of(wanted, recorded.is_none()),
+    );
     for round in 1..=rounds {
         let mut observed = match target.look().await {
             Ok(observed) => observed,

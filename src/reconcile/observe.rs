@@ -25,11 +25,11 @@ use tokio_util::sync::CancellationToken;
 use crate::clients::kubernetes::{self, Kubernetes};
 use crate::config::Driver;
 use crate::fan_out::on_nodes;
-use crate::infra::provider::DomainState;
+use crate::infra::provider::{Capabilities, DomainState};
 use crate::infra::site::Site;
 use crate::name::NodeName;
 use crate::node_time;
-use crate::plan::Plan;
+use crate::plan::{NodeRole, Plan};
 use crate::reconcile::ReconcileError;
 use crate::reconcile::actions::endpoint;
 use crate::reconcile::observe::state::{Api, Inside, ObservedState};
@@ -80,6 +80,21 @@ impl ObserveTimeouts {
                 ..Self::to_act(driver)
             },
             Driver::Qemu => Self::to_act(driver),
+        }
+    }
+
+    /// Gives a lab's workers more time if many share the CPUs. While 20 of them started their pods on two cores,
+    /// observing one took 3 s. A dead node is still noticed by its kernel's silence.
+    fn for_workers(self, plan: &Plan) -> Self {
+        let factor = match plan.workers().count() {
+            _ if Capabilities::of(plan).existing_servers => 1,
+            ..10 => 1,
+            10..20 => 2,
+            _ => 3,
+        };
+        Self {
+            node: self.node * factor,
+            ..self
         }
     }
 
@@ -192,7 +207,12 @@ async fn nodes(
         let runs = domains.get(&node.name) == Some(&DomainState::Running);
         Some((node, site.nodes.get(&node.name).filter(|_| runs)?))
     });
+    let of_workers = timeouts.for_workers(&site.plan);
     let observations = running.map(|(node, session)| async move {
+        let timeouts = match node.role {
+            NodeRole::Worker => of_workers,
+            _ => timeouts,
+        };
         let inside = match look::at(session, node, &site.plan, timeouts).await {
             Ok(guest) => Inside::Answers(Box::new(guest)),
             Err(why) => Inside::Silent(why),

@@ -318,6 +318,10 @@ pub(in crate::reconcile) async fn join(
     if plan.has_member() {
         first.push_str(etcd_data::WITHOUT_LOG);
     }
+    if plan.role == NodeRole::Worker && plan.kind().has_regent_image() {
+        // Without this directory, kubelet logs an error every second.
+        first.push_str("mkdir -p /etc/kubernetes/manifests\n");
+    }
     let mut config = render::kubeadm::join(&site.plan, plan, secrets)?;
     if let Some(peer) = &peer {
         config = Box::pin(peer.apply(site, plan, &config)).await?;

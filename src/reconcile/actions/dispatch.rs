@@ -314,9 +314,7 @@ impl<'a> Reconciler<'a> {
             Action::JoinEtcd(node) => external_etcd::join(site, node).await,
             Action::JoinControlPlane(node) | Action::JoinWorker(node) => {
                 let joined = self.join(node).await;
-                if joined.is_ok() || self.worker_joins.has(node) {
-                    Box::pin(self.worker_joins.end(site, node)).await;
-                }
+                Box::pin(self.worker_joins.end(site, node, joined.is_ok())).await;
                 joined
             }
             Action::Kubelet(node) => membership::start_kubelet(site, node).await,

@@ -22,7 +22,7 @@ use crate::reconcile::{Outcome, ReconcileError, wait};
 const POLL: Duration = Duration::from_millis(100);
 
 /// How long a Node may take to appear after `kubeadm join` has ended.
-const REGISTRATION: Duration = Duration::from_secs(30);
+pub(super) const REGISTRATION: Duration = Duration::from_secs(30);
 
 /// The most settings that one message names.
 const NAMED: usize = 10;

@@ -2,16 +2,26 @@
 
 use std::collections::BTreeSet;
 use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
-use crate::clients::kubernetes::Kubernetes;
+use crate::clients::kubernetes::{Kubernetes, NodeStatus};
 use crate::infra::site::Site;
 use crate::name::NodeName;
-use crate::reconcile::Action;
 use crate::reconcile::actions::{addons, node_settings};
+use crate::reconcile::{Action, wait};
 
-/// The workers that join together, and have not finished yet.
+/// The interval of checks for the new Nodes.
+const PAUSE: Duration = Duration::from_millis(500);
+
 #[derive(Debug, Default)]
-pub(super) struct WorkerJoins(Mutex<BTreeSet<NodeName>>);
+pub(super) struct WorkerJoins(Mutex<Round>);
+
+/// The workers that join together.
+#[derive(Debug, Default)]
+struct Round {
+    left: BTreeSet<NodeName>,
+    joined: Vec<NodeName>,
+}
 
 impl WorkerJoins {
     /// Records what the round's workers copy from their peers. This precedes all joins, so that no worker takes one that
@@ -24,27 +34,42 @@ impl WorkerJoins {
         if workers.len() < 2 || node_settings::inherit_all(site, &workers).await.is_err() {
             workers.clear();
         }
-        *self.left() = workers;
+        *self.round() = Round {
+            left: workers,
+            joined: Vec::new(),
+        };
     }
 
     /// Whether [`Self::begin`] has prepared this node's join.
     pub(super) fn has(&self, node: &NodeName) -> bool {
-        self.left().contains(node)
+        self.round().left.contains(node)
     }
 
     /// Notes that a node's join has ended, and gives the new Nodes their pod CIDRs. Of workers that join together, only
     /// the last does that, and also adds the CoreDNS replicas that have waited for them. `settle` repeats what fails here.
-    pub(super) async fn end(&self, site: &Site, node: &NodeName) {
-        let (is_together, is_last) = {
-            let mut left = self.left();
-            (left.remove(node), left.is_empty())
+    pub(super) async fn end(&self, site: &Site, node: &NodeName, has_joined: bool) {
+        let together = {
+            let mut round = self.round();
+            if round.left.remove(node) {
+                round.joined.extend(has_joined.then(|| node.clone()));
+                if !round.left.is_empty() {
+                    return;
+                }
+                std::mem::take(&mut round.joined)
+            } else {
+                Vec::new()
+            }
         };
-        if is_together && !is_last {
+        if together.is_empty() && !has_joined {
             return;
         }
         let Ok(kubernetes) = Kubernetes::connect(&site.kubeconfig()).await else {
             return;
         };
+        let is_together = !together.is_empty();
+        if is_together {
+            await_nodes(&kubernetes, &together).await;
+        }
         let plan = &site.plan;
         if is_together && addons::may_hold_replicas_back(plan) && plan.adopted().next().is_none() {
             let _ = addons::ensure(plan, &kubernetes).await;
@@ -53,7 +78,21 @@ impl WorkerJoins {
         }
     }
 
-    fn left(&self) -> MutexGuard<'_, BTreeSet<NodeName>> {
+    fn round(&self) -> MutexGuard<'_, Round> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+/// Waits until these nodes have registered. `kubeadm join` ends before that, and the next round would restart the kubelet
+/// of a node that is merely slow. It does so after a timeout.
+async fn await_nodes(kubernetes: &Kubernetes, joined: &[NodeName]) {
+    let registered = wait::until(node_settings::REGISTRATION, PAUSE, async || {
+        let Ok(nodes) = kubernetes.nodes().await else {
+            return Ok(());
+        };
+        let nodes = NodeStatus::by_name(&nodes);
+        let all = joined.iter().all(|name| nodes.contains_key(name.as_str()));
+        all.then_some(()).ok_or_else(String::new)
+    });
+    let _ = registered.await;
 }

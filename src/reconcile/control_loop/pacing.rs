@@ -1,13 +1,14 @@
 //! Decides when each action of a round starts.
 //!
-//! Actions of the control plane, of etcd, of load balancers and of the whole cluster start at once: they are few, and
-//! everything else waits for them. Workers take turns, in the plan's order.
+//! Workers take turns, in the plan's order. Other actions are few and start at once, with one exception: in a new lab,
+//! control-plane nodes join once every worker has got its turn. Each worker's registration would otherwise cost three
+//! etcd members and API servers the CPU time that the workers are waiting for.
 
 use std::num::NonZeroUsize;
 use std::time::Duration;
 
 use futures::future::join_all;
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, watch};
 
 use crate::fan_out::NODES_AT_ONCE;
 use crate::infra::provider::Capabilities;
@@ -18,8 +19,8 @@ use crate::reconcile::Action;
 /// The environment variable that sets [`Pace::busy_workers`].
 const VARIABLE: &str = "REGENT_WORKERS_AT_ONCE";
 
-/// A booting or joining worker waits for about two thirds of the time, so three of them keep one CPU busy.
-const WORKERS_PER_CPU: usize = 3;
+/// A booting or joining worker waits for most of the time, so it takes several to keep one CPU busy.
+const WORKERS_PER_CPU: usize = 4;
 
 /// The assumed number of CPUs of a remote hypervisor.
 const REMOTE_CPUS: usize = 4;
@@ -31,16 +32,18 @@ pub(super) struct Pace {
     busy_workers: usize,
     /// After this time, such a worker probably hangs and uses no CPU. The next one then starts next to it.
     turn: Duration,
+    /// Whether control-plane joins wait for the workers. A running cluster gets its redundancy back first.
+    workers_first: bool,
 }
 
 impl Pace {
-    pub(super) fn of(plan: &Plan) -> Self {
+    pub(super) fn of(plan: &Plan, is_new: bool) -> Self {
         let cpus = std::thread::available_parallelism().map_or(1, NonZeroUsize::get);
         let chosen = std::env::var(VARIABLE).ok().and_then(|it| it.parse().ok());
-        Self::with(plan, cpus, chosen)
+        Self::with(plan, is_new, cpus, chosen)
     }
 
-    fn with(plan: &Plan, own_cpus: usize, chosen: Option<NonZeroUsize>) -> Self {
+    fn with(plan: &Plan, is_new: bool, own_cpus: usize, chosen: Option<NonZeroUsize>) -> Self {
         let capabilities = Capabilities::of(plan);
         let busy_workers = match chosen {
             Some(chosen) => chosen.get(),
@@ -52,6 +55,7 @@ impl Pace {
         Self {
             busy_workers: busy_workers.min(NODES_AT_ONCE),
             turn: capabilities.timeouts.boot / 3,
+            workers_first: is_new && !capabilities.existing_servers,
         }
     }
 
@@ -65,8 +69,13 @@ impl Pace {
         // The semaphores are never closed.
         let nodes = &Semaphore::new(NODES_AT_ONCE);
         let busy = &Semaphore::new(self.busy_workers);
+        let is_join = |action: &Action| matches!(action, Action::JoinWorker(_));
+        let queued = &watch::Sender::new(actions.iter().filter(|it| is_join(it)).count());
         let (plan, act) = (&plan.indexed(), &act);
         let paced = actions.iter().map(|action| async move {
+            if self.workers_first && matches!(action, Action::JoinControlPlane(_)) {
+                let _ = queued.subscribe().wait_for(|queued| *queued == 0).await;
+            }
             let is_worker = |name| plan.node(name).is_none_or(|it| it.role == NodeRole::Worker);
             if !action.node().is_some_and(is_worker) {
                 return Box::pin(act(action)).await;
@@ -76,6 +85,9 @@ impl Pace {
                 return Box::pin(act(action)).await;
             }
             let turn = busy.acquire().await;
+            if is_join(action) {
+                queued.send_modify(|queued| *queued -= 1);
+            }
             let mut acting = Box::pin(act(action));
             if let Ok(result) = node_time::timeout(self.turn, &mut acting).await {
                 return result;
@@ -107,40 +119,58 @@ mod tests {
         let workers = plan.workers().map(|it| Action::JoinWorker(it.name.clone()));
         let others = plan.control_plane();
         let others = others.map(|it| Action::JoinControlPlane(it.name.clone()));
-        workers.chain(others).collect()
+        others.chain(workers).collect()
     }
 
     #[test]
     fn only_nodes_that_share_cpus_are_limited_by_them() {
         let mut plan = planned(|_| {});
         let limit = |plan: &Plan, cpus, chosen| {
-            Pace::with(plan, cpus, NonZeroUsize::new(chosen)).busy_workers
+            Pace::with(plan, true, cpus, NonZeroUsize::new(chosen)).busy_workers
         };
-        assert_eq!(limit(&plan, 2, 0), 6);
+        assert_eq!(limit(&plan, 2, 0), 8);
         assert_eq!(limit(&plan, 128, 0), NODES_AT_ONCE);
         assert_eq!(limit(&plan, 2, 1), 1);
         plan.connect = Connect::Machines;
         assert_eq!(limit(&plan, 2, 0), NODES_AT_ONCE);
     }
 
-    #[tokio::test]
-    async fn workers_take_turns_and_the_control_plane_does_not_wait() {
-        let plan = planned(|spec| spec.workers.count = 20);
+    /// The nodes in the order in which their joins start on one CPU, and the most workers that join at once.
+    async fn order(plan: &Plan, is_new: bool) -> (Vec<String>, usize) {
         let (started, running, peak) = (&RefCell::new(Vec::new()), &Cell::new(0), &Cell::new(0));
-        let actions = joins(&plan);
-        let results = Pace::with(&plan, 1, None).run(&plan, &actions, |action| async move {
-            started
-                .borrow_mut()
-                .push(action.node().unwrap().to_string());
-            running.set(running.get() + 1);
+        let actions = joins(plan);
+        let pace = Pace::with(plan, is_new, 1, None);
+        let results = pace.run(plan, &actions, |action| async move {
+            let node = action.node().unwrap().to_string();
+            let workers = usize::from(node.starts_with('w'));
+            started.borrow_mut().push(node);
+            running.set(running.get() + workers);
             peak.set(peak.get().max(running.get()));
             tokio::time::sleep(Duration::from_millis(1)).await;
-            running.set(running.get() - 1);
+            running.set(running.get() - workers);
             action.clone()
         });
         assert_eq!(results.await, actions);
-        assert_eq!(started.borrow()[..6], ["w1", "w2", "w3", "m1", "m2", "m3"]);
-        assert_eq!(peak.get(), 6);
+        (started.take(), peak.get())
+    }
+
+    #[tokio::test]
+    async fn workers_take_turns_and_only_a_new_labs_control_plane_waits_for_them() {
+        let mut plan = planned(|spec| spec.workers.count = 20);
+        let (started, peak) = order(&plan, true).await;
+        assert_eq!(peak, WORKERS_PER_CPU);
+        assert!(
+            started[..20].iter().all(|it| it.starts_with('w')),
+            "{started:?}"
+        );
+
+        let (started, peak) = order(&plan, false).await;
+        assert_eq!(peak, WORKERS_PER_CPU);
+        assert_eq!(started[..4], ["m1", "m2", "m3", "w1"]);
+
+        plan.connect = Connect::Machines;
+        let (started, peak) = order(&plan, true).await;
+        assert_eq!((started[0].as_str(), peak), ("m1", 20));
     }
 
     #[tokio::test]
@@ -149,6 +179,7 @@ mod tests {
         let pace = Pace {
             busy_workers: 1,
             turn: Duration::from_millis(10),
+            workers_first: true,
         };
         let (actions, finished) = (joins(&plan), &Cell::new(0));
         let others = actions.len() - 1;
