@@ -165,10 +165,13 @@ impl Checks {
             }
             _ => false,
         };
+        let is_lost = |spec: &CheckSpec| {
+            let origins = origins(plan, spec);
+            !origins.is_empty() && origins.into_iter().all(is_hit)
+        };
         let is_judged = |spec: &&CheckSpec| spec.budget.is_some() || spec.failures.is_some();
         let mut judged = self.specs().filter(is_judged);
-        let spec =
-            judged.find(|spec| spec.needs_node() && origins(plan, spec).into_iter().all(is_hit))?;
+        let spec = judged.find(|spec| spec.needs_node() && is_lost(spec))?;
         Some(format!(
             "the fault hits every node that could run the check `{}`",
             spec.name

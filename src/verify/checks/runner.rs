@@ -226,10 +226,17 @@ impl Running {
 
     /// Ends the measurement now. Each check goes on until it succeeds, but at most for `grace`, or for the rest of its
     /// budget if that is longer.
-    pub(in crate::verify) fn wind_down(&self, grace: Duration) {
+    pub(in crate::verify) fn wind_down(&self, grace: Duration, events: &Events) {
         let at = self.shared.clock.now();
         for check in &self.checks {
             check.ending.get_or_init(|| Ending { at, grace });
+            let log = check.log();
+            let mut successes = log.attempts.iter().filter(|attempt| attempt.is_good());
+            let recently = STEADY + check.spec().interval();
+            if !successes.any(|attempt| at.since(attempt.end) < recently) {
+                let name = &check.spec().name;
+                events.note(format!("waiting for the check `{name}` to succeed again"));
+            }
         }
     }
 

@@ -42,7 +42,7 @@ async fn finish(
     cluster: &Cluster,
     fault: Moment,
 ) -> (Vec<Line>, Vec<String>) {
-    running.wind_down(Duration::ZERO);
+    running.wind_down(Duration::ZERO, &Events::none());
     running.stopped().await;
     running.list_ledgers(Duration::ZERO).await;
     let phases = Phases {

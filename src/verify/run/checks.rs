@@ -66,7 +66,7 @@ impl Run<'_> {
             true => RECOVERY_TIMEOUT,
             false => Duration::ZERO,
         };
-        running.wind_down(grace);
+        running.wind_down(grace, &self.site.events);
         let stopped = node_time::timeout(grace, running.stopped());
         self.site.interrupt.run_until_cancelled(stopped).await;
     }
