@@ -95,6 +95,7 @@ fn what_a_probe_saw() {
         longest_gap_at_ms: 1030.0,
         p50_ms: 20.0,
         p99_ms: found.p99_ms,
+        resolution_ms: found.resolution_ms,
         max_ms: 2500.0,
         failures: BTreeMap::from([("closed".to_owned(), 1), ("timeout".to_owned(), 1)]),
         baseline: Latency {
