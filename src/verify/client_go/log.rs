@@ -16,6 +16,8 @@ pub(in crate::verify) enum LogError {
     Restarted,
     #[error("its informers delivered none of the writes before the fault")]
     NoDeliveries,
+    #[error("its log ends before the run does")]
+    Incomplete,
 }
 
 /// A probe's log, with the probe's own times.
@@ -97,10 +99,14 @@ impl Log {
         }
         let alignment = Alignment::of(&self.events, writes, phases);
         let alignment = alignment.ok_or(LogError::NoDeliveries)?;
+        let until = alignment.convert(self.until);
+        if until < phases.end {
+            return Err(LogError::Incomplete);
+        }
         let probe = Record::Probe {
             node: node.clone(),
             controllers: servers.to_vec(),
-            until: alignment.convert(self.until),
+            until,
             clock_error_us: alignment.error_us,
         };
         let events = self.events.into_iter().map(|event| {
@@ -176,11 +182,12 @@ mod tests {
     }
 
     #[test]
-    fn a_log_of_two_processes_or_without_deliveries_is_refused() {
+    fn a_log_that_does_not_cover_the_run_is_refused() {
         for (log, error) in [
             ("5 seen 0 7", LogError::NoStart),
             ("1 start;5 seen 0 7;1 start", LogError::Restarted),
             ("1 start;5 seen 0 9", LogError::NoDeliveries),
+            ("1 start;5 seen 0 7;9 alive", LogError::Incomplete),
         ] {
             assert_eq!(records(&line(log)), Err(error));
         }
@@ -196,7 +203,7 @@ mod tests {
         fn any_log_gives_events_in_time_order(
             log in "((18446744073709551615|[0-9]{1,8}) (seen|renew|connect|alive|.)( -?[0-9]){0,3};){0,20}"
         ) {
-            let records = records(&line(&format!("1 start;5 seen 0 7;{log}"))).unwrap();
+            let records = records(&line(&format!("1 start;5 seen 0 7;999999999 alive;{log}"))).unwrap();
             let times = records.iter().filter_map(|record| match record {
                 Record::Event(event) => Some(event.at),
                 _ => None,

@@ -24,6 +24,12 @@ use crate::verify::scenario::{Fault, Target};
 /// The pods start together with the other probe pods, and are usually ready when those are.
 const START_TIMEOUT: Duration = Duration::from_secs(30);
 
+/// The pause between two reads of a log. The probe prints every 250 ms.
+const POLL: Duration = Duration::from_millis(300);
+
+/// How often a log is read before its pod counts as stopped.
+const MAX_READS: usize = 10;
+
 /// Why the client-go probe measured nothing.
 #[derive(Debug, thiserror::Error)]
 pub(in crate::verify) enum ClientGoError {
@@ -131,7 +137,7 @@ impl Pods<'_> {
                     Ok(log) => last = log.last_error,
                     Err(error) => last = Some(error.to_string()),
                 }
-                node_time::sleep(Duration::from_millis(300)).await;
+                node_time::sleep(POLL).await;
             }
         };
         let waited = node_time::timeout(START_TIMEOUT, ready).await;
@@ -150,17 +156,33 @@ impl Pods<'_> {
     ) -> Result<Vec<Record>, ClientGoError> {
         let mut failure = ClientGoError::AllHit;
         for node in self.nodes.iter().filter(|node| !hit.contains(*node)) {
-            let records = self.log(node).await.and_then(|log| {
-                let records = log.records(node, &self.servers(), writes, phases);
-                let node = node.clone();
-                records.map_err(|source| ClientGoError::Log { node, source })
-            });
-            match records {
+            match self.records(node, writes, phases).await {
                 Ok(records) => return Ok(records),
                 Err(error) => failure = error,
             }
         }
         Err(failure)
+    }
+
+    /// Reads one pod's log, again if its last lines have not been written yet.
+    async fn records(
+        &self,
+        node: &NodeName,
+        writes: &[Write],
+        phases: Phases,
+    ) -> Result<Vec<Record>, ClientGoError> {
+        let mut reads = 1;
+        loop {
+            let log = self.log(node).await?;
+            match log.records(node, &self.servers(), writes, phases) {
+                Err(LogError::Incomplete) if reads < MAX_READS => reads += 1,
+                records => {
+                    let node = node.clone();
+                    return records.map_err(|source| ClientGoError::Log { node, source });
+                }
+            }
+            node_time::sleep(POLL).await;
+        }
     }
 
     async fn log(&self, node: &NodeName) -> Result<Log, ClientGoError> {

@@ -1,15 +1,10 @@
 //! Runs the client-go probe. Without a budget for it, a run goes on if the probe cannot start.
 
-use std::time::Duration;
-
 use super::{Run, StageError};
 use crate::event::chain;
 use crate::text::printable;
 use crate::verify::client_go::{ClientGoError, MAX_REASON, Pods, Record, is_needed, placement};
 use crate::verify::history::Write;
-
-/// The time after the load's end by which the probe has printed everything before it.
-const FLUSHED: Duration = Duration::from_millis(600);
 
 impl Run<'_> {
     pub(super) fn client_go_pods(&self) -> Pods<'_> {
@@ -57,8 +52,6 @@ impl Run<'_> {
         if phases.fault.is_none() {
             return Vec::new();
         }
-        let now = self.recorder.clock.now();
-        self.pause(phases.end.after(FLUSHED).since(now)).await;
         let hit = self.record.hit(&self.recorder.all());
         let read = self.client_go_pods().read(&hit, writes, phases).await;
         read.unwrap_or_else(|error| {
