@@ -46,7 +46,7 @@ async fn on_control_plane(cluster: &Cluster, script: &str) -> Seen {
 
 /// Lists the addresses that any node has taken out of the `kubernetes` Service.
 async fn evictions(cluster: &Cluster) -> Result<Vec<String>> {
-    let journal = "journalctl --unit regent-evict --output cat | sed -n 's/^evicting //p'";
+    let journal = "journalctl --identifier regent-evict --output cat | sed -n 's/^evicting //p'";
     let removed = on_control_plane(cluster, journal).await?;
     Ok(removed.lines().map(str::to_owned).collect())
 }

@@ -31,6 +31,7 @@ ExecStart=/bin/sh {SCRIPT_PATH} {}
 IgnoreSIGPIPE=no
 Restart=on-failure
 RuntimeDirectory=regent-evict
+SyslogIdentifier=regent-evict
 
 [Install]
 WantedBy=multi-user.target
