@@ -79,7 +79,9 @@ pub(super) fn of_run(run: &RunRecord, events: &[Observation]) -> Vec<Loss> {
         found.map_or(NEVER, |(at, ..)| at)
     };
     let mut losses = Vec::new();
-    let effect = Fault::named(&run.fault.kind).map(|fault| fault.about().effect);
+    // A fault within a node hits one component or resource, and not the node's containers.
+    let outside = Fault::named(&run.fault.kind).filter(|it| matches!(it, Fault::Outside(_)));
+    let effect = outside.map(|fault| fault.about().effect);
     for node in run.fault.hit() {
         let (back, heal) = (back(node.as_str(), fault), run.phases.heal.unwrap_or(NEVER));
         let (to, kills) = match effect {
