@@ -1,6 +1,6 @@
 //! Finds a plan's nodes by name without a search.
 
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 use std::ops::Deref;
 
 use super::{NodePlan, Plan};
@@ -10,7 +10,7 @@ use crate::name::NodeName;
 #[derive(Debug)]
 pub(crate) struct IndexedPlan<'a> {
     plan: &'a Plan,
-    by_name: HashMap<&'a str, &'a NodePlan>,
+    by_name: BTreeMap<&'a str, &'a NodePlan>,
 }
 
 impl Plan {

@@ -1,6 +1,6 @@
 //! Compares the nodes of two plans.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Changes, Reach, or_none};
 use crate::name::NodeName;
@@ -184,9 +184,10 @@ fn both<'a>(
     now: &'a [NodePlan],
     wanted: &'a [NodePlan],
 ) -> impl Iterator<Item = (&'a NodePlan, &'a NodePlan)> {
-    let wanted: HashMap<_, _> = wanted.iter().map(|node| (&node.name, node)).collect();
+    let wanted = wanted.iter().map(|node| (node.name.as_str(), node));
+    let wanted: BTreeMap<_, _> = wanted.collect();
     now.iter()
-        .filter_map(move |node| Some((node, *wanted.get(&node.name)?)))
+        .filter_map(move |node| Some((node, *wanted.get(node.name.as_str())?)))
 }
 
 /// A role's section of `cluster.yaml`.

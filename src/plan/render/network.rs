@@ -1,6 +1,6 @@
 //! A node's host names, address and routes.
 
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 use std::ops::Range;
 
@@ -13,12 +13,12 @@ use crate::plan::{NodePlan, Plan};
 /// The routes to every node's pods. They are rendered once for all nodes, each of which leaves out its own.
 pub(crate) struct PodRoutes<'a> {
     text: String,
-    places: HashMap<&'a str, Range<usize>>,
+    places: BTreeMap<&'a str, Range<usize>>,
 }
 
 impl<'a> PodRoutes<'a> {
     fn new(plan: &'a Plan, route: impl Fn(&NodePlan, Ipv4Net) -> String) -> Self {
-        let (mut text, mut places) = (String::new(), HashMap::new());
+        let (mut text, mut places) = (String::new(), BTreeMap::new());
         for node in &plan.nodes {
             let start = text.len();
             text.extend(node.pod_subnet.map(|pods| route(node, pods)));
