@@ -19,7 +19,7 @@ const LANES: usize = 6;
 const ROWS: usize = 1000;
 
 /// The number of characters that fit to the left of a lane.
-const LABEL: usize = 30;
+const LABEL: usize = 27;
 
 /// Renders the report's section.
 pub(super) fn section(impact: &WorkloadImpact) -> Result<Value, minijinja::Error> {
