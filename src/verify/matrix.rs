@@ -279,9 +279,11 @@ impl Matrix {
         let mut text = String::new();
         let wide = self.cells.iter().map(|cell| cell.what().len()).max();
         let wide = wide.unwrap_or(0);
+        let targets = self.cells.iter().map(|cell| cell.target.to_string().len());
+        let column = targets.fold(18, usize::max);
         for cell in &self.cells {
             let (what, target) = (cell.what(), cell.target.to_string());
-            let _ = writeln!(text, "{what:<wide$} {target:<18} {}", cell.word());
+            let _ = writeln!(text, "{what:<wide$} {target:<column$} {}", cell.word());
             if !cell.checks.is_empty() {
                 let _ = writeln!(text, "  checks: {}", cell.check_words());
             }
