@@ -24,7 +24,7 @@ use crate::name::NodeName;
 pub(super) use measure::{Measured, measure, report};
 pub(super) use objects::NAME;
 pub(super) use pods::{ClientGoError, Pods, placement};
-pub(super) use text::{advice, figures, missing, rows, table};
+pub(super) use text::{advice, figures, length, missing, rows, sentence, table};
 
 /// The budgets that need the probe.
 const BUDGETS: [Budget; 3] = [

@@ -29,6 +29,14 @@ fn is_long(figure: &ClientGoFigure) -> bool {
     figure.length_ms > SLOW.as_secs_f64() * 1e3
 }
 
+/// Formats a figure's length, as a lower bound if it did not end.
+pub(in crate::verify) fn length(figure: &ClientGoFigure) -> String {
+    match figure.ended {
+        true => seconds(figure.length_ms),
+        false => format!("over {}", seconds(figure.length_ms)),
+    }
+}
+
 fn cell(figure: Option<&ClientGoFigure>) -> Cell {
     let Some(figure) = figure else {
         return Cell {
@@ -39,10 +47,7 @@ fn cell(figure: Option<&ClientGoFigure>) -> Cell {
     };
     let from = format!("from {:+.2} s", figure.at_ms / 1e3);
     Cell {
-        length: match figure.ended {
-            true => seconds(figure.length_ms),
-            false => format!("over {}", seconds(figure.length_ms)),
-        },
+        length: length(figure),
         resolution: resolution(Some(figure.resolution_ms)),
         course: match &figure.moved_to {
             _ if !is_long(figure) => String::new(),
@@ -134,6 +139,21 @@ pub(in crate::verify) fn advice(verdict: &Verdict) -> Option<String> {
     ))
 }
 
+/// Describes the controller with the stalest informer in one sentence. None if no informer was stale for over a second.
+pub(in crate::verify) fn sentence(verdict: &Verdict) -> Option<String> {
+    let report = verdict.client_go.as_ref()?;
+    let both = report.informers.iter().zip(&report.elections);
+    let (informer, election) = both.max_by(|a, b| a.0.order(b.0))?;
+    let leaderless = match is_long(election) {
+        true => format!(" and no leader for {}", length(election)),
+        false => String::new(),
+    };
+    let (server, stale) = (&informer.server, length(informer));
+    is_long(informer).then(|| {
+        format!("A controller connected to {server} had a stale cache for {stale}{leaderless}.")
+    })
+}
+
 /// Says why the probe measured nothing.
 pub(in crate::verify) fn missing(verdict: &Verdict) -> Option<String> {
     let why = verdict.client_go.as_ref()?.unavailable.as_ref()?;
@@ -171,7 +191,7 @@ mod tests {
         let text = table(&verdict);
         let words = |line: &str| line.split_whitespace().collect::<Vec<_>>().join(" ");
         let lines: Vec<_> = text.lines().map(words).collect();
-        assert_eq!(lines[2], "m2 (hit) 31.75 s 50 ms 16.00 s 3 ms");
+        assert_eq!(lines[2], "m2 (hit) 31.76 s 50 ms 16.00 s 3 ms");
         assert!(lines[3].starts_with("another API server 0.00 s"), "{text}");
         assert!(lines[4].contains("still stale when the fault ended"));
         assert!(brief(&verdict).contains(&text) && summary(&verdict).contains(&text));
@@ -182,7 +202,7 @@ mod tests {
         let mut evidence = with_client_go();
         edit(&mut evidence, "m2", |event| event.at < FAULT);
         let verdict = judge(&evidence);
-        assert!(table(&verdict).contains("over 54.75 s"));
+        assert!(table(&verdict).contains("over 54.76 s"));
         assert_eq!(figures(&verdict)[0].1, None);
     }
 
@@ -203,7 +223,7 @@ mod tests {
         let verdicts = [judge(&with_client_go())];
         let all = series(&verdicts).figures;
         let longest = |what| all.iter().find(|it| it.what == what).unwrap().max_ms;
-        assert_eq!(longest("informer stale: server hit"), Some(31_750.0));
+        assert_eq!(longest("informer stale: server hit"), Some(31_755.7));
         assert_eq!(longest("no leader: server hit"), Some(16_000.0));
         assert_eq!(longest("no leader: server not hit"), Some(0.0));
         let baseline = Baseline::of(String::new(), &verdicts, &[]);

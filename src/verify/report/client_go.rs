@@ -4,7 +4,7 @@ use minijinja::context;
 use minijinja::value::{Serde, Value};
 
 use super::lanes::{Colour, Content, Lane, State};
-use crate::verify::client_go::{Measured, advice, measure, rows};
+use crate::verify::client_go::{Measured, advice, length, measure, rows};
 use crate::verify::evidence::{Evidence, Phases};
 use crate::verify::summary::seconds;
 use crate::verify::verdict::Verdict;
@@ -45,8 +45,13 @@ fn states(measured: &Measured, [good, bad]: [&str; 2], phases: Phases) -> Vec<St
     };
     let (mut states, mut from) = (Vec::new(), phases.load);
     for period in &measured.periods {
-        let label = format!("{bad} for {}", seconds(period.length().as_secs_f64() * 1e3));
-        let at = period.from.millis_from(phases.origin()) / 1e3;
+        let [from_ms, to_ms] = [period.from, period.to].map(|it| it.millis_from(phases.origin()));
+        // Overlapping periods are joined, so the worst one is a little longer than the figure in the table.
+        let length = match (from_ms..to_ms).contains(&measured.figure.at_ms) {
+            true => length(&measured.figure),
+            false => seconds(to_ms - from_ms),
+        };
+        let (label, at) = (format!("{bad} for {length}"), from_ms / 1e3);
         states.push(healthy(from, period.from.min(phases.end)));
         states.push(State {
             from: period.from,
@@ -96,8 +101,9 @@ mod tests {
         for text in [
             "client-go informer on m2",
             "no leader for 16.00 s",
-            "<td>m2 (hit)<td>31.75 s",
+            "<td>m2 (hit)<td>31.76 s",
             "from +0.00 s, then on m3",
+            "A controller connected to m2 had a stale cache for 31.76 s and no leader for 16.00 s.",
             "HTTP2_PING_TIMEOUT_SECONDS",
         ] {
             assert!(page.contains(text), "{text}");

@@ -1,6 +1,7 @@
 //! One sentence that says what the cluster's users would have noticed.
 
 use crate::verify::checks;
+use crate::verify::client_go;
 use crate::verify::judge::integrity_violations;
 use crate::verify::sample::Probe;
 use crate::verify::summary::seconds;
@@ -18,7 +19,11 @@ pub(super) fn impact(verdict: &Verdict) -> Option<String> {
     let workloads = workloads.map_or_else(String::new, |sentence| sentence + "; ");
     let checks = checks::text::overview(verdict);
     let checks = checks.map_or_else(String::new, |checks| format!(" Your checks: {checks}."));
-    Some(format!("{workloads}{api}; {pods}; {data}.{checks}"))
+    let controller = client_go::sentence(verdict);
+    let controller = controller.map_or_else(String::new, |sentence| format!(" {sentence}"));
+    Some(format!(
+        "{workloads}{api}; {pods}; {data}.{controller}{checks}"
+    ))
 }
 
 fn api_clients(verdict: &Verdict) -> String {

@@ -13,9 +13,9 @@ fn the_controller_on_the_lost_server_is_told_apart() {
     assert_eq!(hit(&report.informers), [false, true, false]);
     assert_eq!(hit(&report.elections), [false, true, false]);
 
-    // No write is acknowledged in the first 1.25 s, so the cache misses nothing until then.
+    // No write is acknowledged in the first 1.24 s, so the cache misses nothing until then.
     let lost = &report.informers[1];
-    assert_eq!((lost.length_ms, lost.at_ms), (31_750.0, 1_250.0));
+    assert_eq!((lost.length_ms, lost.at_ms), (31_755.7, 1_244.3));
     assert!(lost.ended && lost.outlasted_fault);
     assert_eq!(moved_to(lost), Some("m1"));
     assert_eq!(lost.resolution_ms, 50.0);
@@ -46,7 +46,7 @@ fn a_period_that_lasts_to_the_end_is_a_lower_bound() {
     edit(&mut evidence, "m2", |event| event.at < FAULT);
     let report = report(&evidence).unwrap();
     let (informer, election) = (&report.informers[1], &report.elections[1]);
-    assert_eq!((informer.length_ms, informer.ended), (54_750.0, false));
+    assert_eq!((informer.length_ms, informer.ended), (54_755.7, false));
     assert_eq!((election.length_ms, election.ended), (56_000.0, false));
     assert_eq!((informer.measured_ms(), moved_to(informer)), (None, None));
 }

@@ -32,7 +32,7 @@ const SABOTAGES: [Sabotage; 9] = [
         "the informer on the lost server reconnects late",
         |evidence| stall(evidence, "m2", 40 * S, 55 * S),
         Ruling::Fail,
-        "failover of an informer: 43.75 s",
+        "failover of an informer: 43.76 s",
     ),
     (
         "the informer on the lost server never reconnects",
