@@ -14,6 +14,7 @@ mod record;
 mod report;
 mod route;
 mod runner;
+mod surroundings;
 #[cfg(test)]
 mod tests;
 pub(super) mod text;
@@ -35,7 +36,8 @@ use crate::plan::{NodePlan, NodeRole, Plan};
 pub(super) use measure::measure;
 pub(super) use record::{Attempt, Line};
 pub use report::{CheckLedger, CheckReport};
-pub(super) use runner::{Running, Surroundings};
+pub(super) use runner::Running;
+pub(super) use surroundings::Surroundings;
 
 /// The checks of `cluster.yaml`, with the files that they name found and read.
 #[derive(Debug, Clone, Default)]

@@ -1,11 +1,9 @@
 //! Runs the checks on their schedules, from before the load until after the healing.
 
 use std::collections::BTreeSet;
-use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
-use camino::Utf8PathBuf;
 use futures::future::join_all;
 use ipnet::Ipv4Net;
 use tokio::task::JoinSet;
@@ -15,18 +13,14 @@ use super::attempt::{Attempter, Shared};
 use super::command::Commands;
 use super::record::{Attempt, Definition, Line};
 use super::route::Resolver;
+use super::surroundings::Surroundings;
 use super::vantage::Vantages;
 use super::{Check, Checks, origins};
 use crate::config::{CheckSpec, Limit, without_credentials};
-use crate::event::{Events, chain};
-use crate::infra::node::Node;
-use crate::infra::site::Site;
+use crate::event::Events;
 use crate::name::NodeName;
 use crate::node_time;
-use crate::plan::{NodePlan, NodeRole, Plan};
 use crate::verify::clock::Moment;
-use crate::verify::observe::Recorder;
-use crate::verify::scenario::{Fault, Scenario, Target};
 
 /// How long a check must succeed before the load starts. It exceeds the default timeout of a request, so that one that
 /// hangs is noticed.
@@ -40,61 +34,6 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The time that a check gets to move to another node before the fault, in addition to one attempt.
 const MOVE_TIMEOUT: Duration = Duration::from_secs(10);
-
-/// What checks need from the cluster and the run.
-pub(in crate::verify) struct Surroundings<'a> {
-    pub(super) plan: &'a Plan,
-    /// The nodes that run pods, in order of preference.
-    pub(super) nodes: Vec<Node>,
-    pub(super) dns: SocketAddr,
-    /// Whether the nodes' addresses exist only in the lab's network namespace.
-    pub(super) is_private: bool,
-    pub(super) kubeconfig: Utf8PathBuf,
-    pub(super) kubectl: Option<Utf8PathBuf>,
-    pub(super) recorder: Recorder,
-}
-
-impl<'a> Surroundings<'a> {
-    /// Prefers the role that the scenario is unlikely to hit, so that checks seldom move before the fault.
-    pub(in crate::verify) fn of(
-        site: &'a Site,
-        scenario: &Scenario,
-        recorder: &Recorder,
-    ) -> Result<Self, String> {
-        let is_likely_hit = |node: &NodePlan| match &scenario.fault {
-            Fault::Node { target, .. } => match target {
-                Target::Node(name) => node.name == *name,
-                Target::EtcdLeader
-                | Target::EtcdFollower
-                | Target::EtcdQuorum
-                | Target::ControlPlane
-                | Target::ControllerManagerLeader
-                | Target::BusiestApiServer
-                | Target::VirtualIpHolder
-                | Target::VirtualIpStandby => node.role == NodeRole::ControlPlane,
-                _ => node.role == NodeRole::Worker,
-            },
-            Fault::RestartLoadBalancer | Fault::Command(_) => node.role == NodeRole::ControlPlane,
-        };
-        let mut planned: Vec<_> = site.plan.nodes.iter().filter(|it| it.joins()).collect();
-        planned.sort_by_key(|node| is_likely_hit(node));
-        let sessions = planned.iter().filter_map(|node| site.node(&node.name));
-        // kubeadm gives the cluster's DNS the tenth address.
-        let services = site.plan.network.service_subnet.network();
-        let dns = Ipv4Addr::from_bits(services.to_bits().saturating_add(10));
-        let kubeconfig = site.lab.kubeconfig_for_commands();
-        let image = site.lab.record().image;
-        Ok(Self {
-            plan: &site.plan,
-            nodes: sessions.cloned().collect(),
-            dns: (dns, 53).into(),
-            is_private: site.lab.is_private(),
-            kubeconfig: kubeconfig.map_err(|error| chain(&error))?,
-            kubectl: image.and_then(|image| image.local_program("kubectl")),
-            recorder: recorder.clone(),
-        })
-    }
-}
 
 /// The checks of a run in progress. Dropping it stops them, and kills their commands.
 pub(in crate::verify) struct Running {

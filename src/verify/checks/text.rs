@@ -29,26 +29,27 @@ pub(in crate::verify) fn outage(check: &CheckReport) -> String {
     }
 }
 
-/// A check's result in a few words: `shop 1.20 s`, `db no outage`, `orders 2 of 90 records lost`.
+/// A check's result in a few words: `shop outage 1.20 s`, `db no outage`, `orders no outage with 2 of 90 records lost`.
 pub(in crate::verify) fn brief(check: &CheckReport) -> String {
     let outage = match check.outage_ms {
         Some(0.0) if check.unobserved_ms == 0.0 => "no outage".to_owned(),
-        _ => outage(check),
+        None => "did not recover".to_owned(),
+        Some(_) => format!("outage {}", outage(check)),
     };
-    let name = &check.name;
-    let records = check.ledger.as_ref().map(|ledger| match ledger.listed {
-        true => format!("{} of {} records lost", ledger.lost, ledger.acknowledged),
-        false => format!("{} records not checked", ledger.acknowledged),
-    });
-    match records {
-        Some(records) if check.is_over_budget() => format!("{name} {outage} and {records}"),
-        Some(records) => format!("{name} {records}"),
-        None if check.fails_too_often() => {
-            let share = check.failed_share * 100.0;
-            format!("{name} {outage} and {share:.0} % failed")
+    let more = match &check.ledger {
+        Some(ledger) if ledger.listed => {
+            format!(
+                " with {} of {} records lost",
+                ledger.lost, ledger.acknowledged
+            )
         }
-        None => format!("{name} {outage}"),
-    }
+        Some(ledger) => format!(" with {} records not checked", ledger.acknowledged),
+        None if check.fails_too_often() => {
+            format!(" with {:.0} % failed", check.failed_share * 100.0)
+        }
+        None => String::new(),
+    };
+    format!("{} {outage}{more}", check.name)
 }
 
 /// The checks in one line, those that did not hold first. None without checks.
@@ -129,7 +130,7 @@ pub(in crate::verify) fn notes(verdict: &Verdict) -> Vec<String> {
                 false => ", losses not checked".to_owned(),
             };
             notes.push(format!(
-                "{name}: {} writes acknowledged, {} indeterminate{end}",
+                "{name}: in the whole run, {} writes acknowledged, {} indeterminate{end}",
                 ledger.acknowledged, ledger.indeterminate
             ));
         }

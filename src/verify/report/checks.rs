@@ -1,5 +1,7 @@
 //! The user's checks in the report: a lane and a table row for each.
 
+use std::collections::BTreeSet;
+
 use minijinja::context;
 use minijinja::value::{Serde, Value};
 
@@ -12,6 +14,8 @@ use crate::verify::verdict::Verdict;
 /// The number of characters that fit to the left of a lane.
 const LABEL: usize = 30;
 
+const LOST: &str = "acknowledged, later lost";
+
 /// One lane for each check. Consecutive attempts with the same outcome form one bar.
 pub(super) fn lanes(evidence: &Evidence) -> Vec<Lane> {
     let lines = &evidence.optional.checks;
@@ -22,9 +26,15 @@ pub(super) fn lanes(evidence: &Evidence) -> Vec<Lane> {
         });
         let mut attempts: Vec<_> = attempts.collect();
         attempts.sort_by_key(|attempt| attempt.start);
+        let stored = lines.iter().find_map(|line| match line {
+            Line::List { attempt, records } if attempt.check == name && attempt.is_good() => {
+                Some(records.iter().copied().collect::<BTreeSet<u64>>())
+            }
+            _ => None,
+        });
         Lane {
             label: printable(&format!("check {name}"), LABEL),
-            content: Content::States(bars(evidence, &attempts)),
+            content: Content::States(bars(evidence, &attempts, stored.as_ref())),
         }
     };
     let lanes = lines.iter().filter_map(|line| match line {
@@ -34,32 +44,52 @@ pub(super) fn lanes(evidence: &Evidence) -> Vec<Lane> {
     lanes.collect()
 }
 
-fn bars(evidence: &Evidence, attempts: &[&Attempt]) -> Vec<State> {
+/// `stored` holds the records that a ledger listed at the end.
+fn bars(evidence: &Evidence, attempts: &[&Attempt], stored: Option<&BTreeSet<u64>>) -> Vec<State> {
     let (phases, mut bars) = (evidence.run.phases, Vec::<State>::new());
+    let is_lost = |attempt: &Attempt| {
+        let listed = attempt.number.zip(stored);
+        attempt.is_good() && listed.is_some_and(|(number, stored)| !stored.contains(&number))
+    };
     let is_alike = |a: &&Attempt, b: &&Attempt| {
-        (&a.outcome, &a.from, a.is_slow()) == (&b.outcome, &b.from, b.is_slow())
+        (&a.outcome, &a.from, a.is_slow(), is_lost(a))
+            == (&b.outcome, &b.from, b.is_slow(), is_lost(b))
     };
     for alike in attempts.chunk_by(is_alike) {
         let Some(first) = alike.first() else { continue };
         let (colour, label) = match first {
+            _ if is_lost(first) => (Colour::Bad, LOST.to_owned()),
             _ if first.is_slow() => (Colour::Doubtful, "slow".to_owned()),
             _ if first.is_good() => (Colour::Good, format!("ok from {}", first.from)),
-            _ if first.has_failed() => (Colour::Bad, first.outcome.clone()),
+            _ if first.has_failed() => (Colour::Bad, cause(&first.outcome)),
             _ => (Colour::Plain(0), "not observed".to_owned()),
         };
         if let Some(previous) = bars.last_mut() {
             previous.to = first.start;
         }
         let at = first.start.millis_from(phases.origin()) / 1e3;
+        let why = if is_lost(first) {
+            LOST.to_owned()
+        } else {
+            first.why()
+        };
         bars.push(State {
             from: first.start,
             to: phases.end.max(first.start),
             colour,
             label: printable(&label, LABEL),
-            title: format!("{at:+.2} s, {} in a row: {}", alike.len(), first.why()),
+            title: format!("{at:+.2} s, {} in a row: {why}", alike.len()),
         });
     }
     bars
+}
+
+/// An outcome for people: `exit 1` for `exit1`.
+fn cause(outcome: &str) -> String {
+    match outcome.find(|c: char| c.is_ascii_digit()) {
+        Some(at) => format!("{} {}", &outcome[..at], &outcome[at..]),
+        None => outcome.to_owned(),
+    }
 }
 
 /// The values of the page's section on checks.
@@ -67,7 +97,7 @@ pub(super) fn section(verdict: &Verdict) -> Value {
     let rows = text::measured(verdict).iter().map(|check| {
         let causes = check.failures.iter();
         let causes: Vec<_> = causes
-            .map(|(cause, count)| format!("{count} {cause}"))
+            .map(|(outcome, count)| format!("{} ({count} times)", cause(outcome)))
             .collect();
         context! {
             r => Value::from(Serde(check)),

@@ -210,6 +210,12 @@ fn a_ledger_reports_lost_records() {
             "no write is verified",
         ),
     ]);
+    let (mut lost, directory) = (evidence(), tempfile::tempdir().unwrap());
+    let directory = Utf8Path::from_path(directory.path()).unwrap();
+    ledger(&mut lost, lose_one);
+    report::write(&lost, &judge(&lost), directory).unwrap();
+    let timeline = std::fs::read_to_string(directory.join("timeline.svg")).unwrap();
+    assert!(timeline.contains("-0.10 s, 1 in a row: acknowledged, later lost"));
     // A failed write may or may not be stored.
     let kept = judged(|e| ledger(e, |_, records| records.push(FIRST_RECORD + 100)));
     assert_eq!(kept.verdict, Ruling::Pass);
@@ -244,7 +250,10 @@ fn checks_appear_in_every_output_as_text() {
         assert!(!is_raw, "{file}");
     }
     let text = brief(&verdict);
-    assert!(text.contains("; checks: <b>&|\\u{1b}[2J 3.01 s"), "{text}");
+    assert!(
+        text.contains("; checks: <b>&|\\u{1b}[2J outage 3.01 s"),
+        "{text}"
+    );
 
     let mut matrix = one_cell();
     matrix.cells[0].note(&verdict, Duration::ZERO);

@@ -1,0 +1,67 @@
+//! Collects what checks need from a running cluster.
+
+use std::net::{Ipv4Addr, SocketAddr};
+
+use camino::Utf8PathBuf;
+
+use crate::event::chain;
+use crate::infra::node::Node;
+use crate::infra::site::Site;
+use crate::plan::{NodePlan, NodeRole, Plan};
+use crate::verify::observe::Recorder;
+use crate::verify::scenario::{Fault, Scenario, Target};
+
+/// What checks need from the cluster and the run.
+pub(in crate::verify) struct Surroundings<'a> {
+    pub(super) plan: &'a Plan,
+    /// The nodes that run pods, in order of preference.
+    pub(super) nodes: Vec<Node>,
+    pub(super) dns: SocketAddr,
+    /// Whether the nodes' addresses exist only in the lab's network namespace.
+    pub(super) is_private: bool,
+    pub(super) kubeconfig: Utf8PathBuf,
+    pub(super) kubectl: Option<Utf8PathBuf>,
+    pub(super) recorder: Recorder,
+}
+
+impl<'a> Surroundings<'a> {
+    /// Prefers the role that the scenario is unlikely to hit, so that checks seldom move before the fault.
+    pub(in crate::verify) fn of(
+        site: &'a Site,
+        scenario: &Scenario,
+        recorder: &Recorder,
+    ) -> Result<Self, String> {
+        let is_likely_hit = |node: &NodePlan| match &scenario.fault {
+            Fault::Node { target, .. } => match target {
+                Target::Node(name) => node.name == *name,
+                Target::EtcdLeader
+                | Target::EtcdFollower
+                | Target::EtcdQuorum
+                | Target::ControlPlane
+                | Target::ControllerManagerLeader
+                | Target::BusiestApiServer
+                | Target::VirtualIpHolder
+                | Target::VirtualIpStandby => node.role == NodeRole::ControlPlane,
+                _ => node.role == NodeRole::Worker,
+            },
+            Fault::RestartLoadBalancer | Fault::Command(_) => node.role == NodeRole::ControlPlane,
+        };
+        let mut planned: Vec<_> = site.plan.nodes.iter().filter(|it| it.joins()).collect();
+        planned.sort_by_key(|node| is_likely_hit(node));
+        let sessions = planned.iter().filter_map(|node| site.node(&node.name));
+        // kubeadm gives the cluster's DNS the tenth address.
+        let services = site.plan.network.service_subnet.network();
+        let dns = Ipv4Addr::from_bits(services.to_bits().saturating_add(10));
+        let kubeconfig = site.lab.kubeconfig_for_commands();
+        let image = site.lab.record().image;
+        Ok(Self {
+            plan: &site.plan,
+            nodes: sessions.cloned().collect(),
+            dns: (dns, 53).into(),
+            is_private: site.lab.is_private(),
+            kubeconfig: kubeconfig.map_err(|error| chain(&error))?,
+            kubectl: image.and_then(|image| image.local_program("kubectl")),
+            recorder: recorder.clone(),
+        })
+    }
+}
