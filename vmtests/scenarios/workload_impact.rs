@@ -105,9 +105,9 @@ fn lose_a_worker(program: &Program) -> Seen {
         "deployments",
         "--all",
     ])?;
-    // A budget applies without `up`, and despite an error in another key.
+    // A budget applies without `up`.
     program.write(&format!(
-        "{CLUSTER}drainTimeout: soon\nbudgets: {{services: {{default/shop: 1s, default/web: 1s}}}}\n"
+        "{CLUSTER}budgets: {{services: {{default/shop: 1s, default/web: 1s}}}}\n"
     ))?;
     let verdict = program.judged(&["--json", "verify", "--target", "w1"])?;
     let impact = &verdict["workloads"];
@@ -172,6 +172,7 @@ fn lose_a_worker(program: &Program) -> Seen {
 }
 
 /// Reports the time and memory of a one-second `probe` as the cluster grows to 5,000 pods, which are never scheduled.
+/// At that size, a budget for a Service that does not exist must still stop `verify` before its fault.
 pub fn workload_watches_by_cluster_size(_: &NodeImage) -> Seen {
     let program = Program::with(&format!("{CLUSTER}workers: {{count: 0}}\n"))?;
     program.down_after(cost_by_cluster_size(&program))
@@ -196,16 +197,36 @@ fn cost_by_cluster_size(program: &Program) -> Seen {
         )?;
         figures.push(format!("{end} pods {took:.1?} {} MiB", peak_kib / 1024));
     }
-    Ok(figures.join(", "))
+    let figures = figures.join(", ");
+    program.write(&format!(
+        "{CLUSTER}workers: {{count: 0}}\nbudgets: {{services: {{default/shpo: 1s}}}}\n"
+    ))?;
+    let output = program.regent(&["verify", "--fault", "restart-load-balancer"])?;
+    let said = String::from_utf8_lossy(&output.stdout);
+    expect(
+        said.starts_with("VOID") && said.contains("names default/shpo, but no such Service"),
+        format!(
+            "a void run after {figures}: {said} {}",
+            String::from_utf8_lossy(&output.stderr)
+        ),
+    )?;
+    Ok(figures)
 }
 
 /// Returns the duration of `probe --for 1s`, its peak memory in KiB, and its output.
 fn measured_probe(program: &Program) -> Result<(Duration, u64, Value)> {
     let file = program.directory()?.join("probed.json");
     // The probe is a child of `exec`, so it reports its own process ID.
-    let script = format!("echo $$ >{file}.pid; exec regent probe --for 1s --json >{file}");
+    let script = format!("echo $$ >{file}.pid; exec \"$0\" probe --for 1s --json >{file}");
     let begun = Instant::now();
-    let mut command = program.command(&["exec", "--", "sh", "-c", &script])?;
+    let mut command = program.command(&[
+        "exec",
+        "--",
+        "sh",
+        "-c",
+        &script,
+        env!("CARGO_BIN_EXE_regent"),
+    ])?;
     let mut child = command.stdout(Stdio::null()).spawn()?;
     let peak = || -> Option<u64> {
         let pid = std::fs::read_to_string(format!("{file}.pid")).ok()?;

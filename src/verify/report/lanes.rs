@@ -44,12 +44,11 @@ pub(super) enum Colour {
     Plain(usize),
 }
 
-/// Returns the lanes: probes, load balancer, etcd, leases, nodes, domains and pods.
+/// Returns the lanes: the user's checks and workloads, probes, load balancer, etcd, leases, nodes, domains and pods.
 pub(super) fn lanes(evidence: &Evidence) -> Vec<Lane> {
-    let mut lanes: Vec<Lane> = Probe::ALL
-        .into_iter()
-        .map(|probe| samples(evidence, probe))
-        .collect();
+    let mut lanes = Vec::from_iter(super::checks::lanes(evidence));
+    lanes.extend(super::workloads::lanes(evidence));
+    lanes.extend(Probe::ALL.map(|probe| samples(evidence, probe)));
     let states = [
         by_key(evidence, server),
         by_key(evidence, holder),
@@ -61,8 +60,6 @@ pub(super) fn lanes(evidence: &Evidence) -> Vec<Lane> {
     ];
     lanes.extend(Dependency::ALL.into_iter().map(|of| inside(evidence, of)));
     lanes.extend(super::client_go::lanes(evidence));
-    lanes.extend(super::workloads::lanes(evidence));
-    lanes.extend(super::checks::lanes(evidence));
     lanes.extend(states.into_iter().flatten());
     lanes.extend(pods(evidence));
     lanes

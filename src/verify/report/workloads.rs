@@ -53,7 +53,9 @@ pub(super) fn lanes(evidence: &Evidence) -> Vec<Lane> {
         let degraded = degraded.map(|period| (*period, Colour::Doubtful, "some endpoints lost"));
         let outages = it.outages.iter();
         let outages = outages.map(|period| (*period, Colour::Bad, "no reachable endpoint"));
-        lanes.push(axis.lane("Service", &it.name, degraded.chain(outages).collect()));
+        let reachable = std::iter::once((it.observed, Colour::Good, "reachable"));
+        let marks = reachable.chain(degraded).chain(outages);
+        lanes.push(axis.lane("Service", &it.name, marks.collect()));
     }
     for it in impact.leases.iter().filter(|it| !it.system).take(LANES) {
         let unheld = it.unheld.iter();
@@ -66,7 +68,11 @@ pub(super) fn lanes(evidence: &Evidence) -> Vec<Lane> {
         lanes.push(axis.lane("pod", &it.pod, vec![(it.period, Colour::Bad, "stuck")]));
     }
     for it in impact.moves.iter().filter(|it| !it.system).take(LANES) {
-        let label = format!("{} → {}", it.from, it.to.as_deref().unwrap_or("no node"));
+        let label = format!(
+            "moving from {} to {}",
+            it.from,
+            it.to.as_deref().unwrap_or("no node")
+        );
         let period = Period {
             from_ms: it.lost_at_ms,
             to_ms: it

@@ -46,7 +46,7 @@ pub struct ObjectCounts {
 }
 
 /// A period, in milliseconds from the fault.
-#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
 pub struct Period {
     /// Its start.
     pub from_ms: f64,
@@ -67,6 +67,9 @@ pub struct ServiceImpact {
     pub recovered: bool,
     /// Whether it was deleted and not created again.
     pub deleted: bool,
+    /// From its first reachable endpoint until its deletion or the end of the recording.
+    #[serde(default)]
+    pub observed: Period,
     /// The times without a reachable endpoint.
     pub outages: Vec<Period>,
     /// The total time in which only some of its ready endpoints were on a lost node, so that some connections failed.

@@ -75,6 +75,7 @@ pub(super) fn all<'a>(
             outage_ms: millis(outages.total()),
             recovered: reachable.last().is_some_and(|(_, to)| to == NEVER),
             deleted,
+            observed: timeline.period((first, window.1)),
             outages: timeline.periods(&outages),
             degraded_ms: millis(degraded.total()),
             degraded: timeline.periods(&degraded),
