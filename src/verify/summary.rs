@@ -57,13 +57,16 @@ pub fn headline(verdict: &Verdict) -> String {
         }
         None => String::new(),
     };
-    let service = verdict
-        .workloads
-        .as_ref()
-        .and_then(WorkloadImpact::worst_outage);
-    let service = service.map_or_else(String::new, |outage| format!("; {outage}"));
-    let checks = checks::text::headline(verdict);
-    format!("{word} {words}: {outages}, {data}{checks}{service}{emulated}")
+    let workloads = verdict.workloads.as_ref();
+    let service = workloads.and_then(WorkloadImpact::worst_outage);
+    let checks = checks::text::overview(verdict).map(|checks| format!("checks: {checks}"));
+    let mut parts = [Some(format!("{outages}, {data}")), checks, service];
+    // A failed check comes before an API that may have had no outage at all.
+    if verdict.checks.iter().any(|check| !check.held) {
+        parts.rotate_left(1);
+    }
+    let parts = Vec::from_iter(parts.into_iter().flatten()).join("; ");
+    format!("{word} {words}: {parts}{emulated}")
 }
 
 /// Above this CPU use, 3 of 20 runs of a healthy cluster exceeded a budget.

@@ -60,11 +60,6 @@ pub(in crate::verify) fn overview(verdict: &Verdict) -> Option<String> {
     (!results.is_empty()).then(|| abridged(&results, IN_HEADLINE))
 }
 
-/// The checks' part of a headline; empty without checks.
-pub(in crate::verify) fn headline(verdict: &Verdict) -> String {
-    overview(verdict).map_or_else(String::new, |checks| format!("; checks: {checks}"))
-}
-
 /// A table for a terminal, with the notes and an empty line after it. Empty without checks.
 pub(in crate::verify) fn table(verdict: &Verdict) -> String {
     let checks = measured(verdict);

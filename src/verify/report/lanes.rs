@@ -296,7 +296,7 @@ fn pods(evidence: &Evidence) -> Option<Lane> {
     }
     states.retain(|state| state.from < state.to);
     Some(Lane {
-        label: "pods Ready".to_owned(),
+        label: "test pods Ready".to_owned(),
         content: Content::States(states),
     })
 }

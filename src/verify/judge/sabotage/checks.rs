@@ -251,7 +251,7 @@ fn checks_appear_in_every_output_as_text() {
     }
     let text = brief(&verdict);
     assert!(
-        text.contains("; checks: <b>&|\\u{1b}[2J outage 3.01 s"),
+        text.contains("lost power: checks: <b>&|\\u{1b}[2J outage 3.01 s"),
         "{text}"
     );
 
