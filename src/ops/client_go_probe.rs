@@ -25,9 +25,9 @@ pub(super) fn build(
             }
             Err(error) => {
                 events.warn(format!(
-                    "`regent verify` will not measure client-go, because its probe cannot be built: {}. Run `regent store build` with \
-                     network access, or import a bundle that this version of regent exported",
-                    chain(&error)
+                    "`regent verify` will not measure client-go, because its probe is missing. Run `regent store build` with network \
+                     access, or import a bundle that this version of regent exported. The cause: {}",
+                    chain(&error).trim_end()
                 ));
                 Ok(Vec::new())
             }
