@@ -10,7 +10,7 @@ use crate::name::NodeName;
 use crate::reconcile::actions::{addons, node_settings};
 use crate::reconcile::{Action, wait};
 
-/// The interval of checks for the new Nodes.
+/// The interval of checks for the new Nodes. Their pods are checked half as often.
 const PAUSE: Duration = Duration::from_millis(500);
 
 #[derive(Debug, Default)]
@@ -72,6 +72,9 @@ impl WorkerJoins {
         }
         let plan = &site.plan;
         if is_together && addons::may_hold_replicas_back(plan) && plan.adopted().next().is_none() {
+            if plan.custom.has_kube_proxy() {
+                await_kube_proxy(&kubernetes, &together).await;
+            }
             let _ = addons::ensure(plan, &kubernetes).await;
         } else if let Ok(nodes) = kubernetes.nodes().await {
             let _ = addons::assign_pod_cidrs(plan, &kubernetes, &nodes).await;
@@ -95,4 +98,19 @@ async fn await_nodes(kubernetes: &Kubernetes, joined: &[NodeName]) {
         all.then_some(()).ok_or_else(String::new)
     });
     let _ = registered.await;
+}
+
+/// Waits until kube-proxy runs on these nodes. A CoreDNS pod that starts before it cannot reach the API, and backs off
+/// (measured: 6 s after all others were ready).
+async fn await_kube_proxy(kubernetes: &Kubernetes, joined: &[NodeName]) {
+    let running = wait::until(node_settings::REGISTRATION, PAUSE * 2, async || {
+        let Ok(pods) = kubernetes.pods("kube-system", "k8s-app=kube-proxy").await else {
+            return Ok(());
+        };
+        let ready = pods.iter().filter(|pod| pod.ready);
+        let nodes: BTreeSet<_> = ready.filter_map(|pod| pod.node.as_deref()).collect();
+        let all = joined.iter().all(|name| nodes.contains(name.as_str()));
+        all.then_some(()).ok_or_else(String::new)
+    });
+    let _ = running.await;
 }

@@ -1,7 +1,7 @@
 //! Decides when each action of a round starts.
 //!
-//! Workers take turns, in the plan's order. Other actions are few and start at once, with one exception: in a new lab,
-//! control-plane nodes join once every worker has got its turn. Each worker's registration would otherwise cost three
+//! Workers take turns, in the plan's order. Other actions are few and start at once, with one exception: if a new lab's
+//! workers have to queue, its control-plane nodes join after them. Each worker's registration would otherwise cost three
 //! etcd members and API servers the CPU time that the workers are waiting for.
 
 use std::num::NonZeroUsize;
@@ -70,11 +70,14 @@ impl Pace {
         let nodes = &Semaphore::new(NODES_AT_ONCE);
         let busy = &Semaphore::new(self.busy_workers);
         let is_join = |action: &Action| matches!(action, Action::JoinWorker(_));
-        let queued = &watch::Sender::new(actions.iter().filter(|it| is_join(it)).count());
+        let joins = actions.iter().filter(|it| is_join(it)).count();
+        let control_plane_waits = self.workers_first && joins > self.busy_workers;
+        let joining = &watch::Sender::new(joins);
         let (plan, act) = (&plan.indexed(), &act);
         let paced = actions.iter().map(|action| async move {
-            if self.workers_first && matches!(action, Action::JoinControlPlane(_)) {
-                let _ = queued.subscribe().wait_for(|queued| *queued == 0).await;
+            if control_plane_waits && matches!(action, Action::JoinControlPlane(_)) {
+                // The last worker's join also waits for the pods of all workers.
+                let _ = joining.subscribe().wait_for(|left| *left <= 1).await;
             }
             let is_worker = |name| plan.node(name).is_none_or(|it| it.role == NodeRole::Worker);
             if !action.node().is_some_and(is_worker) {
@@ -85,15 +88,16 @@ impl Pace {
                 return Box::pin(act(action)).await;
             }
             let turn = busy.acquire().await;
-            if is_join(action) {
-                queued.send_modify(|queued| *queued -= 1);
-            }
             let mut acting = Box::pin(act(action));
-            if let Ok(result) = node_time::timeout(self.turn, &mut acting).await {
-                return result;
-            }
+            let in_time = node_time::timeout(self.turn, &mut acting).await;
             drop(turn);
-            acting.await
+            if is_join(action) {
+                joining.send_modify(|left| *left -= 1);
+            }
+            match in_time {
+                Ok(result) => result,
+                Err(_) => acting.await,
+            }
         });
         join_all(paced).await
     }
@@ -167,6 +171,9 @@ mod tests {
         let (started, peak) = order(&plan, false).await;
         assert_eq!(peak, WORKERS_PER_CPU);
         assert_eq!(started[..4], ["m1", "m2", "m3", "w1"]);
+
+        let (started, _) = order(&planned(|_| {}), true).await;
+        assert_eq!(started, ["m1", "m2", "m3", "w1", "w2"]);
 
         plan.connect = Connect::Machines;
         let (started, peak) = order(&plan, true).await;
