@@ -239,6 +239,8 @@ fn measured_probe(program: &Program) -> Result<(Duration, u64, Value)> {
         peak_kib = peak().unwrap_or(0).max(peak_kib);
         std::thread::sleep(Duration::from_millis(20));
     }
-    let probed = serde_json::from_str(&std::fs::read_to_string(&file)?)?;
+    // Progress events come first, one on each line.
+    let output = std::fs::read_to_string(&file)?;
+    let probed = serde_json::from_str(output.lines().last().unwrap_or_default())?;
     Ok((begun.elapsed(), peak_kib, probed))
 }
