@@ -385,8 +385,9 @@ impl<'a> Reconciler<'a> {
                 });
                 last = missing;
             }
-            node_time::sleep(pause).await;
-            Box::pin(addons::await_dns_pods(&self.site.plan, &kubernetes, &world)).await;
+            if !Box::pin(addons::await_dns_pods(&self.site.plan, &kubernetes, &world)).await {
+                node_time::sleep(pause).await;
+            }
         }
     }
 }

@@ -37,32 +37,32 @@ pub(super) fn replicas_now(planned: usize, registered: usize, current: i32) -> u
 }
 
 /// If only CoreDNS and kube-proxy pods keep the cluster from being healthy, waits a while for CoreDNS's Deployment. That
-/// takes one request, whereas an observation runs a script on every node.
+/// takes one request, whereas an observation runs a script on every node. Returns false if there was nothing to wait for.
 pub(in crate::reconcile) async fn await_dns_pods(
     plan: &Plan,
     kubernetes: &Kubernetes,
     observed: &ObservedState,
-) {
+) -> bool {
     let failing = || observed.checks.iter().filter(|check| !check.ok());
     let is_dns = |check: &Check| check.is(CheckKind::Dns);
     let only_pods = failing().all(|check| is_dns(check) || check.is(CheckKind::KubeProxy));
     let awaits_dns = only_pods && failing().any(is_dns);
     let Some(api) = observed.api.seen().filter(|_| awaits_dns) else {
-        return;
+        return false;
     };
     let closed = closed(plan, &api.nodes).count();
     let is_starting = |dns: Rollout| !dns.pinned && !dns.complete_but(closed);
+    if !api.dns.is_some_and(is_starting) {
+        return false;
+    }
     let interval = Capabilities::of(plan).timeouts.settle_interval;
     let began = Instant::now();
-    while node_time::since(began) < POD_WAIT
-        && kubernetes
-            .dns()
-            .await
-            .ok()
-            .flatten()
-            .is_some_and(is_starting)
-    {
+    loop {
         node_time::sleep(interval).await;
+        let dns = kubernetes.dns().await.ok().flatten();
+        if !dns.is_some_and(is_starting) || node_time::since(began) > POD_WAIT {
+            return true;
+        }
     }
 }
 
