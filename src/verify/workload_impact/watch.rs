@@ -78,6 +78,7 @@ impl Watches {
                 version: None,
                 current_at: clock.now(),
                 listed: listed.clone(),
+                was_allowed: false,
             };
             tasks.spawn(watch.run());
             listed
@@ -116,6 +117,8 @@ enum Stop {
     Broken,
     /// The resource version or the continue token has expired (410 Gone).
     Expired,
+    /// The server rejected the request, for this reason.
+    Refused(String),
     /// A retry cannot help, for this reason.
     Unreadable(String),
 }
@@ -152,6 +155,8 @@ struct Watch {
     current_at: Moment,
     /// Cancelled after the first list, or when the resource turns out to be unreadable.
     listed: CancellationToken,
+    /// Whether a watch has been accepted.
+    was_allowed: bool,
 }
 
 impl Watch {
@@ -162,7 +167,9 @@ impl Watch {
             match stop {
                 Stop::Broken => {}
                 Stop::Expired => self.version = None,
-                Stop::Unreadable(why) => {
+                // An API server that is starting forbids every request until it has read the RBAC rules.
+                Stop::Refused(_) if self.was_allowed => {}
+                Stop::Refused(why) | Stop::Unreadable(why) => {
                     let state = State::Unreadable { kind, why };
                     self.log.lock().note(state, self.clock.now());
                     return self.listed.cancel();
@@ -234,7 +241,7 @@ impl Watch {
         );
         let response = accepted(within(TOLERANCE, client.get(&path)).await?).await?;
         let opened = self.clock.now();
-        self.current_at = opened;
+        (self.current_at, self.was_allowed) = (opened, true);
         self.log.lock().resume(self.kind, opened);
         let (mut stream, mut pending) = (response.into_body(), Vec::new());
         loop {
@@ -326,7 +333,7 @@ async fn accepted(response: Response<Incoming>) -> Result<Response<Incoming>, St
 fn refusal(code: u16, message: &str) -> Stop {
     match code {
         410 => Stop::Expired,
-        400 | 403..=405 => Stop::Unreadable(server_message(code, message)),
+        400 | 403..=405 => Stop::Refused(server_message(code, message)),
         _ => Stop::Broken,
     }
 }

@@ -206,6 +206,30 @@ async fn a_refused_list_is_reported_and_not_retried() {
     assert_eq!(mock.queries.lock().unwrap().len(), 1);
 }
 
+#[tokio::test]
+async fn a_refusal_ends_a_watch_only_if_it_never_worked() {
+    let forbidden = || (403, Some("{}".to_owned()));
+    let is_refusal = |line: &Line| matches!(line.state, State::Unreadable { .. });
+    let restarted = Mock::start(move |_, number| match number {
+        0 => page(&[], ""),
+        1 => event("ADDED", &pod("a", "8")),
+        2 => forbidden(),
+        3 => event("ADDED", &pod("b", "9")),
+        _ => (200, None),
+    })
+    .await;
+    let lines = restarted.until(|line| line.name == "default/b").await;
+    assert!(!lines.iter().any(is_refusal), "{lines:?}");
+
+    let only_lists = Mock::start(move |_, number| match number {
+        0 => page(&[], ""),
+        _ => forbidden(),
+    })
+    .await;
+    only_lists.until(is_refusal).await;
+    assert_eq!(only_lists.queries.lock().unwrap().len(), 2);
+}
+
 #[test]
 fn objects_are_reduced_or_ignored() {
     let reduced = |kind, object: Value| {
