@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::findings::{Period, WorkloadImpact};
+use super::findings::{Period, ServiceImpact, WorkloadImpact};
 use super::line::Kind;
 use super::services::Services;
 use super::shown;
@@ -22,6 +22,9 @@ const CONTAINER_RESTARTS: &str = "containerRestarts";
 
 /// The resources that a Service's outage is derived from.
 const OF_SERVICES: [Kind; 3] = [Kind::Services, Kind::EndpointSlices, Kind::Pods];
+
+/// The events that a broken watch has missed arrive within this time of its resumption.
+const CATCH_UP_MS: f64 = 1000.0;
 
 /// The limits that `cluster.yaml` sets for workloads.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -95,14 +98,17 @@ impl WorkloadBudgets {
         let outages = impact.services.iter();
         let outages = outages.map(|it| (it, it.recovered.then_some(it.outage_ms)));
         let by_name: BTreeMap<_, _> = outages.clone().map(|(it, ms)| (&it.name, ms)).collect();
-        let mut checks = Vec::new();
+        let gaps = timeline.gaps(Kind::EndpointSlices).within(timeline.window);
+        let (gaps, mut checks) = (timeline.periods(&gaps), Vec::new());
         if let Some(limit) = self.service_outage {
             // A Service that was deleted on purpose need not recover, unless it is named.
             let own = outages.filter(|(it, _)| !it.system && !named.contains_key(&it.name));
+            let limited = own.clone().map(|(it, _)| it);
             let own = own.map(|(it, ms)| (&it.name, ms.or(it.deleted.then_some(it.outage_ms))));
             let nothing = || none(impact.watched.services, "Service has a reachable endpoint");
             let why = incomplete(&OF_SERVICES).or_else(nothing);
-            checks.push(worst(SERVICE_OUTAGE, millis(limit.0), own.collect(), why));
+            let check = worst(SERVICE_OUTAGE, millis(limit.0), own.collect(), why);
+            checks.push(check.unless_unseen(limited, &gaps));
         }
         for (name, limit) in named {
             let why = incomplete(&OF_SERVICES).or_else(|| match name.as_str() {
@@ -113,7 +119,9 @@ impl WorkloadBudgets {
                 _ => Some(WorkloadBudgetCheck::NO_SUCH_SERVICE.to_owned()),
             });
             let ms = by_name.get(name).copied().unwrap_or(Some(0.0));
-            checks.push(worst(SERVICES, millis(limit.0), vec![(name, ms)], why));
+            let check = worst(SERVICES, millis(limit.0), vec![(name, ms)], why);
+            let limited = impact.services.iter().filter(|it| it.name == *name);
+            checks.push(check.unless_unseen(limited, &gaps));
         }
         if let Some(limit) = self.lease_unheld {
             let own = impact.leases.iter().filter(|it| !it.system);
@@ -162,8 +170,40 @@ fn worst(
     }
 }
 
+/// How much longer a Service's outages may have been. A start that falls into one of the `gaps` is dated at its end.
+fn unseen_ms(service: &ServiceImpact, gaps: &[Period]) -> f64 {
+    let unseen = gaps.iter().filter_map(|gap| {
+        let mut starts = service.outages.iter().map(|outage| outage.from_ms);
+        let start = starts.rfind(|at| (gap.from_ms..=gap.to_ms + CATCH_UP_MS).contains(at))?;
+        Some(start - gap.from_ms)
+    });
+    unseen.sum()
+}
+
 impl WorkloadBudgetCheck {
     pub(in crate::verify) const NO_SUCH_SERVICE: &str = "no such Service exists, or it is of type ExternalName; list them with `regent kubectl get services -A`";
+
+    /// Withdraws a pass if one of the `services` may have exceeded the limit while the watch had these `gaps`.
+    fn unless_unseen<'a>(
+        self,
+        services: impl Iterator<Item = &'a ServiceImpact>,
+        gaps: &[Period],
+    ) -> Self {
+        let mut longest = services.map(|it| (&it.name, it.outage_ms + unseen_ms(it, gaps)));
+        let Some((name, ms)) = longest.find(|(_, ms)| self.held && *ms > self.limit) else {
+            return self;
+        };
+        let why = format!(
+            "an outage of {name} began while the API could not be watched, and may have lasted {}",
+            seconds(ms)
+        );
+        Self {
+            measured: None,
+            held: false,
+            unmeasured: Some(why),
+            ..self
+        }
+    }
 
     /// The measurement's name. It is also that of its JUnit test case, so it never changes.
     pub(in crate::verify) fn title(&self) -> String {

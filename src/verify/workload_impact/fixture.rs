@@ -105,6 +105,28 @@ pub(in crate::verify) fn affected(budgets: &str) -> Evidence {
     evidence
 }
 
+/// A run in which the watch of EndpointSlices is broken from 15 s to 35 s, and then shows `default/shop` without an
+/// endpoint for a second.
+pub(in crate::verify) fn out_unobserved(budgets: &str) -> Evidence {
+    let (kind, from) = (Kind::EndpointSlices, at(15));
+    let mut evidence = run_with(vec![
+        line(0, "default/a", State::Pod(pod("a", "w1"))),
+        slice(0, &[("default/a", "w1", true)]),
+        line(35, "", State::Gap { kind, from }),
+        slice(35, &[]),
+        slice(36, &[("default/a", "w1", true)]),
+    ]);
+    evidence.run.workload_budgets = super::WorkloadBudgets::of(&parsed(budgets));
+    evidence
+}
+
+/// Breaks the watch of EndpointSlices for the 5 s in which it notices the loss of its API server.
+pub(in crate::verify) fn lose_api_server(evidence: &mut Evidence) {
+    let (kind, from) = (Kind::EndpointSlices, at(9));
+    let gap = line(14, "", State::Gap { kind, from });
+    evidence.optional.workloads.push(gap);
+}
+
 fn parsed(budgets: &str) -> Budgets {
     let text = format!("apiVersion: regent/v1\nname: demo\nbudgets: {{{budgets}}}\n");
     let machine = crate::config::Machine::default();

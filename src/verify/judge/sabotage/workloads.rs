@@ -4,7 +4,9 @@ use crate::verify::evidence::{Evidence, EvidenceError};
 use crate::verify::judge::{ReasonKind, judge};
 use crate::verify::matrix::{Grade, Seen};
 use crate::verify::verdict::Ruling;
-use crate::verify::workload_impact::fixture::{affected, forget_from, lose_api, refuse_slices};
+use crate::verify::workload_impact::fixture::{
+    affected, forget_from, lose_api, lose_api_server, out_unobserved, refuse_slices,
+};
 
 fn is(evidence: &Evidence, ruling: Ruling, reason: &str) {
     let verdict = judge(evidence);
@@ -76,6 +78,26 @@ fn a_budget_without_its_measurement_voids_a_run() {
     spoilt(|it| it.optional.workloads.clear(), "no list was recorded");
     spoilt(refuse_slices, "cannot watch endpointslices: forbidden");
     spoilt(|it| lose_api(it, 55), "the API was unavailable");
+}
+
+#[test]
+fn an_outage_that_began_unobserved_passes_only_if_it_was_certainly_short() {
+    for (budgets, ruling, reason) in [
+        ("serviceOutage: 2s", Ruling::Void, "may have lasted 21.00 s"),
+        (
+            "services: {default/shop: 2s}",
+            Ruling::Void,
+            "could not be watched",
+        ),
+        ("serviceOutage: 21s", Ruling::Pass, ""),
+        ("serviceOutage: 500ms", Ruling::Fail, "1.00 s"),
+    ] {
+        is(&out_unobserved(budgets), ruling, reason);
+    }
+    // The start of an outage that the fault caused is exact.
+    let mut evidence = affected("serviceOutage: 40s");
+    lose_api_server(&mut evidence);
+    is(&evidence, Ruling::Pass, "");
 }
 
 #[test]
