@@ -104,12 +104,15 @@ impl Budgets {
 
     /// Returns each key that has a time limit and needs `regent up`, with that limit, in declaration order.
     pub(crate) fn limits(self) -> impl Iterator<Item = (&'static str, String)> {
-        const OTHERS: [&str; 5] = [
+        const OTHERS: [&str; 8] = [
             "clusterDnsFailures",
             "serviceOutage",
             "services",
             "leaseUnheld",
             "containerRestarts",
+            "informerStaleness",
+            "informerFailover",
+            "timeWithoutLeader",
         ];
         let values = serde_json::to_value(self).unwrap_or_default();
         let text = move |key: &Key| values[key.name].as_str().unwrap_or_default().to_owned();

@@ -126,7 +126,8 @@ fn durations_follow_go_syntax() {
 
 #[test]
 fn budgets_for_workloads_apply_without_up() {
-    let keys = "budgets: {serviceOutage: 0s, services: {default/shop: 1m}, containerRestarts: 0}";
+    let keys = "budgets: {serviceOutage: 0s, services: {default/shop: 1m}, containerRestarts: 0, leaseUnheld: 1s, \
+                informerStaleness: 5s, informerFailover: 50s, timeWithoutLeader: 25s}";
     let budgets = spec(keys).budgets;
     assert_eq!(
         budgets.services.limits()["default/shop"],
