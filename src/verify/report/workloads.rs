@@ -35,6 +35,7 @@ pub(super) fn section(impact: &WorkloadImpact) -> Result<Value, minijinja::Error
     let words = context! {
         parts => parts.to_vec(),
         counts => impact.counts(),
+        complete => impact.unreadable.is_empty(),
         notes => impact.notes(),
         budgets => budgets.collect::<Vec<_>>(),
     };
@@ -157,6 +158,16 @@ mod tests {
         let xml = junit(&verdict).unwrap();
         for case in ["outage of Service default/shop", "container restarts"] {
             assert!(xml.contains(&format!("name=\"{case}\"")), "{xml}");
+        }
+    }
+
+    #[test]
+    fn an_incomplete_recording_is_not_called_unaffected() {
+        let mut impact = super::WorkloadImpact::default();
+        for is_complete in [true, false] {
+            let html = super::section(&impact).unwrap().to_string();
+            assert_eq!(html.contains("found no effect"), is_complete, "{html}");
+            impact.unreadable.push("cannot watch pods".to_owned());
         }
     }
 
