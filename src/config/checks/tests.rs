@@ -8,7 +8,7 @@ const SHOP: &str = "- {name: shop, http: \"http://shop.default/healthz\", budget
 fn read(rest: &str) -> Result<Vec<CheckSpec>, String> {
     let loaded = load_checks(&format!("{HEAD}{rest}"), "cluster.yaml");
     loaded
-        .map(|loaded| loaded.spec.checks)
+        .map(|loaded| loaded.map(|it| it.spec.checks).unwrap_or_default())
         .map_err(|errors| errors.to_string())
 }
 
@@ -83,11 +83,52 @@ fn a_typo_never_turns_a_check_off() {
         format!("checks:\n  {}", &SHOP[2..]),
         "checks:\n".to_owned(),
         "check:\n".to_owned(),
-        "budgets: {serviceOutgae: 1s}\n".to_owned(),
-        "budgest: {writeOutage: 1s}\n".to_owned(),
+        format!("workers: [\nxyz:\n{SHOP}"),
+        "workers: [\n'Checks' :\n".to_owned(),
     ];
     for rest in misspelt.iter().chain(&misplaced) {
         assert!(read(rest).is_err(), "{rest}");
+    }
+}
+
+#[test]
+fn a_typo_never_turns_a_budget_of_the_file_off() {
+    for rest in [
+        "budgets: {serviceOutgae: 1s}",
+        "budgets: {serviceDowntime: 1s}",
+        "budgets: {timeWithoutLeader: soon}",
+        "budgets: {leaseUnheld: 9s, leaseUnheld: 1s}",
+        "budgets: {services: {a/b: 1s}, a/c: 1s}",
+        "budgets: {writeOutage: {informerFailover: 1s}}",
+        "budgets:\n  serviceOutage:1s",
+        "budgets: {}\nbudgets: {containerRestarts: 0}",
+        "budgest: {serviceOutage: 1s}",
+        "informerStaleness: 1s",
+        "verify: {services: {a/b: 1s}}",
+        "budgets: {serviceOutage: 1s}\nworkers: [",
+    ] {
+        assert!(read(rest).is_err(), "{rest}");
+    }
+}
+
+#[test]
+fn errors_elsewhere_leave_the_budgets_of_the_file_on() {
+    let text = format!("{HEAD}network: 3\nbudgets: {{writeOutage: soon, containerRestarts: 1}}\n");
+    let loaded = load_checks(&text, "cluster.yaml").unwrap().unwrap();
+    assert_eq!(loaded.spec.budgets.container_restarts, Some(1));
+}
+
+#[test]
+fn a_file_without_checks_may_have_any_error() {
+    for rest in [
+        "workers: [",
+        "workers: [ # checks: none\n# budgets: {serviceOutage: 1s}",
+        "budgets: {writeOutage: 1s}\n\tworkers: {labels: {service: check}}",
+        "timeout: 5m",
+        "budget: {writeOutage: 1s}",
+        "network: {services: 10.96.0.0/12}",
+    ] {
+        assert_eq!(read(rest), Ok(Vec::new()), "{rest}");
     }
 }
 
@@ -97,7 +138,11 @@ fn errors_elsewhere_leave_the_checks_on() {
         "workers: {count: many}\n",
         "wrokers: {count: 3}\n",
         "workers: {count: many, labels: {check: \"true\"}}\n",
+        "workers: {count: many, labels: {http: \"true\"}}\n",
         "budgets: {writeOutage: 1s}\nnetwork: 3\n",
+        "budgets: {writeOutage: soon, podServiceSilenc: 1s, other: 1s}\n",
+        "budgest: {writeOutage: 1s}\n",
+        "budgets: 3\n",
     ] {
         let names = |rest: String| read(&rest).map(|checks| checks.len());
         assert_eq!(names(format!("{other}checks:\n{SHOP}")), Ok(1), "{other}");

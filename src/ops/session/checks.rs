@@ -1,7 +1,7 @@
 //! Reads the user's checks from `cluster.yaml`, once for each command.
 
 use super::Session;
-use crate::config;
+use crate::config::{self, Loaded};
 use crate::ops::CommandError;
 use crate::ops::cluster_file::{self, ClusterFileError};
 use crate::ops::twin::TWIN_VARIABLE;
@@ -11,7 +11,7 @@ const HINT: &str = "paths are relative to this file; no fault was injected";
 
 impl Session<'_> {
     /// The checks that `cluster.yaml` had at the first call, so that a command under load cannot change them by editing
-    /// the file. Errors elsewhere in the file are ignored, unless they could hide a check.
+    /// the file. Errors elsewhere in the file are ignored, unless they could hide a check or a budget.
     pub(crate) fn checks(&self) -> Result<Checks, CommandError> {
         let checks = match self.checks.get() {
             Some(checks) => checks,
@@ -31,10 +31,13 @@ impl Session<'_> {
         let (bytes, name) = (cluster_file::bytes(&self.file)?, self.file.as_str());
         let loaded = config::load_checks(&String::from_utf8_lossy(&bytes), name);
         // A stray byte in a comment does no harm to a file without checks.
-        if !loaded.as_ref().is_ok_and(|it| it.spec.checks.is_empty()) {
+        let has_no_checks = |it: &Option<Loaded>| it.iter().all(|it| it.spec.checks.is_empty());
+        if !loaded.as_ref().is_ok_and(has_no_checks) {
             config::text(bytes, name).map_err(ClusterFileError::Wrong)?;
         }
-        let loaded = loaded.map_err(ClusterFileError::Wrong)?;
+        let Some(loaded) = loaded.map_err(ClusterFileError::Wrong)? else {
+            return Ok(Checks::default());
+        };
         let directory = camino::absolute_utf8(&self.file)?.with_file_name("");
         Checks::new(loaded.spec.checks.clone(), &directory).map_err(|unusable| {
             ClusterFileError::Wrong(loaded.wrong(&unusable.key, unusable.message, HINT)).into()

@@ -74,7 +74,7 @@ impl Session<'_> {
             return;
         };
         let text = String::from_utf8_lossy(&bytes);
-        if let Ok(loaded) = crate::config::load_checks(&text, self.file.as_str()) {
+        if let Ok(Some(loaded)) = crate::config::load_checks(&text, self.file.as_str()) {
             opened
                 .plan
                 .budgets

@@ -25,7 +25,7 @@ fn path(directory: &TempDir) -> &Utf8Path {
 fn checks(items: &str, directory: &Utf8Path) -> Result<Checks, UnusableFile> {
     let text = format!("apiVersion: regent/v1\nname: demo\nchecks:\n{items}");
     let loaded = load_checks(&text, "cluster.yaml").unwrap_or_else(|error| panic!("{error}"));
-    Checks::new(loaded.spec.checks, directory)
+    Checks::new(loaded.unwrap().spec.checks, directory)
 }
 
 fn attempts<'a>(lines: &'a [Line], name: &str) -> Vec<&'a Attempt> {
