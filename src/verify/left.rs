@@ -45,7 +45,9 @@ pub enum LeftError {
 pub async fn reopen(before: &Site) -> Result<Site, LeftError> {
     let lab = before.lab.again()?.ok_or(LeftError::Gone)?;
     let record = lab.record();
-    let plan = record.running().cloned().ok_or(LeftError::Gone)?;
+    let mut plan = record.running().cloned().ok_or(LeftError::Gone)?;
+    // These come from cluster.yaml, and the record may lack them.
+    plan.budgets.take_workload_budgets(&before.plan.budgets);
     let parts = record.image.map(|image| image.parts).unwrap_or_default();
     let mut site = Site::open(plan, Arc::new(lab), parts, before.events.clone()).await?;
     site.interrupt = before.interrupt.clone();
