@@ -187,7 +187,7 @@ impl<'a> Recorded<'a> {
         longest(periods.filter_map(|period| self.longest_wait(period)))
     }
 
-    /// The highest share of failed attempts in any full period, or in all of them if the run is shorter.
+    /// The highest share of attempts that did not succeed in any full period, or in all of them if the run is shorter.
     fn failed_share(&self, counted: &[&Attempt]) -> f64 {
         let (mut worst, mut next, mut failed) = (0.0_f64, 0, 0_usize);
         for (index, first) in counted.iter().enumerate() {
@@ -196,11 +196,11 @@ impl<'a> Recorded<'a> {
                 break;
             }
             while let Some(attempt) = counted.get(next).filter(|attempt| attempt.start < end) {
-                failed += usize::from(attempt.has_failed());
+                failed += usize::from(!attempt.is_good());
                 next += 1;
             }
             worst = worst.max(failed as f64 / next.saturating_sub(index).max(1) as f64);
-            failed = failed.saturating_sub(usize::from(first.has_failed()));
+            failed = failed.saturating_sub(usize::from(!first.is_good()));
         }
         worst
     }
@@ -305,7 +305,8 @@ impl<'a> Recorded<'a> {
             });
             found.missed.push(format!(": {outage}{budget}{cause}"));
         } else {
-            found.void.extend(self.doubt(report));
+            let doubt = self.doubt(report).or_else(|| self.doubt_of_share(report));
+            found.void.extend(doubt);
         }
         if report.fails_too_often() {
             found.missed.push(format!(
@@ -357,6 +358,23 @@ impl<'a> Recorded<'a> {
             seconds(report.unobserved_ms),
             gap.from.millis_from(self.phases.origin()) / 1e3,
         ))
+    }
+
+    /// Like [`doubt`](Self::doubt), for the limit on failures. Unobserved attempts between successes leave no gap.
+    fn doubt_of_share(&self, report: &CheckReport) -> Option<String> {
+        let limit = report.failed_limit.filter(|_| !report.fails_too_often())?;
+        let all = self.attempts.iter().copied();
+        let counted: Vec<_> = all.filter(|attempt| self.counts(attempt)).collect();
+        let unobserved = counted.iter().find(|attempt| !attempt.is_observed())?;
+        let at_most = self.failed_share(&counted);
+        (at_most > limit).then(|| {
+            format!(
+                ": {:.1} % of the attempts failed or could not run in the worst 30 s, so the limit of {:.0} % may be exceeded: {}",
+                at_most * 100.0,
+                limit * 100.0,
+                unobserved.why(),
+            )
+        })
     }
 
     fn judge_ledger(&self, ledger: &CheckLedger, found: &mut Findings) {

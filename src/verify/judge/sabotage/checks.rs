@@ -108,6 +108,24 @@ fn a_dead_endpoint_among_live_ones_is_a_share_of_failures() {
 }
 
 #[test]
+fn unobserved_attempts_between_successes_cannot_hide_a_share_of_failures() {
+    let with_limit = |limit: &str| {
+        judged(|e| {
+            add(e, "shop", "http", |ms| {
+                ((0..15_000).contains(&ms) && ms % 200 == 0).then_some("unobserved")
+            });
+            if let Line::Check(definition) = &mut e.optional.checks[0] {
+                definition.failures = Some(limit.parse().unwrap());
+            }
+        })
+    };
+    let void = with_limit("20%");
+    assert_eq!(void.verdict, Ruling::Void);
+    assert!(void.reasons[0].contains("25.0 % of the attempts failed or could not run"));
+    assert_eq!(with_limit("30%").verdict, Ruling::Pass);
+}
+
+#[test]
 fn a_check_that_fails_before_the_fault_voids_the_run() {
     each(&[
         (
