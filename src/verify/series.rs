@@ -5,7 +5,7 @@ use std::fmt::Write;
 use serde::{Deserialize, Serialize};
 
 use super::budget::{BudgetCheck, ENDLESS};
-use super::checks::{CheckReport, text};
+use super::checks::text;
 use super::percentile::{Percentile, percentile};
 use super::summary::{resolution, seconds};
 use super::verdict::{Ruling, Verdict};
@@ -79,15 +79,8 @@ fn is_unlucky(verdict: &Verdict) -> bool {
         one.measured_ms
             .is_some_and(|ms| ms <= 2.0 * one.limit_ms as f64)
     };
-    let checks = || verdict.checks.iter().filter(|one| one.is_over_budget());
-    let is_near_check = |one: &CheckReport| {
-        let measured = one.outage_ms.zip(one.budget_ms);
-        measured.is_some_and(|(ms, budget)| ms <= 2.0 * budget as f64)
-    };
-    // Each exceeded budget is one reason.
-    missed().count() + checks().count() == verdict.reasons.len()
-        && missed().all(is_near)
-        && checks().all(is_near_check)
+    // Each exceeded budget is one reason. The user's checks and budgets for workloads get no allowance.
+    missed().count() == verdict.reasons.len() && missed().all(is_near)
 }
 
 /// Computes the statistics of several runs.

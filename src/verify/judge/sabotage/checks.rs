@@ -339,5 +339,5 @@ fn a_baseline_shows_a_longer_outage_and_a_missing_check() {
     assert!(renamed[0].contains("`shop` is in the baseline but no longer"));
     assert!(renamed[1].contains("`store` is not in the baseline"));
     let with = |ms| [vec![out_for(0); 4], vec![out_for(ms)]].concat();
-    assert!(is_bearable(&with(3000)) && !is_bearable(&with(5000)));
+    assert!(is_bearable(&with(1900)) && !is_bearable(&with(2100)));
 }
