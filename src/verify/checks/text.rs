@@ -100,9 +100,11 @@ pub(in crate::verify) fn table(verdict: &Verdict) -> String {
     text + "\n"
 }
 
-/// What the table cannot show: partial failures, unobserved time, and the ledgers.
+/// What the table cannot show: partial failures, an outage that the revert ended, unobserved time, and the ledgers.
 pub(in crate::verify) fn notes(verdict: &Verdict) -> Vec<String> {
     let (checks, mut notes) = (measured(verdict), Vec::new());
+    let phases = verdict.phases;
+    let healed = phases.heal.map(|heal| heal.millis_from(phases.origin()));
     for check in checks {
         let name = &check.name;
         if check.outage_ms.is_some_and(|ms| check.degraded_ms > ms) {
@@ -110,6 +112,13 @@ pub(in crate::verify) fn notes(verdict: &Verdict) -> Vec<String> {
                 "{name}: some attempts failed over {}, {:.0} % in the worst 30 s",
                 seconds(check.degraded_ms),
                 check.failed_share * 100.0,
+            ));
+        }
+        let from = check.outage_at_ms;
+        let outage = from..from + check.outage_ms.unwrap_or_default();
+        if check.held && healed.is_some_and(|at| outage.contains(&at)) {
+            notes.push(format!(
+                "{name}: recovered only after the fault was reverted; a longer fault may exceed the budget"
             ));
         }
         if check.unobserved_ms > 0.0 {

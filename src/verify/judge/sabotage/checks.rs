@@ -89,6 +89,21 @@ fn each_kind_of_check_fails_the_run_over_its_budget() {
 }
 
 #[test]
+fn a_pass_says_if_only_the_revert_ended_the_outage() {
+    for (ms, is_noted) in [(12_000, false), (40_000, true)] {
+        let verdict = judged(|e| {
+            add(e, "db", "tcp", failing(0..ms, "refused"));
+            if let Line::Check(definition) = &mut e.optional.checks[0] {
+                definition.budget_ms = Some(60_000);
+            }
+        });
+        assert_eq!(verdict.verdict, Ruling::Pass);
+        let note = "db: recovered only after the fault was reverted";
+        assert_eq!(brief(&verdict).contains(note), is_noted, "{ms}");
+    }
+}
+
+#[test]
 fn a_dead_endpoint_among_live_ones_is_a_share_of_failures() {
     let half = |ms: i64| ((0..15_000).contains(&ms) && ms % 200 == 0).then_some("timeout");
     let unlimited = judged(|e| add(e, "shop", "http", half));
