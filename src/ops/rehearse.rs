@@ -48,7 +48,7 @@ pub(crate) fn run<T: Send>(
 ) -> Result<T, VerificationError> {
     session.require_root()?;
     twin::refuse_nesting(session)?;
-    session.checks()?;
+    let checks = session.checks()?;
     let (command, version) = match &request.subject {
         Subject::Command(command) => (command.as_str(), None),
         Subject::Upgrade(version) => ("regent up", Some(*version)),
@@ -82,6 +82,9 @@ pub(crate) fn run<T: Send>(
         super::check(&paths, &session.store, &wanted)?;
     }
     let plan = derive::twin(&with_available_archives(current, &wanted))?;
+    if let Some(unknown) = checks.unknown_origin(&plan) {
+        return Err(Refusal::UnknownOrigin(unknown).into());
+    }
     for note in derive::twin_notes(current, &plan) {
         session.events.note(note);
     }

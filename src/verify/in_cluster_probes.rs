@@ -15,7 +15,7 @@ use super::sample::SLOW;
 use crate::name::NodeName;
 use crate::node_time;
 
-pub(super) use clients::{Clients, ClientsError, GIVEN_UP, whole_log};
+pub(super) use clients::{Clients, ClientsError, GIVEN_UP, service_address, whole_log};
 
 /// The longest interval between two requests to a dependency. While one API server of three is lost, a random third of
 /// the connections to the `kubernetes` Service fail. At this interval, twelve failures in a row reach the strictest

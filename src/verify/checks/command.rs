@@ -98,6 +98,8 @@ impl Commands {
         }
         let mut places = std::env::split_paths(&self.path).map(|place| place.join(program));
         let found = places.find(|path| path.is_absolute() && path.is_file());
+        // `require` also accepts system directories that PATH lacks.
+        let found = found.or_else(|| program::find(program).map(Utf8PathBuf::into_std_path_buf));
         found.unwrap_or_else(|| program.into())
     }
 

@@ -97,7 +97,7 @@ impl Running {
             lab: match checks.is_twin {
                 // Every address: from the host's network, a twin's check would test the real cluster.
                 true => Some(Ipv4Net::default()),
-                false => surroundings.is_private.then_some(plan.network.cidr),
+                false => surroundings.has_own_network.then_some(plan.network.cidr),
             },
             commands,
         });

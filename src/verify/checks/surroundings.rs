@@ -1,6 +1,6 @@
 //! Collects what checks need from a running cluster.
 
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::SocketAddr;
 
 use camino::Utf8PathBuf;
 
@@ -8,6 +8,7 @@ use crate::event::chain;
 use crate::infra::node::Node;
 use crate::infra::site::Site;
 use crate::plan::{NodePlan, NodeRole, Plan};
+use crate::verify::in_cluster_probes::service_address;
 use crate::verify::observe::Recorder;
 use crate::verify::scenario::{Fault, Scenario, Target};
 
@@ -17,8 +18,8 @@ pub(in crate::verify) struct Surroundings<'a> {
     /// The nodes that run pods, in order of preference.
     pub(super) nodes: Vec<Node>,
     pub(super) dns: SocketAddr,
-    /// Whether the nodes' addresses exist only in the lab's network namespace.
-    pub(super) is_private: bool,
+    /// Whether the nodes' addresses are reachable only in the lab's network namespace.
+    pub(super) has_own_network: bool,
     pub(super) kubeconfig: Utf8PathBuf,
     pub(super) kubectl: Option<Utf8PathBuf>,
     pub(super) recorder: Recorder,
@@ -49,16 +50,14 @@ impl<'a> Surroundings<'a> {
         let mut planned: Vec<_> = site.plan.nodes.iter().filter(|it| it.joins()).collect();
         planned.sort_by_key(|node| is_likely_hit(node));
         let sessions = planned.iter().filter_map(|node| site.node(&node.name));
-        // kubeadm gives the cluster's DNS the tenth address.
-        let services = site.plan.network.service_subnet.network();
-        let dns = Ipv4Addr::from_bits(services.to_bits().saturating_add(10));
+        let dns = service_address(site.plan.network.service_subnet, 10);
         let kubeconfig = site.lab.kubeconfig_for_commands();
         let image = site.lab.record().image;
         Ok(Self {
             plan: &site.plan,
             nodes: sessions.cloned().collect(),
             dns: (dns, 53).into(),
-            is_private: site.lab.is_private(),
+            has_own_network: site.lab.is_private() || site.lab.is_remote(),
             kubeconfig: kubeconfig.map_err(|error| chain(&error))?,
             kubectl: image.and_then(|image| image.local_program("kubectl")),
             recorder: recorder.clone(),

@@ -240,7 +240,7 @@ fn settled(log: &str, node: &NodeName) -> Result<(), String> {
 
 /// An address of the cluster's Services, counted from the first of their range: kubeadm gives the first to the API and
 /// the tenth to DNS.
-fn service_address(range: Ipv4Net, number: u32) -> Ipv4Addr {
+pub(in crate::verify) fn service_address(range: Ipv4Net, number: u32) -> Ipv4Addr {
     Ipv4Addr::from_bits(range.network().to_bits().saturating_add(number))
 }
 

@@ -101,7 +101,7 @@ impl Cluster {
             plan: &plan,
             nodes: self.nodes.clone(),
             dns: SocketAddr::from((Ipv4Addr::LOCALHOST, self.dns.0)),
-            is_private: false,
+            has_own_network: false,
             kubeconfig: "/admin.conf".into(),
             kubectl: None,
             recorder: self.recorder.clone(),
