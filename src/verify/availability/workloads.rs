@@ -176,10 +176,16 @@ fn blocked_drain(risk: &Risk, pod: &str, outlook: &Outlook, services: Option<Str
     let (why, fix) = outlook.explain();
     let Risk { object, node, .. } = risk;
     let services = services.unwrap_or_else(|| "no Service".to_owned());
+    let warning = match outlook {
+        Outlook::NoOtherNode => "; the command below really evicts pods",
+        _ => "",
+    };
     Text {
         id: "blockedDrain",
         subject: "blocked drain",
-        what: format!("{object} blocks the drain of {node} at pod {pod} ({services}): {why}"),
+        what: format!(
+            "{object} blocks the drain of {node} at pod {pod} ({services}): {why}{warning}"
+        ),
         fix,
     }
 }
@@ -192,16 +198,16 @@ fn command(risk: &Risk) -> String {
     };
     let kubectl = |verb| quoted(["regent", "kubectl", verb, risk.node.as_str()]);
     let drain = format!(
-        "{} {} --ignore-daemonsets --delete-emptydir-data --force --timeout=20s",
+        "{} {} --ignore-daemonsets --delete-emptydir-data --timeout=20s",
         kubectl("drain"),
         quoted([format!("--pod-selector={}", risk.selector)])
     );
     let script = match outlook {
-        // This budget allows the first evictions, so a dry run would succeed.
+        // This budget allows the first evictions, so a dry run would succeed. `--force` would delete pods for good.
         Outlook::NoOtherNode => {
             format!("{drain}; status=$?; {}; exit $status", kubectl("uncordon"))
         }
-        _ => format!("{drain} --dry-run=server"),
+        _ => format!("{drain} --force --dry-run=server"),
     };
     quoted(["regent", "verify", "--during", &script])
 }
@@ -251,6 +257,20 @@ mod tests {
         let plain = ClusterFinding::from(finding("DNS", fine("up")));
         let released = json!({ "subject": "DNS", "state": "fine", "what": "up" });
         assert_eq!(serde_json::to_value(plain).unwrap(), released);
+    }
+
+    #[test]
+    fn a_real_drain_is_announced_and_spares_pods_without_a_controller() {
+        for (outlook, is_real) in [
+            (Outlook::NoOtherNode, true),
+            (Outlook::NoSpareReplica, false),
+        ] {
+            let json = serde_json::to_value(describe(&risk(drain(outlook)))).unwrap();
+            let has = |key: &str, text: &str| json[key].as_str().unwrap().contains(text);
+            assert_eq!(has("what", "really evicts"), is_real, "{json}");
+            assert_eq!(has("command", "--force"), !is_real, "{json}");
+            assert_eq!(has("command", "--dry-run"), !is_real, "{json}");
+        }
     }
 
     #[test]
