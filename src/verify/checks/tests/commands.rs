@@ -93,3 +93,13 @@ async fn commands_end_with_a_killed_regent() {
     regent.kill().await.unwrap();
     assert_child_ends(directory.path()).await;
 }
+
+#[tokio::test]
+async fn a_program_that_regent_finds_starts_even_if_path_lacks_it() {
+    let directory = tempfile::tempdir().unwrap();
+    let environment = vec![("PATH".to_owned(), path(&directory).to_string())];
+    let commands = Commands::start(path(&directory), environment, None).unwrap();
+    let (words, limit) = (shell("echo ok"), Duration::from_secs(20));
+    let output = commands.run(&words, &[], limit, MAX_OUTPUT).await;
+    assert_eq!(output.unwrap(), b"ok\n");
+}
