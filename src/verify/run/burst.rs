@@ -12,18 +12,23 @@ use crate::verify::subject::is_emulated;
 const LONGEST_BURST: Duration = Duration::from_secs(15);
 
 impl Run<'_> {
-    /// Starts the burst, and returns once the probes and observers follow it. There is none without a fault, because a
-    /// command has no single moment, and none on emulated CPUs in real time, which could not bear it.
-    pub(super) async fn start_burst(&self, probes: &Probes) {
+    /// Starts the burst, or starts it again. Returns false if the run has none: a command has no single moment, and
+    /// emulated CPUs in real time could not bear it.
+    pub(super) fn sample_densely(&self, probes: &Probes) -> bool {
         let is_too_slow = is_emulated(&self.record.subject) && !self.site.plan.is_slowed();
         if !self.scenario.dense || self.operation.is_some() || is_too_slow {
-            return;
+            return false;
         }
         // The burst must be over before a healed node boots.
         probes.sample_densely(LONGEST_BURST.min(self.longest_hold()));
         self.recorder.poll_densely(SHORTEST_BURST);
+        true
+    }
+
+    /// Starts the burst, and returns once the observers follow it.
+    pub(super) async fn start_burst(&self, probes: &Probes) {
         // A fault during a command is due at once.
-        if self.during.is_none() {
+        if self.sample_densely(probes) && self.during.is_none() {
             self.pause(POLL_INTERVAL).await;
         }
     }

@@ -65,6 +65,8 @@ impl Run<'_> {
             }
         }
         self.move_checks().await;
+        // The steps since the burst's start may have used it up.
+        self.sample_densely(probes);
         self.phase(Phase::Fault);
         if let Some(operation) = self.operation {
             return self.operate(operation, began).await;
