@@ -4,7 +4,7 @@ use camino::Utf8PathBuf;
 
 use super::Session;
 use super::sources::BUILD_INTERRUPTED;
-use crate::config::{Driver, DriverDecision, Machine};
+use crate::config::{Driver, DriverDecision, Machine, Tuning};
 use crate::infra::host_checks::{self, Guests};
 use crate::infra::lab::{Lab, LabError, LabPaths};
 use crate::name::ClusterName;
@@ -59,7 +59,7 @@ impl Session<'_> {
                 Err(error) => return Err(error),
             },
             Err(error) => Some(format!(
-                "{error}; using only its `name`, and the running cluster's recorded settings"
+                "{error}; using the running cluster's recorded settings"
             )),
         };
         if differs.is_some() {
@@ -150,6 +150,11 @@ impl Session<'_> {
                 self.events.warn(
                     "a second emulated control-plane node is too slow to join on a small host; create the lab with `slowdown: 20` under `hypervisor`",
                 );
+                if plan.tuning == Tuning::Fastest {
+                    self.events.warn(
+                        "without `slowdown`, emulated nodes are too slow for the etcd timers of `tuning: fastest`; create the lab with `tuning: fast`",
+                    );
+                }
             }
         }
         Ok(())
