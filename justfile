@@ -81,7 +81,15 @@ bench RUNS="3":
 bench-init RUNS="3": (build "--test" "vmtests")
     vmtests/bench-init target/debug/regent {{ RUNS }}
 
-# Failover with `tuning: fastest`, as ratios to `fast`: medians of 20 runs each, in turn (root, 45 minutes)
+# The time of `up` with 20 workers, as a ratio to the default cluster (root, an idle machine)
+bench-scale RUNS="3" WORKERS="20": (build "--test" "vmtests")
+    vmtests/bench-scale target/debug/regent {{ RUNS }} {{ WORKERS }}
+
+# The time and work of observing and planning 125, 250 and 500 nodes in memory
+bench-planning:
+    cargo test --quiet --locked --lib time_of_observing_and_planning -- --ignored --nocapture
+
+# Failover with `tuning: fastest`, as ratios to `fast`: medians of 20 runs each, in turn (root, 35 minutes)
 bench-tuning: (soak "fastest_is_timed_beside_fast")
 
 # The time from an empty store to the first verdict through a bundle, as a ratio to a source build (root, 15 minutes)
