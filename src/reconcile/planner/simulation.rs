@@ -39,6 +39,7 @@ fn up(model: &Model) -> Result<Outcome, ReconcileError> {
 /// Runs `up` on a wrapper around the model.
 fn driven(model: &Model, worked: &impl ReconcileTarget) -> Result<Outcome, ReconcileError> {
     let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_time()
         .build()
         .unwrap();
     runtime.block_on(drive(&model.plan, model.recorded.as_ref(), worked))

@@ -242,7 +242,11 @@ fn measurements_of_two_nodes_name_both() {
     let text = summary(&verdict);
     let row = text.lines().find(|line| line.contains("cluster DNS  "));
     let row: Vec<_> = row.unwrap().split_whitespace().collect();
-    assert_eq!(row[5..], ["s", "17", "%", "on", "w2", "m1"], "{text}");
+    assert_eq!(
+        row[5..],
+        ["s", "100", "ms", "17", "%", "on", "w2", "m1"],
+        "{text}"
+    );
     let html = page(&evidence, &verdict).unwrap();
     assert!(html.contains("<td>17 % on w2</tr>"), "{html}");
 }
