@@ -76,6 +76,17 @@ section! {
     }
 }
 
+/// The keys of `budgets` that `verify` takes from the file and not from the lab's record.
+pub(super) const FILE_BUDGETS: [&str; 7] = [
+    "serviceOutage",
+    "services",
+    "leaseUnheld",
+    "containerRestarts",
+    "informerStaleness",
+    "informerFailover",
+    "timeWithoutLeader",
+];
+
 /// Selects the default for a tuning, in seconds.
 fn by(tuning: Tuning, fast: u64, kubeadm_docs: u64) -> Limit {
     Limit::seconds(match tuning {
@@ -104,19 +115,13 @@ impl Budgets {
 
     /// Returns each key that has a time limit and needs `regent up`, with that limit, in declaration order.
     pub(crate) fn limits(self) -> impl Iterator<Item = (&'static str, String)> {
-        const OTHERS: [&str; 8] = [
-            "clusterDnsFailures",
-            "serviceOutage",
-            "services",
-            "leaseUnheld",
-            "containerRestarts",
-            "informerStaleness",
-            "informerFailover",
-            "timeWithoutLeader",
-        ];
         let values = serde_json::to_value(self).unwrap_or_default();
         let text = move |key: &Key| values[key.name].as_str().unwrap_or_default().to_owned();
-        let times = Self::KEYS.iter().filter(|it| !OTHERS.contains(&it.name));
+        let is_time = |key: &&Key| key.name != "clusterDnsFailures";
+        let recorded = Self::KEYS
+            .iter()
+            .filter(|key| !FILE_BUDGETS.contains(&key.name));
+        let times = recorded.filter(is_time);
         times.map(move |key| (key.name, text(key)))
     }
 }

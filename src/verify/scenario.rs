@@ -244,6 +244,23 @@ pub enum Target {
     NodeOf(ObjectTarget),
 }
 
+impl Target {
+    /// Whether the target is a role that no worker can have.
+    pub(super) fn spares_workers(&self) -> bool {
+        match self {
+            Self::EtcdLeader
+            | Self::EtcdFollower
+            | Self::EtcdQuorum
+            | Self::ControlPlane
+            | Self::ControllerManagerLeader
+            | Self::BusiestApiServer
+            | Self::VirtualIpHolder
+            | Self::VirtualIpStandby => true,
+            Self::AnyWorker | Self::Host | Self::Node(_) | Self::NodeOf(_) => false,
+        }
+    }
+}
+
 impl fmt::Display for Target {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {

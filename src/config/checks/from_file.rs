@@ -4,6 +4,7 @@
 use std::ops::Range;
 
 use super::{CheckSpec, KINDS};
+use crate::config::budgets::FILE_BUDGETS;
 use crate::config::diagnostic::{Diagnostics, Mark, ValueError};
 use crate::config::reader::Positions;
 use crate::config::section::Section;
@@ -15,17 +16,6 @@ const KEY: &str = "checks";
 
 /// Other tools' words for checks.
 const SYNONYMS: [&str; 4] = ["probes", "tests", "assertions", "monitors"];
-
-/// The keys of `budgets` that `verify` takes from the file and not from the lab's record.
-const FILE_BUDGETS: [&str; 7] = [
-    "serviceOutage",
-    "services",
-    "leaseUnheld",
-    "containerRestarts",
-    "informerStaleness",
-    "informerFailover",
-    "timeWithoutLeader",
-];
 
 /// Loads `cluster.yaml` for its `checks` and [`FILE_BUDGETS`]. The other values of the result may be defaults in place of
 /// invalid ones. None if the text is not YAML, and has nothing that looks like either.

@@ -35,14 +35,7 @@ impl<'a> Surroundings<'a> {
         let is_likely_hit = |node: &NodePlan| match &scenario.fault {
             Fault::Node { target, .. } => match target {
                 Target::Node(name) => node.name == *name,
-                Target::EtcdLeader
-                | Target::EtcdFollower
-                | Target::EtcdQuorum
-                | Target::ControlPlane
-                | Target::ControllerManagerLeader
-                | Target::BusiestApiServer
-                | Target::VirtualIpHolder
-                | Target::VirtualIpStandby => node.role == NodeRole::ControlPlane,
+                _ if target.spares_workers() => node.role == NodeRole::ControlPlane,
                 _ => node.role == NodeRole::Worker,
             },
             Fault::RestartLoadBalancer | Fault::Command(_) => node.role == NodeRole::ControlPlane,

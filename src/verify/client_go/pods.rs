@@ -73,16 +73,7 @@ pub(in crate::verify) fn placement(
         _ if with_command || matches!(fault, Fault::Command(_)) => 2,
         None | Some(Target::Node(_)) => 1,
         Some(Target::EtcdQuorum) if !on_worker => nodes.len(),
-        Some(
-            Target::EtcdLeader
-            | Target::EtcdFollower
-            | Target::EtcdQuorum
-            | Target::ControlPlane
-            | Target::ControllerManagerLeader
-            | Target::BusiestApiServer
-            | Target::VirtualIpHolder
-            | Target::VirtualIpStandby,
-        ) if on_worker => 1,
+        Some(target) if on_worker && target.spares_workers() => 1,
         Some(_) => 2,
     };
     // One DaemonSet has one image.
