@@ -40,13 +40,17 @@ pub fn headline(verdict: &Verdict) -> String {
         .collect::<Vec<_>>()
         .join(", ");
     let ledger = &verdict.ledger;
+    let api = checks::text::api_prefix(verdict);
     let data = if ledger.read {
         format!(
-            "{} of {} acknowledged writes lost",
+            "{} of {} acknowledged {api}writes lost",
             ledger.lost, ledger.acknowledged
         )
     } else {
-        format!("{} acknowledged writes not checked", ledger.acknowledged)
+        format!(
+            "{} acknowledged {api}writes not checked",
+            ledger.acknowledged
+        )
     };
     let emulated = match verdict.subject.versions.get(super::subject::SLOWDOWN) {
         Some(slowdown) => format!(

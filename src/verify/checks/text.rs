@@ -19,6 +19,14 @@ pub(in crate::verify) fn measured(verdict: &Verdict) -> &[CheckReport] {
     }
 }
 
+/// `API ` if a ledger check makes writes too, so that the API's writes must be told from them. Otherwise empty.
+pub(in crate::verify) fn api_prefix(verdict: &Verdict) -> &'static str {
+    match verdict.checks.iter().any(|check| check.ledger.is_some()) {
+        true => "API ",
+        false => "",
+    }
+}
+
 /// A check's outage. One that was only partly observed is a lower bound.
 pub(in crate::verify) fn outage(check: &CheckReport) -> String {
     match (check.outage_ms, check.unobserved_ms > 0.0) {

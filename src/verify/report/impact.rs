@@ -74,11 +74,12 @@ fn pods(verdict: &Verdict) -> String {
 fn data(verdict: &Verdict) -> String {
     let ledger = &verdict.ledger;
     let violations = integrity_violations(ledger, &verdict.watch.in_place(), &verdict.registers);
+    let api = checks::text::api_prefix(verdict);
     match ledger.lost {
         0 if !violations.is_empty() => "the cluster returned inconsistent data".to_owned(),
-        0 if !ledger.read || !ledger.etcd_read => "the writes could not be checked".to_owned(),
-        0 => "no acknowledged write was lost".to_owned(),
-        1 => "1 acknowledged write was lost".to_owned(),
-        lost => format!("{lost} acknowledged writes were lost"),
+        0 if !ledger.read || !ledger.etcd_read => format!("the {api}writes could not be checked"),
+        0 => format!("no acknowledged {api}write was lost"),
+        1 => format!("1 acknowledged {api}write was lost"),
+        lost => format!("{lost} acknowledged {api}writes were lost"),
     }
 }

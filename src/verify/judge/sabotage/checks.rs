@@ -258,6 +258,20 @@ fn a_ledger_reports_lost_records() {
 }
 
 #[test]
+fn next_to_a_ledger_the_writes_of_the_api_are_named() {
+    let mut lost = evidence();
+    ledger(&mut lost, lose_one);
+    let (verdict, directory) = (judge(&lost), tempfile::tempdir().unwrap());
+    let directory = Utf8Path::from_path(directory.path()).unwrap();
+    report::write(&lost, &verdict, directory).unwrap();
+    let page = std::fs::read_to_string(directory.join("report.html")).unwrap();
+    assert!(page.contains("no acknowledged API write was lost"));
+    assert!(page.contains("also covers the longest gap during healing"));
+    assert!(brief(&verdict).contains("acknowledged API writes lost"));
+    assert!(brief(&out_for(0)).contains("acknowledged writes lost"));
+}
+
+#[test]
 fn checks_appear_in_every_output_as_text() {
     let mut evidence = evidence();
     add(
