@@ -1,6 +1,7 @@
 //! Describes the checks' results for people.
 
 use std::fmt::Write as _;
+use std::ops::Range;
 
 use super::report::CheckReport;
 use crate::event::abridged;
@@ -124,7 +125,8 @@ pub(in crate::verify) fn notes(verdict: &Verdict) -> Vec<String> {
         }
         let from = check.outage_at_ms;
         let outage = from..from + check.outage_ms.unwrap_or_default();
-        if check.held && healed.is_some_and(|at| outage.contains(&at)) {
+        let spans_revert = healed.is_some_and(|at| outage.contains(&at));
+        if check.held && spans_revert && !ended_elsewhere(verdict, &outage) {
             notes.push(format!(
                 "{name}: recovered only after the fault was reverted; a longer fault may exceed the budget"
             ));
@@ -155,6 +157,21 @@ pub(in crate::verify) fn notes(verdict: &Verdict) -> Vec<String> {
         );
     }
     notes
+}
+
+/// Whether an outage ended without the lost worker, whose hold ends as soon as the test's pods have moved.
+///
+/// A worker that was off runs no pod until it is Ready. One that was only cut off responds earlier at its own address,
+/// but is no Service's endpoint until then.
+fn ended_elsewhere(verdict: &Verdict, outage: &Range<f64>) -> bool {
+    let phases = verdict.phases;
+    let ready = phases.ready.map(|ready| ready.millis_from(phases.origin()));
+    let was_off = ["power-cut", "kill", "stop"].contains(&verdict.fault.kind.as_str());
+    let services = verdict.workloads.iter().flat_map(|it| &it.services);
+    let mut outages = services.filter(|it| !it.system).flat_map(|it| &it.outages);
+    verdict.recovery.pods_elsewhere_ms.is_some()
+        && ready.is_some_and(|ready| outage.end < ready)
+        && (was_off || outages.any(|it| outage.contains(&it.to_ms)))
 }
 
 /// The name of a check's outage in series and comparisons.

@@ -104,6 +104,25 @@ fn a_pass_says_if_only_the_revert_ended_the_outage() {
 }
 
 #[test]
+fn a_recovery_before_the_lost_worker_is_ready_is_not_due_to_the_revert() {
+    for (kind, ready_s, is_noted) in [
+        ("power-cut", 3, false),
+        ("power-cut", 1, true),
+        ("link-down", 3, true),
+    ] {
+        // The healing starts after 30 s.
+        let mut verdict = out_for(32_000);
+        verdict.checks[0].held = true;
+        verdict.fault.kind = kind.to_owned();
+        verdict.recovery.pods_elsewhere_ms = Some(29_500.0);
+        let heal = verdict.phases.heal.unwrap();
+        verdict.phases.ready = Some(heal.after(Duration::from_secs(ready_s)));
+        let found = brief(&verdict).contains("recovered only after");
+        assert_eq!(found, is_noted, "{kind}, {ready_s}");
+    }
+}
+
+#[test]
 fn a_dead_endpoint_among_live_ones_is_a_share_of_failures() {
     let half = |ms: i64| ((0..15_000).contains(&ms) && ms % 200 == 0).then_some("timeout");
     let unlimited = judged(|e| add(e, "shop", "http", half));
