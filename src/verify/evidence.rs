@@ -20,6 +20,7 @@ use crate::file;
 use crate::file::format::{Format, FormatError, VersionField};
 
 pub(super) use optional::OptionalFiles;
+pub(super) use record::INTERRUPTED;
 pub use record::{FaultRecord, Phases, Proof, RunRecord, Subject, Tester, Workload};
 
 /// The format of `run.json`.

@@ -62,7 +62,7 @@ pub fn judge(evidence: &Evidence) -> Verdict {
     budgets.extend(client_go.iter().flat_map(|report| report.checks(run)));
 
     let elsewhere = bystanders(evidence);
-    let checks = checks::measure(&evidence.optional.checks, run.phases);
+    let checks = checks::measure(&evidence.optional.checks, run.phases, run.is_interrupted());
     let mut broken = integrity_violations(&ledger, &watch, &registers);
     broken.extend(checks.lost.iter().cloned().map(Reason::LostRecords));
     let mut void = void_reasons(evidence, &lanes);

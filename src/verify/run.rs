@@ -311,7 +311,7 @@ impl<'a> Run<'a> {
         self.wind_down_checks().await;
         if self.site.interrupt.is_cancelled() {
             // The verdict is void, and the evidence so far is kept.
-            self.record.void("the run was interrupted");
+            self.record.void(super::evidence::INTERRUPTED);
         }
 
         let began = self.step("judge");

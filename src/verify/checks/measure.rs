@@ -9,7 +9,7 @@ use crate::config::{FailureShare, MAX_CHECK_NAME};
 use crate::event::abridged;
 use crate::text::printable;
 use crate::verify::clock::{Moment, millis};
-use crate::verify::evidence::Phases;
+use crate::verify::evidence::{INTERRUPTED, Phases};
 use crate::verify::outage::Window;
 use crate::verify::summary::seconds;
 
@@ -37,8 +37,9 @@ pub(in crate::verify) struct Findings {
     pub(in crate::verify) missed: Vec<String>,
 }
 
-/// Measures every check that the lines define.
-pub(in crate::verify) fn measure(lines: &[Line], phases: Phases) -> Findings {
+/// Measures every check that the lines define. An interrupt drops the attempts in flight, so after one a check is held
+/// only to lost records and failures before the fault.
+pub(in crate::verify) fn measure(lines: &[Line], phases: Phases, is_interrupted: bool) -> Findings {
     let mut all = Findings::default();
     for line in lines {
         let Line::Check(definition) = line else {
@@ -47,10 +48,17 @@ pub(in crate::verify) fn measure(lines: &[Line], phases: Phases) -> Findings {
         let check = Recorded::of(definition, lines, phases);
         let (mut report, mut own) = (check.report(), Findings::default());
         check.judge(&report, &mut own);
+        if is_interrupted {
+            own.void = check.failure_before_the_fault().into_iter().collect();
+            own.missed.clear();
+        }
         let about = |text: &String| format!("check `{}`{text}", report.name);
         let [lost, void, missed] = [&own.lost, &own.void, &own.missed]
             .map(|reasons| reasons.iter().map(about).collect::<Vec<_>>());
         report.reasons = [lost.as_slice(), void.as_slice(), missed.as_slice()].concat();
+        if is_interrupted && report.reasons.is_empty() {
+            report.reasons.push(INTERRUPTED.to_owned());
+        }
         report.held = report.reasons.is_empty() && phases.fault.is_some();
         all.lost.extend(lost);
         all.void.extend(void);

@@ -51,7 +51,7 @@ async fn finish(
         ..crate::verify::fixture::evidence().run.phases
     };
     let lines = running.into_lines();
-    let found = measure(&lines, phases);
+    let found = measure(&lines, phases, false);
     (lines, [found.lost, found.void, found.missed].concat())
 }
 

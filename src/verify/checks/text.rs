@@ -6,6 +6,7 @@ use std::ops::Range;
 use super::report::CheckReport;
 use crate::event::abridged;
 use crate::verify::budget::ENDLESS;
+use crate::verify::evidence::INTERRUPTED;
 use crate::verify::summary::seconds;
 use crate::verify::verdict::Verdict;
 
@@ -131,7 +132,9 @@ pub(in crate::verify) fn notes(verdict: &Verdict) -> Vec<String> {
                 "{name}: recovered only after the fault was reverted; a longer fault may exceed the budget"
             ));
         }
-        if check.unobserved_ms > 0.0 {
+        if check.reasons.iter().any(|why| why == INTERRUPTED) {
+            notes.push(format!("{name}: not judged, because {INTERRUPTED}"));
+        } else if check.unobserved_ms > 0.0 {
             let time = seconds(check.unobserved_ms);
             notes.push(format!("{name}: could not run for {time}"));
         }

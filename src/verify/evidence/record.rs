@@ -16,6 +16,9 @@ use crate::verify::scenario::Scenario;
 use crate::verify::workload_impact::WorkloadBudgets;
 use regent_load::Load;
 
+/// The start of every reason that an interrupt gives. Stored evidence has this text.
+pub(in crate::verify) const INTERRUPTED: &str = "the run was interrupted";
+
 /// A run's fault, timing and conditions.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
@@ -78,6 +81,12 @@ impl RunRecord {
             None => &mut self.trouble,
         };
         told.push(why.into());
+    }
+
+    /// Whether a signal ended the run early.
+    pub(in crate::verify) fn is_interrupted(&self) -> bool {
+        let mut reasons = self.trouble.iter().chain(&self.violations);
+        reasons.any(|why| why.starts_with(INTERRUPTED))
     }
 
     /// Records the chosen fault and its targets. `nothing_moves` means that the target has no test pod, so rescheduling

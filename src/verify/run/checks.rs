@@ -5,6 +5,7 @@ use std::time::Duration;
 use super::{RECOVERY_TIMEOUT, Run};
 use crate::node_time;
 use crate::verify::checks::{Line, Running, Surroundings};
+use crate::verify::evidence::INTERRUPTED;
 
 /// The time that an application gets to start.
 const START_TIMEOUT: Duration = Duration::from_secs(60);
@@ -29,7 +30,7 @@ impl Run<'_> {
         self.done("checks", began);
         self.running_checks = Some(running);
         if ready.is_none() {
-            self.record.void("the run was interrupted");
+            self.record.void(INTERRUPTED);
         }
         ready == Some(true)
     }
@@ -84,7 +85,7 @@ impl Run<'_> {
             let interrupt = &self.site.interrupt;
             if interrupt.run_until_cancelled(finished).await.is_none() {
                 self.record
-                    .void("the run was interrupted before its checks had finished");
+                    .void(format!("{INTERRUPTED} before its checks had finished"));
             }
         }
         running.into_lines()

@@ -223,6 +223,23 @@ fn a_lost_vantage_point_is_neither_an_outage_nor_a_pass() {
 }
 
 #[test]
+fn an_interrupted_run_blames_no_check() {
+    let verdict = judged(|e| {
+        add(e, "shop", "http", failing(0..50_000, "unobserved"));
+        e.run.void("the run was interrupted");
+    });
+    assert_eq!(verdict.verdict, Ruling::Void);
+    assert_eq!(verdict.reasons, ["the run was interrupted"]);
+    assert!(!only(&verdict).held);
+    assert!(!brief(&verdict).contains("could not run"));
+    let lost = judged(|e| {
+        ledger(e, lose_one);
+        e.run.void("the run was interrupted");
+    });
+    assert_eq!(lost.verdict, Ruling::Fail);
+}
+
+#[test]
 fn a_ledger_reports_lost_records() {
     each(&[
         (
