@@ -134,6 +134,9 @@ fn figure(what: String, mut values: Vec<f64>, never: usize) -> Figure {
     }
 }
 
+/// The name of the longest outage among the user's Services.
+const SERVICES: &str = "your Services: longest outage";
+
 /// Returns a run's measurements, with None for those that did not end. Events that were not observed are left out.
 pub(super) fn figures(verdict: &Verdict) -> Vec<(String, Option<f64>)> {
     let mut found = Vec::new();
@@ -145,6 +148,9 @@ pub(super) fn figures(verdict: &Verdict) -> Vec<(String, Option<f64>)> {
     }
     let checks = text::measured(verdict).iter();
     found.extend(checks.map(|check| (text::figure_name(&check.name), check.outage_ms)));
+    let workloads = verdict.workloads.iter();
+    let workloads = workloads.filter(|it| it.watched.services > 0);
+    found.extend(workloads.map(|it| (SERVICES.to_owned(), it.longest_outage_ms())));
     let seen = verdict.recovery.seen();
     let seen = seen.map(|(what, ms)| (what.to_owned(), Some(ms)));
     found.extend(seen);
@@ -345,5 +351,18 @@ mod tests {
     #[test]
     fn no_run_has_no_figure() {
         assert!(series(&[]).figures.is_empty());
+    }
+
+    #[test]
+    fn the_outage_of_the_services_counts_also_where_there_was_none() {
+        let affected = crate::verify::workload_impact::fixture::affected("");
+        let mut out = run(1.0);
+        out.workloads = judge(&affected).workloads;
+        let mut unharmed = out.clone();
+        unharmed.workloads.as_mut().unwrap().services.clear();
+        let found = series(&[out, unharmed]);
+        let figure = found.figures.iter().find(|it| it.what == SERVICES).unwrap();
+        assert_eq!((figure.runs, figure.min_ms), (2, Some(0.0)));
+        assert!(figure.max_ms > Some(0.0), "{figure:?}");
     }
 }

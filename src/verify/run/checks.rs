@@ -10,6 +10,9 @@ use crate::verify::evidence::INTERRUPTED;
 /// The time that an application gets to start.
 const START_TIMEOUT: Duration = Duration::from_secs(60);
 
+/// The name of that wait in the progress.
+const STEP: &str = "wait for the application";
+
 impl Run<'_> {
     /// Starts the checks and waits until they succeed. Returns false if the run cannot go on; the evidence says why.
     pub(super) async fn start_checks(&mut self) -> bool {
@@ -24,10 +27,10 @@ impl Run<'_> {
                 return false;
             }
         };
-        let began = self.step("checks");
+        let began = self.step(STEP);
         let ready = running.await_ready(START_TIMEOUT, &self.site.events);
         let ready = self.site.interrupt.run_until_cancelled(ready).await;
-        self.done("checks", began);
+        self.done(STEP, began);
         self.running_checks = Some(running);
         if ready.is_none() {
             self.record.void(INTERRUPTED);

@@ -156,6 +156,14 @@ impl WorkloadImpact {
         ))
     }
 
+    /// The longest outage among the user's Services; None if one did not end.
+    pub(in crate::verify) fn longest_outage_ms(&self) -> Option<f64> {
+        let mut own = self.services.iter().filter(|it| !it.system);
+        own.try_fold(0.0, |longest, it| {
+            (!it.is_down()).then_some(it.outage_ms.max(longest))
+        })
+    }
+
     /// Sums up the effect on the user's objects; None if there are none.
     pub(in crate::verify) fn sentence(&self) -> Option<String> {
         let mut own = self.services.iter().filter(|it| !it.system);
