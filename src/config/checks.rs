@@ -264,7 +264,45 @@ impl CheckSpec {
                 "to connect from a node, add `forward: {DB: \"db.default:5432\"}`",
             );
         }
+        self.validate_variables()?;
         self.validate_timing()
+    }
+
+    /// Refuses a `$(NAME)` that resembles one of the check's variables but would reach the command as it is.
+    fn validate_variables(&self) -> Result<(), ValueError> {
+        let forwarded = self.forward.keys();
+        let forwarded =
+            forwarded.flat_map(|name| ["", "_HOST", "_PORT"].map(|end| format!("{name}{end}")));
+        let forwarded: Vec<_> = forwarded.collect();
+        for (words, own) in [
+            (&self.exec, None),
+            (&self.ledger.write, Some("REGENT_RECORD")),
+            (&self.ledger.list, None),
+        ] {
+            let known: Vec<_> = forwarded.iter().map(String::as_str).chain(own).collect();
+            let starts = words.iter().flat_map(|word| word.split("$(").skip(1));
+            let mut names = starts.filter_map(|rest| Some(rest.split_once(')')?.0));
+            if let Some(name) = names.find(|name| !known.contains(name) && self.is_meant(name)) {
+                let hint = match known.is_empty() {
+                    true => "remove it: no variable is replaced in this command".to_owned(),
+                    false => format!("use {}", list(known.into_iter(), "or")),
+                };
+                let message = format!("`$({name})` is not a variable of this command");
+                return Err(ValueError::new(message).hint(hint));
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether the text in `$(…)` is meant as a variable of regent's, and not as a shell's command such as `dbtool`.
+    fn is_meant(&self, name: &str) -> bool {
+        let mut rests = self
+            .forward
+            .keys()
+            .filter_map(|it| name.strip_prefix(it.as_str()));
+        name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_')
+            && (name.starts_with("REGENT_")
+                || rests.any(|rest| !rest.starts_with(char::is_lowercase)))
     }
 
     fn validate_timing(&self) -> Result<(), ValueError> {

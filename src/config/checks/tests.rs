@@ -66,6 +66,29 @@ fn a_mistake_in_a_check_is_named() {
 }
 
 #[test]
+fn a_misspelt_variable_is_an_error() {
+    let with = |write: &str, list: &str| {
+        read(&format!(
+            "checks:\n- {{name: a, forward: {{DB: 'a:1', d: 'a:2'}}, ledger: {{write: [w, '{write}'], list: [l, '{list}']}}}}\n"
+        ))
+    };
+    for (write, list, name) in [
+        ("$(DB_HOST):$(DB_PROT)", "x", "DB_PROT"),
+        ("$(REGENT_RECROD)", "x", "REGENT_RECROD"),
+        ("x", "$(REGENT_RECORD)", "REGENT_RECORD"),
+    ] {
+        let error = with(write, list).unwrap_err();
+        let expected = format!("`$({name})` is not a variable");
+        assert!(error.contains(&expected), "{error}");
+    }
+    with(
+        "$(DB) $(DB_PORT) $(REGENT_RECORD)",
+        "$(date) $(d x) $(OTHER) $(DB_",
+    )
+    .unwrap();
+}
+
+#[test]
 fn a_typo_never_turns_a_check_off() {
     let keys = ["check", "Checks", "chekcs", "CHECKS", "healthChecks", "xyz"];
     let misspelt = keys.map(|key| format!("{key}:\n{SHOP}"));
