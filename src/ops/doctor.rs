@@ -58,10 +58,18 @@ pub(crate) fn cluster(
     let is_named = access.kubeconfig.is_some()
         || access.context.is_some()
         || std::env::var_os("KUBECONFIG").is_some();
-    let has_lab = |name| session.paths(&name).kubeconfig().exists();
-    if is_named || !session.cluster_name(LockMode::Look).is_ok_and(has_lab) {
-        let findings = session.wait(NOTHING_CHANGED, examine_api(access))??;
-        if findings.iter().any(|it| it.prediction.is_some()) {
+    let name = session.cluster_name(LockMode::Look).ok();
+    let admin = name.map(|name| session.paths(&name).kubeconfig());
+    let admin = admin.filter(|path| path.exists());
+    if is_named || admin.is_none() {
+        let own = Access {
+            kubeconfig: admin.as_deref(),
+            context: None,
+        };
+        let is_managed =
+            admin.is_some() && session.wait(NOTHING_CHANGED, access.is_same_cluster(own))?;
+        let findings = session.wait(NOTHING_CHANGED, examine_api(access, is_managed))??;
+        if !is_managed && findings.iter().any(|it| it.prediction.is_some()) {
             session.advise(format!(
                 "the commands below act on the cluster of {}; if regent does not manage this cluster yet, run `regent adopt` first",
                 session.file
@@ -79,7 +87,7 @@ pub(crate) fn cluster(
             context: None,
         };
         // If the API does not answer, the nodes' disks may show why.
-        let mut findings = examine_api(access).await.unwrap_or_else(|error| {
+        let mut findings = examine_api(access, true).await.unwrap_or_else(|error| {
             let expired = check_admin_kubeconfig(&kubeconfig).err();
             let error = expired.map_or(error, CommandError::from);
             let remedy = "run `regent up --dry-run` to see the repair steps";
@@ -98,10 +106,13 @@ pub(crate) fn cluster(
     })
 }
 
-async fn examine_api(access: Access<'_>) -> Result<Vec<ClusterFinding>, CommandError> {
+async fn examine_api(
+    access: Access<'_>,
+    is_managed: bool,
+) -> Result<Vec<ClusterFinding>, CommandError> {
     let (kubernetes, endpoint) = (access.connect().await?, access.endpoint().await?);
     let seen = availability::look(&kubernetes, &endpoint).await?;
-    let findings = availability::examine(&seen, Timestamp::now()).into_iter();
+    let findings = availability::examine_as(&seen, Timestamp::now(), is_managed).into_iter();
     let predictions = availability::predict(&kubernetes).await;
     Ok(findings
         .map(ClusterFinding::from)

@@ -136,9 +136,14 @@ pub async fn look(kubernetes: &Kubernetes, endpoint: &Endpoint) -> Result<Seen, 
 
 /// Returns a finding for each component: what the loss of a node would mean, and how to fix that.
 pub fn examine(seen: &Seen, now: Timestamp) -> Vec<Finding> {
+    examine_as(seen, now, false)
+}
+
+/// Like [`examine`]. If regent manages the cluster already, the advice is to edit `cluster.yaml` and not to adopt it.
+pub(crate) fn examine_as(seen: &Seen, now: Timestamp, is_managed: bool) -> Vec<Finding> {
     let parts = [
-        ("control plane", control_plane(seen)),
-        ("endpoint", endpoint(seen)),
+        ("control plane", control_plane(seen, is_managed)),
+        ("endpoint", endpoint(seen, is_managed)),
         ("connections", connections(seen)),
         ("etcd", etcd(seen)),
         ("API servers", api_servers(seen)),
@@ -156,7 +161,7 @@ fn control_plane_nodes(seen: &Seen) -> impl Iterator<Item = &NodeStatus> {
     seen.nodes.iter().filter(|node| node.control_plane)
 }
 
-fn control_plane(seen: &Seen) -> State {
+fn control_plane(seen: &Seen, is_managed: bool) -> State {
     let names: Vec<_> = control_plane_nodes(seen)
         .map(|node| node.name.as_str())
         .collect();
@@ -169,8 +174,15 @@ fn control_plane(seen: &Seen) -> State {
             format!(
                 "{only} is the only control-plane node: if it fails, the API is down, and it holds the only copy of etcd's data"
             ),
-            "run `regent adopt`, add two control-plane servers to the cluster.yaml that it writes, then run `regent up`; \
-             manually: set up a control plane endpoint, then run `kubeadm join --control-plane`",
+            match is_managed {
+                true => {
+                    "set `controlPlane.count` to 3 in cluster.yaml (on servers, add two to `controlPlane.machines`), then run `regent up`"
+                }
+                false => {
+                    "run `regent adopt`, add two control-plane servers to the cluster.yaml that it writes, then run `regent up`; \
+             manually: set up a control plane endpoint, then run `kubeadm join --control-plane`"
+                }
+            },
         ),
         _ if names.len().is_multiple_of(2) => doubtful(
             format!(
@@ -184,7 +196,7 @@ fn control_plane(seen: &Seen) -> State {
     }
 }
 
-fn endpoint(seen: &Seen) -> State {
+fn endpoint(seen: &Seen, is_managed: bool) -> State {
     if !seen.by_kubeadm {
         return doubtful(
             "kubeadm did not create this cluster, so its control plane endpoint is unknown",
@@ -210,9 +222,15 @@ fn endpoint(seen: &Seen) -> State {
                 "{endpoint} is {}'s own address: if that node fails, clients cannot reach the other API servers",
                 node.name
             ),
-            "run `regent adopt`, add a load balancer to the cluster.yaml that it writes, then run `regent up`, which switches \
-             every node to it in place (step `repoint`); manually: put its address in `controlPlaneEndpoint` in ConfigMap \
-             kubeadm-config, the API server certificates and every kubeconfig",
+            format!(
+                "{}, then run `regent up`, which switches every node to it in place (step `repoint`); manually: put its \
+                 address in `controlPlaneEndpoint` in ConfigMap kubeadm-config, the API server certificates and every kubeconfig",
+                match is_managed {
+                    true => "add a load balancer to cluster.yaml",
+                    false =>
+                        "run `regent adopt`, add a load balancer to the cluster.yaml that it writes",
+                }
+            ),
         ),
         None => fine(endpoint),
     }

@@ -60,6 +60,14 @@ impl Access<'_> {
         Kubernetes::of(self.config().await?, false, ANSWER)
     }
 
+    /// Whether both lead to one cluster, judging by the CAs that they trust. False if either cannot be loaded.
+    pub(crate) async fn is_same_cluster(self, other: Access<'_>) -> bool {
+        let own = self.config().await.ok().and_then(|it| it.root_cert);
+        let others = other.config().await.ok().and_then(|it| it.root_cert);
+        let both = own.zip(others);
+        both.is_some_and(|(own, others)| own.iter().any(|ca| others.contains(ca)))
+    }
+
     async fn config(self) -> Result<kube::Config, KubernetesError> {
         let error = |source| KubernetesError::Kubeconfig {
             path: self

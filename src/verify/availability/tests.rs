@@ -251,3 +251,15 @@ fn the_certificate_that_expires_first_counts() {
     assert_eq!(end, Some("2027-01-02T00:00:00Z".parse().unwrap()));
     assert_eq!(first_expiry(&[None]), None);
 }
+
+#[test]
+fn a_managed_cluster_is_not_told_to_adopt() {
+    let mut seen = good();
+    seen.nodes = vec![node("m1", true)];
+    seen.endpoint = Some("m1:6443".to_owned());
+    let advice = |is_managed| format!("{:?}", examine_as(&seen, Timestamp::UNIX_EPOCH, is_managed));
+    assert_eq!(advice(false).matches("regent adopt").count(), 2);
+    let managed = advice(true);
+    assert!(managed.contains("`controlPlane.count`"), "{managed}");
+    assert!(!managed.contains("regent adopt"), "{managed}");
+}
