@@ -21,7 +21,7 @@ const UPGRADE: &str = "upgrade";
 /// A twin is a temporary container lab on this machine, with the cluster's current nodes, addresses, versions, flags and
 /// manifests. The command runs under load, as with `regent verify --during`, and every `regent` in it works on the twin.
 /// `--fault` or `--target` injects a fault instead. The twin is removed afterwards. The real cluster is not touched, and
-/// need not be running.
+/// need not be running. It is locked meanwhile, so commands that change it cannot run.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:

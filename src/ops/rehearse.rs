@@ -85,6 +85,9 @@ pub(crate) fn run<T: Send>(
     if let Some(unknown) = checks.unknown_origin(&plan) {
         return Err(Refusal::UnknownOrigin(unknown).into());
     }
+    if let (Subject::Fault(scenario), None) = (&request.subject, &request.backup) {
+        check_deployed(scenario, &plan)?;
+    }
     for note in derive::twin_notes(current, &plan) {
         session.events.note(note);
     }
@@ -126,6 +129,16 @@ pub(crate) fn run<T: Send>(
     })
 }
 
+/// Refuses a target among the user's objects if a twin without a backup would have none.
+fn check_deployed(scenario: &Scenario, twin: &Plan) -> Result<(), Refusal> {
+    match scenario.object() {
+        Some(object) if twin.manifests.is_empty() && !object.is_system() => {
+            Err(Refusal::NotInTwin(object.to_string()))
+        }
+        _ => Ok(()),
+    }
+}
+
 /// The recorded plan with only those image archives that `cluster.yaml` still names. The others may have been deleted.
 /// The budgets for workloads are the file's.
 fn with_available_archives(current: &Plan, file: &Plan) -> Plan {
@@ -140,5 +153,26 @@ fn with_available_archives(current: &Plan, file: &Plan) -> Plan {
         images,
         budgets,
         ..current.clone()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::plan::derive::tests::planned;
+
+    #[test]
+    fn a_target_that_no_twin_would_have_is_refused() {
+        let is_refused = |target: &str, plan: &Plan| {
+            check_deployed(&Scenario::power_cut(target.parse().unwrap()), plan).is_err()
+        };
+        let mut plan = planned(|_| {});
+        assert!(is_refused("pod:default/app=redis", &plan));
+        assert!(is_refused("lease:shop/operator", &plan));
+        assert!(!is_refused("pod:kube-system/k8s-app=kube-dns", &plan));
+        assert!(!is_refused("any-worker", &plan));
+        plan.manifests
+            .push(("redis.yaml".to_owned(), String::new()));
+        assert!(!is_refused("pod:default/app=redis", &plan));
     }
 }

@@ -87,6 +87,11 @@ impl ObjectTarget {
         slug.trim_end_matches('-').to_owned()
     }
 
+    /// Whether a new cluster may have such objects without any manifest.
+    pub(crate) fn is_system(&self) -> bool {
+        super::workload_impact::is_system_namespace(&self.namespace)
+    }
+
     /// The command that lists the objects to choose from.
     pub(crate) fn listing(&self) -> String {
         let namespace = &self.namespace;

@@ -111,7 +111,12 @@ const SYSTEM_NAMESPACES: [&str; 9] = [
 
 /// Whether the object `namespace/name` belongs to the cluster and not to its user.
 fn is_system(name: &str) -> bool {
-    name == "default/kubernetes" || SYSTEM_NAMESPACES.contains(&namespace_of(name))
+    name == "default/kubernetes" || is_system_namespace(namespace_of(name))
+}
+
+/// Whether a namespace belongs to the cluster and not to its user.
+pub(super) fn is_system_namespace(namespace: &str) -> bool {
+    SYSTEM_NAMESPACES.contains(&namespace)
 }
 
 fn namespace_of(name: &str) -> &str {

@@ -7,6 +7,10 @@ use crate::name::NodeName;
 use crate::ops::verify::{Refusal, VerificationError};
 use crate::verify::LocateError;
 
+/// How an application gets into a twin.
+const DEPLOY_IN_TWIN: &str = "list the application under `manifests:` and its images under `images:` in cluster.yaml and run \
+    `regent up`, or give `regent rehearse` a backup with `--from`";
+
 impl From<Refusal> for Failure {
     fn from(refusal: Refusal) -> Self {
         let hint = match &refusal {
@@ -33,6 +37,7 @@ impl From<Refusal> for Failure {
             Refusal::OtherChecks(_) => {
                 "restore them in cluster.yaml to resume, or run `regent verify --matrix` to start again".to_owned()
             }
+            Refusal::NotInTwin(_) => DEPLOY_IN_TWIN.to_owned(),
             Refusal::TwinOfTwin => "run it without `--twin`".to_owned(),
             Refusal::Sudo => "remove `sudo`: the command already runs as root".to_owned(),
             Refusal::NoChange => {
@@ -106,7 +111,13 @@ impl From<VerificationError> for Failure {
             E::TwinExists(_) => {
                 Self::operation(error).hint("run `regent --twin down` to remove it")
             }
-            E::InTwin(error) => Self::from(*error).of_lab(" --twin"),
+            E::InTwin(error) => match *error {
+                // The twin is usually gone by now, so its pods cannot be listed.
+                E::Locate(error) if matches!(*error, LocateError::NoNode { .. }) => {
+                    Self::usage(*error).hint(DEPLOY_IN_TWIN)
+                }
+                error => Self::from(error).of_lab(" --twin"),
+            },
             E::Reopen(_)
             | E::WriteBaseline(_)
             | E::WriteMatrix { .. }
@@ -191,5 +202,17 @@ mod tests {
                 "run `regent verify --resume out` to continue"
             ]
         );
+    }
+
+    #[test]
+    fn a_target_that_a_twin_lacks_gets_no_command_for_the_twin() {
+        let scenario = crate::verify::Scenario::power_cut("pod:a/app=b".parse().unwrap());
+        let missing = LocateError::NoNode {
+            target: scenario.object().unwrap().clone(),
+            why: "no pod".to_owned(),
+        };
+        let failure = Failure::from(VerificationError::InTwin(Box::new(missing.into())));
+        assert_eq!(failure.kind(), Kind::Usage);
+        assert_eq!(failure.hints(), [DEPLOY_IN_TWIN]);
     }
 }

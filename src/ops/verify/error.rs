@@ -51,6 +51,11 @@ pub(crate) enum Refusal {
     /// The names of the checks that were added, removed or changed.
     #[error("these checks have changed since the matrix was started: {}", .0.join(", "))]
     OtherChecks(Vec<String>),
+    /// A `pod:` or `lease:` target that nothing would create in a twin.
+    #[error(
+        "a twin would have nothing that matches `{0}`: it does not copy what was applied with kubectl"
+    )]
+    NotInTwin(String),
     #[error("a twin cannot have a twin of its own")]
     TwinOfTwin,
     #[error(

@@ -68,6 +68,7 @@ pub(crate) async fn locate(
     };
     let api = Kubernetes::connect(&site.kubeconfig()).await;
     let (api, began) = (api.map_err(failed)?, Instant::now());
+    let mut is_announced = false;
     let found = loop {
         let found = match target.kind {
             Kind::Pod => of_pods(&api, target).await,
@@ -76,6 +77,12 @@ pub(crate) async fn locate(
         let is_last = node_time::since(began) >= timeout || site.interrupt.is_cancelled();
         if is_last || matches!(found, Ok(Ok(Placement { ready: true, .. }))) {
             break found;
+        }
+        if !std::mem::replace(&mut is_announced, true) {
+            let limit = timeout.as_secs();
+            site.events.note(format!(
+                "waiting up to {limit} s for a Ready pod of `{target}`"
+            ));
         }
         node_time::sleep(POLL_INTERVAL).await;
     };
