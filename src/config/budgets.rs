@@ -9,9 +9,9 @@ use serde_json::{Value, json};
 use super::KubernetesVersion;
 use super::choice::Tuning;
 use super::diagnostic::ValueError;
-use super::rule::{Spelling, serde_as_text, word};
+use super::rule::{Spelling, optional_word, serde_as_text, word};
 use super::section::{Key, Section, section};
-use super::service_budgets::{ServiceBudgets, optional_count, optional_limit, service_budgets};
+use super::service_budgets::{ServiceBudgets, optional_count, service_budgets};
 use super::units::Limit;
 
 section! {
@@ -58,21 +58,21 @@ section! {
         node_serving "nodeServing": Limit = by(tuning, 60, 90), word();
         /// Total time without a reachable endpoint, for each Service outside the system namespaces. This key and the next
         /// three apply at once, without `regent up`; see `docs/reference/workload-impact.md`.
-        service_outage "serviceOutage": Option<Limit> = None, optional_limit(), omit "Option::is_none";
+        service_outage "serviceOutage": Option<Limit> = None, optional_word(), omit "Option::is_none";
         /// The same limit for single Services, by `NAMESPACE/NAME`. It overrides `serviceOutage`.
         services "services": ServiceBudgets = ServiceBudgets::default(), service_budgets(), omit "ServiceBudgets::is_empty";
         /// Total time in which a Lease outside the system namespaces may be expired or released.
-        lease_unheld "leaseUnheld": Option<Limit> = None, optional_limit(), omit "Option::is_none";
+        lease_unheld "leaseUnheld": Option<Limit> = None, optional_word(), omit "Option::is_none";
         /// Number of container restarts outside the system namespaces, except those that the loss of the container's own
         /// node explains.
         container_restarts "containerRestarts": Option<u16> = None, optional_count(), omit "Option::is_none";
         /// Longest time that an acknowledged write may be missing from a client-go informer whose API server was not hit.
         /// This key and the next two also apply at once.
-        informer_staleness "informerStaleness": Option<Limit> = None, optional_limit(), omit "Option::is_none";
+        informer_staleness "informerStaleness": Option<Limit> = None, optional_word(), omit "Option::is_none";
         /// The same for an informer whose API server was hit. client-go takes up to 45 s to drop a silent connection.
-        informer_failover "informerFailover": Option<Limit> = None, optional_limit(), omit "Option::is_none";
+        informer_failover "informerFailover": Option<Limit> = None, optional_word(), omit "Option::is_none";
         /// Longest time that a client-go controller with a standby and a 15 s Lease may be without a leader.
-        time_without_leader "timeWithoutLeader": Option<Limit> = None, optional_limit(), omit "Option::is_none";
+        time_without_leader "timeWithoutLeader": Option<Limit> = None, optional_word(), omit "Option::is_none";
     }
 }
 

@@ -4,6 +4,7 @@ mod address;
 mod from_file;
 #[cfg(test)]
 mod tests;
+mod values;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -11,19 +12,17 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use camino::Utf8PathBuf;
-use hyper::header::{HeaderName, HeaderValue};
 use serde_json::json;
 
+use self::values::{check_name, command, forwards, headers, some_text, statuses};
 use super::budgets::FailureShare;
 use super::diagnostic::ValueError;
-use super::lists::{pairs_schema, read_items, read_pairs, scalar_schema, text};
-use super::rule::{Rule, Spelling, nested, serde_as_text};
+use super::rule::{Rule, Spelling, nested, optional_word, serde_as_text};
 use super::section::{Key, Section, section};
 use super::suggest::list;
 use super::units::Limit;
-use super::yaml::{Node, Value};
+use super::yaml::Value;
 use crate::name::NodeName;
-use crate::text::printable;
 
 pub(crate) use address::without_credentials;
 pub use address::{HostPort, HttpUrl};
@@ -39,8 +38,6 @@ const MAX_CHECKS: usize = 32;
 /// The maximum length of a check's name, in characters.
 pub(crate) const MAX_CHECK_NAME: usize = 40;
 
-const MAX_FORWARDS: usize = 8;
-
 const LONGEST_INTERVAL: Duration = Duration::from_secs(10);
 
 const LONGEST_TIMEOUT: Duration = Duration::from_secs(60);
@@ -53,26 +50,26 @@ section! {
         name "name": String = String::new(), check_name().required("name the check, such as `name: shop`");
         /// A URL to `GET`. Its host is resolved as in a pod of the namespace `default`. A login in it is sent as Basic
         /// authentication.
-        http "http": Option<HttpUrl> = None, optional(), omit "Option::is_none";
+        http "http": Option<HttpUrl> = None, optional_word(), omit "Option::is_none";
         /// A `HOST:PORT` that must accept a TCP connection.
-        tcp "tcp": Option<HostPort> = None, optional(), omit "Option::is_none";
+        tcp "tcp": Option<HostPort> = None, optional_word(), omit "Option::is_none";
         /// A program and its arguments, which must exit with 0. It runs on this host without a shell, in the directory
         /// of this file, with `KUBECONFIG` set.
         exec "exec": Vec<String> = Vec::new(), command("[./place-order.sh]"), omit "Vec::is_empty";
         /// Two commands that show whether the application loses acknowledged writes.
         ledger "ledger": LedgerSpec = LedgerSpec::defaults(), nested(), omit "LedgerSpec::is_empty";
         /// The longest allowed outage. Only a `ledger` check may omit it.
-        budget "budget": Option<Limit> = None, optional(), omit "Option::is_none";
+        budget "budget": Option<Limit> = None, optional_word(), omit "Option::is_none";
         /// The highest allowed share of failed attempts in any 30 s. By default there is no limit.
-        failures "failures": Option<FailureShare> = None, optional(), omit "Option::is_none";
+        failures "failures": Option<FailureShare> = None, optional_word(), omit "Option::is_none";
         /// The interval between attempts. The default is a twentieth of the budget, within 100ms to 500ms, or for a
         /// command within 250ms to 1s.
-        every "every": Option<Limit> = None, optional(), omit "Option::is_none";
+        every "every": Option<Limit> = None, optional_word(), omit "Option::is_none";
         /// The time limit of one attempt. The default is 2s; for a command it is the budget, within 2s to 10s.
-        timeout "timeout": Option<Limit> = None, optional(), omit "Option::is_none";
+        timeout "timeout": Option<Limit> = None, optional_word(), omit "Option::is_none";
         /// Where connections start: `node` (the default) for a node that the fault does not hit, `host`, or a node's
         /// name. For a command it applies to `forward`.
-        from "from": Option<CheckOrigin> = None, optional(), omit "Option::is_none";
+        from "from": Option<CheckOrigin> = None, optional_word(), omit "Option::is_none";
         /// For `http`: the expected status, or a list of them. The default is any from 200 to 299. Redirects are not
         /// followed.
         status "status": Vec<u16> = Vec::new(), statuses(), omit "Vec::is_empty";
@@ -373,119 +370,5 @@ pub(super) fn checks() -> Rule<Vec<CheckSpec>> {
             checks.push(check);
         }
         Ok(checks)
-    })
-}
-
-fn optional<T: Spelling + 'static>() -> Rule<Option<T>> {
-    Rule::scalar(T::schema(), |scalar| scalar.text.parse().map(Some))
-}
-
-fn some_text<T: From<String> + 'static>(example: &str) -> Rule<Option<T>> {
-    let mut schema = scalar_schema();
-    schema["examples"] = json!([example]);
-    Rule::scalar(schema, |scalar| match scalar.text {
-        "" => Err(ValueError::new("is empty").hint("add a value, or remove the key")),
-        text => Ok(Some(T::from(text.to_owned()))),
-    })
-}
-
-fn check_name() -> Rule<String> {
-    let schema = json!({"type": "string", "maxLength": MAX_CHECK_NAME, "examples": ["shop"]});
-    Rule::scalar(schema, |scalar| {
-        let name = scalar.text;
-        match !name.is_empty() && printable(name, MAX_CHECK_NAME) == name {
-            true => Ok(name.to_owned()),
-            false => Err(ValueError::new("is not a valid name").hint(format!(
-                "write 1 to {MAX_CHECK_NAME} visible characters, such as `shop`"
-            ))),
-        }
-    })
-}
-
-/// A program and its arguments. An argument may have several lines, such as the script of `sh -c`.
-fn command(example: &'static str) -> Rule<Vec<String>> {
-    let schema =
-        json!({"type": "array", "items": scalar_schema(), "minItems": 1, "examples": [example]});
-    Rule::new(schema, move |node| {
-        let wrong = |message: &str| {
-            let hint = format!(
-                "write the program and its arguments, such as `{example}`, or for a shell `[sh, -c, 'COMMAND']`"
-            );
-            vec![(ValueError::new(message).hint(hint), node.span.clone())]
-        };
-        if !matches!(node.value, Value::Sequence(_)) {
-            return Err(wrong("must be a list"));
-        }
-        let words = read_items(node, example, |item| match &item.value {
-            Value::Scalar { text, .. } if !text.contains('\0') => Ok(text.clone()),
-            Value::Scalar { .. } => Err(ValueError::new("an argument cannot contain NUL")),
-            _ => Err(ValueError::new("each argument must be a single value")
-                .hint("put it in quotes if it contains `: `, `{` or `[`")),
-        })?;
-        match words.first().is_none_or(String::is_empty) {
-            true => Err(wrong("names no program")),
-            false => Ok(words),
-        }
-    })
-}
-
-fn statuses() -> Rule<Vec<u16>> {
-    const EXAMPLE: &str = "[200, 204]";
-    let schema = json!({"type": ["integer", "string", "array"], "examples": ["204", EXAMPLE]});
-    let status = |node: &Node| -> Result<u16, ValueError> {
-        let written = text(node)?;
-        let status = written.parse::<u16>().ok();
-        status.filter(|it| (200..600).contains(it)).ok_or_else(|| {
-            ValueError::new(format!("`{written}` is not an HTTP status")).hint(format!(
-                "write a number from 200 to 599, or a list such as `{EXAMPLE}`"
-            ))
-        })
-    };
-    Rule::new(schema, move |node| match &node.value {
-        Value::Sequence(items) if !items.is_empty() => read_items(node, EXAMPLE, status),
-        _ => match status(node) {
-            Ok(status) => Ok(vec![status]),
-            Err(error) => Err(vec![(error, node.span.clone())]),
-        },
-    })
-}
-
-fn headers() -> Rule<BTreeMap<String, String>> {
-    let mut schema = pairs_schema();
-    schema["examples"] = json!(["{Host: shop.example.com}"]);
-    Rule::new(schema, |node| {
-        read_pairs(node, |name, value| {
-            match HeaderName::from_str(name).is_ok() && HeaderValue::from_str(value).is_ok() {
-                true => Ok(()),
-                false => Err(ValueError::new("is not a valid HTTP header")
-                    .hint("write `NAME: VALUE`, such as `{Host: shop.example.com}`")),
-            }
-        })
-    })
-}
-
-fn forwards() -> Rule<BTreeMap<String, HostPort>> {
-    const EXAMPLE: &str = r#"{DB: "db.default:5432"}"#;
-    let mut schema = pairs_schema();
-    schema["examples"] = json!([EXAMPLE]);
-    Rule::new(schema, |node| {
-        let pairs = read_pairs(node, |name, to| {
-            let is_variable = name.starts_with(|c: char| c.is_ascii_alphabetic())
-                && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_');
-            if !is_variable || ["PATH", "KUBECONFIG"].contains(&name) || name.starts_with("REGENT")
-            {
-                let error = ValueError::new(format!("`{name}` cannot be a variable's name"));
-                return Err(error.hint(format!("write a map such as `{EXAMPLE}`")));
-            }
-            HostPort::from_str(to).map(drop)
-        })?;
-        if pairs.len() > MAX_FORWARDS {
-            let error = ValueError::new(format!("has more than {MAX_FORWARDS} entries"));
-            return Err(vec![(error.hint("split the check"), node.span.clone())]);
-        }
-        let parsed = pairs.into_iter();
-        Ok(parsed
-            .filter_map(|(name, to)| Some((name, to.parse::<HostPort>().ok()?)))
-            .collect())
     })
 }

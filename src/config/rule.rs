@@ -190,6 +190,11 @@ pub(super) fn word<T: Spelling>() -> Rule<T> {
     Rule::scalar(T::schema(), |scalar| scalar.text.parse())
 }
 
+/// Like [`word`], for a key without a default.
+pub(super) fn optional_word<T: Spelling + 'static>() -> Rule<Option<T>> {
+    Rule::scalar(T::schema(), |scalar| scalar.text.parse().map(Some))
+}
+
 /// An amount of memory of at least `least`.
 pub(super) fn at_least(least: Memory) -> Rule<Memory> {
     let mut rule = Rule::scalar(Memory::schema(), move |scalar| {

@@ -98,11 +98,6 @@ fn check_name(name: &str) -> Result<(), ValueError> {
         .hint(format!("write `NAMESPACE/NAME`, such as `{meant}`")))
 }
 
-/// A duration without a default. Zero is allowed.
-pub(super) fn optional_limit() -> Rule<Option<Limit>> {
-    Rule::scalar(Limit::schema(), |scalar| scalar.text.parse().map(Some))
-}
-
 /// A count without a default.
 pub(super) fn optional_count() -> Rule<Option<u16>> {
     let schema = json!({"type": ["integer", "string"], "pattern": "^[0-9]+$", "minimum": 0, "maximum": u16::MAX});
