@@ -8,7 +8,7 @@ use super::budget::{self, Budget, BudgetCheck};
 use super::checks;
 use super::client_go;
 use super::clock::Moment;
-use super::evidence::{Evidence, Phases};
+use super::evidence::{Evidence, Phases, RunRecord};
 use super::history::History;
 use super::in_cluster_probes::Dependency;
 use super::ledger::{Ledger, WatchReport, ledger, watch, watch_samples};
@@ -58,7 +58,7 @@ pub fn judge(evidence: &Evidence) -> Verdict {
     let recovery = recovery(run, &evidence.events);
     let inside = inside::reports(evidence);
     let client_go = client_go::report(evidence);
-    let mut budgets = budget_checks(evidence, &views, &inside, &recovery);
+    let mut budgets = budget_checks(run, &all_samples, &views, &inside, &recovery);
     budgets.extend(client_go.iter().flat_map(|report| report.checks(run)));
 
     let elsewhere = bystanders(evidence);
@@ -195,12 +195,12 @@ pub(super) fn went_through(
 }
 
 fn budget_checks(
-    evidence: &Evidence,
+    run: &RunRecord,
+    samples: &[Sample],
     views: &[View],
     inside: &BTreeMap<Dependency, InsideReport>,
     recovery: &Recovery,
 ) -> Vec<BudgetCheck> {
-    let run = &evidence.run;
     if run.phases.fault.is_none() {
         return Vec::new();
     }
@@ -213,7 +213,7 @@ fn budget_checks(
     let to = run.phases.end;
     costs.push((
         Budget::HangingRequests,
-        longest_hang(&evidence.all_samples(), Window { from, to }).or(Some(Duration::ZERO)),
+        longest_hang(samples, Window { from, to }).or(Some(Duration::ZERO)),
     ));
     costs.extend(
         inside

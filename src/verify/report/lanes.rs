@@ -48,7 +48,8 @@ pub(super) enum Colour {
 pub(super) fn lanes(evidence: &Evidence) -> Vec<Lane> {
     let mut lanes = Vec::from_iter(super::checks::lanes(evidence));
     lanes.extend(super::workloads::lanes(evidence));
-    lanes.extend(Probe::ALL.map(|probe| samples(evidence, probe)));
+    let all = evidence.all_samples();
+    lanes.extend(Probe::ALL.map(|probe| samples(evidence, &all, probe)));
     let states = [
         by_key(evidence, server),
         by_key(evidence, holder),
@@ -65,12 +66,12 @@ pub(super) fn lanes(evidence: &Evidence) -> Vec<Lane> {
     lanes
 }
 
-fn samples(evidence: &Evidence, probe: Probe) -> Lane {
+fn samples(evidence: &Evidence, all: &[Sample], probe: Probe) -> Lane {
     let samples = match probe {
         Probe::Watch => watch_samples(&evidence.history, evidence.run.phases.end),
         _ => {
-            let all = evidence.all_samples().into_iter();
-            all.filter(|sample| sample.probe == probe).collect()
+            let own = all.iter().filter(|sample| sample.probe == probe);
+            own.copied().collect()
         }
     };
     Lane {
